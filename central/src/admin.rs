@@ -16,6 +16,7 @@ mod catalog;
 mod connections;
 mod console;
 mod credit;
+mod currency;
 mod edit;
 mod epoch_limit;
 mod error;
@@ -51,6 +52,7 @@ mod tenant_filter;
 mod tokens;
 mod usage;
 mod verification;
+mod webhooks;
 
 use std::sync::Arc;
 
@@ -99,6 +101,7 @@ pub(crate) struct AdminState {
     pub(crate) allowed_hosts: Arc<AllowedHosts>,
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage: UsageService,
+    pub(crate) webhooks: Arc<crate::webhooks::Webhooks>,
     pub(crate) regions: Arc<RegionScheduler>,
     pub(crate) live: Arc<LiveView>,
     /// Held while large files are parsed, which takes about thirty times their size in memory, and during
@@ -130,6 +133,8 @@ fn route_table() -> Routes {
     playground::routes(&mut routes);
     tokens::routes(&mut routes);
     usage::routes(&mut routes);
+    currency::routes(&mut routes);
+    webhooks::routes(&mut routes);
     identities::routes(&mut routes);
     inspect::routes(&mut routes);
     keys::routes(&mut routes);

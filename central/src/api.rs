@@ -8,6 +8,7 @@ mod console;
 mod credit;
 mod diagnostics;
 mod edit;
+mod events;
 mod identities;
 mod inspect;
 mod keys;
@@ -39,6 +40,9 @@ pub use credit::{
 };
 pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
 pub use edit::EditRequest;
+pub use events::{
+    ExportedReceipt, ReceiptExportPage, WebhookEventRow, WebhookRow, WebhookTestResponse, WebhooksResponse,
+};
 pub use identities::{
     CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
 };

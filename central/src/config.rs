@@ -22,8 +22,9 @@ use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::timing::MAX_RTT_MS;
 use crate::console::ConsoleConfig;
 use crate::listener_certificate::CertificateFiles;
-use crate::usage::{ClickHouseConfig, UsageRetention};
+use crate::usage::{ClickHouseConfig, KafkaConfig, UsageRetention};
 use crate::vault::VaultConfig;
+use crate::webhooks::WebhookConfig;
 
 /// Round-trip time assumed until one is configured or measured: that between neighbouring continents.
 const DEFAULT_RTT_MS: u32 = 100;
@@ -94,6 +95,10 @@ pub struct CentralConfig {
     pub audit_retention: AuditRetention,
     /// An optional additional sink for receipts.
     pub clickhouse: Option<ClickHouseConfig>,
+    /// An optional topic that gets every receipt.
+    pub kafka: Option<KafkaConfig>,
+    /// The receivers of events.
+    pub webhooks: Vec<WebhookConfig>,
     /// Listener certificates from an ACME CA; `None` disables ordering on this node.
     pub acme: Option<AcmeConfig>,
     /// The server that resolves `{vault: …}` references; `None` rejects them.
@@ -187,6 +192,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 30);
     let usage = fields.mapping("usage", usage);
+    let webhooks = crate::webhooks::read_config(fields);
     let audit_retention = fields.mapping("audit", audit_retention);
     let vault = fields.mapping("vault", crate::vault::read_config);
     let acme = fields.mapping("acme", crate::acme::config::read);
@@ -199,7 +205,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     }
     check_range(fields, "round_trip_ms", round_trip_ms, 1, MAX_RTT_MS);
     check_range(fields, "drain_s", drain_s, 0, MAX_DRAIN_S);
-    let (retention, clickhouse) = usage?.unwrap_or_default();
+    let (retention, clickhouse, kafka) = usage?.unwrap_or_default();
     let (admin, admin_requests_per_s, admin_tls) = admin?;
     Some(CentralConfig {
         data: data?,
@@ -219,6 +225,8 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         retention,
         audit_retention: audit_retention?.unwrap_or(DEFAULT_AUDIT_RETENTION),
         clickhouse,
+        kafka,
+        webhooks: webhooks?,
         acme: acme?,
         vault: vault?,
         allowed_hosts: allowed_hosts?,
@@ -236,7 +244,9 @@ fn audit_retention(fields: &mut FieldReader<'_, '_>) -> Option<AuditRetention> {
     })
 }
 
-fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<ClickHouseConfig>)> {
+fn usage(
+    fields: &mut FieldReader<'_, '_>,
+) -> Option<(UsageRetention, Option<ClickHouseConfig>, Option<KafkaConfig>)> {
     let mut days = |name, default: Duration| {
         let default = u32::try_from(default.as_secs() / DAY_S).unwrap_or(u32::MAX);
         let days = fields.or(name, whole::<u32>, default);
@@ -247,14 +257,16 @@ fn usage(fields: &mut FieldReader<'_, '_>) -> Option<(UsageRetention, Option<Cli
     let receipts = days("keep_receipts_days", defaults.receipts);
     let hours = days("keep_hours_days", defaults.hours);
     let clickhouse = fields.mapping("clickhouse", clickhouse);
+    let kafka = fields.mapping("kafka", crate::usage::kafka::read_config);
     let (receipts, hours) = (receipts?, hours?);
     if hours < receipts {
         fields
             .invalid("keep_hours_days", "must be at least keep_receipts_days: totals outlive their receipts");
     }
-    let clickhouse = clickhouse?;
+    let (clickhouse, kafka) = (clickhouse?, kafka?);
     let unexported = clickhouse.as_ref().map(|sink| sink.keep_longer);
-    Some((UsageRetention { receipts, hours, unexported }, clickhouse))
+    let unexported_to_kafka = kafka.as_ref().map(|sink| sink.keep_longer);
+    Some((UsageRetention { receipts, hours, unexported, unexported_to_kafka }, clickhouse, kafka))
 }
 
 fn clickhouse(fields: &mut FieldReader<'_, '_>) -> Option<ClickHouseConfig> {
@@ -396,6 +408,33 @@ mesh = "127.0.0.1:7001"
         }
         let ConfigError(faults) = read("url = \"http://rows\"\npassword_file = \"/p\"").unwrap_err();
         assert!(faults[0].to_string().contains("requires `user` to be set"), "{faults:?}");
+    }
+
+    #[test]
+    fn kafka_and_webhooks_have_defaults_and_their_errors_quote_no_url() {
+        let read = |lines: &str| CentralConfig::parse("f", &format!("{GOOD}{lines}\n"));
+        let hook = "[[webhooks]]\nname = \"a\"\nurl = \"https://h.example/private\"\n";
+        let config =
+            read(&format!("[usage.kafka]\nbrokers = [\"k:9093\"]\n{hook}format = \"slack\"")).unwrap();
+        assert!(!format!("{config:?}").contains("private"));
+        let kafka = config.kafka.unwrap();
+        assert_eq!(
+            (kafka.topic.as_str(), kafka.tls, config.webhooks[0].events.len()),
+            ("portolan.receipts", true, 6)
+        );
+        assert_eq!(config.retention.unexported_to_kafka, Some(Duration::from_secs(7 * DAY_S)));
+        for (lines, expected) in [
+            ("[usage.kafka]\ntls = false".to_owned(), "usage.kafka.brokers: must list 1 to 32"),
+            ("[usage.kafka]\nbrokers = [\"k:1\"]\ntopic = \"a b\"".to_owned(), "topic: is not a valid topic"),
+            (hook.to_owned(), "webhooks[0].secret_file: is required unless"),
+            (hook.replace("https", "ftp"), "webhooks[0].url: is not a URL"),
+            (format!("{hook}events = [\"budget\"]"), "events[0]: is not a type of event"),
+            (format!("{hook}url_file = \"/u\""), "url_file: cannot be set together"),
+            (format!("{hook}format = \"slack\"\n").repeat(2), "webhooks[1].name: is already used"),
+        ] {
+            let error = read(&lines).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("private"), "{expected}\n{error}");
+        }
     }
 
     #[test]

@@ -35,3 +35,4 @@ mod status_feeds;
 pub mod usage;
 pub mod vault;
 mod verification;
+pub mod webhooks;

@@ -83,6 +83,10 @@ impl NodeMetrics {
         self.handles.verification.clone()
     }
 
+    pub(crate) fn events(&self) -> telemetry::metrics::EventMetrics {
+        self.handles.events.clone()
+    }
+
     pub(crate) fn issuers(&self) -> telemetry::metrics::IssuerMetrics {
         self.handles.issuers.clone()
     }

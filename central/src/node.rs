@@ -33,6 +33,7 @@ use crate::listener_certificate::ListenerCertificate;
 use crate::metrics::NodeMetrics;
 use crate::relay::ProviderRelay;
 use crate::seal::{SealError, SealKeys};
+use crate::usage::kafka::KafkaExporter;
 use crate::usage::{ClickHouseConfig, UsageService};
 use crate::vault::VaultClient;
 use tasks::NodeTasks;
@@ -158,6 +159,7 @@ pub struct CentralNode {
     usage: UsageService,
     /// The optional ClickHouse sink for receipts.
     sink: Option<(ClickHouseConfig, Option<UpstreamTls>)>,
+    kafka: Option<Box<KafkaExporter>>,
     /// The task that writes the usage store.
     usage_writer: AbortOnDrop<()>,
     /// Stops the trace exporter.
@@ -217,6 +219,7 @@ impl CentralNode {
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme(), config.acme.is_some());
         let acme_issuer = acme_issuer(&config, &acme).await?;
         let sink = sink(host, config.clickhouse.as_ref()).await?;
+        let kafka = kafka_exporter(host, &config, &consensus, &usage, &metrics).await?;
         let vault = vault_client(host, &config).await?;
         let host = host.clone();
         Ok(Self {
@@ -238,6 +241,7 @@ impl CentralNode {
             metrics,
             usage,
             sink,
+            kafka,
             usage_writer,
             trace_stopper,
         })
@@ -404,6 +408,19 @@ async fn acme_issuer(
     let Some(acme) = &config.acme else { return Ok(None) };
     let tls = tls_with_cas(delivery.host(), acme.authorities.as_deref()).await?;
     Ok(CertificateIssuer::new(acme.clone(), tls, delivery.clone()).map(Box::new))
+}
+
+/// The export to Kafka, if one is configured.
+async fn kafka_exporter(
+    host: &Host,
+    config: &CentralConfig,
+    consensus: &Consensus,
+    usage: &UsageService,
+    metrics: &NodeMetrics,
+) -> Result<Option<Box<KafkaExporter>>, CentralNodeError> {
+    let Some(kafka) = &config.kafka else { return Ok(None) };
+    let tls = if kafka.tls { Some(tls_with_cas(host, kafka.authorities.as_deref()).await?) } else { None };
+    Ok(Some(Box::new(KafkaExporter::new(host, consensus, usage, (kafka.clone(), tls), metrics.events()))))
 }
 
 /// The ClickHouse sink's configuration, with its TLS configuration if it uses TLS.

@@ -3,7 +3,7 @@
 
 pub(crate) mod refusals;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -211,6 +211,17 @@ impl StatusCollector {
     pub(crate) async fn members_and_keys(&self) -> (Vec<api::MemberRow>, Vec<api::KeyRow>) {
         let (members, views) = self.gather(&self.consensus.status()).await;
         (members, views.into_iter().flat_map(|(_central, view)| view.keys).map(key_row).collect())
+    }
+
+    /// The attached edges and the provider keys of the members that respond.
+    pub(crate) async fn attached_edges_and_keys(&self) -> (BTreeSet<Name>, Vec<api::KeyRow>) {
+        let (_members, views) = self.gather(&self.consensus.status()).await;
+        let (mut edges, mut keys) = (BTreeSet::new(), Vec::new());
+        for (_central, view) in views {
+            edges.extend(view.edges.into_iter().map(|edge| edge.edge));
+            keys.extend(view.keys.into_iter().map(key_row));
+        }
+        (edges, keys)
     }
 
     /// The status of the whole mesh.

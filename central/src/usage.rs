@@ -7,9 +7,11 @@
 
 mod backfill;
 pub(crate) mod clickhouse;
+pub(crate) mod kafka;
 mod writer;
 
 pub use clickhouse::ClickHouseConfig;
+pub use kafka::{KafkaConfig, KafkaLogin, SaslMechanism};
 
 use std::path::Path;
 use std::sync::Arc;
@@ -43,14 +45,26 @@ pub struct UsageRetention {
     pub receipts: Duration,
     /// Retention of hourly totals, from the start of the hour.
     pub hours: Duration,
-    /// Additional retention of receipts that are not exported yet; `None` if there is no export.
+    /// Additional retention of receipts that ClickHouse lacks; `None` if there is no such export.
     pub unexported: Option<Duration>,
+    /// The same for Kafka.
+    pub unexported_to_kafka: Option<Duration>,
 }
 
 impl Default for UsageRetention {
     /// Receipts cover a monthly bill; totals cover the same month of the previous year.
     fn default() -> Self {
-        Self { receipts: 35 * DAY, hours: 400 * DAY, unexported: None }
+        Self { receipts: 35 * DAY, hours: 400 * DAY, unexported: None, unexported_to_kafka: None }
+    }
+}
+
+impl UsageRetention {
+    /// The receipts that any configured export lacks, given the positions of ClickHouse and Kafka.
+    fn held_for_export(&self, now: WallMs, (clickhouse, kafka): (u64, u64)) -> Option<UnexportedReceipts> {
+        let exports = [self.unexported.zip(Some(clickhouse)), self.unexported_to_kafka.zip(Some(kafka))];
+        let (longer, after) =
+            exports.into_iter().flatten().reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)))?;
+        Some(UnexportedReceipts { after, from: before(now, self.receipts.saturating_add(longer)) })
     }
 }
 
@@ -167,6 +181,11 @@ impl UsageService {
         self.status.borrow().clone()
     }
 
+    /// The time from which hourly totals are retained.
+    pub(crate) fn hours_kept_from(&self, now: WallMs) -> WallMs {
+        before(now, self.retention.hours)
+    }
+
     /// The number of receipts that are queued for writing.
     pub(crate) fn queued(&self) -> usize {
         MAX_QUEUED_RECEIPTS.saturating_sub(self.queue.capacity.available_permits())
@@ -227,15 +246,11 @@ impl UsageService {
             self.host.sleep(PRUNE_INTERVAL).await;
             // Use the earlier clock, so that a fast one, here or at a leader, cannot cause early pruning.
             let now = self.host.wall().min(consensus.read(|state: &ReplicatedState| state.ledger().now()));
-            let after = consensus.read(|state: &ReplicatedState| state.shipment().after);
-            let held = |longer| UnexportedReceipts {
-                after,
-                from: before(now, self.retention.receipts.saturating_add(longer)),
-            };
+            let positions = consensus.read(|state| (state.shipment().after, state.events().kafka_position));
             let policy = PrunePolicy {
                 receipts_from: before(now, self.retention.receipts),
                 hours_from: before(now, self.retention.hours),
-                unexported: self.retention.unexported.map(held),
+                unexported: self.retention.held_for_export(now, positions),
             };
             while let Ok(true) = self.send_command(|done| WriterCommand::Prune { policy, done }).await {
                 self.host.sleep(PRUNE_STEP_DELAY).await;

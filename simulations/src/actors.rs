@@ -14,6 +14,7 @@ mod observer;
 mod operator;
 mod registrant;
 mod rollouts;
+mod webhooks;
 
 pub use caller::{CallerActor, CallerSetup};
 pub use concurrent_operators::ConcurrentOperators;

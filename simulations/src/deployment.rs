@@ -28,6 +28,10 @@ pub(crate) const ADMIN: u16 = 7443;
 pub const CALLS: u16 = 8080;
 /// Where model servers listen.
 pub const MODELS: u16 = 8000;
+/// The port of the webhook's receiver.
+pub(crate) const WEBHOOKS: u16 = 9500;
+/// The key that signs the webhook's requests.
+pub(crate) const WEBHOOK_KEY: [u8; 24] = [0; 24];
 /// What the provider's model server demands of central.
 pub const PROVIDER_KEY: &str = "sk-of-the-provider";
 /// What it takes as well, for those who change it.
@@ -78,6 +82,8 @@ pub struct DeploymentPlan {
     pub records: Option<&'static str>,
     /// Whether nodes start as a release that supports only the format level before the newest.
     pub previous_level: bool,
+    /// Whether central nodes send events to a webhook on the operator's machine.
+    pub webhook: bool,
 }
 
 /// Deploying a mesh failed.
@@ -208,6 +214,13 @@ impl Deployment {
             // Without a list of members it waits until somebody adds it.
             let node = central(&authority, &(id, &spot.region, &machine), &[], plan.round_trip).await?;
             nodes.insert(spot.name.clone(), node);
+        }
+        for node in nodes.values_mut().filter(|_node| plan.webhook) {
+            if let DeployedKind::Central(text) = &mut node.kind {
+                *text += &configs::webhook("", "operator");
+                let secret = Bytes::from(configs::webhook_secret());
+                write_atomic(&*node.machine.disk(), Path::new(configs::WEBHOOK_SECRET), secret).await?;
+            }
         }
         let (operator, authority) = (operator(world, &authority, "operator").await?, Arc::new(authority));
         let deployment = Self {

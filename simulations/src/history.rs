@@ -7,6 +7,7 @@ mod keys;
 mod registers;
 mod registrations;
 mod rollouts;
+mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
 pub use rollouts::{ObservedRollout, RolloutRead};
+pub use webhooks::ReceivedEvent;
 
 /// All observations of the actors in one run.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +55,8 @@ pub struct History {
     pub embeddings: Vec<EmbeddingsCall>,
     /// Embeddings requests that model servers answered.
     pub served_embeddings: Vec<ServedEmbeddings>,
+    /// Requests that the webhook's receiver got.
+    pub webhooks: Vec<ReceivedEvent>,
     /// Faults that struck.
     pub struck: Vec<InjectedFault>,
     /// What came of what operators did to nodes.

@@ -32,6 +32,7 @@ mod levels;
 mod linear;
 mod metered;
 mod minted;
+mod notified;
 mod operated;
 mod outcomes;
 mod overrun;
@@ -130,6 +131,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("tokens", tokens::judge),
     ("canary", canary::judge),
     ("verified", verified::judge),
+    ("notified", notified::judge),
     ("steered", steered::judge),
     ("expect", expect::judge),
 ];

@@ -60,6 +60,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ResentTextBilled => &["stream-continues"],
         Mutant::ShadowPaidByTenant => &["shadow-traffic"],
         Mutant::TenantChangeNotAudited => &["audit-leader-lost"],
+        Mutant::FailedWebhookSkipped | Mutant::WebhookProgressNotCommitted => &["webhooks-leader-lost"],
         Mutant::CanaryWithoutFailover => &["rollout-bad-canary"],
         Mutant::AbortNotPublished => &["rollout-aborted-after-promotion"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],

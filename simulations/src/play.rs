@@ -231,6 +231,9 @@ fn start_actors(
     if let Some(every) = scenario.load.read_every {
         operations.start_reading(every, ground.random("operator reads"), stop.clone());
     }
+    if !scenario.expect.webhooks.is_empty() {
+        operations.start_webhook_receiver();
+    }
     stage.rivals.start(scenario.load.rivals, scenario.load.rival_every, ground, stop);
     scenario.load.rollout.iter().for_each(|plan| operations.start_rollout(plan.clone(), stop.clone()));
     if scenario.topology.server.iter().any(|server| server.registers) {

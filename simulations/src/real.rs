@@ -269,7 +269,7 @@ impl RealRun<'_> {
         let mut ended = signal(SignalKind::terminate()).map_err(RealError::Runtime)?;
         let mut interrupted = signal(SignalKind::interrupt()).map_err(RealError::Runtime)?;
         let topology = &self.scenario.topology;
-        let plan = plan(topology, self.schedule);
+        let plan = plan(self.scenario, self.schedule);
         let nodes = plan.centrals.iter().chain(&plan.edges).map(|spot| spot.name.clone());
         let first: Vec<String> = nodes.collect();
         let spares = plan.spares.iter().map(|spot| spot.name.clone());

@@ -128,6 +128,8 @@ pub struct Expectations {
     pub share: Vec<ExpectedShare>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
+    /// Types of events that a webhook must receive; with none, central has no webhook.
+    pub webhooks: Vec<String>,
 }
 
 impl Default for Expectations {
@@ -144,6 +146,7 @@ impl Default for Expectations {
             logged: Vec::new(),
             share: Vec::new(),
             audit: false,
+            webhooks: Vec::new(),
             converge_within: DurationRange::exactly(Duration::from_secs(20)),
         }
     }

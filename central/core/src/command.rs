@@ -114,6 +114,8 @@ pub enum Command {
     AdminToken(Only<2, crate::access::AdminTokenCommand>),
     /// A change of the console's links and sessions.
     Console(Only<2, crate::access::ConsoleCommand>),
+    /// A step of webhooks or of the Kafka export, or a change of the display currency.
+    Events(Only<2, Box<crate::events::EventCommand>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

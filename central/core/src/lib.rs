@@ -13,6 +13,7 @@ pub mod catalog;
 mod claims;
 mod command;
 mod credentials;
+pub mod events;
 mod history;
 pub mod identities;
 mod key_set;

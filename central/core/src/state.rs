@@ -69,6 +69,7 @@ pub struct ReplicatedState {
     audit: Since<2, crate::audit::AuditState>,
     admin_tokens: Since<2, crate::access::AdminTokens>,
     console_sessions: Since<2, crate::access::ConsoleSessions>,
+    events: Since<2, crate::events::EventState>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -160,6 +161,7 @@ impl ReplicatedState {
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),
             Command::Ship(next) => self.shipment.advance(next),
+            Command::Events(command) => self.events.0.apply(now.at, command),
             Command::Claims { edge, request } => {
                 let boot = |edge: &Name| {
                     self.registry.edges.get(edge).filter(|node| !node.left).map(|node| node.boot)
@@ -296,6 +298,12 @@ impl ReplicatedState {
     #[must_use]
     pub const fn shipment(&self) -> Shipment {
         self.shipment
+    }
+
+    /// The state of webhooks, the Kafka export and the display currency.
+    #[must_use]
+    pub const fn events(&self) -> &crate::events::EventState {
+        &self.events.0
     }
 
     /// Changes since an edge's configuration, epoch by epoch; `None` when it needs a full snapshot. Those outside epochs

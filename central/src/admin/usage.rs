@@ -3,19 +3,18 @@
 //! All parameters are parsed before the store is queried, and the first invalid one is reported. Without parameters,
 //! `GET /v1/usage` returns the totals since the mesh was created, from the replicated state.
 
+mod export;
 mod filters;
+mod spend;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Name, RequestId, UserHash, WallMs};
+use base::{RequestId, UserHash, WallMs};
 use central_core::access::{Permission, Reach};
 use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use usage_store::{
-    Dimension, Dimensions, GroupTotal, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery,
-};
-use wire::ledger::{Receipt, ReceiptRouting};
+use usage_store::{Dimension, GroupTotal, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery};
 
 use super::error::AdminError;
 use super::extract::QueryParams;
@@ -62,6 +61,8 @@ pub(super) fn routes(routes: &mut Routes) {
         .query::<String>("request", "Only the receipts of this request id.")
         .page_limit(RECEIPT_LIMITS);
     describe_filters(route);
+    export::routes(routes);
+    spend::routes(routes);
 }
 
 fn describe_filters(route: &mut Route) {
@@ -170,7 +171,7 @@ pub(super) async fn receipts(
         missing_entries: missing_entries(&admin.usage.status()),
         receipts: receipts
             .into_iter()
-            .map(|(edge, receipt)| visible(&reach, receipt_row(edge, receipt)))
+            .map(|(edge, receipt)| visible(&reach, api::ReceiptRow::new(edge, receipt)))
             .collect(),
         next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
     }))
@@ -315,52 +316,6 @@ pub(super) fn visible(reach: &Reach, mut row: api::ReceiptRow) -> api::ReceiptRo
     row
 }
 
-pub(super) fn receipt_row(edge: Name, receipt: Receipt) -> api::ReceiptRow {
-    let dimensions = Dimensions::of(&receipt);
-    let own_fields =
-        [Dimension::RequestedModel, Dimension::User, Dimension::Rule, Dimension::Rollout, Dimension::Arm];
-    let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
-    let ReceiptRouting { rule, rollout } = receipt.routing.0;
-    api::ReceiptRow {
-        request: receipt.request.to_string(),
-        at: receipt.at,
-        edge,
-        user: receipt.user.map(|user| user.to_string()),
-        values: timeless.map(|one| (*one, non_empty(dimensions.text(*one)))).collect(),
-        requested_model: receipt.requested_model.0,
-        rule,
-        arm: rollout.as_ref().map(|of| of.arm),
-        rollout: rollout.map(|of| of.rollout),
-        attempts: receipt.attempts,
-        estimated: receipt.estimated,
-        input: receipt.usage.input,
-        cached_input: receipt.usage.cached_input,
-        cache_write: receipt.usage.cache_write,
-        audio_input: receipt.usage.audio_input,
-        output: receipt.usage.output,
-        reasoning: receipt.usage.reasoning,
-        audio_output: receipt.usage.audio_output,
-        images: receipt.usage.images,
-        busy_ms: receipt.usage.busy_ms,
-        cache_write_1h: receipt.usage.cache_write_1h.0,
-        image_output: receipt.usage.image_output.0,
-        web_searches: receipt.usage.web_searches.0,
-        service_tier: receipt.usage.service_tier.0,
-        price_from: receipt.price_from,
-        cost: receipt.cost,
-        charges: receipt
-            .charges
-            .iter()
-            .map(|charge| api::ChargeRow {
-                budget: charge.budget.budget(),
-                window: charge.window,
-                amount: charge.amount,
-                overrun: charge.overrun,
-            })
-            .collect(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -410,7 +365,7 @@ mod tests {
         let shown = |reach: &Reach| {
             let mut receipt = crate::usage::tests::receipt(1);
             (receipt.provider, receipt.provider_key) = ("p".parse().ok(), "k".parse().ok());
-            let row = visible(reach, receipt_row("edge".parse().unwrap(), receipt));
+            let row = visible(reach, api::ReceiptRow::new("edge".parse().unwrap(), receipt));
             MESH_DIMENSIONS.map(|dimension| row.values[&dimension].clone())
         };
         assert_eq!(shown(&tenant), [None, None]);

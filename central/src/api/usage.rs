@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use base::{Amount, BudgetId, ModelName, Name, NanoUsd, TenantName, Tokens, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
-use usage_store::{Dimension, ReceiptTotal};
+use usage_store::{Dimension, Dimensions, ReceiptTotal};
+use wire::ledger::{Receipt, ReceiptRouting};
 
 /// Response to `GET /v1/usage`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
@@ -159,6 +160,56 @@ pub struct ReceiptRow {
     pub cost: NanoUsd,
     /// The charge to each budget.
     pub charges: Vec<ChargeRow>,
+}
+
+impl ReceiptRow {
+    /// `edge` wrote the receipt.
+    pub(crate) fn new(edge: Name, receipt: Receipt) -> Self {
+        let dimensions = Dimensions::of(&receipt);
+        let own_fields =
+            [Dimension::RequestedModel, Dimension::User, Dimension::Rule, Dimension::Rollout, Dimension::Arm];
+        let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
+        let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
+        let ReceiptRouting { rule, rollout } = receipt.routing.0;
+        Self {
+            request: receipt.request.to_string(),
+            at: receipt.at,
+            edge,
+            user: receipt.user.map(|user| user.to_string()),
+            values: timeless.map(|one| (*one, value(*one))).collect(),
+            requested_model: receipt.requested_model.0,
+            rule,
+            arm: rollout.as_ref().map(|of| of.arm),
+            rollout: rollout.map(|of| of.rollout),
+            attempts: receipt.attempts,
+            estimated: receipt.estimated,
+            input: receipt.usage.input,
+            cached_input: receipt.usage.cached_input,
+            cache_write: receipt.usage.cache_write,
+            audio_input: receipt.usage.audio_input,
+            output: receipt.usage.output,
+            reasoning: receipt.usage.reasoning,
+            audio_output: receipt.usage.audio_output,
+            images: receipt.usage.images,
+            busy_ms: receipt.usage.busy_ms,
+            cache_write_1h: receipt.usage.cache_write_1h.0,
+            image_output: receipt.usage.image_output.0,
+            web_searches: receipt.usage.web_searches.0,
+            service_tier: receipt.usage.service_tier.0,
+            price_from: receipt.price_from,
+            cost: receipt.cost,
+            charges: receipt
+                .charges
+                .iter()
+                .map(|charge| ChargeRow {
+                    budget: charge.budget.budget(),
+                    window: charge.window,
+                    amount: charge.amount,
+                    overrun: charge.overrun,
+                })
+                .collect(),
+        }
+    }
 }
 
 /// One budget's charge for a call, in the budget's unit.

@@ -292,6 +292,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::Rollout(_)
         | Command::FeedRead(_)
         | Command::KeySetFetched(_)
+        | Command::Events(_)
         | Command::Ship(_) => true,
         // A repeated drain becomes a shift, and a repeated rollout conflicts.
         Command::Steer(steer) => matches!(

@@ -28,6 +28,7 @@ use crate::status_feeds::FeedPoller;
 use crate::usage::ClickHouseConfig;
 use crate::usage::clickhouse::ClickHouseExporter;
 use crate::vault::CredentialRefresher;
+use crate::webhooks::Webhooks;
 
 /// Interval between checks of the connections to the other members.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -93,6 +94,7 @@ impl NodeTasks {
         let heartbeats =
             publish::send_heartbeats(host.clone(), consensus.clone(), sessions.clone(), published, until);
         let admin_state = Arc::new(AdminState {
+            webhooks: Webhooks::new(&overview, &node.config.webhooks, metrics.events()),
             live: LiveView::new(&overview, &regions, &usage, stop),
             host: host.clone(),
             consensus: consensus.clone(),
@@ -118,6 +120,7 @@ impl NodeTasks {
             host.spawn("pulse", heartbeats).abort_on_drop(),
             node.usage_writer,
         ];
+        others.extend(node.kafka.map(|exporter| host.spawn("kafka", exporter.run()).abort_on_drop()));
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
         others.extend(identity_tasks.into_iter().chain(start_services(&admin_state, &node.config, stop)));
         let egress = relay.egress().clone();
@@ -182,6 +185,7 @@ fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) 
     let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
     tasks.extend(start_upstream_tasks(admin));
+    tasks.extend(admin.webhooks.tasks());
     tasks.extend(admin.usage.tasks(consensus, &overview.links));
     tasks.extend(admin.audit.tasks(config.audit_retention, admin.metrics.audit()));
     tasks

@@ -214,3 +214,15 @@ async fn an_answer_holds_what_was_acknowledged_and_equals_the_state() {
     assert_eq!((total.calls, total.cost), state);
     assert_eq!(total.calls, 500);
 }
+
+#[test]
+fn receipts_are_held_for_the_slowest_configured_export() {
+    let now = WallMs::default().plus(100 * DAY);
+    let held = |unexported, unexported_to_kafka| {
+        let retention = UsageRetention { unexported, unexported_to_kafka, ..UsageRetention::default() };
+        retention.held_for_export(now, (9, 4)).map(|held| (held.after, now.since(held.from)))
+    };
+    assert_eq!(held(None, None), None);
+    assert_eq!(held(Some(7 * DAY), None), Some((9, 42 * DAY)));
+    assert_eq!(held(Some(7 * DAY), Some(DAY)), Some((4, 42 * DAY)));
+}

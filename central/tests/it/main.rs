@@ -8,6 +8,7 @@ mod acme;
 mod audit;
 mod configuration;
 mod console;
+mod events;
 mod inspect;
 mod levels;
 mod live;

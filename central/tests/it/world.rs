@@ -334,6 +334,8 @@ fn config(dir: &TempDir) -> CentralConfig {
         retention: central::usage::UsageRetention::default(),
         audit_retention: central::config::DEFAULT_AUDIT_RETENTION,
         clickhouse: None,
+        kafka: None,
+        webhooks: Vec::new(),
         acme: None,
         vault: None,
         allowed_hosts: central::allowed_hosts::AllowedHosts::default(),

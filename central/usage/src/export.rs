@@ -107,6 +107,12 @@ pub fn entry(place: u64) -> Revision {
     entry_of(to_sql_int(place))
 }
 
+/// The last position of a log entry.
+#[must_use]
+pub fn last_position(of: Revision) -> u64 {
+    last_place(of).unsigned_abs()
+}
+
 /// The end of a batch whose last receipt is at `last`: the end of its entry, unless the `next` receipt is in the same
 /// entry.
 fn end_of(last: u64, next: Option<i64>) -> u64 {

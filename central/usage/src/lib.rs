@@ -17,6 +17,7 @@ mod listing;
 mod prune;
 mod query;
 mod schema;
+mod spend;
 mod store;
 mod sums;
 #[cfg(test)]
@@ -26,10 +27,11 @@ pub use coverage::RevisionRange;
 pub use dimensions::{Dimension, Dimensions};
 pub use error::UsageStoreError;
 pub use exchange::{BackfillCursor, BackfillPage, HourRow};
-pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry};
+pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry, last_position};
 pub use listing::{ListingCursor, ReceiptPage, ReceiptQuery};
 pub use prune::{PrunePolicy, UnexportedReceipts};
 pub use query::{GroupTotal, TotalsPage, UsageFilter, UsageQuery};
+pub use spend::{PeriodTotals, SpendGroup, SpendPage, SpendQuery};
 pub use store::{StoreLocation, UsageReader, UsageStore};
 pub use sums::ReceiptTotal;
 

@@ -16,7 +16,7 @@ use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageReader, UsageStoreError};
 /// Maximum number of groups in one query.
 const MAX_GROUPS: usize = 100_000;
 /// Maximum number of sums that one query scans, which takes a few seconds.
-const MAX_SUMS: usize = 5_000_000;
+pub(crate) const MAX_SUMS: usize = 5_000_000;
 const HOURS_PER_DAY: i64 = 24;
 
 /// Selects receipts.
@@ -140,7 +140,7 @@ impl UsageReader {
 }
 
 /// The proposal time of the oldest retained receipt, if any receipts were pruned.
-fn kept_from(connection: &Connection) -> Result<Option<WallMs>, UsageStoreError> {
+pub(crate) fn kept_from(connection: &Connection) -> Result<Option<WallMs>, UsageStoreError> {
     let first = connection.query_row(
         "SELECT min(place), taken FROM receipts WHERE (SELECT pruned FROM meta) > 0",
         (),

@@ -6,6 +6,7 @@ mod crash;
 mod export;
 mod model;
 mod queries;
+mod spend;
 
 use base::{Amount, BudgetId, ModelName, NanoUsd, RequestId, Tokens, UserHash, WindowId};
 use wire::catalog::Operation;

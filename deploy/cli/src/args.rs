@@ -10,6 +10,7 @@ mod catalog;
 mod context;
 mod diagnostics;
 mod edit;
+pub(crate) mod events;
 pub(crate) mod identities;
 pub(crate) mod keys;
 mod ledger;
@@ -218,6 +219,8 @@ pub(crate) enum Command {
     Usage(Usage),
     /// Show receipts (per-call billing records) for one request, or all that match the filters
     Receipts(Receipts),
+    #[command(flatten)]
+    Events(events::EventsCommand),
     /// Reconcile a provider's bill with recorded usage
     Bills {
         #[command(subcommand)]

@@ -140,6 +140,15 @@ impl AdminClient {
         self.request(Method::POST, path, body.into()).await
     }
 
+    pub(crate) async fn put<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, CliError> {
+        let body = serde_json::to_vec(body).map_err(CliError::local)?;
+        self.request(Method::PUT, path, body.into()).await
+    }
+
     pub(crate) async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         self.request(Method::DELETE, path, Bytes::new()).await
     }

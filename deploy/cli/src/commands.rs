@@ -10,6 +10,7 @@ pub(crate) mod catalog;
 pub(crate) mod console;
 mod decisions;
 pub(crate) mod edit;
+pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod identities;
 pub(crate) mod keys;

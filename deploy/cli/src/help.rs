@@ -38,7 +38,20 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "admin-tokens",
         ],
     ),
-    ("Usage and budgets", &["usage", "receipts", "budgets", "leases", "ledger", "bills", "prices"]),
+    (
+        "Usage and budgets",
+        &[
+            "usage",
+            "receipts",
+            "export-receipts",
+            "budgets",
+            "leases",
+            "ledger",
+            "bills",
+            "prices",
+            "currency",
+        ],
+    ),
     (
         "Troubleshooting",
         &[
@@ -52,6 +65,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "config",
             "models",
             "dialects",
+            "webhooks",
         ],
     ),
     (

@@ -105,6 +105,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Usage(options) => commands::usage(&options),
         Command::Bills { command } => commands::bills(&command),
         Command::Receipts(options) => commands::receipts(&options),
+        Command::Events(command) => commands::events::run(&command),
         Command::Route { command } => commands::route::run(command),
         Command::Requests { command } => commands::requests::run(&command),
         Command::Capture { command } => commands::capture::run(&command),

@@ -47,6 +47,12 @@ pub(crate) fn raw(text: &str) {
     write_stdout(&sanitize(text));
 }
 
+/// Like [`raw`], for a caller that must know that the text was written.
+pub(crate) fn checked(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(sanitize(text).as_bytes()).and_then(|()| out.flush())
+}
+
 /// Prints a file's content: unchanged to a pipe or a file, and escaped to a terminal.
 pub(crate) fn document(text: &str) {
     if io::stdout().is_terminal() { raw(text) } else { write_stdout(text) }

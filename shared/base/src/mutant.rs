@@ -141,6 +141,10 @@ mutants! {
     IssuerChangeIgnored,
     /// A change of a tenant's objects leaves no audit record.
     TenantChangeNotAudited,
+    /// An event counts as delivered although its receiver refused it.
+    FailedWebhookSkipped,
+    /// Only the leader's memory holds which events were delivered.
+    WebhookProgressNotCommitted,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

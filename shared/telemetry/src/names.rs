@@ -141,6 +141,13 @@ metrics! {
     CLICKHOUSE_FAILING = "portolan_clickhouse_failing", "1 at the central leader while the export to the external database fails, 0 otherwise";
     CLICKHOUSE_SHIPPED = "portolan_clickhouse_shipped", "Receipts that this node exported to the external database";
     CLICKHOUSE_LOST = "portolan_clickhouse_lost_entries", "Log entries whose receipts were deleted before they were exported to the external database";
+    KAFKA_BEHIND = "portolan_kafka_behind_receipts", "Receipts that Kafka has not acknowledged yet, counted up to a million, at the central leader; 0 elsewhere";
+    KAFKA_FAILING = "portolan_kafka_failing", "1 at the central leader while the export to Kafka fails, 0 otherwise";
+    KAFKA_EXPORTED = "portolan_kafka_exported", "Receipts that this node exported to Kafka";
+    KAFKA_LOST = "portolan_kafka_lost_entries", "Log entries whose receipts were deleted before they were exported to Kafka";
+    WEBHOOK_ATTEMPTS = "portolan_webhook_attempts", "Attempts of this node to deliver an event, by webhook and result (ok, failed)";
+    WEBHOOK_PENDING = "portolan_webhook_pending_events", "Events that wait for delivery, by webhook, at the central leader; 0 elsewhere";
+    WEBHOOK_LOST = "portolan_webhook_lost_events", "Events that expired before their delivery, by webhook, at the central leader; 0 elsewhere";
     VAULT_FAILING = "portolan_vault_failing_credentials", "Credentials whose last refresh from Vault failed, at the central leader; 0 elsewhere";
     VAULT_ROTATIONS = "portolan_vault_rotations", "New versions of credentials that this node read from Vault and sealed";
     BUDGET_LIMIT = "portolan_budget_limit", "Limit of the current window, in the budget's unit, by budget";

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{ADMIN, CALLS, MESH};
+use super::{ADMIN, CALLS, MESH, WEBHOOK_KEY, WEBHOOKS};
 
 /// Where a node's certificate is, below its root.
 pub(crate) const CREDENTIALS: &str = "/credentials";
@@ -13,6 +13,8 @@ pub(crate) const CREDENTIALS: &str = "/credentials";
 pub(crate) const DATA: &str = "/data";
 /// What central seals secrets with.
 pub(crate) const SEAL_KEYS: &str = "/data/seal.keys";
+/// The file with the webhook's signing secret.
+pub(crate) const WEBHOOK_SECRET: &str = "/data/webhook.secret";
 
 /// A central node's entry in the member list.
 #[derive(Clone, Debug)]
@@ -67,4 +69,16 @@ pub(crate) fn records(directory: &str) -> String {
 /// The text of [`SEAL_KEYS`].
 pub(crate) fn seal_keys() -> String {
     format!("1 {:064x}\n", 7)
+}
+
+/// The table of a webhook whose receiver is on the machine at `address`.
+pub(crate) fn webhook(root: &str, address: &str) -> String {
+    format!(
+        "[[webhooks]]\nname = \"all\"\nurl = \"http://{address}:{WEBHOOKS}/\"\nsecret_file = \"{root}{WEBHOOK_SECRET}\"\n"
+    )
+}
+
+/// The text of [`WEBHOOK_SECRET`].
+pub(crate) fn webhook_secret() -> String {
+    format!("whsec_{}\n", data_encoding::BASE64.encode(&WEBHOOK_KEY))
 }

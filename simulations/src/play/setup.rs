@@ -64,8 +64,7 @@ impl RunEnvironment {
         recorder: &HistoryRecorder,
     ) -> Result<Self, PlayError> {
         world.default_link(usual_link(schedule));
-        let plan =
-            DeploymentPlan { previous_level: scenario.next_level, ..plan(&scenario.topology, schedule) };
+        let plan = DeploymentPlan { previous_level: scenario.next_level, ..plan(scenario, schedule) };
         let mesh = Deployment::planned(world, &plan).await?;
         for name in actors(&scenario.topology) {
             let _found_by_name = world.machine(&name);
@@ -244,8 +243,10 @@ fn lost() -> ObservedCall {
 }
 
 /// What stands where, of the nodes.
-pub(crate) fn plan(topology: &Topology, schedule: &Schedule) -> DeploymentPlan {
+pub(crate) fn plan(scenario: &Scenario, schedule: &Schedule) -> DeploymentPlan {
+    let topology = &scenario.topology;
     DeploymentPlan {
+        webhook: !scenario.expect.webhooks.is_empty(),
         previous_level: false,
         centrals: topology.centrals(),
         spares: spares(topology, schedule),

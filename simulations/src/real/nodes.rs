@@ -97,7 +97,13 @@ impl<'a> NodeProvisioner<'a> {
             let seal_keys = root.join(configs::SEAL_KEYS.trim_start_matches('/'));
             write(&seal_keys, configs::seal_keys().as_bytes())?;
             let root_text = root.display().to_string();
-            let text = configs::central(&root_text, private_addr(name), member.id, plan.round_trip, listed);
+            let mut text =
+                configs::central(&root_text, private_addr(name), member.id, plan.round_trip, listed);
+            if plan.webhook {
+                text += &configs::webhook(&root_text, &at("operator").ip().to_string());
+                let secret = root.join(configs::WEBHOOK_SECRET.trim_start_matches('/'));
+                write(&secret, configs::webhook_secret().as_bytes())?;
+            }
             write(&root.join("node.toml"), text.as_bytes())?;
         }
         let seeds: Vec<_> = members.iter().map(|member| member.mesh.to_string()).collect();

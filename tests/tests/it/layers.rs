@@ -28,7 +28,7 @@ const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
     &["live", "audit"],
-    &["status", "regions", "rollouts", "metrics", "config", "backup"],
+    &["status", "regions", "rollouts", "metrics", "config", "backup", "webhooks"],
     &[
         "sessions",
         "acme",

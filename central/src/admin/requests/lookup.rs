@@ -60,7 +60,7 @@ pub(super) async fn show(
         failure.map(|failure| (failure.message, failure.attempts)).unwrap_or_default();
     let timeline = recent.map(|(_row, timeline)| timeline);
     let receipt_row =
-        |(edge, receipt): (Name, Receipt)| usage::visible(&reach, usage::receipt_row(edge, receipt));
+        |(edge, receipt): (Name, Receipt)| usage::visible(&reach, api::ReceiptRow::new(edge, receipt));
     Ok(Json(api::RequestResponse {
         summary: summary::sentence(&row, timeline.as_ref()),
         source,

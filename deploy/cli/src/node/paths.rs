@@ -229,6 +229,17 @@ pub(crate) fn of_central(config: &mut CentralConfig) -> PathFields<'_> {
             ("usage.clickhouse.authorities", sink.authorities.as_mut()),
         ]));
     }
+    if let Some(sink) = &mut config.kafka {
+        fields.extend(named([
+            ("usage.kafka.sasl.password_file", sink.login.as_mut().map(|login| &mut login.password_file)),
+            ("usage.kafka.authorities", sink.authorities.as_mut()),
+        ]));
+    }
+    for (at, webhook) in config.webhooks.iter_mut().enumerate() {
+        let files =
+            named([("url_file", webhook.url_file.as_mut()), ("secret_file", webhook.secret_file.as_mut())]);
+        fields.extend(files.into_iter().map(|(field, path)| (format!("webhooks[{at}].{field}"), path)));
+    }
     if let Some(acme) = &mut config.acme {
         let key_file = acme.external_account.as_mut().map(|account| &mut account.key_file);
         fields.extend(named([

@@ -52,6 +52,21 @@ impl UpstreamTls {
         Self { config: Arc::new(config) }
     }
 
+    /// Performs the TLS handshake with `host`, for a protocol other than HTTP.
+    ///
+    /// # Errors
+    /// If the handshake fails or the certificate is not trusted.
+    pub async fn handshake_without_alpn(
+        &self,
+        stream: ByteStream,
+        host: &str,
+    ) -> std::io::Result<ByteStream> {
+        let mut config = (*self.config).clone();
+        config.alpn_protocols.clear();
+        let plain = Self { config: Arc::new(config) };
+        Ok(plain.handshake(stream, host).await?.0)
+    }
+
     /// Performs the TLS handshake with `host`. The flag is whether ALPN selected HTTP/2.
     pub(crate) async fn handshake(
         &self,

@@ -48,6 +48,8 @@ pub struct CentralMetrics {
     pub verification: super::VerificationMetrics,
     /// The signing keys of issuers.
     pub issuers: super::IssuerMetrics,
+    /// Webhooks and the export to Kafka.
+    pub events: super::EventMetrics,
     /// The audit log.
     pub audit: super::AuditMetrics,
     /// Raft term.
@@ -119,6 +121,7 @@ impl CentralMetrics {
             acme: super::AcmeMetrics::default(),
             verification: super::VerificationMetrics::default(),
             issuers: super::IssuerMetrics::default(),
+            events: super::EventMetrics::default(),
             audit: super::AuditMetrics::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
@@ -158,6 +161,7 @@ impl CentralMetrics {
         metrics.acme.register(&mut registry);
         metrics.verification.register(&mut registry);
         metrics.issuers.register(&mut registry);
+        metrics.events.register(&mut registry);
         metrics.audit.register(&mut registry);
         register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
         register(&mut registry, names::RAFT_TERM, &metrics.term);

@@ -1,6 +1,6 @@
 //! Names the action and the target of each command for its audit record.
 
-use base::{KeyHash, Name, Only, TenantName};
+use base::{KeyHash, Name, NanoUsd, Only, TenantName};
 use data_encoding::HEXLOWER;
 use wire::catalog::ObjectId;
 use wire::regions::OrderKind;
@@ -8,6 +8,7 @@ use wire::regions::OrderKind;
 use crate::access::{AdminTokenCommand, tenant_of};
 use crate::acme::AcmeChange;
 use crate::audit::{AuditCommand, DiffOperation, ObjectDiff};
+use crate::events::EventCommand;
 use crate::identities::IdentityCommand;
 use crate::ledger::{Decision, DecisionKind};
 use crate::regions::SteerCommand;
@@ -98,6 +99,7 @@ impl ReplicatedState {
                 },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
+            Command::Events(command) => event_subject(command),
             Command::Staged(_) => subject("config.change", false),
             _other => subject("state.change", is_requested),
         }
@@ -194,6 +196,20 @@ impl ReplicatedState {
 fn catalog_subject(change: &CatalogChange) -> AuditSubject {
     let credentials = change.credentials.iter().map(|(of, _sealed)| credential_diff(of)).collect();
     AuditSubject { action: "config.change", credentials, ..AuditSubject::default() }
+}
+
+/// The progress of deliveries gets no record.
+fn event_subject(command: &EventCommand) -> AuditSubject {
+    match command {
+        EventCommand::SetCurrency(Some(currency)) => AuditSubject {
+            note: format!("{} for a dollar", settings::decimal::text(NanoUsd(currency.nanos_per_usd))),
+            ..AuditSubject::new("currency.set", &currency.code, true)
+        },
+        EventCommand::SetCurrency(None) => AuditSubject::new("currency.clear", "", true),
+        EventCommand::KafkaExported(_) | EventCommand::Observe(_) | EventCommand::Progress { .. } => {
+            AuditSubject::new("state.change", "", false)
+        }
+    }
 }
 
 fn credential_diff(of: &CredentialId) -> ObjectDiff {

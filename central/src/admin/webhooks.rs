@@ -1,0 +1,35 @@
+//! Admin handlers for webhooks, which `central.toml` configures.
+
+use axum::Json;
+use axum::extract::State;
+use base::Name;
+use central_core::access::Permission;
+
+use super::error::AdminError;
+use super::extract::PathParams;
+use super::routes::Routes;
+use super::{ApiResult, SharedState};
+use crate::api;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes
+        .get("/v1/webhooks", list, Permission::ReadMesh)
+        .describe("list_webhooks", "Lists the webhooks with their state of delivery, and the last events.");
+    routes
+        .post("/v1/webhooks/{name}/test", test, Permission::Operate)
+        .describe("test_webhook", "Sends a test event from this node, and reports the result.");
+}
+
+async fn list(State(admin): SharedState) -> ApiResult<api::WebhooksResponse> {
+    admin.consensus.read_index().await?;
+    Ok(Json(admin.webhooks.status()))
+}
+
+async fn test(
+    State(admin): SharedState,
+    PathParams(name): PathParams<Name>,
+) -> ApiResult<api::WebhookTestResponse> {
+    let sent = admin.webhooks.send_test(&name).await;
+    sent.map(Json)
+        .ok_or_else(|| AdminError::not_found("this node's central.toml has no webhook of that name"))
+}

@@ -1,0 +1,166 @@
+//! Exports receipts to a Kafka topic, at least once.
+//!
+//! The usage store is the queue. The leader sends one batch at a time, and commits its position only after the brokers
+//! have acknowledged the whole batch. After a failure or a change of leader the batch is sent again, with the same ids.
+
+mod config;
+mod connection;
+mod producer;
+mod responses;
+mod scram;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use config::read_config;
+pub use config::{KafkaConfig, KafkaLogin, SaslMechanism};
+
+use std::time::Duration;
+
+use base::Only;
+use central_core::Command;
+use central_core::events::{EVENTS_LEVEL, EventCommand};
+use egress::UpstreamTls;
+use runtime::Host;
+use telemetry::metrics::EventMetrics;
+use upstream::Backoff;
+use usage_store::{ExportLimits, PositionedReceipt};
+
+use super::{UsageError, UsageService};
+use crate::api::ExportedReceipt;
+use crate::consensus::{Consensus, ProposeError};
+use connection::KafkaError;
+use producer::{KafkaMessage, KafkaProducer};
+
+/// Maximum size of a batch.
+const BATCH_LIMITS: ExportLimits = ExportLimits { receipts: 5_000, bytes: 16 * 1024 * 1024 };
+/// Delay after a batch that was not full, and between a follower's checks for leadership.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(60) };
+/// The backlog is counted up to this many receipts.
+const MAX_BACKLOG_COUNT: u64 = 1_000_000;
+
+/// An export step failed. Every such failure is retried.
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error(transparent)]
+    Kafka(#[from] KafkaError),
+    #[error(transparent)]
+    Usage(#[from] UsageError),
+    #[error("cannot commit the export position: {0}")]
+    Log(#[from] ProposeError),
+    #[error("a receipt cannot be written as JSON")]
+    Json(#[from] serde_json::Error),
+    #[error(
+        "the export needs format level {EVENTS_LEVEL}; upgrade every node, then run `portolan level {EVENTS_LEVEL}`"
+    )]
+    Level,
+}
+
+/// Exports receipts while this node leads.
+pub(crate) struct KafkaExporter {
+    host: Host,
+    consensus: Consensus,
+    usage: UsageService,
+    producer: KafkaProducer,
+    metrics: EventMetrics,
+    /// Steps that failed in a row.
+    failures: u32,
+}
+
+impl std::fmt::Debug for KafkaExporter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KafkaExporter").field("failures", &self.failures).finish_non_exhaustive()
+    }
+}
+
+impl KafkaExporter {
+    pub(crate) fn new(
+        host: &Host,
+        consensus: &Consensus,
+        usage: &UsageService,
+        (config, tls): (KafkaConfig, Option<UpstreamTls>),
+        metrics: EventMetrics,
+    ) -> Self {
+        let (consensus, usage, producer) =
+            (consensus.clone(), usage.clone(), KafkaProducer::new(host, config, tls));
+        Self { host: host.clone(), consensus, usage, producer, metrics, failures: 0 }
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(mut self) {
+        loop {
+            let pause = if self.consensus.is_leader() { self.run_once().await } else { self.follow() };
+            self.host.sleep(pause).await;
+        }
+    }
+
+    fn follow(&mut self) -> Duration {
+        self.producer.disconnect();
+        self.failures = 0;
+        self.metrics.kafka_failing.set(0);
+        self.metrics.kafka_behind.set(0);
+        POLL_INTERVAL
+    }
+
+    async fn run_once(&mut self) -> Duration {
+        let stepped = self.step().await;
+        self.metrics.kafka_failing.set(i64::from(stepped.is_err()));
+        let after = self.consensus.read(|state| state.events().kafka_position);
+        if let Ok(behind) = self.usage.query_now(move |view| view.count_after(after, MAX_BACKLOG_COUNT)).await
+        {
+            self.metrics.kafka_behind.set(behind.cast_signed());
+        }
+        match stepped {
+            Ok(is_full) => {
+                if std::mem::take(&mut self.failures) > 0 {
+                    tracing::info!("Kafka export recovered");
+                }
+                if is_full { Duration::ZERO } else { POLL_INTERVAL }
+            }
+            Err(why) => {
+                // The cause may change during a long outage, so it is logged again now and then.
+                if self.failures.is_multiple_of(10) {
+                    tracing::warn!(%why, "Kafka export failed; receipts wait in the usage store");
+                }
+                self.failures = self.failures.saturating_add(1);
+                BACKOFF.delay(self.failures - 1, self.host.random_u64())
+            }
+        }
+    }
+
+    /// Exports the next batch, and returns whether it was full.
+    async fn step(&mut self) -> Result<bool, ExportError> {
+        let (level, after) = self.consensus.read(|state| (state.level(), state.events().kafka_position));
+        if level < EVENTS_LEVEL {
+            return Err(ExportError::Level);
+        }
+        let batch = self.usage.query_now(move |view| view.export_batch(after, None, BATCH_LIMITS)).await?;
+        let (upto, count) = (batch.upto.max(batch.pruned_upto), batch.receipts.len());
+        if upto <= after {
+            return Ok(false);
+        }
+        let consensus = self.consensus.clone();
+        let receipts = batch.receipts;
+        let encoding = self.host.compute(move || {
+            receipts.into_iter().map(|stored| message(&consensus, stored)).collect::<Result<Vec<_>, _>>()
+        });
+        let messages = encoding.await.map_err(|_gone| UsageError::Stopping)??;
+        self.producer.send(&messages).await?;
+        self.consensus.propose(Command::Events(Only(Box::new(EventCommand::KafkaExported(upto))))).await?;
+        self.metrics.kafka_exported.inc_by(count as u64);
+        // The first export starts at the oldest retained receipt, and has lost none.
+        if after > 0 && batch.pruned_upto > after {
+            let entries =
+                usage_store::entry(batch.pruned_upto).0.saturating_sub(usage_store::entry(after).0).max(1);
+            tracing::error!(entries, "receipts were pruned before they were exported to Kafka");
+            self.metrics.kafka_lost.inc_by(entries);
+        }
+        Ok(count >= BATCH_LIMITS.receipts)
+    }
+}
+
+fn message(consensus: &Consensus, stored: PositionedReceipt) -> Result<KafkaMessage, serde_json::Error> {
+    let era = consensus.read(|state| state.ledger().era_of(usage_store::entry(stored.place)));
+    let exported = ExportedReceipt::new(era, stored);
+    Ok(KafkaMessage { value: serde_json::to_vec(&exported)?.into(), key: exported.id.into() })
+}

@@ -1,0 +1,101 @@
+//! Webhooks: the leader compares the mesh with the recorded conditions, queues an event for each new one through the log,
+//! and delivers the queue to each endpoint in order.
+//!
+//! Nothing runs unless `central.toml` has a webhook. The replicated part is [`central_core::events`].
+
+mod conditions;
+mod config;
+mod delivery;
+mod observer;
+mod request;
+
+pub(crate) use config::read_config;
+pub use config::{WebhookConfig, WebhookFormat, WebhookUrl};
+
+use std::sync::Arc;
+
+use base::Name;
+use central_core::events::{EventContent, QueuedEvent, WebhookState};
+use runtime::AbortOnDrop;
+use telemetry::metrics::EventMetrics;
+
+use crate::api;
+use crate::status::StatusCollector;
+
+/// The number of events that the admin API lists.
+const LISTED_EVENTS: u64 = 50;
+
+/// The webhooks of this node's configuration.
+#[derive(Debug)]
+pub(crate) struct Webhooks {
+    mesh: StatusCollector,
+    endpoints: Vec<WebhookConfig>,
+    metrics: EventMetrics,
+}
+
+impl Webhooks {
+    pub(crate) fn new(
+        mesh: &StatusCollector,
+        endpoints: &[WebhookConfig],
+        metrics: EventMetrics,
+    ) -> Arc<Self> {
+        Arc::new(Self { mesh: mesh.clone(), endpoints: endpoints.to_vec(), metrics })
+    }
+
+    /// Starts the observer, and one delivery task for each endpoint, so that a slow one delays no other.
+    pub(crate) fn tasks(self: &Arc<Self>) -> Vec<AbortOnDrop<()>> {
+        let host = &self.mesh.host;
+        let deliver =
+            |endpoint: &WebhookConfig| host.spawn("webhook", Arc::clone(self).deliver(endpoint.clone()));
+        let mut tasks: Vec<_> =
+            self.endpoints.iter().map(|endpoint| deliver(endpoint).abort_on_drop()).collect();
+        if !tasks.is_empty() {
+            tasks.push(host.spawn("webhook-observer", Arc::clone(self).observe()).abort_on_drop());
+        }
+        tasks
+    }
+
+    /// The state of delivery, and the last events.
+    pub(crate) fn status(&self) -> api::WebhooksResponse {
+        let state = self.mesh.consensus.read(|state| state.events().webhooks.clone());
+        let row = |endpoint: &WebhookConfig| {
+            let progress = state.endpoints.get(&endpoint.name);
+            api::WebhookRow {
+                name: endpoint.name.clone(),
+                events: endpoint.events.iter().map(|kind| (*kind).to_owned()).collect(),
+                pending: progress.map(|progress| pending(&state, endpoint, progress.next).count() as u64),
+                lost: progress.map_or(0, |progress| progress.lost),
+                failure: progress.and_then(|progress| progress.failure.clone()),
+            }
+        };
+        let event_row = |event: &QueuedEvent| api::WebhookEventRow {
+            id: event.id(),
+            kind: event.content.kind.clone(),
+            at: event.at,
+            text: event.content.text.clone(),
+        };
+        let mut events: Vec<_> =
+            state.events_from(state.next_number().saturating_sub(LISTED_EVENTS)).map(event_row).collect();
+        events.reverse();
+        api::WebhooksResponse { webhooks: self.endpoints.iter().map(row).collect(), events }
+    }
+
+    /// Sends an event of the type `test` from this node, once and past the queue. `None` if there is no such webhook.
+    pub(crate) async fn send_test(&self, name: &Name) -> Option<api::WebhookTestResponse> {
+        let endpoint = self.endpoints.iter().find(|endpoint| endpoint.name == *name)?;
+        let text = format!("This is a test of webhook {name}.");
+        let content = EventContent { kind: "test".to_owned(), text, data: "{}".to_owned() };
+        let event = QueuedEvent { number: self.mesh.host.random_u64(), at: self.mesh.host.wall(), content };
+        let failure = self.send(endpoint, &event).await.err().map(|error| error.to_string());
+        Some(api::WebhookTestResponse { id: event.id(), failure })
+    }
+}
+
+/// The events from `number` on that an endpoint receives.
+fn pending<'a>(
+    state: &'a WebhookState,
+    endpoint: &'a WebhookConfig,
+    number: u64,
+) -> impl Iterator<Item = &'a QueuedEvent> {
+    state.events_from(number).filter(|event| endpoint.events.iter().any(|kind| *kind == event.content.kind))
+}

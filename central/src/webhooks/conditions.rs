@@ -1,0 +1,320 @@
+//! Decides which conditions have begun or ended, and describes their events. It reads no clock and does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use base::{Amount, Mono, NanoUsd, RegionName, SharedMap, Unit, WallMs, WindowId};
+use central_core::events::{Condition, ConditionChange, EventContent, Occurrence};
+use central_core::regions::LatchCause;
+use central_core::rollouts::{RolloutPhase, RolloutRecords};
+use serde_json::{Value, json};
+use wire::catalog::{Budget, Window};
+use wire::regions::Latch;
+
+const BUDGET_THRESHOLD: &str = "budget.threshold";
+const REGION_LOST: &str = "region.lost";
+const REGION_RECOVERED: &str = "region.recovered";
+const LATCH_SET: &str = "latch.set";
+const KEY_SUSPENDED: &str = "key.suspended";
+const ROLLOUT_ABORTED: &str = "rollout.aborted";
+
+/// The types of events that a webhook can receive.
+pub(super) const EVENT_TYPES: [&str; 6] =
+    [BUDGET_THRESHOLD, REGION_LOST, REGION_RECOVERED, LATCH_SET, KEY_SUSPENDED, ROLLOUT_ABORTED];
+
+/// The shares of its limit at which every budget has an event, in thousandths. A strict budget rejects requests before
+/// it reaches its whole limit.
+const DEFAULT_THRESHOLDS: [u16; 3] = [800, 950, 1_000];
+/// How long all edges of a region must be detached. Edges take a few seconds to move to another central node.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long no node must report a key as suspended before another suspension is an event. Nodes forget suspensions when
+/// they restart.
+const KEY_QUIET_TIME: Duration = Duration::from_secs(600);
+/// An older abort, from before webhooks were configured, is no event.
+const MAX_ABORT_AGE: Duration = Duration::from_secs(24 * 3_600);
+
+/// The state of a region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RegionHealth {
+    Up,
+    /// None of its edges is attached to central.
+    Detached,
+    /// The traffic plan treats it as down.
+    Down,
+}
+
+/// The leader's timers. A new leader starts them again.
+#[derive(Debug, Default)]
+pub(super) struct Timers {
+    detached_since: BTreeMap<RegionName, Mono>,
+    unsuspended_since: BTreeMap<Condition, Mono>,
+}
+
+/// One comparison of the mesh with the recorded conditions.
+pub(super) struct Comparison<'a> {
+    recorded: &'a SharedMap<Condition, Occurrence>,
+    /// The conditions that were decided. The other recorded ones have ended.
+    decided: BTreeSet<Condition>,
+    changes: Vec<ConditionChange>,
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) const fn new(recorded: &'a SharedMap<Condition, Occurrence>) -> Self {
+        Self { recorded, decided: BTreeSet::new(), changes: Vec::new() }
+    }
+
+    /// A new occurrence, or a higher level of the same, gets the event that `describe` returns.
+    fn holds(
+        &mut self,
+        condition: Condition,
+        now: Occurrence,
+        describe: impl FnOnce() -> Option<EventContent>,
+    ) {
+        let before = self.recorded.get(&condition);
+        if before != Some(&now) {
+            let is_new = before.is_none_or(|before| before.id != now.id || before.level < now.level);
+            let event = if is_new { describe() } else { None };
+            self.changes.push(ConditionChange { condition: condition.clone(), occurrence: Some(now), event });
+        }
+        self.decided.insert(condition);
+    }
+
+    pub(super) fn regions(
+        &mut self,
+        health: &BTreeMap<RegionName, RegionHealth>,
+        timers: &mut Timers,
+        now: Mono,
+    ) {
+        timers.detached_since.retain(|region, _since| health.get(region) == Some(&RegionHealth::Detached));
+        for (region, state) in health {
+            let condition = Condition::RegionLost(region.clone());
+            let (cause, why) = match state {
+                RegionHealth::Down => ("down", "its model servers do not report, and traffic has moved away"),
+                RegionHealth::Detached => {
+                    let since = *timers.detached_since.entry(region.clone()).or_insert(now);
+                    if now.since(since) < DETACHED_TIMEOUT {
+                        self.decided.insert(condition);
+                        continue;
+                    }
+                    ("detached", "none of its edges reaches central")
+                }
+                RegionHealth::Up => {
+                    if self.recorded.contains_key(&condition) {
+                        let text = format!("Region {region} has recovered.");
+                        let event = Some(event(REGION_RECOVERED, text, &json!({"region": region})));
+                        self.changes.push(ConditionChange {
+                            condition: condition.clone(),
+                            occurrence: None,
+                            event,
+                        });
+                    }
+                    self.decided.insert(condition);
+                    continue;
+                }
+            };
+            self.holds(condition, Occurrence::default(), || {
+                let text = format!("Region {region} is lost: {why}. See `portolan status`.");
+                Some(event(REGION_LOST, text, &json!({"region": region, "cause": cause})))
+            });
+        }
+    }
+
+    pub(super) fn latches(&mut self, latches: &BTreeMap<Latch, (LatchCause, WallMs)>) {
+        for (latch, (cause, at)) in latches {
+            self.holds(
+                Condition::Latched(latch.clone()),
+                Occurrence { id: at.as_millis(), level: 0 },
+                || {
+                    let (Latch { site, model, replica }, cause) = (latch, cause.as_str());
+                    let text = format!(
+                        "Latched ({cause}): {latch} is out of service until `portolan return {site}`."
+                    );
+                    let data =
+                        json!({"site": site.to_string(), "model": model, "replica": replica, "cause": cause});
+                    Some(event(LATCH_SET, text, &data))
+                },
+            );
+        }
+    }
+
+    pub(super) fn rollouts(&mut self, rollouts: &RolloutRecords, now: WallMs) {
+        for (name, record) in rollouts.iter().filter(|(_name, record)| record.phase == RolloutPhase::Aborted)
+        {
+            let occurrence = Occurrence { id: record.since.as_millis(), level: 0 };
+            self.holds(Condition::RolloutAborted(name.clone()), occurrence, || {
+                let (baseline, canary, by, note) =
+                    (&record.spec.baseline, &record.spec.canary, &record.by, &record.note);
+                let text = format!(
+                    "Rollout {name} of {canary} was aborted, and {baseline} serves again. {by}: {note}"
+                );
+                let data =
+                    json!({"rollout": name, "baseline": baseline, "canary": canary, "by": by, "note": note});
+                (now.since(record.since) < MAX_ABORT_AGE).then(|| event(ROLLOUT_ABORTED, text, &data))
+            });
+        }
+    }
+
+    /// `suspended` has only [`Condition::KeySuspended`].
+    pub(super) fn keys(&mut self, suspended: &BTreeSet<Condition>, timers: &mut Timers, now: Mono) {
+        let recorded = self.recorded;
+        timers.unsuspended_since.retain(|key, _since| recorded.contains_key(key) && !suspended.contains(key));
+        let is_unsuspended =
+            |key: &&Condition| matches!(key, Condition::KeySuspended { .. }) && !suspended.contains(*key);
+        for key in recorded.keys().filter(is_unsuspended) {
+            if now.since(*timers.unsuspended_since.entry(key.clone()).or_insert(now)) < KEY_QUIET_TIME {
+                self.decided.insert(key.clone());
+            }
+        }
+        for condition in suspended {
+            let Condition::KeySuspended { provider, key, model } = condition else { continue };
+            self.holds(condition.clone(), Occurrence::default(), || {
+                let scope = model.as_ref().map(|model| format!(" for {model}")).unwrap_or_default();
+                let text = format!(
+                    "Key {key} of provider {provider} is suspended{scope}: the provider rejected it."
+                );
+                Some(event(KEY_SUSPENDED, text, &json!({"provider": provider, "key": key, "model": model})))
+            });
+        }
+    }
+
+    /// `spent` is that of the budget's open `window`. Rolling and per-user budgets have no single such amount.
+    pub(super) fn budget(&mut self, budget: &Budget, window: WindowId, spent: Amount) {
+        let limit = budget.limit;
+        if limit == Amount::ZERO || budget.is_per_user() || matches!(budget.window, Window::Rolling { .. }) {
+            return;
+        }
+        let thresholds =
+            budget.thresholds.iter().map(|threshold| threshold.at_per_mille).chain(DEFAULT_THRESHOLDS);
+        let is_reached =
+            |level: &u16| u128::from(spent.0) * 1_000 >= u128::from(limit.0) * u128::from(*level);
+        let Some(level) = thresholds.filter(is_reached).max() else { return };
+        self.holds(Condition::BudgetThreshold(budget.id), Occurrence { id: window.0, level }, || {
+            let amount = |amount: Amount| match budget.unit {
+                Unit::NanoUsd => NanoUsd(amount.0).to_string(),
+                unit => format!("{} {}", amount.0, unit.as_str().replace('_', " ")),
+            };
+            let (name, percent) = (&budget.name, f64::from(level) / 10.0);
+            let text = format!(
+                "Budget {name} has reached {percent} %: {} of {} spent.",
+                amount(spent),
+                amount(limit)
+            );
+            let data = json!({
+                "budget": name, "scope": crate::status::scope(&budget.scope), "percent": percent,
+                "unit": budget.unit.as_str(), "spent": spent.0, "limit": limit.0,
+                "window_start": window.0, "window_end": budget.window_end(window),
+            });
+            Some(event(BUDGET_THRESHOLD, text, &data))
+        });
+    }
+
+    /// All changes, in the order in which they were found. Conditions that ended without an event come last.
+    pub(super) fn finish(self) -> Vec<ConditionChange> {
+        let Self { recorded, decided, mut changes } = self;
+        let ended = recorded.keys().filter(|condition| !decided.contains(*condition)).cloned();
+        changes.extend(ended.map(|condition| ConditionChange { condition, occurrence: None, event: None }));
+        changes
+    }
+}
+
+fn event(kind: &str, text: String, data: &Value) -> EventContent {
+    EventContent { kind: kind.to_owned(), text, data: data.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{KeyHash, Name};
+    use central_core::yaml::{self, SourceFile};
+    use wire::catalog::{Catalog, CatalogObject};
+
+    use super::*;
+
+    /// The recorded conditions, as the log would keep them.
+    #[derive(Default)]
+    struct Recorded(SharedMap<Condition, Occurrence>);
+
+    impl Recorded {
+        /// Applies one comparison, and returns the texts of its events.
+        fn compare(&mut self, look: impl FnOnce(&mut Comparison<'_>)) -> Vec<String> {
+            let mut comparison = Comparison::new(&self.0);
+            look(&mut comparison);
+            let (changes, mut texts) = (comparison.finish(), Vec::new());
+            for change in changes {
+                match change.occurrence {
+                    Some(occurrence) => self.0.insert(change.condition, occurrence),
+                    None => self.0.remove(&change.condition),
+                };
+                texts.extend(change.event.map(|event| event.text));
+            }
+            texts
+        }
+    }
+
+    fn at(seconds: u64) -> Mono {
+        Mono::ZERO + Duration::from_secs(seconds)
+    }
+
+    fn budget(fields: &str) -> Budget {
+        let text = format!(
+            "tenants: [{{name: acme}}]\nbudgets: [{{name: b, tenant: acme, unit: tokens, {fields}}}]"
+        );
+        let file = SourceFile { name: "f".to_owned(), text };
+        let parsed = yaml::read(&[file], &Catalog::default(), &BTreeSet::<KeyHash>::new(), &|_secret| {
+            KeyHash([0; 32])
+        });
+        let found = parsed.unwrap().objects.into_iter().find_map(|object| match object {
+            CatalogObject::Budget(budget) => Some(budget),
+            _other => None,
+        });
+        found.unwrap()
+    }
+
+    #[test]
+    fn a_threshold_is_one_event_in_each_window_and_again_after_a_higher_limit() {
+        let (mut recorded, small) = (Recorded::default(), budget("window: day, limit: 100"));
+        let large = Budget { limit: Amount(200), ..small.clone() };
+        let mut spend = |budget: &Budget, window, spent| {
+            recorded.compare(|comparison| comparison.budget(budget, WindowId(window), Amount(spent))).concat()
+        };
+        assert_eq!(spend(&small, 0, 79), "");
+        assert_eq!(spend(&small, 0, 80), "Budget b has reached 80 %: 80 tokens of 100 tokens spent.");
+        assert_eq!(spend(&small, 0, 94), "");
+        assert!(spend(&small, 0, 170).contains("reached 100 %"));
+        assert_eq!(spend(&large, 0, 170), "");
+        assert!(spend(&large, 0, 190).contains("reached 95 %"));
+        assert!(spend(&large, 86_400_000, 160).contains("reached 80 %"));
+        assert_eq!(spend(&Budget { limit: Amount::ZERO, ..small }, 0, 1), "");
+    }
+
+    #[test]
+    fn a_new_leader_neither_repeats_nor_ends_a_lost_region() {
+        let mut recorded = Recorded::default();
+        let mut look = |timers: &mut Timers, seconds, state| {
+            let health = BTreeMap::from([("eu".parse::<RegionName>().unwrap(), state)]);
+            recorded.compare(|comparison| comparison.regions(&health, timers, at(seconds))).concat()
+        };
+        let (first, second) = (&mut Timers::default(), &mut Timers::default());
+        assert_eq!(look(first, 0, RegionHealth::Detached), "");
+        assert_eq!(look(first, 14, RegionHealth::Up), "");
+        assert_eq!(look(first, 15, RegionHealth::Detached), "");
+        assert!(look(first, 30, RegionHealth::Detached).starts_with("Region eu is lost: none of its edges"));
+        assert_eq!(look(second, 31, RegionHealth::Detached), "");
+        assert_eq!(look(second, 32, RegionHealth::Down), "");
+        assert_eq!(look(second, 33, RegionHealth::Up), "Region eu has recovered.");
+        assert!(look(second, 34, RegionHealth::Down).starts_with("Region eu is lost"));
+    }
+
+    #[test]
+    fn a_key_is_reported_again_only_after_a_quiet_time() {
+        let name = |text: &str| text.parse::<Name>().unwrap();
+        let key = Condition::KeySuspended { provider: name("p"), key: name("k"), model: None };
+        let (mut recorded, mut timers) = (Recorded::default(), Timers::default());
+        let mut events = |seconds, is_suspended: bool| {
+            let suspended: BTreeSet<_> = is_suspended.then(|| key.clone()).into_iter().collect();
+            recorded.compare(|comparison| comparison.keys(&suspended, &mut timers, at(seconds))).len()
+        };
+        let steps =
+            [(0, true), (1, false), (500, true), (501, false), (1_000, false), (1_101, false), (1_102, true)];
+        assert_eq!(steps.map(|(seconds, is_suspended)| events(seconds, is_suspended)), [1, 0, 0, 0, 0, 0, 1]);
+    }
+}

@@ -1,0 +1,154 @@
+//! The tables `[[webhooks]]` of `central.toml`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use base::Name;
+use egress::Origin;
+use http::Uri;
+use settings::{FieldReader, SettingValue, path, text, word};
+use wire::catalog::network::ProxyChoice;
+
+use super::conditions::EVENT_TYPES;
+
+const MAX_WEBHOOKS: usize = 16;
+
+/// One receiver of events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebhookConfig {
+    /// Identifies the webhook's progress in the replicated state.
+    pub name: Name,
+    /// Present unless `url_file` is.
+    pub url: Option<WebhookUrl>,
+    /// A file with the URL, read for each delivery.
+    pub url_file: Option<PathBuf>,
+    /// A file with the signing secrets, read for each delivery.
+    pub secret_file: Option<PathBuf>,
+    /// The form of the body.
+    pub format: WebhookFormat,
+    /// The types of events that it receives.
+    pub events: Vec<&'static str>,
+}
+
+/// The form of a request's body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WebhookFormat {
+    /// The whole event.
+    Json,
+    /// Only the text, as a message for Slack's incoming webhooks.
+    Slack,
+}
+
+/// A webhook's URL. Its path may be a secret, so it appears in no log and no error.
+#[derive(Clone, PartialEq, Eq)]
+pub struct WebhookUrl {
+    pub(super) origin: Origin,
+    /// The path and the query.
+    pub(super) target: Uri,
+}
+
+impl fmt::Debug for WebhookUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "WebhookUrl({})", self.origin.host())
+    }
+}
+
+impl FromStr for WebhookUrl {
+    type Err = &'static str;
+
+    fn from_str(url: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let uri: Uri = url.parse().ok()?;
+            let scheme = uri.scheme_str().filter(|scheme| ["http", "https"].contains(scheme))?;
+            let origin: Origin = format!("{scheme}://{}", uri.authority()?).parse().ok()?;
+            let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+            let target = format!("{}{query}", uri.path()).parse().ok()?;
+            Some(Self { origin: origin.with_proxy(ProxyChoice::Environment), target })
+        };
+        parse().ok_or("is not a URL that begins with https:// or http:// and has no user name or password")
+    }
+}
+
+/// Reads the list `webhooks`.
+pub(crate) fn read_config(fields: &mut FieldReader<'_, '_>) -> Option<Vec<WebhookConfig>> {
+    let webhooks = fields.mappings("webhooks", webhook)?;
+    if webhooks.len() > MAX_WEBHOOKS {
+        fields.invalid("webhooks", format!("must have at most {MAX_WEBHOOKS} entries"));
+    }
+    let mut names = BTreeSet::new();
+    for (at, webhook) in webhooks.iter().enumerate() {
+        if !names.insert(webhook.name.clone()) {
+            fields.invalid(&format!("webhooks[{at}].name"), "is already used by another webhook");
+        }
+    }
+    Some(webhooks)
+}
+
+fn webhook(fields: &mut FieldReader<'_, '_>) -> Option<WebhookConfig> {
+    let name: Option<Name> = fields.required("name", word);
+    let url = fields.optional("url", |value| text(value)?.parse::<WebhookUrl>().map_err(str::to_owned));
+    let url_file = fields.optional("url_file", path);
+    let secret_file = fields.optional("secret_file", path);
+    let format = fields.or("format", body_format, WebhookFormat::Json);
+    let events = fields.list("events", event_type);
+    match (&url, &url_file) {
+        (Some(None), Some(None)) => fields.missing("url", "is required, unless `url_file` is set"),
+        (Some(Some(_)), Some(Some(_))) => fields.invalid("url_file", "cannot be set together with `url`"),
+        _one_or_invalid => {}
+    }
+    if format == Some(WebhookFormat::Json) && secret_file == Some(None) {
+        let message = "is required unless `format` is \"slack\"; create one with `echo whsec_$(openssl rand -base64 32)`";
+        fields.missing("secret_file", message);
+    }
+    let events = events?.unwrap_or_else(|| EVENT_TYPES.to_vec());
+    if events.is_empty() {
+        fields.invalid("events", "must not be empty; leave it out to receive all events");
+    }
+    Some(WebhookConfig {
+        name: name?,
+        url: url?,
+        url_file: url_file?,
+        secret_file: secret_file?,
+        format: format?,
+        events,
+    })
+}
+
+fn body_format(value: &SettingValue) -> Result<WebhookFormat, String> {
+    match text(value)?.as_str() {
+        "json" => Ok(WebhookFormat::Json),
+        "slack" => Ok(WebhookFormat::Slack),
+        _other => Err("must be \"json\" or \"slack\"".to_owned()),
+    }
+}
+
+fn event_type(value: &SettingValue) -> Result<&'static str, String> {
+    let name = text(value)?;
+    let known = EVENT_TYPES.into_iter().find(|known| *known == name);
+    known.ok_or_else(|| format!("is not a type of event; expected one of {}", EVENT_TYPES.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_keeps_its_path_and_query_and_does_not_show_them() {
+        for (given, target) in
+            [("https://h.example/a/b/?sig=secret", "/a/b/?sig=secret"), ("http://h.example:81", "/")]
+        {
+            let url: WebhookUrl = given.parse().unwrap();
+            assert_eq!(
+                (url.target.to_string(), format!("{url:?}")),
+                (target.to_owned(), "WebhookUrl(h.example)".to_owned())
+            );
+        }
+        for wrong in
+            ["", "h.example/a", "grpc://h.example", "https://me:secret@h.example/", "https://h.example/a b"]
+        {
+            assert!(wrong.parse::<WebhookUrl>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Builds, signs and sends the request for one event. Signatures follow the Standard Webhooks specification.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use central_core::events::QueuedEvent;
+use data_encoding::BASE64;
+use egress::FetchError;
+use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{Request, StatusCode};
+use ring::hmac;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::{WebhookConfig, WebhookFormat, WebhookUrl, Webhooks};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum size of a response, in bytes. Its body is not used.
+const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+/// The size of a decoded secret, in bytes.
+const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
+/// Maximum number of secrets in a file. Two are enough for a rotation.
+const MAX_SECRETS: usize = 4;
+
+/// A delivery failed. The message contains neither the URL's path nor a secret.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SendError {
+    #[error("{0}")]
+    Configuration(String),
+    #[error(transparent)]
+    Fetch(FetchError),
+    #[error("no response within {} s", REQUEST_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("the receiver responded with {status}")]
+    Refused { status: StatusCode, retry_after: Option<Duration> },
+}
+
+impl Webhooks {
+    /// Makes one attempt. Only a status of 2xx is a success; redirects are not followed.
+    pub(super) async fn send(&self, endpoint: &WebhookConfig, event: &QueuedEvent) -> Result<(), SendError> {
+        let (host, url) = (&self.mesh.host, self.url(endpoint).await?);
+        let mesh = self.mesh.links.endpoint().identity().mesh.to_string();
+        let (id, body) = (event.id(), body(endpoint.format, &mesh, event).to_string());
+        let timestamp = host.wall().as_millis() / 1_000;
+        let mut request = Request::post(url.target)
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, concat!("portolan/", env!("CARGO_PKG_VERSION")))
+            .header("webhook-id", &id)
+            .header("webhook-timestamp", timestamp);
+        if let Some(file) = &endpoint.secret_file {
+            let signed = signatures(&self.read(file).await?, &format!("{id}.{timestamp}.{body}"));
+            request = request.header("webhook-signature", signed.map_err(|why| file_error(file, why))?);
+        }
+        let request =
+            request.body(Bytes::from(body)).map_err(|error| SendError::Configuration(error.to_string()))?;
+        let fetching = Box::pin(self.mesh.relay.egress().fetch(&url.origin, request, MAX_RESPONSE_BYTES));
+        let response = match host.timeout(REQUEST_TIMEOUT, fetching).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(FetchError::InvalidPath(_secret))) => {
+                return Err(SendError::Configuration("the URL's path is not valid".to_owned()));
+            }
+            Ok(Err(error)) => return Err(SendError::Fetch(error)),
+            Err(runtime::Elapsed) => return Err(SendError::Timeout),
+        };
+        if response.status().is_success() {
+            return Ok(());
+        }
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let retry_after = retry_after.and_then(|value| upstream::retry_after(value, host.wall()));
+        Err(SendError::Refused { status: response.status(), retry_after })
+    }
+
+    async fn url(&self, endpoint: &WebhookConfig) -> Result<WebhookUrl, SendError> {
+        match (&endpoint.url, &endpoint.url_file) {
+            (Some(url), _) => Ok(url.clone()),
+            (None, Some(file)) => self.read(file).await?.trim().parse().map_err(|why| file_error(file, why)),
+            (None, None) => Err(SendError::Configuration("the webhook has no URL".to_owned())),
+        }
+    }
+
+    async fn read(&self, file: &Path) -> Result<String, SendError> {
+        let read =
+            runtime::read_text(&self.mesh.host, file).await.map_err(|error| file_error(file, error))?;
+        Ok(String::from_utf8_lossy(&read).into_owned())
+    }
+}
+
+fn file_error(file: &Path, why: impl std::fmt::Display) -> SendError {
+    SendError::Configuration(format!("{}: {why}", file.display()))
+}
+
+fn body(format: WebhookFormat, mesh: &str, event: &QueuedEvent) -> Value {
+    let content = &event.content;
+    if format == WebhookFormat::Slack {
+        // Slack reads these three characters as markup, such as `<!channel>`.
+        let text = content.text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+        return json!({"text": format!("[{mesh}] {text}"), "mrkdwn": false});
+    }
+    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(event.at.as_millis()) * 1_000_000).ok();
+    json!({
+        "id": event.id(),
+        "type": content.kind,
+        "timestamp": at.and_then(|at| at.format(&Rfc3339).ok()),
+        "mesh": mesh,
+        "text": content.text,
+        "data": serde_json::from_str::<Value>(&content.data).unwrap_or_default(),
+    })
+}
+
+/// The header `webhook-signature`: one signature for each secret in `secrets`, which has one on each line.
+fn signatures(secrets: &str, content: &str) -> Result<String, &'static str> {
+    let sign = |secret: &str| {
+        let key = BASE64.decode(secret.strip_prefix("whsec_")?.as_bytes()).ok();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key.filter(|key| SECRET_BYTES.contains(&key.len()))?);
+        Some(format!("v1,{}", BASE64.encode(hmac::sign(&key, content.as_bytes()).as_ref())))
+    };
+    let all: Option<Vec<String>> = secrets.split_whitespace().take(MAX_SECRETS + 1).map(sign).collect();
+    let all = all.filter(|all| (1..=MAX_SECRETS).contains(&all.len()));
+    all.map(|all| all.join(" ")).ok_or("must have 1 to 4 lines, each `whsec_` and 24 to 64 bytes in Base64")
+}
+
+#[cfg(test)]
+mod tests {
+    use base::WallMs;
+    use central_core::events::EventContent;
+
+    use super::*;
+
+    /// The example that the libraries of Standard Webhooks are tested with.
+    const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+    const CONTENT: &str = "msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{\"test\": 2432232314}";
+    const SIGNATURE: &str = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
+
+    #[test]
+    fn each_secret_gives_the_standard_signature() {
+        assert_eq!(signatures(&format!("{SECRET}\n"), CONTENT).as_deref(), Ok(SIGNATURE));
+        let both = signatures(&format!("whsec_{}\r\n{SECRET}", "A".repeat(32)), CONTENT).unwrap();
+        assert!(both.starts_with("v1,") && both.ends_with(&format!(" {SIGNATURE}")), "{both}");
+        for wrong in ["", "whsec_AAAA", &SECRET[6..], "whsec_!", &[SECRET; 5].join("\n")] {
+            assert!(signatures(wrong, CONTENT).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_note_is_no_markup_in_slack_and_unchanged_in_json() {
+        let content =
+            EventContent { kind: "test".into(), text: "<!channel> & co".into(), data: "{\"a\":1}".into() };
+        let event = QueuedEvent { number: 3, at: WallMs::from_millis(1_700_000_000_500), content };
+        let slack = json!({"text": "[prod] &lt;!channel&gt; &amp; co", "mrkdwn": false});
+        assert_eq!(body(WebhookFormat::Slack, "prod", &event), slack);
+        let expected = json!({
+            "id": "evt_1700000000500_3", "type": "test", "timestamp": "2023-11-14T22:13:20.5Z", "mesh": "prod",
+            "text": "<!channel> & co", "data": {"a": 1},
+        });
+        assert_eq!(body(WebhookFormat::Json, "prod", &event), expected);
+    }
+}

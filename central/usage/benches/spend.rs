@@ -1,0 +1,86 @@
+//! Measures spend reports over a million receipts of 100,000 keys, spread evenly over 30 days. Nearly every receipt has
+//! an hourly total of its own, which is the slowest case.
+
+#![expect(clippy::unwrap_used, reason = "a benchmark panics if its setup fails")]
+
+use std::sync::Arc;
+
+use base::{NanoUsd, RequestId, Revision, Tokens, WallMs};
+use criterion::{Criterion, criterion_group, criterion_main};
+use usage_store::{
+    Dimension, EntryReceipts, HOUR_MS, RevisionRange, SpendQuery, StoreLocation, UsageFilter, UsageReader,
+    UsageStore,
+};
+use wire::catalog::Operation;
+use wire::ledger::{Outcome, Receipt, ReceiptKind, Usage};
+
+const RECEIPTS: u64 = 1_000_000;
+const PER_ENTRY: u64 = 10_000;
+const KEYS: u64 = 100_000;
+const FIRST_HOUR: u64 = 480_000;
+const HOURS: u64 = 30 * 24;
+
+fn receipt(n: u64) -> Receipt {
+    let key = (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20) % KEYS;
+    Receipt {
+        request: RequestId(n.into()),
+        kind: ReceiptKind::Call,
+        at: WallMs::from_millis(FIRST_HOUR * HOUR_MS + n * HOURS * HOUR_MS / RECEIPTS),
+        tenant: format!("tenant-{}", key % 100).parse().unwrap(),
+        app: "app".parse().unwrap(),
+        key: format!("key-{key}").parse().unwrap(),
+        scenario: None,
+        user: None,
+        model: Some(format!("model-{}", key % 7).parse().unwrap()),
+        operation: Some(Operation::Chat),
+        region: "eu".parse().unwrap(),
+        served_by: None,
+        provider: None,
+        provider_key: None,
+        attempts: 1,
+        usage: Usage::of_text(Tokens(1_234), Tokens(321)),
+        estimated: false,
+        requested_model: base::Since(None),
+        routing: base::Since::default(),
+        price_from: None,
+        cost: NanoUsd(n % 9_000 * 1_000),
+        outcome: Outcome::Complete,
+        code: None,
+        charges: Vec::new(),
+    }
+}
+
+fn spend(criterion: &mut Criterion) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("usage.db");
+    let mut store = UsageStore::open(&StoreLocation::File(path.clone())).unwrap();
+    for entry in 0..RECEIPTS / PER_ENTRY {
+        let numbers = entry * PER_ENTRY..(entry + 1) * PER_ENTRY;
+        let receipts = Arc::new(numbers.map(|n| ("edge".parse().unwrap(), receipt(n))).collect());
+        let batch = EntryReceipts { revision: Revision(entry + 1), taken: WallMs::default(), receipts };
+        store.append(RevisionRange::new(Revision(entry), batch.revision), &[batch]).unwrap();
+    }
+    let all = UsageFilter::default();
+    let tenant =
+        UsageFilter { tenants: Some(["tenant-7".parse().unwrap()].into()), ..UsageFilter::default() };
+    let mut group = criterion.benchmark_group("spend");
+    group.sample_size(10);
+    for (name, by, days, filter) in [
+        ("7 days by model", Dimension::Model, 7, &all),
+        ("30 days by model", Dimension::Model, 30, &all),
+        ("30 days by key", Dimension::Key, 30, &all),
+        ("30 days of one tenant by key", Dimension::Key, 30, &tenant),
+    ] {
+        let hours = FIRST_HOUR + HOURS - days * 24..FIRST_HOUR + HOURS;
+        let query =
+            SpendQuery { by, hours, step: Dimension::Day, filter: filter.clone(), ranks: 0..50, charted: 10 };
+        // A node opens a connection for each query.
+        group.bench_function(name, |bencher| {
+            bencher.iter(|| UsageReader::open(&path).unwrap().spend(&query).unwrap());
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, spend);
+criterion_main!(benches);

@@ -1,0 +1,66 @@
+//! Options of `portolan export-receipts`, `portolan currency` and `portolan webhooks`.
+
+use std::path::PathBuf;
+
+use base::{Name, TenantName};
+use clap::{Args, Subcommand};
+
+use super::ReportArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum EventsCommand {
+    /// Print receipts as JSON lines in the order of their arrival, resuming from a saved cursor
+    ExportReceipts(ExportReceiptsArgs),
+    /// Show or set the currency in which spend is displayed
+    Currency {
+        #[command(subcommand)]
+        command: CurrencyCommand,
+    },
+    /// List and test webhooks
+    Webhooks {
+        #[command(subcommand)]
+        command: WebhooksCommand,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportReceiptsArgs {
+    /// Continue at the cursor in this file, and update it after each page; created if missing
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cursor_file: Option<PathBuf>,
+    /// Only the receipts of this tenant
+    #[arg(long)]
+    pub(crate) tenant: Option<TenantName>,
+    #[command(flatten)]
+    pub(crate) report: ReportArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CurrencyCommand {
+    /// Show the display currency and its rate
+    Show(ReportArgs),
+    /// Show spend in another currency; prices, budgets and the ledger stay in dollars
+    Set {
+        /// ISO 4217 code, such as EUR
+        code: String,
+        /// Units of the currency for one dollar, such as 0.92
+        per_usd: String,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+    /// Show spend in dollars again
+    Clear(ReportArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum WebhooksCommand {
+    /// List the webhooks with their state of delivery, and the last events
+    List(ReportArgs),
+    /// Send a test event; exits with 6 if the receiver does not accept it
+    Test {
+        /// Name of the webhook in central.toml
+        name: Name,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+}
