@@ -83,6 +83,8 @@ export default function Requests() {
     document.addEventListener("paste", openPasted);
     return () => document.removeEventListener("paste", openPasted);
   }, []);
+  const times = isFixed ? ["--since", new Date(range.from).toISOString(), "--until", new Date(range.to).toISOString()] : ["--since", range.name];
+  const line = command("portolan", "requests", "search", ...times, ...(q ? ["--", ...q.split(/\s+/)] : []));
   const toggleLive = () => setQuery({ live: live ? undefined : 1, from: undefined, to: undefined });
   const actions = html`<${Button} icon="refresh" label="Search again" onClick=${found.reload} />
     <${Button} icon=${live ? "pause" : "play"} kind=${live ? "primary" : undefined} aria-pressed=${live} onClick=${toggleLive}>Live tail<//>`;
@@ -97,7 +99,7 @@ export default function Requests() {
     ${found.data && html`<${Gaps} result=${found.data} />`}
     ${!!found.rows?.length && html`<${Histogram} result=${found.data} />`}
     <${RequestTable} source=${found} selected=${id} compact=${!!id} empty=${empty} rowHref=${(/** @type {Api.RequestRow} */ row) => href(["requests", row.request], query)} />
-    ${!!found.rows?.length && html`<div><${CopyCommand} command=${command("portolan", "requests", q || null)} /></div>`}
+    ${!!found.rows?.length && html`<div><${CopyCommand} command=${line} /></div>`}
     ${id && html`<${RequestDrawer} id=${id} onClose=${() => go("requests", query)} />`}
   <//>`;
 }

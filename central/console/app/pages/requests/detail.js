@@ -126,7 +126,7 @@ function Explanation({ response }) {
     <${Details} request=${request} timeline=${timeline} />
     <div class="row">
       ${model && can("change_config") && html`<${Button} small icon="playground" href=${href("playground", { model, key })}>Try this model<//>`}
-      <${CopyCommand} command=${command("portolan", "explain", request.request)} />
+      <${CopyCommand} command=${command("portolan", "requests", "show", request.request)} />
     </div>`;
 }
 
