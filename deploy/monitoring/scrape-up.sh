@@ -7,23 +7,24 @@ if [ "$#" -lt 1 ] || [ ! -f "$1/mesh.json" ]; then
     exit 2
 fi
 jq --arg rules "$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)" --arg alertmanager "${2:-}" '
-    def targets(role; address): [.nodes[] | select(.role == role) | {targets: [address], labels: {region, instance: .name}}];
+    def nodes($role): [.nodes[] | select(.role == $role)];
+    def target($address): {targets: [$address], labels: {region, instance: .name}};
     {
         global: {scrape_interval: "5s", evaluation_interval: "5s"},
         rule_files: ["\($rules)/recording.rules.yml", "\($rules)/alerts.rules.yml"],
         alerting: {alertmanagers: [$alertmanager | select(. != "") | {static_configs: [{targets: [.]}]}]},
         scrape_configs: [
-            {job_name: "portolan-edge", static_configs: targets("edge"; .plain | ltrimstr("http://"))},
+            {job_name: "portolan-edge", static_configs: (nodes("edge") | map(target(.plain | ltrimstr("http://"))))},
             {
                 job_name: "portolan-central",
                 scheme: "https",
                 tls_config: {
-                    ca_file: "\(.credentials)/ca.pem",
-                    cert_file: "\(.credentials)/node.pem",
-                    key_file: "\(.credentials)/node.key",
-                    server_name: "SERVER_NAME"
+                    ca_file: "\(.operator)/ca.pem",
+                    cert_file: "\(.operator)/node.pem",
+                    key_file: "\(.operator)/node.key",
+                    server_name: "node.portolan.internal"
                 },
-                static_configs: targets("central"; .admin)
+                static_configs: ([nodes("central"), .admin] | transpose | map(.[1] as $admin | .[0] | target($admin)))
             }
         ]
     }' "$1/mesh.json"

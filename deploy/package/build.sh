@@ -38,6 +38,7 @@ stage_prefix() {
     install -D -m 644 -t "$prefix/lib/systemd/system" "$repository"/deploy/systemd/*.service
     install -D -m 644 "$repository/deploy/systemd/portolan.sysusers" "$prefix/lib/sysusers.d/portolan.conf"
     install -D -m 644 -t "$prefix/share/portolan" "$repository"/deploy/{config.yaml,systemd/serve.env,schemas/*.json}
+    cp -r "$repository/deploy/monitoring" "$prefix/share/portolan"
     stage_licences "$doc"
     install -m 644 -t "$doc" "$repository"/{README,CHANGELOG,SECURITY}.md
     cp -r --no-preserve=mode "$repository/docs" "$doc"

@@ -14,4 +14,6 @@ spec:
   podMetricsEndpoints:
     - port: metrics
       interval: {{ .Values.podMonitor.interval }}
+      relabelings:
+        - {action: replace, targetLabel: region, replacement: {{ quote .Values.region }}}
 {{- end }}
