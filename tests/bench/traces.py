@@ -103,7 +103,10 @@ async def send(edge: Node, total: int, per_s: float) -> int:
 def counters(edge: Node) -> dict[str, int]:
     """The edge's counters of traces, by the last word of their names."""
     page = request(edge, KEY, "/metrics")[1].decode()
-    return {name: int(value) for name, value in re.findall(r"^portolan_(?:spans|traces)_(\w+)_total (\d+)", page, re.MULTILINE)}
+    return {
+        name: int(value)
+        for name, value in re.findall(r"^portolan_(?:spans|traces)_(\w+)_total (\d+)", page, re.MULTILINE)
+    }
 
 
 def measure(cluster: Cluster, collector: Collector, replica: str, spans_per_s: int, seconds: int) -> None:

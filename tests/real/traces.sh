@@ -98,4 +98,4 @@ check "a collector that refuses does not fail a request" [ "$(ask 4 demo-small f
 check "its spans count as dropped" await is_positive portolan_spans_dropped_total
 check "the log has the status" await grep -rq "status 401" "$data/mesh/logs"
 check "the log lacks the tokens" lacks -e wrong-token -e sesame "$data/mesh/logs"
-exit "$failed"
+[ "$failed" = 0 ]
