@@ -33,6 +33,7 @@ test("a rollback does not undo a change that its plan did not show", async (t) =
   await dialog(ui).getByText("The configuration changed meanwhile").waitFor();
   await dialog(ui).getByText("tenant meanwhile").waitFor();
   assert.equal(await outputCap(), 2);
+  await ui.type(dialog(ui).getByLabel("to confirm"), String(epoch - 1));
   await ui.press(dialog(ui).getByRole("button", { name: "Roll back" }));
   await until(async () => (await outputCap()) === before);
 });

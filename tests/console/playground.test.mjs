@@ -85,7 +85,7 @@ test("columns enter at their own edges, and an answer's code and timeline work",
   await ui.checkAccessibility();
 
   await ui.press(button(ui, "Code").first());
-  const env = { PATH: process.env.PATH, HOME: mesh.home, PORTOLAN_URL: mesh.info.edges[0].http, PORTOLAN_KEY: mesh.info.key };
+  const env = { PATH: process.env.PATH, HOME: mesh.home, PORTOLAN_URL: mesh.info.nodes.find((node) => node.plain).plain, PORTOLAN_KEY: mesh.info.key };
   for (const [language, program, ...flags] of [["curl", "sh", "-c"], ["JavaScript", process.execPath, "--input-type=module", "-e"]]) {
     await ui.press(button(ui, language));
     received.length = 0;

@@ -67,7 +67,10 @@ export function RollbackDialog({ epoch, onClose }) {
     html`${current > epoch && html`<${Notice} tone="warn">This also undoes ${fmt.plural(current - epoch, "later epoch")}.<//>`}
       <${Diff} diff=${undo} empty="No setting differs from that epoch." />`;
   const words = command("portolan", "rollback", to, restoreAccess && "--restore-access");
-  return html`<${FormDialog} wide danger title="Roll back to epoch ${to}" submit="Roll back" needs="change_config" command=${words} onSubmit=${submit} onClose=${onClose}>
+  // Undoing more than the newest epoch, or the whole configuration, needs the epoch's number.
+  const confirmName = to === 0 || (detail.data?.current ?? 0) > epoch ? String(to) : undefined;
+  const dialog = { submit: "Roll back", needs: "change_config", command: words, confirmName };
+  return html`<${FormDialog} wide danger title="Roll back to epoch ${to}" onSubmit=${submit} onClose=${onClose} ...${dialog}>
     <p class="muted">
       A new epoch gets the configuration from before epoch ${epoch}. Minted keys, revocations, credentials and roles stay as they are. Rollouts that began since are aborted.
     </p>

@@ -1,7 +1,7 @@
 // The health and load of each model in each region.
 import { html } from "../../vendor.js";
 import { fmt, useLive } from "../../lib.js";
-import { Age, Icon, Meter, Table } from "../../ui.js";
+import { Age, Icon, Meter, Status, Table } from "../../ui.js";
 import { Health, ModelName } from "./parts.js";
 
 /** @param {{source: Paged<Api.ConfigModel>}} table */
@@ -23,7 +23,7 @@ export function HealthGrid(table) {
   const columns = [
     { title: "Model", cell: (model) => html`<${ModelName} model=${model} />` },
     ...(summary?.regions ?? []).map(regionColumn),
-    { title: "Provider", cell: ({ provider }) => provider && html`<span class="models-name"><${Icon} name="provider" /><span class="clip">${provider}</span></span>` },
+    { title: "Provider", cell: ({ provider }) => html`<${ProviderCell} provider=${provider} attention=${summary?.attention} />` },
     { title: "Requests/s", align: "right", cell: (model) => fmt.rate(rate(model)) },
     { title: "Failed", align: "right", wide: true, cell: (model) => fmt.percent((traffic(model)?.failure_rate ?? NaN) / (rate(model) ?? NaN)) },
     { title: "First byte p50", align: "right", wide: true, cell: (model) => fmt.duration(traffic(model)?.first_byte_p50_ms) },
@@ -33,6 +33,16 @@ export function HealthGrid(table) {
       <span>A cell shows the replicas that are ready, and the share of their capacity in use.</span>
       ${live.at ? html`<${Age} at=${live.at} staleAfter=${5000} />` : (live.error?.message ?? "Waiting for the mesh's figures")}
     </div>`;
+}
+
+/** @param {{provider?: string | number, attention?: Api.AttentionItem[]}} props */
+function ProviderCell({ provider, attention = [] }) {
+  if (!provider) return html`<div class="models-cell none"><span class="sr-only">No provider</span></div>`;
+  const rejected = attention.some(({ kind, subject }) => kind === "key_suspended" && subject === provider);
+  return html`<div class="models-cell ${rejected ? "degraded" : "provider"}">
+    <span class="models-name"><${Icon} name="provider" /><span class="clip">${provider}</span></span>
+    ${rejected && html`<span class="small"><${Status} tone="warn">A key is rejected<//></span>`}
+  </div>`;
 }
 
 /** @param {{model: Api.ConfigModel, supply?: Api.LiveModelRegion}} props */

@@ -13,11 +13,11 @@ const LABELS = {
   openai: "OpenAI", anthropic: "Anthropic", gemini: "Google Gemini", azure: "Azure OpenAI", bedrock: "Amazon Bedrock", vertex: "Vertex AI",
   mistral: "Mistral", deepseek: "DeepSeek", groq: "Groq", openrouter: "OpenRouter", together: "Together AI", fireworks: "Fireworks AI",
   cohere: "Cohere", jina: "Jina AI", moonshot: "Moonshot AI", zhipu: "Zhipu AI", ark: "Volcengine Ark", dashscope: "DashScope",
-  "dashscope-intl": "DashScope International", "vertex-anthropic": "Claude on Vertex AI", "openai-responses": "OpenAI Responses",
+  "dashscope-intl": "DashScope (global)", "vertex-anthropic": "Claude on Vertex AI", "openai-responses": "OpenAI Responses",
   "azure-responses": "Azure Responses", "azure-deployments": "Azure deployments",
 };
 /** @type {Record<string, string>} */
-const SERVERS = { vllm: "vLLM", sglang: "SGLang", "llama.cpp": "llama.cpp", ollama: "Ollama", tgi: "Text Generation Inference" };
+const SERVERS = { vllm: "vLLM", sglang: "SGLang", "llama.cpp": "llama.cpp", ollama: "Ollama", tgi: "Hugging Face TGI" };
 /** The form of the address for the presets that have none, by the first word of their name. @type {Record<string, string>} */
 const ADDRESSES = {
   azure: "https://RESOURCE.openai.azure.com",

@@ -22,7 +22,7 @@ const STEPS = {
     form: PricesStep,
   },
   trial: { label: "Trial", title: "Trial with real requests", hint: "Every model must pass before it can take traffic." },
-  apply: { label: "Apply", title: "Review and apply", hint: "This makes the drafts available to clients." },
+  apply: { label: "Plan", title: "Review and apply", hint: "This makes the drafts available to clients." },
 };
 
 /** The step whose form has the field of a fault. @param {Api.SettingError} fault @param {string[]} steps */

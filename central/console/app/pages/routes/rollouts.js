@@ -76,7 +76,7 @@ function RolloutDrawer({ rollout }) {
       ${arm("Canary", canary, share, rollout.canary_users)}${arm("Baseline", baseline, 100 - share, rollout.baseline_users)}
       <div class="routes-split" aria-hidden="true"><i style=${{ width: `${share}%` }} />${steps.map((step) => html`<b style=${{ left: `${step}%` }} />`)}</div>
     </div>
-    ${rollout.next && html`<${Notice} title="Next">${rollout.next}<//>`}
+    ${rollout.next && html`<${Notice} title="Next step">${sentenceCase(rollout.next)}<//>`}
     <${Section} title="Checks" hint="Share of bad requests in this step"><${Table} label="Checks" columns=${CHECK_COLUMNS} rows=${rollout.checks} empty="No request has been counted" /><//>
     <${Facts}
       items=${[
