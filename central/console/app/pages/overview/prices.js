@@ -20,9 +20,15 @@ const rateCell = (rate) => (model) => {
   return value == null ? fmt.UNKNOWN : `${price?.tiers?.length ? "from " : ""}${dollars(Number(value))}`;
 };
 
+/** @param {Api.ConfigModel} model */
+function warning({ status, deprecated_at, sunset_at }) {
+  if (status === "disabled") return "Disabled";
+  return sunset_at ? `Ends ${fmt.date(Date.parse(String(sunset_at)))}` : deprecated_at && "Deprecated";
+}
+
 /** @type {Column<Api.ConfigModel>[]} */
 const COLUMNS = [
-  { title: "Model", cell: ({ name, status }) => html`${name} ${(status === "deprecated" || status === "retired") && html`<${Badge} tone="warn">${status}<//>`}` },
+  { title: "Model", cell: (model) => html`${model.name} ${warning(model) && html`<${Badge} tone="warn">${warning(model)}<//>`}` },
   { title: "Context", align: "right", wide: true, cell: ({ context }) => fmt.compact(context == null ? null : Number(context)) },
   { title: "Input", align: "right", cell: rateCell((price) => price.input) },
   { title: "Cached", align: "right", wide: true, cell: rateCell((price) => price.cached_input ?? price.input) },

@@ -55,7 +55,7 @@ export function useChatModels(tenant, keyModels) {
   const routes = useApi("/v1/catalog/routes", { limit: 200 });
   /** @param {Api.ConfigModel | Api.ConfigRoute} object */
   const isOffered = ({ name, tenants: only }) => allows(only, tenant) && allows(tenants.data?.items[0]?.models, String(name)) && allows(keyModels, String(name));
-  const serving = models.data?.items.filter((model) => isOffered(model) && model.status !== "draft" && model.status !== "retired") ?? [];
+  const serving = models.data?.items.filter((model) => isOffered(model) && (model.status ?? "active") === "active") ?? [];
   const chat = serving.filter((model) => model.operations?.includes("chat") ?? true);
   /** @param {Api.ConfigRoute} route */
   const servesChat = ({ targets }) => !targets.some((target) => serving.some((model) => model.name === target && !chat.includes(model)));
