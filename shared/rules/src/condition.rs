@@ -2,6 +2,7 @@
 
 use regex_automata::meta::Regex;
 
+use crate::field_cache::CachedField;
 use crate::operators::{Arithmetic, Comparison, UnaryOperator};
 use crate::value::{EvalError, Value};
 use crate::variable::{MapVariable, Variable};
@@ -23,7 +24,7 @@ impl ConditionError {
 }
 
 /// A value that the call supplies, and may lack.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Field {
     Variable(Variable),
     Entry(MapVariable, String),
@@ -38,6 +39,14 @@ impl Field {
             self,
             Self::Variable(Variable::Tenant | Variable::App | Variable::Key | Variable::Environment)
                 | Self::Entry(MapVariable::Labels, _)
+        )
+    }
+
+    /// Whether the field depends on the rule's time zone.
+    pub(crate) const fn is_time(&self) -> bool {
+        matches!(
+            self,
+            Self::Variable(Variable::Hour | Variable::Minute | Variable::TimeOfDay | Variable::Weekday)
         )
     }
 }
@@ -56,6 +65,8 @@ pub(crate) enum Node {
     Constant(Value<'static>),
     List(Vec<Value<'static>>),
     Field(Field, u16),
+    /// A field that the route's conditions read more than once.
+    Cached(CachedField),
     Has(Field),
     /// The current element of the enclosing quantifier.
     Element,
@@ -80,6 +91,7 @@ impl Node {
         match self {
             Self::Constant(_) | Self::List(_) | Self::Element => false,
             Self::Field(field, _) | Self::Has(field) => is_wanted(field),
+            Self::Cached(cached) => cached.source.reads(is_wanted),
             Self::HasMember(node, _) | Self::Unary(_, node) | Self::Matches(node, _) => node.reads(is_wanted),
             Self::Index(pair, _)
             | Self::And(pair)
@@ -88,6 +100,27 @@ impl Node {
             | Self::Arithmetic(_, pair)
             | Self::Quantified(_, pair) => any(pair.as_slice()),
             Self::Conditional(parts) => any(parts.as_slice()),
+        }
+    }
+
+    pub(crate) fn operands_mut(&mut self) -> &mut [Self] {
+        match self {
+            Self::Constant(_)
+            | Self::List(_)
+            | Self::Element
+            | Self::Field(..)
+            | Self::Cached(_)
+            | Self::Has(_) => &mut [],
+            Self::HasMember(node, _) | Self::Unary(_, node) | Self::Matches(node, _) => {
+                std::slice::from_mut(node)
+            }
+            Self::Index(pair, _)
+            | Self::And(pair)
+            | Self::Or(pair)
+            | Self::Compare(_, pair)
+            | Self::Arithmetic(_, pair)
+            | Self::Quantified(_, pair) => pair.as_mut_slice(),
+            Self::Conditional(parts) => parts.as_mut_slice(),
         }
     }
 }

@@ -10,6 +10,7 @@ use base::WallMs;
 use wire::calendar::BudgetTimeZone;
 
 use crate::condition::{Condition, Field, Node, Quantifier};
+use crate::field_cache::FieldCache;
 use crate::json::{self, MemberCache};
 use crate::operators::{Comparison, for_each_element};
 use crate::value::{EvalError, Value};
@@ -50,6 +51,7 @@ pub(crate) struct Evaluator<'a> {
     /// The text of those members, found in one pass.
     members: OnceCell<Vec<Option<&'a str>>>,
     nested_members: MemberCache,
+    fields: FieldCache<'a>,
     /// The address of the zone that was used last, and the arrival time there in minutes since 1970.
     local_time: Cell<Option<(usize, u64)>>,
     work: Cell<usize>,
@@ -65,12 +67,13 @@ struct Scope<'s> {
 }
 
 impl<'a> Evaluator<'a> {
-    pub(crate) const fn new(facts: &'a dyn Facts, member_names: &'a [String]) -> Self {
+    pub(crate) fn new(facts: &'a dyn Facts, member_names: &'a [String], slots: usize) -> Self {
         Self {
             facts,
             member_names,
             members: OnceCell::new(),
             nested_members: MemberCache::new(),
+            fields: FieldCache::new(slots),
             local_time: Cell::new(None),
             work: Cell::new(0),
             is_key_only: false,
@@ -79,16 +82,8 @@ impl<'a> Evaluator<'a> {
 
     /// An evaluator that knows only what all calls of a key share. A result that depends on anything else is
     /// [`EvalError::Limit`], which outranks other errors.
-    pub(crate) const fn for_key(facts: &'a dyn Facts) -> Self {
-        Self {
-            facts,
-            member_names: &[],
-            members: OnceCell::new(),
-            nested_members: MemberCache::new(),
-            local_time: Cell::new(None),
-            work: Cell::new(0),
-            is_key_only: true,
-        }
+    pub(crate) fn for_key(facts: &'a dyn Facts, slots: usize) -> Self {
+        Self { is_key_only: true, ..Self::new(facts, &[], slots) }
     }
 
     pub(crate) fn holds(&self, condition: &Condition, zone: &BudgetTimeZone) -> Result<bool, EvalError> {
@@ -110,7 +105,8 @@ impl<'a> Evaluator<'a> {
                 _no_object => Err(EvalError::Type),
             },
             Node::Matches(text, pattern) => {
-                let text = self.value(text, scope)?;
+                let mut storage = None;
+                let text = self.operand(text, scope, &mut storage)?;
                 self.charge(text.bytes(), PATTERN_WORK, scope)?;
                 Ok(pattern.is_match(text.as_text()?))
             }
@@ -118,12 +114,50 @@ impl<'a> Evaluator<'a> {
             Node::Constant(_)
             | Node::List(_)
             | Node::Field(..)
+            | Node::Cached(_)
             | Node::Element
             | Node::Index(..)
             | Node::Conditional(_)
             | Node::Unary(..)
             | Node::Arithmetic(..) => self.value(node, scope)?.as_bool(),
         }
+    }
+
+    /// Like [`Self::value`], without a copy of a value that already exists. Any other value is put into `storage`.
+    #[inline]
+    fn operand<'s, 'v>(
+        &'s self,
+        node: &'s Node,
+        scope: Scope<'s>,
+        storage: &'v mut Option<Value<'s>>,
+    ) -> Result<&'v Value<'s>, EvalError> {
+        let value = if let Node::Cached(cached) = node {
+            self.fields.value(cached, || self.lookup(&cached.source, scope))?
+        } else if let (Node::Element, Some(element)) = (node, scope.element) {
+            element
+        } else if let Node::Constant(constant) = node {
+            constant
+        } else {
+            return Ok(storage.insert(self.value(node, scope)?));
+        };
+        self.charge(value.bytes(), 1, scope)?;
+        Ok(value)
+    }
+
+    /// Reads the source of a cached field; `None` if the call lacks its last part.
+    #[inline(never)]
+    fn lookup(&self, node: &Node, scope: Scope<'_>) -> Result<Option<Value<'a>>, EvalError> {
+        if let Node::Field(field, _index) = node {
+            return if self.is_unknown(field) { Err(EvalError::Limit) } else { self.field(field, scope) };
+        }
+        let Node::Index(operands, _index) = node else { return Err(EvalError::Invalid) };
+        let [source @ (Node::Field(_, index) | Node::Index(_, index)), Node::Constant(name)] = &**operands
+        else {
+            return Err(EvalError::Invalid);
+        };
+        let object = self.lookup(source, scope)?.ok_or(EvalError::Missing(*index))?;
+        self.charge(object.bytes(), 1, scope)?;
+        element_at(&object, name, &self.nested_members)
     }
 
     #[inline]
@@ -144,6 +178,9 @@ impl<'a> Evaluator<'a> {
     #[inline(never)]
     fn computed<'s>(&'s self, node: &'s Node, scope: Scope<'s>) -> Result<Value<'s>, EvalError> {
         match node {
+            Node::Cached(cached) => {
+                Ok(self.fields.value(cached, || self.lookup(&cached.source, scope))?.borrowed())
+            }
             Node::Element => Ok(scope.element.ok_or(EvalError::Invalid)?.borrowed()),
             Node::Index(operands, index) => {
                 let [container, key] = &**operands;
@@ -194,15 +231,20 @@ impl<'a> Evaluator<'a> {
         [left, right]: &'s [Node; 2],
         scope: Scope<'s>,
     ) -> Result<bool, EvalError> {
-        let left = self.value(left, scope)?;
+        let mut left_storage = None;
+        let left = self.operand(left, scope, &mut left_storage)?;
         if let (Node::Constant(right), None) = (right, scope.element) {
-            return comparison.apply(&left, right);
+            return comparison.apply(left, right);
         }
-        let right = self.value(right, scope)?;
-        if let (Value::List(elements), Some(_element)) = (&right, scope.element) {
+        if let (Node::List(elements), None) = (right, scope.element) {
+            return comparison.apply(left, &Value::List(elements));
+        }
+        let mut right_storage = None;
+        let right = self.operand(right, scope, &mut right_storage)?;
+        if let (Value::List(elements), Some(_element)) = (right, scope.element) {
             self.charge(elements.len(), STEP_WORK, scope)?;
         }
-        comparison.apply(&left, &right)
+        comparison.apply(left, right)
     }
 
     /// `||` if `decisive` is true, `&&` otherwise.
@@ -224,7 +266,9 @@ impl<'a> Evaluator<'a> {
     ) -> Result<bool, EvalError> {
         let decisive = quantifier == Quantifier::Exists;
         let (mut result, mut matches) = (Ok(!decisive), 0_usize);
-        for_each_element(&self.value(list, scope)?, |element| {
+        let mut storage = None;
+        let value = self.operand(list, scope, &mut storage)?;
+        let visit = |element: &Value<'_>| {
             let outcome = self.test(predicate, Scope { zone: scope.zone, element: Some(element) });
             if quantifier == Quantifier::ExistsOne {
                 matches += usize::from(outcome == Ok(true));
@@ -233,11 +277,18 @@ impl<'a> Evaluator<'a> {
             }
             result = combine(decisive, result, outcome);
             result != Ok(decisive) && result != Err(EvalError::Limit)
-        })?;
+        };
+        if let Some(elements) =
+            if let Node::Cached(cached) = list { self.fields.elements(cached) } else { None }
+        {
+            let _is_complete = elements.iter().all(visit);
+        } else {
+            for_each_element(value, visit)?;
+        }
         if quantifier == Quantifier::ExistsOne { result.map(|_last| matches == 1) } else { result }
     }
 
-    fn field<'s>(&'s self, field: &Field, scope: Scope<'_>) -> Result<Option<Value<'s>>, EvalError> {
+    fn field(&self, field: &Field, scope: Scope<'_>) -> Result<Option<Value<'a>>, EvalError> {
         let local = || self.local_minutes(scope.zone);
         Ok(match field {
             Field::Variable(Variable::Hour) => local().map(|minutes| Value::count(minutes / 60 % 24)),

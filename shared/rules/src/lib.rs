@@ -9,6 +9,7 @@ mod check;
 mod condition;
 mod evaluate;
 mod example;
+mod field_cache;
 mod json;
 mod operators;
 mod parameters;

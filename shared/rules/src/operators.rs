@@ -81,7 +81,16 @@ fn size(value: &Value<'_>) -> Result<usize, EvalError> {
 }
 
 impl Comparison {
+    /// Most comparisons test two strings for equality, which is short enough to inline.
+    #[inline]
     pub(crate) fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Result<bool, EvalError> {
+        if let (Self::Equal, Value::Text(left), Value::Text(right)) = (self, left, right) {
+            return Ok(left == right);
+        }
+        self.apply_to_any(left, right)
+    }
+
+    fn apply_to_any(self, left: &Value<'_>, right: &Value<'_>) -> Result<bool, EvalError> {
         let is_ordered = |test: fn(Ordering) -> bool| Ok(left.order(right)?.is_some_and(test));
         match self {
             Self::Equal => equal(left, right),

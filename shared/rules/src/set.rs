@@ -8,6 +8,7 @@ use wire::catalog::policy::rule::{RouteRules, Rule};
 
 use crate::condition::{Condition, ConditionError};
 use crate::evaluate::{Evaluator, Facts};
+use crate::field_cache::assign_slots;
 use crate::value::EvalError;
 
 /// The rules of a route, including nested ones.
@@ -42,6 +43,8 @@ pub struct RuleSet {
     rules: Vec<CompiledRule>,
     zone: BudgetTimeZone,
     body_members: Vec<String>,
+    /// The number of fields that a call caches.
+    slots: usize,
 }
 
 impl CompiledRule {
@@ -115,7 +118,15 @@ impl RuleSet {
         let mut body_members: Vec<_> = conditions.flat_map(|one| &one.body_members).cloned().collect();
         body_members.sort_unstable_by(|one, other| (one.len(), one).cmp(&(other.len(), other)));
         body_members.dedup();
-        Self { rules, zone: source.time_zone.clone(), body_members }
+        let mut roots: Vec<_> = rules
+            .iter_mut()
+            .filter_map(|CompiledRule { rule, condition, .. }| {
+                let root = &mut condition.as_mut()?.as_mut().ok()?.root;
+                Some((root, rule.time_zone.as_ref().unwrap_or(&source.time_zone)))
+            })
+            .collect();
+        let slots = assign_slots(&mut roots);
+        Self { rules, zone: source.time_zone.clone(), body_members, slots }
     }
 
     /// All rules, in the order of [`effective_rules`].
@@ -127,7 +138,7 @@ impl RuleSet {
     /// The rules that may apply to some call of a key. `key` gives its tenant, app, name, environment and labels.
     #[must_use]
     pub fn possible_for(&self, key: &dyn Facts) -> Vec<&Rule> {
-        let (evaluator, mut possible, mut next) = (Evaluator::for_key(key), Vec::new(), 0);
+        let (evaluator, mut possible, mut next) = (Evaluator::for_key(key, self.slots), Vec::new(), 0);
         while let Some(compiled) = self.rules.get(next) {
             let verdict =
                 compiled.compiled().map_or(Ok(true), |condition| evaluator.holds(condition, &self.zone));
@@ -149,7 +160,7 @@ impl RuleSet {
         mut observe: impl FnMut(usize, Verdict),
         mut accept: impl FnMut(usize) -> Option<T>,
     ) -> Option<T> {
-        let evaluator = Evaluator::new(facts, &self.body_members);
+        let evaluator = Evaluator::new(facts, &self.body_members, self.slots);
         self.select_in(0..self.rules.len(), &evaluator, &mut observe, &mut accept)
     }
 

@@ -111,3 +111,43 @@ fn padding_stops_costly_conditions_but_evades_no_denial() {
     assert_eq!(chosen(&rules, &padded, &[]), Some("costly"));
     assert_eq!(chosen(&rules, &RawBody(r#"{"text":"a"}"#.to_owned()), &[]), None);
 }
+
+#[test]
+fn rules_that_share_fields_have_the_verdicts_that_each_has_alone() {
+    let long = vec!["word"; 100];
+    let call = facts(&serde_json::json!({
+        "request.body": {"a.b": 1, "a": {"b": 2}, "short": ["x", "y\n"], "long": long, "text": "é\n"},
+        "caller.tenant": "acme",
+    }));
+    let conditions = [
+        r#"request.body["a.b"] == 1"#,
+        "request.body.a.b == 1",
+        "request.body.a.c == 1",
+        "request.body.absent.c == 1",
+        "request.body.text.c == 1",
+        r#"caller.app == "web""#,
+        r#"caller.tenant in ["acme"] && caller.app == "web""#,
+        r#"request.body.short.exists(word, word == "y\n")"#,
+        "request.body.short.exists_one(word, word < caller.tenant)",
+        r#"request.body.long.all(word, word == "word")"#,
+        r#"request.body.text.exists(word, word == "x")"#,
+        r#"request.body.text + "!" == "é\n!""#,
+        "time.hour == 14",
+    ];
+    let tokyo = wire::calendar::BudgetTimeZone {
+        name: "Asia/Tokyo".to_owned(),
+        offsets: vec![(base::WallMs::from_millis(0), 9 * 3_600)],
+    };
+    let in_zone = |time_zone: Option<_>| {
+        conditions.map(|when| Rule { time_zone: time_zone.clone(), ..rule("r", when) })
+    };
+    let rules = [in_zone(None), in_zone(Some(tokyo.clone())), in_zone(None), in_zone(Some(tokyo))].concat();
+    let verdicts = |rules: Vec<Rule>| {
+        let mut verdicts = Vec::new();
+        compile(rules).select(&call, |_index, verdict| verdicts.push(verdict), |_index| None::<()>);
+        verdicts
+    };
+    let alone: Vec<_> = rules.iter().flat_map(|rule| verdicts(vec![rule.clone()])).collect();
+    assert_eq!([alone[12], alone[25]], [Ok(true), Ok(false)]);
+    assert_eq!(verdicts(rules), alone);
+}
