@@ -115,7 +115,7 @@ fn padding_stops_costly_conditions_but_evades_no_denial() {
 #[test]
 fn rules_that_share_fields_have_the_verdicts_that_each_has_alone() {
     let long = vec!["word"; 100];
-    let call = facts(&serde_json::json!({
+    let call = facts(&json!({
         "request.body": {"a.b": 1, "a": {"b": 2}, "short": ["x", "y\n"], "long": long, "text": "é\n"},
         "caller.tenant": "acme",
     }));
@@ -134,10 +134,8 @@ fn rules_that_share_fields_have_the_verdicts_that_each_has_alone() {
         r#"request.body.text + "!" == "é\n!""#,
         "time.hour == 14",
     ];
-    let tokyo = wire::calendar::BudgetTimeZone {
-        name: "Asia/Tokyo".to_owned(),
-        offsets: vec![(base::WallMs::from_millis(0), 9 * 3_600)],
-    };
+    let tokyo =
+        BudgetTimeZone { name: "Asia/Tokyo".to_owned(), offsets: vec![(WallMs::from_millis(0), 9 * 3_600)] };
     let in_zone = |time_zone: Option<_>| {
         conditions.map(|when| Rule { time_zone: time_zone.clone(), ..rule("r", when) })
     };
