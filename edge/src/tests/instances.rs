@@ -1,9 +1,11 @@
 //! Circuit breaking: a failing model server is ejected, probed by one call at a time, and restored.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::Priority;
-use runtime::AbortOnDrop;
+use base::{Mono, Priority, WallMs};
+use runtime::{AbortOnDrop, Host, HostClock, HostParts};
 use wire::catalog::Replica;
 
 use super::caller::{TestClient, TestResponse, Transport};
@@ -50,7 +52,7 @@ async fn a_server_is_out_after_three_failures_and_one_call_at_a_time_finds_out_w
 
 #[tokio::test]
 async fn a_call_waits_for_a_place_when_every_server_is_full() {
-    let host = runtime::Host::real();
+    let host = Host::real();
     let server = MockServer::start(&host, Behaviour::Silent).await;
     let world = TestEdge::start(&server.url, |_, catalog| {
         for replica in &mut catalog.models.values_mut().next().unwrap().replicas {
@@ -70,7 +72,7 @@ async fn a_call_waits_for_a_place_when_every_server_is_full() {
 
 #[tokio::test]
 async fn a_server_over_its_rate_is_passed_over() {
-    let host = runtime::Host::real();
+    let host = Host::real();
     let (slow, other) = (
         MockServer::start(&host, Behaviour::Complete).await,
         MockServer::start(&host, Behaviour::Complete).await,
@@ -91,7 +93,7 @@ async fn a_server_over_its_rate_is_passed_over() {
 
 #[tokio::test]
 async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_batch_work_alone() {
-    let host = runtime::Host::real();
+    let host = Host::real();
     let server = MockServer::start(&host, Behaviour::Silent).await;
     let world = TestEdge::start(&server.url, |_, catalog| {
         catalog.models.values_mut().for_each(|model| model.replicas[0].concurrency = Some(1));
@@ -152,23 +154,51 @@ struct Pair {
     world: TestEdge,
     sick: MockServer,
     well: MockServer,
+    clock: Arc<ManualClock>,
+}
+
+/// A monotonic clock that only the test advances, so that a slow machine cannot end an ejection.
+#[derive(Debug)]
+struct ManualClock {
+    real: Arc<dyn HostClock>,
+    nanos: AtomicU64,
+}
+
+impl ManualClock {
+    /// Advances by 50 ms, a tenth of the shortest ejection.
+    fn step(&self) {
+        self.nanos.fetch_add(50_000_000, Ordering::Relaxed);
+    }
+}
+
+impl HostClock for ManualClock {
+    fn mono(&self) -> Mono {
+        Mono::from_nanos(self.nanos.load(Ordering::Relaxed))
+    }
+
+    fn wall(&self) -> WallMs {
+        self.real.wall()
+    }
 }
 
 impl Pair {
     async fn start() -> Self {
-        let host = runtime::Host::real();
+        let host = Host::real();
         let (sick, well) = (
             MockServer::start(&host, Behaviour::Complete).await,
             MockServer::start(&host, Behaviour::Complete).await,
         );
         let url = well.url.clone();
-        let world = TestEdge::start(&sick.url, |_, catalog| {
+        let clock = Arc::new(ManualClock { real: Arc::clone(&host.parts().clock), nanos: AtomicU64::new(0) });
+        let host =
+            Host::from_parts(HostParts { clock: Arc::<ManualClock>::clone(&clock), ..host.parts().clone() });
+        let world = TestEdge::start_on(host, &sick.url, |_, catalog| {
             let tiny = catalog.models.values_mut().next().unwrap();
             let second = Replica { name: "tiny-2".parse().unwrap(), url, ..tiny.replicas[0].clone() };
             tiny.replicas.push(second);
         })
         .await;
-        Self { world, sick, well }
+        Self { world, sick, well, clock }
     }
 
     async fn call(&self) -> TestResponse {
@@ -181,6 +211,7 @@ impl Pair {
     async fn until_asked(&self, times: usize) {
         let asking = async {
             while self.sick.asked().len() < times {
+                self.clock.step();
                 self.call().await;
             }
         };
@@ -200,6 +231,7 @@ impl Pair {
     async fn probe(&self) -> AbortOnDrop<TestResponse> {
         let probing = async {
             loop {
+                self.clock.step();
                 let caller = self.world.caller();
                 let call = self.world.host.spawn("call", async move { caller.chat(CHAT).await });
                 let mut call = call.abort_on_drop();

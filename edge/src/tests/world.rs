@@ -45,12 +45,20 @@ const HOUR: Duration = Duration::from_secs(3_600);
 impl TestEdge {
     /// An edge of region `here` whose model `tiny` is served at `url`.
     pub(super) async fn start(url: &str, adjust: impl FnOnce(&mut Config, &mut Catalog)) -> Self {
-        let host = Host::real();
+        Self::start_on(Host::real(), url, adjust).await
+    }
+
+    /// Like [`Self::start`], on the given host.
+    pub(super) async fn start_on(
+        host: Host,
+        url: &str,
+        adjust: impl FnOnce(&mut Config, &mut Catalog),
+    ) -> Self {
         let mesh = pki::create_authority(&host, &"test".parse().unwrap(), HOUR).unwrap();
         let mut catalog = fixtures::catalog();
         let tiny = fixtures::model("tiny", url);
         catalog.models.insert(tiny.name.clone(), tiny);
-        Self::join(&mesh, "here", catalog, adjust).await
+        Self::join_on(host, &mesh, "here", catalog, adjust).await
     }
 
     /// An edge of a mesh, alone in its region.
