@@ -124,7 +124,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Like [`Self::value`], without a copy of a value that already exists. Any other value is put into `storage`.
-    #[inline]
+    #[inline(always)]
     fn operand<'s, 'v>(
         &'s self,
         node: &'s Node,

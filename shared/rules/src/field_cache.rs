@@ -105,7 +105,7 @@ impl<'a> FieldCache<'a> {
         let cell = &self.0.get(field.slot).ok_or(EvalError::Invalid)?.value;
         let value = match cell.get() {
             Some(known) => known,
-            None => read().map(|value| cell.get_or_init(|| value))?,
+            None => fill(cell, read)?,
         };
         value.as_ref().ok_or(EvalError::Missing(field.missing))
     }
@@ -123,4 +123,10 @@ impl<'a> FieldCache<'a> {
         };
         slot.elements.get_or_init(|| (array.len() <= MAX_ARRAY_BYTES).then(parse).flatten()).as_deref()
     }
+}
+
+/// The first read of a field. Keeping it out of [`FieldCache::value`] keeps that small enough to inline.
+#[cold]
+fn fill<T>(cell: &OnceCell<T>, read: impl FnOnce() -> Result<T, EvalError>) -> Result<&T, EvalError> {
+    read().map(|value| cell.get_or_init(|| value))
 }
