@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<Coordinates, String> {
-        coordinates(&settings::yaml(text).unwrap())
+        coordinates(&settings::yaml(text).map_err(|error| error.message)?)
     }
 
     #[test]
