@@ -9,7 +9,7 @@ import { RequestSearch, requestId } from "./requests/search.js";
 const DEFAULT_RANGE = "15m";
 const TAIL_INTERVAL_MS = 2000;
 const SERIES = /** @type {const} */ ([
-  ["complete", "Complete", "--accent"],
+  ["complete", "Complete", "--requests-complete"],
   ["refused", "Refused", "--warn"],
   ["failed", "Failed or incomplete", "--bad"],
 ]);

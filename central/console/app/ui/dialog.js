@@ -67,8 +67,8 @@ export function FormDialog({ title, onClose, onSubmit, submit, command, danger, 
   <//>`;
 }
 
-/** @param {{title: Children, subtitle?: Children, actions?: Children, onClose: () => void, wide?: boolean, children: Children}} props */
-export function Drawer({ title, subtitle, actions, onClose, wide, children }) {
+/** With `beside`, a wide window narrows the page instead of covering it. @param {{title: Children, subtitle?: Children, actions?: Children, onClose: () => void, wide?: boolean, beside?: boolean, children: Children}} props */
+export function Drawer({ title, subtitle, actions, onClose, wide, beside, children }) {
   const id = useId();
   const ref = useOverlay((drawer) => drawer.focus());
   useLayoutEffect(() => {
@@ -77,7 +77,7 @@ export function Drawer({ title, subtitle, actions, onClose, wide, children }) {
     addEventListener("keydown", close);
     return () => removeEventListener("keydown", close);
   }, [onClose]);
-  return html`<div class="drawer ${wide ? "wide" : ""}" role="dialog" aria-labelledby=${id} tabindex="-1" ref=${ref}>
+  return html`<div class="drawer ${wide ? "wide" : ""} ${beside ? "beside" : ""}" role="dialog" aria-labelledby=${id} tabindex="-1" ref=${ref}>
     <div class="drawer-head">
       <div class="grow"><h2 id=${id}>${title}</h2>${subtitle && html`<div class="muted small">${subtitle}</div>`}</div>
       ${actions}<${Button} kind="quiet" icon="close" label="Close" onClick=${onClose} />

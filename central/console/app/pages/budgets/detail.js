@@ -3,7 +3,7 @@ import { html, useState } from "../../vendor.js";
 import { fmt, href, isOperator, path, useApi } from "../../lib.js";
 import { Age, Button, Drawer, Facts, Loaded, Notice, Section, Status, Table } from "../../ui.js";
 import { DeleteDialog, FilesNotice, isInFiles } from "../tenants/objects.js";
-import { amount, figure } from "./amounts.js";
+import { amount, figure, isPerUser } from "./amounts.js";
 import { BudgetBar, BudgetLegend, Outlook, Reset, limitText } from "./bar.js";
 import { ChangeLimit, Correction, isChangeable } from "./forms.js";
 
@@ -34,7 +34,7 @@ function Holders({ account: { holders, unit } }) {
     { title: "Held", align: "right", cell: (holder) => figure(holder.held, unit) },
   ];
   return html`<${Section} title="Credit at edges" hint="Leased ahead, so that edges admit requests without asking central.">
-    <${Table} label="Credit at edges" columns=${columns} rows=${holders} empty="No edge holds credit now" />
+    <${Table} label="Credit at edges" columns=${columns} rows=${holders} empty=${html`<p class="muted">No edge holds credit now.</p>`} />
   <//>`;
 }
 
@@ -43,7 +43,8 @@ function Balance({ account, budget, perMs }) {
   const { unit, tenant } = account;
   const filters = usageFilters(budget);
   const period = account.since ? { from: account.since, to: account.until } : { range: "30d" };
-  const basis = perMs === undefined ? account.since > 0 && "at this window's average rate" : "at the last 7 days' rate";
+  const isForecast = account.spent > 0 && account.spent < account.limit && !isPerUser(account);
+  const basis = isForecast && (perMs === undefined ? account.since > 0 && "at this window's average rate" : "at the last 7 days' rate");
   const thresholds = budget.thresholds?.map((threshold) => `${threshold.do} at ${fmt.percent(Number(threshold.at))}`).join(", ");
   return html`<div class="stack tight">
       <div class="budget-headline"><b>${figure(account.spent, unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
@@ -95,7 +96,7 @@ function Budget({ budget, onClose }) {
 export function BudgetDrawer({ name, scope, onClose }) {
   /** @type {Resource<Api.ConfigBudget>} */
   const budget = useApi(path`/v1/catalog/budgets/${name}`);
-  return html`<${Drawer} title=${name} subtitle=${scope && `Pays for ${scope}`} onClose=${onClose}>
+  return html`<${Drawer} beside title=${name} subtitle=${scope && `Pays for ${scope}`} onClose=${onClose}>
     <${Loaded} source=${budget}>${(/** @type {Api.ConfigBudget} */ data) => html`<${Budget} key=${name} budget=${data} onClose=${onClose} />`}<//>
   <//>`;
 }

@@ -142,7 +142,7 @@ export function RequestDrawer({ id, onClose }) {
   }, [awaitsReceipt, id]);
   const unknown = html`<${Empty} icon="search" title="No such request" action=${html`<${Button} small onClick=${source.reload}>Look again<//>`}>${source.error?.message}<//>`;
   const copy = html`<${CopyButton} text=${id} label="Copy the request id" />`;
-  return html`<${Drawer} wide title="Request" subtitle=${html`<span class="mono requests-wrap">${id}</span>`} actions=${copy} onClose=${onClose}>
+  return html`<${Drawer} beside wide title="Request" subtitle=${html`<span class="mono requests-wrap">${id}</span>`} actions=${copy} onClose=${onClose}>
     ${source.error?.status === 404
       ? unknown
       : html`<${Loaded} source=${source}>${(/** @type {Api.RequestResponse} */ response) => html`<${Explanation} key=${id} response=${response} /><${Age} at=${source.at} />`}<//>`}

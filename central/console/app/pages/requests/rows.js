@@ -47,9 +47,9 @@ export function pathText({ region, served_by, provider }) {
   return target ? `${region} → ${target}` : region;
 }
 
-/** @param {Api.RequestRow} row */
-const modelCell = (row) =>
-  html`<span class="requests-model"><span class="clip">${row.model ?? row.requested_model ?? fmt.UNKNOWN}</span><span class="wide-only"><${Marks} marks=${row.marks} /></span></span>`;
+/** @param {Api.RequestRow} row @param {boolean} compact */
+const modelCell = (row, compact) =>
+  html`<span class="requests-model"><span class="clip">${row.model ?? row.requested_model ?? fmt.UNKNOWN}</span>${!compact && html`<span class="wide-only"><${Marks} marks=${row.marks} /></span>`}</span>`;
 
 /** @param {number} at */
 const timeText = (at) => (fmt.date(at) === fmt.date(Date.now()) ? fmt.time(at) : fmt.dateTime(at));
@@ -58,7 +58,7 @@ const timeText = (at) => (fmt.date(at) === fmt.date(Date.now()) ? fmt.time(at) :
 const columns = (compact) => [
   { title: "Time", cell: (row) => timeText(Number(row.ended)) },
   { title: "Outcome", cell: (row) => html`<${Outcome} ...${row} />${row.code && !compact && html`<span class="requests-code muted small wide-only">${row.code}</span>`}` },
-  { title: "Model", cell: modelCell },
+  { title: "Model", cell: (row) => modelCell(row, compact) },
   !compact && { title: "Key", wide: true, cell: (row) => row.key ?? html`<span class="muted">Not authenticated</span>` },
   !compact && { title: "Path", wide: true, cell: pathText },
   !compact && { title: "First byte", align: "right", wide: true, cell: (row) => micros(row.first_byte_us) },

@@ -53,10 +53,12 @@ export function SpendGaps({ report: { kept_from, missing_entries } }) {
 /** @param {{report: Api.SpendReport, height?: number, onSelect?: (from: number, to: number) => void}} props */
 export function SpendChart({ report: { rows, steps, step, by, previous, currency }, ...chart }) {
   /** @type {import("../../ui/chart.js").Series[]} */
-  const series = rows.slice(0, CHARTED_ROWS).map((row) => ({ label: row.value ?? "None", values: row.costs.map(Number) }));
+  const series = rows.slice(0, CHARTED_ROWS).map((row, place) => ({ label: row.value ?? "None", color: `--series-${place + 1}`, values: row.costs.map(Number) }));
   const rest = steps.map(({ cost }, at) => series.reduce((left, { values }) => left - (values[at] ?? 0), Number(cost)));
   if (rest.some((cost) => cost > 0)) series.push({ label: "Other", values: rest, color: "--line-strong" });
-  if (previous?.cost) series.push({ label: "Period before", values: steps.map((one) => Number(one.previous_cost)), color: "--muted", dashed: true });
+  if (previous?.cost) series.unshift({ label: "Period before", values: steps.map((one) => Number(one.previous_cost)), color: "--muted", dashed: true });
   const times = steps.map(({ start }) => Number(start));
+  // The first step begins with the period. Its bar is drawn where a whole step would begin, so that all bars are equally wide.
+  if (times.length > 2) times[0] = 2 * times[1] - times[2];
   return html`<${TimeChart} label="Spend per ${step}, by ${by}" kind="bars" legend times=${times} series=${series} format=${moneyIn(currency)} ...${chart} />`;
 }

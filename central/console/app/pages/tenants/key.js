@@ -105,5 +105,5 @@ export function KeyDrawer({ name, tenant, onClose }) {
   const page = useApi("/v1/keys", { prefix: name, tenant, limit: 1 });
   const row = page.data?.items.find((key) => key.name === name);
   const content = () => (row ? html`<${Key} key=${name} row=${row} onClose=${onClose} /><${Age} at=${page.at} />` : html`<${Empty} icon="key" title="No such key" />`);
-  return html`<${Drawer} title=${name} subtitle=${row && `Key of ${row.tenant} / ${row.app}`} onClose=${onClose}><${Loaded} source=${page}>${content}<//><//>`;
+  return html`<${Drawer} beside title=${name} subtitle=${row && `Key of ${row.tenant} / ${row.app}`} onClose=${onClose}><${Loaded} source=${page}>${content}<//><//>`;
 }

@@ -67,7 +67,7 @@ export function DownloadYaml({ kind, object }) {
 
 /** @param {{kind: Kind, object: Named}} props */
 export function FilesNotice({ kind, object }) {
-  return html`<${Notice} actions=${html`<${DownloadYaml} kind=${kind} object=${object} />`}>Configuration files own this ${kind}. Change it there, and apply them.<//>`;
+  return html`<${Notice} actions=${html`<${DownloadYaml} kind=${kind} object=${object} />`}>Configuration files own this ${kind}. Change it in those files.<//>`;
 }
 
 /** The buttons of a row: edit and delete, or the download of an object of the files. @param {{kind: Kind, object: Named, onEdit: () => void, onDelete: () => void}} props */
