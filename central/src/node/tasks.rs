@@ -108,7 +108,7 @@ impl NodeTasks {
             regions,
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
-            fan_outs: tokio::sync::Semaphore::new(crate::admin::MAX_FAN_OUTS),
+            fan_outs: tokio::sync::Semaphore::new(admin::MAX_FAN_OUTS),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
             bearers: admin::BearerState::default(),
             console: admin::ConsoleState::new(node.console.as_ref()),

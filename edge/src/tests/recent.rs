@@ -76,8 +76,8 @@ async fn neither_a_recent_record_nor_the_failure_log_leaves_the_tenants_regions(
     for bytes in [1 << 20, 0] {
         let world = TestEdge::start(&server.url, |config, catalog| {
             config.record.recent.bytes = bytes;
-            let tenant = catalog.tenants.get_mut("acme").unwrap();
-            tenant.steering.residency = std::iter::once("here".parse().unwrap()).collect();
+            let steering = std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().steering);
+            steering.residency = std::iter::once("here".parse().unwrap()).collect();
         })
         .await;
         let response = world.caller().chat(CHAT.replace("tiny", "nonsense")).await;
