@@ -15,16 +15,17 @@ jq --arg rules "$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)" --arg alertmanage
         alerting: {alertmanagers: [$alertmanager | select(. != "") | {static_configs: [{targets: [.]}]}]},
         scrape_configs: [
             {job_name: "portolan-edge", static_configs: (nodes("edge") | map(target(.plain | ltrimstr("http://"))))},
-            {
-                job_name: "portolan-central",
+            # A certificate has the name of its node, so each central node needs a job of its own.
+            (.operator as $operator | [nodes("central"), .admin] | transpose[] as [$node, $admin] | {
+                job_name: "portolan-\($node.name)",
                 scheme: "https",
                 tls_config: {
-                    ca_file: "\(.operator)/ca.pem",
-                    cert_file: "\(.operator)/node.pem",
-                    key_file: "\(.operator)/node.key",
-                    server_name: "node.portolan.internal"
+                    ca_file: "\($operator)/ca.pem",
+                    cert_file: "\($operator)/node.pem",
+                    key_file: "\($operator)/node.key",
+                    server_name: $node.name
                 },
-                static_configs: ([nodes("central"), .admin] | transpose | map(.[1] as $admin | .[0] | target($admin)))
-            }
+                static_configs: [$node | target($admin)]
+            })
         ]
     }' "$1/mesh.json"
