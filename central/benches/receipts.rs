@@ -42,7 +42,7 @@ fn main() {
 
 async fn round(nodes: u64) -> f64 {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
-    let group = group(&host, dir.path(), nodes).await;
+    let group = Box::pin(group(&host, dir.path(), nodes)).await;
     for (consensus, _usage) in &group {
         consensus.read_index().await.unwrap();
     }

@@ -106,7 +106,7 @@ groups:
           runbook: docs/runbook.md#portolanregiondown
       - alert: PortolanRegionUnreachable
         expr: max by (region) (instance:portolan_node:up) == 0
-        for: 2m
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: 'No node of region {{ $labels.region }} can be scraped'

@@ -15,13 +15,17 @@ import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from harness.cluster import Cluster, Json, Verdicts, request, wait_for
 
 FILES = Path(__file__).resolve().parents[2] / "deploy/monitoring"
-LOST_REGION = "ap"
+# Central declares only regions with replicas down, and `up` gives this one some.
+LOST_REGION = "us"
+# The alerts for a lost region, each with the label that names it.
+REGION_ALERTS = {"PortolanRegionDown": "site", "PortolanRegionUnreachable": "region"}
 # What Grafana puts in place of its own variables, and of a dashboard's when "All" is selected.
 VARIABLES = {"$__rate_interval": "1m", "$__range": "1h"} | dict.fromkeys(
     ("$region", "$model", "$provider", "$tenant"), ".*"
@@ -136,20 +140,22 @@ def check_healthy_mesh(cluster: Cluster, prometheus: str, verdicts: Verdicts) ->
 
 
 def check_lost_region(cluster: Cluster, receiver: Receiver, verdicts: Verdicts) -> None:
-    """The alert for a killed region reaches the on-call receiver, and resolves after a restart."""
+    """The alerts for a killed region reach the on-call receiver, and resolve after a restart."""
     lost = [node for node in cluster.nodes.values() if node.name.endswith(f"-{LOST_REGION}")]
     began = time.monotonic()
     for node in lost:
         cluster.stop(node)
-    wait_for("the alert", lambda: receiver.find("PortolanRegionDown", "firing"), 180, 0.5)
-    delivered = [(at, one["labels"]["site"]) for at, one in receiver.find("PortolanRegionDown", "firing")]
-    took = f"{delivered} after {time.monotonic() - began:.0f} s"
-    verdicts.check("Alertmanager delivers the alert for the region", delivered == [("/on-call", LOST_REGION)], took)
+    for name, label in REGION_ALERTS.items():
+        wait_for(name, partial(receiver.find, name, "firing"), 180, 0.5)
+        sent = [(at, one["labels"][label]) for at, one in receiver.find(name, "firing")]
+        took = f"{sent} after {time.monotonic() - began:.0f} s"
+        verdicts.check(f"Alertmanager delivers {name}", sent == [("/on-call", LOST_REGION)], took)
     for node in lost:
         cluster.start(node)
-    wait_for("the resolution", lambda: receiver.find("PortolanRegionDown", "resolved"), 180, 0.5)
-    resolved = [one["labels"]["site"] for _at, one in receiver.find("PortolanRegionDown", "resolved")]
-    verdicts.check("the alert resolves when the region is back", resolved == [LOST_REGION], resolved)
+    for name, label in REGION_ALERTS.items():
+        wait_for(f"the end of {name}", partial(receiver.find, name, "resolved"), 180, 0.5)
+        resolved = [one["labels"][label] for _at, one in receiver.find(name, "resolved")]
+        verdicts.check(f"{name} resolves when the region is back", resolved == [LOST_REGION], resolved)
 
 
 def main() -> None:

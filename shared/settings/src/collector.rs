@@ -121,9 +121,10 @@ mod tests {
     }
 
     fn read(text: &str) -> Result<CollectorConfig, String> {
-        let (value, mut errors) = (crate::toml(text).unwrap(), Vec::new());
+        let (value, mut errors) = (crate::toml(text).map_err(|error| format!("{error:?}"))?, Vec::new());
         let node = SettingNode { file: "node.toml", path: String::new(), value: &value };
-        let config = CollectorConfig::read(&mut FieldReader::open(&node, &mut errors).unwrap());
+        let config =
+            FieldReader::open(&node, &mut errors).and_then(|mut fields| CollectorConfig::read(&mut fields));
         config.filter(|_config| errors.is_empty()).ok_or_else(|| list_faults(&errors))
     }
 }

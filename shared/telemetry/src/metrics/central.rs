@@ -144,48 +144,52 @@ impl CentralMetrics {
             traces: super::TraceMetrics::default(),
         };
         let mut registry = Registry::default();
-        register(&mut registry, names::LINK_RTT_SECONDS, &metrics.link_rtt);
-        register(&mut registry, names::BUDGET_LIMIT, &metrics.budget_limit);
-        register(&mut registry, names::BUDGET_SPENT, &metrics.budget_spent);
-        register(&mut registry, names::BUDGET_GRANTED, &metrics.budget_granted);
-        register(&mut registry, names::BUDGET_DEBT, &metrics.budget_debt);
-        register(&mut registry, names::BUDGET_STRANDED, &metrics.budget_stranded);
-        register(&mut registry, names::BUDGET_WINDOW_END, &metrics.budget_window_end);
-        metrics.certificates.register(&mut registry);
-        metrics.recalls.register(&mut registry);
-        metrics.plan.register(&mut registry);
-        metrics.keys.register(&mut registry);
-        register(&mut registry, names::VAULT_FAILING, &metrics.vault.failing);
-        register(&mut registry, names::VAULT_ROTATIONS, &metrics.vault.rotations);
-        register(&mut registry, names::ROLLOUT_ABORTS, &metrics.rollout_aborts);
-        metrics.acme.register(&mut registry);
-        metrics.verification.register(&mut registry);
-        metrics.issuers.register(&mut registry);
-        metrics.events.register(&mut registry);
-        metrics.audit.register(&mut registry);
-        register(&mut registry, names::PROPOSAL_SECONDS, &metrics.proposal);
-        register(&mut registry, names::RAFT_TERM, &metrics.term);
-        register(&mut registry, names::RAFT_LEADER, &metrics.is_leader);
-        register(&mut registry, names::RAFT_COMMITTED, &metrics.committed);
-        register(&mut registry, names::RAFT_APPLIED, &metrics.applied);
-        register(&mut registry, names::RAFT_LOG_ENTRIES, &metrics.log_entries);
-        register(&mut registry, names::SESSIONS, &metrics.sessions);
-        register(&mut registry, names::RECEIPTS_APPLIED, &metrics.receipts_applied);
-        register(&mut registry, names::USAGE_HEAD, &metrics.usage_head);
-        register(&mut registry, names::USAGE_MISSING, &metrics.usage_missing);
-        register(&mut registry, names::USAGE_WAITING, &metrics.usage_waiting);
-        register(&mut registry, names::USAGE_FAILING, &metrics.usage_failing);
-        register(&mut registry, names::USAGE_WRITTEN, &metrics.usage_written);
-        register(&mut registry, names::CLICKHOUSE_BEHIND, &metrics.clickhouse_behind);
-        register(&mut registry, names::CLICKHOUSE_FAILING, &metrics.clickhouse_failing);
-        register(&mut registry, names::CLICKHOUSE_SHIPPED, &metrics.clickhouse_shipped);
-        register(&mut registry, names::CLICKHOUSE_LOST, &metrics.clickhouse_lost);
-        register(&mut registry, names::EPOCH, &metrics.epoch);
-        register(&mut registry, names::NODE_CERTIFICATE_EXPIRY, &metrics.certificate_expiry);
-        metrics.traces.register(&mut registry);
+        metrics.register(&mut registry);
         registry.register_collector(Box::new(TaskCountCollector));
         metrics.exporter = MetricsExporter(Arc::new(registry));
         metrics
+    }
+
+    fn register(&self, registry: &mut Registry) {
+        register(registry, names::LINK_RTT_SECONDS, &self.link_rtt);
+        register(registry, names::BUDGET_LIMIT, &self.budget_limit);
+        register(registry, names::BUDGET_SPENT, &self.budget_spent);
+        register(registry, names::BUDGET_GRANTED, &self.budget_granted);
+        register(registry, names::BUDGET_DEBT, &self.budget_debt);
+        register(registry, names::BUDGET_STRANDED, &self.budget_stranded);
+        register(registry, names::BUDGET_WINDOW_END, &self.budget_window_end);
+        self.certificates.register(registry);
+        self.recalls.register(registry);
+        self.plan.register(registry);
+        self.keys.register(registry);
+        register(registry, names::VAULT_FAILING, &self.vault.failing);
+        register(registry, names::VAULT_ROTATIONS, &self.vault.rotations);
+        register(registry, names::ROLLOUT_ABORTS, &self.rollout_aborts);
+        self.acme.register(registry);
+        self.verification.register(registry);
+        self.issuers.register(registry);
+        self.events.register(registry);
+        self.audit.register(registry);
+        register(registry, names::PROPOSAL_SECONDS, &self.proposal);
+        register(registry, names::RAFT_TERM, &self.term);
+        register(registry, names::RAFT_LEADER, &self.is_leader);
+        register(registry, names::RAFT_COMMITTED, &self.committed);
+        register(registry, names::RAFT_APPLIED, &self.applied);
+        register(registry, names::RAFT_LOG_ENTRIES, &self.log_entries);
+        register(registry, names::SESSIONS, &self.sessions);
+        register(registry, names::RECEIPTS_APPLIED, &self.receipts_applied);
+        register(registry, names::USAGE_HEAD, &self.usage_head);
+        register(registry, names::USAGE_MISSING, &self.usage_missing);
+        register(registry, names::USAGE_WAITING, &self.usage_waiting);
+        register(registry, names::USAGE_FAILING, &self.usage_failing);
+        register(registry, names::USAGE_WRITTEN, &self.usage_written);
+        register(registry, names::CLICKHOUSE_BEHIND, &self.clickhouse_behind);
+        register(registry, names::CLICKHOUSE_FAILING, &self.clickhouse_failing);
+        register(registry, names::CLICKHOUSE_SHIPPED, &self.clickhouse_shipped);
+        register(registry, names::CLICKHOUSE_LOST, &self.clickhouse_lost);
+        register(registry, names::EPOCH, &self.epoch);
+        register(registry, names::NODE_CERTIFICATE_EXPIRY, &self.certificate_expiry);
+        self.traces.register(registry);
     }
 
     /// The exporter that serves scrapes.
