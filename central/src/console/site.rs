@@ -171,7 +171,7 @@ mod tests {
             assert_eq!(local.url_for(bad), None, "{bad:?}");
         }
         let public = site("https://example.com/a");
-        assert_eq!(public.url_for(Some("upstream:80")), Some(public.url.clone()));
+        assert_eq!(public.url_for(Some("upstream:80")), Some(public.url));
     }
 
     #[test]

@@ -273,7 +273,7 @@ impl Gateway<'_> {
             Ok(Ok(link)) => return link.url,
             Ok(Err(failure)) => tracing::warn!("the console has no sign-in link: {}", failure.message()),
             Err(_elapsed) => {
-                tracing::warn!("the console has no sign-in link, because central has no majority")
+                tracing::warn!("the console has no sign-in link, because central has no majority");
             }
         }
         None

@@ -78,7 +78,7 @@ impl ConsoleSessions {
     pub(crate) fn apply(&mut self, now: WallMs, command: &ConsoleCommand) {
         match command {
             ConsoleCommand::Add(hash, credential) => {
-                self.add(now, *hash, ConsoleCredential::clone(credential))
+                self.add(now, *hash, ConsoleCredential::clone(credential));
             }
             ConsoleCommand::Redeem { link, session, expires } => {
                 if let Some(found) = self.get(link, now).filter(|found| found.is_link).cloned() {
