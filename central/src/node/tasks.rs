@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::accept::{MeshAcceptor, RelayedCalls};
 use super::{CentralNode, identity, probes};
+use crate::acme::AcmeDelivery;
 use crate::admin::{self, AdminState};
 use crate::audit::AuditLog;
 use crate::config::CentralConfig;
@@ -63,15 +64,7 @@ impl NodeTasks {
             relay: relay.clone(),
         };
         let (publisher, published) = watch::channel(Stamp::default());
-        let (raised, level) = watch::channel(consensus.read(central_core::ReplicatedState::level));
-        let effect_publisher = EffectPublisher {
-            consensus: consensus.clone(),
-            sessions: sessions.clone(),
-            relay: relay.clone(),
-            metrics: Arc::clone(&metrics),
-            acme: node.acme.clone(),
-            level: raised,
-        };
+        let (effect_publisher, level) = effect_publisher(&overview, &metrics, &node.acme);
         let calls = RelayedCalls::default();
         let issuer = NodeIssuer::new(&host, &consensus, &endpoint, node.keys.clone());
         let identity_tasks = identity::start(&issuer, &node.config, &metrics, published.clone());
@@ -158,6 +151,24 @@ impl NodeTasks {
         }
         drop((others, trace_stopper));
     }
+}
+
+/// The publisher of committed changes, and the format level that it reports.
+fn effect_publisher(
+    overview: &StatusCollector,
+    metrics: &Arc<NodeMetrics>,
+    acme: &AcmeDelivery,
+) -> (EffectPublisher, watch::Receiver<u16>) {
+    let (raised, level) = watch::channel(overview.consensus.read(central_core::ReplicatedState::level));
+    let publisher = EffectPublisher {
+        consensus: overview.consensus.clone(),
+        sessions: overview.sessions.clone(),
+        relay: overview.relay.clone(),
+        metrics: Arc::clone(metrics),
+        acme: acme.clone(),
+        level: raised,
+    };
+    (publisher, level)
 }
 
 /// Serves the admin API at its own listener and at the console's.
