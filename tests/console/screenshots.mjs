@@ -1,5 +1,5 @@
 // Saves pages in both themes at 1440 and 390 px, and prints their accessibility findings: screenshots.mjs DIRECTORY [HASH…].
-// VIEWS chooses among them, such as "light-1440,dark-390". SCALE is the device pixel ratio.
+// VIEWS chooses among them, such as "light-1440,dark-390". SCALE is the device pixel ratio. With WINDOW=1, only the window is saved.
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { Tab, launchBrowser } from "./browser.mjs";
@@ -20,7 +20,7 @@ async function saveView(mesh, browser, view) {
     // A page's code, its data and its charts arrive one after the other.
     for (let round = 0; round < 3; round++) await tab.page.waitForTimeout(200).then(() => tab.settle());
     const file = join(directory, `${hash.slice(2).replace(/\W+/g, "-").slice(0, 80) || "home"}-${view}.png`);
-    await tab.page.screenshot({ path: file, fullPage: !(await tab.page.locator(".drawer, dialog").count()) });
+    await tab.page.screenshot({ path: file, fullPage: !process.env.WINDOW && !(await tab.page.locator(".drawer, dialog").count()) });
     const findings = [...(await tab.accessibilityFindings()), ...tab.problems.splice(0)];
     console.log([file, ...findings].join("\n  "));
     if (findings.length) process.exitCode = 1;
