@@ -145,12 +145,11 @@ function RegionLabel({ region, view }) {
   const { tone, word } = stateOf(region);
   const unplaced = view.layout.projection && !region.coordinates;
   const figures = [region.rate != null && `${fmt.rate(region.rate)}/s`, !view.layout.narrow && region.load != null && `load ${fmt.percent(Math.round(region.load * 100) / 100)}`];
-  const silence = region.age_ms == null || tone !== "bad" ? "No figures" : `Silent for ${fmt.duration(Math.round(region.age_ms / 1000) * 1000)}`;
-  const detail = !region.allowed ? "Outside residency" : [...figures, unplaced && "no position"].filter(Boolean).join(" · ") || silence;
+  const detail = !region.allowed ? "Outside residency" : [...figures, unplaced && "no position"].filter(Boolean).join(" · ") || "No figures";
   const role = region.leader ? "Central's leader" : "Central member";
-  // A narrow label has room for the state or the rate, and trouble comes first.
-  const state = html`<${Status} tone=${tone}><span class=${view.layout.narrow && tone === "ok" ? "sr-only" : ""}>${word}</span><//>`;
-  const below = view.layout.narrow && tone !== "ok";
+  // Any state but "up" takes the place of the figures, so that the name keeps its room.
+  const state = html`<${Status} tone=${tone}><span class=${view.layout.narrow && region.state === "up" ? "sr-only" : ""}>${word}</span><//>`;
+  const below = region.state !== "up";
   return box && html`<a class="map-label ${tone} ${region.allowed ? "" : "excluded"}" href=${siteHref(region.name)} style=${place(box)} data-region=${region.name} ...${focusOn(view, region.name)}>
     <span class="map-name">
       <strong class="clip" title=${region.name}>${region.name}</strong>
