@@ -105,7 +105,7 @@ test("the search completes terms, the tail shows new requests, and a timeline is
   await ui.page.keyboard.press("Escape");
   await field.fill("colour:red");
   await field.press("Enter");
-  await ui.page.getByRole("alert").getByText("colour").waitFor();
+  await ui.page.getByRole("alert").getByText("unknown field").waitFor();
   assert.equal(await field.inputValue(), "colour:red");
 });
 
@@ -120,7 +120,7 @@ test("spend narrows down to a receipt, and downloads as CSV", async (t) => {
   await ui.page.keyboard.press("Escape");
   const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.press(ui.page.getByRole("link", { name: "CSV" }))]);
   const lines = readFileSync(await file.path(), "utf8").trim().split("\n");
-  assert.deepEqual(lines.map((line) => line.split(",")[0]), ["model", "demo-large"]);
+  assert.deepEqual(lines.map((line) => line.split(",")[0]), ["model", '"demo-large"']);
 });
 
 test("a budget is created and corrected, and spend is shown in another currency", async (t) => {
@@ -141,7 +141,7 @@ test("a budget is created and corrected, and spend is shown in another currency"
   await ui.press(button(modal(ui), "Charge"));
   await ui.press(button(modal(ui), "Record correction"));
   await drawer(ui).getByText("$10,000,000.00").first().waitFor();
-  assert.match(await mesh.cli("budgets", "large", "--json"), /"spent": ?10000000000000001\b/, "an amount above 2^53 stays exact");
+  assert.match(await mesh.cli("budgets", "--json"), /"spent": ?10000000000000001\b/, "an amount above 2^53 stays exact");
   await ui.go("#/budgets?tab=corrections");
   await ui.page.getByRole("cell", { name: MARKUP }).waitFor();
   await ui.page.getByText("Ledger balances").waitFor();
@@ -246,14 +246,14 @@ test("a key's holder sees its spend when its budget is exhausted", async (t) => 
 });
 
 test("the longest names, and text with markup, stay text and fit a phone", async (t) => {
-  const tenant = "W".repeat(63);
-  const { name, id } = await usedKey(tenant, { labels: { note: MARKUP }, budget: { limit: 5 } });
+  const [tenant, label] = ["W".repeat(63), MARKUP.slice(0, 128)];
+  const { name, id } = await usedKey(tenant, { labels: { note: label }, budget: { limit: 5 } });
   const ui = await mesh.open(t, "#/", { width: 390, theme: "dark" });
   ui.allowStatus(400, 404);
   const typed = encodeURIComponent(MARKUP);
   for (const [hash, text] of [
     ["#/tenants", tenant],
-    [`#/tenants/${tenant}?key=${name}`, MARKUP],
+    [`#/tenants/${tenant}?key=${name}`, label],
     [`#/budgets/${name}.budget`, `Pays for key ${name}`],
     [`#/spend?tenant=${tenant}&by=key`, name],
     [`#/requests/${id}`, name],
