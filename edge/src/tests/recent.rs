@@ -58,9 +58,10 @@ async fn failures_and_refusals_have_their_reasons_and_no_prompt() {
     assert_eq!((row.status, usize::from(row.attempts)), (Some(502), hops.len()));
     assert_eq!(hops[0].message.as_deref(), Some("kaboom at '[request text]'"));
 
-    let refused = find(&world, &caller.chat(CHAT.replace("tiny", "nonsense")).await).await;
+    let response = caller.chat(CHAT.replace("tiny", "nonsense")).await;
+    let refused = find(&world, &response).await;
     assert_eq!(refused.recent.unwrap().0.marks, [RequestMark::Refused]);
-    assert!(refused.refusal.unwrap().message.contains("nonsense"));
+    assert_eq!(response.json()["error"]["message"], refused.refusal.unwrap().message);
 
     let anonymous = find(&world, &caller.with_key("sk-unknown").chat(CHAT).await).await;
     assert_eq!((anonymous.recent.unwrap().0.tenant, anonymous.failure.unwrap().status), (None, 401));
