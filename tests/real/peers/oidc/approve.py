@@ -47,7 +47,7 @@ def main() -> None:
         if "login" in form.fields:
             form.fields.update(login=user, password=user)
         url, body = urljoin(location, form.action), urlencode(form.fields).encode()
-    sys.exit(f"the provider did not confirm the sign-in; its last page was {url}")
+    sys.exit(f"the provider did not confirm the sign-in; its last page was {location}")
 
 
 if __name__ == "__main__":
