@@ -321,6 +321,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot write its usage store'
           runbook: docs/runbook.md#portolanusagestorefailing
+      - alert: PortolanReceiptExportFailing
+        expr: max(portolan_kafka_failing) == 1 or max(portolan_clickhouse_failing) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The export of receipts fails'
+          runbook: docs/runbook.md#portolanreceiptexportfailing
+      - alert: PortolanWebhookBacklog
+        expr: max by (webhook) (portolan_webhook_pending_events) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Events wait for webhook {{ $labels.webhook }}'
+          runbook: docs/runbook.md#portolanwebhookbacklog
       - alert: PortolanTelemetryDropped
         expr: rate(portolan_spans_dropped_total[5m]) > 0 or rate(portolan_records_dropped_total[5m]) > 0
         for: 15m

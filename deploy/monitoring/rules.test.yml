@@ -496,3 +496,21 @@ tests:
           - {labels: '{alertname="PortolanUsageStoreFailing", instance="c1"}', value: 1}
           - {labels: '{alertname="PortolanTelemetryDropped", instance="e1"}', value: 1}
           - {labels: '{alertname="PortolanTelemetryDropped", instance="e3"}', value: 1}
+
+  - name: an export and a webhook fail
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_kafka_failing{instance="c1"}', values: 0x60}
+      - {series: 'portolan_clickhouse_failing{instance="c1"}', values: 1x60}
+      - {series: 'portolan_webhook_pending_events{webhook="chat"}', values: 3x60}
+      - {series: 'portolan_webhook_pending_events{webhook="fine"}', values: 1x5 0x55}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 40m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanReceiptExportFailing"}', value: 1}
+          - {labels: '{alertname="PortolanWebhookBacklog", webhook="chat"}', value: 1}
