@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::world::TestMesh;
+use crate::world::{TEST_TIMEOUT, TestMesh};
 use crate::{FILE, files};
 
 async fn get<T: DeserializeOwned>(world: &TestMesh, path: &str) -> T {
@@ -62,8 +62,16 @@ async fn presets_and_certificates_are_listed() {
     let world = TestMesh::start().await;
     let listed: api::PresetsResponse = get(&world, "/v1/presets").await;
     assert_eq!(listed.presets["anthropic"]["base_url"], "https://api.anthropic.com");
-    let certificates: api::NodeCertificatesResponse = get(&world, "/v1/certificates").await;
-    let own = certificates.nodes.iter().find(|row| row.name.as_str() == "c1").unwrap();
+    // A node enters the registry shortly after its start.
+    let listed = async {
+        loop {
+            let certificates: api::NodeCertificatesResponse = get(&world, "/v1/certificates").await;
+            if let Some(own) = certificates.nodes.into_iter().find(|row| row.name.as_str() == "c1") {
+                return own;
+            }
+        }
+    };
+    let own = world.host.timeout(TEST_TIMEOUT, listed).await.unwrap();
     assert!(own.expires.unwrap() > world.host.wall());
     world.stop().await;
 }

@@ -33,7 +33,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const LOOPBACK: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
 
 /// Longer than any operation here takes, but short enough to fail a hanging test quickly.
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct TestMesh {
     pub(crate) host: Host,

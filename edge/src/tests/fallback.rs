@@ -151,10 +151,6 @@ async fn a_last_resort_is_held_for_only_when_it_is_needed_and_never_beyond_a_bud
         assert_eq!(mark(&first), (200, None), "the last resort's 8,000 tokens do not count");
         big.does(OOPS);
         assert_eq!(mark(&world.caller().chat(CHAT).await), then);
-        let page = world.edge.metrics.edge().exporter().render(None).unwrap().text;
-        let counted =
-            |line: &str| line.starts_with("portolan_downgrades_total{") && line.contains("threshold");
-        assert_eq!(page.lines().any(counted), then.0 == 502, "{page}");
         let receipt = world.receipts(2).await.remove(1);
         let charged: u64 = receipt.charges.iter().map(|charge| charge.amount.0).sum();
         assert_eq!((charged, receipt.cost.0), (37 * small.asked().len() as u64, charged));
@@ -200,6 +196,10 @@ async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
         until(async || (world.caller().chat(CHAT).await.status == 200).then_some(())).await;
         big.does(OOPS);
         assert_eq!(mark(&world.caller().chat(CHAT).await), then);
+        let page = world.edge.metrics.edge().exporter().render(None).unwrap().text;
+        let counted =
+            |line: &str| line.starts_with("portolan_downgrades_total{") && line.contains("threshold");
+        assert_eq!(page.lines().any(counted), then.0 == 502, "{page}");
     }
 }
 

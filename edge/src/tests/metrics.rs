@@ -1,8 +1,10 @@
 //! The metrics of errors, retries, prompt cache hits, estimated charges and listener certificates.
 
+use base::Unit;
 use runtime::Host;
 
 use super::caller::Transport;
+use super::fixtures;
 use super::server::{Behaviour, MockServer};
 use super::stage::{self, PRICE, until};
 use super::world::TestEdge;
@@ -42,6 +44,8 @@ async fn errors_are_counted_by_cause_and_retries_by_result() {
 #[tokio::test]
 async fn charges_are_counted_by_their_basis_and_reported_input_by_cache_result() {
     let (world, server) = start().await;
+    // Receipts can be read only once central has welcomed the edge. This budget pays for none of the calls.
+    let _central = world.fund(&fixtures::budget("unused", Unit::NanoUsd));
     for behaviour in [Behaviour::Complete, CACHED, WITHOUT_USAGE] {
         server.does(behaviour);
         assert_eq!(world.caller().chat(CHAT).await.status, 200);
