@@ -1,8 +1,9 @@
 //! An ordered map whose clones share memory (copy-on-write).
 //!
-//! Entries lie in sorted chunks behind reference counts. A clone copies one pointer; a write copies the list of chunks
-//! and the one chunk that it touches. [`SharedMap::diff`] skips shared chunks, so comparing two versions costs in
-//! proportion to what changed. The serialized form is that of a `BTreeMap`.
+//! It is a B-tree of three levels behind reference counts: a list of sections, each a list of chunks, each a list of
+//! entries. A clone copies one pointer; a write copies the three lists on its path. [`SharedMap::diff`] skips shared
+//! sections and chunks, so comparing two versions costs in proportion to what changed. The serialized form is that of a
+//! `BTreeMap`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -15,26 +16,30 @@ use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// With 100,000 entries, a write copies about 1,500 pointers and 100 entries.
-const MAX_CHUNK_LEN: usize = 128;
+/// With 100,000 entries, a write copies about 170 pointers and 24 entries. Tests reach every level with few entries.
+const MAX_CHUNK_LEN: usize = if cfg!(test) { 4 } else { 32 };
+const MAX_SECTION_LEN: usize = if cfg!(test) { 4 } else { 128 };
 
 /// Sorted by key, and never empty.
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
+/// Sorted by key, and never empty.
+type Section<K, V> = Arc<Vec<Chunk<K, V>>>;
+
 /// An ordered map that is cheap to clone and to compare with its clones.
 pub struct SharedMap<K, V> {
-    chunks: Arc<Vec<Chunk<K, V>>>,
+    sections: Arc<Vec<Section<K, V>>>,
     len: usize,
 }
 
-/// The position of an entry: its chunk, and its index in that chunk.
-type Position = (usize, usize);
+/// The position of an entry: its section, its chunk in that section, and its index in that chunk.
+type Position = (usize, usize, usize);
 
 impl<K, V> SharedMap<K, V> {
     /// An empty map.
     #[must_use]
     pub fn new() -> Self {
-        Self { chunks: Arc::default(), len: 0 }
+        Self { sections: Arc::default(), len: 0 }
     }
 
     /// The number of entries.
@@ -52,7 +57,7 @@ impl<K, V> SharedMap<K, V> {
     /// The entries in key order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter { chunks: &self.chunks, at: 0 }
+        Iter { sections: &self.sections, chunk: 0, at: 0 }
     }
 
     /// The keys in order.
@@ -70,8 +75,8 @@ impl<K, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (chunk, at) = self.find(key).ok()?;
-        self.chunks.get(chunk)?.get(at).map(|(_key, value)| value)
+        let (section, chunk, at) = self.find(key).ok()?;
+        self.sections.get(section)?.get(chunk)?.get(at).map(|(_key, value)| value)
     }
 
     /// Whether `key` has a value.
@@ -87,8 +92,8 @@ impl<K, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (Ok((chunk, at)) | Err((chunk, at))) = self.find(first);
-        let mut entries = Iter { chunks: self.chunks.get(chunk..).unwrap_or_default(), at };
+        let (Ok((section, chunk, at)) | Err((section, chunk, at))) = self.find(first);
+        let mut entries = Iter { sections: self.sections.get(section..).unwrap_or_default(), chunk, at };
         entries.leave_finished_chunk();
         entries
     }
@@ -99,32 +104,32 @@ impl<K, V> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let starts_by = |chunk: &Chunk<K, V>| chunk.first().is_some_and(|(first, _)| first.borrow() <= key);
-        let chunk = self.chunks.partition_point(starts_by).saturating_sub(1);
-        let entries = self.chunks.get(chunk).ok_or((0, 0))?;
+        let section =
+            self.sections.partition_point(|chunks| chunks.first().is_some_and(starts_by)).saturating_sub(1);
+        let chunks = self.sections.get(section).ok_or((0, 0, 0))?;
+        let chunk = chunks.partition_point(starts_by).saturating_sub(1);
+        let entries = chunks.get(chunk).ok_or((section, 0, 0))?;
         let found = entries.binary_search_by(|(other, _value)| other.borrow().cmp(key));
-        found.map(|at| (chunk, at)).map_err(|at| (chunk, at))
+        found.map(|at| (section, chunk, at)).map_err(|at| (section, chunk, at))
     }
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// Sets the value of `key`, and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (chunk, at) = match self.find(&key) {
+        let (section, chunk, at) = match self.find(&key) {
             Ok(position) => return self.value_mut(position).map(|old| std::mem::replace(old, value)),
             Err(position) => position,
         };
         self.len += 1;
-        let chunks = Arc::make_mut(&mut self.chunks);
-        let Some(entries) = chunks.get_mut(chunk).map(Arc::make_mut) else {
-            chunks.push(Arc::new(vec![(key, value)]));
+        let sections = Arc::make_mut(&mut self.sections);
+        let Some(chunks) = sections.get_mut(section).map(Arc::make_mut) else {
+            sections.push(Arc::new(vec![Arc::new(vec![(key, value)])]));
             return None;
         };
-        entries.insert(at, (key, value));
-        if entries.len() >= MAX_CHUNK_LEN {
-            let upper = entries.split_off(MAX_CHUNK_LEN / 2);
-            entries.shrink_to_fit();
-            chunks.insert(chunk + 1, Arc::new(upper));
-        }
+        Arc::make_mut(chunks.get_mut(chunk)?).insert(at, (key, value));
+        split_if_full(chunks, chunk, MAX_CHUNK_LEN);
+        split_if_full(sections, section, MAX_SECTION_LEN);
         None
     }
 
@@ -133,8 +138,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (chunk, at) = self.find(key).ok()?;
-        let chunks = Arc::make_mut(&mut self.chunks);
+        let (section, chunk, at) = self.find(key).ok()?;
+        let sections = Arc::make_mut(&mut self.sections);
+        let chunks = Arc::make_mut(sections.get_mut(section)?);
         let entries = Arc::make_mut(chunks.get_mut(chunk)?);
         let (_key, value) = entries.remove(at);
         self.len -= 1;
@@ -142,6 +148,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             chunks.remove(chunk);
         } else if entries.len() < entries.capacity() / 4 {
             entries.shrink_to_fit();
+        }
+        if chunks.is_empty() {
+            sections.remove(section);
         }
         Some(value)
     }
@@ -156,7 +165,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     /// The entries in key order, for writing. Every chunk that is visited stops being shared.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        let chunks = Arc::make_mut(&mut self.chunks).iter_mut();
+        let sections = Arc::make_mut(&mut self.sections).iter_mut();
+        let chunks = sections.flat_map(|section| Arc::make_mut(section).iter_mut());
         chunks.flat_map(|chunk| Arc::make_mut(chunk).iter_mut()).map(|(key, value)| (&*key, value))
     }
 
@@ -170,9 +180,18 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         *self = Self::new();
     }
 
-    fn value_mut(&mut self, (chunk, at): Position) -> Option<&mut V> {
-        let entries = Arc::make_mut(Arc::make_mut(&mut self.chunks).get_mut(chunk)?);
-        entries.get_mut(at).map(|(_key, value)| value)
+    fn value_mut(&mut self, (section, chunk, at): Position) -> Option<&mut V> {
+        let chunks = Arc::make_mut(Arc::make_mut(&mut self.sections).get_mut(section)?);
+        Arc::make_mut(chunks.get_mut(chunk)?).get_mut(at).map(|(_key, value)| value)
+    }
+}
+
+/// Splits the list at `index` into halves if it has reached `limit`.
+fn split_if_full<T: Clone>(lists: &mut Vec<Arc<Vec<T>>>, index: usize, limit: usize) {
+    if let Some(lower) = lists.get_mut(index).filter(|list| list.len() >= limit).map(Arc::make_mut) {
+        let upper = lower.split_off(limit / 2);
+        lower.shrink_to_fit();
+        lists.insert(index + 1, Arc::new(upper));
     }
 }
 
@@ -215,31 +234,54 @@ impl<K: Ord, V: PartialEq> SharedMap<K, V> {
 /// The entries of a [`SharedMap`] in key order.
 #[derive(Debug)]
 pub struct Iter<'a, K, V> {
-    chunks: &'a [Chunk<K, V>],
-    /// Index of the next entry in the first chunk.
+    sections: &'a [Section<K, V>],
+    /// Index of the next entry's chunk in the first section.
+    chunk: usize,
+    /// Index of the next entry in that chunk.
     at: usize,
 }
 
 impl<'a, K, V> Iter<'a, K, V> {
+    fn current_chunk(&self) -> Option<&'a Chunk<K, V>> {
+        self.sections.first()?.get(self.chunk)
+    }
+
     fn peek(&self) -> Option<&'a K> {
-        self.chunks.first()?.get(self.at).map(|(key, _value)| key)
+        self.current_chunk()?.get(self.at).map(|(key, _value)| key)
     }
 
     fn leave_finished_chunk(&mut self) {
-        if let [first, rest @ ..] = self.chunks
-            && self.at >= first.len()
-        {
-            (self.chunks, self.at) = (rest, 0);
+        if self.current_chunk().is_some_and(|entries| self.at >= entries.len()) {
+            self.leave_chunk();
         }
     }
 
-    /// Advances both iterators past the chunks that they share at their current positions.
+    fn leave_chunk(&mut self) {
+        (self.chunk, self.at) = (self.chunk + 1, 0);
+        if self.current_chunk().is_none() {
+            self.leave_section();
+        }
+    }
+
+    fn leave_section(&mut self) {
+        *self = Self { sections: self.sections.get(1..).unwrap_or_default(), chunk: 0, at: 0 };
+    }
+
+    /// Advances both iterators past the sections and chunks that they share at their current positions.
     fn skip_shared(&mut self, other: &mut Self) {
-        while let ([ours, our_rest @ ..], [theirs, their_rest @ ..]) = (self.chunks, other.chunks)
-            && (self.at, other.at) == (0, 0)
-            && Arc::ptr_eq(ours, theirs)
-        {
-            (self.chunks, other.chunks) = (our_rest, their_rest);
+        fn is_shared<T>(ours: Option<&Arc<T>>, theirs: Option<&Arc<T>>) -> bool {
+            ours.zip(theirs).is_some_and(|(ours, theirs)| Arc::ptr_eq(ours, theirs))
+        }
+        while (self.at, other.at) == (0, 0) {
+            if self.chunk == other.chunk && is_shared(self.sections.first(), other.sections.first()) {
+                self.leave_section();
+                other.leave_section();
+            } else if is_shared(self.current_chunk(), other.current_chunk()) {
+                self.leave_chunk();
+                other.leave_chunk();
+            } else {
+                return;
+            }
         }
     }
 }
@@ -248,7 +290,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
     type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (key, value) = self.chunks.first()?.get(self.at)?;
+        let (key, value) = self.current_chunk()?.get(self.at)?;
         self.at += 1;
         self.leave_finished_chunk();
         Some((key, value))
@@ -257,7 +299,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
 impl<K, V> Clone for Iter<'_, K, V> {
     fn clone(&self) -> Self {
-        Self { chunks: self.chunks, at: self.at }
+        Self { sections: self.sections, chunk: self.chunk, at: self.at }
     }
 }
 
@@ -272,7 +314,7 @@ impl<'a, K, V> IntoIterator for &'a SharedMap<K, V> {
 
 impl<K, V> Clone for SharedMap<K, V> {
     fn clone(&self) -> Self {
-        Self { chunks: Arc::clone(&self.chunks), len: self.len }
+        Self { sections: Arc::clone(&self.sections), len: self.len }
     }
 }
 

@@ -13,7 +13,7 @@ impl ReplicatedState {
         &self.key_records
     }
 
-    /// Other keys cost only the copy of each shared map's chunk list, about a pointer per hundred entries. The
+    /// Other keys cost only the copy of one path in each shared map. The
     /// configuration's stamp advances only at the end of the entry, so that the commands that need a stamp of their own
     /// are not refused beside a steady stream of mints.
     pub(super) fn change_keys(
