@@ -10,19 +10,19 @@ use tests::mesh::Mesh;
 use tests::until::until;
 
 const TENANT: &str = "metrics";
+const MODEL: &str = "price: {input: 1, output: 2}, context: 8192, output_cap: 64, provider: vendor";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attempts_timeouts_first_bytes_tokens_and_cost_are_counted_by_provider() {
     let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
     let config = format!(
         "providers: [{{name: vendor, base_url: \"{}\", direct: [eu]}}]\n\
-         models: [{{name: m, price: {{input: 1, output: 2}}, context: 8192, output_cap: 64, provider: vendor, \
-                    timeouts: {{first_byte_ms: 500, total_ms: 500}}}}]",
+         models: [{{name: m, {MODEL}}}, {{name: short, {MODEL}, timeouts: {{first_byte_ms: 500, total_ms: 500}}}}]",
         provider.url()
     );
     TenantConfig::new(TENANT).with(&config).apply(&mesh);
     for region in ["eu", "us"] {
-        until("a response", async || (call(&mesh, region).await == 200).then_some(())).await;
+        until("a response", async || (call(&mesh, region, "m").await == 200).then_some(())).await;
         for (series, value) in [
             (r#"attempts_total{provider="vendor",result="ok"}"#, 1),
             (r#"first_byte_seconds_count{provider="vendor",stream="false"}"#, 1),
@@ -36,20 +36,25 @@ async fn attempts_timeouts_first_bytes_tokens_and_cost_are_counted_by_provider()
 
     let before = provider.calls();
     provider.set(UpstreamFault::Status500);
-    assert_eq!(call(&mesh, "us").await, 502);
+    assert_eq!(call(&mesh, "us", "m").await, 502);
     let failed = sample(&mesh, "us", r#"attempts_total{provider="vendor",result="upstream_error"}"#).await;
     assert_eq!(failed, provider.calls() - before);
 
     let timeouts = r#"timeouts_total{provider="vendor"}"#;
-    let before = sample(&mesh, "eu", timeouts).await;
+    assert_eq!((sample(&mesh, "eu", timeouts).await, sample(&mesh, "us", timeouts).await), (0, 0));
     provider.set(UpstreamFault::Silent);
-    assert_eq!(call(&mesh, "eu").await, 504);
-    assert!(sample(&mesh, "eu", timeouts).await > before);
-    assert!(sample(&mesh, "eu", r#"cost_nanousd_total{provider="vendor",kind="overhead"}"#).await > 0);
+    // On a busy machine the timeout can pass before the request has reached the provider.
+    until("a timeout that the provider may bill", async || {
+        assert_eq!(call(&mesh, "eu", "short").await, 504);
+        let overhead = sample(&mesh, "eu", r#"cost_nanousd_total{provider="vendor",kind="overhead"}"#).await;
+        (overhead > 0).then_some(())
+    })
+    .await;
+    assert!(sample(&mesh, "eu", timeouts).await > 0);
 }
 
-async fn call(mesh: &Mesh, region: &str) -> u16 {
-    let body = json!({"model": "m", "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
+async fn call(mesh: &Mesh, region: &str, model: &str) -> u16 {
+    let body = json!({"model": model, "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
     let request = post("/v1/chat/completions", &TenantConfig::new(TENANT).key(), body.to_string());
     mesh.client().ask(&mesh.plain(region), request).await.unwrap().status.as_u16()
 }
