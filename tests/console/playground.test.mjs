@@ -111,6 +111,6 @@ test("a refusal says why, and a wrong option keeps the prompt", async (t) => {
   await ui.type(ui.page.getByLabel("Tools"), "");
   await ui.press(button(ui, "Send"));
   const refused = ui.page.getByRole("log", { name: "Conversation 2" });
-  await refused.getByRole("alert").filter({ hasText: /Status 404.*no-such-model/ }).waitFor();
+  await refused.getByRole("alert").filter({ hasText: /Status 404.*There is no model/ }).waitFor();
   await refused.getByRole("link", { name: "Timeline" }).waitFor();
 });
