@@ -1,7 +1,6 @@
 //! The metrics of errors, retries, prompt cache hits, estimated charges and listener certificates.
 
 use base::Unit;
-use base::Unit;
 use runtime::Host;
 
 use super::caller::Transport;
@@ -9,7 +8,6 @@ use super::fixtures;
 use super::server::{Behaviour, MockServer};
 use super::stage::{self, PRICE, until};
 use super::world::TestEdge;
-use crate::tests::fixtures;
 
 const CHAT: &str = r#"{"model":"m","messages":[{"role":"user","content":"hi"}]}"#;
 const OOPS: Behaviour = Behaviour::Fail(500, r#"{"error":{"message":"oops"}}"#);
@@ -48,7 +46,6 @@ async fn charges_are_counted_by_their_basis_and_reported_input_by_cache_result()
     let (world, server) = start().await;
     // Receipts can be read only once central has welcomed the edge. This budget pays for none of the calls.
     let _central = world.fund(&fixtures::budget("unused", Unit::NanoUsd));
-    let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
     for behaviour in [Behaviour::Complete, CACHED, WITHOUT_USAGE] {
         server.does(behaviour);
         assert_eq!(world.caller().chat(CHAT).await.status, 200);
