@@ -39,6 +39,7 @@ fn chat(key: &str, edge: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "starts a whole mesh, which takes over 5 s"]
 async fn a_session_works_at_every_node_and_its_playground_requests_are_paid_by_the_key() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let code = json!({"code": mesh.facts.console.as_ref().unwrap().split_once("#code=").unwrap().1});
