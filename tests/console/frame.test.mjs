@@ -20,8 +20,10 @@ byMouseAndKeyboard("smoke: a one-time link leads to a living map and a streamed 
   await ui.checkAccessibility();
 
   await ui.press(pageLink(ui, "Playground"));
+  const suggestion = ui.page.getByRole("button", { name: /circuit breaker/ });
+  await suggestion.waitFor();
   const relayed = ui.page.waitForResponse("**/v1/playground");
-  await ui.press(ui.page.getByRole("button", { name: /circuit breaker/ }));
+  await ui.press(suggestion);
   assert.match((await relayed).headers()["content-type"], /^text\/event-stream/);
   await ui.page.getByRole("link", { name: "Timeline" }).waitFor();
   assert.match(await ui.page.locator(".playground-answer .playground-text").innerText(), /\w+ \w+/);

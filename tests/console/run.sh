@@ -5,6 +5,7 @@
 #   test NAME [PATTERN]      the tests of NAME.test.mjs
 #   screenshots DIR [HASH…]  pages in both themes and at two widths
 #   bench [KEYS RECEIPTS]    first paint and lists with 100,000 keys and a million receipts; needs a release build
+#   pictures                 the pictures of the README and the docs
 #   vendor                   rebuilds the committed libraries
 # PORTOLAN names the executable, and CHROMIUM the browser. With PORTOLAN_CONSOLE_DIR, the mesh serves that directory.
 set -euo pipefail
@@ -72,5 +73,6 @@ all) run_tests tests/console/*.test.mjs ;;
 test) run_tests --test-name-pattern="${3:-.}" "tests/console/${2:?name a test file}.test.mjs" ;;
 bench) install_browser && node tests/console/bench.mjs "${@:2}" ;;
 screenshots) install_browser && node tests/console/screenshots.mjs "${@:2}" ;;
-*) sed -n '2,9s/^# //p' tests/console/run.sh >&2 && exit 2 ;;
+pictures) install_browser && node tests/console/pictures.mjs ;;
+*) sed -n '2,10s/^# //p' tests/console/run.sh >&2 && exit 2 ;;
 esac
