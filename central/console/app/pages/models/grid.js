@@ -30,7 +30,7 @@ export function HealthGrid(table) {
   ];
   return html`<div class="models-grid"><${Table} label="Health of models by region" columns=${columns} ...${table} source=${{ ...table.source, at: undefined }} /></div>
     <div class="spread muted small">
-      <span>A cell shows the replicas that are ready, and the share of their capacity in use.</span>
+      <span>A cell shows the replicas that are ready, and their load as a share of capacity or as requests in flight.</span>
       ${live.at ? html`<${Age} at=${live.at} staleAfter=${5000} />` : (live.error?.message ?? "Waiting for the mesh's figures")}
     </div>`;
 }
@@ -52,7 +52,7 @@ function Cell({ model, supply }) {
   return html`<div class="models-cell ${health}">
     <div class="spread"><${Health} health=${health} /><span class="num small" title="Replicas that are ready">${fmt.count(ready)}/${replicas}</span></div>
     <div class="spread small">
-      ${load == null ? html`<span>Load unknown</span>` : html`<${Meter} value=${load} label="Load of ${model.name} in ${region}" tone=${load > 0.9 ? "warn" : undefined} />`}
+      ${load == null ? html`<span>${fmt.count(supply.in_flight)} in flight</span>` : html`<${Meter} value=${load} label="Load of ${model.name} in ${region}" tone=${load > 0.9 ? "warn" : undefined} />`}
       <span class="num">${fmt.rate(rate)}/s</span>
     </div>
   </div>`;

@@ -26,8 +26,8 @@ function Effect({ site, model, returning }) {
   /** @type {(Column<Move> | false)[]} */
   const columns = [
     { title: "Model", cell: (move) => move.model },
-    !returning && { title: "Requests/s now", align: "right", cell: (move) => fmt.rate(move.rate) },
-    { title: returning ? "Served now by" : "Predicted to go to", cell: destination },
+    !returning && { title: "Requests/s", align: "right", cell: (move) => fmt.rate(move.rate) },
+    { title: returning ? "Served now by" : "Would go to", cell: destination },
   ];
   /** @param {Api.RegionsResponse} known @param {Api.ModelRow[]} models */
   const table = (known, models) => {
