@@ -124,7 +124,8 @@ test("spend narrows down to a receipt, and downloads as CSV", async (t) => {
 });
 
 test("a budget is created and corrected, and spend is shown in another currency", async (t) => {
-  await usedKey("corrected");
+  // A request under a budget starts the ledger's clock.
+  await usedKey("corrected", { budget: { limit: 5 } });
   const ui = await mesh.open(t, "#/budgets?tenant=corrected");
   await ui.press(button(ui.page, "New budget"));
   await ui.type(modal(ui).getByLabel("Name"), "large");

@@ -77,11 +77,13 @@ export function Correction({ account, onClose }) {
   const id = useMemo(() => crypto.randomUUID(), [direction, value, user]);
   const submit = async () => {
     const exact = parseAmount(value, unit);
-    await api.post(path`/v1/budgets/${budget}/corrections`, { [direction]: exact, user: user || undefined, reason, id });
+    // The default window follows the ledger's clock, which stands still while no edge reports.
+    await api.post(path`/v1/budgets/${budget}/corrections`, { [direction]: exact, window: account.since, user: user || undefined, reason, id });
     toast(`${direction === "credit" ? "Credited" : "Charged"} ${amount(exact, unit)}.`);
     onClose();
   };
-  const line = command("portolan", "budgets", "correct", budget, `--${direction}`, value, ...(user ? ["--user", user] : []), "--reason", reason);
+  const window = account.since ? ["--window", new Date(Number(account.since)).toISOString()] : [];
+  const line = command("portolan", "budgets", "correct", budget, `--${direction}`, value, ...window, ...(user ? ["--user", user] : []), "--reason", reason);
   const effect = direction === "credit" ? "Lowers the spending of this window, and frees that much." : "Adds to the spending of this window.";
   return html`<${FormDialog} title="Correct ${budget}" submit="Record correction" needs="correct_ledger" command=${line} onSubmit=${submit} onClose=${onClose}>
     <div><${Segmented} label="Kind of correction" options=${DIRECTIONS} ...${bind("direction")} /></div>
