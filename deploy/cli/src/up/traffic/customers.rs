@@ -34,8 +34,9 @@ enum RequestKind {
 }
 
 /// Weight, key, model, type, and the most sentences in the system prompt.
-const WORKLOADS: [(u64, &str, &str, RequestKind, u64); 13] = [
-    (240, "acme-support", "demo-small", RequestKind::Stream, 30),
+const WORKLOADS: [(u64, &str, &str, RequestKind, u64); 14] = [
+    (100, "acme-support", "demo-small", RequestKind::Stream, 30),
+    (140, "acme-support", "demo-chat", RequestKind::Stream, 30),
     (70, "acme-support", "demo-large", RequestKind::Stream, 60),
     (150, "acme-search", "demo-embedding", RequestKind::Embedding, 0),
     (40, "acme-search", "demo-mini", RequestKind::Chat, 20),
@@ -60,6 +61,7 @@ pub(in crate::up) fn catalog(layout: &LocalMeshLayout, key: &str, provider_key: 
     include_str!("customers.yaml.in")
         .replace("$FIRST_REGION", &first.region)
         .replace("$LAST_REGION", &last.region)
+        .replace("$FIRST_URL", &format!("http://{}", first.listen))
         .replace("$LAST_URL", &format!("http://{}", last.listen))
         .replace("$PROVIDER_URL", &format!("http://{}", provider.listen))
         .replace("$CONTEXT", &demo::CONTEXT_TOKENS.to_string())
