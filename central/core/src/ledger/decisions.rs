@@ -137,11 +137,29 @@ impl Ledger {
         self.budgets.get(&id.budget()).map(|budget_accounts| &budget_accounts.budget)
     }
 
-    /// Applies a decision. Repeating its ID returns the earlier result.
+    /// Applies a decision. Repeating its ID returns the earlier result. The open window of a correction is the one at `at`.
     ///
     /// # Errors
     /// A [`DecisionError`] if the decision cannot be applied. The ledger is then unchanged.
     pub fn decide(&mut self, at: WallMs, decision: &Decision) -> Result<DecisionRecord, DecisionError> {
+        self.decide_in(self.now.max(at), at, decision)
+    }
+
+    /// Like [`Self::decide`], as release 0.1.0 does it: the open window is the one at the last report of an edge.
+    pub(crate) fn decide_at_level_1(
+        &mut self,
+        at: WallMs,
+        decision: &Decision,
+    ) -> Result<DecisionRecord, DecisionError> {
+        self.decide_in(self.now, at, decision)
+    }
+
+    fn decide_in(
+        &mut self,
+        open_at: WallMs,
+        at: WallMs,
+        decision: &Decision,
+    ) -> Result<DecisionRecord, DecisionError> {
         if let Some(known) = self.decisions.iter().find(|decided| decided.decision.id == decision.id) {
             return Ok(known.clone());
         }
@@ -150,10 +168,10 @@ impl Ledger {
                 self.mark_lost(edge, *incarnation, *refund)?
             }
             DecisionKind::Correct { budget, window, amount, credit } => {
-                vec![self.correct(budget, None, *window, *amount, *credit)?]
+                vec![self.correct(open_at, (budget, None), *window, *amount, *credit)?]
             }
             DecisionKind::CorrectUser { budget, user, window, amount, credit } => {
-                vec![self.correct(budget, Some(*user), *window, *amount, *credit)?]
+                vec![self.correct(open_at, (budget, Some(*user)), *window, *amount, *credit)?]
             }
             DecisionKind::RefundCrash(Only(of)) => self.refund_crash(at, of)?,
         };
@@ -217,8 +235,8 @@ impl Ledger {
 
     fn correct(
         &mut self,
-        budget: &Name,
-        user: Option<UserHash>,
+        now: WallMs,
+        (budget, user): (&Name, Option<UserHash>),
         window: Option<WindowId>,
         amount: Amount,
         credit: bool,
@@ -229,7 +247,7 @@ impl Ledger {
             .find(|(_id, budget_accounts)| !budget_accounts.removed && budget_accounts.budget.name == *budget)
             .ok_or_else(|| DecisionError::NoBudget(budget.clone()))?;
         let user = user.map_or(0, |user| user.0);
-        let window = budget_accounts.correct(self.now, user, window, amount, credit)?;
+        let window = budget_accounts.correct(now, user, window, amount, credit)?;
         Ok(DecisionEntry { budget: id.of_user(user), window, incarnation: None, amount })
     }
 }

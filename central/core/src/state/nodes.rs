@@ -141,7 +141,12 @@ impl ReplicatedState {
         decision: &Decision,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
-        let decided = match self.ledger.decide(now.at, decision) {
+        let decided = if self.level() < 2 {
+            self.ledger.decide_at_level_1(now.at, decision)
+        } else {
+            self.ledger.decide(now.at, decision)
+        };
+        let decided = match decided {
             Ok(decided) => decided,
             Err(why) => return CommandReply::Refused(CommandRejection::InvalidDecision(why)),
         };

@@ -77,7 +77,7 @@ export function Correction({ account, onClose }) {
   const id = useMemo(() => crypto.randomUUID(), [direction, value, user]);
   const submit = async () => {
     const exact = parseAmount(value, unit);
-    // The default window follows the ledger's clock, which stands still while no edge reports.
+    // Naming the window keeps the correction out of the next one, if this one ends meanwhile.
     await api.post(path`/v1/budgets/${budget}/corrections`, { [direction]: exact, window: account.since, user: user || undefined, reason, id });
     toast(`${direction === "credit" ? "Credited" : "Charged"} ${amount(exact, unit)}.`);
     onClose();

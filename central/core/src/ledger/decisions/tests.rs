@@ -49,6 +49,17 @@ fn a_decision_is_made_once_under_its_number() {
 }
 
 #[test]
+fn a_correction_goes_to_todays_window_although_no_edge_has_reported_today() {
+    let (at, charge) = (WallMs::from_millis(NOON), correction("one", 50, false));
+    let today = budget(LIMIT, Window::Day).window_at(at);
+    let decided = ledger_with(LIMIT, Window::Day).decide(at, &charge).unwrap();
+    assert_eq!(decided.rows[0].window, today);
+    // Nodes of two releases must reach the same state, so level 1 keeps the earlier window.
+    let decided = ledger_with(LIMIT, Window::Day).decide_at_level_1(at, &charge).unwrap();
+    assert!(decided.rows[0].window < today);
+}
+
+#[test]
 fn one_users_account_is_corrected_and_no_others() {
     let mut ledger = Ledger::default();
     ledger.set_budget(&Budget {
