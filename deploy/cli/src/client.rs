@@ -198,15 +198,21 @@ impl AdminClient {
         let round_trip = async {
             let (mut sender, connection) =
                 hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-            let connection =
-                self.host.spawn("admin connection", async move { drop(connection.await) }).abort_on_drop();
+            let connection = self.host.spawn("admin connection", connection).abort_on_drop();
             let request = bearer::authorize(Request::builder(), token)
                 .method(method)
                 .uri(path)
                 .header(http::header::HOST, node)
                 .header(http::header::CONTENT_TYPE, "application/json")
                 .body(Full::new(body))?;
-            let (head, body) = sender.send_request(request).await?.into_parts();
+            let (head, body) = match sender.send_request(request).await {
+                Ok(response) => response.into_parts(),
+                // A TLS alert can end the connection before the request is sent. Only the connection has that error.
+                Err(error) if error.is_canceled() => {
+                    return Err(connection.await.ok().and_then(Result::err).unwrap_or(error).into());
+                }
+                Err(error) => return Err(error.into()),
+            };
             let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
             drop(connection);
             Ok::<_, Box<dyn Error + Send + Sync>>((head.status, body))
