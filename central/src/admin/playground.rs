@@ -110,7 +110,7 @@ async fn relay(
     Extension(by): ActorExtension,
     BufferedBody(body): BufferedBody,
 ) -> Result<Response, AdminError> {
-    let slot = admin.console.playground.admit(&by.name).ok_or_else(|| {
+    let slot = admin.console.playground.admit(&by.principal.quota_holder().to_string()).ok_or_else(|| {
         AdminError::rate_limited(format!(
             "a node runs {MAX_PER_CALLER} playground requests per caller, and {MAX_RUNNING} in all; wait for one to end"
         ))

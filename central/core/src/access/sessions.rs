@@ -30,11 +30,18 @@ impl ConsoleCredential {
         (self.is_link, matches!(self.principal, Principal::Key(_)))
     }
 
-    /// Tokens count toward their creator, who could otherwise fill the table with them.
     fn holder(&self) -> &Principal {
-        match &self.principal {
-            Principal::Token(token) => &token.creator,
-            Principal::Certificate(_) | Principal::User { .. } | Principal::Key(_) => &self.principal,
+        self.principal.quota_holder()
+    }
+}
+
+impl Principal {
+    /// The principal whose quotas this one uses. Tokens count toward their creator, who could otherwise multiply a quota.
+    #[must_use]
+    pub fn quota_holder(&self) -> &Self {
+        match self {
+            Self::Token(token) => &token.creator,
+            Self::Certificate(_) | Self::User { .. } | Self::Key(_) => self,
         }
     }
 }
