@@ -23,8 +23,8 @@ async function save(name, theme, hash, prepare = () => {}) {
   console.log(`${DIRECTORY}/${name}.png`);
 }
 
-/** Waits for a moment at which `ap` sends requests to both other regions. */
-const busyMap = (page) => until(async () => (await page.locator('[data-flow^="ap "]').count()) === 2, { timeout: 60_000 });
+/** Waits for a moment at which requests flow between regions. */
+const busyMap = (page) => until(async () => (await page.locator("[data-flow]").count()) >= 2, { timeout: 60_000 });
 
 try {
   mkdirSync(DIRECTORY, { recursive: true });
