@@ -287,7 +287,8 @@ fn links_between_documents_lead_somewhere() {
 
 #[test]
 fn documents_hold_no_conflict_markers() {
-    let has_marker = |file: &PathBuf| fs::read_to_string(file).unwrap().contains("\n<<<<<<< ");
+    let has_marker =
+        |file: &PathBuf| String::from_utf8_lossy(&fs::read(file).unwrap()).contains("\n<<<<<<< ");
     let marked: Vec<_> = walk(&root().join("docs")).into_iter().filter(has_marker).collect();
     assert!(marked.is_empty(), "{marked:#?}");
 }
