@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct EpochResponse {
     /// The current epoch, which is the `base` of a rollback.
     pub current: Epoch,
-    /// What the epoch changed. Keys of the API and their budgets are not listed.
+    /// The changes that the epoch made. Keys of the API and their budgets are not listed.
     pub changes: CatalogDiff,
-    /// What a rollback to the epoch before it would change now. That also undoes every later epoch.
+    /// The changes that a rollback to the previous epoch would make now. That also undoes every later epoch.
     pub undo: CatalogDiff,
 }
 

@@ -136,7 +136,7 @@ pub struct LiveRegion {
     /// The age of its newest report.
     pub age_ms: Option<u64>,
     pub edges: Vec<LiveEdge>,
-    /// Its central nodes.
+    /// The central nodes in the region.
     pub members: Vec<LiveMember>,
 }
 
@@ -309,7 +309,7 @@ pub struct AttentionItem {
     pub subject: String,
     /// The problem, in one sentence.
     pub message: String,
-    /// What to do, in one sentence.
+    /// The remedy, in one sentence.
     pub fix: String,
     /// A command that fixes or diagnoses it.
     pub command: Option<String>,
