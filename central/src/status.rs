@@ -269,7 +269,7 @@ impl StatusCollector {
         api::StatusResponse { models, budgets, verifications, registered_replicas, ..status }
     }
 
-    /// Which edges have applied the configuration up to `stamp`.
+    /// The edges, each with whether it has applied the configuration up to `stamp`.
     pub(crate) async fn propagation(&self, stamp: Stamp) -> Vec<api::PropagationRow> {
         let (_members, views) = self.gather(&self.consensus.status()).await;
         // An edge that has just moved to another node can be in two views.

@@ -17,7 +17,7 @@ use crate::regions::{EdgeReports, RecentReports};
 /// The time that an edge has for its first report after its own start, or after this node's.
 const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
 
-/// What this node knows about the mesh.
+/// The state of the mesh as this node sees it.
 #[derive(Debug)]
 pub(super) struct MeshSnapshot {
     pub(super) now: Mono,

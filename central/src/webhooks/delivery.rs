@@ -21,7 +21,7 @@ const BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration:
 /// The longest `Retry-After` that is followed.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// What this node knows of an endpoint beyond the replicated state.
+/// The state of an endpoint that is local to this node, and not replicated.
 #[derive(Debug, Default)]
 struct LocalProgress {
     /// This node has delivered the events before this one, although the commit may have failed.

@@ -29,7 +29,7 @@ pub struct SpendQuery {
     pub hours: Range<u64>,
     /// The length of a step, which is a period.
     pub step: Dimension,
-    /// Its times are ignored.
+    /// The filter of receipts, whose time range is ignored.
     pub filter: UsageFilter,
     /// The groups to return, by rank.
     pub ranks: Range<usize>,

@@ -14,7 +14,7 @@ const MAX_REASONS: usize = 128;
 /// Pieces of a stream in which the id and the model are looked for.
 const LEADING_PIECES: u8 = 8;
 
-/// What a response has said about itself so far.
+/// The metadata that has been read from a response so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResponseSummary {
     /// The response's id.

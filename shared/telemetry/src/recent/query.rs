@@ -86,12 +86,12 @@ pub struct FindQuery {
     pub reads_failure_log: bool,
 }
 
-/// What an edge knows of a request; the default if it knows nothing.
+/// An edge's records of a request; the default if it has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindReply {
-    /// Its record among the recent requests.
+    /// The request's record among the recent requests.
     pub recent: Option<(RequestRow, RequestTimeline)>,
-    /// Its record in the failure log.
+    /// The request's record in the failure log.
     pub failure: Option<FailureRecord>,
     /// The state of the limits and budgets that refused it.
     pub refusal: Option<RefusalRecord>,
