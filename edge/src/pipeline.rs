@@ -221,8 +221,8 @@ impl AdmissionGuard<'_> {
             details.budget_statuses = edge.budgets.statuses(route.payers(), &route.hold_amounts());
             denied.into_rejection(host.now(), host.wall(), arrival.target.form.api)
         })?;
-        if route.is_downgraded() && !arrival.is_dry_run {
-            edge.metrics.downgraded(caller, &permit);
+        if !arrival.is_dry_run {
+            edge.metrics.count_downgrade(caller, &permit);
         }
         if let Some(slot) =
             arrival.stale_slot.as_ref().filter(|_| route.is_downgraded() || route.is_last_resort())

@@ -162,7 +162,12 @@ impl AdmissionPermit {
         if is_held {
             (self.hold_amounts, self.payers, self.notices) =
                 (amounts, route.payers().to_vec(), reached.notices);
-            self.downgrade = route.downgrade;
+            // A call counts once, and its record has the downgrades of both routes.
+            let is_counted = self.downgrade.any();
+            self.downgrade = self.downgrade.union(route.downgrade);
+            if !is_counted {
+                edge.metrics.count_downgrade(caller, self);
+            }
         }
         is_held
     }

@@ -203,6 +203,36 @@ async fn an_answer_that_a_threshold_made_cheaper_is_not_kept() {
     }
 }
 
+#[tokio::test]
+async fn a_downgrade_of_the_targets_or_of_the_last_resort_is_recorded_and_counted_once() {
+    let of_model = |name: &str| BudgetScope::Model(None, name.parse().unwrap());
+    for scope in [of_model("big"), of_model("small"), BudgetScope::Tenant("acme".parse().unwrap())] {
+        let FallbackSetup { world, big, .. } = FallbackSetup::start("last_resort: small", |_| {}).await;
+        let action = ThresholdAction::Downgrade { output_cap: Some(Tokens(4)), cheapest: false };
+        let thresholds =
+            vec![Threshold { at_per_mille: 0, action, except_keys: Vec::new(), except_tenants: Vec::new() }];
+        let plain = fixtures::budget("some", Unit::NanoUsd);
+        let _central = fund(&world, Budget { scope, thresholds, limit: Amount(10_000_000), ..plain }).await;
+        big.does(OOPS);
+        // Thresholds apply once central has reported the spend, which it does with its first grant.
+        let answer = until(async || {
+            Some(world.caller().chat(CHAT).await)
+                .filter(|answer| answer.headers.contains_key(headers::BUDGET))
+        })
+        .await;
+        assert_eq!(mark(&answer), (200, Some("last-resort")));
+
+        let request = answer.headers["x-request-id"].to_str().unwrap();
+        let record =
+            until(async || world.records(1).await.into_iter().find(|record| record["request"] == request))
+                .await;
+        assert_eq!(record["downgrade"], serde_json::json!(["output_cap"]), "{record}");
+        let page = world.edge.metrics.edge().exporter().render(None).unwrap().text;
+        let counted = page.lines().find(|line| line.starts_with("portolan_downgrades_total{"));
+        assert!(counted.is_some_and(|line| line.contains("threshold") && line.ends_with(" 1")), "{page}");
+    }
+}
+
 async fn change(world: &TestEdge, how: impl FnOnce(&mut Catalog)) {
     let mut catalog = world.edge.snapshots.load().catalog().clone();
     how(&mut catalog);

@@ -26,7 +26,7 @@ metrics! {
     TENANT_CALLS = "portolan_tenant_calls", "Finished calls, by tenant and outcome";
     CALL_ERRORS = "portolan_call_errors", "Calls that failed or were cut, by model and cause (client: the request, its key or its budget; service: an upstream or the mesh)";
     RETRIED_CALLS = "portolan_retried_calls", "Calls that made more than one attempt, by model and result (succeeded, failed)";
-    DOWNGRADES = "portolan_downgrades", "Calls that a budget made cheaper at admission, by tenant and reason (threshold; shortfall: the output limit was lowered to fit the credit)";
+    DOWNGRADES = "portolan_downgrades", "Calls that a budget made cheaper, by tenant and reason (threshold; shortfall: the output limit was lowered to fit the credit; substitute: a budget could not pay for a model)";
     REJECTIONS = "portolan_rejections", "Calls that got an error response from the gateway, by code";
     REFUSALS = "portolan_refusals", "Calls rejected by a limit or a budget, by its level (node, tenant, app, key, scenario, user, model, provider) and the exhausted resource (a rate, concurrency, streams, queue, budget, credit)";
     JWT_VERIFICATIONS = "portolan_jwt_verifications", "Clients' JWTs that were not in the cache, by result (ok, or the reason for the refusal)";

@@ -34,6 +34,21 @@ pub(crate) struct DowngradeKinds {
 }
 
 impl DowngradeKinds {
+    /// Whether a budget made the call cheaper in any way.
+    pub(crate) fn any(self) -> bool {
+        self.names().next().is_some()
+    }
+
+    /// The kinds of both.
+    pub(crate) const fn union(self, other: Self) -> Self {
+        Self {
+            output_cap: self.output_cap || other.output_cap,
+            cheapest_model: self.cheapest_model || other.cheapest_model,
+            features_off: self.features_off || other.features_off,
+            substitute: self.substitute || other.substitute,
+        }
+    }
+
     /// The names in records.
     pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
         let kinds = [

@@ -106,9 +106,19 @@ impl CallMetrics {
         }
     }
 
-    /// Counts a call that a budget made cheaper at admission.
-    pub(crate) fn downgraded(&self, caller: &Caller, permit: &AdmissionPermit) {
-        let reason = if permit.lowered_cap.is_some() { "shortfall" } else { "threshold" };
+    /// Counts a call if a budget made it cheaper.
+    pub(crate) fn count_downgrade(&self, caller: &Caller, permit: &AdmissionPermit) {
+        let kinds = permit.downgrade;
+        if !kinds.any() {
+            return;
+        }
+        let reason = if permit.lowered_cap.is_some() {
+            "shortfall"
+        } else if kinds.output_cap || kinds.cheapest_model || kinds.features_off {
+            "threshold"
+        } else {
+            "substitute"
+        };
         self.edge.quality.record_downgrade(&caller.principal().tenant, reason);
     }
 
