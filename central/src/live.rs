@@ -16,10 +16,11 @@ mod tests;
 mod topology;
 mod traffic;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, TenantName, WallMs};
+use base::{ModelName, Mono, Name, TenantName, WallMs};
 use runtime::{Host, JoinError, Lock, StopToken};
 
 use crate::api;
@@ -99,6 +100,11 @@ impl LiveView {
         let (at, node) = (self.status.consensus.wall(), self.status.links.endpoint().identity().node);
         let (points, marks) = self.history.lock().read(range, since, at);
         api::LiveSeries { at, node, step_ms: millis(range.step()), points, marks }
+    }
+
+    /// The running edges whose reports have stopped.
+    pub(crate) fn silent_edges(&self) -> BTreeSet<Name> {
+        self.snapshot().silent_edges()
     }
 
     /// Records the history, until the task is aborted.

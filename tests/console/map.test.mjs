@@ -56,6 +56,8 @@ byMouseAndKeyboard("a frozen region shows within 3 s, its flows move, and the re
   await flow(ui, "ap", "eu").waitFor({ state: "attached" });
   await flow(ui, "us", "eu").waitFor({ state: "detached" });
   await ui.page.getByRole("row", { name: /eu and us Cut/ }).waitFor();
+  await ui.page.getByRole("row", { name: /ap and us Cut/ }).waitFor();
+  assert.equal(await flow(ui, "eu", "us").or(flow(ui, "ap", "us")).count(), 0);
   await ui.checkAccessibility();
   const isLost = (point) => point.at > frozenAt && point.regions.some(({ name, state }) => name === "us" && /unreachable|down/.test(state));
   await until(async () => (await mesh.api("GET", "/v1/live/series")).points.some(isLost));

@@ -1,8 +1,9 @@
 //! Sends one JSON query to several nodes at once, for the data that only they keep.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::Role;
+use base::{Name, Role};
 use central_core::ReplicatedState;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use mesh::MeshError;
@@ -70,6 +71,17 @@ impl AdminState {
         queries.buffer_unordered(MAX_CONCURRENT_NODES).boxed()
     }
 
+    /// As [`Self::fan_out`], but an edge whose reports have stopped is not asked, and has `None` at once.
+    pub(super) fn fan_out_unless_silent<R: DeserializeOwned + Send + 'static>(
+        &self,
+        edges: Vec<NodeAddr>,
+        purpose: StreamPurpose,
+        query: &impl Serialize,
+        timeout: Duration,
+    ) -> BoxStream<'_, (NodeAddr, Option<R>)> {
+        skip_silent(edges, &self.live.silent_edges(), |others| self.fan_out(others, purpose, query, timeout))
+    }
+
     async fn ask_node(
         &self,
         node: &NodeAddr,
@@ -81,5 +93,38 @@ impl AdminState {
         sender.send(FrameKind::RPC_REQUEST, &json).await?;
         sender.finish()?;
         receiver.expect(FrameKind::RPC_REPLY).await
+    }
+}
+
+/// The `silent` edges without a reply, followed by the replies that `ask` gets from the others.
+fn skip_silent<'a, R: Send + 'static>(
+    edges: Vec<NodeAddr>,
+    silent: &BTreeSet<Name>,
+    ask: impl FnOnce(Vec<NodeAddr>) -> BoxStream<'a, (NodeAddr, Option<R>)>,
+) -> BoxStream<'a, (NodeAddr, Option<R>)> {
+    let (skipped, others): (Vec<_>, Vec<_>) = edges.into_iter().partition(|edge| silent.contains(&edge.name));
+    let missing: Vec<(NodeAddr, Option<R>)> = skipped.into_iter().map(|edge| (edge, None)).collect();
+    stream::iter(missing).chain(ask(others)).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_edge_is_not_asked_and_is_missing_at_once() {
+        let edge = |name: &str| NodeAddr {
+            name: name.parse().unwrap(),
+            role: Role::Edge,
+            region: "eu".parse().unwrap(),
+            mesh: ([127, 0, 0, 1], 1).into(),
+        };
+        let replies = skip_silent(vec![edge("a"), edge("b")], &BTreeSet::from([edge("b").name]), |asked| {
+            stream::iter(asked).map(|node| (node, Some(7_u8))).boxed()
+        });
+        let replies = replies.collect::<Vec<_>>().now_or_never().unwrap();
+        assert_eq!(replies, [(edge("b"), None), (edge("a"), Some(7))]);
     }
 }

@@ -72,7 +72,7 @@ async fn search(
     let _permit = admin.begin_fan_out(FEATURE)?;
     // One more row shows whether there is another page.
     let sent = RecentQuery::Search(SearchQuery { limit: query.limit + 1, ..query.clone() });
-    let mut replies = admin.fan_out::<SearchReply>(
+    let mut replies = admin.fan_out_unless_silent::<SearchReply>(
         admin.edge_nodes(),
         StreamPurpose::Requests(Only(())),
         &sent,

@@ -96,6 +96,18 @@ impl MeshSnapshot {
         self.has_listened() && !is_starting && self.current(edge).is_none()
     }
 
+    /// The running edges that are overdue.
+    pub(super) fn silent_edges(&self) -> BTreeSet<Name> {
+        self.edges.keys().filter(|edge| self.is_overdue(edge)).cloned().collect()
+    }
+
+    /// The lost regions that an edge does not hear either, according to its `reports`.
+    pub(super) fn lost_to(&self, reports: &RecentReports) -> BTreeSet<&RegionName> {
+        let unheard =
+            self.agreed.ids.regions().filter(|(_region, site)| reports.latest.silent.contains(*site));
+        unheard.map(|(region, _site)| region).filter(|region| is_lost(self.state(region))).collect()
+    }
+
     pub(super) fn state(&self, region: &RegionName) -> LiveRegionState {
         let (edges, site) = (self.edges_in(region), self.agreed.ids.region(region));
         if edges.is_empty() {

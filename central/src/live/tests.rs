@@ -1,8 +1,6 @@
 //! Tests of summaries and the history, on snapshots of a mesh of two regions.
 
-use std::collections::BTreeSet;
-
-use base::{Epoch, KeyHash, Name, NodeId, Role, Stamp};
+use base::{Epoch, KeyHash, NodeId, Role, Stamp};
 use central_core::EpochRecord;
 use central_core::regions::{LatchCause, RegionsState};
 use central_core::yaml::{self, SourceFile};
@@ -74,6 +72,7 @@ fn a_silent_region_is_unreachable_after_two_seconds_and_its_figures_are_unknown(
     pass(&mut mesh, 1, &["eu-2", "us-1"]);
     assert_eq!(mesh.state(&name("eu")), LiveRegionState::Degraded);
     assert_eq!(problems(&mesh), [(AttentionKind::EdgeSilent, "eu-1".to_owned())]);
+    assert_eq!(mesh.silent_edges(), BTreeSet::from([name::<Name>("eu-1")]));
 }
 
 #[test]
@@ -84,6 +83,28 @@ fn a_node_that_has_just_started_blames_nobody_and_shows_no_zero() {
     assert_eq!((summary.totals, summary.providers[0].traffic, summary.links[0].age_ms), (None, None, None));
     assert_eq!(summary.models[0].regions[0].health, LiveModelHealth::Unknown);
     assert_eq!(summary.attention, []);
+    assert_eq!(mesh.silent_edges(), BTreeSet::new());
+}
+
+#[test]
+fn no_flow_goes_to_a_lost_region_that_the_edge_does_not_hear() {
+    let mut mesh = running_mesh();
+    let silent = SiteSet::only(mesh.agreed.ids.region(&name("eu")).unwrap());
+    let cut_link = |mesh: &mut MeshSnapshot| {
+        let mut deaf = EdgeObservations { silent, ..report(mesh, "us-1") };
+        mesh.reports.record(&name("us-1"), &mut deaf, mesh.now);
+        summarize(mesh, &LiveFilter::default())
+    };
+    // While the region is up, requests can reach it by a detour.
+    assert_eq!(flows(&cut_link(&mut mesh).flows), ["eu>eu 20", "us>eu 4", "us>provider:vendor 2"]);
+
+    pass(&mut mesh, 2, &["us-1"]);
+    let summary = cut_link(&mut mesh);
+    assert_eq!(flows(&summary.flows), ["us>provider:vendor 2"]);
+    assert_eq!(
+        (summary.totals.map(|totals| totals.rate), summary.regions[0].served_rate),
+        (Some(6.0), Some(0.0))
+    );
 }
 
 #[test]

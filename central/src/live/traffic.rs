@@ -1,9 +1,9 @@
 //! Sums the edges' traffic reports into rates.
 //!
 //! Each edge's counts are divided by the time that its own reports cover, so clocks need not agree. A silent edge is left
-//! out, and named.
+//! out, and named. Requests whose last attempt went to a region that is now lost count in the totals, but in no flow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{ModelName, Name, RegionName, TenantName};
@@ -99,16 +99,24 @@ impl TrafficSums {
             sums.age_ms = sums.age_ms.max(Some(age_ms));
             let (_rates, oldest) = sums.received.entry(edge.region.clone()).or_default();
             *oldest = age_ms.max(*oldest);
+            let lost = mesh.lost_to(current);
             for (key, counts) in recent.iter().flat_map(|(_at, report)| &report.rows) {
                 if filter.passes(key) {
-                    sums.add(&edge.region, key, counts, seconds);
+                    sums.add(&edge.region, &lost, key, counts, seconds);
                 }
             }
         }
         sums
     }
 
-    fn add(&mut self, region: &RegionName, key: &TrafficKey, counts: &TrafficCounts, seconds: f64) {
+    fn add(
+        &mut self,
+        region: &RegionName,
+        lost: &BTreeSet<&RegionName>,
+        key: &TrafficKey,
+        counts: &TrafficCounts,
+        seconds: f64,
+    ) {
         let rate = f64::from(counts.requests) / seconds;
         self.total.add(counts, seconds);
         self.received.entry(region.clone()).or_default().0.add(counts, seconds);
@@ -119,6 +127,9 @@ impl TrafficSums {
             self.models.entry(model.clone()).or_default().add(counts, seconds);
         }
         let Some(site) = &key.site else { return };
+        if matches!(site, SiteName::Region(to) if lost.contains(to)) {
+            return;
+        }
         self.sites.entry(site.clone()).or_default().add(counts, seconds);
         let (requests, failures) = self.flows.entry((region.clone(), site.clone())).or_default();
         *requests += rate;

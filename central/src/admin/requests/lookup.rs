@@ -101,8 +101,12 @@ async fn ask_edges(
     let reads_failure_log =
         own.is_none_or(|(_edge, receipt)| receipt.outcome != Outcome::Complete || receipt.attempts > 1);
     let query = RecentQuery::Find(FindQuery { request, tenants: tenant_scope(reach), reads_failure_log });
-    let mut replies =
-        admin.fan_out::<FindReply>(edges, StreamPurpose::Requests(Only(())), &query, FIND_TIMEOUT);
+    let mut replies = admin.fan_out_unless_silent::<FindReply>(
+        edges,
+        StreamPurpose::Requests(Only(())),
+        &query,
+        FIND_TIMEOUT,
+    );
     let mut search = EdgeSearch::default();
     while let Some((edge, reply)) = replies.next().await {
         match reply {

@@ -60,11 +60,12 @@ function Links(view) {
 
 /** @typedef {{key: string, path: string, rate: number, failure_rate: number, faded: boolean, toProvider?: boolean}} Line */
 
-/** A line for each flow between regions, from its source. Opposite flows run side by side. @param {View} view @returns {Line[]} */
-function regionLines({ scene: { flows }, layout, focus }) {
+/** A line for each flow between regions, from its source, unless their link is cut. Opposite flows run side by side. @param {View} view @returns {Line[]} */
+function regionLines({ scene: { flows, links }, layout, focus }) {
+  const cut = new Set(links.filter((link) => link.cut).map((link) => pairKey(link.from, link.to)));
   return flows.flatMap((flow) => {
     const curve = layout.curves.get(pairKey(flow.from, flow.to));
-    if (!curve) return [];
+    if (!curve || cut.has(pairKey(flow.from, flow.to))) return [];
     const directed = curve.from === layout.regions.get(flow.from)?.centre ? curve : { ...curve, from: curve.to, to: curve.from };
     const path = arc(flows.some((other) => other.from === flow.to && other.to === flow.from) ? shift(directed, layout.narrow ? 3 : 7) : directed);
     return [{ ...flow, key: `${flow.from} ${flow.to}`, path, faded: !!focus && !touches(focus, flow) }];
