@@ -36,6 +36,12 @@ async fn the_live_view_follows_demo_traffic_through_a_lost_region_and_a_lost_maj
     .await;
     assert_eq!(summary["missing_edges"][0], "edge-us");
     assert!(region(&summary, "us")["traffic"].is_null() && !has_flow(&summary, ("us", "us")), "{summary}");
+    wait_for(&mesh, "northwind served around us", "/v1/live?tenant=northwind", |summary| {
+        let totals = &summary["totals"];
+        let is_served = totals["rate"].as_f64() > Some(0.0) && totals["failure_rate"].as_f64() <= Some(0.0);
+        is_served && has_flow(summary, ("eu", "provider:cirrus")) && !has_flow(summary, ("eu", "us"))
+    })
+    .await;
     wait_for(&mesh, "a point and the failover's mark", "/v1/live/series", |series| {
         let is_failover = |mark: &Value| mark["kind"] == "region_down" && mark["subject"] == "us";
         !list(&series["points"]).is_empty() && list(&series["marks"]).iter().any(is_failover)

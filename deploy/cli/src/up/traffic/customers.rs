@@ -42,7 +42,7 @@ const WORKLOADS: [(u64, &str, &str, RequestKind, u64); 14] = [
     (40, "acme-search", "demo-mini", RequestKind::Chat, 20),
     (130, RESIDENT_KEY, "demo-small", RequestKind::Chat, 10),
     (80, RESIDENT_KEY, "demo-mini", RequestKind::Stream, 40),
-    (190, "northwind-coding", "demo-coder", RequestKind::Stream, 200),
+    (190, "northwind-coding", "demo-code", RequestKind::Stream, 200),
     (80, "northwind-research", "demo-smart", RequestKind::Stream, 120),
     (15, "northwind-research", "demo-smart", RequestKind::Flaky, 120),
     (5, "northwind-research", "demo-reasoner", RequestKind::Failing, 20),
@@ -119,6 +119,11 @@ fn system_prompt(kind: RequestKind, sentences: u64, random: u64) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
+    use base::KeyHash;
+    use central_core::yaml::{self, SourceFile};
+    use runtime::Host;
+    use wire::catalog::{Catalog, Change};
+
     use super::*;
 
     /// The keys that the clients of a region use.
@@ -128,6 +133,37 @@ mod tests {
             request.headers()[AUTHORIZATION].to_str().unwrap().replace("Bearer sk-", "")
         };
         (0..1_100).map(key).collect()
+    }
+
+    /// The configuration that `up --traffic` applies in the default regions.
+    async fn demo_catalog() -> Catalog {
+        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let layout = LocalMeshLayout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
+        let mesh = crate::up::files::write(&host, &layout, None, None, None).unwrap();
+        let text = format!("{}{}", mesh.catalog, catalog(&layout, &mesh.key, &mesh.provider_key));
+        let hash =
+            |secret: &[u8]| KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref());
+        let (mut applied, file) = (Catalog::default(), SourceFile { name: String::new(), text });
+        let parsed = yaml::read(&[file], &applied, &BTreeSet::<KeyHash>::new(), &hash).unwrap();
+        for object in parsed.objects {
+            applied.apply(Change::Put(object));
+        }
+        applied
+    }
+
+    #[tokio::test]
+    async fn no_workload_depends_on_the_replicas_of_one_region() {
+        let applied = demo_catalog().await;
+        for (_, _, asked, ..) in WORKLOADS.into_iter().filter(|(_, _, asked, ..)| *asked != "demo-retired") {
+            let names: Vec<&str> = applied.routes.get(asked).map_or_else(
+                || vec![asked],
+                |route| route.targets.iter().map(|target| target.model.as_str()).collect(),
+            );
+            let models: Vec<_> = names.into_iter().map(|name| applied.models.get(name).unwrap()).collect();
+            let replicas = models.iter().flat_map(|model| &model.replicas);
+            let regions: BTreeSet<_> = replicas.map(|replica| &replica.region).collect();
+            assert!(regions.len() > 1 || models.iter().any(|model| model.provider.is_some()), "{asked}");
+        }
     }
 
     #[test]
