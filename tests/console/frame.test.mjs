@@ -154,7 +154,7 @@ test("money stays exact above 2^53, and an unknown figure is not zero", async (t
       money: [large.cost, 0, 1, 3_141_592, 99_999_999, 1_234_505_000_000, -250_000_000, null].map((nano) => fmt.money(nano)),
       written: writeJson(large),
       unknown: [fmt.rate(null), fmt.percent(0 / 0), fmt.duration(undefined), fmt.count(null), fmt.dateTime(null)].join(""),
-      small: [fmt.rate(0.01), fmt.percent(0.0001), fmt.duration(0.42), fmt.duration(412.4), fmt.duration(1240)],
+      small: [fmt.rate(0.01), fmt.percent(0.0001), fmt.percent(0.999), fmt.duration(0.42), fmt.duration(412.4), fmt.duration(1240)],
       command: command("portolan", "it's $HOME", "", undefined),
     };
   });
@@ -162,7 +162,49 @@ test("money stays exact above 2^53, and an unknown figure is not zero", async (t
     money: ["$18,446,744,073.71", "$0.00", "$0.000000001", "$0.0031", "$0.10", "$1,234.51", "−$0.25", "—"],
     written: '{"cost":18446744073709551615,"id":"18446744073709551615"}',
     unknown: "—————",
-    small: ["<0.1", "<0.1%", "0.42 ms", "412 ms", "1.2 s"],
+    small: ["<0.1", "<0.1%", ">99%", "0.42 ms", "412 ms", "1.2 s"],
     command: "portolan 'it'\\''s $HOME' ''",
   });
+});
+
+test("an open form outlives its session, and is sent after a sign-in in another tab", async (t) => {
+  const ui = await mesh.open(t, "#/tenants");
+  ui.allowStatus(401);
+  const dialog = ui.page.locator("dialog");
+  await ui.page.getByRole("button", { name: "New tenant" }).click();
+  await dialog.getByLabel("Name").fill("typed-before");
+  await ui.context.clearCookies();
+  await dialog.getByRole("button", { name: "Review plan" }).click();
+  await dialog.getByText("Your session has ended").waitFor();
+
+  const other = await ui.context.newPage();
+  await other.goto(await mesh.link());
+  await other.locator(".frame").waitFor();
+  await other.close();
+  await dialog.getByRole("button", { name: "Review plan" }).click();
+  await dialog.getByRole("button", { name: "Apply" }).click();
+  await heading(ui, "typed-before");
+});
+
+test("a name of dots reaches no other route, and an unknown tab shows the first", async (t) => {
+  const ui = await mesh.open(t, "#/tenants/..");
+  await ui.page.getByRole("alert").getByText("cannot address").waitFor();
+  await ui.go("#/tenants/acme?tab=constructor");
+  await ui.page.getByRole("table", { name: "Keys" }).waitFor();
+});
+
+test("a table drops its live figures when the event stream fails", async (t) => {
+  const ui = await mesh.open(t, "#/regions");
+  ui.allowError(/ERR_FAILED/);
+  const edges = ui.page.getByRole("cell", { name: "1 of 1 reporting" }).first();
+  await edges.waitFor();
+  await ui.page.route("**/v1/live/events", (route) => route.abort());
+  // A hidden tab closes its stream, so the next one meets the route above.
+  const hide = (value) => ui.page.evaluate((value) => void Object.defineProperty(document, "hidden", { value, configurable: true }), value);
+  await hide(true);
+  await ui.page.getByText("No live data").waitFor();
+  await hide(false);
+  await edges.waitFor({ state: "detached" });
+  await ui.page.unroute("**/v1/live/events");
+  await edges.waitFor();
 });

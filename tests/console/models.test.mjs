@@ -1,5 +1,6 @@
 // The Models page and its wizard, against the demo provider of `up`.
 import assert from "node:assert/strict";
+import { generateKeyPairSync } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -89,7 +90,7 @@ test("the wizard shows a fault at its field, overwrites nothing, and discards it
 
 test("a model of the files is read-only, and is latched and returned in one region", async (t) => {
   const ui = await mesh.open(t, "#/models/demo-small");
-  await ui.page.getByText("Files own this model").waitFor();
+  await ui.page.getByText("Configuration files own this model").waitFor();
   assert.equal(await button(ui, "Change price").count(), 0);
   const [download] = await Promise.all([ui.page.waitForEvent("download"), ui.press(button(ui, "Download as YAML"))]);
   assert.match(await mesh.cli("plan", "-f", await download.path()), /Nothing to change/);
@@ -121,4 +122,47 @@ test("a price and a credential of the API's objects are changed", async (t) => {
   await ui.press(button(ui, "Review plan"));
   await ui.press(button(ui, "Apply"));
   await until(async () => (await mesh.api("GET", "/v1/epochs"))[0].note.includes("credential of provider spare"));
+});
+
+/** Completes the wizard with a loopback address, and returns its plan. The drafts are never saved, so no node uses the credential. */
+async function planOnly(ui, name) {
+  ui.allowError(/ERR_FAILED/);
+  await ui.page.route("**/v1/apply", (route) => route.abort());
+  await ui.type(field(ui, "Address"), (await mesh.api("GET", "/v1/catalog/providers/demo")).base_url);
+  await ui.checkAccessibility();
+  await ui.press(button(ui, "Continue"));
+  const [response] = await Promise.all([ui.page.waitForResponse("**/v1/plan"), describeModel(ui, name)]);
+  const { plan, faults = [] } = await response.json();
+  assert.deepEqual(faults, []);
+  await ui.page.getByRole("alert").waitFor();
+  const { files, secrets } = response.request().postDataJSON();
+  return { plan, yaml: files[0].text, secret: secrets?.["console.yaml"]["${UPSTREAM_CREDENTIAL}"] };
+}
+
+test("Bedrock's address follows its region, and its form makes a valid plan", async (t) => {
+  const ui = await mesh.open(t, "#/models?add=provider");
+  await ui.press(ui.page.getByRole("button", { name: /^Amazon Bedrock/ }));
+  await field(ui, "AWS region").pressSequentially("eu-central-1");
+  assert.equal(await field(ui, "Address").inputValue(), "https://bedrock-runtime.eu-central-1.amazonaws.com");
+  await ui.type(field(ui, "Credential"), "AKIDEXAMPLE:example-secret");
+  const { plan, yaml } = await planOnly(ui, "bedrock-chat");
+  assert.match(yaml, /auth:\n +region: eu-central-1\n/);
+  assert.equal(plan.credentials.length, 1);
+});
+
+test("a pasted key file fills in Vertex's form, and a cloud identity needs no credential", async (t) => {
+  const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding: { type: "pkcs8", format: "pem" } });
+  const ui = await mesh.open(t, "#/models?add=provider");
+  await ui.press(ui.page.getByRole("button", { name: /^Vertex AI/ }));
+  await ui.type(field(ui, "Credential"), JSON.stringify({ type: "service_account", private_key: privateKey, client_email: "gateway@example.test" }));
+  assert.equal(await field(ui, "Service account").inputValue(), "gateway@example.test");
+  const stored = await planOnly(ui, "vertex-chat");
+  assert.match(stored.yaml, /iss: "gateway@example.test"/);
+  assert.equal(stored.secret, privateKey.trim());
+
+  await ui.press(button(ui, "Credential"));
+  await ui.select(field(ui, "Authentication"), "google_identity");
+  const identity = await planOnly(ui, "vertex-chat");
+  assert.match(identity.yaml, /auth:\n +scheme: google_identity\n/);
+  assert.deepEqual([identity.secret, identity.plan.credentials], [undefined, []]);
 });

@@ -80,7 +80,7 @@ test("a region is shifted after its predicted effect, and returned", async (t) =
   await ui.checkAccessibility();
   await ui.type(field(ui, "Type eu to confirm"), "eu");
   await confirm(ui, "Shift");
-  await ui.page.getByRole("row", { name: /^eu Out/ }).waitFor();
+  await ui.page.getByRole("row", { name: /^eu Drained/ }).waitFor();
   await ui.press(button(ui, "Return eu"));
   await confirm(ui, "Return");
   await until(async () => (await mesh.api("GET", "/v1/regions")).sites.eu.state === "returning");

@@ -114,3 +114,13 @@ test("a refusal says why, and a wrong option keeps the prompt", async (t) => {
   await refused.getByRole("alert").filter({ hasText: /Status 404.*There is no model/ }).waitFor();
   await refused.getByRole("link", { name: "Timeline" }).waitFor();
 });
+
+test("a failed search for keys leaves the prompt in its field", async (t) => {
+  const ui = await open(t);
+  ui.allowError(/ERR_FAILED/);
+  await ui.type(ui.page.getByLabel("Prompt", { exact: true }), "Not sent yet");
+  await ui.page.route("**/v1/keys?*", (route) => route.abort());
+  await ui.type(ui.page.getByLabel("Paid by"), "dem");
+  await ui.page.getByRole("alert").getByText("Central did not answer").waitFor();
+  assert.equal(await ui.page.getByLabel("Prompt", { exact: true }).inputValue(), "Not sent yet");
+});

@@ -31,6 +31,8 @@ export function startSession() {
   addEventListener("hashchange", () => location.hash.startsWith("#code=") && resume());
   effect(() => {
     if (!unauthenticated.value || !me.peek()) return;
+    // An open form keeps its input, and a new secret stays readable. The cookie of a sign-in in another tab also serves this one.
+    if (document.querySelector("dialog[open]:not(.palette), [data-keeps-input]")) return;
     me.value = null;
     problem.value = "Your session has ended. Sign in again.";
   });

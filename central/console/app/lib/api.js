@@ -54,6 +54,8 @@ export function apiUrl(route, query) {
 
 /** Sends a request, and throws an ApiError unless it succeeds or `accepts` takes its response. @param {string} method @param {string} route @param {Options} [options] */
 async function send(method, route, { body, query, headers, signal, accepts } = {}) {
+  // A browser resolves these segments even when they are escaped, which would address another route.
+  if (/\/\.\.?(\/|$)/.test(route.split("?")[0])) throw new ApiError(400, "invalid", "The console cannot address an object named “.” or “..”.");
   const json = body === undefined ? undefined : { "content-type": "application/json" };
   const request = { method, signal, headers: { "x-portolan-console": "1", ...json, ...headers }, body: json && writeJson(body) };
   const response = await fetch(apiUrl(route, query), request).catch((error) => {
@@ -64,6 +66,9 @@ async function send(method, route, { body, query, headers, signal, accepts } = {
   if (response.ok || accepts?.(response)) return response;
   if (response.status === 401) unauthenticated.value = unauthenticated.peek() + 1;
   const error = await response.json().catch(() => null);
+  if (response.status === 401 && method !== "GET" && route !== "/v1/console/session") {
+    throw new ApiError(401, error?.code ?? "http", "Your session has ended, so nothing was changed. Sign in again in another tab, then repeat this step here.");
+  }
   throw new ApiError(response.status, error?.code ?? "http", error?.message ?? `Central answered with status ${response.status}.`, error?.faults);
 }
 
@@ -88,25 +93,30 @@ export const api = {
   delete: (route, options) => sendForJson("DELETE", route, options),
 };
 
-/** Yields the server-sent events of a response. @param {Response} response */
+/** Yields the server-sent events of a response, and closes it when the caller stops. @param {Response} response */
 export async function* readEvents(response) {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   let event = "message";
   /** @type {string[]} */
   let data = [];
-  while (reader) {
-    const chunk = await reader.read();
-    if (chunk.done) return;
-    const lines = (rest + chunk.value).split(/\r?\n/);
-    rest = lines.pop() ?? "";
-    for (const line of lines) {
-      if (line.startsWith("data:")) data.push(line.slice(5).replace(/^ /, ""));
-      else if (line.startsWith("event:")) event = line.slice(6).trim();
-      else if (line === "") {
-        if (data.length) yield { event, data: data.join("\n") };
-        [event, data] = ["message", []];
+  try {
+    while (reader) {
+      const chunk = await reader.read();
+      if (chunk.done) return;
+      const lines = (rest + chunk.value).split(/\r?\n/);
+      rest = lines.pop() ?? "";
+      for (const line of lines) {
+        if (line.startsWith("data:")) data.push(line.slice(5).replace(/^ /, ""));
+        else if (line.startsWith("event:")) event = line.slice(6).trim();
+        else if (line === "") {
+          if (data.length) yield { event, data: data.join("\n") };
+          [event, data] = ["message", []];
+        }
       }
     }
+  } finally {
+    // Cancelling a stream that has failed rejects with the error that `read` has already thrown.
+    reader?.cancel().catch(() => {});
   }
 }

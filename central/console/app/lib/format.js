@@ -36,8 +36,12 @@ export const count = (value) => (typeof value === "bigint" ? whole(value) : know
 export const compact = known(numbers({ notation: "compact", maximumSignificantDigits: 3 }));
 /** A rate, without its unit. */
 export const rate = known((value) => (value >= 100 ? whole(value) : value > 0 && value < 0.05 ? "<0.1" : oneDecimal(value)));
-/** A share from 0 to 1. */
-export const percent = known((share) => (share > 0 && share < 0.001 ? "<0.1%" : `${(Math.abs(share) < 0.1 ? twoDigits : whole)(share * 100)}%`));
+/** A share from 0 to 1. It is rounded neither to 0% nor to 100%. */
+export const percent = known((share) => {
+  if (share > 0 && share < 0.001) return "<0.1%";
+  if (share >= 0.995 && share < 1) return ">99%";
+  return `${(Math.abs(share) < 0.1 ? twoDigits : whole)(share * 100)}%`;
+});
 
 /** @param {[number, string][]} units Sizes and names, smallest first. @param {(value: number) => string} digits */
 const scaled = (units, digits) =>

@@ -64,3 +64,9 @@ export function useLive(filters) {
   }, [stream]);
   return stream.state.value;
 }
+
+/** The latest summary while the stream is connected, for a view that does not show the summary's age. */
+export function useCurrentSummary() {
+  const { summary, connected } = useLive();
+  return connected ? summary : undefined;
+}

@@ -1,6 +1,6 @@
 // The Changes page: the configuration's epochs and the audit log.
 import { html, useState } from "../vendor.js";
-import { can, fmt, go, href, isOperator, now, route, useApi, useLive } from "../lib.js";
+import { can, fmt, go, href, isOperator, now, route, useApi, useCurrentSummary } from "../lib.js";
 import { Age, Badge, Button, Empty, Loaded, Page, Table, Tabs } from "../ui.js";
 import { Audit } from "./changes/audit.js";
 import { EdgeCount, EpochDrawer, RollbackDialog } from "./changes/epoch.js";
@@ -9,7 +9,7 @@ const TABS = [{ value: "epochs", label: "Epochs" }, { value: "audit", label: "Au
 
 export default function Changes() {
   const tab = can("read_audit") && route.value.query.tab === "audit" ? "audit" : "epochs";
-  return html`<${Page} title="Changes" subtitle="Who changed what, and why. Each version of the configuration is an epoch.">
+  return html`<${Page} title="Changes" subtitle="Each version of the configuration is an epoch">
     ${can("read_audit") && html`<${Tabs} label="View" value=${tab} options=${TABS} onValue=${(/** @type {string} */ next) => go("changes", { tab: next })} />`}
     <${tab === "audit" ? Audit : Epochs} />
   <//>`;
@@ -42,7 +42,7 @@ function EpochTable({ rows, more = [], ...table }) {
 function MeshEpochs({ rows }) {
   const selected = route.value.parts[0];
   const [undoing, setUndoing] = useState(0);
-  const edges = /** @type {Api.LiveSummary | undefined} */ (useLive().summary)?.regions.flatMap((region) => region.edges);
+  const edges = useCurrentSummary()?.regions.flatMap((region) => region.edges);
   /** @param {number} epoch */
   const undo = (epoch) => html`<${Button} small icon="changes" needs="change_config" aria-label="Roll back epoch ${epoch}" onClick=${() => setUndoing(epoch)}>Roll back<//>`;
   /** @type {Column<Api.EpochRow>[]} */

@@ -23,7 +23,7 @@ export default function Models() {
   const tab = operator ? (query.tab ?? "health") : "prices";
   const actions = html`<${Button} needs="change_config" href=${href("models", { add: "model" })}>Add model<//>
     <${Button} kind="primary" icon="plus" needs="change_config" href=${href("models", { add: "provider" })}>Add provider<//>`;
-  const subtitle = operator ? "What serves requests, where, and at what price." : "The models that you may request, and their prices.";
+  const subtitle = operator ? "Health by region, providers and prices" : "The models that you may request, and their prices";
   return html`<${Page} title="Models" subtitle=${subtitle} actions=${operator && actions}>
     ${operator && html`<${Tabs} label="View" value=${tab} options=${TABS} onValue=${(/** @type {string} */ next) => (location.hash = href("models", { tab: next }))} />`}
     ${tab === "providers" ? html`<${Providers} />` : html`<${ModelList} view=${tab === "prices" ? PriceTable : HealthGrid} />`}

@@ -1,7 +1,7 @@
 // The home page of a tenant's members, and of a key's holder. The server narrows every response to what they may see.
 import { html, useState } from "../vendor.js";
 import { href, isKeyHolder, ownTenants, route, setQuery, useApi, usePaged } from "../lib.js";
-import { Button, Empty, Loaded, Page, Section, SelectChip } from "../ui.js";
+import { Age, Button, Empty, LoadError, Loaded, Page, Section, SelectChip } from "../ui.js";
 import { BudgetList } from "./budgets/bar.js";
 import { KeyHolder } from "./overview/key-holder.js";
 import { Prices } from "./overview/prices.js";
@@ -19,7 +19,9 @@ function Budgets({ tenant }) {
     const accounts = [...budgets, ...(all.data?.budgets.filter(({ scope }) => !scope.startsWith("tenant ")) ?? [])].slice(0, 4);
     return accounts.length ? html`<${BudgetList} accounts=${accounts} linked />` : all.data && html`<p class="muted">No budget limits this tenant.</p>`;
   };
-  return html`<${Section} title="Budgets" actions=${html`<a href=${href("budgets", { tenant })}>All budgets</a>`}><${Loaded} source=${own}>${list}<//><//>`;
+  return html`<${Section} title="Budgets" actions=${html`<a href=${href("budgets", { tenant })}>All budgets</a>`}>
+    <${Loaded} source=${own}>${list}<//>${!own.error && html`<${LoadError} source=${all} />`}
+  <//>`;
 }
 
 /** @param {{tenant: string}} props */
@@ -31,7 +33,8 @@ function TenantHome({ tenant }) {
   /** @type {Paged<Api.RequestRow, Api.RequestsResponse>} */
   const recent = usePaged("/v1/requests", { q, from: "24h" }, { items: "requests", limit: 6 });
   const models = useChatModels(tenant);
-  const actions = html`${ownTenants().length > 1 &&
+  const actions = html`<${Age} at=${spend.at} staleAfter=${60_000} />
+    ${ownTenants().length > 1 &&
     html`<${SelectChip} label="Tenant" all=${null} value=${tenant} options=${ownTenants()} onValue=${(/** @type {string} */ tenant) => setQuery({ tenant })} />`}
     <${Button} kind="primary" icon="key" needs="change_config" onClick=${() => setMinting(true)}>Mint key<//>`;
   const isPartial = !!(recent.data?.unresponsive.length || recent.data?.withheld.length);

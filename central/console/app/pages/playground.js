@@ -17,7 +17,7 @@ await loadStyles("pages/playground.css");
 
 /** The suffixes of each column's `model` and `edge` in the URL. */
 const SUFFIXES = ["", "2", "3"];
-const SUGGESTIONS = ["Explain a circuit breaker in three sentences.", "Write a haiku about a sea chart.", "List five uses of a message queue."];
+const SUGGESTIONS = ["Explain a circuit breaker in three sentences.", "Write a haiku about autumn.", "List five uses of a message queue."];
 
 /** Each column's turns. They outlive a visit to another page, such as a timeline, but not the session. */
 const conversations = signal(/** @type {Turn[][]} */ ([]));
@@ -39,6 +39,8 @@ me.subscribe((current) => {
 /** @param {Target[]} targets */
 const showTargets = (targets) => setQuery(Object.fromEntries(SUFFIXES.flatMap((suffix, index) => [[`model${suffix}`, targets[index]?.model], [`edge${suffix}`, targets[index]?.edge]])));
 
+const chosenApi = () => Object.keys(DIALECTS).find((name) => name === route.value.query.api) ?? "chat";
+
 /** Sends a column's `turns`, of which the last has no answer yet. @param {number} column @param {Target} target @param {Turn[]} turns @param {string} key */
 function ask(column, { model, edge }, turns, key) {
   const answered = turns.filter((turn) => !turn.answer?.error);
@@ -51,15 +53,18 @@ function ask(column, { model, edge }, turns, key) {
     conversations.value = [...conversations.value];
   };
   if (abort.signal.aborted) abort = new AbortController();
-  send(DIALECTS[route.value.query.api ?? ""] ?? DIALECTS.chat, prompt, { key, edge, signal: abort.signal, onChange });
+  send(DIALECTS[chosenApi()], prompt, { key, edge, signal: abort.signal, onChange });
 }
 
 export default function Playground() {
   const key = useKey();
   const { names, tenantsOf, error } = useChatNames();
   const allowed = names?.filter((name) => (key.row?.models?.includes(name) ?? true) && (tenantsOf?.get(name)?.includes(key.row?.tenant ?? "") ?? true));
-  const page = (/** @type {Children} */ content) => html`<${Page} title="Playground" subtitle="Real requests through the mesh, paid by a key's budgets.">${content}<//>`;
-  if (!names || !key.source.data) return page(error || key.source.error ? html`<${ErrorNotice} error=${error ?? key.source.error} />` : html`<${Loading} />`);
+  const page = (/** @type {Children} */ content) => html`<${Page} title="Playground" subtitle="Real requests through the mesh, paid by a key's budgets">${content}<//>`;
+  // A later search for keys that fails must not remove the form with its prompt.
+  const keysLoaded = useRef(false);
+  keysLoaded.current ||= !!(key.source.data ?? (key.name && key.source.error));
+  if (!names || !keysLoaded.current) return page(error || key.source.error ? html`<${ErrorNotice} error=${error ?? key.source.error} />` : html`<${Loading} />`);
   if (!names.length) {
     const add = isOperator() && html`<${Button} kind="primary" needs="change_config" href=${href("models", { add: "provider" })}>Add a provider<//>`;
     return page(html`<${Empty} icon="models" title="No chat model is available" action=${add} />`);
@@ -112,7 +117,7 @@ function Workbench({ choice, names, preferred }) {
   return html`<div class="playground">
     <div class="playground-bar">
       <${Field} label="Paid by"><${KeyInput} choice=${choice} /><//>
-      <${Field} label="API"><${Select} options=${apis} value=${query.api ?? "chat"} onValue=${(/** @type {string} */ api) => setQuery({ api })} /><//>
+      <${Field} label="API"><${Select} options=${apis} value=${chosenApi()} onValue=${(/** @type {string} */ api) => setQuery({ api })} /><//>
       <${Button} icon=${showsOptions ? "up" : "down"} aria-expanded=${showsOptions} onClick=${() => setShowsOptions(!showsOptions)}>Options<//>
       <span class="grow" />
       ${conversations.value.length > 0 && html`<${Button} kind="quiet" icon="trash" onClick=${clear}>Clear<//>`}
@@ -120,7 +125,7 @@ function Workbench({ choice, names, preferred }) {
     </div>
     ${showsOptions && html`<${OptionsForm} options=${options.value} onOptions=${(/** @type {typeof DEFAULT_OPTIONS} */ changed) => (options.value = changed)} />`}
     <div class="playground-columns">${targets.map(view)}</div>
-    <${ErrorNotice} error=${error} />
+    <${ErrorNotice} error=${error ?? choice.source.error} />
     <${Composer} busy=${busy} hint=${choice.row && `Charged to ${choice.row.tenant}/${choice.row.app}`} onSend=${sendAll} onStop=${() => abort.abort()} />
   </div>`;
 }

@@ -17,7 +17,7 @@ const TABS = [
 
 export default function Regions() {
   const { value, view } = TABS.find((tab) => tab.value === route.value.query.tab) ?? TABS[0];
-  return html`<${Page} title="Regions" subtitle="Move traffic between regions and providers, and look after the nodes.">
+  return html`<${Page} title="Regions" subtitle="Traffic, replica placement, nodes and backups">
     <${Tabs} label="View" value=${value} options=${TABS} onValue=${(/** @type {string} */ tab) => go("regions", { tab })} />
     <${view} />
   <//>`;

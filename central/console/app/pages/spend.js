@@ -47,7 +47,7 @@ function Breakdown({ source, filters }) {
   const { by = "", total, currency } = source.data ?? {};
   const money = moneyIn(currency);
   /** @param {Api.SpendRow} row */
-  const share = (row) => (total?.cost ? Number(row.total.cost) / Number(total.cost) : 0);
+  const share = (row) => Number(row.total.cost) / Number(total?.cost);
   /** @param {Api.SpendRow} row */
   const name = (row) => {
     const place = source.rows?.indexOf(row) ?? 0;

@@ -83,7 +83,7 @@ function Budget({ budget, onClose }) {
         ${isOperator() && typeof account.window === "string" && html`<${Button} needs="correct_ledger" onClick=${() => setDialog("correct")}>Correct spending<//>`}
         ${editable && html`<${Button} needs="change_config" onClick=${() => setDialog("delete")}>Delete<//>`}
       </div>
-      ${!isChangeable(budget) ? html`<${Notice}>This budget bounds the tenant. Ask an operator to change it.<//>` : !editable && html`<${FilesNotice} kind="budget" object=${budget} />`}
+      ${!isChangeable(budget) ? html`<${Notice}>This budget limits the whole tenant. Ask an operator to change it.<//>` : !editable && html`<${FilesNotice} kind="budget" object=${budget} />`}
       <${Holders} account=${account} /><${Age} at=${page.at} staleAfter=${15_000} />
       ${dialog === "limit" && html`<${ChangeLimit} account=${account} onClose=${close} />`}
       ${dialog === "correct" && html`<${Correction} account=${account} onClose=${close} />`}

@@ -25,7 +25,7 @@ function Diff({ diff, empty }) {
 export function EpochDrawer({ epoch, row, edges, actions }) {
   const detail = useApi(path`/v1/epochs/${epoch}`);
   /** @param {Api.LiveEdge} edge @returns {[Tone, string]} */
-  const state = (edge) => (hasEpoch(edge, Number(epoch)) ? ["ok", "Has it"] : edge.reporting ? ["warn", "Behind"] : ["warn", "Not reporting"]);
+  const state = (edge) => (hasEpoch(edge, Number(epoch)) ? ["ok", "Applied"] : edge.reporting ? ["warn", "Behind"] : ["warn", "Not reporting"]);
   /** @type {Column<Api.LiveEdge>[]} */
   const columns = [
     { title: "Edge", cell: (edge) => edge.name },
@@ -38,7 +38,7 @@ export function EpochDrawer({ epoch, row, edges, actions }) {
   return html`<${Drawer} title="Epoch ${epoch}" subtitle=${row && fmt.dateTime(row.at)} actions=${actions} onClose=${() => go("changes")}>
     ${row && html`<${Facts} items=${[["Who", row.by], ["Why", row.note || "No note"]]} />`}
     <${Section} title="What changed"><${Loaded} source=${detail} children=${diff} /><//>
-    ${row && html`<${Section} title="Edges"><${Table} label="Edges" columns=${columns} rows=${edges} /><//>`}
+    ${row && html`<${Section} title="Edges"><${Table} label="Edges" columns=${columns} rows=${edges ?? []} empty=${edges ? "No edge has joined yet" : "Unknown without live data"} /><//>`}
   <//>`;
 }
 

@@ -6,7 +6,8 @@ import { CREDENTIAL } from "./credential.js";
  * @typedef {{id: number, upstream: string, name: string, operation: string, context: string, cap: string, tools: boolean,
  *   input: string, cached: string, output: string}} ModelDraft
  * @typedef {{kind: "provider" | "server" | "existing", preset: string, name: string, url: string, region: string, credential: string,
- *   authRegion: string, account: string, models: ModelDraft[]}} Draft `server` gives the models a replica instead of a provider.
+ *   authRegion: string, account: string, identity: string, models: ModelDraft[]}} Draft
+ * `server` gives the models a replica instead of a provider. `identity` is the scheme of a cloud identity, which replaces the credential, or "".
  */
 
 let lastId = 0;
@@ -23,8 +24,9 @@ const given = (text) => text.trim() || undefined;
 const figure = (text) => (/^\d{1,9}(\.\d{1,6})?$/.test(text.trim()) ? Number(text) : given(text));
 
 /** @param {Draft} draft */
-function provider({ name, preset, url, region, credential, authRegion, account }) {
-  const auth = given(authRegion) ? { region: given(authRegion) } : given(account) && { claims: { iss: given(account) } };
+function provider({ name, preset, url, region, credential, authRegion, account, identity }) {
+  const fields = { scheme: given(identity), region: given(authRegion), claims: given(account) && { iss: given(account) } };
+  const auth = Object.values(fields).some(Boolean) ? fields : undefined;
   return { name: name.trim(), owner: "api", preset: given(preset), base_url: given(url), region: given(region), auth, credential: given(credential) && CREDENTIAL };
 }
 

@@ -9,11 +9,12 @@ export function HealthGrid(table) {
   const live = useLive();
   /** @type {Api.LiveSummary | undefined} */
   const summary = live.summary;
+  const missing = summary?.missing_edges ?? [];
   const models = new Map(summary?.models.map((model) => [model.name, model]));
   /** @param {Api.ConfigModel} model */
   const traffic = (model) => models.get(String(model.name))?.traffic;
   /** The summary leaves out a provider's model that has no traffic. @param {Api.ConfigModel} model */
-  const rate = (model) => traffic(model)?.rate ?? (summary?.totals ? 0 : null);
+  const rate = (model) => traffic(model)?.rate ?? (summary?.totals && !missing.length ? 0 : null);
   /** @param {Api.LiveRegion} region @returns {Column<Api.ConfigModel>} */
   const regionColumn = ({ name }) => ({
     title: name,
@@ -31,7 +32,8 @@ export function HealthGrid(table) {
   return html`<div class="models-grid"><${Table} label="Health of models by region" columns=${columns} ...${table} source=${{ ...table.source, at: undefined }} /></div>
     <div class="spread muted small">
       <span>A cell shows the replicas that are ready, and their load as a share of capacity or as requests in flight.</span>
-      ${live.at ? html`<${Age} at=${live.at} staleAfter=${5000} />` : (live.error?.message ?? "Waiting for the mesh's figures")}
+      ${missing.length > 0 && html`<${Status} tone="warn">Partial: lacks ${fmt.plural(missing.length, "edge")}<//>`}
+      ${live.at ? html`<${Age} at=${live.at} staleAfter=${5000} />` : (live.error?.message ?? "Waiting for live data")}
     </div>`;
 }
 

@@ -12,7 +12,7 @@ export function ObjectActions({ kind, object, effect, onDeleted, children }) {
   const name = String(object.name);
   const yaml = toYaml({ [`${kind}s`]: [object] });
   const save = html`<${Button} small icon="download" onClick=${() => download(`${kind}-${name}.yaml`, yaml)}>Download as YAML<//>`;
-  if (object.owner !== "api") return html`<${Notice} actions=${save}>Files own this ${kind}; change it there.<//>`;
+  if (object.owner !== "api") return html`<${Notice} actions=${save}>Configuration files own this ${kind}. Change it in those files.<//>`;
   const remove = () => objectChange("DELETE", path`/v1/catalog/${kind}s/${name}`, undefined, { command: command("portolan", "delete", kind, name) });
   return html`<div class="row">
       ${children}

@@ -1,6 +1,6 @@
 // The providers, and the state of their keys.
 import { html, useState } from "../../vendor.js";
-import { filesChange, fmt, href, path, route, setQuery, toYaml, useApi, useDebounced, useLive, usePaged } from "../../lib.js";
+import { filesChange, fmt, href, path, route, setQuery, toYaml, useApi, useDebounced, useCurrentSummary, usePaged } from "../../lib.js";
 import { Age, Button, ChangeDialog, Drawer, Empty, Facts, Field, Filters, Loaded, Notice, SearchBox, Section, Select, Status, Table } from "../../ui.js";
 import { CREDENTIAL, CredentialField } from "./credential.js";
 import { ObjectActions } from "./object.js";
@@ -30,7 +30,7 @@ export function Providers() {
   const source = usePaged("/v1/catalog/providers", { prefix: useDebounced(query.prefix) });
   /** @type {MeshStatus} */
   const status = useApi("/v1/status", {}, { every: 10_000 });
-  const summary = /** @type {Api.LiveSummary | undefined} */ (useLive().summary);
+  const summary = useCurrentSummary();
   /** @param {Api.ConfigProvider} provider */
   const traffic = ({ name }) => summary?.providers.find((row) => row.name === name)?.traffic;
   /** @type {Column<Api.ConfigProvider>[]} */
@@ -67,7 +67,7 @@ function ProviderDrawer({ name, status }) {
   /** @param {Api.ConfigProvider} provider */
   const body = (provider) =>
     html`<${ObjectActions} kind="provider" object=${provider} effect="its models must be deleted first" onDeleted=${close}>
-        <${Button} small icon="key" needs="change_config" onClick=${() => setReplacing(true)}>Replace credential<//>
+        ${!provider.auth?.scheme?.endsWith("_identity") && html`<${Button} small icon="key" needs="change_config" onClick=${() => setReplacing(true)}>Replace credential<//>`}
       <//>
       ${outage && html`<${Notice} tone="warn" title="Its status page reports an outage">${outage}<//>`}
       <${Facts}

@@ -24,6 +24,8 @@ const ADDRESSES = {
   bedrock: "https://bedrock-runtime.REGION.amazonaws.com",
   vertex: "https://REGION-aiplatform.googleapis.com/v1/projects/PROJECT/locations/REGION",
 };
+/** The cloud identity that can replace a credential, by the first word of the preset's name. @type {Record<string, string>} */
+const IDENTITIES = { azure: "azure_identity", bedrock: "aws_identity", vertex: "google_identity" };
 const OPERATIONS = [{ value: "chat", label: "Chat" }, { value: "embeddings", label: "Embeddings" }, { value: "rerank", label: "Rerank" }];
 
 /** The properties that tie a control to a field. @template T @param {T} object @param {keyof T} field @param {(changes: any) => void} update */
@@ -36,7 +38,7 @@ export function PresetStep({ draft, update, presets, next }) {
     const url = presets.data?.presets[preset]?.base_url ?? "";
     const choose = () => {
       // A credential must not follow the user to another service.
-      if (draft.kind !== kind || draft.preset !== preset) update({ kind, preset, url, name: preset.replace(".", "-"), credential: "", authRegion: "", account: "" });
+      if (draft.kind !== kind || draft.preset !== preset) update({ kind, preset, url, name: preset.replace(".", "-"), credential: "", authRegion: "", account: "", identity: "" });
       next();
     };
     return html`<button type="button" class="models-preset" onClick=${choose}>
@@ -68,6 +70,32 @@ export function ExistingStep({ draft, update }) {
   return html`<div class="stack models-narrow"><${Loaded} source=${source} children=${choice} /></div>`;
 }
 
+/** The fields that a pasted key file of a Google service account stands for. Any other text is the credential itself. @param {string} text */
+function readKeyFile(text) {
+  try {
+    const { private_key: credential, client_email: account } = JSON.parse(text);
+    return typeof credential === "string" && typeof account === "string" ? { credential, account } : { credential: text };
+  } catch {
+    return { credential: text };
+  }
+}
+
+/** The fields that authenticate at the upstream. @param {StepProps & {scheme?: string}} props */
+function Authentication({ draft, update, scheme }) {
+  const identity = IDENTITIES[draft.preset.split("-")[0]];
+  const ways = [{ value: "", label: "A stored credential" }, { value: identity, label: "The cloud identity of the calling node" }];
+  const hint = draft.identity && "Each node gets short-lived tokens from the platform that it runs on.";
+  const onIdentity = (/** @type {string} */ chosen) => update({ identity: chosen, credential: "", account: "" });
+  const onCredential = (/** @type {string} */ text) => update(scheme === "jwt" ? readKeyFile(text) : { credential: text });
+  return html`${identity && html`<${Field} label="Authentication" name="auth.scheme" hint=${hint}><${Select} options=${ways} value=${draft.identity} onValue=${onIdentity} /><//>`}
+  ${!draft.identity &&
+  html`<${CredentialField} required=${draft.kind !== "server"} scheme=${scheme} value=${draft.credential} onValue=${onCredential} />
+    ${scheme === "jwt" &&
+    html`<${Field} label="Service account" name="iss" hint="Its email address. Paste the account's whole key file above to fill in both fields.">
+      <${Input} required ...${bind(draft, "account", update)} />
+    <//>`}`}`;
+}
+
 /** @param {StepProps} props */
 export function CredentialStep({ draft, update, presets }) {
   const preset = presets.data?.presets[draft.preset];
@@ -75,17 +103,21 @@ export function CredentialStep({ draft, update, presets }) {
   const server = draft.kind === "server";
   const regions = /** @type {Api.LiveSummary | undefined} */ (useLive().summary)?.regions.map(({ name }) => name) ?? [];
   const address = ADDRESSES[draft.preset.split("-")[0]];
+  /** @param {string} region */
+  const bedrockUrl = (region) => region.trim() && ADDRESSES.bedrock.replace("REGION", region.trim());
+  /** The address follows the AWS region until it is edited. @param {string} authRegion */
+  const onAwsRegion = (authRegion) => update({ authRegion, url: draft.url === bedrockUrl(draft.authRegion) ? bedrockUrl(authRegion) : draft.url });
   return html`<div class="stack models-narrow">
     <${Field} label="Name" name=${server ? "replicas[0].name" : "providers[0].name"} hint="How receipts, metrics and the map name it.">
       <${Input} required ...${bind(draft, "name", update)} />
     <//>
+    ${scheme === "sigv4" &&
+    html`<${Field} label="AWS region" name="auth.region" hint="Such as eu-central-1."><${Input} required value=${draft.authRegion} onValue=${onAwsRegion} /><//>`}
     <${Field} label="Address" name=${server ? "url" : "base_url"} hint=${address ? `Such as ${address}` : "The base URL, without /v1."}>
       <${Input} required type="url" ...${bind(draft, "url", update)} />
     <//>
-    ${scheme === "sigv4" && html`<${Field} label="AWS region" name="auth.region"><${Input} required ...${bind(draft, "authRegion", update)} /><//>`}
-    ${scheme === "jwt" && html`<${Field} label="Service account" name="iss"><${Input} required ...${bind(draft, "account", update)} /><//>`}
-    <${CredentialField} required=${!server} scheme=${scheme} ...${bind(draft, "credential", update)} />
-    <${Field} label="Region" name="region" hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Tenants with a residency need this."}>
+    <${Authentication} ...${{ draft, update, presets, scheme }} />
+    <${Field} label="Region" name=${server ? "replicas[0].region" : "providers[0].region"} hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Tenants with a residency need this."}>
       <${Select} required=${server} options=${[{ value: "", label: server ? "Choose a region" : "Not stated" }, ...regions]} ...${bind(draft, "region", update)} />
     <//>
   </div>`;

@@ -36,7 +36,7 @@ export function Wizard({ existing }) {
   const isNew = existing === undefined;
   const steps = [...(isNew ? ["preset", "credential"] : ["existing"]), "models", "prices", "trial", "apply"];
   const [step, setStep] = useState(steps[0]);
-  const blank = { preset: "", name: existing ?? "", url: "", region: "", credential: "", authRegion: "", account: "" };
+  const blank = { preset: "", name: existing ?? "", url: "", region: "", credential: "", authRegion: "", account: "", identity: "" };
   const [draft, setDraft] = useState(() => /** @type {Draft} */ ({ ...blank, kind: isNew ? "provider" : "existing", models: [emptyModel()] }));
   const saved = useRef(/** @type {Set<string>} */ (new Set())).current;
   const presets = useApi("/v1/presets");
@@ -51,7 +51,7 @@ export function Wizard({ existing }) {
   const update = (changes) => trial.busy || setDraft((old) => ({ ...old, ...changes }));
   const leave = html`<${Button} busy=${cancel.busy} disabled=${trial.busy} onClick=${cancel.run}>${saved.size ? "Discard drafts" : "Cancel"}<//>`;
   return html`<${Page} title=${isNew ? "Add a provider" : "Add models"} back=${{ href: href("models"), label: "Models" }} actions=${leave}>
-    <div class="models-wizard">
+    <div class="models-wizard" data-keeps-input>
       <${Progress} steps=${steps} place=${place} onStep=${(/** @type {string} */ to) => trial.busy || setStep(to)} />
       <div class="stack">
         <div><h2 tabindex="-1" ref=${heading}>${title}</h2><p class="muted">${hint}</p></div>

@@ -1,6 +1,6 @@
 // The orders that take a site or a model out of service and return it, each with its predicted effect.
 import { html, useState } from "../../vendor.js";
-import { api, command, fmt, path, useApi, useLive } from "../../lib.js";
+import { api, command, fmt, path, useApi, useCurrentSummary } from "../../lib.js";
 import { Checkbox, Field, FormDialog, Loaded, Select, Status, Table, toast } from "../../ui.js";
 import { predictMoves, siteLabel } from "./effect.js";
 
@@ -22,7 +22,7 @@ function destination({ to, stranded }) {
 /** @param {OrderProps & {returning?: boolean}} props */
 function Effect({ site, model, returning }) {
   const [status, regions, plan] = [useApi("/v1/status"), useApi("/v1/regions"), useApi("/v1/regions/plan")];
-  const live = useLive().summary;
+  const live = useCurrentSummary();
   /** @type {(Column<Move> | false)[]} */
   const columns = [
     { title: "Model", cell: (move) => move.model },

@@ -1,7 +1,7 @@
 // The replicas that central starts and stops, and proposals to move them.
 import { html, useState } from "../../vendor.js";
 import { api, fmt, useAction, useApi } from "../../lib.js";
-import { Age, Badge, Button, Empty, ErrorNotice, FormDialog, Loaded, Notice, Section, Status, Table, toast } from "../../ui.js";
+import { Age, Badge, Button, Dialog, Empty, ErrorNotice, FormDialog, Loaded, Notice, Section, Status, Table, toast } from "../../ui.js";
 import { sentenceCase } from "../models/parts.js";
 
 export function Placement() {
@@ -20,12 +20,12 @@ export function Placement() {
     return html`<div class="row">
         <${Status} tone=${auto ? "ok" : "idle"}>Automatic placement is ${auto ? "on" : "off"}<//>
         <${Button} small needs="operate" onClick=${() => setSwitching(true)}>Turn ${auto ? "off" : "on"}<//>
-        <span class="grow" /><${Age} at=${source.at} />
+        <span class="grow" /><${Age} at=${source.at} staleAfter=${15_000} />
         <${Button} kind="primary" needs="operate" busy=${plan.busy} onClick=${plan.run}>Plan a placement<//>
       </div>
       <${ErrorNotice} error=${plan.error} />
       ${lagging.length > 0 && html`<${Notice}>Waiting for ${lagging.join(", ")}.<//>`}
-      ${waves.length > 0 && html`<${Section} title="Moves to come"><${Moves} waves=${waves} /><//>`}
+      ${waves.length > 0 && html`<${Section} title="Pending moves"><${Moves} waves=${waves} /><//>`}
       ${Object.entries(fleets).map(([region, fleet]) => html`<${Fleet} key=${region} region=${region} fleet=${fleet} />`)}
       ${switching && html`<${AutoDialog} on=${!auto} onClose=${() => setSwitching(false)} />`}`;
   };
@@ -59,7 +59,7 @@ function Moves({ waves }) {
     { title: "Region", cell: (move) => move.region },
   ];
   const rows = waves.flatMap((moves, index) => moves.map((move) => ({ ...move, wave: index + 1 })));
-  return html`<${Table} label="Moves" columns=${columns} rows=${rows} empty="The replicas are already in the best places" />`;
+  return html`<${Table} label="Moves" columns=${columns} rows=${rows} />`;
 }
 
 /** @param {{proposal: Api.ProposalResponse, onClose: () => void}} props */
@@ -79,12 +79,15 @@ function ProposalDialog({ proposal: { before, after, rollout, unplaced }, onClos
   ];
   const submit = async () => {
     await api.post("/v1/placement/apply", rollout);
-    toast("The placement is being carried out.");
+    toast("The placement has started.");
     onClose();
   };
+  const warning = unplaced.length > 0 && html`<${Notice} tone="warn">These models fit in no allowed region: ${unplaced.join(", ")}.<//>`;
+  if (!rollout.waves.length) {
+    return html`<${Dialog} title="Proposed placement" onClose=${onClose} footer=${html`<${Button} onClick=${onClose}>Done<//>`}>${warning}<p>No replica needs to move.</p><//>`;
+  }
   return html`<${FormDialog} title="Proposed placement" submit="Apply" needs="operate" command="portolan placement apply" onSubmit=${submit} onClose=${onClose}>
-    ${unplaced.length > 0 && html`<${Notice} tone="warn">These models fit in no allowed region: ${unplaced.join(", ")}.<//>`}
-    <${Table} label="Predicted effect" columns=${columns} rows=${rows} /><${Moves} waves=${rollout.waves} />
+    ${warning}<${Table} label="Predicted effect" columns=${columns} rows=${rows} /><${Moves} waves=${rollout.waves} />
   <//>`;
 }
 

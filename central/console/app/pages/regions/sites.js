@@ -1,6 +1,6 @@
 // Regions and providers, with their traffic, latches, round trips and spare capacity.
 import { html, useState } from "../../vendor.js";
-import { fmt, go, href, route, useApi, useLive } from "../../lib.js";
+import { fmt, go, href, route, useApi, useCurrentSummary } from "../../lib.js";
 import { Age, Button, Drawer, Facts, Icon, Loaded, Notice, Section, Status, Table } from "../../ui.js";
 import { Load, sentenceCase } from "../models/parts.js";
 import { siteLabel } from "./effect.js";
@@ -17,13 +17,13 @@ const TONES = { up: "ok", returning: "ok", degraded: "warn", unheard: "warn", dr
 /** @param {Site} site */
 function state({ state: known, live, order_ends_s: ends }) {
   const word = live?.state ?? known;
-  return html`<${Status} tone=${TONES[word] ?? "idle"}>${sentenceCase(word)}${ends != null && word !== "returning" && `, ${fmt.duration(ends * 1000)} left`}<//>`;
+  return html`<${Status} tone=${TONES[word] ?? "idle"}>${word === "unheard" ? "Not reporting" : word === "out" ? "Drained" : sentenceCase(word)}${ends != null && word !== "returning" && `, ${fmt.duration(ends * 1000)} left`}<//>`;
 }
 
 export function Sites() {
   /** @type {Resource<Api.RegionsResponse>} */
   const source = useApi("/v1/regions", {}, { every: 2000 });
-  const summary = /** @type {Api.LiveSummary | undefined} */ (useLive().summary);
+  const summary = useCurrentSummary();
   const [order, setOrder] = useState(/** @type {Order | null} */ (null));
   const selected = route.value.parts[0];
   /** @param {Api.RegionsResponse} regions */

@@ -115,13 +115,13 @@ function Explanation({ response }) {
       <div class="row"><${Outcome} ...${request} /><span class="muted">${fmt.dateTime(request.at)}</span><${Marks} marks=${request.marks} /></div>
       ${notice && html`<${Notice}>${notice}<//>`}
       ${unresponsive.length > 0 && html`<${Notice} tone="warn">${unresponsive.join(", ")} did not answer, and may know more.<//>`}
-      ${message && !refusal && html`<${Notice} tone="warn" title="The client was told"><p class="error-text">${message}</p><//>`}
+      ${message && !refusal && html`<${Notice} tone="warn" title="Error message to the client"><p class="error-text">${message}</p><//>`}
     </div>
     ${refusal && html`<${Refusal} refusal=${refusal} />`}
     ${timeline && html`<${Section} title="Timeline" hint="${micros(request.total_us)} in all"><${Waterfall} timeline=${timeline} request=${request} /><//>`}
     ${logged_attempts.length > 0 && html`<${Section} title="Attempts"><${Table} label="Attempts" columns=${ATTEMPT_COLUMNS} rows=${logged_attempts} /><//>`}
     ${timeline?.decision && html`<${Routing} decision=${timeline.decision} served=${request.outcome === "failed" ? null : request.model} />`}
-    ${!!timeline?.lost?.length && html`<${Section} title="Lost in translation"><ul class="requests-notes">${timeline.lost.map((field) => html`<li>${field}</li>`)}</ul><//>`}
+    ${!!timeline?.lost?.length && html`<${Section} title="Lost in conversion"><ul class="requests-notes">${timeline.lost.map((field) => html`<li>${field}</li>`)}</ul><//>`}
     ${!request.marks.includes("refused") && html`<${Cost} response=${response} />`}
     <${Details} request=${request} timeline=${timeline} />
     <div class="row">

@@ -6,12 +6,13 @@ import { amount, parseAmount } from "../budgets/amounts.js";
 import { KeyDrawer, KeyState, lastUse } from "./key.js";
 import { limitsText } from "./objects.js";
 
-/** The budget that was minted with a key, such as "$25.00 / month". @param {Api.ApiKeyRow} row */
+/** The budget that was minted with a key, such as "$25.00 per month". @param {Api.ApiKeyRow} row */
 function budgetText(row) {
   const budget = /** @type {Api.ConfigBudget | null | undefined} */ (row.budget);
   if (!budget) return "";
-  const limit = typeof budget.limit === "number" && budget.unit === "usd" ? budget.limit * 1e9 : parseAmount(String(budget.limit), budget.unit);
-  return `${amount(limit, budget.unit)} / ${budget.window}`;
+  // `String` would write a very small or very large number with an exponent.
+  const limit = parseAmount(budget.limit.toLocaleString("en-US", { useGrouping: false, maximumFractionDigits: 9 }), budget.unit);
+  return `${amount(limit, budget.unit)} ${budget.window === "total" ? "in total" : `per ${budget.window}`}`;
 }
 
 /** @param {{tenant?: string}} props */

@@ -24,7 +24,7 @@ export function Propagation() {
   useEffect(() => data && setSettled({ revision: data.revision, done: !missing.length }), [data]);
   /** @returns {[Tone, string]} */
   const state = () => {
-    if (!data) return error ? ["warn", `Not known at which edges it works: ${error.message}`] : ["idle", "Sending it to the edges"];
+    if (!data) return error ? ["warn", `Its state at the edges is unknown: ${error.message}`] : ["idle", "Sending it to the edges"];
     if (!data.edges.length) return ["warn", "No edge is running"];
     if (!missing.length) return ["ok", `Every edge has it (${data.edges.length} of ${data.edges.length})`];
     const names = missing.map(({ edge, applied }) => (applied === false ? edge : `${edge} (not answering)`)).join(", ");
@@ -44,7 +44,7 @@ function Secret({ issued: { name, secret, key }, onClose }) {
         ? html`<p>Copy the secret now. Portolan stores only its hash, and cannot show it again.${until && ` The previous secret works until ${fmt.dateTime(until)}.`}</p>
             <div class="tenants-secret"><${Code} label="the secret" text=${secret} /></div>
             <${Propagation} /><${Setup} models=${models} secret=${secret} />`
-        : html`<${Notice} tone="warn" title="The secret was lost on its way">An earlier attempt succeeded, but its response did not arrive. Rotate the key to get a secret.<//>`}
+        : html`<${Notice} tone="warn" title="The secret cannot be shown">An earlier attempt succeeded, but its response did not arrive. Rotate the key to get a secret.<//>`}
     </div>
   <//>`;
 }

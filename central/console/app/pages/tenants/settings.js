@@ -41,7 +41,7 @@ export function Settings({ tenant }) {
   const close = () => setDialog("");
   const labels = Object.entries(tenant.labels ?? {}).map(([name, value]) => `${name}=${value}`);
   const actions = () => {
-    if (!isOperator()) return html`<${Notice}>An operator sets these bounds.<//>`;
+    if (!isOperator()) return html`<${Notice}>Only an operator can change these settings.<//>`;
     if (isInFiles(tenant)) return html`<${FilesNotice} kind="tenant" object=${tenant} />`;
     return html`<div class="row">
       <${Button} icon="edit" needs="change_config" onClick=${() => setDialog("edit")}>Edit tenant<//>

@@ -11,7 +11,7 @@ const CLIENTS = {
   curl: (url, model) => `${command("curl", `${url}/v1/chat/completions`)} \\
   -H "Authorization: Bearer $PORTOLAN_KEY" \\
   -H "Content-Type: application/json" \\
-  -d '{"model": ${quoted(model)}, "messages": [{"role": "user", "content": "Hello"}]}'`,
+  ${command("-d", `{"model": ${quoted(model)}, "messages": [{"role": "user", "content": "Hello"}]}`)}`,
   Python: (url, model) => `import os
 from openai import OpenAI
 

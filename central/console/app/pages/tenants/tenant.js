@@ -32,7 +32,7 @@ function Budgets({ tenant }) {
 /** @param {{tenant: Api.ConfigTenant}} props */
 function Content({ tenant }) {
   const name = String(tenant.name);
-  const { tab = "keys" } = route.value.query;
+  const { value: tab } = TABS.find(({ value }) => value === route.value.query.tab) ?? TABS[0];
   /** @type {Resource<Api.SpendReport>} */
   const spend = useApi("/v1/spend", { tenant: name, since: "30d", limit: 1, partial: true }, { every: 15_000 });
   const View = { apps: Apps, budgets: Budgets, members: Members }[tab] ?? Keys;
