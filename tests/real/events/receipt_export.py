@@ -20,7 +20,7 @@ from local_mesh import Mesh, running, wait_for
 
 TOPIC = "portolan.receipts"
 PASSWORD = "private-kafka-password"
-METADATA, SASL_HANDSHAKE, SASL_AUTHENTICATE = 3, 17, 36
+METADATA, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 3, 17, 18, 36
 is_down = threading.Event()
 
 
@@ -69,6 +69,10 @@ def proxy(client: socket.socket, tls: ssl.SSLContext, broker: int, ports: dict[i
         socket.create_connection(("127.0.0.1", broker)) as upstream,
         tls.wrap_socket(client, server_side=True) as secured,
     ):
+        request = read_frame(secured)
+        assert int.from_bytes(request[:2]) == API_VERSIONS
+        upstream.sendall(sized(request))
+        secured.sendall(sized(read_frame(upstream)))
         log_in(secured)
         while True:
             request = read_frame(secured)

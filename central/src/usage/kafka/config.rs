@@ -14,7 +14,7 @@ const MAX_KEEP_DAYS: u32 = 3_660;
 /// Configuration of the export to Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaConfig {
-    /// The brokers that are asked for the cluster's metadata, in order.
+    /// The brokers that are asked for the cluster's metadata.
     pub brokers: Vec<HostPort>,
     /// The topic that gets the receipts.
     pub topic: String,

@@ -1,6 +1,7 @@
 //! A connection to one broker: TCP, TLS, SASL, and one request at a time.
 //!
-//! Requests use fixed versions that Kafka has from 2.1 on and still has in 4.
+//! Requests use fixed versions that Kafka has from 2.1 on and still has in 4. A broker closes the connection on a
+//! version that it lacks, so each connection first asks for the broker's versions.
 
 use std::io;
 use std::time::Duration;
@@ -9,13 +10,15 @@ use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use egress::UpstreamTls;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiKey, RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use runtime::{ByteStream, Host};
 use settings::HostPort;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::responses;
+use super::responses::{self, METADATA_VERSION, PRODUCE_VERSION};
 use super::scram::ScramClient;
 use super::{KafkaLogin, SaslMechanism};
 
@@ -39,7 +42,11 @@ pub(super) enum KafkaError {
     Timeout(HostPort),
     #[error("a broker's response is not valid; check `brokers` and `tls` in [usage.kafka]")]
     Malformed,
-    #[error("Kafka refused {0}: {1}")]
+    #[error(
+        "{0} lacks Produce {PRODUCE_VERSION} or Metadata {METADATA_VERSION}; list brokers of Kafka 2.1 or later, not controllers"
+    )]
+    Versions(HostPort),
+    #[error("Kafka refused {0}: {1}{advice}", advice = advice_for(.1))]
     Refused(&'static str, ResponseError),
     #[error("a partition of the topic has no leader")]
     NoLeader,
@@ -47,6 +54,19 @@ pub(super) enum KafkaError {
     Login(String),
     #[error("a request cannot be encoded: {0}")]
     Encode(String),
+}
+
+/// The fix for an error that retries do not end.
+const fn advice_for(error: &ResponseError) -> &'static str {
+    match error {
+        ResponseError::UnknownTopicOrPartition => "; if this lasts, create the topic",
+        ResponseError::TopicAuthorizationFailed => "; allow the user to write to the topic",
+        ResponseError::MessageTooLarge => "; raise the topic's max.message.bytes",
+        ResponseError::UnsupportedSaslMechanism | ResponseError::IllegalSaslState => {
+            "; check `sasl` in [usage.kafka] against the broker's listener"
+        }
+        _other => "",
+    }
 }
 
 /// An open, authenticated connection. It is unusable after any error.
@@ -73,6 +93,10 @@ impl BrokerConnection {
             }
             let mut connection =
                 Self { host: host.clone(), broker: broker.clone(), stream, correlation_id: 0 };
+            let versions = connection.request(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default()).await?;
+            if !responses::api_versions(versions)? {
+                return Err(KafkaError::Versions(broker.clone()));
+            }
             if let Some(login) = login {
                 connection.log_in(login).await?;
             }
@@ -100,7 +124,10 @@ impl BrokerConnection {
         self.host.fill_random(&mut nonce);
         let scram = ScramClient::new(*mechanism, user, &HEXLOWER.encode(&nonce));
         let challenge = self.authenticate(scram.first_message().into_bytes()).await?;
-        let (proof, expected) = scram.final_message(&challenge, password).ok_or(KafkaError::Malformed)?;
+        let password = password.to_vec();
+        let derived = self.host.compute(move || scram.final_message(&challenge, &password)).await;
+        let invalid = || KafkaError::Login("the broker's SCRAM challenge is not valid".to_owned());
+        let (proof, expected) = derived.ok().flatten().ok_or_else(invalid)?;
         let verifier = self.authenticate(proof.into_bytes()).await?;
         if verifier.split(|byte| *byte == b',').next() != Some(expected.as_bytes()) {
             return Err(KafkaError::Login("the broker did not prove that it knows the password".to_owned()));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base::Mono;
 use bytes::{Bytes, BytesMut};
 use egress::UpstreamTls;
+use kafka_protocol::ResponseError;
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -24,8 +25,10 @@ use super::responses::{self, METADATA_VERSION, PRODUCE_VERSION};
 
 /// How long metadata and connections are used. Brokers close a connection that is idle for ten minutes.
 const SESSION_LIFETIME: Duration = Duration::from_secs(180);
-/// A request ends with the message that takes it past this size in bytes, half of a broker's default limit.
+/// The initial limit for the keys and values of a request, in bytes: half of a broker's default limit for a batch.
 const REQUEST_BYTES: usize = 512 * 1024;
+/// The longest pause that a broker's quota can cause.
+const MAX_THROTTLE: Duration = Duration::from_secs(300);
 /// How long a broker waits for its replicas, in milliseconds.
 const REPLICATION_TIMEOUT_MS: i32 = 20_000;
 /// The value of `acks` that waits for all in-sync replicas.
@@ -38,12 +41,24 @@ pub(super) struct KafkaMessage {
     pub(super) value: Bytes,
 }
 
+impl KafkaMessage {
+    fn size(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+}
+
 /// A producer for one topic.
 pub(super) struct KafkaProducer {
     host: Host,
     config: KafkaConfig,
     tls: Option<UpstreamTls>,
     session: Option<Session>,
+    /// The index of the configured broker that is asked for metadata first.
+    first_broker: usize,
+    /// The current limit of a request. It falls when the topic refuses a batch for its size.
+    request_bytes: usize,
+    /// When the pause ends that a broker's quota asked for.
+    throttled_until: Mono,
 }
 
 /// The topic's metadata, and the connections that were opened for it.
@@ -59,40 +74,69 @@ type PartitionedMessages<'a> = BTreeMap<i32, Vec<&'a KafkaMessage>>;
 
 impl KafkaProducer {
     pub(super) fn new(host: &Host, config: KafkaConfig, tls: Option<UpstreamTls>) -> Self {
-        Self { host: host.clone(), config, tls, session: None }
+        Self {
+            host: host.clone(),
+            config,
+            tls,
+            session: None,
+            first_broker: 0,
+            request_bytes: REQUEST_BYTES,
+            throttled_until: Mono::ZERO,
+        }
     }
 
     pub(super) fn disconnect(&mut self) {
         self.session = None;
+        self.request_bytes = REQUEST_BYTES;
     }
 
     /// After an error, any of the messages may have been stored, and the next call starts with new metadata.
     pub(super) async fn send(&mut self, messages: &[KafkaMessage]) -> Result<(), KafkaError> {
+        // Since the last call, a partition may have moved or a broker may have closed its connection.
+        let mut may_retry = self.session.is_some();
+        let mut unsent = messages;
+        while !unsent.is_empty() {
+            let (part, rest) = unsent.split_at(count_fitting(unsent, self.request_bytes));
+            match self.send_part(part).await {
+                Ok(()) => unsent = rest,
+                Err(KafkaError::Refused(
+                    _,
+                    ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge,
+                )) if part.len() > 1 => {
+                    self.request_bytes = part.iter().map(KafkaMessage::size).sum::<usize>() / 2;
+                }
+                Err(error) => {
+                    // A broker that is cut off from its cluster keeps serving old metadata.
+                    self.first_broker = (self.first_broker + 1) % self.config.brokers.len().max(1);
+                    if !std::mem::take(&mut may_retry) {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends one request to each broker that leads a partition of the messages. An error ends the session.
+    async fn send_part(&mut self, messages: &[KafkaMessage]) -> Result<(), KafkaError> {
+        self.host.sleep_until(self.throttled_until).await;
         let now = self.host.now();
         let mut session = match self.session.take().filter(|session| now < session.opened + SESSION_LIFETIME)
         {
             Some(session) => session,
             None => self.open_session().await?,
         };
-        let mut bytes = 0;
-        let ends_request = |message: &KafkaMessage| {
-            bytes += message.key.len() + message.value.len();
-            bytes >= REQUEST_BYTES && std::mem::take(&mut bytes) > 0
-        };
-        let parts: Vec<&[KafkaMessage]> = messages.split_inclusive(ends_request).collect();
-        for part in parts {
-            for (broker, partitions) in by_broker(&session.leaders, part) {
-                let request = self.produce_request(&partitions)?;
-                let connection = match session.connections.entry(broker.clone()) {
-                    Entry::Occupied(open) => open.into_mut(),
-                    Entry::Vacant(absent) => absent.insert(self.connect(broker).await?),
-                };
-                let stored = responses::produce(
-                    connection.request(ApiKey::Produce, PRODUCE_VERSION, &request).await?,
-                )?;
-                if !partitions.keys().all(|partition| stored.contains(partition)) {
-                    return Err(KafkaError::Malformed);
-                }
+        for (broker, partitions) in by_broker(&session.leaders, messages) {
+            let request = self.produce_request(&partitions)?;
+            let connection = match session.connections.entry(broker.clone()) {
+                Entry::Occupied(open) => open.into_mut(),
+                Entry::Vacant(absent) => absent.insert(self.connect(broker).await?),
+            };
+            let response = connection.request(ApiKey::Produce, PRODUCE_VERSION, &request).await?;
+            let (stored, throttle) = responses::produce(response)?;
+            self.throttled_until = self.throttled_until.max(self.host.now() + throttle.min(MAX_THROTTLE));
+            if !partitions.keys().all(|partition| stored.contains(partition)) {
+                return Err(KafkaError::Malformed);
             }
         }
         self.session = Some(session);
@@ -103,24 +147,32 @@ impl KafkaProducer {
         BrokerConnection::open(&self.host, broker, self.tls.as_ref(), self.config.login.as_ref()).await
     }
 
-    /// Asks the configured brokers in order. The error is that of the last one.
-    async fn open_session(&self) -> Result<Session, KafkaError> {
+    /// Asks each configured broker in turn. The error is that of a broker that was reached, if any was.
+    async fn open_session(&mut self) -> Result<Session, KafkaError> {
         let topic = MetadataRequestTopic::default().with_name(Some(self.topic()));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-        let mut failure = KafkaError::NoLeader;
-        for broker in &self.config.brokers {
-            let asking = async {
-                let mut connection = self.connect(broker).await?;
-                responses::metadata(connection.request(ApiKey::Metadata, METADATA_VERSION, &request).await?)
-            };
-            match asking.await {
+        let mut failure = None;
+        for index in (self.first_broker..self.config.brokers.len()).chain(0..self.first_broker) {
+            let Some(broker) = self.config.brokers.get(index) else { continue };
+            match self.leaders(broker, &request).await {
                 Ok(leaders) => {
+                    self.first_broker = index;
                     return Ok(Session { opened: self.host.now(), leaders, connections: BTreeMap::new() });
                 }
-                Err(error) => failure = error,
+                Err(KafkaError::Connect(..) | KafkaError::Timeout(_)) if failure.is_some() => {}
+                Err(error) => failure = Some(error),
             }
         }
-        Err(failure)
+        Err(failure.unwrap_or(KafkaError::NoLeader))
+    }
+
+    async fn leaders(
+        &self,
+        broker: &HostPort,
+        request: &MetadataRequest,
+    ) -> Result<Vec<HostPort>, KafkaError> {
+        let mut connection = self.connect(broker).await?;
+        responses::metadata(connection.request(ApiKey::Metadata, METADATA_VERSION, request).await?)
     }
 
     fn topic(&self) -> TopicName {
@@ -140,6 +192,16 @@ impl KafkaProducer {
             ProduceRequest::default().with_acks(ALL_REPLICAS).with_timeout_ms(REPLICATION_TIMEOUT_MS);
         Ok(request.with_topic_data(vec![topic]))
     }
+}
+
+/// The number of leading messages that fit in `limit` bytes; at least one, if there is any.
+fn count_fitting(messages: &[KafkaMessage], limit: usize) -> usize {
+    let mut bytes = 0;
+    let beyond = messages.iter().position(|message| {
+        bytes += message.size();
+        bytes > limit
+    });
+    beyond.map_or(messages.len(), |count| count.max(1))
 }
 
 /// A key always gets the same partition, so compaction removes its duplicates.

@@ -1,12 +1,14 @@
-//! Reads the four responses that a producer needs.
+//! Reads the responses that a producer needs.
 //!
 //! The decoder of `kafka_protocol` reserves memory for the length that an array claims, so a corrupt response could abort
 //! the node. These readers allocate only for the bytes that have arrived.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiKey;
 use settings::HostPort;
 
 use super::connection::KafkaError;
@@ -53,6 +55,17 @@ impl ResponseReader {
     }
 }
 
+/// Whether the broker has [`PRODUCE_VERSION`] and [`METADATA_VERSION`].
+pub(super) fn api_versions(response: Bytes) -> Result<bool, KafkaError> {
+    let mut reader = ResponseReader(response);
+    reader.success("the request for its versions")?;
+    let ranges = reader.array(|api| Ok((api.int16()?, api.int16()?..=api.int16()?)))?;
+    let has = |api: ApiKey, version: i16| {
+        ranges.iter().any(|(key, range)| *key == api as i16 && range.contains(&version))
+    };
+    Ok(has(ApiKey::Produce, PRODUCE_VERSION) && has(ApiKey::Metadata, METADATA_VERSION))
+}
+
 /// The leader of each partition of the one topic that was asked for, by index. The list is not empty.
 pub(super) fn metadata(response: Bytes) -> Result<Vec<HostPort>, KafkaError> {
     let mut reader = ResponseReader(response);
@@ -81,9 +94,10 @@ pub(super) fn metadata(response: Bytes) -> Result<Vec<HostPort>, KafkaError> {
     all.ok_or(KafkaError::NoLeader)
 }
 
-/// The partitions that have stored their records.
-pub(super) fn produce(response: Bytes) -> Result<Vec<i32>, KafkaError> {
-    let topics = ResponseReader(response).array(|topic| {
+/// The partitions that have stored their records, and the time for which a quota makes the broker ignore the client.
+pub(super) fn produce(response: Bytes) -> Result<(Vec<i32>, Duration), KafkaError> {
+    let mut reader = ResponseReader(response);
+    let topics = reader.array(|topic| {
         let _name = topic.string()?;
         topic.array(|partition| {
             let index = partition.int32()?;
@@ -92,7 +106,8 @@ pub(super) fn produce(response: Bytes) -> Result<Vec<i32>, KafkaError> {
             Ok(index)
         })
     })?;
-    Ok(topics.concat())
+    let throttle_ms = u64::try_from(reader.int32()?).unwrap_or_default();
+    Ok((topics.concat(), Duration::from_millis(throttle_ms)))
 }
 
 pub(super) fn sasl_handshake(response: Bytes) -> Result<(), KafkaError> {

@@ -13,6 +13,7 @@ use super::*;
 
 const PARTITIONS: i32 = 3;
 const NOT_LEADER: i16 = 6;
+const MESSAGE_TOO_LARGE: i16 = 10;
 const AUTHENTICATION_FAILED: i16 = 58;
 
 /// The fault of one produce request.
@@ -34,6 +35,11 @@ struct Broker {
     /// The partition, key and value of each stored record.
     records: Vec<(i32, Bytes, Bytes)>,
     largest_batch: usize,
+    /// The topic's `max.message.bytes`.
+    batch_limit: Option<usize>,
+    throttle_ms: i32,
+    /// Whether the newest version of Produce is 6, as in Kafka 2.0.
+    is_old: bool,
 }
 
 fn string(request: &mut Bytes) -> Bytes {
@@ -59,6 +65,13 @@ impl Broker {
         let (api, mut response) = ((request.get_i16(), request.get_i16()), request.split_to(4).to_vec());
         assert_eq!(string(&mut request), "portolan");
         match api {
+            (18, 0) => {
+                let newest_produce = if self.is_old { 6 } else { 12 };
+                // No error, a 32-bit count of two, and the key and the range of versions of each API.
+                for number in [0, 0, 2, 0, 3, newest_produce, 3, 0, 13] {
+                    response.put_i16(number);
+                }
+            }
             (17, 1) => response.put_slice(&[0; 6]),
             (36, 0) => {
                 response.put_i16(if request.ends_with(b"\0ann\0right") { 0 } else { AUTHENTICATION_FAILED });
@@ -84,16 +97,21 @@ impl Broker {
             let records = RecordBatchDecoder::decode(&mut batch).unwrap().records;
             assert!(batch.is_empty(), "a broker accepts one batch for each partition");
             assert_eq!((records[0].offset, records[0].sequence), (0, -1));
-            if fault != Some(Fault::Refused) {
+            let error = match fault {
+                Some(Fault::Refused) => NOT_LEADER,
+                _other if self.batch_limit.is_some_and(|limit| size > limit) => MESSAGE_TOO_LARGE,
+                _other => 0,
+            };
+            if error == 0 {
                 let stored =
                     records.into_iter().map(|record| (index, record.key.unwrap(), record.value.unwrap()));
                 self.records.extend(stored);
             }
             response.put_i32(index);
-            response.put_i16(if fault == Some(Fault::Refused) { NOT_LEADER } else { 0 });
+            response.put_i16(error);
             response.put_slice(&[0; 24]);
         }
-        response.put_i32(0);
+        response.put_i32(self.throttle_ms);
         (fault != Some(Fault::ResponseLost)).then_some(response)
     }
 }
@@ -186,6 +204,77 @@ async fn the_password_is_read_for_each_connection_and_is_in_no_error() {
     assert_eq!(broker.lock().records.len(), 1);
 }
 
+/// Messages with distinct keys and values of 100 bytes.
+fn messages(count: u32) -> Vec<KafkaMessage> {
+    (0..count)
+        .map(|number| KafkaMessage { key: number.to_string().into(), value: vec![0_u8; 100].into() })
+        .collect()
+}
+
+#[tokio::test]
+async fn requests_shrink_to_the_limit_of_the_topic() {
+    let host = Host::real();
+    let (broker, config, _accepting) = start_broker(&host).await;
+    let mut producer = KafkaProducer::new(&host, config, None);
+    broker.lock().batch_limit = Some(2_000);
+    producer.send(&messages(500)).await.unwrap();
+    let keys: BTreeSet<Bytes> = broker.lock().records.iter().map(|record| record.1.clone()).collect();
+    assert_eq!(keys.len(), 500);
+    broker.lock().batch_limit = Some(100);
+    let error = producer.send(&messages(9)).await.unwrap_err().to_string();
+    assert_eq!(error, "Kafka refused the receipts: MessageTooLarge; raise the topic's max.message.bytes");
+}
+
+#[tokio::test]
+async fn a_moved_partition_or_a_closed_connection_is_retried_once_without_an_error() {
+    let host = Host::real();
+    let (broker, config, _accepting) = start_broker(&host).await;
+    let mut producer = KafkaProducer::new(&host, config, None);
+    producer.send(&messages(1)).await.unwrap();
+    for fault in [Fault::Refused, Fault::ResponseLost] {
+        broker.lock().faults = [fault].into();
+        producer.send(&messages(1)).await.unwrap();
+    }
+    broker.lock().faults = [Fault::Refused; 2].into();
+    producer.send(&messages(1)).await.unwrap_err();
+    assert_eq!(broker.lock().records.len(), 4, "the lost response left a duplicate");
+}
+
+#[tokio::test]
+async fn another_broker_is_asked_after_one_gave_old_metadata() {
+    let host = Host::real();
+    let (isolated, mut config, _first) = start_broker(&host).await;
+    let (current, other, _second) = start_broker(&host).await;
+    config.brokers.extend(other.brokers);
+    isolated.lock().faults = [Fault::Refused; 9].into();
+    let mut producer = KafkaProducer::new(&host, config, None);
+    producer.send(&messages(1)).await.unwrap_err();
+    producer.send(&messages(1)).await.unwrap();
+    assert_eq!(current.lock().records.len(), 1);
+}
+
+#[tokio::test]
+async fn the_next_request_waits_for_the_pause_of_a_quota() {
+    let host = Host::real();
+    let (broker, config, _accepting) = start_broker(&host).await;
+    broker.lock().throttle_ms = 300;
+    let (mut producer, start) = (KafkaProducer::new(&host, config, None), host.now());
+    for _request in 0..2 {
+        producer.send(&messages(1)).await.unwrap();
+    }
+    assert!(host.now().since(start) >= Duration::from_millis(300));
+}
+
+#[tokio::test]
+async fn a_broker_without_the_needed_versions_is_named() {
+    let host = Host::real();
+    let (broker, config, _accepting) = start_broker(&host).await;
+    broker.lock().is_old = true;
+    let expected = format!("{} lacks Produce 7 or Metadata 4", config.brokers[0]);
+    let error = KafkaProducer::new(&host, config, None).send(&messages(1)).await.unwrap_err().to_string();
+    assert!(error.starts_with(&expected), "{error}");
+}
+
 #[test]
 fn a_mutated_response_is_refused_or_no_larger_than_its_bytes() {
     let sample = metadata(9_092);
@@ -197,7 +286,10 @@ fn a_mutated_response_is_refused_or_no_larger_than_its_bytes() {
                 .ok()
                 .is_none_or(|leaders| (1..bytes.len()).contains(&leaders.len()))
         );
-        assert!(responses::produce(response()).ok().is_none_or(|stored| stored.len() < bytes.len()));
+        assert!(responses::api_versions(response()).is_err() || bytes.len() >= 6);
+        assert!(
+            responses::produce(response()).ok().is_none_or(|(stored, _throttle)| stored.len() < bytes.len())
+        );
         assert!(
             responses::sasl_authenticate(response()).ok().is_none_or(|message| message.len() < bytes.len())
         );
