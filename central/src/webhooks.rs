@@ -8,6 +8,10 @@ mod config;
 mod delivery;
 mod observer;
 mod request;
+#[cfg(test)]
+mod tests;
+mod thresholds;
+mod users;
 
 pub(crate) use config::read_config;
 pub use config::{WebhookConfig, WebhookFormat, WebhookUrl};

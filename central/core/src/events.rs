@@ -15,8 +15,12 @@ use crate::CommandReply;
 
 /// The format level from which [`EventCommand`] exists.
 pub const EVENTS_LEVEL: u16 = 2;
-/// Maximum number of retained events.
+/// Maximum number of retained events, without those about end users.
 pub const MAX_EVENTS: u64 = 10_000;
+/// The type of the events about end users.
+pub const USER_THRESHOLD: &str = "budget.user_threshold";
+/// Maximum number of retained events about end users. They have their own limit so that they displace no others.
+pub const MAX_USER_EVENTS: u64 = 1_000;
 /// How long an event is retained.
 pub const EVENT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3_600);
 
@@ -49,7 +53,7 @@ pub struct WebhookState {
     pub version: u64,
     /// The conditions that hold, each with its occurrence.
     pub conditions: SharedMap<Condition, Occurrence>,
-    /// The events with the numbers from `first` up to, but not including, `next`.
+    /// The retained events. Their numbers are from `first` up to, but not including, `next`.
     events: SharedMap<u64, QueuedEvent>,
     first: u64,
     next: u64,
@@ -71,12 +75,14 @@ pub enum Condition {
         model: Option<ModelName>,
     },
     RolloutAborted(Name),
+    /// One end user's account of a per-user budget. The leader's comparison relies on these sorting last.
+    UserThreshold(BudgetId),
 }
 
 /// Tells one occurrence of a condition from the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Occurrence {
-    /// A budget's window, or the time of a latch or an abort; 0 for other conditions.
+    /// A budget's window, or the time of a rolling budget's first event, a latch or an abort; 0 for other conditions.
     pub id: u64,
     /// The highest threshold that a budget has reached, in thousandths; 0 for other conditions.
     pub level: u16,
@@ -215,17 +221,37 @@ impl WebhookState {
                 self.next = self.next.saturating_add(1);
             }
         }
-        while self.next.saturating_sub(self.first) > MAX_EVENTS || self.has_expired(at) {
-            self.events.remove(&self.first);
-            self.first = self.first.saturating_add(1);
+        self.limit_count(true, MAX_USER_EVENTS);
+        self.limit_count(false, MAX_EVENTS);
+        while self.has_expired(at) {
+            self.remove_event(self.first);
         }
         // An endpoint that this leader lacks keeps its place, because nodes get a new configuration one at a time.
         let first = self.first;
         self.endpoints
             .retain(|name, progress| progress.next >= first || observation.endpoints.contains(name));
-        for progress in self.endpoints.values_mut().filter(|progress| progress.next < first) {
-            progress.lost = progress.lost.saturating_add(first - progress.next);
-            progress.next = first;
+        for progress in self.endpoints.values_mut() {
+            progress.next = progress.next.max(first);
+        }
+    }
+
+    /// Removes the oldest events about end users, or the oldest other events, until `limit` of them remain.
+    fn limit_count(&mut self, about_users: bool, limit: u64) {
+        let class =
+            self.events.values().filter(|event| (event.content.kind == USER_THRESHOLD) == about_users);
+        let numbers: Vec<u64> = class.map(|event| event.number).collect();
+        let excess = numbers.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
+        for number in numbers.into_iter().take(excess) {
+            self.remove_event(number);
+        }
+    }
+
+    /// The event counts as lost for each endpoint that has not passed it.
+    fn remove_event(&mut self, number: u64) {
+        self.events.remove(&number);
+        self.first = self.events.keys().next().copied().unwrap_or(self.next);
+        for progress in self.endpoints.values_mut().filter(|progress| progress.next <= number) {
+            progress.lost = progress.lost.saturating_add(1);
         }
     }
 }
@@ -299,5 +325,24 @@ mod tests {
         observe(&mut state, at.plus(EVENT_RETENTION * 2), &["a"], 1);
         assert_eq!(positions(&state), [("a", MAX_EVENTS + 2, MAX_EVENTS + 2)]);
         assert_eq!(state.webhooks.events_from(0).count(), 1);
+    }
+
+    #[test]
+    fn events_about_users_displace_only_each_other() {
+        let (mut state, at) = (EventState::default(), WallMs::default());
+        observe(&mut state, at, &["a"], MAX_EVENTS);
+        let mut changes = lost(MAX_USER_EVENTS + 7);
+        for event in changes.iter_mut().filter_map(|change| change.event.as_mut()) {
+            event.kind = USER_THRESHOLD.to_owned();
+        }
+        let endpoints = BTreeSet::from([name("a")]);
+        state.apply(at, &EventCommand::Observe(Observation { base: 1, endpoints, changes }));
+        assert_eq!(positions(&state), [("a", 0, 7)]);
+        let numbers: Vec<u64> = state.webhooks.events_from(0).map(|event| event.number).collect();
+        let expected: Vec<u64> = (0..MAX_EVENTS).chain(MAX_EVENTS + 7..state.webhooks.next).collect();
+        assert_eq!(numbers, expected);
+        observe(&mut state, at.plus(EVENT_RETENTION * 2), &["a"], 0);
+        let all = MAX_EVENTS + MAX_USER_EVENTS + 7;
+        assert_eq!(positions(&state), [("a", all, all)]);
     }
 }

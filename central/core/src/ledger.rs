@@ -50,6 +50,7 @@ mod report;
 mod rolling;
 mod rows;
 mod share;
+mod utilization;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -65,6 +66,7 @@ pub use decisions::{Decision, DecisionEntry, DecisionError, DecisionKind, Decisi
 use edges::EdgeIncarnations;
 pub use leases::{LeaseRow, LeaseScan};
 pub use rows::{BalanceScan, LedgerRow};
+pub use utilization::Utilization;
 
 /// Time after a window's end during which it still accepts settlements. Then it is sealed, and unsettled credit counts
 /// as spent.

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{Amount, Mono, NanoUsd, RegionName, SharedMap, Unit, WallMs, WindowId};
-use central_core::events::{Condition, ConditionChange, EventContent, Occurrence};
+use base::{Mono, RegionName, SharedMap, WallMs};
+use central_core::events::{Condition, ConditionChange, EventContent, Occurrence, USER_THRESHOLD};
+use central_core::ledger::Utilization;
 use central_core::regions::LatchCause;
 use central_core::rollouts::{RolloutPhase, RolloutRecords};
 use serde_json::{Value, json};
-use wire::catalog::{Budget, Window};
+use wire::catalog::Budget;
 use wire::regions::Latch;
+
+use super::thresholds;
 
 const BUDGET_THRESHOLD: &str = "budget.threshold";
 const REGION_LOST: &str = "region.lost";
@@ -19,12 +22,16 @@ const KEY_SUSPENDED: &str = "key.suspended";
 const ROLLOUT_ABORTED: &str = "rollout.aborted";
 
 /// The types of events that a webhook can receive.
-pub(super) const EVENT_TYPES: [&str; 6] =
-    [BUDGET_THRESHOLD, REGION_LOST, REGION_RECOVERED, LATCH_SET, KEY_SUSPENDED, ROLLOUT_ABORTED];
+pub(super) const EVENT_TYPES: [&str; 7] = [
+    BUDGET_THRESHOLD,
+    USER_THRESHOLD,
+    REGION_LOST,
+    REGION_RECOVERED,
+    LATCH_SET,
+    KEY_SUSPENDED,
+    ROLLOUT_ABORTED,
+];
 
-/// The shares of its limit at which every budget has an event, in thousandths. A strict budget rejects requests before
-/// it reaches its whole limit.
-const DEFAULT_THRESHOLDS: [u16; 3] = [800, 950, 1_000];
 /// How long all edges of a region must be detached. Edges take a few seconds to move to another central node.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long no node must report a key as suspended before another suspension is an event. Nodes forget suspensions when
@@ -50,7 +57,7 @@ pub(super) struct Timers {
     unsuspended_since: BTreeMap<Condition, Mono>,
 }
 
-/// One comparison of the mesh with the recorded conditions.
+/// One comparison of the mesh with the recorded conditions, except those of end users.
 pub(super) struct Comparison<'a> {
     recorded: &'a SharedMap<Condition, Occurrence>,
     /// The conditions that were decided. The other recorded ones have ended.
@@ -70,10 +77,9 @@ impl<'a> Comparison<'a> {
         now: Occurrence,
         describe: impl FnOnce() -> Option<EventContent>,
     ) {
-        let before = self.recorded.get(&condition);
-        if before != Some(&now) {
-            let is_new = before.is_none_or(|before| before.id != now.id || before.level < now.level);
-            let event = if is_new { describe() } else { None };
+        let before = self.recorded.get(&condition).copied();
+        if before != Some(now) {
+            let event = if is_new(before, now) { describe() } else { None };
             self.changes.push(ConditionChange { condition: condition.clone(), occurrence: Some(now), event });
         }
         self.decided.insert(condition);
@@ -160,7 +166,7 @@ impl<'a> Comparison<'a> {
         timers.unsuspended_since.retain(|key, _since| recorded.contains_key(key) && !suspended.contains(key));
         let is_unsuspended =
             |key: &&Condition| matches!(key, Condition::KeySuspended { .. }) && !suspended.contains(*key);
-        for key in recorded.keys().filter(is_unsuspended) {
+        for key in without_users(recorded).filter(is_unsuspended) {
             if now.since(*timers.unsuspended_since.entry(key.clone()).or_insert(now)) < KEY_QUIET_TIME {
                 self.decided.insert(key.clone());
             }
@@ -177,96 +183,51 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// `spent` is that of the budget's open `window`. Rolling and per-user budgets have no single such amount.
-    pub(super) fn budget(&mut self, budget: &Budget, window: WindowId, spent: Amount) {
-        let limit = budget.limit;
-        if limit == Amount::ZERO || budget.is_per_user() || matches!(budget.window, Window::Rolling { .. }) {
-            return;
-        }
-        let thresholds =
-            budget.thresholds.iter().map(|threshold| threshold.at_per_mille).chain(DEFAULT_THRESHOLDS);
-        let is_reached =
-            |level: &u16| u128::from(spent.0) * 1_000 >= u128::from(limit.0) * u128::from(*level);
-        let Some(level) = thresholds.filter(is_reached).max() else { return };
-        self.holds(Condition::BudgetThreshold(budget.id), Occurrence { id: window.0, level }, || {
-            let amount = |amount: Amount| match budget.unit {
-                Unit::NanoUsd => NanoUsd(amount.0).to_string(),
-                unit => format!("{} {}", amount.0, unit.as_str().replace('_', " ")),
-            };
-            let (name, percent) = (&budget.name, f64::from(level) / 10.0);
-            let text = format!(
-                "Budget {name} has reached {percent} %: {} of {} spent.",
-                amount(spent),
-                amount(limit)
-            );
-            let data = json!({
-                "budget": name, "scope": crate::status::scope(&budget.scope), "percent": percent,
-                "unit": budget.unit.as_str(), "spent": spent.0, "limit": limit.0,
-                "window_start": window.0, "window_end": budget.window_end(window),
-            });
-            Some(event(BUDGET_THRESHOLD, text, &data))
+    /// `budget` is not per user.
+    pub(super) fn budget(&mut self, budget: &Budget, used: &Utilization, now: WallMs) {
+        let condition = Condition::BudgetThreshold(budget.id);
+        let before = self.recorded.get(&condition).copied();
+        let Some(reached) = thresholds::reached(budget, used, before, now) else { return };
+        self.holds(condition, reached, || {
+            let spending = thresholds::describe(budget, used, reached.level);
+            let text = format!("Budget {} has reached {spending}.", budget.name);
+            let more = json!({"percent": thresholds::percent(reached.level), "spent": used.spent.0});
+            Some(event(BUDGET_THRESHOLD, text, &thresholds::event_data(budget, used, more)))
         });
     }
 
     /// All changes, in the order in which they were found. Conditions that ended without an event come last.
     pub(super) fn finish(self) -> Vec<ConditionChange> {
         let Self { recorded, decided, mut changes } = self;
-        let ended = recorded.keys().filter(|condition| !decided.contains(*condition)).cloned();
+        let ended = without_users(recorded).filter(|condition| !decided.contains(*condition)).cloned();
         changes.extend(ended.map(|condition| ConditionChange { condition, occurrence: None, event: None }));
         changes
     }
 }
 
-fn event(kind: &str, text: String, data: &Value) -> EventContent {
+/// The recorded conditions before those of end users, which sort last and may be many.
+fn without_users(recorded: &SharedMap<Condition, Occurrence>) -> impl Iterator<Item = &Condition> {
+    recorded.keys().take_while(|condition| !matches!(condition, Condition::UserThreshold(_)))
+}
+
+/// Whether `now` is another occurrence than the recorded one, or a higher level of it.
+pub(super) fn is_new(recorded: Option<Occurrence>, now: Occurrence) -> bool {
+    recorded.is_none_or(|before| before.id != now.id || before.level < now.level)
+}
+
+pub(super) fn event(kind: &str, text: String, data: &Value) -> EventContent {
     EventContent { kind: kind.to_owned(), text, data: data.to_string() }
 }
 
 #[cfg(test)]
 mod tests {
-    use base::{KeyHash, Name};
-    use central_core::yaml::{self, SourceFile};
-    use wire::catalog::{Catalog, CatalogObject};
+    use base::{Amount, Name, WindowId};
 
+    use super::super::tests::{Recorded, budget};
     use super::*;
-
-    /// The recorded conditions, as the log would keep them.
-    #[derive(Default)]
-    struct Recorded(SharedMap<Condition, Occurrence>);
-
-    impl Recorded {
-        /// Applies one comparison, and returns the texts of its events.
-        fn compare(&mut self, look: impl FnOnce(&mut Comparison<'_>)) -> Vec<String> {
-            let mut comparison = Comparison::new(&self.0);
-            look(&mut comparison);
-            let (changes, mut texts) = (comparison.finish(), Vec::new());
-            for change in changes {
-                match change.occurrence {
-                    Some(occurrence) => self.0.insert(change.condition, occurrence),
-                    None => self.0.remove(&change.condition),
-                };
-                texts.extend(change.event.map(|event| event.text));
-            }
-            texts
-        }
-    }
 
     fn at(seconds: u64) -> Mono {
         Mono::ZERO + Duration::from_secs(seconds)
-    }
-
-    fn budget(fields: &str) -> Budget {
-        let text = format!(
-            "tenants: [{{name: acme}}]\nbudgets: [{{name: b, tenant: acme, unit: tokens, {fields}}}]"
-        );
-        let file = SourceFile { name: "f".to_owned(), text };
-        let parsed = yaml::read(&[file], &Catalog::default(), &BTreeSet::<KeyHash>::new(), &|_secret| {
-            KeyHash([0; 32])
-        });
-        let found = parsed.unwrap().objects.into_iter().find_map(|object| match object {
-            CatalogObject::Budget(budget) => Some(budget),
-            _other => None,
-        });
-        found.unwrap()
     }
 
     #[test]
@@ -274,7 +235,9 @@ mod tests {
         let (mut recorded, small) = (Recorded::default(), budget("window: day, limit: 100"));
         let large = Budget { limit: Amount(200), ..small.clone() };
         let mut spend = |budget: &Budget, window, spent| {
-            recorded.compare(|comparison| comparison.budget(budget, WindowId(window), Amount(spent))).concat()
+            let (window, spent) = (WindowId(window), Amount(spent));
+            let used = Utilization { account: budget.id, window, spent, capacity: budget.limit };
+            recorded.compare(|comparison| comparison.budget(budget, &used, WallMs::default())).concat()
         };
         assert_eq!(spend(&small, 0, 79), "");
         assert_eq!(spend(&small, 0, 80), "Budget b has reached 80 %: 80 tokens of 100 tokens spent.");
@@ -284,6 +247,23 @@ mod tests {
         assert!(spend(&large, 0, 190).contains("reached 95 %"));
         assert!(spend(&large, 86_400_000, 160).contains("reached 80 %"));
         assert_eq!(spend(&Budget { limit: Amount::ZERO, ..small }, 0, 1), "");
+    }
+
+    #[test]
+    fn a_rolling_budget_has_events_again_after_an_hour_and_a_fall_below_half() {
+        let (mut recorded, rolling) = (Recorded::default(), budget("window: rolling 5m, limit: 500"));
+        let mut spend = |minutes: u64, spent: u64| {
+            let (spent, now) = (Amount(spent), WallMs::from_millis(minutes * 60_000));
+            let used = Utilization { account: rolling.id, window: WindowId(0), spent, capacity: Amount(100) };
+            recorded.compare(|comparison| comparison.budget(&rolling, &used, now)).concat()
+        };
+        assert_eq!(spend(0, 79), "");
+        assert_eq!(spend(1, 80), "Budget b has reached 80 % of its burst: 80 tokens of 100 tokens spent.");
+        assert!(spend(2, 96).contains("reached 95 %"));
+        for (minutes, spent) in [(3, 0), (4, 96), (70, 50), (71, 96), (72, 49)] {
+            assert_eq!(spend(minutes, spent), "", "minute {minutes}");
+        }
+        assert!(spend(73, 80).contains("reached 80 %"));
     }
 
     #[test]

@@ -4,18 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only, RegionName};
-use central_core::events::{Condition, EVENTS_LEVEL, EventCommand, Observation};
+use base::{Mono, Name, Only, RegionName, WindowId};
+use central_core::events::{
+    Condition, ConditionChange, EVENTS_LEVEL, EventCommand, Observation, WebhookState,
+};
 use central_core::{Command, ReplicatedState};
 use wire::catalog::Catalog;
 
 use super::Webhooks;
 use super::conditions::{Comparison, RegionHealth, Timers};
+use super::users::{self, UserComparison};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Budgets that are read at once, under the state's lock.
+/// The interval of the comparison of per-user budgets.
+const USERS_INTERVAL: Duration = Duration::from_secs(5);
+/// Budgets or accounts that are read at once, under the state's lock.
 const BUDGETS_PER_READ: usize = 500;
-/// The interval grows by a second for this many budgets, to keep their CPU cost small.
+/// An interval grows by a second for this many budgets or accounts, to keep their CPU cost small.
 const BUDGETS_PER_INTERVAL: usize = 20_000;
 /// Maximum changes in one log entry. The next comparison finds the others.
 const MAX_CHANGES: usize = 1_000;
@@ -23,18 +28,21 @@ const MAX_CHANGES: usize = 1_000;
 impl Webhooks {
     /// Never returns.
     pub(super) async fn observe(self: Arc<Self>) {
-        let (mesh, mut timers) = (&self.mesh, Timers::default());
+        let (mesh, mut timers, mut users_due) = (&self.mesh, Timers::default(), Mono::ZERO);
         loop {
             let (level, budgets) =
                 mesh.consensus.read(|state| (state.level(), state.catalog().budgets.len()));
             // Without a majority no edge is attached, which says nothing about its region.
             if level >= EVENTS_LEVEL && mesh.consensus.is_leader() && mesh.sessions.has_quorum() {
                 self.observe_once(&mut timers).await;
+                if mesh.host.now() >= users_due {
+                    let accounts = self.observe_users().await;
+                    users_due = mesh.host.now() + USERS_INTERVAL + added_interval(accounts);
+                }
             } else {
                 timers = Timers::default();
             }
-            let rounds = u32::try_from(1 + budgets / BUDGETS_PER_INTERVAL).unwrap_or(u32::MAX);
-            mesh.host.sleep(INTERVAL.saturating_mul(rounds)).await;
+            mesh.host.sleep(INTERVAL + added_interval(budgets)).await;
         }
     }
 
@@ -53,7 +61,46 @@ impl Webhooks {
         self.compare_budgets(&catalog, &mut comparison).await;
         let mut changes = comparison.finish();
         changes.truncate(MAX_CHANGES);
+        self.commit_changes(&recorded, changes).await;
+    }
 
+    /// Compares the accounts of per-user budgets, and returns how many it read.
+    async fn observe_users(&self) -> usize {
+        let (consensus, now) = (&self.mesh.consensus, self.mesh.consensus.wall());
+        let (recorded, catalog) =
+            consensus.read(|state| (state.events().webhooks.clone(), state.shared_catalog()));
+        if !users::is_due(&recorded, now) {
+            return 0;
+        }
+        let mut budgets: Vec<_> = catalog.budgets.values().filter(|budget| budget.is_per_user()).collect();
+        if budgets.len() > 1 {
+            // A random start, so that the same budgets do not always take the limited events.
+            let start = self.mesh.host.random_u64() % budgets.len() as u64;
+            budgets.rotate_left(usize::try_from(start).unwrap_or_default());
+        }
+        let (mut comparison, mut accounts) = (UserComparison::new(&recorded.conditions, now), 0);
+        for budget in budgets {
+            let mut next = Some((0, WindowId(0)));
+            while let Some(from) = next {
+                let (page, rest) = consensus
+                    .read(|state| state.ledger().user_utilizations(budget.id, from, BUDGETS_PER_READ, now));
+                comparison.accounts(budget, &page);
+                accounts += page.len();
+                next = rest;
+                tokio::task::yield_now().await;
+            }
+            comparison.end_budget(budget);
+        }
+        let changes = comparison.finish();
+        if !changes.is_empty() {
+            self.commit_changes(&recorded, changes).await;
+        }
+        accounts
+    }
+
+    /// `recorded` is the state that the changes were found against.
+    async fn commit_changes(&self, recorded: &WebhookState, changes: Vec<ConditionChange>) {
+        let consensus = &self.mesh.consensus;
         let endpoints: BTreeSet<Name> = self.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
         let has_new_endpoint = endpoints.iter().any(|name| !recorded.endpoints.contains_key(name));
         if changes.is_empty() && !has_new_endpoint && !recorded.has_expired(consensus.wall()) {
@@ -70,18 +117,23 @@ impl Webhooks {
     }
 
     async fn compare_budgets(&self, catalog: &Catalog, comparison: &mut Comparison<'_>) {
-        let budgets: Vec<_> = catalog.budgets.values().collect();
+        let budgets: Vec<_> = catalog.budgets.values().filter(|budget| !budget.is_per_user()).collect();
+        let now = self.mesh.consensus.wall();
         for part in budgets.chunks(BUDGETS_PER_READ) {
             self.mesh.consensus.read(|state| {
                 for budget in part {
-                    if let Some(row) = state.ledger().current_row(budget.id) {
-                        comparison.budget(budget, row.window, row.spent);
+                    if let Some(used) = state.ledger().utilization(budget.id, now) {
+                        comparison.budget(budget, &used, now);
                     }
                 }
             });
             tokio::task::yield_now().await;
         }
     }
+}
+
+fn added_interval(count: usize) -> Duration {
+    Duration::from_secs((count / BUDGETS_PER_INTERVAL) as u64)
 }
 
 /// The health of each region that has replicas, or edges that have not left.

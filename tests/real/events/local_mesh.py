@@ -82,10 +82,12 @@ class Mesh:
         self.start(node)
         self.wait_for_members()
 
-    def chat(self, model: str = "demo-small") -> int:
+    def chat(self, model: str = "demo-small", user: str | None = None) -> int:
         """Sends a request to the first edge, and returns its status."""
         body = {"model": model, "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]}
         headers = {"authorization": f"Bearer {self.facts['key']}", "content-type": "application/json"}
+        if user:
+            headers["x-portolan-user"] = user
         url = f"{self.nodes('edge')[0]['plain']}/v1/chat/completions"
         try:
             with urllib.request.urlopen(urllib.request.Request(url, json.dumps(body).encode(), headers), timeout=30):

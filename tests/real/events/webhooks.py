@@ -1,6 +1,7 @@
 """Causes every type of event in a real mesh, and verifies each request with the library of Standard Webhooks."""
 
 import base64
+import hashlib
 import http.server
 import json
 import os
@@ -23,6 +24,12 @@ models:
   - {name: hosted, provider: vendor, price: {input: 1, output: 1}}
   - {name: hosted-next, provider: vendor, price: {input: 1, output: 1}}
 budgets: [{name: five, model: demo-small, unit: requests, window: total, limit: 5}]
+"""
+BUDGETS = """
+budgets:
+  - {name: five, model: demo-small, unit: requests, window: total, limit: 1000}
+  - {name: rolling, model: demo-small, unit: requests, window: rolling 30d, limit: 50}
+  - {name: each, tenant: demo, each: user, unit: requests, window: total, limit: 5}
 """
 
 
@@ -99,11 +106,35 @@ def check(mesh: Mesh, url: str) -> None:
     print(mesh.run("webhooks", "list"))
 
 
+def check_rolling_and_per_user_budgets(mesh: Mesh) -> None:
+    """Each has its event once, although the leader changes."""
+    (mesh.directory / "budgets.yaml").write_text(BUDGETS)
+    mesh.run("apply", "-f", f"{mesh.directory}/budgets.yaml", "--yes")
+    mesh.run("return", "eu", "--model", "demo-small")
+    before = len(events)
+    for _ in range(4):
+        wait_for("a response", lambda: mesh.chat(user="ann") == 200)
+    wait_for("the first user", lambda: received("budget.user_threshold"))
+    for _ in range(4):
+        wait_for("a response", lambda: mesh.chat(user="bob") == 200)
+    wait_for("the rolling budget", lambda: len(received("budget.threshold")) == 2)
+    mesh.kill_leader()
+    wait_for("the next user", lambda: len(received("budget.user_threshold")) == 2)
+
+    rolling = [data for data in received("budget.threshold") if data["budget"] == "rolling"]
+    assert [(data["percent"], data["spent"], data["burst"], data["limit"]) for data in rolling] == [(80, 8, 10, 50)]
+    for name, data in zip([b"ann", b"bob"], received("budget.user_threshold"), strict=True):
+        user = int.from_bytes(hashlib.sha256(name).digest()[:8]) | 1 << 63
+        assert data["users"] == [{"user": f"{user:016x}", "percent": 80, "spent": 4}], data
+    assert len(events) == before + 3, events[before:]
+
+
 def main() -> None:
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     with running(sys.argv[1]) as mesh:
         check(mesh, f"http://127.0.0.1:{server.server_port}")
+        check_rolling_and_per_user_budgets(mesh)
     print(f"ok: {len(events)} events arrived once and in order, across an outage and a killed leader")
 
 

@@ -147,6 +147,13 @@ impl LedgerAccount {
         self.bucket = Some(RollingBucket::next(self.bucket, RollingLimit { limit, seconds }, spent, clock));
     }
 
+    /// The spending of a rolling budget that a refill up to `clock` would not replace.
+    pub(super) fn unrefilled(&self, roll: RollingLimit, clock: LogMs) -> Amount {
+        let spent = self.totals.settled(&self.holders);
+        let minted = RollingBucket::next(self.bucket, roll, spent, clock).total;
+        saturating_amount((spent + u128::from(roll.bucket())).saturating_sub(minted))
+    }
+
     /// Treats a rolling budget's recovered spending as past: it empties the bucket, but takes no future credit.
     pub(super) fn cover_past_spending(&mut self) {
         let spent = self.totals.settled(&self.holders);

@@ -29,7 +29,7 @@ pub(super) struct RollingLimit {
 }
 
 impl RollingLimit {
-    fn bucket(self) -> u64 {
+    pub(super) fn bucket(self) -> u64 {
         self.limit.0.div_ceil(BUCKET_DIVISOR)
     }
 
