@@ -30,6 +30,10 @@ use events::{BATCHES_PER_WINDOW, EventQueue};
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between logged checkpoints, and between checks of the retention.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
+/// The number of expired records whose hashes are always kept, so that checkpoints from that far back verify.
+const KEPT_HASHES: u64 = 1 << 20;
+/// Older hashes are pruned this many at a time, so that pruning seldom interrupts an export.
+const PRUNED_AT_ONCE: u64 = 1 << 16;
 
 /// The audit log of a running node.
 #[derive(Debug)]
@@ -179,7 +183,8 @@ impl AuditLog {
         }
     }
 
-    /// Reduces expired records to their hashes. Only the leader, which passes its `retention`, decides which have expired.
+    /// Reduces expired records to their hashes, and prunes the oldest hashes. Only the leader, which passes its
+    /// `retention`, decides which records have expired.
     async fn apply_retention(
         &self,
         retention: Option<AuditRetention>,
@@ -202,7 +207,10 @@ impl AuditLog {
                 );
             }
         }
-        self.consensus.audit_store().expire(self.consensus.read(|state| state.audit().expired())).await
+        let (store, expired) =
+            (self.consensus.audit_store(), self.consensus.read(|state| state.audit().expired()));
+        store.expire(expired).await?;
+        store.prune(expired.saturating_sub(KEPT_HASHES) / PRUNED_AT_ONCE * PRUNED_AT_ONCE).await
     }
 
     /// The sequence number after the oldest records that have outlived `retention`.

@@ -3,6 +3,8 @@
 //! Records enter in memory and are written later, because the Raft log reproduces them until a snapshot covers it; no
 //! snapshot is saved before they are durable. Files are only ever replaced atomically. A file's extension tells whether
 //! its chunk is complete, so opening the store reads only the incomplete ones.
+//!
+//! The oldest chunks are eventually deleted. The first entry of the first remaining chunk then holds their Merkle subtrees.
 
 #[cfg(test)]
 mod tests;
@@ -15,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use central_core::audit::{AuditContent, AuditEntry};
+use central_core::audit::{AuditContent, AuditEntry, MerkleFrontier};
 use runtime::{Host, Lock, OpenMode};
 use tokio::sync::{Mutex, Notify};
 
@@ -35,14 +37,17 @@ enum FileKind {
     Complete,
     /// Complete, with only hashes.
     Expired,
+    /// Complete, and its first entry stands for all earlier chunks.
+    First,
 }
 
 impl FileKind {
-    const ALL: [Self; 3] = [Self::Partial, Self::Complete, Self::Expired];
+    const ALL: [Self; 4] = [Self::Partial, Self::Complete, Self::Expired, Self::First];
 
     fn of(chunk: &Chunk) -> Self {
         match (chunk.len() as u64 == CHUNK_RECORDS, chunk.values().all(AuditEntry::is_expired)) {
             (false, _) => Self::Partial,
+            (true, _) if chunk.values().next().and_then(AuditEntry::pruned_tree).is_some() => Self::First,
             (true, false) => Self::Complete,
             (true, true) => Self::Expired,
         }
@@ -53,6 +58,7 @@ impl FileKind {
             Self::Partial => "partial",
             Self::Complete => "jsonl",
             Self::Expired => "hashes",
+            Self::First => "first",
         }
     }
 
@@ -84,6 +90,8 @@ struct StoreInner {
 #[derive(Debug, Default)]
 struct StoreIndex {
     files: BTreeMap<u64, FileKind>,
+    /// The highest chunk of the kind [`FileKind::First`], or 0. Earlier chunks are not needed.
+    first: u64,
     /// Every entry of the incomplete chunks, and the unsaved entries of the others.
     memory: BTreeMap<u64, Chunk>,
     unsaved: BTreeSet<u64>,
@@ -105,6 +113,9 @@ impl AuditStore {
         for (number, kind) in names.iter().filter_map(|name| FileKind::parse(name)) {
             let known = index.files.entry(number).or_insert(kind);
             *known = kind.max(*known);
+            if kind == FileKind::First {
+                index.first = index.first.max(number);
+            }
         }
         for (number, kind) in index.files.iter().filter(|(_number, kind)| **kind == FileKind::Partial) {
             let bytes = host.disk().read(&dir.join(kind.file_name(*number))).await?;
@@ -130,12 +141,13 @@ impl AuditStore {
         self.0.inserted.notify_one();
     }
 
-    /// Adds those of the entries that the store lacks.
+    /// Adds those of the entries that the store lacks, and any that stands for pruned hashes.
     pub(crate) fn fill(&self, mut entries: Vec<AuditEntry>) {
         {
             let index = self.0.index.lock();
             entries.retain(|entry| {
-                index.held(entry.seq / CHUNK_RECORDS, entry.seq..entry.seq.saturating_add(1)) == 0
+                entry.pruned_tree().is_some()
+                    || index.held(entry.seq / CHUNK_RECORDS, entry.seq..entry.seq.saturating_add(1)) == 0
             });
         }
         self.insert(entries);
@@ -146,6 +158,16 @@ impl AuditStore {
         self.0.inserted.notified().await;
     }
 
+    /// The number of the oldest chunk that was not pruned.
+    pub(crate) fn first_chunk(&self) -> u64 {
+        self.0.index.lock().first
+    }
+
+    /// The numbers of the chunks that hold the first `size` entries, without those that were pruned.
+    pub(crate) fn kept_chunks(&self, size: u64) -> Range<u64> {
+        self.first_chunk()..chunk_numbers(size).end
+    }
+
     /// The chunks that lack some of the first `size` entries, each with the number that it lacks.
     pub(crate) fn gaps(&self, size: u64) -> Vec<(u64, u64)> {
         let index = self.0.index.lock();
@@ -153,7 +175,7 @@ impl AuditStore {
             let wanted = first_seq(number)..first_seq(number + 1).min(size);
             (number, (wanted.end - wanted.start).saturating_sub(index.held(number, wanted)))
         };
-        chunk_numbers(size).map(lacking).filter(|(_number, count)| *count > 0).collect()
+        (index.first..chunk_numbers(size).end).map(lacking).filter(|(_number, count)| *count > 0).collect()
     }
 
     /// How many of the first `size` entries the store lacks.
@@ -199,9 +221,13 @@ impl AuditStore {
         first
     }
 
-    /// The entries of one chunk that are below `size`, in order.
+    /// The entries of one chunk that are below `size`, in order. A pruned chunk is an error, so that an export that the
+    /// pruning overtakes fails instead of having a gap.
     pub(crate) async fn read(&self, number: u64, size: u64) -> io::Result<Vec<AuditEntry>> {
         let _turn = self.0.file_turn.lock().await;
+        if number < self.first_chunk() {
+            return Err(io::Error::other("the oldest hashes were pruned meanwhile; try again"));
+        }
         let (kind, recent) = self.0.index.lock().get(number);
         let mut chunk = self.load(number, kind.filter(|kind| *kind != FileKind::Partial)).await?;
         merge(&mut chunk, recent);
@@ -219,7 +245,7 @@ impl AuditStore {
 
     /// Replaces the records below `before` by their hashes.
     pub(crate) async fn expire(&self, before: u64) -> io::Result<()> {
-        for number in chunk_numbers(before) {
+        for number in self.kept_chunks(before) {
             if self.0.index.lock().files.get(&number) == Some(&FileKind::Expired) {
                 continue;
             }
@@ -230,6 +256,55 @@ impl AuditStore {
             self.flush().await?;
         }
         Ok(())
+    }
+
+    /// Deletes the chunks before the one with the sequence number `before`, which must have expired.
+    pub(crate) async fn prune(&self, before: u64) -> io::Result<()> {
+        let (oldest, kept) = (self.first_chunk(), before / CHUNK_RECORDS);
+        if oldest < kept {
+            let mut tree = MerkleFrontier::default();
+            for number in oldest..=kept {
+                for entry in self.read(number, first_seq(kept) + 1).await? {
+                    if let Some(earlier) = entry.pruned_tree() {
+                        tree.clone_from(earlier);
+                    }
+                    if entry.seq != tree.size() {
+                        let why = format!("record {} is missing, so its hash cannot be pruned", tree.size());
+                        return Err(io::Error::other(why));
+                    }
+                    if number == kept {
+                        let content = AuditContent::First(entry.hash(), tree.clone());
+                        self.insert(vec![AuditEntry { seq: entry.seq, content }]);
+                    }
+                    tree.push(entry.hash());
+                }
+            }
+            self.flush().await?;
+        }
+        self.remove_pruned().await
+    }
+
+    /// Deletes the files before the first chunk. A crash, a fetch from another member or a replayed log may leave some.
+    async fn remove_pruned(&self) -> io::Result<()> {
+        let pruned: Vec<u64> = {
+            let index = self.0.index.lock();
+            index.files.range(..index.first).map(|(number, _kind)| *number).collect()
+        };
+        for number in pruned {
+            let _turn = self.0.file_turn.lock().await;
+            for kind in FileKind::ALL {
+                self.remove_file(number, kind).await?;
+            }
+            self.0.index.lock().forget(number);
+        }
+        Ok(())
+    }
+
+    async fn remove_file(&self, number: u64, kind: FileKind) -> io::Result<()> {
+        match self.0.host.disk().remove(&self.0.dir.join(kind.file_name(number))).await {
+            Err(absent) if absent.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     async fn load(&self, number: u64, kind: Option<FileKind>) -> io::Result<Chunk> {
@@ -258,10 +333,7 @@ impl AuditStore {
             runtime::write_atomic(disk, &dir.join(kind.file_name(number)), bytes.clone()).await?;
             self.0.index.lock().set_size(number, bytes.len() as u64);
             for other in FileKind::ALL.into_iter().filter(|other| *other != kind && old_kind != Some(kind)) {
-                match disk.remove(&dir.join(other.file_name(number))).await {
-                    Err(absent) if absent.kind() == io::ErrorKind::NotFound => {}
-                    removed => removed?,
-                }
+                self.remove_file(number, other).await?;
             }
         }
         self.0.index.lock().saved(number, &recent, chunk);
@@ -279,10 +351,17 @@ impl StoreIndex {
         self.stored_bytes = self.stored_bytes.saturating_sub(replaced).saturating_add(bytes);
     }
 
+    fn forget(&mut self, number: u64) {
+        self.files.remove(&number);
+        self.memory.remove(&number);
+        self.unsaved.remove(&number);
+        self.stored_bytes = self.stored_bytes.saturating_sub(self.sizes.remove(&number).unwrap_or_default());
+    }
+
     /// How many of the sequence numbers `wanted`, all of one chunk, are present.
     fn held(&self, number: u64, wanted: Range<u64>) -> u64 {
         match self.files.get(&number) {
-            Some(FileKind::Complete | FileKind::Expired) => wanted.end - wanted.start,
+            Some(FileKind::Complete | FileKind::Expired | FileKind::First) => wanted.end - wanted.start,
             Some(FileKind::Partial) | None => {
                 self.memory.get(&number).map_or(0, |chunk| chunk.range(wanted).count() as u64)
             }
@@ -293,6 +372,9 @@ impl StoreIndex {
     fn saved(&mut self, number: u64, recent: &Chunk, mut chunk: Chunk) {
         let kind = FileKind::of(&chunk);
         self.files.insert(number, kind);
+        if kind == FileKind::First {
+            self.first = self.first.max(number);
+        }
         let newer = self.memory.remove(&number).filter(|memory| memory != recent);
         if newer.is_none() {
             self.unsaved.remove(&number);
@@ -333,7 +415,7 @@ fn merge(chunk: &mut Chunk, newer: Chunk) -> bool {
             Entry::Occupied(mut slot) => {
                 let differs = slot.get().hash() != entry.hash();
                 has_conflict |= differs;
-                if differs || entry.is_expired() {
+                if differs || (entry.is_expired() && slot.get().pruned_tree().is_none()) {
                     slot.insert(entry);
                 }
             }

@@ -70,7 +70,7 @@ pub enum AuditCommand {
         /// The new key, or the present one under a new seal.
         key: AuditKey,
     },
-    /// Ends the retention of the records below this sequence number. Their hashes stay.
+    /// Ends the retention of the records below this sequence number. Their hashes stay until a node prunes them.
     Expire(u64),
     /// Like [`Self::Expire`], but early, because of the size limit. It has a record.
     Trim(u64),

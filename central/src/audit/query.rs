@@ -138,7 +138,7 @@ impl AuditLog {
         format: AuditFormat,
         out: &mpsc::Sender<io::Result<Bytes>>,
     ) -> io::Result<()> {
-        for number in chunk_numbers(head.size) {
+        for number in self.consensus.audit_store().kept_chunks(head.size) {
             let (entries, mesh) =
                 (self.consensus.audit_store().read(number, head.size).await?, self.mesh.clone());
             let lines = self.host.compute(move || to_lines(&entries, format, mesh.as_str())).await;

@@ -8,7 +8,7 @@ fn entries(range: Range<u64>, text: &str) -> Vec<AuditEntry> {
 
 async fn all(store: &AuditStore, size: u64) -> Vec<AuditEntry> {
     let mut found = Vec::new();
-    for number in chunk_numbers(size) {
+    for number in store.kept_chunks(size) {
         found.extend(store.read(number, size).await.unwrap());
     }
     found
@@ -75,4 +75,42 @@ async fn the_size_is_known_after_a_restart_and_decides_which_files_fit() {
 
     store.expire(1_280).await.unwrap();
     assert_eq!((store.stored_bytes(), store.first_fitting(266 * 201, 1_280)), (256 * 87 + 266 * 201, 1_280));
+}
+
+/// The root of a log whose oldest hashes may be pruned.
+fn root(entries: &[AuditEntry]) -> [u8; 32] {
+    let mut tree = entries[0].pruned_tree().cloned().unwrap_or_default();
+    for entry in entries {
+        tree.push(entry.hash());
+    }
+    tree.root()
+}
+
+#[tokio::test]
+async fn pruning_deletes_old_hashes_and_keeps_the_root_also_for_a_member_that_fetches_the_rest() {
+    let (host, dir, written) = (Host::real(), tempfile::tempdir().unwrap(), entries(0..1_100, "a"));
+    let mut store = AuditStore::open(&host, dir.path()).await.unwrap();
+    store.insert(written.clone());
+    for before in [300, 800] {
+        store.expire(1_050).await.unwrap();
+        store.prune(before).await.unwrap();
+        store = reopen(&host, store, dir.path()).await;
+        assert_eq!((store.missing(1_100), root(&all(&store, 1_100).await)), (0, root(&written)));
+    }
+    store.read(2, 1_100).await.unwrap_err();
+    // A replayed log brings nothing back for good.
+    store.insert(written.clone());
+    store.flush().await.unwrap();
+    store.prune(800).await.unwrap();
+    let names = host.disk().list(&dir.path().join(DIR)).await.unwrap();
+    assert_eq!(names, ["0000000003.first", "0000000004.partial"]);
+
+    let other = tempfile::tempdir().unwrap();
+    let member = AuditStore::open(&host, other.path()).await.unwrap();
+    member.insert(entries(700..1_100, "a"));
+    member.flush().await.unwrap();
+    member.prune(800).await.unwrap_err();
+    member.fill(store.read(store.first_chunk(), 1_100).await.unwrap());
+    member.flush().await.unwrap();
+    assert_eq!((member.missing(1_100), root(&all(&member, 1_100).await)), (0, root(&written)));
 }

@@ -19,7 +19,7 @@ use wire::codec;
 
 use super::format::{APPLIED, AUDIT, END, MANIFEST, RecordWriter, STATE, USAGE};
 use super::{APPLIED_FILE, BackupManifest};
-use crate::audit_store::{AuditStore, chunk_numbers};
+use crate::audit_store::AuditStore;
 use crate::consensus::{Consensus, ReadError};
 use crate::usage::{UsageError, UsageService, missing_entries};
 
@@ -129,7 +129,7 @@ impl BackupExport {
         let writer = sink.record(writer, MANIFEST, manifest).await?;
         let writer = sink.record(writer, STATE, move || encode(&state)).await?;
         let mut writer = sink.record(writer, APPLIED, move || Ok(applied.into())).await?;
-        for number in chunk_numbers(audit_size) {
+        for number in audit.kept_chunks(audit_size) {
             let entries = audit.read(number, audit_size).await.map_err(ExportError::Audit)?;
             writer = sink.record(writer, AUDIT, move || encode(&entries)).await?;
         }

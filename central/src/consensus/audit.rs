@@ -59,7 +59,7 @@ impl AuditScope {
 /// A request about another member's audit records.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum AuditRequest {
-    /// Returns the entries of the chunk with this number.
+    /// Returns the entries of the chunk with this number, or of the first kept chunk if that one was pruned.
     Chunk(u64),
     /// Returns how many of the first records, up to this number, the member lacks.
     Missing(u64),
@@ -162,6 +162,7 @@ impl Consensus {
                 AuditResponse::Missing(store.missing(size.min(own)).saturating_add(size.saturating_sub(own)))
             }
             AuditRequest::Chunk(number) => {
+                let number = number.max(store.first_chunk());
                 AuditResponse::Chunk(store.read(number, own).await.unwrap_or_else(|error| {
                     tracing::warn!(%error, "failed to read audit records for another member");
                     Vec::new()
@@ -216,6 +217,10 @@ impl Consensus {
         let (store, size) = (self.audit_store(), self.audit_head().await.size);
         for (id, node) in self.other_members() {
             for (number, _count) in store.gaps(size) {
+                // An earlier response may have shown that the chunk was pruned.
+                if number < store.first_chunk() {
+                    continue;
+                }
                 let response = self.ask_audit(id, &node, AuditRequest::Chunk(number), CHUNK_TIMEOUT).await;
                 let Some(AuditResponse::Chunk(mut entries)) = response else { break };
                 entries.retain(|entry| entry.seq < size);

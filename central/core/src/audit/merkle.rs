@@ -15,6 +15,16 @@ pub struct MerkleFrontier {
 }
 
 impl MerkleFrontier {
+    /// The tree of `size` leaves with these [`Self::subtrees`]; `None` if their number does not fit the size.
+    pub(super) fn from_subtrees(size: u64, subtrees: Vec<Digest>) -> Option<Self> {
+        (u32::try_from(subtrees.len()) == Ok(size.count_ones())).then_some(Self { size, subtrees })
+    }
+
+    /// The roots of the perfect subtrees, largest first.
+    pub(super) fn subtrees(&self) -> &[Digest] {
+        &self.subtrees
+    }
+
     /// The number of leaves.
     #[must_use]
     pub const fn size(&self) -> u64 {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use super::{Digest, leaf_hash};
+use super::{Digest, MerkleFrontier, leaf_hash};
 
 /// Maximum length of a name, request, target or note in a record, in bytes.
 const MAX_TEXT_BYTES: usize = 512;
@@ -244,6 +244,8 @@ pub enum AuditContent {
     Record(String),
     /// The leaf hash of a record whose retention has ended.
     Hash(Digest),
+    /// The oldest leaf hash that is kept, with the tree of all earlier leaves, whose own hashes were pruned.
+    First(Digest, MerkleFrontier),
 }
 
 impl AuditEntry {
@@ -251,14 +253,19 @@ impl AuditEntry {
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         let (seq, rest) = line.strip_prefix(r#"{"seq":"#)?.split_once(',')?;
-        let content = match rest.strip_prefix(r#""hash":""#) {
-            Some(hash) => {
-                let bytes = HEXLOWER.decode(hash.strip_suffix(r#""}"#)?.as_bytes()).ok()?;
-                AuditContent::Hash(bytes.try_into().ok()?)
-            }
-            None => AuditContent::Record(line.to_owned()),
+        let seq: u64 = seq.parse().ok()?;
+        let Some(rest) = rest.strip_prefix(r#""hash":""#) else {
+            return Some(Self { seq, content: AuditContent::Record(line.to_owned()) });
         };
-        Some(Self { seq: seq.parse().ok()?, content })
+        let content = match rest.split_once(r#"","subtrees":"#) {
+            Some((hash, list)) => {
+                let list: Vec<&str> = serde_json::from_str(list.strip_suffix('}')?).ok()?;
+                let subtrees = list.into_iter().map(parse_digest).collect::<Option<Vec<Digest>>>()?;
+                AuditContent::First(parse_digest(hash)?, MerkleFrontier::from_subtrees(seq, subtrees)?)
+            }
+            None => AuditContent::Hash(parse_digest(rest.strip_suffix(r#""}"#)?)?),
+        };
+        Some(Self { seq, content })
     }
 
     /// The entry as JSON, without a line break.
@@ -269,6 +276,11 @@ impl AuditEntry {
             AuditContent::Hash(hash) => {
                 Cow::Owned(format!(r#"{{"seq":{},"hash":"{}"}}"#, self.seq, HEXLOWER.encode(hash)))
             }
+            AuditContent::First(hash, earlier) => {
+                let subtrees: Value = earlier.subtrees().iter().map(|root| HEXLOWER.encode(root)).collect();
+                let (seq, hash) = (self.seq, HEXLOWER.encode(hash));
+                Cow::Owned(format!(r#"{{"seq":{seq},"hash":"{hash}","subtrees":{subtrees}}}"#))
+            }
         }
     }
 
@@ -277,7 +289,7 @@ impl AuditEntry {
     pub fn hash(&self) -> Digest {
         match &self.content {
             AuditContent::Record(line) => leaf_hash(line.as_bytes()),
-            AuditContent::Hash(hash) => *hash,
+            AuditContent::Hash(hash) | AuditContent::First(hash, _) => *hash,
         }
     }
 
@@ -286,15 +298,28 @@ impl AuditEntry {
     pub fn record(&self) -> Option<AuditRecord> {
         match &self.content {
             AuditContent::Record(line) => serde_json::from_str(line).ok(),
-            AuditContent::Hash(_hash) => None,
+            AuditContent::Hash(_) | AuditContent::First(..) => None,
         }
     }
 
     /// Whether only the hash remains.
     #[must_use]
     pub const fn is_expired(&self) -> bool {
-        matches!(self.content, AuditContent::Hash(_))
+        !matches!(self.content, AuditContent::Record(_))
     }
+
+    /// The tree of all earlier leaves, if this entry stands for them.
+    #[must_use]
+    pub const fn pruned_tree(&self) -> Option<&MerkleFrontier> {
+        match &self.content {
+            AuditContent::First(_hash, earlier) => Some(earlier),
+            AuditContent::Record(_) | AuditContent::Hash(_) => None,
+        }
+    }
+}
+
+fn parse_digest(hex: &str) -> Option<Digest> {
+    HEXLOWER.decode(hex.as_bytes()).ok()?.try_into().ok()
 }
 
 /// Redacts before it clips, so that no part of a secret remains.

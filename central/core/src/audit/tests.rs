@@ -111,6 +111,41 @@ fn a_hash_stands_for_a_record_only_after_its_retention() {
 }
 
 #[test]
+fn tampering_is_found_after_the_oldest_hashes_are_pruned() {
+    let pruned = |notes: &[&str], first: usize, expired: u64| {
+        let (mut whole, earlier) = (log(notes), log(&notes[..first]).state.tree);
+        whole.state.apply(&AuditCommand::Expire(expired));
+        let entry = AuditEntry::parse(&whole.lines[first]).unwrap();
+        let entry = AuditEntry { seq: entry.seq, content: AuditContent::First(entry.hash(), earlier) };
+        assert_eq!(AuditEntry::parse(&entry.line()).as_ref(), Some(&entry));
+        whole.lines[first] = entry.line().into_owned();
+        whole.export(Some(&SEED)).split_off(first)
+    };
+    let notes = ["one", "two", "three", "four", "five", "six", "seven"];
+    let lines = pruned(&notes, 3, 4);
+    let verdict = verify(&lines).unwrap();
+    assert_eq!((verdict.checkpoint.size, verdict.pruned, verdict.expired, verdict.kept), (7, 3, 1, Some(3)));
+    let edited = |edit: fn(&mut Vec<String>)| {
+        let mut lines = lines.clone();
+        edit(&mut lines);
+        verify(&lines).unwrap_err()
+    };
+    assert_eq!(edited(|lines| lines[1] = lines[1].replace("five", "5")), Changed(4));
+    assert_eq!(edited(|lines| drop(lines.remove(0))), OutOfOrder { expected: 0, found: 4 });
+    assert_eq!(edited(|lines| drop(lines.remove(1))), OutOfOrder { expected: 4, found: 5 });
+    assert_eq!(edited(|lines| lines.swap(1, 2)), OutOfOrder { expected: 4, found: 5 });
+    assert_eq!(edited(|lines| lines.truncate(3)), Unclosed(6));
+    assert_eq!(edited(|lines| lines[0] = lines[0].replace(":3,", ":4,")), AuditVerifyError::Malformed(1));
+
+    assert_eq!(verify(&pruned(&notes, 3, 3)), Err(Hidden(3)));
+    assert_eq!(verify(&pruned(&notes, 4, 5)), Err(AuditVerifyError::Pruned { size: 3, pruned: 4 }));
+    for first in [2, 3] {
+        let rewritten = pruned(&["one", "2", "three", "four"], first, 4);
+        assert_eq!(verify(&rewritten), Err(Root { checkpoint: "kept", size: 3 }));
+    }
+}
+
+#[test]
 fn the_public_key_is_that_of_rfc_8032() {
     let seed = HEXLOWER.decode(b"9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60").unwrap();
     let public = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";

@@ -33,6 +33,8 @@ pub enum AuditVerifyError {
     Key { expected: String, found: String },
     #[error("the kept checkpoint is of the mesh {kept}, the export of {found}")]
     Mesh { kept: String, found: String },
+    #[error("the kept checkpoint covers {size} records, but the hashes of the first {pruned} were pruned")]
+    Pruned { size: u64, pruned: u64 },
 }
 
 /// The result of a successful verification.
@@ -42,6 +44,8 @@ pub struct AuditVerdict {
     pub checkpoint: AuditCheckpoint,
     /// The number of records that are present only as hashes.
     pub expired: u64,
+    /// The number of records before those, which are present only as the roots of subtrees.
+    pub pruned: u64,
     /// The number of records that the kept checkpoint covers; `None` without one.
     pub kept: Option<u64>,
 }
@@ -58,6 +62,7 @@ pub struct AuditVerifier {
     tree: MerkleFrontier,
     last: Digest,
     hashes: u64,
+    pruned: u64,
     /// The sequence number of the newest record that is only a hash.
     last_hash: Option<u64>,
     closing: Option<AuditCheckpoint>,
@@ -81,17 +86,25 @@ impl AuditVerifier {
     /// # Errors
     /// [`AuditVerifyError`].
     pub fn push(&mut self, line: &str) -> Result<(), AuditVerifyError> {
-        let expected = self.tree.size();
-        let malformed = AuditVerifyError::Malformed(expected.saturating_add(1));
+        let entries = self.tree.size().saturating_sub(self.pruned);
+        let malformed = AuditVerifyError::Malformed(entries.saturating_add(1));
         if self.closing.is_some() {
-            return Err(AuditVerifyError::Malformed(expected.saturating_add(2)));
+            return Err(AuditVerifyError::Malformed(entries.saturating_add(2)));
         }
         let Some(entry) = AuditEntry::parse(line) else {
             self.closing = Some(AuditCheckpoint::parse(line).ok_or(malformed)?);
             return Ok(());
         };
+        if let Some(earlier) = entry.pruned_tree().filter(|_earlier| entries == 0) {
+            self.begin_after(earlier)?;
+        }
+        let expected = self.tree.size();
         if entry.seq != expected {
             return Err(AuditVerifyError::OutOfOrder { expected, found: entry.seq });
+        }
+        // A node that prunes during an export sends the subtrees of hashes that it has already sent.
+        if entry.pruned_tree().is_some_and(|earlier| *earlier != self.tree) {
+            return Err(AuditVerifyError::Changed(expected.saturating_sub(1)));
         }
         if entry.is_expired() {
             (self.hashes, self.last_hash) = (self.hashes.saturating_add(1), Some(expected));
@@ -108,6 +121,20 @@ impl AuditVerifier {
         }
         self.last = entry.hash();
         self.tree.push(self.last);
+        self.check_kept_root()
+    }
+
+    /// Continues from the tree of the pruned hashes. The checkpoints' roots prove it, as they prove any hash.
+    fn begin_after(&mut self, earlier: &MerkleFrontier) -> Result<(), AuditVerifyError> {
+        (self.tree, self.pruned) = (earlier.clone(), earlier.size());
+        // To skip such a checkpoint would let a rewritten log pass as a pruned one.
+        if let Some(kept) = self.kept.as_ref().filter(|kept| (1..self.pruned).contains(&kept.size)) {
+            return Err(AuditVerifyError::Pruned { size: kept.size, pruned: self.pruned });
+        }
+        self.check_kept_root()
+    }
+
+    fn check_kept_root(&self) -> Result<(), AuditVerifyError> {
         match &self.kept {
             Some(kept) if kept.size == self.tree.size() => self.check_root(KEPT, kept),
             Some(_) | None => Ok(()),
@@ -143,7 +170,12 @@ impl AuditVerifier {
             let found = closing.key.unwrap_or_else(|| "none".to_owned());
             return Err(AuditVerifyError::Key { expected, found });
         }
-        Ok(AuditVerdict { checkpoint: closing, expired: self.hashes, kept: self.kept.map(|kept| kept.size) })
+        Ok(AuditVerdict {
+            checkpoint: closing,
+            expired: self.hashes,
+            pruned: self.pruned,
+            kept: self.kept.map(|kept| kept.size),
+        })
     }
 
     fn check_root(&self, name: &'static str, checkpoint: &AuditCheckpoint) -> Result<(), AuditVerifyError> {

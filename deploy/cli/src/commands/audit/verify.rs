@@ -99,6 +99,9 @@ fn failure(error: &AuditVerifyError) -> CliError {
         AuditVerifyError::Key { .. } => {
             "central draws a new key when it cannot open the old one; if you expect that, accept it with --public-key"
         }
+        AuditVerifyError::Pruned { .. } => {
+            "verify with a newer checkpoint, and check this one against an older export"
+        }
         AuditVerifyError::Mesh { .. } => "use a checkpoint of this mesh",
         _altered => "keep this evidence, and compare it with the exports of the other central nodes",
     };
@@ -118,6 +121,9 @@ fn show(verdict: &AuditVerdict, as_json: bool) -> CliResult {
     out::line(format_args!("verified {size} audit records of mesh {mesh}, up to {}", out::utc(*time)));
     if let Some(kept) = verdict.kept {
         out::line(format_args!("  the first {kept} are those of the kept checkpoint"));
+    }
+    if verdict.pruned > 0 {
+        out::line(format_args!("  the oldest {} have expired, and their hashes were pruned", verdict.pruned));
     }
     if verdict.expired > 0 {
         out::line(format_args!("  {} have expired, and are present as hashes", verdict.expired));
