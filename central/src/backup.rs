@@ -50,6 +50,9 @@ pub struct BackupManifest {
     pub epoch: Epoch,
     /// Whether a quorum confirmed that the backup covers every acknowledged change.
     pub confirmed: bool,
+    /// The name of the certificate that took the backup, and so was an admin; `None` for any other caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator: Option<Name>,
 }
 
 /// The contents of a verified backup.

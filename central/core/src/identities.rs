@@ -1,7 +1,7 @@
 //! Replicated state about node identities: the CA that central signs with, join tokens, the names that nodes hold, and
 //! revocations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{KeyHash, Name, RegionName, Role, SharedMap, WallMs};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,10 @@ pub struct Identities {
     pub revoked: BTreeMap<(Role, Name), RevokedIdentity>,
     /// The host and port that each central node announced.
     pub hosts: BTreeMap<Name, (String, u16)>,
+    /// The periods whose role bindings a restore has lost, one per restore: the inclusive start and the exclusive end.
+    pub lost_periods: Vec<(WallMs, WallMs)>,
+    /// The operators whose certificates need no role binding, even if they were issued in one of those periods.
+    pub confirmed_admins: BTreeSet<Name>,
 }
 
 /// The permission that a join token gives.

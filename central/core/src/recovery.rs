@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::{Era, Incarnation, KeyHash, Name, Stamp, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Catalog, Key, SecretIssue};
+use wire::identity::Revocation;
 use wire::recovery::LeaseRecord;
 
 use crate::yaml::RevokedSecrets as _;
@@ -51,6 +52,8 @@ pub enum RecoveryStep {
     RevokeOperators(Vec<Name>),
     /// Brings the expiry of the keys with these secrets forward. It precedes [`Self::Reported`].
     Expire(Vec<(KeyHash, WallMs)>),
+    /// Repeats the revocations of nodes' certificates that the edge had at this time. It precedes [`Self::Reported`].
+    RevokeNodes(Vec<Revocation>, WallMs),
 }
 
 /// The evidence that central's state lacks something that it once told an edge.

@@ -9,6 +9,7 @@ mod crash;
 mod identities;
 mod issuers;
 mod keys;
+mod lost_access;
 mod nodes;
 mod recovery;
 mod revoked;

@@ -8,9 +8,10 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use base::Name;
+use base::{Name, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::{Grants, Permission, Principal, Reach};
+use central_core::audit::{AuditActor, AuditEvent};
 use http_body_util::Limited;
 use wire::catalog::Catalog;
 
@@ -32,6 +33,10 @@ pub(crate) struct Actor {
     /// The roles according to this node's state when the request arrived.
     pub(crate) grants: Grants,
 }
+
+/// The time of issue of the certificate that a request was made with.
+#[derive(Clone, Copy, Debug)]
+struct CertificateIssued(WallMs);
 
 impl Actor {
     pub(crate) fn new(principal: Principal, address: SocketAddr, catalog: &Catalog) -> Self {
@@ -61,10 +66,11 @@ impl Actor {
 pub(super) fn authenticate(
     router: Router,
     admin: Arc<AdminState>,
-    certificate: Name,
+    (certificate, issued): (Name, WallMs),
     address: SocketAddr,
 ) -> Router {
-    router.layer(middleware::from_fn(move |request: Request, next: Next| {
+    router.layer(middleware::from_fn(move |mut request: Request, next: Next| {
+        request.extensions_mut().insert(CertificateIssued(issued));
         let (admin, principal) = (Arc::clone(&admin), Principal::Certificate(certificate.clone()));
         async move { run_as(&admin, principal, address, request, next).await }
     }))
@@ -91,7 +97,9 @@ pub(super) async fn run_as(
     if !is_read && !admin.overview.sessions.has_quorum() {
         admin.consensus.read_index().await?;
     }
+    let issued = request.extensions().get::<CertificateIssued>().copied();
     refuse_barred(admin, &principal)?;
+    refuse_lost_binding(admin, &principal, issued, address)?;
     let actor = Actor::new(principal, address, &admin.consensus.read(ReplicatedState::shared_catalog));
     if actor.grants.reach(Permission::ReadConfig) != Reach::Mesh {
         request = request.map(|body| Body::new(Limited::new(body, MAX_TENANT_BODY_BYTES)));
@@ -100,12 +108,34 @@ pub(super) async fn run_as(
     let response = next.run(request).await;
     if is_read {
         refuse_barred(admin, &actor.principal)?;
+        refuse_lost_binding(admin, &actor.principal, issued, address)?;
         let now = actor.grants_in(&admin.consensus.read(ReplicatedState::shared_catalog));
         if !actor.grants.iter().all(|grant| now.covers(grant)) {
             return Err(AdminError::unavailable("the caller's roles changed during the request; try again"));
         }
     }
     Ok(response)
+}
+
+/// Refuses a certificate that would be an admin only because a restore may have lost its role binding.
+fn refuse_lost_binding(
+    admin: &AdminState,
+    principal: &Principal,
+    issued: Option<CertificateIssued>,
+    address: SocketAddr,
+) -> Result<(), AdminError> {
+    let (Principal::Certificate(name), Some(CertificateIssued(issued))) = (principal, issued) else {
+        return Ok(());
+    };
+    if !admin.consensus.read(|state| state.may_have_lost_binding(name, issued)) {
+        return Ok(());
+    }
+    let why =
+        format!("certificate {name} was issued between a backup and its restore, and has no role binding");
+    admin.audit.record(AuditEvent::sign_in(AuditActor::anonymous(Some(address)), Err(&why)));
+    Err(AdminError::forbidden(format!(
+        "{why}; have an admin apply one, or issue a new admin's certificate with `portolan pki issue --role operator`"
+    )))
 }
 
 fn refuse_barred(admin: &AdminState, principal: &Principal) -> Result<(), AdminError> {

@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use central_core::access::Principal;
 use http::header::CONTENT_TYPE;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
@@ -30,13 +31,16 @@ pub(super) async fn download(
         [(name, value)] if name == "local" && (value == "true" || value == "false") => value == "true",
         _other => return Err(AdminError::bad_request("the only parameter is local=true")),
     };
-    let (export, turn) = match admin.begin_backup(local).await {
+    let (mut export, turn) = match admin.begin_backup(local).await {
         Ok(begun) => begun,
         Err(error) => {
             audit(&by, "back up", "", &Err::<(), _>(AdminError::unavailable(error.message())));
             return Err(error);
         }
     };
+    if let Principal::Certificate(name) = &by.principal {
+        export.manifest.operator = Some(name.clone());
+    }
     let (chunks, mut queue) = mpsc::channel(QUEUED_CHUNKS);
     drop(admin.host.spawn("backup", async move {
         let what = format!("log index {}", export.manifest.revision);

@@ -106,7 +106,8 @@ impl AdminServer {
         if !is_revoked && !slot.promote(Holder::Certificate(operator.node.to_string())) {
             return;
         }
-        let router = actor::authenticate(router, Arc::clone(&admin), operator.node.clone(), peer);
+        let Ok(issued) = mesh::pki::describe(&certificate).map(|info| info.issued()) else { return };
+        let router = actor::authenticate(router, Arc::clone(&admin), (operator.node.clone(), issued), peer);
         let router = identities::refuse_revoked(router, admin, certificate, (operator.node, peer));
         serve_http1(router, stream, self.stop.clone()).await;
     }

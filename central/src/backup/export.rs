@@ -107,6 +107,7 @@ impl BackupExport {
             revision,
             epoch: state.epoch(),
             confirmed: !local,
+            operator: None,
         };
         Ok(Self {
             host: host.clone(),

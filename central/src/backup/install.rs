@@ -6,8 +6,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::{Epoch, Era, Name, NodeId, Revision};
+use base::{Epoch, Era, Name, NodeId, Revision, Role, WallMs};
 use bytes::Bytes;
+use central_core::ReplicatedState;
+use central_core::identities::IdentityRejection;
 use runtime::{Disk, Host, OpenMode};
 use serde::Serialize;
 use usage_store::{RevisionRange, StoreLocation, UsageStore, UsageStoreError};
@@ -15,7 +17,7 @@ use wire::control::NodeAddr;
 
 use super::format::{APPLIED, RecordReader, STATE};
 use super::verification::{next_audit_chunk, next_page, read_manifest};
-use super::{APPLIED_FILE, BackupError, BackupSummary, Progress, VerifiedBackup, audit};
+use super::{APPLIED_FILE, BackupError, BackupManifest, BackupSummary, Progress, VerifiedBackup, audit};
 use crate::audit_store::DIR as AUDIT_DIR;
 use crate::consensus::restore::{LOG_DIR, SNAPSHOT_FILE, write_restored};
 use crate::usage::FILE as USAGE_FILE;
@@ -42,6 +44,26 @@ pub struct RestoreTarget {
     pub keeps_tokens: bool,
     /// Whether every key of the API expires, because some may have been revoked since.
     pub expires_keys: bool,
+    /// The operators whose certificates need no role binding, even if they were issued after the backup.
+    pub admins: Vec<Name>,
+    /// The identities whose certificates are revoked before the node starts.
+    pub revoked: Vec<(Role, Name)>,
+}
+
+impl RestoreTarget {
+    /// A target without any option.
+    #[must_use]
+    pub const fn new(data: PathBuf, id: NodeId, node: NodeAddr) -> Self {
+        Self {
+            data,
+            id,
+            node,
+            keeps_tokens: false,
+            expires_keys: false,
+            admins: Vec::new(),
+            revoked: Vec::new(),
+        }
+    }
 }
 
 /// The result of a restore.
@@ -105,10 +127,11 @@ pub async fn restore(
     let has_usage = staged?;
 
     let VerifiedBackup { mut state, applied, summary, .. } = backup;
-    // The node's saved directory is newer than the backup, unless the node is new.
     let saved = mesh::PeerDirectory::default();
     saved.restore(host, data).await;
-    state.revoke_operators(host.wall(), &saved.revoked_operators());
+    // A saved directory that is older than the backup may lack the join of a node under a revoked name.
+    let as_of = if saved.stamp() > state.nodes_stamp() { host.wall() } else { WallMs::default() };
+    limit_unbound_certificates(&mut state, &summary.manifest, target, host.wall());
     let mut note =
         format!("restore a backup of epoch {} from {}", summary.manifest.epoch, summary.manifest.node);
     let mut expired_keys = 0;
@@ -116,8 +139,12 @@ pub async fn restore(
         expired_keys = state.expire_minted_keys(summary.manifest.created.min(host.wall()));
         note = format!("{note}, and expire {expired_keys} keys of the API");
     }
+    let note = with_options(note, target);
     let record =
         state.restore(revision, host.wall(), (target.id, target.node.clone()), note, target.keeps_tokens);
+    // Only now can former members be revoked, and a revoked edge stays among those whose credit is unknown.
+    revoke_listed(&mut state, target, host.wall()).map_err(|why| failed(io::Error::other(why)))?;
+    state.repeat_revocations(host.wall(), &saved.current().revoked, as_of);
     let aside = data.join(format!("replaced-{}", host.wall().as_millis()));
     let exchange = async {
         runtime::write_atomic(disk, &data.join(MARKER_FILE), Bytes::new()).await?;
@@ -146,6 +173,35 @@ pub async fn restore(
         expired_keys,
         replaced: moved.then_some(aside),
     })
+}
+
+/// Makes the operators' certificates that were issued since the backup need a role binding.
+fn limit_unbound_certificates(
+    state: &mut ReplicatedState,
+    manifest: &BackupManifest,
+    target: &RestoreTarget,
+    now: WallMs,
+) {
+    // A node without a majority may have missed any change after its newest epoch.
+    let newest = state.history().records().next_back().map(|record| record.at);
+    let since = newest.filter(|_at| !manifest.confirmed).unwrap_or(manifest.created);
+    let admins = target.admins.iter().chain(&manifest.operator).cloned().collect();
+    state.record_lost_bindings(since, now, admins);
+}
+
+fn revoke_listed(
+    state: &mut ReplicatedState,
+    target: &RestoreTarget,
+    now: WallMs,
+) -> Result<(), IdentityRejection> {
+    target.revoked.iter().try_for_each(|(role, name)| state.revoke_identity(now, *role, name).map(drop))
+}
+
+/// Adds the target's decisions about certificates to the note of the restore's epoch and audit record.
+fn with_options(note: String, target: &RestoreTarget) -> String {
+    let revoked = target.revoked.iter().map(|(role, name)| format!("revoke {role} {name}"));
+    let admins = target.admins.iter().map(|name| format!("keep {name} an admin"));
+    std::iter::once(note).chain(revoked).chain(admins).collect::<Vec<_>>().join("; ")
 }
 
 /// Builds the usage store of a log that continues after `revision`. Returns false on a disk that SQLite cannot use, where

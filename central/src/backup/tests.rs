@@ -99,7 +99,7 @@ async fn the_frozen_backup_restores_with_its_keys_credentials_ledger_and_usage()
 fn target(data: &Path) -> RestoreTarget {
     let (name, region, mesh) = ("c".parse().unwrap(), "eu".parse().unwrap(), ([127, 0, 0, 1], 7).into());
     let node = NodeAddr { name, role: Role::Central, region, mesh };
-    RestoreTarget { data: data.to_owned(), id: NodeId(4), node, keeps_tokens: false, expires_keys: false }
+    RestoreTarget::new(data.to_owned(), NodeId(4), node)
 }
 
 async fn check(host: &Host, dir: &Path, bytes: &[u8]) -> Result<VerifiedBackup, BackupError> {
@@ -120,6 +120,7 @@ fn file(level: u16, pages: &[BackfillPage]) -> Vec<u8> {
         revision: Revision(9),
         epoch: Epoch(0),
         confirmed: true,
+        operator: None,
     };
     let (mut writer, header) = RecordWriter::new();
     let mut pieces = vec![header];

@@ -15,6 +15,7 @@ use central_core::{Command, CommandRejection, CommandReply, ReplicatedState};
 use mesh::{FrameReceiver, FrameSender};
 use wire::control::{Hello, NodeAddr};
 use wire::frame::FrameKind;
+use wire::identity::Revocation;
 use wire::recovery::{LeaseRecord, MAX_PART_ROWS, RecordsPart, RecordsSummary, keys_digest};
 
 use super::{EdgeSessions, encoded, unavailable};
@@ -40,6 +41,7 @@ struct EdgeRecords {
     budgets: BTreeMap<BudgetId, Name>,
     leases: Vec<LeaseRecord>,
     revoked_operators: Vec<Name>,
+    revoked_nodes: Vec<Revocation>,
     summary: RecordsSummary,
 }
 
@@ -149,6 +151,9 @@ impl EdgeSessions {
                 RecordsPart::RevokedOperators(names) => {
                     records.revoked_operators = names.into_iter().take(MAX_REVOCATIONS).collect();
                 }
+                RecordsPart::RevokedNodes(rows) => {
+                    records.revoked_nodes = rows.into_iter().take(MAX_REVOCATIONS).collect();
+                }
                 RecordsPart::End(summary) => return Ok(EdgeRecords { summary, ..records }),
             }
         }
@@ -186,13 +191,13 @@ impl EdgeSessions {
     }
 
     async fn commit_records(&self, edge: &Name, hello: &Hello, records: EdgeRecords) -> Result<(), String> {
-        let EdgeRecords { keys, expiries, budgets, mut leases, revoked_operators, summary } = records;
+        let EdgeRecords { keys, expiries, budgets, mut leases, revoked_operators, revoked_nodes, summary } =
+            records;
         let consensus = &self.shared.consensus;
         let (era, history, catalog, known) = consensus
             .read(|state| (state.era(), state.history().clone(), state.shared_catalog(), state.revoked()));
-        let confirmed = WallMs::from_millis(consensus.wall().as_millis().saturating_sub(summary.age_ms));
-        let confirmed =
-            (!consensus.read(|state| state.is_restored_since(summary.stamp))).then_some(confirmed);
+        let as_of = WallMs::from_millis(consensus.wall().as_millis().saturating_sub(summary.age_ms));
+        let confirmed = (!consensus.read(|state| state.is_restored_since(summary.stamp))).then_some(as_of);
         let keys = EdgeKeys { stamp: summary.stamp, confirmed, keys };
         let key_records = consensus.read(|state| state.key_records().clone());
         let compared = self.shared.host.compute(move || {
@@ -210,6 +215,9 @@ impl EdgeSessions {
 
         if !revoked_operators.is_empty() {
             self.commit_step(edge, era, RecoveryStep::RevokeOperators(revoked_operators)).await?;
+        }
+        if !revoked_nodes.is_empty() {
+            self.commit_step(edge, era, RecoveryStep::RevokeNodes(revoked_nodes, as_of)).await?;
         }
         for hashes in revoked.chunks(REVOCATIONS_PER_ENTRY) {
             self.commit_step(edge, era, RecoveryStep::Revoke(hashes.to_vec())).await?;

@@ -100,6 +100,10 @@ async fn write(
             if !revoked.is_empty() {
                 sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedOperators(revoked)).await?;
             }
+            let revoked = directory.revoked_nodes();
+            if !revoked.is_empty() {
+                sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedNodes(revoked)).await?;
+            }
             // The work is interrupted only when the process ends.
             for part in host.compute(session.records()).await.unwrap_or_default() {
                 sender.send(FrameKind::RPC_REPLY, &part).await?;

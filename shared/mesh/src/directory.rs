@@ -15,7 +15,7 @@ use base::{Name, Role, Stamp, WallMs};
 use runtime::{Host, Lock};
 use tokio::sync::Notify;
 use wire::codec;
-use wire::identity::NodeDirectory;
+use wire::identity::{NodeDirectory, Revocation};
 
 use crate::connection::WeakConnection;
 use crate::pki::describe;
@@ -58,6 +58,19 @@ impl PeerDirectory {
         let current = self.current();
         let of_operators = current.revoked.iter().filter(|revoked| revoked.role == Role::Operator);
         of_operators.map(|revoked| revoked.node.clone()).collect()
+    }
+
+    /// The revoked certificates of edges and central nodes.
+    #[must_use]
+    pub fn revoked_nodes(&self) -> Vec<Revocation> {
+        let current = self.current();
+        current.revoked.iter().filter(|revoked| revoked.role != Role::Operator).cloned().collect()
+    }
+
+    /// The log position of the directory in force.
+    #[must_use]
+    pub fn stamp(&self) -> Stamp {
+        self.state.lock().stamp
     }
 
     /// Installs a directory unless it is older than the one in force, and closes the connections that it revokes.

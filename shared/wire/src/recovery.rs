@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
 use crate::control::NodeAddr;
+use crate::identity::Revocation;
 
 /// Maximum number of rows in one [`RecordsPart`]: below 1 MiB.
 pub const MAX_PART_ROWS: usize = 4_096;
@@ -37,6 +38,8 @@ pub enum RecordsPart {
     RevokedOperators(Vec<Name>),
     /// The expiries of those keys of the edge's configuration that have one.
     Expiries(Vec<(KeyHash, WallMs)>),
+    /// The revoked certificates of edges and central nodes.
+    RevokedNodes(Vec<Revocation>),
 }
 
 /// An edge's counters of one lease, in the budget's unit. `receipted ≤ spent ≤ leased`.

@@ -143,7 +143,7 @@ async fn restored_with_expired_keys(world: World) {
 
 #[test]
 #[ignore = "long; `.ci/full slow` runs it"]
-fn a_revoked_operator_stays_out_of_a_node_that_catches_up_and_of_a_restored_one() {
+fn a_revoked_operator_stays_out_of_a_node_that_catches_up_and_revocations_outlast_a_restore() {
     for is_new_machine in [false, true] {
         run(&EngineOptions::seed(30), move |world| Box::pin(restored_with_operator(world, is_new_machine)))
             .unwrap();
@@ -158,6 +158,8 @@ async fn restored_with_operator(world: World, is_new_machine: bool) {
     let majority = [drill.machine("central-eu"), drill.machine("central-us")];
     world.partition(&majority, &[drill.machine("central-ap")], CutMode::Drop);
     world.sleep(6 * SECOND).await;
+    let role = json!({"role": "edge"});
+    operator.ask::<Value>("central-eu", Method::POST, "/v1/nodes/edge-stolen/revoke", &role).await.unwrap();
     let role = json!({"role": "operator"});
     operator.ask::<Value>("central-eu", Method::POST, "/v1/nodes/ann/revoke", &role).await.unwrap();
     // Some of these requests wait at the node when it learns of the revocation.
@@ -206,6 +208,9 @@ async fn restored_with_operator(world: World, is_new_machine: bool) {
     drill.mesh.apply("central-eu", "tenants: [{name: later}]").await.unwrap();
     let refusal = format!("{:?}", ann.apply("central-eu", CHANGE).await.unwrap_err());
     assert!(refusal.contains("403") && refusal.contains("revoked"), "{refusal}");
+    // The backup knows nothing of this edge, so only its revocation can list it.
+    let nodes = operator.ask::<Value>("central-eu", Method::GET, "/v1/nodes", &Value::Null).await.unwrap();
+    assert!(nodes.to_string().contains("edge-stolen"), "{nodes}");
 }
 
 async fn restored(world: World, twist: Twist) {
@@ -275,8 +280,7 @@ async fn restore_from(host: Host, backup: Bytes, expires_keys: bool) {
     write_atomic(host.disk().as_ref(), path, backup).await.unwrap();
     let backup = verify(&host, path, &mut |_done, _size| {}).await.unwrap();
     let node = backup.member(&"central-eu".parse().unwrap()).unwrap().clone();
-    let target =
-        RestoreTarget { data: "/data".into(), id: NodeId(1), node, keeps_tokens: false, expires_keys };
+    let target = RestoreTarget { expires_keys, ..RestoreTarget::new("/data".into(), NodeId(1), node) };
     let report = Box::pin(restore(&host, backup, &target, &mut |_done, _size| {})).await.unwrap();
     assert_eq!(report.awaited_edges, EDGES.map(|name| name.parse::<base::Name>().unwrap()));
 }

@@ -67,7 +67,8 @@ impl ReplicatedState {
         }
         let mut subject = self.audit_subject(command, context.is_some());
         let catalog = self.shared_catalog();
-        let identities = matches!(command, Command::Identity(_)).then(|| self.identities.0.clone());
+        let identities =
+            matches!(command, Command::Identity(_) | Command::Recover(_)).then(|| self.identities.0.clone());
         let reply = self.apply_command(now, command, effects);
         // Nodes of the first release keep no audit log; all members must reach the same state.
         if self.level() == FIRST_LEVEL || matches!(reply, CommandReply::Refused(_) | CommandReply::Superseded)

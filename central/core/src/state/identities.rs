@@ -7,8 +7,8 @@ use base::{KeyHash, Name, Only, Role, WallMs};
 
 use super::{ApplyTime, ReplicatedState};
 use crate::identities::{
-    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_REVOCATIONS, MAX_TOKENS, NameRecord,
-    RevokedIdentity, TokenRecord, TokenTerms,
+    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord, RevokedIdentity,
+    TokenRecord, TokenTerms,
 };
 use crate::{CommandRejection, CommandReply, StateEffect};
 
@@ -172,12 +172,21 @@ impl ReplicatedState {
                 .is_none_or(|record| is_revoked(record.role) || is_released(record))
     }
 
-    fn is_member(&self, name: &Name) -> bool {
+    pub(super) fn is_member(&self, name: &Name) -> bool {
         self.registry.members.values().any(|member| member.name == *name)
     }
 
-    /// The credit of a revoked edge stays leased: only an operator can tell whether it was spent.
-    fn revoke_identity(&mut self, at: WallMs, role: Role, name: &Name) -> Changed {
+    /// Revokes every certificate of an identity, and returns whether that is new. The credit of a revoked edge stays
+    /// leased: only an operator can tell whether it was spent.
+    ///
+    /// # Errors
+    /// [`IdentityRejection`] for a member of central, or if the list of revocations is full.
+    pub fn revoke_identity(
+        &mut self,
+        at: WallMs,
+        role: Role,
+        name: &Name,
+    ) -> Result<bool, IdentityRejection> {
         if role == Role::Central && self.is_member(name) {
             return Err(IdentityRejection::Member(name.clone()));
         }
@@ -190,18 +199,6 @@ impl ReplicatedState {
             edge.left = true;
         }
         Ok(true)
-    }
-
-    /// Repeats revocations of operators' certificates that a backup lacks. Returns whether one was new. They fill at most
-    /// half of the list, so that an edge that reports invented names can still be revoked.
-    pub fn revoke_operators(&mut self, at: WallMs, names: &[Name]) -> bool {
-        let mut has_changed = false;
-        for name in names {
-            if self.identities.revoked.len() < MAX_REVOCATIONS / 2 {
-                has_changed |= self.revoke_identity(at, Role::Operator, name) == Ok(true);
-            }
-        }
-        has_changed
     }
 
     /// The ledger keeps its record of the edge, so that incarnation numbers are never reused under the name.

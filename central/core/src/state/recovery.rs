@@ -133,6 +133,13 @@ impl ReplicatedState {
                     self.nodes_changed(now, effects);
                 }
             }
+            RecoveryStep::RevokeNodes(revocations, as_of) => {
+                // Nor must it be able to lock the other nodes out.
+                if self.ledger.restored() == self.era && self.repeat_revocations(now.at, revocations, *as_of)
+                {
+                    self.nodes_changed(now, effects);
+                }
+            }
             RecoveryStep::Leases(leases) => self.ledger.adopt_leases(edge, leases),
             RecoveryStep::Reported => self.ledger.set_reported(edge),
         }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use base::{Name, Role};
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::ReportArgs;
@@ -64,10 +65,22 @@ pub(crate) struct RestoreArgs {
     /// Let every minted key expire until it is rotated, in case no edge knows which were revoked after the backup
     #[arg(long)]
     pub(crate) expire_keys: bool,
+    /// Revoke a certificate before the node starts, such as edge/edge-eu-2 or operator/ann; may be repeated
+    #[arg(long, value_name = "ROLE/NAME", value_parser = parse_identity)]
+    pub(crate) revoke: Vec<(Role, Name)>,
+    /// Keep this operator an admin although its certificate was issued after the backup; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) keep_admin: Vec<Name>,
     /// Do not ask before replacing existing data
     #[arg(long, short)]
     pub(crate) yes: bool,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+fn parse_identity(text: &str) -> Result<(Role, Name), String> {
+    let (role, name) = text.split_once('/').ok_or("expected ROLE/NAME, such as edge/edge-eu-2")?;
+    let role = role.parse::<Role>().map_err(|why| format!("the role: {why}"))?;
+    Ok((role, name.parse::<Name>().map_err(|why| format!("the name: {why}"))?))
 }

@@ -181,11 +181,53 @@ fn a_key_that_was_deleted_from_the_file_does_not_outlive_a_restore_into_a_new_di
     fs::copy(site.path("lost/seal.keys"), site.path("data/seal.keys")).unwrap();
     let restored = site.run("restore saved --data data --json");
     assert!(serde_json::from_slice::<Value>(&restored.stdout).unwrap().is_object());
-    assert!(restored.status.success() && stderr(&restored).contains("AN ADMIN OF THE MESH"), "{restored:?}");
+    assert!(
+        restored.status.success() && stderr(&restored).contains("is refused until a role binding"),
+        "{restored:?}"
+    );
     site.configure(&[("first", KEY)]);
     let gateway = site.serve("");
     assert_eq!([KEY, SECOND_KEY, APPLIED_KEY].map(|key| chat(&gateway.url, key, "hi").0), [200, 401, 200]);
     assert_eq!(site.json("status --json --mesh data")["edges"][0]["region"], "eu");
+}
+
+#[test]
+fn a_restore_makes_no_later_certificate_an_admin_and_revokes_those_that_it_is_told_to() {
+    let site = Site::new();
+    site.configure(&[("first", KEY)]);
+    let succeeds = |line: &str| {
+        let output = site.run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    let issue = |name: &str| {
+        succeeds(&format!("pki issue --dir data/pki --role operator --region eu --node {name} --out {name}"))
+    };
+    let run_as = |name: &str, command: &str| site.run(&format!("{command} --mesh data --credentials {name}"));
+    let gateway = site.serve("--region eu");
+    succeeds("backup saved --mesh data");
+    site.write("binding.yaml", "role_bindings: [{name: viewers, role: viewer, certificates: [ann]}]");
+    succeeds("apply -f binding.yaml --mesh data");
+    for name in ["ann", "kept", "stolen"] {
+        issue(name);
+    }
+    drop(gateway);
+    for bad in ["stolen", "user/stolen", "central/serve-central"] {
+        let output = site.run(&format!("restore saved --data data --yes --revoke {bad}"));
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+    }
+    succeeds("restore saved --data data --yes --keep-admin kept --revoke operator/stolen");
+    issue("emergency");
+
+    let _gateway = site.serve("");
+    for command in ["status", "apply -f binding.yaml"] {
+        assert!(stderr(&run_as("ann", command)).contains("has no role binding"), "{command}");
+    }
+    assert!(stderr(&run_as("stolen", "status")).contains("revoked"));
+    for admin in ["kept", "emergency"] {
+        assert!(run_as(admin, "apply -f binding.yaml").status.success(), "{admin}");
+    }
+    assert!(run_as("ann", "status").status.success());
+    assert!(stderr(&run_as("ann", "apply -f binding.yaml")).contains("lacks the permission"));
 }
 
 #[test]

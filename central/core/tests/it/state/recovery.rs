@@ -6,6 +6,7 @@ use central_core::ledger::{Decision, DecisionKind, LedgerRow};
 use central_core::recovery::{EdgeKeys, LostState, RecoveryCommand, RecoveryStep};
 use central_core::yaml::RevokedSecrets as _;
 use wire::control::NodeAddr;
+use wire::identity::Revocation;
 use wire::ledger::{Charge, CreditReport, CreditReportRow, FinalReport, Receipt, ReceiptBatch, ReceiptKind};
 use wire::recovery::{EdgeProgress, LeaseRecord};
 
@@ -70,6 +71,50 @@ fn a_restore_ends_admin_tokens_and_an_edge_then_revokes_operators_once_within_a_
     let era = log.state.era();
     step(&mut log, "e2", RecoveryStep::RaiseEra(era));
     assert!(!revokes(&mut log, "e2", "bob"), "an edge began this era");
+}
+
+#[test]
+fn only_certificates_from_between_a_backup_and_its_restore_need_a_binding() {
+    let (mut log, at) = (backed_up(), WallMs::from_millis);
+    log.state.record_lost_bindings(at(3_500), at(8_200), vec![name("kept")]);
+    log.state.record_lost_bindings(at(20_000), at(21_000), Vec::new());
+    let is_refused = |who: &str, issued: u64| log.state.may_have_lost_binding(&name(who), at(issued));
+    assert_eq!(
+        [2_000, 3_000, 8_000, 9_000, 20_000, 21_000].map(|issued| is_refused("ann", issued)),
+        [false, true, true, false, true, false]
+    );
+    assert!(!is_refused("kept", 5_000));
+}
+
+#[test]
+fn an_edge_repeats_revocations_of_nodes_but_lifts_none_and_spares_a_later_holder_of_the_name() {
+    let (mut log, at) = (backed_up(), WallMs::from_millis);
+    restore(&mut log);
+    let revocation = |role: Role, node: &str, readmitted: Option<u64>| Revocation {
+        role,
+        node: name(node),
+        readmitted: readmitted.map(at),
+    };
+    let (e2, member) = (revocation(Role::Edge, "e2", None), revocation(Role::Central, "c", None));
+    let records = log.state.audit().size();
+    step(&mut log, "e1", RecoveryStep::RevokeNodes(vec![e2.clone(), member], at(8_000)));
+    assert_eq!(log.state.identities().directory().revoked, [e2]);
+    assert_eq!(log.state.audit().size(), records + 1);
+    assert!(log.state.ledger().awaited_edges().contains(&name("e2")), "its credit is unknown");
+
+    let mut state = log.state.clone();
+    let mut repeats = |node: &str, readmitted: Option<u64>, as_of: u64| {
+        state.repeat_revocations(at(9_000), &[revocation(Role::Edge, node, readmitted)], at(as_of))
+    };
+    assert!(!repeats("e2", Some(5_000), 8_000), "every certificate of e2 stays revoked");
+    assert!(repeats("reused", Some(5_000), 8_000) && !repeats("reused", Some(4_000), 8_000));
+    assert!(!repeats("reused", None, 4_500), "this list is from before the name was reused");
+    assert!(repeats("reused", None, 6_000));
+
+    let era = log.state.era();
+    step(&mut log, "e1", RecoveryStep::RaiseEra(era));
+    step(&mut log, "e1", RecoveryStep::RevokeNodes(vec![revocation(Role::Edge, "e3", None)], at(8_000)));
+    assert!(log.state.identities().revocation(Role::Edge, &name("e3")).is_none(), "an edge began this era");
 }
 
 #[test]

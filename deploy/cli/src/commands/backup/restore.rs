@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base::{Name, NodeId, Role};
 use central::backup::{RestoreReport, RestoreTarget, VerifiedBackup};
@@ -21,10 +22,11 @@ use crate::{files, node, out};
 
 /// Awaited edges that are listed by name.
 const MAX_LISTED_EDGES: usize = 20;
-/// Printed last, and also with `--json`: only the operator knows which certificates were issued after the backup.
-const LOST_BINDINGS: &str = "\nwarning: an operator's certificate whose role binding was made after the backup is now AN ADMIN \
-    OF THE MESH.\nKeep the admin port closed to others, start the node, and first run `portolan apply -f FILE` with your \
-    role bindings, or `portolan nodes revoke NAME --role operator`. Check with `portolan get role_bindings`.";
+/// Printed last, and also with `--json`: only the operator knows what happened to certificates after the backup.
+const CERTIFICATES: &str = "\nwarning: an operator's certificate that was issued after the backup is refused until a role \
+    binding names it. Apply your bindings as an admin; a certificate that you issue from now on is one.\nA certificate that \
+    was revoked after the backup works until a node that knows of it reports, and an older one that was bound to a role \
+    only after the backup is an admin again. To exclude either from the start, restore again with --revoke ROLE/NAME.";
 
 /// The node to restore to.
 struct Destination {
@@ -41,7 +43,7 @@ pub(crate) fn run(arguments: &RestoreArgs) -> CliResult {
     } else {
         show(&report, arguments);
     }
-    out::stderr_line(LOST_BINDINGS);
+    out::stderr_line(CERTIFICATES);
     Ok(())
 }
 
@@ -55,6 +57,14 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
     };
     target.keeps_tokens = arguments.keep_tokens;
     target.expires_keys = arguments.expire_keys;
+    target.admins.extend_from_slice(&arguments.keep_admin);
+    target.revoked.clone_from(&arguments.revoke);
+    if target.revoked.contains(&(Role::Central, target.node.name.clone())) {
+        let message = format!("--revoke names {}, the node that you are restoring to", target.node.name);
+        return Err(
+            CliError::new(ExitReason::Usage, message).hint("give this node a certificate under a new name")
+        );
+    }
     if !arguments.without_seal_keys {
         check_seal_keys(host, (file, &backup), seal_keys.as_deref()).await?;
     }
@@ -85,6 +95,8 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
         );
     }
     warn_of_other_owner(serve.as_ref().map_or(&target.data, ServeDirectory::path));
+    // Certificates state whole seconds, and one that is issued after this command must count as later than the restore.
+    host.sleep(Duration::from_millis(1_000 - host.wall().as_millis() % 1_000)).await;
     Ok(report)
 }
 
@@ -112,8 +124,7 @@ async fn central_node(host: &Host, file: &Path, backup: &VerifiedBackup) -> Resu
             NodeAddr { name: identity.node, role: Role::Central, region: identity.region, mesh }
         }
     };
-    let target =
-        RestoreTarget { data: config.data, id: config.id, node, keeps_tokens: false, expires_keys: false };
+    let target = RestoreTarget::new(config.data, config.id, node);
     Ok(Destination { target, seal_keys: config.seal_keys, serve: None })
 }
 
@@ -138,13 +149,9 @@ async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> R
     let mesh =
         backup.member(&name).map_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), |member| member.mesh);
     let node = NodeAddr { name, role: Role::Central, region, mesh };
-    let target = RestoreTarget {
-        data: directory.data(Role::Central),
-        id: NodeId(1),
-        node,
-        keeps_tokens: false,
-        expires_keys: false,
-    };
+    let mut target = RestoreTarget::new(directory.data(Role::Central), NodeId(1), node);
+    // `serve` applies its files with this certificate, which it reissues by itself.
+    target.admins.push(node_name(Role::Operator)?);
     Ok(Destination { target, seal_keys: Some(directory.seal_keys()), serve: Some(directory) })
 }
 
@@ -206,8 +213,7 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
         "  - Spending is recovered as far as edges remember it. The receipts that central accepted since are lost.",
         "  - Credit that an edge held then, and no longer remembers, counts as spent: see `portolan ledger check`.",
         "  - New keys, budgets, provider credentials and other changes are lost. Apply your files again.",
-        "  - Node certificates that were revoked since are valid again. Revoke them again.",
-        "  - So are operators' certificates, unless this node or an edge that attaches knows of the revocation.",
+        "  - Certificates that were revoked since are valid again, unless this node or an edge that attaches knows of it.",
         "  - Role bindings, issuers and their deny-lists are those of the backup. Apply your files again.",
         if arguments.keep_tokens {
             "  - Join and registration tokens that were revoked since are valid again, and so are admin tokens. Revoke them again."
