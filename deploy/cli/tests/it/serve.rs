@@ -202,7 +202,10 @@ fn a_restore_makes_no_later_certificate_an_admin_and_revokes_those_that_it_is_to
     let issue = |name: &str| {
         succeeds(&format!("pki issue --dir data/pki --role operator --region eu --node {name} --out {name}"))
     };
-    let run_as = |name: &str, command: &str| site.run(&format!("{command} --mesh data --credentials {name}"));
+    let run_as = |name: &str, command: &str| {
+        let admin = site.info()["admin"][0].as_str().unwrap().to_owned();
+        site.run(&format!("{command} --admin {admin} --credentials {name}"))
+    };
     let gateway = site.serve("--region eu");
     succeeds("backup saved --mesh data");
     site.write("binding.yaml", "role_bindings: [{name: viewers, role: viewer, certificates: [ann]}]");
