@@ -63,7 +63,9 @@ pub enum CommandRejection {
     #[error("the resulting configuration is not consistent: {}", .0.join("; "))]
     Invalid(Vec<String>),
     /// The epoch is no longer retained, or never existed.
-    #[error("epoch {asked} is not retained; the available epochs are {oldest} to {newest}")]
+    #[error(
+        "epoch {asked} is not retained; the available epochs are {oldest} to {newest}, except merged epochs of tenants"
+    )]
     NoSuchEpoch {
         /// The requested epoch.
         asked: Epoch,

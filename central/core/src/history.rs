@@ -1,18 +1,25 @@
 //! Recent configuration epochs, stored as forward and reverse changes. They serve deltas to edges and rollbacks.
 
+mod merge;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{Epoch, Stamp, WallMs};
+use base::{Epoch, Since, Stamp, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use wire::catalog::{Catalog, CatalogObject, Change, Model, Provider};
+use wire::catalog::{AdminRole, Catalog, CatalogObject, Change, Model, Provider};
 
 use crate::CredentialId;
+use crate::audit::AuditContext;
 
 /// Number of epochs retained for rollback. Each stores only its changes, so they are small. From level 2 on, automatic
-/// epochs do not count, and are retained only while they are among the newest of this many.
+/// epochs do not count, and are retained only while they are among the newest of this many. Nor do tenants' epochs count.
 pub const MAX_RETAINED_EPOCHS: usize = 64;
+
+/// Number of records beyond which older epochs of tenants are merged. A merge leaves at most three quarters of it, so
+/// that many epochs share its cost.
+const MAX_RECORDS: usize = 4 * MAX_RETAINED_EPOCHS;
 
 /// Memory limit of the retained epochs from level 2 on. The newest epoch is retained whatever its size.
 const MAX_RETAINED_BYTES: usize = 256 * 1024 * 1024;
@@ -37,9 +44,22 @@ pub struct EpochRecord {
     pub forward: Arc<Vec<Change>>,
     /// Changes from this epoch back to the previous one.
     pub back: Vec<Change>,
+    pub kind: Since<2, EpochKind>,
 }
 
-/// The retained epochs, oldest first. Only automatic epochs are missing between them.
+/// The origin of an [`EpochRecord`], which decides how long it is retained.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EpochKind {
+    /// A change by central, or by a caller who may change the whole mesh.
+    #[default]
+    Operator,
+    /// A change by a caller who may change only tenants.
+    Tenant,
+    /// Several epochs of tenants, up to the record's. `back` leads to the record before, and `forward` is empty.
+    Merged,
+}
+
+/// The retained epochs, oldest first. Only automatic epochs are missing between them, and those that a record merges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochHistory {
     records: VecDeque<RetainedEpoch>,
@@ -57,6 +77,12 @@ struct RetainedEpoch {
 }
 
 impl EpochRecord {
+    /// Whether the record stands for several epochs, of which only the last can be restored.
+    #[must_use]
+    pub fn is_merged(&self) -> bool {
+        self.kind.0 == EpochKind::Merged
+    }
+
     fn is_automatic(&self) -> bool {
         let configured = |change: &Change| {
             let Change::Put(CatalogObject::Model(model)) = change else { return None };
@@ -101,13 +127,18 @@ impl EpochHistory {
         self.records.iter().map(|retained| &*retained.record)
     }
 
+    /// The changes that undo the epochs after `epoch`, those with the oldest versions of objects first.
+    pub(crate) fn previous_versions(&self, epoch: Epoch) -> impl Iterator<Item = &Change> {
+        self.records().filter(move |record| record.epoch > epoch).flat_map(|record| record.back.iter().rev())
+    }
+
     /// The changes from epoch `have` to the newest, epoch by epoch; `None` if `have` is too old or unknown.
     #[must_use]
     pub fn since(&self, have: Epoch) -> Option<Vec<Arc<Vec<Change>>>> {
         if have == self.newest() {
             return Some(Vec::new());
         }
-        let later = self.records().filter(|record| record.epoch > have);
+        let later = self.records().filter(|record| record.epoch > have && !record.is_merged());
         let changes: Vec<_> = later.map(|record| Arc::clone(&record.forward)).collect();
         (self.newest().0.checked_sub(have.0) == Some(changes.len() as u64)).then_some(changes)
     }
@@ -128,7 +159,8 @@ impl EpochHistory {
     /// The oldest epoch that can be restored.
     #[must_use]
     pub fn oldest(&self) -> Epoch {
-        Epoch(self.records().next().map_or(0, |record| record.epoch.0.saturating_sub(1)))
+        let before = |record: &EpochRecord| record.epoch.0.saturating_sub((!record.is_merged()).into());
+        Epoch(self.records().next().map_or(0, before))
     }
 
     /// Reconstructs epoch `to`, with the minted keys and budgets of `newest`; `None` if it is not retained.
@@ -141,7 +173,10 @@ impl EpochHistory {
 
     /// Undoes the epochs after `to` in `newest`; `None` if it is not retained.
     pub(crate) fn undone(&self, newest: &Catalog, to: Epoch) -> Option<Catalog> {
-        if to > newest.epoch || to < self.oldest() {
+        let next = self.records().find(|record| record.epoch > to);
+        let is_merged =
+            next.is_some_and(EpochRecord::is_merged) && self.records().all(|record| record.epoch != to);
+        if to > newest.epoch || to < self.oldest() || is_merged {
             return None;
         }
         let mut catalog = newest.clone();
@@ -168,26 +203,61 @@ impl EpochHistory {
     /// Adds the newest epoch. Nodes of the first release count every epoch, and all members must reach the same state.
     pub(crate) fn push(&mut self, record: EpochRecord, level: u16) {
         self.records.push_back(record.into());
-        let is_counted = |retained: &RetainedEpoch| level == FIRST_LEVEL || !retained.is_automatic;
+        let is_of_tenants = |retained: &RetainedEpoch| retained.record.kind.0 != EpochKind::Operator;
+        let is_counted = |retained: &RetainedEpoch| {
+            level == FIRST_LEVEL || !(retained.is_automatic || is_of_tenants(retained))
+        };
         let (mut newer, mut counted) =
             (self.records.len(), self.records.iter().filter(|one| is_counted(one)).count());
         self.records.retain(|retained| {
-            let is_kept =
-                newer <= MAX_RETAINED_EPOCHS || (is_counted(retained) && counted <= MAX_RETAINED_EPOCHS);
+            // A rollback to an operator's epoch also undoes the later ones of tenants.
+            let is_kept = newer <= MAX_RETAINED_EPOCHS
+                || (is_counted(retained) && counted <= MAX_RETAINED_EPOCHS)
+                || (is_of_tenants(retained) && counted < MAX_RETAINED_EPOCHS);
             newer = newer.saturating_sub(1);
             counted = counted.saturating_sub(is_counted(retained).into());
             is_kept
         });
     }
 
-    /// Drops the oldest epochs, automatic ones first, until the rest fit [`MAX_RETAINED_BYTES`].
-    pub(crate) fn trim_to_size(&mut self) {
-        let mut bytes = self.records.iter().fold(0_usize, |sum, retained| sum.saturating_add(retained.bytes));
-        while bytes > MAX_RETAINED_BYTES && self.records.len() > 1 {
-            let mut older = self.records.iter().take(self.records.len().saturating_sub(1));
-            let at = older.position(|retained| retained.is_automatic).unwrap_or(0);
-            bytes = bytes.saturating_sub(self.records.remove(at).map_or(0, |retained| retained.bytes));
+    /// Marks the epoch that followed `base` as a tenant's, if none of its author's roles can change the whole mesh.
+    pub(crate) fn attribute(&mut self, base: Epoch, context: Option<&AuditContext>) {
+        let roles = context.map_or(&[][..], |context| context.actor.roles.as_slice());
+        let of_mesh = [AdminRole::Admin, AdminRole::Operator, AdminRole::Finance].map(AdminRole::as_str);
+        if !roles.is_empty()
+            && roles.iter().all(|role| !of_mesh.contains(&role.as_str()))
+            && let Some(newest) = self.records.back_mut().filter(|newest| newest.record.epoch > base)
+        {
+            Arc::make_mut(&mut newest.record).kind = Since(EpochKind::Tenant);
         }
+    }
+
+    /// Keeps the history within [`MAX_RECORDS`] and [`MAX_RETAINED_BYTES`]. To save memory, it first drops automatic
+    /// epochs, then merges those of tenants, and only then drops the oldest. `current` is the newest epoch's content.
+    pub(crate) fn trim(&mut self, current: &Catalog) {
+        if self.records.len() > MAX_RECORDS {
+            self.merge_tenant_epochs(MAX_RETAINED_EPOCHS, current);
+        }
+        while self.is_too_large() {
+            let mut older = self.records.iter().take(self.records.len().saturating_sub(1));
+            let Some(at) = older.position(|retained| retained.is_automatic) else { break };
+            self.records.remove(at);
+        }
+        if self.is_too_large() {
+            self.merge_tenant_epochs(1, current);
+        }
+        while self.is_too_large() {
+            self.records.pop_front();
+        }
+    }
+
+    fn is_too_large(&self) -> bool {
+        let bytes = self.records.iter().fold(0_usize, |sum, retained| sum.saturating_add(retained.bytes));
+        bytes > MAX_RETAINED_BYTES && self.records.len() > 1
+    }
+
+    fn merge_tenant_epochs(&mut self, spared: usize, current: &Catalog) {
+        self.records = merge::merge_tenant_epochs(self.records.make_contiguous(), spared, current).into();
     }
 }
 
@@ -195,29 +265,39 @@ impl EpochHistory {
 mod tests {
     use super::*;
 
+    /// Adds an epoch of this size, and returns the retained ones.
+    fn push(history: &mut EpochHistory, kind: EpochKind, bytes: usize) -> Vec<u64> {
+        let record = EpochRecord {
+            epoch: Epoch(history.newest().0 + 1),
+            stamp: Stamp::default(),
+            at: WallMs::default(),
+            by: String::new(),
+            note: String::new(),
+            forward: Arc::default(),
+            back: Vec::new(),
+            kind: Since(kind),
+        };
+        history.push(record, 2);
+        history.records.back_mut().unwrap().bytes = bytes;
+        history.trim(&Catalog::default());
+        history.records().map(|record| record.epoch.0).collect()
+    }
+
     #[test]
     fn large_epochs_are_dropped_oldest_first_and_the_newest_stays() {
         let mut history = EpochHistory::default();
-        let mut push = |epoch, bytes| {
-            history.push(
-                EpochRecord {
-                    epoch: Epoch(epoch),
-                    stamp: Stamp::default(),
-                    at: WallMs::default(),
-                    by: String::new(),
-                    note: String::new(),
-                    forward: Arc::default(),
-                    back: Vec::new(),
-                },
-                2,
-            );
-            history.records.back_mut().unwrap().bytes = bytes;
-            history.trim_to_size();
-            history.records().map(|record| record.epoch.0).collect::<Vec<_>>()
-        };
-        assert_eq!(push(1, MAX_RETAINED_BYTES / 2), [1]);
-        assert_eq!(push(2, MAX_RETAINED_BYTES / 2), [1, 2]);
-        assert_eq!(push(3, 1), [2, 3]);
-        assert_eq!(push(4, MAX_RETAINED_BYTES * 2), [4]);
+        assert_eq!(push(&mut history, EpochKind::Operator, MAX_RETAINED_BYTES / 2), [1]);
+        assert_eq!(push(&mut history, EpochKind::Operator, MAX_RETAINED_BYTES / 2), [1, 2]);
+        assert_eq!(push(&mut history, EpochKind::Operator, 1), [2, 3]);
+        assert_eq!(push(&mut history, EpochKind::Operator, MAX_RETAINED_BYTES * 2), [4]);
+    }
+
+    #[test]
+    fn large_epochs_of_tenants_are_merged_before_one_of_an_operator_is_dropped() {
+        let mut history = EpochHistory::default();
+        push(&mut history, EpochKind::Operator, 1);
+        push(&mut history, EpochKind::Tenant, MAX_RETAINED_BYTES / 3);
+        assert_eq!(push(&mut history, EpochKind::Tenant, MAX_RETAINED_BYTES / 3), [1, 2, 3]);
+        assert_eq!(push(&mut history, EpochKind::Tenant, MAX_RETAINED_BYTES / 2), [1, 3, 4]);
     }
 }

@@ -39,7 +39,7 @@ pub use command::{
     StagedChange,
 };
 pub use credentials::ReplicaOrigin;
-pub use history::{EpochHistory, EpochRecord, MAX_RETAINED_EPOCHS};
+pub use history::{EpochHistory, EpochKind, EpochRecord, MAX_RETAINED_EPOCHS};
 pub use key_set::KeySetFetch;
 pub use registry::{EdgeNode, NodeRegistry};
 pub use shipping::Shipment;

@@ -115,10 +115,10 @@ impl EdgeKeys {
     /// last contact is not one, whatever its stamp. Nor is an epoch of another era, which may have keys that the edge
     /// never had.
     fn ancestor(&self, history: &EpochHistory, catalog: &Catalog) -> Option<Catalog> {
-        let record = history
-            .records()
-            .rev()
-            .find(|record| record.stamp <= self.stamp && self.confirmed.is_none_or(|at| record.at <= at))?;
+        let record =
+            history.records().rev().take_while(|record| !record.is_merged()).find(|record| {
+                record.stamp <= self.stamp && self.confirmed.is_none_or(|at| record.at <= at)
+            })?;
         let is_ancestor = record.stamp.era == self.stamp.era && record.stamp < self.stamp;
         is_ancestor.then(|| history.undone(catalog, record.epoch)).flatten()
     }

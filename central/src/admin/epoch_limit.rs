@@ -1,5 +1,5 @@
-//! Limits the rate at which a tenant's admins begin epochs, so that they cannot quickly push out of the history the
-//! epochs that an operator may roll back to. The count is taken from that history, so all nodes and callers share it.
+//! Limits the rate at which a tenant's admins begin epochs, each of which makes other callers' plans outdated. The count
+//! is taken from the history of epochs, so all nodes and callers share it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -51,7 +51,9 @@ pub(super) async fn epochs(
     let (history, catalog) = admin.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
     let reach = by.grants.reach(Permission::ReadConfig);
     if reach == Reach::Mesh {
-        return Ok(Json(history.records().rev().map(epoch_row).collect()));
+        return Ok(Json(
+            history.records().rev().filter(|record| !record.is_merged()).map(epoch_row).collect(),
+        ));
     }
     let filtered = move || {
         let counts = access::visible_change_counts(&reach, &history, &catalog);

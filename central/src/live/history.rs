@@ -123,7 +123,7 @@ impl History {
 
     /// Marks the epochs that have no mark yet. `records` are oldest first.
     pub(super) fn mark_epochs<'a>(&mut self, records: impl Iterator<Item = &'a EpochRecord>) {
-        for EpochRecord { epoch, at, by, note, .. } in records {
+        for EpochRecord { epoch, at, by, note, .. } in records.filter(|record| !record.is_merged()) {
             if self.marked_epoch < Some(*epoch) {
                 self.marked_epoch = Some(*epoch);
                 let note: String = note.chars().take(MAX_NOTE_CHARS).collect();

@@ -231,6 +231,7 @@ fn epochs_failovers_and_new_leaders_are_marked_once() {
         note: "launch".to_owned(),
         forward: Arc::default(),
         back: Vec::new(),
+        kind: base::Since::default(),
     };
     for (edges, leader) in [(3, 1), (2, 1), (2, 2), (3, 2), (3, 2)] {
         pass(&mut mesh, 3, &["eu-1", "eu-2", "us-1"][..edges]);

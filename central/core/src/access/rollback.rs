@@ -27,8 +27,7 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
         }
     }
     let mut last_versions: BTreeMap<&Name, &Key> = BTreeMap::new();
-    for change in history.records().filter(|record| record.epoch > old.epoch).flat_map(|record| &record.back)
-    {
+    for change in history.previous_versions(old.epoch) {
         if let Change::Put(CatalogObject::Key(key)) = change {
             last_versions.insert(&key.name, key);
         }

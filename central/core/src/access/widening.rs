@@ -29,9 +29,7 @@ impl WiderAccess {
     #[must_use]
     pub fn of_rollback(current: &Catalog, next: &Catalog, history: &EpochHistory) -> Self {
         let mut latest = current.clone();
-        for change in
-            history.records().filter(|record| record.epoch > next.epoch).flat_map(|record| &record.back)
-        {
+        for change in history.previous_versions(next.epoch) {
             if matches!(change, Change::Put(_)) && current.object(&change.id()).is_none() {
                 latest.apply(change.clone());
             }

@@ -75,6 +75,7 @@ impl ReplicatedState {
         {
             return reply;
         }
+        self.history.attribute(catalog.epoch, context);
         subject.is_change |= identities.is_some_and(|before| before != self.identities.0);
         // A fetch that finds the same keys changes only their time.
         let is_confirmation = matches!(command, Command::KeySetFetched(_)) && !subject.is_change;

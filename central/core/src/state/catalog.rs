@@ -273,6 +273,7 @@ impl ReplicatedState {
             note: author.note,
             forward: Arc::new(forward.clone()),
             back: next.changes_to(&self.catalog),
+            kind: base::Since::default(),
         };
         self.history.push(record, self.level());
         self.revoked = self.remembered(&next);
@@ -287,7 +288,7 @@ impl ReplicatedState {
         // Nodes of the first release retain every record and always renumber; all members must reach the same state.
         let is_first_level = self.level() == FIRST_LEVEL;
         if !is_first_level {
-            self.history.trim_to_size();
+            self.history.trim(&self.catalog);
         }
         if is_first_level || affects_regions(&old, &self.catalog) {
             self.renumber(now);

@@ -176,8 +176,8 @@ impl ReplicatedState {
         }
         let (forward, back) = (Arc::new(self.catalog.changes_to(&next)), next.changes_to(&self.catalog));
         self.catalog = self.catalog.successor(next);
-        self.history
-            .push(EpochRecord { epoch, stamp, at, by: by.to_owned(), note, forward, back }, self.level());
+        let (by, kind) = (by.to_owned(), base::Since::default());
+        self.history.push(EpochRecord { epoch, stamp, at, by, note, forward, back, kind }, self.level());
         self.uploads.clear();
         (self.catalog_stamp, self.nodes_stamp) = (stamp, stamp);
         Arc::make_mut(&mut self.regions).stamp = stamp;

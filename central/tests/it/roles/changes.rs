@@ -185,6 +185,21 @@ async fn a_tenants_admin_cannot_push_every_epoch_out_of_the_history() {
 }
 
 #[tokio::test]
+async fn an_operator_rolls_back_across_more_epochs_of_tenants_than_are_retained() {
+    let world = start().await;
+    for (name, tenant) in [("acme-admin", "acme"), (OTHER, OTHER)] {
+        let mut caller = Caller::new(&world, name);
+        for number in 1..=35 {
+            let app = files(&format!("apps: [{{tenant: {tenant}, name: app-{number}}}]"));
+            assert_eq!(caller.post("/v1/apply", app).await.0, 200);
+        }
+    }
+    let rolled_back = Caller::new(&world, "admin").post("/v1/rollback", json!({"to": 1})).await;
+    assert_response(rolled_back, 200, "epoch 1 is in force again", "rollback");
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn a_set_warns_that_files_undo_it_and_their_apply_names_the_wider_access() {
     let world = start().await;
     let mut admin = Caller::new(&world, "admin");
