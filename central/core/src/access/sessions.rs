@@ -2,21 +2,35 @@
 //!
 //! They are replicated, so a link works once in the whole mesh, and a session starts and ends at every node.
 
-use base::{KeyHash, SharedMap, WallMs};
+use std::collections::BTreeSet;
+
+use base::{KeyHash, SharedMap, TenantName, WallMs};
 use serde::{Deserialize, Serialize};
+use wire::catalog::Catalog;
 
-use super::Principal;
+use super::{Grants, Permission, Principal, Reach};
 
-/// Maximum number of credentials of each kind: links, sessions of API keys, and other sessions.
-const MAX_PER_KIND: usize = 4_096;
-/// Maximum number of credentials of one kind and holder.
+// Each limit applies to each kind of credential: links, sessions of API keys, and other sessions.
+
+/// Maximum number of credentials of one holder within one scope.
 const MAX_PER_HOLDER: usize = 64;
+/// Maximum number of credentials of callers with a role in the whole mesh.
+const MAX_OF_MESH: usize = 4_096;
+/// Maximum number of a tenant's credentials.
+const MAX_PER_TENANT: usize = 1_024;
+/// Number of all credentials from which a tenant's limit is [`MIN_PER_TENANT`].
+const CROWDED: usize = 16_384;
+/// Number of credentials that a tenant can have whatever others do.
+const MIN_PER_TENANT: usize = 16;
 
 /// A link or a session, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsoleCredential {
     /// The caller who is signed in.
     pub principal: Principal,
+    /// The tenants of the caller's roles or API key when it was issued; `None` with a role in the whole mesh. It replaces
+    /// only credentials of the same scope.
+    pub scope: Option<BTreeSet<TenantName>>,
     /// The hash of the admin token or API key that the principal showed. The credential ends with that secret.
     pub source: Option<KeyHash>,
     /// A link authenticates no request; it can only be redeemed.
@@ -26,6 +40,18 @@ pub struct ConsoleCredential {
 }
 
 impl ConsoleCredential {
+    /// The [`Self::scope`] of a new credential.
+    #[must_use]
+    pub fn scope_of(principal: &Principal, catalog: &Catalog) -> Option<BTreeSet<TenantName>> {
+        if let Principal::Key(name) = principal {
+            return Some(catalog.keys.get(name).map(|key| key.tenant.clone()).into_iter().collect());
+        }
+        match Grants::of(principal, catalog).reach(Permission::ReadConfig) {
+            Reach::Mesh => None,
+            Reach::Tenants(tenants) => Some(tenants),
+        }
+    }
+
     fn kind(&self) -> (bool, bool) {
         (self.is_link, matches!(self.principal, Principal::Key(_)))
     }
@@ -49,7 +75,7 @@ impl Principal {
 /// A change of [`ConsoleSessions`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsoleCommand {
-    /// Adds a link or a session. At a limit, it replaces the one that would expire first.
+    /// Adds a link or a session. At a limit, it replaces the one of its scope that would expire first.
     Add(KeyHash, Box<ConsoleCredential>),
     /// Turns a valid link into a session. Without such a link, it changes nothing.
     Redeem {
@@ -100,18 +126,24 @@ impl ConsoleSessions {
     }
 
     fn add(&mut self, now: WallMs, hash: KeyHash, new: ConsoleCredential) {
-        let (mut obsolete, mut of_kind, mut of_holder) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut obsolete, mut of_scope, mut of_holder) = (Vec::new(), Vec::new(), Vec::new());
+        let mut of_kind = 0_usize;
         for (known, credential) in self.0.iter() {
             if now >= credential.expires {
                 obsolete.push(*known);
             } else if credential.kind() == new.kind() {
-                of_kind.push((credential.expires, *known));
-                if credential.holder().is_same_caller(new.holder()) {
-                    of_holder.push((credential.expires, *known));
+                of_kind += 1;
+                if credential.scope == new.scope {
+                    of_scope.push((credential.expires, *known));
+                    if credential.holder().is_same_caller(new.holder()) {
+                        of_holder.push((credential.expires, *known));
+                    }
                 }
             }
         }
-        let mut groups = [(of_holder, MAX_PER_HOLDER), (of_kind, MAX_PER_KIND)].into_iter();
+        let per_tenant = if of_kind < CROWDED { MAX_PER_TENANT } else { MIN_PER_TENANT };
+        let per_scope = if new.scope.is_some() { per_tenant } else { MAX_OF_MESH };
+        let mut groups = [(of_holder, MAX_PER_HOLDER), (of_scope, per_scope)].into_iter();
         let full = groups.find(|(group, limit)| group.len() >= *limit);
         obsolete
             .extend(full.and_then(|(group, _limit)| group.into_iter().min()).map(|(_expires, first)| first));
@@ -142,7 +174,7 @@ mod tests {
 
     /// A credential that expires `number` ms after 1,000 ms.
     fn credential(number: u64, principal: Principal, is_link: bool) -> ConsoleCredential {
-        ConsoleCredential { principal, source: None, is_link, expires: at(1_000 + number) }
+        ConsoleCredential { principal, scope: None, source: None, is_link, expires: at(1_000 + number) }
     }
 
     fn add(number: u64, principal: Principal, is_link: bool) -> ConsoleCommand {
@@ -188,16 +220,55 @@ mod tests {
         assert_eq!(sessions.0.iter().count(), 1, "expired sessions are removed");
     }
 
+    fn key(number: u64) -> Principal {
+        Principal::Key(format!("k{number}").parse().unwrap())
+    }
+
+    fn of_tenants(number: u64, principal: Principal, tenants: &[&str]) -> ConsoleCredential {
+        let scope = Some(tenants.iter().map(|tenant| tenant.parse().unwrap()).collect());
+        ConsoleCredential { scope, ..credential(number, principal, false) }
+    }
+
     #[test]
-    fn holders_of_keys_replace_no_operator() {
-        let mut sessions = ConsoleSessions::default();
-        let key = |number: u64| Principal::Key(format!("k{number}").parse().unwrap());
-        for number in (1..).take(MAX_PER_KIND) {
-            sessions.0.insert(hash(number), credential(number, key(number), false));
+    fn a_tenant_at_its_limit_replaces_only_its_own_sessions() {
+        let member = |number: u64| operator(&format!("m{number}"));
+        for principal in [&key as &dyn Fn(u64) -> Principal, &member] {
+            let mut sessions = ConsoleSessions::default();
+            sessions.apply(at(1), &add(0, operator("ann"), false));
+            sessions.add(at(1), hash(1), of_tenants(1, principal(1), &["globex"]));
+            // A tenant's admin can give a role to the member of another tenant.
+            sessions.add(at(1), hash(2), of_tenants(2, principal(2), &["acme", "globex"]));
+            for number in (3..).take(MAX_PER_TENANT + 1) {
+                sessions.add(at(1), hash(number), of_tenants(number, principal(number), &["acme"]));
+            }
+            let valid = [0, 1, 2, 3, 4].map(|number| sessions.get(&hash(number), at(1)).is_some());
+            assert_eq!(valid, [true, true, true, false, true]);
         }
+    }
+
+    #[test]
+    fn a_tenants_token_replaces_no_session_of_the_operator_who_created_it() {
+        let identity =
+            super::super::TokenIdentity { name: "t".parse().unwrap(), grant: None, creator: operator("ann") };
+        let (token, mut sessions) = (Principal::Token(Box::new(identity)), ConsoleSessions::default());
         sessions.apply(at(1), &add(0, operator("ann"), false));
-        sessions.apply(at(1), &add(9_000, key(9_000), false));
-        let valid = [0, 1, 2, 9_000].map(|number| sessions.get(&hash(number), at(1)).is_some());
-        assert_eq!(valid, [true, false, true, true]);
+        for number in 1..=100 {
+            sessions.add(at(1), hash(number), of_tenants(number, token.clone(), &["acme"]));
+        }
+        assert_eq!((sessions.0.len(), sessions.get(&hash(0), at(1)).is_some()), (MAX_PER_HOLDER + 1, true));
+    }
+
+    #[test]
+    fn in_a_crowded_mesh_a_tenant_keeps_its_minimum_and_replaces_no_other() {
+        let mut sessions = ConsoleSessions::default();
+        for number in (0..).take(CROWDED) {
+            sessions.0.insert(hash(number), of_tenants(number, key(number), &[&format!("t{}", number % 32)]));
+        }
+        for number in (50_000..).take(MIN_PER_TENANT + 1) {
+            sessions.add(at(1), hash(number), of_tenants(number, key(number), &["acme"]));
+        }
+        assert_eq!(sessions.0.len(), CROWDED + MIN_PER_TENANT);
+        let valid = [0, 50_000, 50_001].map(|number| sessions.get(&hash(number), at(1)).is_some());
+        assert_eq!(valid, [true, false, true]);
     }
 }

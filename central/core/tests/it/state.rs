@@ -15,6 +15,7 @@ mod identities;
 mod issuers;
 mod recovery;
 mod registration;
+mod tenant_epochs;
 
 use std::net::SocketAddr;
 

@@ -88,7 +88,8 @@ async fn create_link(
     let (principal, expires) =
         (by.principal.with_bound_groups(&catalog), now.plus(Duration::from_secs(seconds)));
     let (code, hash) = new_secret(&admin.host);
-    let link = ConsoleCredential { principal, source, is_link: true, expires };
+    let scope = ConsoleCredential::scope_of(&principal, &catalog);
+    let link = ConsoleCredential { principal, scope, source, is_link: true, expires };
     admin.change_sessions(ConsoleCommand::Add(hash, Box::new(link))).await?;
     let url = admin.console.site.as_ref().map(|site| format!("{}#code={code}", site.url));
     Ok(Json(api::ConsoleLink { url, code, expires }))
@@ -114,7 +115,6 @@ async fn sign_in(
     browser: Browser,
     JsonBody(request): JsonBody<api::ConsoleSessionRequest>,
 ) -> Result<Response, AdminError> {
-    admin.limit_sign_ins_from(&browser)?;
     let hash = |secret: &str| mesh::join::hash(secret.trim().as_bytes());
     let (started, why) = match (request.code, request.key) {
         (Some(code), None) => (
@@ -131,6 +131,11 @@ async fn sign_in(
         }
     };
     let Some(StartedSession { cookie, shown }) = started else {
+        // Only failures count, because a flood may share its address with good clients.
+        if let Err(refusal) = admin.limit_sign_ins(&format!("failed:{}", network(browser.peer.ip()))) {
+            admin.host.sleep(STRANGER_DELAY).await;
+            return Err(refusal);
+        }
         admin.refuse_sign_in(AuditActor::anonymous(Some(browser.peer)), why).await;
         return Err(AdminError::signed_out(why));
     };
@@ -198,10 +203,12 @@ impl AdminState {
         principal: Principal,
         source: Option<KeyHash>,
     ) -> Result<Option<StartedSession>, AdminError> {
+        let catalog = self.consensus.read(ReplicatedState::shared_catalog);
+        let scope = ConsoleCredential::scope_of(&principal, &catalog);
         let add = |hash, expires| {
             ConsoleCommand::Add(
                 hash,
-                Box::new(ConsoleCredential { principal, source, is_link: false, expires }),
+                Box::new(ConsoleCredential { principal, scope, source, is_link: false, expires }),
             )
         };
         self.start_session(browser, add).await
@@ -247,7 +254,7 @@ impl AdminState {
     fn limit_sign_ins(&self, source: &str) -> Result<(), AdminError> {
         self.console.sign_ins.admit(source, self.host.now()).map_err(|_wait| {
             AdminError::rate_limited(format!(
-                "an address or a key may sign in {SIGN_INS_PER_S} times per second; retry in a moment"
+                "an address or a key may try to sign in {SIGN_INS_PER_S} times per second; retry in a moment"
             ))
             .with_retry_after(1)
         })
