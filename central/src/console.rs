@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::AddressRange;
 use runtime::{Host, StreamListener};
 use rustls::ServerConfig;
 use settings::{FieldReader, SettingValue, address, flag, path, text, whole};
@@ -23,6 +24,8 @@ const DIRECTORY_VARIABLE: &str = "PORTOLAN_CONSOLE_DIR";
 
 const DEFAULT_SESSION_S: u32 = 12 * 3_600;
 const SESSION_RANGE_S: (u32, u32) = (60, 7 * 86_400);
+/// Maximum length of `trusted_proxies`, which is searched for each request.
+const MAX_PROXIES: usize = 256;
 
 /// The table `[console]` of a central node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +44,8 @@ pub struct ConsoleConfig {
     pub key_sign_in: bool,
     /// The base URL at which clients reach the gateway, for the console's examples of code.
     pub gateway_url: Option<String>,
+    /// The peers that may state a client's address in `X-Forwarded-For`.
+    pub trusted_proxies: Vec<AddressRange>,
 }
 
 impl ConsoleConfig {
@@ -48,7 +53,16 @@ impl ConsoleConfig {
     #[must_use]
     pub fn local(listen: SocketAddr) -> Self {
         let session = Duration::from_secs(DEFAULT_SESSION_S.into());
-        Self { listen, url: None, tls: None, directory: None, session, key_sign_in: true, gateway_url: None }
+        Self {
+            listen,
+            url: None,
+            tls: None,
+            directory: None,
+            session,
+            key_sign_in: true,
+            gateway_url: None,
+            trusted_proxies: Vec::new(),
+        }
     }
 
     pub(crate) fn read(fields: &mut FieldReader<'_, '_>) -> Option<Self> {
@@ -62,6 +76,13 @@ impl ConsoleConfig {
         let session_s = fields.or("session_s", whole::<u32>, DEFAULT_SESSION_S);
         let key_sign_in = fields.or("key_sign_in", flag, true);
         let gateway_url = fields.optional("gateway_url", gateway_url);
+        let trusted_proxies = fields.list("trusted_proxies", proxy);
+        if matches!(&trusted_proxies, Some(Some(ranges)) if ranges.len() > MAX_PROXIES) {
+            fields.invalid(
+                "trusted_proxies",
+                format!("may have at most {MAX_PROXIES} items; use wider ranges"),
+            );
+        }
         let (min, max) = SESSION_RANGE_S;
         if session_s.is_some_and(|seconds| !(min..=max).contains(&seconds)) {
             fields.invalid("session_s", format!("must be between {min} and {max}"));
@@ -82,6 +103,7 @@ impl ConsoleConfig {
             session,
             key_sign_in: key_sign_in?,
             gateway_url: gateway_url?,
+            trusted_proxies: trusted_proxies?.unwrap_or_default(),
         })
     }
 }
@@ -90,6 +112,14 @@ fn gateway_url(value: &SettingValue) -> Result<String, String> {
     let url = text(value)?;
     jwt::check_url(&url, true)?;
     Ok(url.trim_end_matches('/').to_owned())
+}
+
+fn proxy(value: &SettingValue) -> Result<AddressRange, String> {
+    let range: AddressRange = text(value)?.parse()?;
+    if [AddressRange::v4([0; 4], 0), AddressRange::v6(0, 0, 0, 0)].contains(&range) {
+        return Err("would let every client choose its address; list only your proxies".to_owned());
+    }
+    Ok(range)
 }
 
 /// The bound listener of the console.
@@ -128,6 +158,7 @@ impl ConsoleListener {
             session: config.session,
             key_sign_in: config.key_sign_in,
             gateway_url: config.gateway_url.clone(),
+            trusted_proxies: config.trusted_proxies.clone(),
         };
         Ok(Self { socket, tls, site: Arc::new(site), assets })
     }
@@ -166,6 +197,7 @@ mod tests {
             ),
             ("listen = '0.0.0.0:3'\nurl = 'http://example.com'".to_owned(), "unless its host is loopback"),
             ("listen = '127.0.0.1:3'\nsession_s = 1".to_owned(), "console.session_s: must be between 60"),
+            ("listen = '127.0.0.1:3'\ntrusted_proxies = ['::/0']".to_owned(), "list only your proxies"),
         ] {
             assert!(errors(&table).contains(expected), "{table}: {}", errors(&table));
         }

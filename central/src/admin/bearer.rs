@@ -22,7 +22,7 @@ use runtime::Lock;
 use wire::catalog::Catalog;
 
 use super::actor::{self, Actor};
-use super::connections::{ConnectionSlot, Holder};
+use super::connections::ConnectionSlot;
 use super::error::AdminError;
 use super::routes::Routes;
 use super::{AdminState, SharedState, tokens};
@@ -154,16 +154,18 @@ pub(super) async fn run(
         Ok(principal) => principal,
         Err(error) => return admin.refuse(peer, error).await,
     };
-    let actor = Actor::new(principal, peer, &admin.consensus.read(ReplicatedState::shared_catalog));
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    let actor = Actor::new(principal, peer, &catalog);
     if admin.bearers.is_new_sign_in(mesh::join::hash(&credential), peer, admin.host.now()) {
         admin.audit.record(AuditEvent::sign_in(super::audit::audit_actor(&actor), Ok(())));
     }
     // Anyone with an account at an issuer can sign in, so only a role sets a caller apart from strangers.
     if actor.grants.iter().next().is_none() {
         admin.host.sleep(STRANGER_DELAY).await;
-    } else if !slot.promote(Holder::Bearer(actor.name.clone())) {
+    } else if !slot.promote_caller(&actor.principal, &catalog) {
         return AdminError::unavailable("the caller has too many connections to this node").into_response();
     }
+    drop(catalog);
     let response = actor::run_as(admin, actor.principal, peer, request, next).await.into_response();
     // A node that was behind may have learnt of a revocation while it served the read.
     let checked = token.filter(|_hash| is_read).map(|hash| admin.check_token(&hash));

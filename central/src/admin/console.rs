@@ -32,7 +32,7 @@ const OIDC_CALLBACK_PATH: &str = "/v1/console/oidc/callback";
 /// The name of the cookie with a session's secret.
 const SESSION_COOKIE: &str = "session";
 
-/// The rate of attempts to sign in at one node, from one address or with one API key.
+/// The rate at one node of sign-ins with one API key, and of an address's failed sign-ins and its requests for an issuer.
 const SIGN_INS_PER_S: u32 = 10;
 /// Maximum number of a node's concurrent requests to issuers.
 const MAX_ISSUER_REQUESTS: usize = 64;
@@ -64,6 +64,7 @@ struct Browser {
     site: Arc<ConsoleSite>,
     /// The console's URL for this request.
     url: ConsoleUrl,
+    /// The connection's peer, or the client that a trusted proxy states.
     peer: SocketAddr,
     slot: Arc<ConnectionSlot>,
     /// The hash of the session's cookie, valid or not.

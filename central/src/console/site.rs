@@ -5,9 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
+use base::AddressRange;
 use http::header::COOKIE;
 use http::uri::Authority;
 use http::{HeaderMap, Uri};
+
+/// Maximum number of entries of `X-Forwarded-For` that are read.
+const MAX_PROXY_HOPS: usize = 16;
 
 /// The public URL of the console. It has HTTPS, unless its host is loopback.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +71,7 @@ pub(crate) struct ConsoleSite {
     pub(crate) session: Duration,
     pub(crate) key_sign_in: bool,
     pub(crate) gateway_url: Option<String>,
+    pub(crate) trusted_proxies: Vec<AddressRange>,
 }
 
 impl ConsoleSite {
@@ -85,6 +90,23 @@ impl ConsoleSite {
     /// Whether `origin` is that of the console's own pages. `seen` comes from [`Self::url_for`].
     pub(crate) fn is_own_origin(&self, seen: &ConsoleUrl, origin: &[u8]) -> bool {
         origin == seen.origin.as_bytes() || origin == self.url.origin.as_bytes()
+    }
+
+    /// The client of a request from `peer`. Each proxy appends its own peer to `X-Forwarded-For`, so this is the last
+    /// address that is no trusted proxy; `None` if that entry is no address.
+    pub(crate) fn client_address(&self, peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
+        let lines = headers.get_all("x-forwarded-for").iter().rev();
+        let mut client = peer;
+        for entry in lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).take(MAX_PROXY_HOPS)
+        {
+            if !self.trusted_proxies.iter().any(|range| range.contains(client)) {
+                break;
+            }
+            let entry = str::from_utf8(entry.trim_ascii()).ok()?;
+            let with_port = || entry.parse::<SocketAddr>().ok().map(|address| address.ip());
+            client = entry.parse::<IpAddr>().ok().or_else(with_port)?;
+        }
+        Some(client)
     }
 
     /// The rest of a path or target after the URL's prefix, if a proxy has left that in place.
@@ -140,6 +162,7 @@ mod tests {
             session: Duration::ZERO,
             key_sign_in: true,
             gateway_url: None,
+            trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
         }
     }
 
@@ -175,6 +198,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_trusted_proxy_states_the_clients_address() {
+        let client = |peer: &str, lines: &[&str]| {
+            let mut headers = HeaderMap::new();
+            for line in lines {
+                headers.append("x-forwarded-for", HeaderValue::from_str(line).unwrap());
+            }
+            let address = site("https://h/").client_address(peer.parse().unwrap(), &headers);
+            address.map_or_else(String::new, |address| address.to_string())
+        };
+        assert_eq!(client("192.0.2.9", &["192.0.2.1"]), "192.0.2.9");
+        assert_eq!(client("10.0.0.1", &[]), "10.0.0.1");
+        assert_eq!(client("10.0.0.1", &["junk, 192.0.2.1, 198.51.100.7:443", "10.0.0.2"]), "198.51.100.7");
+        assert_eq!(client("10.0.0.1", &["192.0.2.1, junk"]), "");
+    }
+
+    #[test]
     fn a_prefix_is_whole_segments() {
         let stripped =
             ["/a/b/v1/me?x", "/a/b", "/a/bc", "/v1/me"].map(|path| site("https://h/a/b/").strip_prefix(path));
@@ -201,13 +240,22 @@ mod tests {
     #[test]
     fn mutated_headers_yield_no_foreign_host_and_no_second_cookie() {
         let local = site("http://localhost");
-        fuzzing::check(&["localhost:80", "[::1]:1", "a=b; portolan-session=abc"], |given| {
-            let Ok(value) = HeaderValue::from_bytes(given) else { return };
-            if let Some(seen) = local.url_for(value.to_str().ok()) {
-                assert!(seen.to_string().parse::<ConsoleUrl>().is_ok(), "{seen}");
-            }
-            let headers = HeaderMap::from_iter([(COOKIE, value)]);
-            assert!(local.cookie(&headers, "session").is_none_or(|cookie| !cookie.contains(';')));
-        });
+        fuzzing::check(
+            &["localhost:80", "[::1]:1", "a=b; portolan-session=abc", "192.0.2.1:1, 10.0.0.2"],
+            |given| {
+                let Ok(value) = HeaderValue::from_bytes(given) else { return };
+                if let Some(seen) = local.url_for(value.to_str().ok()) {
+                    assert!(seen.to_string().parse::<ConsoleUrl>().is_ok(), "{seen}");
+                }
+                let forwarded =
+                    HeaderMap::from_iter([(http::HeaderName::from_static("x-forwarded-for"), value.clone())]);
+                let untrusted = IpAddr::from([192, 0, 2, 1]);
+                assert_eq!(local.client_address(untrusted, &forwarded), Some(untrusted));
+                let stated = local.client_address(IpAddr::from([10, 0, 0, 1]), &forwarded);
+                assert!(stated.is_none() || given.contains(&b'.') || given.contains(&b':'));
+                let headers = HeaderMap::from_iter([(COOKIE, value)]);
+                assert!(local.cookie(&headers, "session").is_none_or(|cookie| !cookie.contains(';')));
+            },
+        );
     }
 }

@@ -109,7 +109,7 @@ async fn a_link_signs_in_one_browser_until_it_signs_out() {
     assert_eq!((replies[0].status, replies[1].status), (200, 401));
     assert!(replies[0].header("set-cookie").ends_with("; Max-Age=43200; Path=/; HttpOnly; SameSite=Lax"));
 
-    let (cookie, world) = (replies[0].cookie(), world.restart_with_console().await);
+    let (cookie, world) = (replies[0].cookie(), world.restart_with_console(true).await);
     let me = get(&world, "/v1/me", &cookie).await;
     assert_eq!((me.json()["name"].as_str(), me.header("cache-control")), (Some("op"), "no-store"));
     assert_eq!(get(&world, "/v1/console/sign-in", &cookie).await.json()["signed_in"], true);
@@ -190,6 +190,59 @@ async fn a_key_shows_only_itself_until_it_is_revoked() {
     );
     world.admin_request::<Value>(Method::POST, "/v1/keys/k/revoke", Value::Null).await.unwrap();
     assert_eq!(get(&world, "/v1/me/key", &cookie).await.status, 401);
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_console_that_accepts_no_keys_accepts_no_session_of_one() {
+    let world = start(&|_console| ()).await;
+    apply(&world, FILE).await;
+    let of_key = sign_in(&world, &json!({"key": KEY})).await.cookie();
+    let of_operator = sign_in(&world, &json!({"code": link(&world).await.code})).await.cookie();
+    let world = world.restart_with_console(false).await;
+    assert_eq!(get(&world, "/v1/me", &of_operator).await.status, 200);
+    assert_eq!(get(&world, "/v1/me", &of_key).await.status, 401);
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_session_serves_no_read_that_another_site_began() {
+    let world = start(&|_console| ()).await;
+    let cookie = sign_in(&world, &json!({"code": link(&world).await.code})).await.cookie();
+    for (site, status) in [("same-origin", 200), ("none", 200), ("same-site", 403), ("cross-site", 403)] {
+        let headers = [("cookie", cookie.as_str()), ("sec-fetch-site", site)];
+        assert_eq!(send(&world, "GET /v1/me", &headers, &Value::Null).await.status, status, "{site}");
+    }
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_flood_of_bad_codes_keeps_nobody_at_its_address_from_signing_in() {
+    let world = start(&|_console| ()).await;
+    let (good, bad) = (json!({"code": link(&world).await.code}), json!({"code": "0"}));
+    let flood = || futures_util::future::join_all((0..120).map(|_attempt| sign_in(&world, &bad)));
+    let limited = async { while flood().await.iter().all(|reply| reply.status == 401) {} };
+    world.host.timeout(Duration::from_secs(60), limited).await.unwrap();
+    let (replies, reply) = futures_util::future::join(flood(), sign_in(&world, &good)).await;
+    assert!(replies.iter().any(|reply| reply.status == 429));
+    assert_eq!(reply.status, 200);
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn behind_a_trusted_proxy_a_keys_allow_list_applies_to_the_client() {
+    let world = start(&|console| console.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()]).await;
+    apply(&world, FILE).await;
+    apply(
+        &world,
+        &format!("keys: [{{name: k, tenant: acme, app: chat, secret: {KEY}, allowed_ips: [192.0.2.0/24]}}]"),
+    )
+    .await;
+    for (forwarded, status) in [("192.0.2.1", 200), ("192.0.2.1, 198.51.100.7", 401), ("nobody", 400)] {
+        let headers = [("x-forwarded-for", forwarded)];
+        let reply = send(&world, &format!("POST {SESSION}"), &headers, &json!({"key": KEY})).await;
+        assert_eq!(reply.status, status, "{forwarded}");
+    }
     world.stop().await;
 }
 

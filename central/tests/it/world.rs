@@ -140,12 +140,12 @@ impl TestMesh {
         Self::run(host, dir, authority).await
     }
 
-    pub(crate) async fn restart_with_console(self) -> Self {
+    pub(crate) async fn restart_with_console(self, key_sign_in: bool) -> Self {
         let Self { host, dir, authority, stopper, running, .. } = self;
         stopper.stop();
         running.await.unwrap().unwrap();
-        Self::run_with(host, dir, authority, &|config| config.console = Some(ConsoleConfig::local(LOOPBACK)))
-            .await
+        let console = ConsoleConfig { key_sign_in, ..ConsoleConfig::local(LOOPBACK) };
+        Self::run_with(host, dir, authority, &|config| config.console = Some(console.clone())).await
     }
 
     pub(crate) async fn restart_with_acme(self, acme: AcmeConfig) -> Self {

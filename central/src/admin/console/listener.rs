@@ -11,13 +11,14 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use futures_util::StreamExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST};
+use http::request::Parts;
 use http::{HeaderValue, Method};
 use hyper::server::conn::http2;
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use runtime::{ByteStream, Elapsed, Host, StopToken};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -35,6 +36,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_STREAMS: u32 = 128;
 /// Maximum size of a request's headers over HTTP/2, in bytes.
 const MAX_HEADER_BYTES: u32 = 64 * 1024;
+/// Maximum size of the targets and headers of one connection's requests that wait for a response, in bytes. It holds the
+/// largest request of HTTP/1.1, and keeps a connection of HTTP/2 from taking more.
+const MAX_WAITING_HEADER_BYTES: usize = 512 * 1024;
 /// The interval of the pings that find a dead HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -114,9 +118,9 @@ impl ConsoleServer {
         peer: SocketAddr,
         slot: Arc<ConnectionSlot>,
     ) {
-        let server = Arc::clone(&self);
+        let (server, header_bytes) = (Arc::clone(&self), Arc::new(Semaphore::new(MAX_WAITING_HEADER_BYTES)));
         let router: Router = Router::new().fallback(move |request: Request| async move {
-            let mut response = server.respond(request, peer, slot).await.into_response();
+            let mut response = server.respond(request, peer, slot, &header_bytes).await.into_response();
             for (name, value) in SECURITY_HEADERS {
                 response.headers_mut().insert(name, HeaderValue::from_static(value));
             }
@@ -165,8 +169,10 @@ impl ConsoleServer {
         request: Request,
         peer: SocketAddr,
         slot: Arc<ConnectionSlot>,
+        header_bytes: &Semaphore,
     ) -> Result<Response, AdminError> {
         let (mut head, body) = request.into_parts();
+        let _reserved = reserve_headers(header_bytes, &head)?;
         let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
         let url = self.site.url_for(host).ok_or_else(|| {
             AdminError::forbidden(
@@ -188,6 +194,10 @@ impl ConsoleServer {
         }
         let session =
             self.site.cookie(&head.headers, SESSION_COOKIE).map(|secret| mesh::join::hash(secret.as_bytes()));
+        let client = self.site.client_address(peer.ip(), &head.headers).ok_or_else(|| {
+            AdminError::bad_request("the proxy's `X-Forwarded-For` does not end with the client's IP address")
+        })?;
+        let peer = SocketAddr::new(client, peer.port());
         head.extensions.insert(Browser { site: Arc::clone(&self.site), url, peer, slot, session });
         let Ok(response) = self.api.call(Request::from_parts(head, body)).await;
         Ok(if is_get && is_event_stream(&response) { self.end_at_stop(response) } else { response })
@@ -201,9 +211,37 @@ impl ConsoleServer {
     }
 }
 
+fn reserve_headers<'a>(available: &'a Semaphore, head: &Parts) -> Result<SemaphorePermit<'a>, AdminError> {
+    let fields: usize = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let bytes = fields + head.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    available.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).map_err(|_full| {
+        let kib = MAX_WAITING_HEADER_BYTES / 1024;
+        let message =
+            format!("the open requests of a connection may have {kib} KiB of headers; retry in a moment");
+        AdminError::rate_limited(message).with_retry_after(1)
+    })
+}
+
 pub(super) fn is_event_stream(response: &Response) -> bool {
     response
         .headers()
         .get(CONTENT_TYPE)
         .is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_waiting_requests_of_a_connection_share_a_limit_on_headers() {
+        let available = Semaphore::new(MAX_WAITING_HEADER_BYTES);
+        let request = http::Request::get("/").header("x", "a".repeat(60 * 1024)).body(()).unwrap();
+        let head = request.into_parts().0;
+        let mut waiting: Vec<_> =
+            (0..MAX_STREAMS).filter_map(|_stream| reserve_headers(&available, &head).ok()).collect();
+        assert_eq!(waiting.len(), 8);
+        drop(waiting.pop());
+        assert!(reserve_headers(&available, &head).is_ok());
+    }
 }

@@ -7,6 +7,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use base::KeyHash;
+use central_core::ReplicatedState;
 use central_core::access::{ConsoleCredential, Principal};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
@@ -14,7 +15,6 @@ use http::header::ORIGIN;
 
 use super::listener::is_event_stream;
 use super::{Browser, OIDC_CALLBACK_PATH, OIDC_START_PATH, SESSION_PATH, SIGN_IN_PATH};
-use crate::admin::connections::Holder;
 use crate::admin::error::AdminError;
 use crate::admin::{AdminState, SharedState, actor, bearer};
 
@@ -41,11 +41,10 @@ pub(super) async fn authenticate(
     if is_public {
         return Ok(next.run(request).await);
     }
+    check_fetch_site(request.headers())?;
     let (hash, is_read) = (browser.session.ok_or_else(signed_out)?, actor::is_read(&request));
     let principal = admin.find_session(&hash, is_read).await?.ok_or_else(signed_out)?.principal;
-    // Holders of API keys are many, so their connections must not replace those of operators.
-    if !matches!(principal, Principal::Key(_)) && !browser.slot.promote(Holder::Bearer(principal.to_string()))
-    {
+    if !browser.slot.promote_caller(&principal, &admin.consensus.read(ReplicatedState::shared_catalog)) {
         return Err(AdminError::unavailable("the caller has too many connections to this node"));
     }
     let response = actor::run_as(&admin, principal, browser.peer, request, next).await.into_response();
@@ -68,6 +67,15 @@ fn check_origin(browser: &Browser, headers: &HeaderMap) -> Result<(), AdminError
     )))
 }
 
+/// Browsers send the cookie with a link on another site, and with any request of a page at another port or subdomain.
+/// Such a page cannot read the response, but could start a backup or an export in the user's name.
+fn check_fetch_site(headers: &HeaderMap) -> Result<(), AdminError> {
+    if headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site") {
+        return Err(AdminError::forbidden("a session serves only requests of the console's own pages"));
+    }
+    Ok(())
+}
+
 fn end_with_session(response: Response, admin: Arc<AdminState>, hash: KeyHash) -> Response {
     response.map(|body| {
         let events = body.into_data_stream();
@@ -85,8 +93,11 @@ impl AdminState {
     /// The session with this hash according to this node's state.
     pub(super) fn known_session(&self, hash: &KeyHash) -> Option<ConsoleCredential> {
         let now = self.consensus.wall();
-        self.consensus
-            .read(|state| state.console_credential(hash, now).filter(|found| !found.is_link).cloned())
+        // Sessions are replicated, so a key's may have begun at a node that accepts keys, or while this one did.
+        let accepts_keys = self.console.site.as_ref().is_some_and(|site| site.key_sign_in);
+        let found = self.consensus.read(|state| state.console_credential(hash, now).cloned());
+        found
+            .filter(|found| !found.is_link && (accepts_keys || !matches!(found.principal, Principal::Key(_))))
     }
 
     /// As [`Self::known_session`], after this node has caught up. A known session's read does not wait for that, so that
