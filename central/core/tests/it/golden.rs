@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
+mod level_2;
+
 use std::collections::BTreeMap;
 
 use base::{Amount, Epoch, Era, Incarnation, NodeId, Role, WallMs, WindowId};

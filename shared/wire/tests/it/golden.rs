@@ -1,4 +1,4 @@
-//! Golden bytes of level 1. A released encoding never changes: when one of these tests fails, add a new type or variant
+//! Golden bytes of messages. A released encoding never changes: when one of these tests fails, add a new type or variant
 //! beside the old one instead of editing it. Each encoding also seeds a fuzz test of its decoder.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
@@ -202,6 +202,28 @@ fn openings() {
         "vitals",
         &(StreamPurpose::Health, wire::health::HealthReport { ready: true, load_per_mille: 750 }),
     );
+}
+
+#[test]
+fn openings_of_level_2() {
+    let purposes: [fn(base::Only<2, ()>) -> StreamPurpose; 15] = [
+        StreamPurpose::Credentials,
+        StreamPurpose::Detour,
+        StreamPurpose::Ping,
+        StreamPurpose::KeyPauses,
+        StreamPurpose::Responses,
+        StreamPurpose::Identity,
+        StreamPurpose::Acme,
+        StreamPurpose::Registration,
+        StreamPurpose::Verification,
+        StreamPurpose::Feedback,
+        StreamPurpose::RouteQuery,
+        StreamPurpose::Spend,
+        StreamPurpose::Playground,
+        StreamPurpose::Requests,
+        StreamPurpose::Capture,
+    ];
+    golden("openings-2", &Vec::from(purposes.map(|purpose| purpose(base::Only(())))));
 }
 
 #[test]
