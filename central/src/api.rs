@@ -172,6 +172,9 @@ pub struct ErrorResponse {
     /// Errors in configuration files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<SettingError>,
+    /// With `unavailable`: central works, but the answer needs these nodes, which did not respond.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unresponsive: Vec<Name>,
 }
 
 /// Response to `GET /v1/catalog`.

@@ -350,7 +350,7 @@ async fn tracer(
         version: env!("CARGO_PKG_VERSION"),
     };
     let transport = egress::collector_transport(host, collector).await?;
-    Ok(Tracer::otlp(host, transport, &node, metrics.traces(), stop))
+    Ok(Tracer::otlp(host, transport, collector.traces_url(), &node, metrics.traces(), stop))
 }
 
 async fn egress_options(
@@ -367,7 +367,9 @@ async fn tls_with_cas(host: &Host, authorities: Option<&Path>) -> Result<Upstrea
     let extra = match authorities {
         Some(path) => {
             let failed = |error| CentralNodeError::Tls(format!("{}: {error}", path.display()));
-            runtime::read_text(host, path).await.map_err(failed)?
+            let pem = runtime::read_text(host, path).await.map_err(failed)?;
+            UpstreamTls::warn_without_certificate(path, &pem);
+            pem
         }
         None => bytes::Bytes::new(),
     };

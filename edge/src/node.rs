@@ -414,7 +414,11 @@ async fn egress_options(
 ) -> Result<EgressOptions, NodeError> {
     let refused = |error: &dyn std::fmt::Display| NodeError::UpstreamCa(error.to_string());
     let pem = match &config.upstream_ca_file {
-        Some(file) => runtime::read_text(host, file).await.map_err(|error| refused(&error))?,
+        Some(file) => {
+            let pem = runtime::read_text(host, file).await.map_err(|error| refused(&error))?;
+            egress::UpstreamTls::warn_without_certificate(file, &pem);
+            pem
+        }
         None => bytes::Bytes::new(),
     };
     let tls = egress::UpstreamTls::new(host, &pem).map_err(|error| refused(&error))?;

@@ -78,7 +78,7 @@ impl ObjectKind {
         Ok(match self {
             Self::Tenant => ObjectId::Tenant(name.parse()?),
             Self::App => {
-                let (tenant, app) = name.split_once('/').ok_or(IdError::Word { expected: "TENANT/APP" })?;
+                let (tenant, app) = name.split_once('/').ok_or(IdError::Form { expected: "TENANT/APP" })?;
                 ObjectId::App(tenant.parse()?, app.parse()?)
             }
             Self::Key => ObjectId::Key(name.parse()?),

@@ -238,13 +238,12 @@ impl NodeReplies {
             absent,
         } = self;
         let Some(capture) = captures.remove(id) else {
-            let names: Vec<_> = unresponsive.iter().map(Name::as_str).collect();
-            return Err(match names.is_empty() {
+            return Err(match unresponsive.is_empty() {
                 true => AdminError::not_found("no node has that capture; `portolan capture list` lists them"),
-                false => AdminError::unavailable(format!(
-                    "the capture was not found, but these nodes did not respond: {}",
-                    names.join(", ")
-                )),
+                false => AdminError::unresponsive(
+                    "the capture was not found, but these nodes did not respond",
+                    &unresponsive,
+                ),
             });
         };
         summaries.sort_by_key(|summary| summary.at);

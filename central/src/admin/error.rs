@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
+use base::Name;
 use central_core::CommandRejection;
 use central_core::catalog::limits::CatalogSizeError;
 use central_core::ledger::DecisionError;
@@ -29,7 +30,12 @@ pub(super) struct AdminError {
 
 impl AdminError {
     fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
-        let body = ErrorResponse { code: code.to_owned(), message: message.into(), faults: Vec::new() };
+        let body = ErrorResponse {
+            code: code.to_owned(),
+            message: message.into(),
+            faults: Vec::new(),
+            unresponsive: Vec::new(),
+        };
         Self { status, body, retry_after_s: None }
     }
 
@@ -107,6 +113,14 @@ impl AdminError {
     /// A retry, later or at another node, may succeed.
     pub(super) fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
+    }
+
+    /// The answer needs `nodes`, which did not respond. Their names follow `message`.
+    pub(super) fn unresponsive(message: &str, nodes: &[Name]) -> Self {
+        let names: Vec<_> = nodes.iter().map(Name::as_str).collect();
+        let mut error = Self::unavailable(format!("{message}: {}", names.join(", ")));
+        error.body.unresponsive = nodes.to_vec();
+        error
     }
 
     /// The request may have taken effect, or still may.

@@ -39,11 +39,10 @@ pub(super) async fn refusal(
              and an admitted call has a receipt instead"
         ))),
         None => {
-            let unresponsive: Vec<String> = unresponsive.iter().map(ToString::to_string).collect();
-            Err(AdminError::unavailable(format!(
-                "{responded} edges do not remember that they refused {request}, and these did not respond: {}",
-                unresponsive.join(", ")
-            )))
+            let message = format!(
+                "{responded} edges do not remember that they refused {request}, and these did not respond"
+            );
+            Err(AdminError::unresponsive(&message, &unresponsive))
         }
     }
 }

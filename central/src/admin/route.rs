@@ -70,11 +70,8 @@ pub(super) async fn explain(
             Err(runtime::Elapsed) => {}
         }
     }
-    let names: Vec<_> = edges.iter().map(|edge| edge.name.as_str()).collect();
-    Err(AdminError::unavailable(format!(
-        "no edge responded of {}; `portolan status` shows those that are up",
-        names.join(", ")
-    )))
+    let names: Vec<_> = edges.iter().map(|edge| edge.name.clone()).collect();
+    Err(AdminError::unresponsive("none of these edges responded", &names))
 }
 
 impl AdminState {

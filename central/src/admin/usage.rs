@@ -251,10 +251,10 @@ pub(super) fn user(name: &str) -> Result<UserHash, String> {
 
 /// Parses an RFC 3339 timestamp, a day (its start in UTC), or an age such as `30m`, `24h` or `7d`.
 pub(super) fn parse_time(text: &str, now: WallMs) -> Result<WallMs, String> {
-    const EXPECTED: &str =
-        "must be a day such as 2026-01-31, a timestamp such as 2026-01-31T12:00:00Z, or an age: 30m, 24h, 7d";
+    const EXPECTED: &str = "must be a day such as 2026-01-31, a timestamp such as 2026-01-31T12:00:00Z, or an age: 90s, 30m, 24h, 7d";
     let unit = text.chars().last().unwrap_or_default();
     let ms = match unit {
+        's' => 1_000,
         'm' => 60_000,
         'h' => HOUR_MS,
         'd' => DAY_MS,
@@ -326,6 +326,7 @@ mod tests {
         let read = |text| parse_time(text, now).map(WallMs::as_millis);
         assert_eq!(read("24h"), Ok(1_700_000_000_000 - DAY_MS));
         assert_eq!(read("7d"), Ok(1_700_000_000_000 - 7 * DAY_MS));
+        assert_eq!(read("30s"), Ok(1_700_000_000_000 - 30_000));
         assert_eq!(read("90m"), Ok(1_700_000_000_000 - 5_400_000));
         assert_eq!(read("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
         assert_eq!(read("2023-11-15T00:13:20.5+02:00"), Ok(1_700_000_000_500));
@@ -377,7 +378,7 @@ mod tests {
         let now = WallMs::from_millis(1_700_000_000_000);
         fuzzing::check_text(&["7d", "90m", "2023-11-15T00:13:20.5+02:00", "2023-11-14"], |text| {
             let time = parse_time(text, now);
-            assert!(!text.ends_with(['m', 'h', 'd']) || time.ok().is_none_or(|time| time <= now));
+            assert!(!text.ends_with(['s', 'm', 'h', 'd']) || time.ok().is_none_or(|time| time <= now));
         });
     }
 }

@@ -35,6 +35,9 @@ struct LocalProgress {
 impl Webhooks {
     /// Never returns.
     pub(super) async fn deliver(self: Arc<Self>, endpoint: WebhookConfig) {
+        for problem in endpoint.file_problems(&self.mesh.host).await {
+            tracing::warn!("{problem}");
+        }
         let (mut local, mut was_leader) = (LocalProgress::default(), false);
         loop {
             let is_leader = self.mesh.consensus.is_leader();

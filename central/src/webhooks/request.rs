@@ -10,6 +10,7 @@ use egress::FetchError;
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{Request, StatusCode};
 use ring::hmac;
+use runtime::Host;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -40,7 +41,8 @@ pub(super) enum SendError {
 impl Webhooks {
     /// Makes one attempt. Only a status of 2xx is a success; redirects are not followed.
     pub(super) async fn send(&self, endpoint: &WebhookConfig, event: &QueuedEvent) -> Result<(), SendError> {
-        let (host, url) = (&self.mesh.host, self.url(endpoint).await?);
+        let host = &self.mesh.host;
+        let url = endpoint.read_url(host).await?;
         let mesh = self.mesh.links.endpoint().identity().mesh.to_string();
         let (id, body) = (event.id(), body(endpoint.format, &mesh, event).to_string());
         let timestamp = host.wall().as_millis() / 1_000;
@@ -50,8 +52,8 @@ impl Webhooks {
             .header("webhook-id", &id)
             .header("webhook-timestamp", timestamp);
         if let Some(file) = &endpoint.secret_file {
-            let signed = signatures(&self.read(file).await?, &format!("{id}.{timestamp}.{body}"));
-            request = request.header("webhook-signature", signed.map_err(|why| file_error(file, why))?);
+            let signed = sign_with_file(host, file, &format!("{id}.{timestamp}.{body}")).await?;
+            request = request.header("webhook-signature", signed);
         }
         let request =
             request.body(Bytes::from(body)).map_err(|error| SendError::Configuration(error.to_string()))?;
@@ -71,20 +73,36 @@ impl Webhooks {
         let retry_after = retry_after.and_then(|value| upstream::retry_after(value, host.wall()));
         Err(SendError::Refused { status: response.status(), retry_after })
     }
+}
 
-    async fn url(&self, endpoint: &WebhookConfig) -> Result<WebhookUrl, SendError> {
-        match (&endpoint.url, &endpoint.url_file) {
+impl WebhookConfig {
+    /// The problems of `url_file` and `secret_file` that would fail a delivery now. None quotes a file's content.
+    pub async fn file_problems(&self, host: &Host) -> Vec<String> {
+        let url = self.read_url(host).await.err();
+        let secret = match &self.secret_file {
+            Some(file) => sign_with_file(host, file, "").await.err(),
+            None => None,
+        };
+        let errors = url.into_iter().chain(secret);
+        errors.map(|error| format!("webhook {} cannot be delivered: {error}", self.name)).collect()
+    }
+
+    async fn read_url(&self, host: &Host) -> Result<WebhookUrl, SendError> {
+        match (&self.url, &self.url_file) {
             (Some(url), _) => Ok(url.clone()),
-            (None, Some(file)) => self.read(file).await?.trim().parse().map_err(|why| file_error(file, why)),
+            (None, Some(file)) => read(host, file).await?.trim().parse().map_err(|why| file_error(file, why)),
             (None, None) => Err(SendError::Configuration("the webhook has no URL".to_owned())),
         }
     }
+}
 
-    async fn read(&self, file: &Path) -> Result<String, SendError> {
-        let read =
-            runtime::read_text(&self.mesh.host, file).await.map_err(|error| file_error(file, error))?;
-        Ok(String::from_utf8_lossy(&read).into_owned())
-    }
+async fn sign_with_file(host: &Host, file: &Path, content: &str) -> Result<String, SendError> {
+    signatures(&read(host, file).await?, content).map_err(|why| file_error(file, why))
+}
+
+async fn read(host: &Host, file: &Path) -> Result<String, SendError> {
+    let bytes = runtime::read_text(host, file).await.map_err(|error| file_error(file, error))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn file_error(file: &Path, why: impl std::fmt::Display) -> SendError {
@@ -141,6 +159,28 @@ mod tests {
         for wrong in ["", "whsec_AAAA", &SECRET[6..], "whsec_!", &[SECRET; 5].join("\n")] {
             assert!(signatures(wrong, CONTENT).is_err(), "{wrong}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_missing_or_malformed_file_is_found_without_a_delivery() {
+        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let file = dir.path().join("key");
+        let webhook = WebhookConfig {
+            name: "billing".parse().unwrap(),
+            url: "https://h.example".parse().ok(),
+            url_file: None,
+            secret_file: Some(file.clone()),
+            format: WebhookFormat::Json,
+            events: Vec::new(),
+        };
+        assert_eq!(webhook.file_problems(&host).await.len(), 1);
+        runtime::write_atomic(&**host.disk(), &file, Bytes::from_static(b"open sesame")).await.unwrap();
+        let problems = webhook.file_problems(&host).await.concat();
+        assert!(problems.contains("whsec_") && !problems.contains("sesame"), "{problems}");
+        runtime::write_atomic(&**host.disk(), &file, Bytes::from_static(SECRET.as_bytes())).await.unwrap();
+        assert!(webhook.file_problems(&host).await.is_empty());
+        let no_url = WebhookConfig { url: None, url_file: Some(file), ..webhook };
+        assert!(no_url.file_problems(&host).await.concat().contains("is not a URL"));
     }
 
     #[test]

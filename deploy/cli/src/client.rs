@@ -45,6 +45,8 @@ pub(crate) struct AdminClient {
     /// `None` if the client has a certificate.
     bearer: Option<Bearer>,
     response_timeout: Duration,
+    /// Whether the next node is asked after one that got no response from an edge.
+    asks_every_node: bool,
 }
 
 /// A way to verify a central node.
@@ -114,12 +116,18 @@ impl AdminClient {
             trust,
             bearer,
             response_timeout: RESPONSE_TIMEOUT,
+            asks_every_node: false,
         }
     }
 
     /// The same client, for a request that takes longer than a commit.
     pub(crate) fn with_timeout(self, response_timeout: Duration) -> Self {
         Self { response_timeout, ..self }
+    }
+
+    /// The same client, for a request that another node may answer if the first cannot reach an edge.
+    pub(crate) fn asking_every_node(self) -> Self {
+        Self { asks_every_node: true, ..self }
     }
 
     /// The first admin address, by which a question names the mesh.
@@ -160,6 +168,7 @@ impl AdminClient {
         body: Bytes,
     ) -> Result<T, CliError> {
         let (mut tried, mut certificates) = (Vec::new(), 0);
+        let mut unresponsive = None;
         let mut token = self.token(None).await?;
         for node in &self.nodes {
             let mut outcome = self.exchange(node, &method, path, body.clone(), token.as_deref()).await;
@@ -173,6 +182,10 @@ impl AdminClient {
                     return serde_json::from_slice(&response).map_err(malformed);
                 }
                 Ok((status, response)) if status == StatusCode::SERVICE_UNAVAILABLE => {
+                    unresponsive = unresponsive.or_else(|| unresponsive_error(&response));
+                    if unresponsive.is_some() && !self.asks_every_node {
+                        break;
+                    }
                     tried.push(format!("{node}: {}", error_message(status, &response)));
                 }
                 Ok((status, response)) => return Err(response_error(status, &response)),
@@ -182,7 +195,7 @@ impl AdminClient {
                 }
             }
         }
-        Err(no_node_error(&tried, certificates, self.bearer.is_some()))
+        Err(unresponsive.unwrap_or_else(|| no_node_error(&tried, certificates, self.bearer.is_some())))
     }
 
     async fn exchange(
@@ -271,16 +284,24 @@ fn no_node_error(tried: &[String], certificates: usize, is_bearer: bool) -> CliE
         .hint("check that central is running, and list its nodes with --admin HOST:PORT,…")
 }
 
+/// The error for a 503 whose cause is other nodes that did not respond to central.
+fn unresponsive_error(response: &[u8]) -> Option<CliError> {
+    let problem: ErrorResponse = serde_json::from_slice(response).ok()?;
+    (!problem.unresponsive.is_empty()).then(|| {
+        CliError::new(ExitReason::Unreachable, settings::escape_controls(&problem.message))
+            .hint("see `portolan status`, and try again")
+    })
+}
+
 fn timed_out(_elapsed: runtime::Elapsed) -> NodeRequestError {
     NodeRequestError::new("timed out")
 }
 
 fn response_error(status: StatusCode, response: &[u8]) -> CliError {
-    let exit = match status {
-        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => ExitReason::Invalid,
-        _other => ExitReason::Refused,
-    };
-    let error = CliError::new(exit, error_message(status, response));
+    if matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY) {
+        return CliError::invalid_request(error_message(status, response));
+    }
+    let error = CliError::new(ExitReason::Refused, error_message(status, response));
     if status == StatusCode::UNAUTHORIZED {
         return error.hint("check PORTOLAN_TOKEN, or sign in again with `portolan login`");
     }
@@ -295,5 +316,20 @@ fn error_message(status: StatusCode, response: &[u8]) -> String {
             format!("{}{}", settings::escape_controls(&problem.message), faults.collect::<String>())
         }
         Err(_something_else) => format!("HTTP {status}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edge_that_does_not_respond_is_not_reported_as_an_outage_of_central() {
+        let silent =
+            br#"{"code": "unavailable", "message": "no response: edge-us", "unresponsive": ["edge-us"]}"#;
+        let error = unresponsive_error(silent).unwrap();
+        assert!(error.has_reason(ExitReason::Unreachable));
+        assert_eq!(error.message(), "no response: edge-us");
+        assert!(unresponsive_error(br#"{"code": "unavailable", "message": "no leader"}"#).is_none());
     }
 }

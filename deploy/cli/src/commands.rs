@@ -144,7 +144,9 @@ pub(crate) fn bills(command: &BillsCommand) -> CliResult {
 }
 
 pub(crate) fn explain_refusal(request: RequestId, report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move { refusal::explain(&admin, request, report.json).await })
+    with_admin(&report.reach, |admin| async move {
+        refusal::explain(&admin.asking_every_node(), request, report.json).await
+    })
 }
 
 pub(crate) fn level(to: u16, report: &ReportArgs) -> CliResult {

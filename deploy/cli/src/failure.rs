@@ -30,16 +30,31 @@ pub(crate) struct CliError {
     hint: Option<String>,
     /// Whether the error has already been printed.
     reported: bool,
+    /// Whether the message is the admin API's, which names its fields and not the command's flags.
+    names_api_fields: bool,
 }
 
 impl CliError {
     pub(crate) fn new(exit: ExitReason, message: impl Display) -> Self {
-        Self { exit, message: message.to_string(), hint: None, reported: false }
+        Self { exit, message: message.to_string(), hint: None, reported: false, names_api_fields: false }
     }
 
     /// A local error (exit code 1).
     pub(crate) fn local(message: impl Display) -> Self {
         Self::new(ExitReason::Failed, message)
+    }
+
+    /// The admin API refused a value of the request.
+    pub(crate) fn invalid_request(message: impl Display) -> Self {
+        Self { names_api_fields: true, ..Self::new(ExitReason::Invalid, message) }
+    }
+
+    /// Replaces the message of an [`Self::invalid_request`], unless `reword` returns `None`.
+    pub(crate) fn reword_api_message(self, reword: impl FnOnce(&str) -> Option<String>) -> Self {
+        match self.names_api_fields.then(|| reword(&self.message)).flatten() {
+            Some(message) => Self { message, ..self },
+            None => self,
+        }
     }
 
     /// Adds a hint on how to fix the error.

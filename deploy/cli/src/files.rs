@@ -31,10 +31,25 @@ pub(crate) enum ReadAccess {
 
 /// Replaces a file atomically.
 pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), CliError> {
-    let failed = |error: io::Error| {
-        let hint = "check that the directory exists, is writable and has free space";
-        CliError::local(format!("cannot write {}: {error}", path.display())).hint(hint)
-    };
+    let failed = |error: io::Error| unwritable(path, &error);
+    let mut file = create_temp(path, access).map_err(failed)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
+    fs::rename(temp_path(path), path).map_err(failed)
+}
+
+/// Checks that [`write()`] can create its file, and leaves `path` as it is.
+pub(crate) fn check_writable(path: &Path) -> Result<(), CliError> {
+    let created = create_temp(path, ReadAccess::Owner).and_then(|_file| fs::remove_file(temp_path(path)));
+    created.map_err(|error| unwritable(path, &error))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> CliError {
+    let hint = "check that the directory exists, is writable and has free space";
+    CliError::local(format!("cannot write {}: {error}", path.display())).hint(hint)
+}
+
+/// Creates the temporary file that will replace `path`.
+fn create_temp(path: &Path, access: ReadAccess) -> io::Result<fs::File> {
     let beside = temp_path(path);
     // Remove a temporary file left by an interrupted run.
     drop(fs::remove_file(&beside));
@@ -42,10 +57,7 @@ pub(crate) fn write(path: &Path, text: &str, access: ReadAccess) -> Result<(), C
         ReadAccess::All => 0o644,
         ReadAccess::Owner => 0o600,
     };
-    let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside).map_err(failed)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
-    fs::rename(&beside, path).map_err(failed)
+    OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)
 }
 
 /// Replaces a user's file atomically. It may hold secrets, so it keeps its owner and mode; a symbolic link stays one.
@@ -107,6 +119,15 @@ pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, CliError> {
 /// Reads a text file in any encoding of [`runtime::decode_text`].
 pub(crate) fn read(path: &Path) -> Result<String, CliError> {
     read_limited(path, MAX_TEXT_BYTES)
+}
+
+/// Like [`read`], for a PEM file of further CAs. Warns if it has none.
+pub(crate) fn read_authorities(path: &Path) -> Result<String, CliError> {
+    let pem = read(path)?;
+    if let Some(problem) = egress::UpstreamTls::missing_certificate(path, pem.as_bytes()) {
+        out::stderr_line(format_args!("warning: {problem}"));
+    }
+    Ok(pem)
 }
 
 /// Like [`read`], for a file of at most `max_bytes`.
@@ -213,6 +234,15 @@ mod tests {
         assert_eq!(read_from(&"f", &b"\xFF\xFEa\0\n\0"[..], 6).unwrap(), "a\n");
         let damaged = read_from(&"f", &b"\xFF\xFEa\0\n\0b"[..], 7).unwrap_err();
         assert!(damaged.has_reason(ExitReason::Invalid) && damaged.message().starts_with("f:2:1: "));
+    }
+
+    #[test]
+    fn the_check_for_writing_finds_a_missing_directory_and_leaves_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        check_writable(&dir.path().join("cursor")).unwrap();
+        assert!(list(dir.path()).unwrap().is_empty());
+        let error = check_writable(&dir.path().join("absent/cursor")).unwrap_err();
+        assert!(error.message().contains("absent/cursor: "), "{error}");
     }
 
     #[test]

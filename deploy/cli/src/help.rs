@@ -101,12 +101,64 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 /// Parses the process's arguments. The error is either help to print or a usage error.
 pub(crate) fn parse(arguments: &[OsString]) -> Result<CliArgs, clap::Error> {
     let mut command = grouped(tree()).color(color_choice(arguments));
-    let matches = command.try_get_matches_from_mut(arguments).map_err(|error| {
+    let arguments = protect_negated_terms(arguments);
+    let matches = command.try_get_matches_from_mut(&arguments).map_err(|error| {
         // The parser quotes arguments as they are, so take the error for their escaped form.
         let escaped = arguments.iter().map(|one| escape_controls(&one.to_string_lossy()).into_owned());
         command.try_get_matches_from_mut(escaped).err().unwrap_or(error)
     })?;
     CliArgs::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
+/// Puts a space before each negated term of `requests search`, such as `-tenant:acme`, so that the parser does not
+/// take it for flags. A query ignores the space.
+fn protect_negated_terms(arguments: &[OsString]) -> Vec<OsString> {
+    let is_search = arguments.iter().skip_while(|word| *word != "requests").any(|word| word == "search");
+    let is_negated_term = |word: &&str| {
+        let term = word.strip_prefix('-').filter(|rest| !rest.starts_with('-'));
+        is_search && term.is_some_and(|term| term.contains(':') || term.starts_with("req_"))
+    };
+    let protect = |word: &OsString| match word.to_str().filter(is_negated_term) {
+        Some(term) => OsString::from(format!(" {term}")),
+        None => word.clone(),
+    };
+    arguments.iter().map(protect).collect()
+}
+
+/// Rewrites a message of the admin API that starts with `FIELD:` or `FIELD=`, so that it names the flags of the command
+/// in `arguments`. `None` if that command has no argument for the field.
+pub(crate) fn name_flags(arguments: &[OsString], message: &str) -> Option<String> {
+    let mut root = CliArgs::command();
+    let all_matches = root.try_get_matches_from_mut(protect_negated_terms(arguments)).ok()?;
+    let (mut command, mut matches) = (&root, &all_matches);
+    while let Some((name, inner)) = matches.subcommand() {
+        (command, matches) = (command.find_subcommand(name)?, inner);
+    }
+    let (field, rest) = message.split_at(message.find([':', '='])?);
+    let mut text = flag_of(command, field)?;
+    // Every second part is between backticks, and may be another field.
+    for (at, part) in rest.split('`').enumerate() {
+        let flag = if at.is_multiple_of(2) { None } else { flag_of(command, part) };
+        text.push_str(if at == 0 { "" } else { "`" });
+        text.push_str(flag.as_deref().unwrap_or(part));
+    }
+    Some(text)
+}
+
+/// The flag, or the name of the positional argument, that sets a field of the admin API.
+fn flag_of(command: &Command, field: &str) -> Option<String> {
+    let alias = match field {
+        "q" => return Some("query".to_owned()),
+        "from" => "since",
+        "to" => "until",
+        other => other.strip_suffix("_s").unwrap_or(other),
+    };
+    let find = |id: &str| command.get_arguments().find(|one| one.get_id().as_str() == id);
+    let argument = find(field).or_else(|| find(alias))?;
+    match argument.get_long() {
+        Some(long) => Some(format!("--{long}")),
+        None => argument.get_value_names()?.first().map(|name| name.as_str().to_owned()),
+    }
 }
 
 /// Finds `--color` ahead of parsing, because it also applies to help and to usage errors.

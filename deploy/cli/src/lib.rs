@@ -42,12 +42,13 @@ use failure::CliResult;
 /// Runs the executable with this process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments =
-        help::parse(&std::env::args_os().collect::<Vec<_>>()).unwrap_or_else(|error| error.exit());
+    let words: Vec<_> = std::env::args_os().collect();
+    let arguments = help::parse(&words).unwrap_or_else(|error| error.exit());
     out::style::init(arguments.color);
     match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
+            let failure = failure.reword_api_message(|message| help::name_flags(&words, message));
             if !failure.is_reported() {
                 out::stderr_line(&failure);
             }

@@ -18,7 +18,7 @@ const MAX_RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
 pub(crate) fn run(arguments: &ProbeArgs) -> CliResult {
     let (origin, request) = parse(&arguments.url)?;
-    let authorities = arguments.ca.as_deref().map(files::read).transpose()?.unwrap_or_default();
+    let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();
     let status = node::block_on(async {
         // Reading the system's CA store would be most of the work of a cleartext probe.
         let host = if origin.is_tls() { environment::node_host() } else { Host::real() };

@@ -67,7 +67,7 @@ struct Registrar<T> {
 
 pub(crate) fn run(arguments: &RegisterArgs) -> CliResult {
     let (token, announcement) = (token(arguments)?, announcement(arguments)?);
-    let authorities = arguments.ca.as_deref().map(files::read).transpose()?.unwrap_or_default();
+    let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();
     node::block_on(async {
         let host = environment::node_host();
         let tls = UpstreamTls::new(&host, authorities.as_bytes())

@@ -25,5 +25,6 @@ pub(super) async fn start(
     };
     let transport = egress::collector_transport(host, &traces.collector).await?;
     let sampler = TraceSampler::new(traces.sample_per_mille, traces.max_per_s);
-    Ok((Tracer::otlp(host, transport, &node, metrics.traces.clone(), stop.clone()), sampler))
+    let url = traces.collector.traces_url();
+    Ok((Tracer::otlp(host, transport, url, &node, metrics.traces.clone(), stop.clone()), sampler))
 }

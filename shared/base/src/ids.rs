@@ -25,6 +25,9 @@ pub enum IdError {
     /// Not one of the expected values.
     #[error("is not one of {expected}")]
     Word { expected: &'static str },
+    /// Not of the expected form.
+    #[error("must be {expected}")]
+    Form { expected: &'static str },
 }
 
 macro_rules! name {
@@ -257,7 +260,7 @@ impl FromStr for RequestId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        const EXPECTED: IdError = IdError::Word { expected: "\"req_\" and 32 hexadecimal digits" };
+        const EXPECTED: IdError = IdError::Form { expected: "\"req_\" and 32 hexadecimal digits" };
         let digits = text.strip_prefix("req_").filter(|rest| rest.len() == 32).ok_or(EXPECTED)?;
         u128::from_str_radix(digits, 16).map(Self).map_err(|_bad_digit| EXPECTED)
     }

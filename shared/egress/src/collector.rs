@@ -51,6 +51,10 @@ pub async fn collector_transport(
         Some(file) => read(host, "traces.authorities", file).await?,
         None => Bytes::new(),
     };
+    let missing = config.authorities.as_deref().and_then(|file| UpstreamTls::missing_certificate(file, &pem));
+    if let Some(problem) = missing {
+        return Err(invalid("traces.authorities", &problem));
+    }
     let tls = UpstreamTls::new(host, &pem).map_err(|error| invalid("traces.authorities", &error))?;
     let headers = headers(host, config).await?;
     let origin = origin.with_proxy(ProxyChoice::Environment);

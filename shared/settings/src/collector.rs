@@ -11,10 +11,12 @@ use crate::{FieldReader, SettingValue, path, text};
 const RESERVED_HEADERS: [&str; 6] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "transfer-encoding"];
 
+const TRACES_PATH: &str = "/v1/traces";
+
 /// The place and the credentials of a collector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CollectorConfig {
-    /// The URL that `/v1/traces` is appended to.
+    /// The collector's root URL, which `/v1/traces` is appended to. It has no credentials and no query.
     pub endpoint: String,
     /// PEM file of CAs to trust, in addition to the public ones and the system's.
     pub authorities: Option<PathBuf>,
@@ -25,6 +27,12 @@ pub struct CollectorConfig {
 }
 
 impl CollectorConfig {
+    /// The URL that spans are posted to.
+    #[must_use]
+    pub fn traces_url(&self) -> String {
+        format!("{}{TRACES_PATH}", self.endpoint)
+    }
+
     /// Reads the collector's fields of a `[traces]` table.
     pub fn read(fields: &mut FieldReader<'_, '_>) -> Option<Self> {
         let endpoint = fields.required("endpoint", endpoint);
@@ -48,13 +56,14 @@ pub fn collector_header(name: &str, value: &str) -> Result<(HeaderName, HeaderVa
 }
 
 fn endpoint(value: &SettingValue) -> Result<String, String> {
-    let given = text(value)?;
-    let is_valid = given.parse::<Uri>().is_ok_and(|uri| {
-        let has_plain_host = uri.authority().is_some_and(|authority| !authority.as_str().contains('@'));
-        matches!(uri.scheme_str(), Some("http" | "https")) && has_plain_host && uri.query().is_none()
+    let root = text(value)?.parse::<Uri>().ok().filter(|uri| uri.query().is_none()).and_then(|uri| {
+        let scheme = uri.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+        let authority = uri.authority().filter(|authority| !authority.as_str().contains('@'))?;
+        let path = uri.path().trim_end_matches('/');
+        Some(format!("{scheme}://{authority}{}", path.strip_suffix(TRACES_PATH).unwrap_or(path)))
     });
-    if is_valid {
-        return Ok(given);
+    if let Some(root) = root {
+        return Ok(root);
     }
     Err("is not a collector URL; give the root of its OTLP/HTTP endpoint, such as http://127.0.0.1:4318 or \
          https://otlp.example.com, and put credentials in `header_files`"
@@ -97,6 +106,18 @@ mod tests {
         assert_eq!(config.headers["x-team"], "sesame");
         assert_eq!(config.header_files["authorization"], PathBuf::from("token"));
         assert!(!format!("{config:?}").contains("sesame"));
+    }
+
+    #[test]
+    fn the_endpoint_is_the_root_or_the_whole_url() {
+        for (endpoint, url) in [
+            ("http://c:4318/", "http://c:4318/v1/traces"),
+            ("http://c:4318/v1/traces", "http://c:4318/v1/traces"),
+            ("https://c/otlp/v1/traces/", "https://c/otlp/v1/traces"),
+            ("http://v1/traces", "http://v1/traces/v1/traces"),
+        ] {
+            assert_eq!(read(&format!("endpoint = '{endpoint}'")).unwrap().traces_url(), url);
+        }
     }
 
     #[test]

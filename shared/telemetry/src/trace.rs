@@ -162,17 +162,18 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// Creates a tracer that exports through `transport` until `stop`.
+    /// Creates a tracer that exports through `transport` until `stop`. `url` names the collector in the log.
     #[must_use]
     pub fn otlp(
         host: &Host,
         transport: SpanTransport,
+        url: String,
         node: &TraceResource,
         metrics: TraceMetrics,
         stop: StopToken,
     ) -> Self {
         let (tracer, spans) = Self::queue(metrics.clone());
-        let exporter = export::SpanExporter::new(host, transport, metrics);
+        let exporter = export::SpanExporter::new(host, transport, url, metrics);
         let encoder = encode::SpanEncoder::new(node, host.now(), host.wall());
         drop(host.spawn("traces", exporter.run(encoder, spans, stop)));
         tracer

@@ -193,11 +193,8 @@ fn not_found(request: RequestId, search: &EdgeSearch, has_receipts: bool) -> Adm
         return AdminError::forbidden(withheld(edge));
     }
     if !search.unresponsive.is_empty() {
-        let names: Vec<_> = search.unresponsive.iter().map(Name::as_str).collect();
-        let names = names.join(", ");
-        return AdminError::unavailable(format!(
-            "{request} was not found, but these edges did not respond: {names}"
-        ));
+        let message = format!("{request} was not found, but these edges did not respond");
+        return AdminError::unresponsive(&message, &search.unresponsive);
     }
     if !has_receipts {
         return AdminError::unavailable(format!("no edge knows {request}, and the receipts cannot be read"));

@@ -9,7 +9,7 @@ use super::ReportArgs;
 pub(crate) enum RequestsCommand {
     /// Search the recent requests of all edges, newest first
     #[command(
-        after_help = "Examples:\n  portolan requests search tenant:acme outcome:failed\n  portolan requests search --since 15m -- slower:2s -is:stream"
+        after_help = "Examples:\n  portolan requests search tenant:acme outcome:failed\n  portolan requests search --since 15m slower:2s -is:stream"
     )]
     Search(SearchArgs),
     /// Show one request: its stages, attempts and holds
@@ -24,14 +24,14 @@ pub(crate) enum RequestsCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct SearchArgs {
-    /// Terms that must all match, such as tenant:acme or status:5xx; put -- before a term that starts with -
+    /// Terms that must all match, such as tenant:acme or status:5xx; a leading - excludes the matches
     #[arg(value_name = "TERM")]
     pub(crate) terms: Vec<String>,
-    /// Earliest end of a request: an RFC 3339 time, or an age such as 15m [default: 1h]
-    #[arg(long, value_name = "TIME")]
+    /// Earliest end of a request: an RFC 3339 time, or an age such as 30s or 15m [default: 1h]
+    #[arg(long, value_name = "TIME", value_parser = time_or_age)]
     pub(crate) since: Option<String>,
     /// Latest end of a request [default: now]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = time_or_age)]
     pub(crate) until: Option<String>,
     /// Maximum number of requests
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
@@ -94,4 +94,12 @@ pub(crate) struct StartCaptureArgs {
     pub(crate) max_exchanges: Option<u32>,
     #[command(flatten)]
     pub(crate) report: ReportArgs,
+}
+
+/// Central reads a number as Unix milliseconds. One from before 2001 is an age without its unit, or is in seconds.
+fn time_or_age(text: &str) -> Result<String, &'static str> {
+    if text.parse::<u64>().is_ok_and(|number| number < 1_000_000_000_000) {
+        return Err("an age needs a unit, as in 30s, 15m, 2h or 1d; a Unix time is in milliseconds");
+    }
+    Ok(text.to_owned())
 }

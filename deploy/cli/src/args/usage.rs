@@ -44,7 +44,7 @@ pub(crate) struct Receipts {
 /// Filters and output options shared by `usage` and `receipts`.
 #[derive(Debug, Args)]
 pub(crate) struct UsageFilterArgs {
-    /// Only calls that ended since this time: a day in UTC (2026-01-31), a timestamp (2026-01-31T12:00:00Z) or an age (30m, 24h, 7d)
+    /// Only calls that ended since this time: a day in UTC (2026-01-31), a timestamp (2026-01-31T12:00:00Z) or an age (90s, 30m, 24h, 7d)
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
     /// Only calls that ended before this time

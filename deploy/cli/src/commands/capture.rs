@@ -24,11 +24,11 @@ pub(crate) fn run(command: &CaptureCommand) -> CliResult {
                 false => admin.post(&format!("{PATH}/{id}/stop"), &serde_json::json!({})).await?,
             };
             let done = if *delete { "deleted" } else { "stopped" };
-            print(&response, report, || out::line(format_args!("{done} capture {id}")))?;
             if response.unresponsive.is_empty() {
-                return Ok(());
+                return print(&response, report, || out::line(format_args!("{done} capture {id}")));
             }
-            let why = format!("the capture is not {done} at the nodes that did not respond");
+            print(&response, report, || {})?;
+            let why = format!("capture {id} is {done} only at the nodes that responded");
             Err(CliError::new(ExitReason::Unreachable, why).hint("try again; it also ends by its time limit"))
         }),
         CaptureCommand::List(report) => with_admin(&report.reach, |admin| async move {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use base::Name;
+use base::{Name, TenantName};
 use central::api::{
-    CurrencyRequest, CurrencyResponse, ReceiptExportPage, WebhookTestResponse, WebhooksResponse,
+    CurrencyRequest, CurrencyResponse, ReceiptExportPage, ReceiptsResponse, WebhookTestResponse,
+    WebhooksResponse,
 };
 
 use super::usage::QueryString;
@@ -34,6 +35,15 @@ async fn export(admin: &AdminClient, options: &ExportReceiptsArgs) -> CliResult 
     let saved =
         options.cursor_file.as_deref().filter(|file| files::exists(file)).map(files::read).transpose()?;
     let mut cursor = saved.unwrap_or_default().trim().to_owned();
+    options.cursor_file.as_deref().map(files::check_writable).transpose()?;
+    // A mistyped tenant must not move the cursor past the receipts of the one that was meant.
+    let mut saves_cursor = true;
+    if let Some(tenant) = &options.tenant
+        && let Some(warning) = unknown_tenant_warning(admin, tenant).await
+    {
+        out::stderr_line(warning);
+        saves_cursor = false;
+    }
     loop {
         let mut query = QueryString::default();
         if !cursor.is_empty() {
@@ -51,13 +61,26 @@ async fn export(admin: &AdminClient, options: &ExportReceiptsArgs) -> CliResult 
         out::checked(&lines)
             .map_err(|error| CliError::local(format!("cannot write the receipts: {error}")))?;
         cursor = page.next;
-        if let Some(file) = &options.cursor_file {
+        saves_cursor |= !page.receipts.is_empty();
+        if saves_cursor && let Some(file) = &options.cursor_file {
             files::write(file, &format!("{cursor}\n"), ReadAccess::All)?;
         }
         if !page.more {
             return Ok(());
         }
     }
+}
+
+/// Set if the tenant is neither configured nor has recorded usage. A failed check does not stop the export.
+async fn unknown_tenant_warning(admin: &AdminClient, tenant: &TenantName) -> Option<String> {
+    let mut query = QueryString::default();
+    query.put("tenant", tenant.as_str());
+    query.put("limit", "1");
+    let found: ReceiptsResponse = admin.get(&query.path("/v1/receipts")).await.ok()?;
+    let unknown = found.unknown.first()?;
+    let near =
+        unknown.suggestion.as_ref().map(|near| format!("; did you mean {near:?}?")).unwrap_or_default();
+    Some(format!("warning: tenant {:?} is not configured and has no recorded usage{near}", unknown.value))
 }
 
 fn currency(command: &CurrencyCommand) -> CliResult {

@@ -8,6 +8,7 @@ use super::status::amount;
 use super::usage::QueryString;
 use super::{explain, print_json, refusal, with_admin};
 use crate::args::requests::{RequestsCommand, SearchArgs};
+use crate::bills::as_rfc3339;
 use crate::client::AdminClient;
 use crate::failure::CliResult;
 use crate::out::{self, Table, utc};
@@ -33,7 +34,7 @@ async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
     query.put("q", &options.terms.join(" "));
     query.put("limit", &options.limit.to_string());
     for (name, time) in [("from", &options.since), ("to", &options.until)] {
-        time.iter().for_each(|time| query.put(name, time));
+        time.iter().for_each(|time| query.put(name, &as_rfc3339(time)));
     }
     let found: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
     warn_of_gaps(&found.unresponsive, &found.withheld);
@@ -100,7 +101,7 @@ fn print_request(found: &RequestResponse) {
     found.notice.iter().for_each(out::line);
     out::raw(&format!("\n{}", requests_table(std::slice::from_ref(&found.request)).text(0)));
     if let Some(timeline) = &found.timeline {
-        out::raw(&format!("\n{}", stages_table(&found.request, timeline).text(0)));
+        out::raw(&stages_text(&found.request, timeline));
         for hold in &timeline.holds {
             let [held, charged] = [hold.held, hold.charged].map(|value| amount(hold.unit, value.0.into()));
             out::line(format_args!("budget {}: held {held}, charged {charged}", hold.budget));
@@ -118,6 +119,12 @@ fn print_request(found: &RequestResponse) {
         (None, Some(message)) => out::line(format_args!("\n{message}")),
         (None, None) => {}
     }
+}
+
+/// Empty for a request that was rejected before its first stage ended.
+fn stages_text(row: &RequestRow, timeline: &RequestTimeline) -> String {
+    let table = stages_table(row, timeline);
+    if table.is_empty() { String::new() } else { format!("\n{}", table.text(0)) }
 }
 
 fn stages_table(row: &RequestRow, timeline: &RequestTimeline) -> Table {
@@ -156,4 +163,20 @@ pub(super) fn text(value: Option<impl ToString>) -> String {
 
 fn millis(us: u64) -> String {
     format!("{}.{} ms", us / 1_000, us % 1_000 / 100)
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{RequestId, WallMs};
+
+    use super::*;
+
+    #[test]
+    fn a_request_without_stages_has_no_table_of_them() {
+        let row =
+            RequestRow::new(RequestId(1), WallMs::default(), "e".parse().unwrap(), "eu".parse().unwrap());
+        assert_eq!(stages_text(&row, &RequestTimeline::default()), "");
+        let identified = RequestTimeline { identified_us: Some(100), ..RequestTimeline::default() };
+        assert!(stages_text(&row, &identified).contains("identity"));
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use central::api::{CatalogResponse, ClocksResponse, StatusResponse};
+use central::api::{CatalogResponse, ClocksResponse, StatusResponse, WebhookRow, WebhooksResponse};
 use egress::{FetchError, Origin, UpstreamTls};
 use futures_util::future::join_all;
 use runtime::Host;
@@ -46,6 +46,10 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;
+            // A node of an earlier release has no webhooks, and no route for them.
+            if let Ok(response) = admin.get::<WebhooksResponse>("/v1/webhooks").await {
+                webhooks(&response.webhooks, findings);
+            }
         }
         Ok(())
     }
@@ -67,6 +71,29 @@ fn listener_certificates(status: &StatusResponse, findings: &mut Findings) {
         let cause = row.error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let message = format!("listener certificate {} is {}{cause}", row.name, row.state);
         findings.add(severity, Area::Certificates, message, "see docs/acme.md, \"Renewal and failures\"");
+    }
+}
+
+fn webhooks(rows: &[WebhookRow], findings: &mut Findings) {
+    for WebhookRow { name, pending, lost, failure, .. } in rows {
+        match (failure, pending.unwrap_or_default()) {
+            (Some(why), count @ 1..) => findings.problem(
+                Area::Reachability,
+                format!("webhook {name} fails: {why}; pending events: {count}"),
+                format!("correct its files or its receiver, and run `portolan webhooks test {name}`"),
+            ),
+            _no_failure => {
+                findings.ok(Area::Reachability, format!("webhook {name} has no failed event pending"))
+            }
+        }
+        if *lost > 0 {
+            let message = format!("events that expired before webhook {name} received them: {lost}");
+            findings.warning(
+                Area::Reachability,
+                message,
+                "see the last events with `portolan webhooks list`",
+            );
+        }
     }
 }
 
@@ -194,5 +221,26 @@ async fn dial(host: &Host, tls: &UpstreamTls, origin: &Origin) -> Result<(), Fet
         Ok(Err(error @ (FetchError::Connect(_) | FetchError::Tls(_)))) => Err(error),
         Ok(Ok(_) | Err(_)) => Ok(()),
         Err(runtime::Elapsed) => Err(FetchError::Connect(std::io::ErrorKind::TimedOut.into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_webhook_that_fails_with_pending_events_is_a_problem() {
+        for (pending, failure, problems) in [(3, Some("refused"), 1), (3, None, 0), (0, Some("refused"), 0)] {
+            let row = WebhookRow {
+                name: "billing".parse().unwrap(),
+                events: Vec::new(),
+                pending: Some(pending),
+                lost: 0,
+                failure: failure.map(str::to_owned),
+            };
+            let mut findings = Findings::default();
+            webhooks(&[row], &mut findings);
+            assert_eq!(findings.problems(), problems);
+        }
     }
 }

@@ -80,6 +80,11 @@ async fn central(host: &Host, file: &Path, findings: &mut Findings) -> CliResult
         machine::port(host, port, is_running, findings).await;
     }
     identity(host, (&config.mesh.credentials, &config.data), Role::Central, findings).await;
+    for webhook in &config.webhooks {
+        for problem in webhook.file_problems(host).await {
+            findings.problem(Area::Configuration, problem, "correct the file; no restart is needed");
+        }
+    }
     match &config.seal_keys {
         Some(path) => seal_keys(host, path, findings).await,
         None => findings.warning(

@@ -83,6 +83,7 @@ fn every_command_has_an_example_and_every_example_parses() {
             faults.push(format!("{path} has no example"));
         }
         for words in examples {
+            let words = protect_negated_terms(&words.iter().map(OsString::from).collect::<Vec<_>>());
             faults.extend(
                 parser.try_get_matches_from_mut(&words).err().map(|error| format!("{words:?}: {error}")),
             );
@@ -138,4 +139,44 @@ fn every_command_has_a_man_page_with_its_examples() {
     }
     assert!(page("portolan").contains("PORTOLAN_MESH"));
     assert!(page("portolan-keys-revoke").ends_with("\\&portolan keys revoke ci \\-\\-yes\n.fi\n"));
+}
+
+#[test]
+fn an_error_of_the_admin_api_names_the_flag_of_its_field() {
+    for (line, message, expected) in [
+        ("capture start acme --reason r --for 2h", "duration_s: too long", Some("--for: too long")),
+        (
+            "requests search -is:retry",
+            "from: is after `to`, not `x`",
+            Some("--since: is after `--until`, not `x`"),
+        ),
+        ("requests search a", "q: term 1 is wrong", Some("query: term 1 is wrong")),
+        ("currency set EUR 0", "per_usd: must be positive", Some("PER_USD: must be positive")),
+        ("keys rotate ci", "overlap_s: too long", Some("--overlap: too long")),
+        ("usage --user-hash 1", "user_hash=1: too short", Some("--user-hash=1: too short")),
+        ("epochs", "nothing was changed: too large", None),
+    ] {
+        let words: Vec<_> = ["portolan"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        assert_eq!(name_flags(&words, message).as_deref(), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_search_takes_negated_terms_between_flags_and_no_age_without_a_unit() {
+    let search = |words: &[&str]| parse_words(&[&["portolan", "requests", "search"][..], words].concat());
+    let parsed = search(&["-tenant:acme", "--since", "30s", "is:retry", "--", "-app:web"]).unwrap();
+    let crate::args::Command::Requests { command } = parsed.command else { panic!() };
+    let crate::args::requests::RequestsCommand::Search(options) = command else { panic!() };
+    let terms: Vec<_> = options.terms.iter().map(|term| term.trim()).collect();
+    assert_eq!(terms, ["-tenant:acme", "is:retry", "-app:web"]);
+    assert_eq!(options.since.as_deref(), Some("30s"));
+    assert!(search(&["--since", "15"]).unwrap_err().to_string().contains("needs a unit"));
+    assert!(search(&["--until", "1700000000000"]).is_ok());
+    assert!(search(&["-x"]).is_err());
+}
+
+#[test]
+fn a_malformed_request_id_gets_its_form() {
+    let error = parse_words(&["portolan", "requests", "show", "123"]).unwrap_err().to_string();
+    assert!(error.contains("must be \"req_\" and 32 hexadecimal digits"), "{error}");
 }

@@ -6,8 +6,6 @@ use base::Role;
 use central::seal::SealKeys;
 use mesh::NodeCredentials;
 use runtime::Host;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde_json::json;
 
 use super::paths::{self, PathFields};
@@ -51,6 +49,9 @@ pub(crate) fn check(role: Role, file: &Path, as_json: bool) -> CliResult {
                     found.fault(SealKeys::load(&host, path).await.err());
                 }
                 found.credentials(&host, role, &config.mesh.credentials, &config.data).await;
+                for webhook in &config.webhooks {
+                    found.warnings.extend(webhook.file_problems(&host).await);
+                }
                 found.other_files(&host, paths::of_central(&mut config)).await;
                 Ok(resolved)
             }
@@ -105,23 +106,24 @@ impl FileFindings {
                 || files::check_readable(path).err().map(|error| format!("{field}: {}", error.message()));
             if field.ends_with("authorities") {
                 match runtime::read_text(host, path).await {
-                    Ok(pem) => self.authorities(host, &format!("{field}: {}", path.display()), &pem),
+                    Ok(pem) => self.authorities(host, &field, path, &pem),
                     Err(_error) => self.faults.extend(unreadable()),
                 }
-            } else if field.starts_with("geo.") || field.starts_with("dns.") || field.starts_with("acme.") {
+            } else if ["geo.", "dns.", "acme.", "traces."].into_iter().any(|table| field.starts_with(table)) {
                 self.faults.extend(unreadable());
-            } else if field.ends_with("_file") {
+            } else if field.ends_with("_file") && !field.starts_with("webhooks[") {
                 // Tokens and passwords are read when they are needed, and another program may write them until then.
                 self.warnings.extend(unreadable());
             }
         }
     }
 
-    fn authorities(&mut self, host: &Host, place: &str, pem: &[u8]) {
+    fn authorities(&mut self, host: &Host, field: &str, path: &Path, pem: &[u8]) {
         if let Err(error) = egress::UpstreamTls::new(host, pem) {
-            self.faults.push(format!("{place}: {error}"));
-        } else if CertificateDer::pem_slice_iter(pem).next().is_none() {
-            self.warnings.push(format!("{place} holds no PEM certificate, so it adds no CA"));
+            self.faults.push(format!("{field}: {}: {error}", path.display()));
+        } else if let Some(problem) = egress::UpstreamTls::missing_certificate(path, pem) {
+            let list = if field == "traces.authorities" { &mut self.faults } else { &mut self.warnings };
+            list.push(format!("{field}: {problem}"));
         }
     }
 }

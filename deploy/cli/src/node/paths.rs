@@ -9,7 +9,7 @@ use central::config::CentralConfig;
 use central::vault::VaultAuth;
 use edge::config::TlsSource;
 use edge::config::placement::{KubernetesConfig, PlacementDriver};
-use settings::{SettingError, SettingValue, ValueKind};
+use settings::{CollectorConfig, SettingError, SettingValue, ValueKind};
 use telemetry::record::RecordSink;
 
 use crate::failure::{CliError, ExitReason};
@@ -192,6 +192,7 @@ pub(crate) fn of_edge(config: &mut edge::config::Config) -> PathFields<'_> {
             fields.push((format!("ingress[{at}].tls.key"), &mut tls.key));
         }
     }
+    fields.extend(config.traces.iter_mut().flat_map(|traces| of_collector(&mut traces.collector)));
     let databases = config.geo.iter_mut().flatten().enumerate();
     fields.extend(databases.map(|(at, path)| (format!("geo.databases[{at}]"), path)));
     if let Some((table, api)) = api {
@@ -209,6 +210,7 @@ pub(crate) fn of_central(config: &mut CentralConfig) -> PathFields<'_> {
         ("seal_keys", config.seal_keys.as_mut()),
         ("upstream_authorities", config.upstream_authorities.as_mut()),
     ]);
+    fields.extend(config.traces.iter_mut().flat_map(of_collector));
     if let Some(tls) = &mut config.admin_tls {
         fields.extend(named([
             ("admin.tls.certificate", Some(&mut tls.certificate)),
@@ -257,6 +259,13 @@ pub(crate) fn of_central(config: &mut CentralConfig) -> PathFields<'_> {
         };
         fields.extend(named([("vault.authorities", vault.authorities.as_mut()), login]));
     }
+    fields
+}
+
+fn of_collector(collector: &mut CollectorConfig) -> PathFields<'_> {
+    let mut fields = named([("traces.authorities", collector.authorities.as_mut())]);
+    let headers = collector.header_files.iter_mut();
+    fields.extend(headers.map(|(name, path)| (format!("traces.header_files.{name}"), path)));
     fields
 }
 

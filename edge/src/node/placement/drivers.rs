@@ -28,6 +28,7 @@ pub(super) async fn tls_config(host: &Host, driver: &PlacementDriver) -> Result<
     };
     let Some(file) = file else { return UpstreamTls::new(host, b"").map_err(|bad| bad.to_string()) };
     let pem = runtime::read_text(host, file).await.map_err(|error| format!("{}: {error}", file.display()))?;
+    UpstreamTls::warn_without_certificate(file, &pem);
     UpstreamTls::new(host, &pem).map_err(|bad| format!("{}: {bad}", file.display()))
 }
 

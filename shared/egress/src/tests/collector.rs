@@ -65,6 +65,11 @@ async fn an_unusable_file_or_variable_is_named_without_its_content() {
     let error = collector_transport(&host, &missing).await.err().unwrap().to_string();
     assert!(error.starts_with("traces.header_files.authorization: cannot read"), "{error}");
 
+    let authorities = Some(write(&host, dir.path().join("ca"), "sesame").await);
+    let empty = CollectorConfig { authorities, ..config("https://127.0.0.1:4318") };
+    let error = collector_transport(&host, &empty).await.err().unwrap().to_string();
+    assert!(error.starts_with("traces.authorities: ") && error.contains("no PEM certificate"), "{error}");
+
     let host = host.with_environment(Environment::new([("OTEL_EXPORTER_OTLP_HEADERS", "sesame")]));
     let error = collector_transport(&host, &missing).await.err().unwrap().to_string();
     assert_eq!(error, "OTEL_EXPORTER_OTLP_HEADERS: must be a list such as a=1,b=2");

@@ -1,6 +1,7 @@
 //! TLS to upstreams, trusting the public CAs, those of the system, and any that an operator adds.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use runtime::{ByteStream, Host};
@@ -43,6 +44,20 @@ impl UpstreamTls {
             .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Self { config: Arc::new(config) })
+    }
+
+    /// The problem of a `file` of CAs whose content, `pem`, has no certificate.
+    #[must_use]
+    pub fn missing_certificate(file: &Path, pem: &[u8]) -> Option<String> {
+        let is_missing = CertificateDer::pem_slice_iter(pem).next().is_none();
+        is_missing.then(|| format!("{} holds no PEM certificate, so it adds no CA", file.display()))
+    }
+
+    /// Logs the result of [`Self::missing_certificate`].
+    pub fn warn_without_certificate(file: &Path, pem: &[u8]) {
+        if let Some(problem) = Self::missing_certificate(file, pem) {
+            tracing::warn!("{problem}");
+        }
     }
 
     /// Returns a configuration that does not offer HTTP/2.

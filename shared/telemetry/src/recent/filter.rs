@@ -5,6 +5,7 @@
 use base::{Code, ModelName, Name, RequestId, TenantName};
 use serde::de::{DeserializeOwned, IntoDeserializer as _, value};
 use serde::{Deserialize, Serialize};
+use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
 use super::{RequestMark, RequestRow};
@@ -120,6 +121,10 @@ impl Condition {
             "is" => (named(value).map(Self::Mark), MARKS),
             "slower" => (micros(value).map(Self::SlowerThanUs), "a duration such as 500ms or 2s"),
             "user" => return Ok(Self::Text(FilterField::UserHash, hash_user(value)?)),
+            "operation" if !Operation::ALL.map(Operation::as_str).contains(&value) => {
+                let names = Operation::ALL.map(Operation::as_str).join(", ");
+                return Err(format!("needs one of {names} after `operation:`"));
+            }
             _text => {
                 let field: FilterField =
                     named(field).ok_or_else(|| format!("has an unknown field; use {FIELDS}"))?;
@@ -153,6 +158,17 @@ impl FilterField {
             }
             Self::Country => ((value.len() == 2).then(|| value.to_ascii_uppercase()), "a two-letter code"),
             Self::Code => (as_given(Code::ALL.iter().any(|code| code.as_str() == value)), "an error code"),
+            Self::ServedBy => {
+                let is_valid = match value.split_once(':') {
+                    Some((kind, place)) => matches!(kind, "peer" | "relay") && !place.is_empty(),
+                    None => matches!(value, "local" | "direct" | "peer" | "relay"),
+                };
+                (as_given(is_valid), "local, direct, peer, peer:REGION, relay or relay:NODE")
+            }
+            Self::UserHash => {
+                let is_valid = value.len() == 16 && value.bytes().all(|digit| digit.is_ascii_hexdigit());
+                (is_valid.then(|| value.to_ascii_lowercase()), "16 hexadecimal digits")
+            }
             _name => (as_given(!value.is_empty()), "a value"),
         }
     }

@@ -49,14 +49,21 @@ pub struct ExportError {
 pub(super) struct SpanExporter {
     host: Host,
     transport: SpanTransport,
+    /// The collector's URL, for the log.
+    url: String,
     metrics: TraceMetrics,
     /// Whether the last export lost spans. Only the first loss in a row is logged.
     is_failing: AtomicBool,
 }
 
 impl SpanExporter {
-    pub(super) fn new(host: &Host, transport: SpanTransport, metrics: TraceMetrics) -> Arc<Self> {
-        Arc::new(Self { host: host.clone(), transport, metrics, is_failing: AtomicBool::new(false) })
+    pub(super) fn new(
+        host: &Host,
+        transport: SpanTransport,
+        url: String,
+        metrics: TraceMetrics,
+    ) -> Arc<Self> {
+        Arc::new(Self { host: host.clone(), transport, url, metrics, is_failing: AtomicBool::new(false) })
     }
 
     /// Exports until `stop`, and then the rest of the queue.
@@ -121,7 +128,7 @@ impl SpanExporter {
         self.metrics.exported.inc_by(count - lost);
         self.metrics.dropped.inc_by(lost);
         if !self.is_failing.swap(lost > 0, Ordering::Relaxed) && lost > 0 {
-            tracing::warn!(error = %reason, "failed to export traces; dropping spans until the collector accepts them");
+            tracing::warn!(url = %self.url, error = %reason, "failed to export traces; dropping spans until the collector accepts them");
         }
     }
 
@@ -241,7 +248,7 @@ mod tests {
             let node =
                 TraceResource { service: "s", name: "n".to_owned(), region: "eu".to_owned(), version: "1" };
             let (stopper, stop) = StopHandle::new();
-            let tracer = Tracer::otlp(&host, transport, &node, TraceMetrics::default(), stop);
+            let tracer = Tracer::otlp(&host, transport, String::new(), &node, TraceMetrics::default(), stop);
             Self { host, tracer, stopper, received }
         }
 
