@@ -4,10 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{percent_decode, percent_decode_str};
 use runtime::Host;
 use settings::{CollectorConfig, collector_header};
 use telemetry::trace::{ExportError, SpanTransport};
@@ -106,6 +108,13 @@ async fn headers(host: &Host, config: &CollectorConfig) -> Result<HeaderMap, Col
                 pair.split_once('=').ok_or_else(|| invalid(variable, &"must be a list such as a=1,b=2"))?;
             add(variable, name, &percent_decode_str(value).collect::<Vec<u8>>())?;
         }
+    }
+    if let Some(user_info) = &config.user_info {
+        let mut pair: Vec<u8> = percent_decode(user_info.as_bytes()).collect();
+        if !user_info.as_bytes().contains(&b':') {
+            pair.push(b':');
+        }
+        add("traces.endpoint", "authorization", format!("Basic {}", STANDARD.encode(pair)).as_bytes())?;
     }
     for (name, value) in &config.headers {
         add("traces.headers", name, value.as_bytes())?;

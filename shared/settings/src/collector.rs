@@ -18,6 +18,8 @@ const TRACES_PATH: &str = "/v1/traces";
 pub struct CollectorConfig {
     /// The collector's root URL, which `/v1/traces` is appended to. It has no credentials and no query.
     pub endpoint: String,
+    /// The percent-encoded `USER:PASSWORD` of the configured URL. It is marked sensitive, so `Debug` hides it.
+    pub user_info: Option<HeaderValue>,
     /// PEM file of CAs to trust, in addition to the public ones and the system's.
     pub authorities: Option<PathBuf>,
     /// Headers of every export, by lower-case name. The values are marked sensitive, so `Debug` hides them.
@@ -43,7 +45,8 @@ impl CollectorConfig {
         if let Some(name) = header_files.keys().find(|name| headers.contains_key(*name)) {
             fields.invalid("header_files", format!("{name:?} is also in `headers`; remove one of them"));
         }
-        Some(Self { endpoint: endpoint?, authorities: authorities?, headers, header_files })
+        let (endpoint, user_info) = endpoint?;
+        Some(Self { endpoint, user_info, authorities: authorities?, headers, header_files })
     }
 }
 
@@ -55,12 +58,15 @@ pub fn collector_header(name: &str, value: &str) -> Result<(HeaderName, HeaderVa
     Ok((allowed_name(name)?, header_value(value)?))
 }
 
-fn endpoint(value: &SettingValue) -> Result<String, String> {
+/// The root URL, and the credentials that it had.
+fn endpoint(value: &SettingValue) -> Result<(String, Option<HeaderValue>), String> {
     let root = text(value)?.parse::<Uri>().ok().filter(|uri| uri.query().is_none()).and_then(|uri| {
         let scheme = uri.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
-        let authority = uri.authority().filter(|authority| !authority.as_str().contains('@'))?;
+        let authority = uri.authority()?.as_str();
+        let (user_info, server) = authority.rsplit_once('@').unwrap_or(("", authority));
         let path = uri.path().trim_end_matches('/');
-        Some(format!("{scheme}://{authority}{}", path.strip_suffix(TRACES_PATH).unwrap_or(path)))
+        let root = format!("{scheme}://{server}{}", path.strip_suffix(TRACES_PATH).unwrap_or(path));
+        Some((root, header_value(user_info).ok()))
     });
     if let Some(root) = root {
         return Ok(root);
@@ -121,10 +127,18 @@ mod tests {
     }
 
     #[test]
+    fn credentials_in_the_endpoint_are_accepted_and_never_shown() {
+        let config = read("endpoint = 'http://me:sesame@c:4318'").unwrap();
+        assert_eq!(config.traces_url(), "http://c:4318/v1/traces");
+        assert!(!format!("{config:?}").contains("sesame"));
+        assert_eq!(config.user_info.unwrap(), "me:sesame");
+    }
+
+    #[test]
     fn each_mistake_is_reported_at_its_field_without_the_value() {
         for (text, expected) in [
             ("endpoint = 'grpc://otlp:4317'", "endpoint: is not a collector URL"),
-            ("endpoint = 'https://me:sesame@otlp'", "endpoint: is not a collector URL"),
+            ("endpoint = 'https://otlp?key=sesame'", "endpoint: is not a collector URL"),
             ("endpoint = 'http://c'\nheaders = { 'a b' = 'sesame' }", "is not a header name"),
             (
                 "endpoint = 'http://c'\nheaders = { Host = 'sesame' }",

@@ -39,6 +39,12 @@ async fn an_export_over_tls_needs_a_trusted_certificate_and_carries_the_configur
         let transport = collector_transport(&host, &trusted).await.unwrap();
         let echoed = transport(Bytes::from_static(b"spans")).await.unwrap();
         assert_eq!(echoed, "/otlp/v1/traces|application/x-protobuf|Bearer sesame|new|eu west");
+
+        let user_info = Some(HeaderValue::from_static("me:p%40ss"));
+        let basic = CollectorConfig { user_info, header_files: BTreeMap::new(), ..trusted };
+        let transport = collector_transport(&host, &basic).await.unwrap();
+        let echoed = transport(Bytes::from_static(b"spans")).await.unwrap();
+        assert_eq!(echoed, "/otlp/v1/traces|application/x-protobuf|Basic bWU6cEBzcw==|new|eu west");
     }
 }
 
@@ -78,6 +84,7 @@ async fn an_unusable_file_or_variable_is_named_without_its_content() {
 fn config(url: &str) -> CollectorConfig {
     CollectorConfig {
         endpoint: url.to_owned(),
+        user_info: None,
         authorities: None,
         headers: BTreeMap::new(),
         header_files: BTreeMap::new(),
