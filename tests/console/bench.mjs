@@ -70,7 +70,7 @@ async function chat(edge, key) {
 }
 
 async function fill(mesh, edge, upstream) {
-  const text = JSON.stringify(catalog(`http://127.0.0.1:${upstream.address().port}/v1`, edge.region));
+  const text = JSON.stringify(catalog(`http://127.0.0.1:${upstream.address().port}`, edge.region));
   await mesh.api("POST", "/v1/apply", { files: [{ name: "bench.yaml", text }] });
   await until(async () => (await chat(edge, KEYS - 1)) === 200, { timeout: 120_000, what: "the last key to work" });
   // Each key makes its requests in a row, so that it waits for credit once.
