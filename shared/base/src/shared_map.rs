@@ -1,12 +1,14 @@
 //! An ordered map whose clones share memory (copy-on-write).
 //!
-//! It is a B-tree of three levels behind reference counts: a list of sections, each a list of chunks, each a list of
-//! entries. A clone copies one pointer; a write copies the three lists on its path. [`SharedMap::diff`] skips shared
-//! sections and chunks, so comparing two versions costs in proportion to what changed. The serialized form is that of a
-//! `BTreeMap`.
+//! It is a B+ tree whose nodes are behind reference counts. A clone copies one pointer; a write copies the nodes on its
+//! path. [`SharedMap::diff`] skips shared nodes, so comparing two versions costs in proportion to what changed. The
+//! serialized form is that of a `BTreeMap`.
+
+mod diff;
+mod iter;
+mod node;
 
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Index;
@@ -16,30 +18,21 @@ use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// With 100,000 entries, a write copies about 170 pointers and 24 entries. Tests reach every level with few entries.
-const MAX_CHUNK_LEN: usize = if cfg!(test) { 4 } else { 32 };
-const MAX_SECTION_LEN: usize = if cfg!(test) { 4 } else { 128 };
-
-/// Sorted by key, and never empty.
-type Chunk<K, V> = Arc<Vec<(K, V)>>;
-
-/// Sorted by key, and never empty.
-type Section<K, V> = Arc<Vec<Chunk<K, V>>>;
+pub use diff::Difference;
+pub use iter::Iter;
+use node::Node;
 
 /// An ordered map that is cheap to clone and to compare with its clones.
 pub struct SharedMap<K, V> {
-    sections: Arc<Vec<Section<K, V>>>,
+    root: Arc<Node<K, V>>,
     len: usize,
 }
-
-/// The position of an entry: its section, its chunk in that section, and its index in that chunk.
-type Position = (usize, usize, usize);
 
 impl<K, V> SharedMap<K, V> {
     /// An empty map.
     #[must_use]
     pub fn new() -> Self {
-        Self { sections: Arc::default(), len: 0 }
+        Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
     }
 
     /// The number of entries.
@@ -57,7 +50,7 @@ impl<K, V> SharedMap<K, V> {
     /// The entries in key order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter { sections: &self.sections, chunk: 0, at: 0 }
+        Iter::new(&self.root)
     }
 
     /// The keys in order.
@@ -75,8 +68,7 @@ impl<K, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (section, chunk, at) = self.find(key).ok()?;
-        self.sections.get(section)?.get(chunk)?.get(at).map(|(_key, value)| value)
+        self.root.get(key)
     }
 
     /// Whether `key` has a value.
@@ -84,7 +76,7 @@ impl<K, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.find(key).is_ok()
+        self.get(key).is_some()
     }
 
     /// The entries from `first` on, in key order.
@@ -92,45 +84,18 @@ impl<K, V> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (Ok((section, chunk, at)) | Err((section, chunk, at))) = self.find(first);
-        let mut entries = Iter { sections: self.sections.get(section..).unwrap_or_default(), chunk, at };
-        entries.leave_finished_chunk();
-        entries
-    }
-
-    /// The position of `key`, or else the position at which it would be inserted.
-    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Position, Position>
-    where
-        K: Borrow<Q>,
-    {
-        let starts_by = |chunk: &Chunk<K, V>| chunk.first().is_some_and(|(first, _)| first.borrow() <= key);
-        let section =
-            self.sections.partition_point(|chunks| chunks.first().is_some_and(starts_by)).saturating_sub(1);
-        let chunks = self.sections.get(section).ok_or((0, 0, 0))?;
-        let chunk = chunks.partition_point(starts_by).saturating_sub(1);
-        let entries = chunks.get(chunk).ok_or((section, 0, 0))?;
-        let found = entries.binary_search_by(|(other, _value)| other.borrow().cmp(key));
-        found.map(|at| (section, chunk, at)).map_err(|at| (section, chunk, at))
+        Iter::starting_at(&self.root, first)
     }
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// Sets the value of `key`, and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let (section, chunk, at) = match self.find(&key) {
-            Ok(position) => return self.value_mut(position).map(|old| std::mem::replace(old, value)),
-            Err(position) => position,
-        };
-        self.len += 1;
-        let sections = Arc::make_mut(&mut self.sections);
-        let Some(chunks) = sections.get_mut(section).map(Arc::make_mut) else {
-            sections.push(Arc::new(vec![Arc::new(vec![(key, value)])]));
-            return None;
-        };
-        Arc::make_mut(chunks.get_mut(chunk)?).insert(at, (key, value));
-        split_if_full(chunks, chunk, MAX_CHUNK_LEN);
-        split_if_full(sections, section, MAX_SECTION_LEN);
-        None
+        let root = Arc::make_mut(&mut self.root);
+        let old = root.insert(key, value);
+        root.grow_root();
+        self.len += usize::from(old.is_none());
+        old
     }
 
     /// Removes `key`, and returns its value.
@@ -138,19 +103,14 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (section, chunk, at) = self.find(key).ok()?;
-        let sections = Arc::make_mut(&mut self.sections);
-        let chunks = Arc::make_mut(sections.get_mut(section)?);
-        let entries = Arc::make_mut(chunks.get_mut(chunk)?);
-        let (_key, value) = entries.remove(at);
+        // A missing key copies nothing.
+        self.get(key)?;
+        let value = Arc::make_mut(&mut self.root).remove(key)?;
         self.len -= 1;
-        if entries.is_empty() {
-            chunks.remove(chunk);
-        } else if entries.len() < entries.capacity() / 4 {
-            entries.shrink_to_fit();
-        }
-        if chunks.is_empty() {
-            sections.remove(section);
+        while let Node::Branch(branch) = &*self.root
+            && let [only] = branch.children.as_slice()
+        {
+            self.root = Arc::clone(only);
         }
         Some(value)
     }
@@ -160,17 +120,25 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.value_mut(self.find(key).ok()?)
+        self.get(key)?;
+        Arc::make_mut(&mut self.root).get_mut(key)
     }
 
-    /// The entries in key order, for writing. Every chunk that is visited stops being shared.
+    /// The entries in key order, for writing. Every node that is visited stops being shared.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        let sections = Arc::make_mut(&mut self.sections).iter_mut();
-        let chunks = sections.flat_map(|section| Arc::make_mut(section).iter_mut());
-        chunks.flat_map(|chunk| Arc::make_mut(chunk).iter_mut()).map(|(key, value)| (&*key, value))
+        let mut nodes = vec![&mut self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match Arc::make_mut(nodes.pop()?) {
+                    Node::Leaf(entries) => return Some(entries),
+                    Node::Branch(branch) => nodes.extend(branch.children.iter_mut().rev()),
+                }
+            }
+        });
+        leaves.flatten().map(|(key, value)| (&*key, value))
     }
 
-    /// The values in key order, for writing. Every chunk that is visited stops being shared.
+    /// The values in key order, for writing. Every node that is visited stops being shared.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.iter_mut().map(|(_key, value)| value)
     }
@@ -178,128 +146,6 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     /// Removes every entry.
     pub fn clear(&mut self) {
         *self = Self::new();
-    }
-
-    fn value_mut(&mut self, (section, chunk, at): Position) -> Option<&mut V> {
-        let chunks = Arc::make_mut(Arc::make_mut(&mut self.sections).get_mut(section)?);
-        Arc::make_mut(chunks.get_mut(chunk)?).get_mut(at).map(|(_key, value)| value)
-    }
-}
-
-/// Splits the list at `index` into halves if it has reached `limit`.
-fn split_if_full<T: Clone>(lists: &mut Vec<Arc<Vec<T>>>, index: usize, limit: usize) {
-    if let Some(lower) = lists.get_mut(index).filter(|list| list.len() >= limit).map(Arc::make_mut) {
-        let upper = lower.split_off(limit / 2);
-        lower.shrink_to_fit();
-        lists.insert(index + 1, Arc::new(upper));
-    }
-}
-
-/// A key whose value differs between two maps.
-#[derive(Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "self-explanatory names")]
-pub struct Difference<'a, K, V> {
-    pub key: &'a K,
-    /// The value in the first map.
-    pub old: Option<&'a V>,
-    /// The value in the second map.
-    pub new: Option<&'a V>,
-}
-
-impl<K: Ord, V: PartialEq> SharedMap<K, V> {
-    /// The keys whose values differ in `new`, in order.
-    pub fn diff<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = Difference<'a, K, V>> {
-        let (mut old, mut new) = (self.iter(), new.iter());
-        std::iter::from_fn(move || {
-            loop {
-                old.skip_shared(&mut new);
-                let order = match (old.peek(), new.peek()) {
-                    (None, None) => return None,
-                    (Some(_old), None) => Ordering::Less,
-                    (None, Some(_new)) => Ordering::Greater,
-                    (Some(old), Some(new)) => old.cmp(new),
-                };
-                let before = if order.is_le() { old.next() } else { None };
-                let after = if order.is_ge() { new.next() } else { None };
-                let (key, _value) = before.or(after)?;
-                let (old, new) = (before.map(|entry| entry.1), after.map(|entry| entry.1));
-                if old != new {
-                    return Some(Difference { key, old, new });
-                }
-            }
-        })
-    }
-}
-
-/// The entries of a [`SharedMap`] in key order.
-#[derive(Debug)]
-pub struct Iter<'a, K, V> {
-    sections: &'a [Section<K, V>],
-    /// Index of the next entry's chunk in the first section.
-    chunk: usize,
-    /// Index of the next entry in that chunk.
-    at: usize,
-}
-
-impl<'a, K, V> Iter<'a, K, V> {
-    fn current_chunk(&self) -> Option<&'a Chunk<K, V>> {
-        self.sections.first()?.get(self.chunk)
-    }
-
-    fn peek(&self) -> Option<&'a K> {
-        self.current_chunk()?.get(self.at).map(|(key, _value)| key)
-    }
-
-    fn leave_finished_chunk(&mut self) {
-        if self.current_chunk().is_some_and(|entries| self.at >= entries.len()) {
-            self.leave_chunk();
-        }
-    }
-
-    fn leave_chunk(&mut self) {
-        (self.chunk, self.at) = (self.chunk + 1, 0);
-        if self.current_chunk().is_none() {
-            self.leave_section();
-        }
-    }
-
-    fn leave_section(&mut self) {
-        *self = Self { sections: self.sections.get(1..).unwrap_or_default(), chunk: 0, at: 0 };
-    }
-
-    /// Advances both iterators past the sections and chunks that they share at their current positions.
-    fn skip_shared(&mut self, other: &mut Self) {
-        fn is_shared<T>(ours: Option<&Arc<T>>, theirs: Option<&Arc<T>>) -> bool {
-            ours.zip(theirs).is_some_and(|(ours, theirs)| Arc::ptr_eq(ours, theirs))
-        }
-        while (self.at, other.at) == (0, 0) {
-            if self.chunk == other.chunk && is_shared(self.sections.first(), other.sections.first()) {
-                self.leave_section();
-                other.leave_section();
-            } else if is_shared(self.current_chunk(), other.current_chunk()) {
-                self.leave_chunk();
-                other.leave_chunk();
-            } else {
-                return;
-            }
-        }
-    }
-}
-
-impl<'a, K, V> Iterator for Iter<'a, K, V> {
-    type Item = (&'a K, &'a V);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (key, value) = self.current_chunk()?.get(self.at)?;
-        self.at += 1;
-        self.leave_finished_chunk();
-        Some((key, value))
-    }
-}
-
-impl<K, V> Clone for Iter<'_, K, V> {
-    fn clone(&self) -> Self {
-        Self { sections: self.sections, chunk: self.chunk, at: self.at }
     }
 }
 
@@ -314,7 +160,7 @@ impl<'a, K, V> IntoIterator for &'a SharedMap<K, V> {
 
 impl<K, V> Clone for SharedMap<K, V> {
     fn clone(&self) -> Self {
-        Self { sections: Arc::clone(&self.sections), len: self.len }
+        Self { root: Arc::clone(&self.root), len: self.len }
     }
 }
 

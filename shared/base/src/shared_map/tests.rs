@@ -36,7 +36,7 @@ proptest! {
 }
 
 #[test]
-fn a_diff_compares_only_the_chunk_that_was_written() {
+fn a_diff_compares_only_the_leaf_that_was_written() {
     #[derive(Clone)]
     struct Counted<'a>(&'a Cell<usize>);
     impl PartialEq for Counted<'_> {
@@ -46,9 +46,23 @@ fn a_diff_compares_only_the_chunk_that_was_written() {
         }
     }
     let compared = Cell::new(0);
-    let old: SharedMap<u32, _> = (0..20_000).map(|key| (key * 2, Counted(&compared))).collect();
+    let mut map = SharedMap::new();
+    // Every key is inserted and then removed, in a scattered order, so that levels are added and dropped.
+    for key in (0..4_000u32).map(|step| step * 777 % 2_000) {
+        let old = map.clone();
+        if map.remove(&key).is_none() {
+            map.insert(key, Counted(&compared));
+        }
+        assert_eq!(old.diff(&map).map(|one| *one.key).collect::<Vec<_>>(), [key]);
+        assert!(compared.replace(0) < node::MAX_NODE_LEN, "{key}");
+    }
+    assert_eq!((map.len(), map.iter().count()), (0, 0));
+}
+
+#[test]
+fn writing_through_an_iterator_visits_entries_in_order_and_leaves_clones_alone() {
+    let old: SharedMap<u32, u32> = (0..100).map(|key| (key, 0)).collect();
     let mut new = old.clone();
-    new.insert(777, Counted(&compared));
-    assert_eq!(old.diff(&new).map(|one| *one.key).collect::<Vec<_>>(), [777]);
-    assert!(compared.get() <= MAX_CHUNK_LEN, "{}", compared.get());
+    new.values_mut().zip(0..).for_each(|(value, position)| *value = position);
+    assert!(new.iter().all(|(key, value)| key == value) && old.values().all(|value| *value == 0));
 }
