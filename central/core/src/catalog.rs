@@ -6,6 +6,7 @@ mod indexed;
 mod inference;
 pub mod limits;
 pub(crate) mod references;
+mod tenant_index;
 mod tenant_sizes;
 pub(crate) mod url;
 

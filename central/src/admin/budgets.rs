@@ -1,13 +1,13 @@
 //! Lists the open windows of budgets, whole or in pages. A page reads only its own budgets' accounts.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use base::{Amount, BudgetId, Name, TenantName, WallMs, WindowId};
 use central_core::access::{self, Permission, Reach};
+use central_core::catalog::IndexedCatalog;
 use central_core::ledger::{LeaseRow, Ledger, LedgerRow};
 use serde_json::json;
 use wire::catalog::{Budget, BudgetMode, BudgetScope, Catalog};
@@ -63,9 +63,10 @@ async fn read_page(
 ) -> Result<api::BudgetsResponse, AdminError> {
     admin.consensus.read_index().await?;
     // The ledger's clock does not advance while no edge reports.
-    let (catalog, now) =
-        admin.consensus.read(|state| (state.shared_catalog(), state.ledger().now().max(admin.host.wall())));
-    let searched = Arc::clone(&catalog);
+    let (catalog, now) = admin
+        .consensus
+        .read(|state| (state.indexed_catalog().clone(), state.ledger().now().max(admin.host.wall())));
+    let searched = catalog.clone();
     let (budgets, next) = admin.compute(move || query.page(&searched, &reach)).await?;
     let (mut rows, mut leases) = (Vec::new(), Vec::new());
     if budgets.len() > PAGE_LIMITS.1 {
@@ -116,12 +117,14 @@ impl BudgetQuery {
     }
 
     /// The budgets of the page, and the cursor of the next one.
-    fn page(&self, catalog: &Catalog, reach: &Reach) -> (Vec<Budget>, Option<String>) {
-        let first = self.prefix.as_str().max(self.cursor.as_str());
-        let following = catalog.budgets.iter_from(first).map(|(_name, budget)| budget);
-        let mut matching = following
-            .take_while(|budget| budget.name.as_str().starts_with(self.prefix.as_str()))
-            .filter(|budget| budget.name.as_str() != self.cursor && self.matches(catalog, reach, budget));
+    fn page(&self, catalog: &IndexedCatalog, reach: &Reach) -> (Vec<Budget>, Option<String>) {
+        // The filter by key rejects a budget faster than the index finds one, and a tenant may have most of them.
+        let tenant =
+            self.tenant.as_ref().or_else(|| reach.only_tenant()).filter(|_tenant| self.key.is_none());
+        let mut matching = catalog
+            .budgets_from(tenant, &self.prefix, &self.cursor)
+            .skip_while(|budget| budget.name.as_str() == self.cursor)
+            .filter(|budget| self.matches(catalog, reach, budget));
         let budgets: Vec<Budget> = matching.by_ref().take(self.limit).cloned().collect();
         let next = matching.next().and_then(|_more| budgets.last()).map(|last| last.name.to_string());
         (budgets, next)
@@ -258,6 +261,7 @@ budgets:
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let catalog = IndexedCatalog::default().successor(catalog);
         let (budgets, next) = BudgetQuery::parse(pairs).ok()?.page(&catalog, reach);
         let names: Vec<_> = budgets.iter().map(|budget| budget.name.as_str()).collect();
         Some(format!("{}>{}", names.join(" "), next.unwrap_or_default()))

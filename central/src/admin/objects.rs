@@ -187,7 +187,7 @@ async fn list(
 ) -> Result<Response, AdminError> {
     let query = page_query(kind, pairs)?;
     admin.consensus.read_index().await?;
-    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    let catalog = admin.consensus.read(|state| state.indexed_catalog().clone());
     let reach = by.grants.reach(Permission::ReadConfig);
     admin
         .compute(move || {

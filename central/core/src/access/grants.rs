@@ -218,6 +218,15 @@ impl Reach {
             Self::Tenants(tenants) => tenants.contains(tenant),
         }
     }
+
+    /// The tenant, if exactly one is within reach.
+    #[must_use]
+    pub fn only_tenant(&self) -> Option<&TenantName> {
+        match self {
+            Self::Tenants(tenants) if tenants.len() == 1 => tenants.first(),
+            Self::Mesh | Self::Tenants(_) => None,
+        }
+    }
 }
 
 /// All roles of one principal.

@@ -11,6 +11,7 @@ use wire::catalog::{Budget, BudgetScope, Catalog, Key, ObjectId, RequestDigest};
 use wire::codec;
 
 use super::check::changed;
+use super::tenant_index::TenantIndex;
 use super::tenant_sizes::TenantSizes;
 use super::{CatalogProblem, check, references};
 
@@ -33,6 +34,7 @@ pub struct IndexedCatalog {
     /// The budgets of whole tenants. The name is optional only so that a search can start at a tenant.
     tenant_budgets: Multiset<(TenantName, Option<Name>)>,
     tenant_sizes: TenantSizes,
+    tenant_index: TenantIndex,
     size: usize,
 }
 
@@ -82,7 +84,12 @@ impl IndexedCatalog {
         let new = Arc::clone(&indexed.catalog);
         let old = &*self.catalog;
         indexed.size = resized(self.size, old, &new);
-        indexed.tenant_sizes = self.tenant_sizes_in(&new);
+        (indexed.tenant_sizes, indexed.tenant_index) = if self.moves_budget(&new) {
+            let empty = Self::default();
+            (empty.tenant_sizes.updated(&empty, &new), empty.tenant_index.updated(&empty, &new))
+        } else {
+            (self.tenant_sizes.updated(old, &new), self.tenant_index.updated(old, &new))
+        };
         indexed.references.update(&old.tenants, &new.tenants, references::of_tenant);
         indexed.references.update(&old.apps, &new.apps, references::of_app);
         indexed.references.update(&old.keys, &new.keys, references::of_key);
@@ -127,6 +134,14 @@ impl IndexedCatalog {
     /// The sizes of the tenants in `other`. The cost is proportional to its difference from this configuration, unless a
     /// key takes a budget to another tenant.
     pub(crate) fn tenant_sizes_in(&self, other: &Catalog) -> TenantSizes {
+        if self.moves_budget(other) {
+            return TenantSizes::default().updated(&Catalog::default(), other);
+        }
+        self.tenant_sizes.updated(&self.catalog, other)
+    }
+
+    /// Whether a budget that is the same in `other` has another tenant there, because its key has.
+    fn moves_budget(&self, other: &Catalog) -> bool {
         let mut released: BTreeMap<ObjectId, usize> = BTreeMap::new();
         let changed = self.catalog.budgets.diff(&other.budgets).filter_map(|budget| budget.old);
         for id in changed.flat_map(references::of_budget) {
@@ -134,14 +149,45 @@ impl IndexedCatalog {
         }
         let has_unchanged_budget =
             |id: ObjectId| self.references.count(&id) > released.get(&id).copied().unwrap_or(0);
-        let moves_budget = self.catalog.keys.diff(&other.keys).any(|key| {
+        self.catalog.keys.diff(&other.keys).any(|key| {
             key.old.map(|old| &old.tenant) != key.new.map(|new| &new.tenant)
                 && has_unchanged_budget(ObjectId::Key(key.key.clone()))
-        });
-        if moves_budget {
-            return TenantSizes::default().updated(&Catalog::default(), other);
-        }
-        self.tenant_sizes.updated(&self.catalog, other)
+        })
+    }
+
+    /// The keys whose names start with `prefix`, from the name `first` on; with a tenant, only its own.
+    pub fn keys_from<'a>(
+        &'a self,
+        tenant: Option<&'a TenantName>,
+        prefix: &'a str,
+        first: &str,
+    ) -> impl Iterator<Item = &'a Key> + use<'a> {
+        let (keys, index, first) = (&self.catalog.keys, &self.tenant_index.keys, first.max(prefix));
+        // Looking up a name costs more than passing over a key.
+        let candidates: Box<dyn Iterator<Item = &Key>> = match tenant {
+            Some(tenant) if index.count(tenant) <= keys.len() / 3 => {
+                Box::new(index.values(keys, tenant, first))
+            }
+            _most_keys => Box::new(keys.iter_from(first).map(|(_name, key)| key)),
+        };
+        candidates
+            .take_while(move |key| key.name.as_str().starts_with(prefix))
+            .filter(move |key| tenant.is_none_or(|tenant| key.tenant == *tenant))
+    }
+
+    /// The budgets whose names start with `prefix`, from the name `first` on; with a tenant, only its own.
+    pub fn budgets_from<'a>(
+        &'a self,
+        tenant: Option<&TenantName>,
+        prefix: &'a str,
+        first: &str,
+    ) -> impl Iterator<Item = &'a Budget> + use<'a> {
+        let (budgets, first) = (&self.catalog.budgets, first.max(prefix));
+        let candidates: Box<dyn Iterator<Item = &Budget>> = match tenant {
+            Some(tenant) => Box::new(self.tenant_index.budgets.values(budgets, tenant, first)),
+            None => Box::new(budgets.iter_from(first).map(|(_name, budget)| budget)),
+        };
+        candidates.take_while(move |budget| budget.name.as_str().starts_with(prefix))
     }
 
     /// Whether a configured key with this secret is revoked.

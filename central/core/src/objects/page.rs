@@ -1,7 +1,7 @@
 //! Pages of the objects of one kind, in the order of their names.
 //!
-//! A page begins with a binary search for the cursor or the prefix. Objects that a filter rejects are skipped without
-//! being copied, so only those on the page are exported.
+//! A page begins with a binary search for the cursor or the prefix, and one tenant's keys and budgets come from an index.
+//! Objects that a filter rejects are skipped without being copied, so only those on the page are exported.
 
 use std::borrow::Borrow;
 
@@ -11,6 +11,7 @@ use wire::catalog::{Catalog, ObjectId, Owner};
 
 use super::{ObjectKind, export, name_of};
 use crate::access::{Reach, tenant_of_budget};
+use crate::catalog::IndexedCatalog;
 
 /// The selection of one page.
 #[derive(Clone, Debug, Default)]
@@ -42,9 +43,9 @@ type Entries<'a> = Box<dyn Iterator<Item = Entry<'a>> + 'a>;
 
 /// The objects that `query` selects and that a caller with `reach` may see.
 #[must_use]
-pub fn page(catalog: &Catalog, reach: &Reach, kind: ObjectKind, query: &PageQuery) -> ObjectPage {
+pub fn page(catalog: &IndexedCatalog, reach: &Reach, kind: ObjectKind, query: &PageQuery) -> ObjectPage {
     let (mut items, mut last) = (Vec::new(), None);
-    for (id, tenant) in entries(catalog, kind, query) {
+    for (id, tenant) in entries(catalog, reach, kind, query) {
         let is_selected = tenant.is_none_or(|tenant| reach.includes(tenant))
             && query.tenant.as_ref().is_none_or(|wanted| tenant == Some(wanted))
             && query.owner.is_none_or(|wanted| catalog.owner(&id) == wanted);
@@ -58,14 +59,24 @@ pub fn page(catalog: &Catalog, reach: &Reach, kind: ObjectKind, query: &PageQuer
     ObjectPage { items, next: None }
 }
 
-fn entries<'a>(catalog: &'a Catalog, kind: ObjectKind, query: &'a PageQuery) -> Entries<'a> {
+fn entries<'a>(
+    catalog: &'a IndexedCatalog,
+    reach: &'a Reach,
+    kind: ObjectKind,
+    query: &'a PageQuery,
+) -> Entries<'a> {
+    let tenant = query.tenant.as_ref().or_else(|| reach.only_tenant());
+    let after = query.after.as_deref().unwrap_or_default();
     match kind {
         ObjectKind::Tenant => Box::new(
             named(&catalog.tenants, query).map(|one| (ObjectId::Tenant(one.name.clone()), Some(&one.name))),
         ),
         ObjectKind::App => apps(catalog, query),
         ObjectKind::Key => Box::new(
-            named(&catalog.keys, query).map(|one| (ObjectId::Key(one.name.clone()), Some(&one.tenant))),
+            catalog
+                .keys_from(tenant, &query.prefix, after)
+                .skip_while(move |one| one.name.as_str() == after)
+                .map(|one| (ObjectId::Key(one.name.clone()), Some(&one.tenant))),
         ),
         ObjectKind::Provider => {
             Box::new(named(&catalog.providers, query).map(|one| (ObjectId::Provider(one.name.clone()), None)))
@@ -80,7 +91,9 @@ fn entries<'a>(catalog: &'a Catalog, kind: ObjectKind, query: &'a PageQuery) -> 
             Box::new(named(&catalog.routes, query).map(|one| (ObjectId::Route(one.name.clone()), None)))
         }
         ObjectKind::Budget => Box::new(
-            named(&catalog.budgets, query)
+            catalog
+                .budgets_from(tenant, &query.prefix, after)
+                .skip_while(move |one| one.name.as_str() == after)
                 .map(move |one| (ObjectId::Budget(one.name.clone()), tenant_of_budget(catalog, one))),
         ),
         ObjectKind::Issuer => Box::new(

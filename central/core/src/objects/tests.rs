@@ -7,6 +7,7 @@ use serde_json::json;
 use wire::catalog::{Change, Owner};
 
 use super::*;
+use crate::catalog::IndexedCatalog;
 use crate::plan::{PlanContext, resolve};
 
 const FILE: &str = "
@@ -38,8 +39,9 @@ fn catalog() -> Catalog {
 /// The names on each page of two.
 fn pages(catalog: &Catalog, reach: &Reach, kind: ObjectKind, query: PageQuery) -> Vec<String> {
     let (mut query, mut pages) = (PageQuery { limit: 2, ..query }, Vec::new());
+    let catalog = IndexedCatalog::default().successor(catalog.clone());
     loop {
-        let ObjectPage { items, next } = page(catalog, reach, kind, &query);
+        let ObjectPage { items, next } = page(&catalog, reach, kind, &query);
         let name = |item: &Value| name_of(&kind.id_in(item.as_object().unwrap()).unwrap());
         pages.push(items.iter().map(name).collect::<Vec<_>>().join(" "));
         if next.is_none() {
@@ -75,11 +77,31 @@ fn a_tenant_gets_no_item_and_no_cursor_of_another() {
 }
 
 #[test]
+fn a_budget_is_listed_for_the_tenant_that_its_key_moves_to() {
+    let before = IndexedCatalog::default().successor(catalog());
+    let mut moved = catalog();
+    moved.keys.get_mut("ci-2").unwrap().tenant = "a".parse().unwrap();
+    let after = before.successor(moved.clone());
+    let sizes = |catalog: &IndexedCatalog, tenant: &str| {
+        let tenant = tenant.parse().unwrap();
+        (
+            catalog.keys_from(Some(&tenant), "", "").count(),
+            catalog.budgets_from(Some(&tenant), "", "").count(),
+        )
+    };
+    assert_eq!([sizes(&before, "a"), sizes(&before, "a-b")], [(3, 0), (1, 1)]);
+    assert_eq!([sizes(&after, "a"), sizes(&after, "a-b")], [(4, 1), (0, 0)]);
+    assert_eq!(after, IndexedCatalog::default().successor(moved));
+}
+
+#[test]
 fn writing_an_exported_object_back_changes_nothing() {
     let catalog = catalog();
     for kind in ObjectKind::ALL {
         let query = PageQuery { limit: 10, ..PageQuery::default() };
-        for item in page(&catalog, &Reach::Mesh, kind, &query).items {
+        for item in
+            page(&IndexedCatalog::default().successor(catalog.clone()), &Reach::Mesh, kind, &query).items
+        {
             let fields = item.as_object().unwrap().clone();
             let id = kind.id_in(&fields).unwrap();
             assert_eq!(kind.id(&name_of(&id)).as_ref(), Ok(&id));

@@ -4,6 +4,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use base::{Name, TenantName, WallMs};
 use central_core::access::{Permission, Reach};
+use central_core::catalog::IndexedCatalog;
 use central_core::keys::{self, KeyRecords};
 use central_core::yaml;
 use serde_json::json;
@@ -50,7 +51,7 @@ async fn list(
     let (query, reach) = (KeyQuery::parse(parameters)?, by.grants.reach(Permission::ReadConfig));
     admin.consensus.read_index().await?;
     let (catalog, records) =
-        admin.consensus.read(|state| (state.shared_catalog(), state.key_records().clone()));
+        admin.consensus.read(|state| (state.indexed_catalog().clone(), state.key_records().clone()));
     let now = admin.consensus.wall();
     admin.compute(move || Json(query.page(&catalog, &records, &reach, now))).await
 }
@@ -94,13 +95,12 @@ impl KeyQuery {
         query.finish().map(|()| parsed)
     }
 
-    fn page(&self, catalog: &Catalog, records: &KeyRecords, reach: &Reach, now: WallMs) -> KeyPage {
-        let first = self.prefix.as_str().max(self.cursor.as_str());
-        let following = catalog.keys.iter_from(first).map(|(_name, key)| key);
-        let mut matching = following
-            .take_while(|key| key.name.as_str().starts_with(self.prefix.as_str()))
-            .filter(|key| key.name.as_str() != self.cursor && reach.includes(&key.tenant))
-            .filter(|key| self.matches(catalog, key, now));
+    fn page(&self, catalog: &IndexedCatalog, records: &KeyRecords, reach: &Reach, now: WallMs) -> KeyPage {
+        let tenant = self.tenant.as_ref().or_else(|| reach.only_tenant());
+        let mut matching = catalog
+            .keys_from(tenant, &self.prefix, &self.cursor)
+            .skip_while(|key| key.name.as_str() == self.cursor)
+            .filter(|key| self.matches(catalog, key, now) && reach.includes(&key.tenant));
         let items: Vec<ApiKeyRow> =
             matching.by_ref().take(self.limit).map(|key| row(catalog, records, key, now)).collect();
         let next = matching.next().and_then(|_more| items.last()).map(|last| last.name.to_string());
@@ -111,8 +111,7 @@ impl KeyQuery {
         let has_label = |(name, value): &(String, String)| {
             key.policy.as_deref().is_some_and(|policy| policy.labels.get(name) == Some(value))
         };
-        self.tenant.as_ref().is_none_or(|tenant| key.tenant == *tenant)
-            && self.app.as_ref().is_none_or(|app| key.app == *app)
+        self.app.as_ref().is_none_or(|app| key.app == *app)
             && self.state.is_none_or(|wanted| state(key, now) == wanted)
             && self.labels.iter().all(has_label)
             && self.owner.is_none_or(|owner| catalog.owner(&ObjectId::Key(key.name.clone())) == owner)
@@ -192,6 +191,7 @@ mod tests {
         catalog.apply(Change::set_owner(ObjectId::Key("b1".parse().unwrap()), Owner::Api));
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let query = KeyQuery::parse(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+        let catalog = IndexedCatalog::default().successor(catalog);
         let page = query.ok()?.page(&catalog, &KeyRecords::default(), reach, WallMs::from_millis(1_000));
         let names: Vec<_> = page.items.iter().map(|row| row.name.as_str()).collect();
         Some(format!("{}>{}", names.join(" "), page.next.as_deref().unwrap_or_default()))
