@@ -5,8 +5,8 @@ tests/bench/keys.py target/release/portolan [--keys N]
 """
 
 import argparse
-import http.client
 import json
+import socket
 import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -35,22 +35,28 @@ class AdminConnection:
         # A node's certificate has the node's name, and no address.
         tls.check_hostname = False
         tls.load_verify_locations(operator / "ca.pem")
-        self._headers = {"content-type": "application/json"}
+        address = info["admin"][turn % len(info["admin"])]
+        self._headers = f"host: {address}\r\ncontent-type: application/json\r\n"
         if token:
-            self._headers["authorization"] = f"Bearer {token}"
+            self._headers += f"authorization: Bearer {token}\r\n"
         else:
             tls.load_cert_chain(operator / "node.pem", operator / "node.key")
-        address = info["admin"][turn % len(info["admin"])]
-        self._connection = http.client.HTTPSConnection(address, timeout=60, context=tls)
+        host, port = address.rsplit(":", 1)
+        self._socket = tls.wrap_socket(socket.create_connection((host, int(port)), timeout=60))
+        self._reader = self._socket.makefile("rb")
 
     def call(self, path: str, body: Json | None = None) -> Json:
-        """A request that must succeed: a POST if it has a body."""
-        method, raw = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
-        self._connection.request(method, path, raw, self._headers)
-        response = self._connection.getresponse()
-        text = response.read()
-        if response.status != 200:
-            raise RuntimeError(f"{method} {path}: {response.status} {text!r}")
+        """A request that must succeed: a POST if it has a body. `http.client` would take a tenth of the CPU."""
+        method, raw = ("GET", "") if body is None else ("POST", json.dumps(body))
+        request_head = f"{method} {path} HTTP/1.1\r\n{self._headers}content-length: {len(raw)}\r\n\r\n"
+        self._socket.sendall((request_head + raw).encode())
+        status, length = self._reader.readline(), 0
+        while header := self._reader.readline().strip():
+            if header.startswith(b"content-length:"):
+                length = int(header.split(b":")[1])
+        text = self._reader.read(length)
+        if not status.startswith(b"HTTP/1.1 200"):
+            raise RuntimeError(f"{method} {path}: {status!r} {text!r}")
         parsed: Json = json.loads(text)
         return parsed
 
