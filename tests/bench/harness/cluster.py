@@ -104,6 +104,10 @@ class Cluster:
         self._processes.append(process)
         return process
 
+    def version(self) -> str:
+        """What the executable prints for `--version`."""
+        return subprocess.run([self.binary, "--version"], capture_output=True, text=True, check=True).stdout.strip()
+
     def with_role(self, role: str) -> list[Node]:
         """All `edge` or all `central` nodes."""
         return [node for node in self.nodes.values() if node.role == role]
