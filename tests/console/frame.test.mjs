@@ -208,3 +208,23 @@ test("a table drops its live figures when the event stream fails", async (t) => 
   await ui.page.unroute("**/v1/live/events");
   await edges.waitFor();
 });
+
+test("a page that failed while central was unavailable loads without a click", async (t) => {
+  const ui = await mesh.open(t);
+  ui.allowError(/ERR_FAILED/);
+  await ui.page.route("**/v1/catalog/groups?*", (route) => route.abort());
+  await ui.go("#/playground");
+  await ui.page.getByRole("alert").waitFor();
+  await ui.page.unroute("**/v1/catalog/groups?*");
+  await ui.page.getByLabel("Prompt", { exact: true }).waitFor();
+});
+
+test("no amount, state or tab is clipped on a phone", async (t) => {
+  const ui = await mesh.open(t, "#/", { width: 390 });
+  for (const [hash, parts] of [["#/budgets", ".budget-use > .clip"], ["#/models", ".models-grid td:has(.status)"], ["#/tenants/acme", ".page > .tabs"]]) {
+    await ui.go(hash);
+    await ui.page.locator(parts).first().waitFor();
+    const clipped = await ui.page.locator(parts).evaluateAll((all) => all.filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent));
+    assert.deepEqual(clipped, [], hash);
+  }
+});

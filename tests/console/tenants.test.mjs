@@ -173,7 +173,7 @@ test("a tenant is created with its residency, an app and members", async (t) => 
   await ui.type(modal(ui).getByLabel("Certificates"), "ann, bob");
   await applyChange(ui);
   await ui.page.getByRole("cell", { name: "certificate ann, certificate bob" }).waitFor();
-  await ui.press(button(ui.page, "Limits and residency"));
+  await ui.press(button(ui.page, "Settings"));
   await ui.press(button(ui.page, "Edit tenant"));
   await ui.type(modal(ui).getByLabel("Requests per minute"), "");
   await ui.type(modal(ui).getByLabel("Concurrent streams"), "4");

@@ -88,6 +88,7 @@ export function Palette() {
         </li>`,
       )}
     </ul>
+    ${!results.length && html`<p class="muted" role="status">Searching</p>`}
     <${ErrorNotice} error=${error} />
   </dialog>`;
 }

@@ -7,6 +7,9 @@ import { rangeEnd } from "./router.js";
 export const now = signal(Date.now());
 setInterval(() => (now.value = Date.now()), 1000);
 
+/** The time after which a load is repeated that failed because central was unavailable. */
+const RETRY_MS = 3000;
+
 const generation = signal(0);
 
 /** Reloads every resource on the screen. */
@@ -37,10 +40,12 @@ export function useApi(route, query, { every, keep } = {}) {
       );
       if (abort.signal.aborted) return;
       setState((old) => ("error" in result && old.url === url ? { ...old, ...result } : { url, ...result }));
-      schedule();
+      const isTransient = "error" in result && (result.error.code === "unreachable" || result.error.status === 503);
+      schedule(isTransient ? Math.min(every ?? Infinity, RETRY_MS) : every);
     };
-    const schedule = () => {
-      if (every) timer = setTimeout(() => (document.hidden ? schedule() : load()), every);
+    /** @param {number | undefined} delay */
+    const schedule = (delay) => {
+      if (delay) timer = setTimeout(() => (document.hidden ? schedule(delay) : load()), delay);
     };
     load();
     return () => {

@@ -1,6 +1,6 @@
 // The Playground: real requests to up to three models side by side, paid by a chosen key.
 import { html, signal, useEffect, useLayoutEffect, useRef, useState } from "../vendor.js";
-import { href, isOperator, loadStyles, me, route, setQuery } from "../lib.js";
+import { href, isOperator, loadStyles, me, refresh, route, setQuery } from "../lib.js";
 import { Badge, Button, Empty, ErrorNotice, Field, Input, Loading, Page, Select } from "../ui.js";
 import { Answer } from "./playground/answer.js";
 import { Composer, DEFAULT_OPTIONS, OptionsForm, parseOptions } from "./playground/composer.js";
@@ -60,11 +60,11 @@ export default function Playground() {
   const key = useKey();
   const { names, tenantsOf, error } = useChatNames();
   const allowed = names?.filter((name) => (key.row?.models?.includes(name) ?? true) && (tenantsOf?.get(name)?.includes(key.row?.tenant ?? "") ?? true));
-  const page = (/** @type {Children} */ content) => html`<${Page} title="Playground" subtitle="Real requests through the mesh, paid by a key's budgets">${content}<//>`;
+  const page = (/** @type {Children} */ content) => html`<${Page} title="Playground" subtitle="Real requests, paid by a key's budgets">${content}<//>`;
   // A later search for keys that fails must not remove the form with its prompt.
   const keysLoaded = useRef(false);
-  keysLoaded.current ||= !!(key.source.data ?? (key.name && key.source.error));
-  if (!names || !keysLoaded.current) return page(error || key.source.error ? html`<${ErrorNotice} error=${error ?? key.source.error} />` : html`<${Loading} />`);
+  keysLoaded.current ||= !!key.source.data;
+  if (!names || !keysLoaded.current) return page(error || key.source.error ? html`<${ErrorNotice} error=${error ?? key.source.error} onRetry=${refresh} />` : html`<${Loading} />`);
   if (!names.length) {
     const add = isOperator() && html`<${Button} kind="primary" needs="change_config" href=${href("models", { add: "provider" })}>Add a provider<//>`;
     return page(html`<${Empty} icon="models" title="No chat model is available" action=${add} />`);

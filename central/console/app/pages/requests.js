@@ -10,7 +10,7 @@ const DEFAULT_RANGE = "15m";
 const TAIL_INTERVAL_MS = 2000;
 const SERIES = /** @type {const} */ ([
   ["complete", "Complete", "--requests-complete"],
-  ["refused", "Refused", "--warn"],
+  ["refused", "Refused", "--warn-fill"],
   ["failed", "Failed or incomplete", "--bad"],
 ]);
 

@@ -22,7 +22,7 @@ export default function Routes() {
   const { value, view } = TABS.find((tab) => tab.value === route.value.query.tab) ?? TABS[0];
   const [adding, setAdding] = useState(false);
   const add = value === "routes" && html`<${Button} icon="plus" needs="change_config" onClick=${() => setAdding(true)}>New route<//>`;
-  return html`<${Page} title="Routes" subtitle="How a requested name becomes a model and a region" actions=${add}>
+  return html`<${Page} title="Routes" subtitle="From a requested name to a model and a region" actions=${add}>
     <${Tabs} label="View" value=${value} options=${TABS} onValue=${(/** @type {string} */ tab) => go("routes", { tab })} />
     <${view} />
     ${adding && html`<${YamlDialog} title="New route" initial=${NEW_ROUTE} onClose=${() => setAdding(false)} />`}

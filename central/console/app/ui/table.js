@@ -1,7 +1,7 @@
 // A table, optionally paged by the server.
 import { html } from "../vendor.js";
 import { Button } from "./button.js";
-import { Age, Empty, LoadError, Loading } from "./feedback.js";
+import { Age, LoadError, Loading } from "./feedback.js";
 
 /**
  * With `rowHref`, the first cell is a link, and a click on the row follows it.
@@ -29,7 +29,7 @@ export function Table({ label, columns: all, source, rows = source?.rows, rowKey
   return html`<div class="table" aria-busy=${source?.loading}>
     ${source && html`<${LoadError} source=${source} />`}
     ${!rows && !source?.error && html`<${Loading} />`}
-    ${rows?.length === 0 && (typeof empty === "object" ? empty : html`<${Empty} title=${empty ?? "Nothing to show"} />`)}
+    ${rows?.length === 0 && (typeof empty === "object" ? empty : html`<p class="table-empty">${empty ?? "Nothing to show"}</p>`)}
     ${!!rows?.length &&
     html`<div class="table-scroll" role="group" aria-label=${label} tabindex="0">
       <table aria-label=${label}>

@@ -1,7 +1,7 @@
 // A budget as one bar: spent, debt, the credit that each edge holds, and the free rest.
 import { html } from "../../vendor.js";
 import { fmt, href, loadStyles, now } from "../../lib.js";
-import { Badge, Status, Table } from "../../ui.js";
+import { Badge, Icon, Status, Table } from "../../ui.js";
 import { amount, capacity, figure, isPerUser, outlook, windowName } from "./amounts.js";
 
 await loadStyles("pages/budgets.css");
@@ -50,8 +50,10 @@ export const limitText = (account) => `${amount(account.limit, account.unit)} ${
 
 /** @param {{account: Api.BudgetAccount}} props */
 function Use({ account }) {
+  const { tone, text } = outlook(account, Date.now());
+  const sign = (tone === "warn" || tone === "bad") && html`<span class="budget-sign ${tone}" role="img" aria-label=${text} title=${text}><${Icon} name=${tone} size=${12} /></span>`;
   return html`<div class="budget-use">
-    <div class="clip small"><b>${figure(account.spent, account.unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
+    <div class="clip small">${sign}<b>${figure(account.spent, account.unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
     <${BudgetBar} account=${account} />
   </div>`;
 }

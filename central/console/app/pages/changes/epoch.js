@@ -17,7 +17,7 @@ export function EdgeCount({ epoch, edges }) {
 function Diff({ diff, empty }) {
   if (!diff.steps.length) return html`<p class="muted">${empty}</p>`;
   return html`<${PlanView} plan=${diff} />
-    ${diff.steps.some((step) => !step.fields.length) && html`<p class="muted small">A change without fields is of a rollout, a verification, an outage or an automatic replica.</p>`}
+    ${diff.steps.some((step) => !step.fields.length) && html`<p class="muted small">An object without fields was changed by a rollout, a verification, an outage or automatic placement.</p>`}
     ${diff.omitted > 0 && html`<p class="muted">And ${fmt.plural(diff.omitted, "more object")}.</p>`}`;
 }
 

@@ -25,13 +25,13 @@ export function HealthGrid(table) {
     { title: "Model", cell: (model) => html`<${ModelName} model=${model} />` },
     ...(summary?.regions ?? []).map(regionColumn),
     { title: "Provider", cell: ({ provider }) => html`<${ProviderCell} provider=${provider} attention=${summary?.attention} />` },
-    { title: "Requests/s", align: "right", cell: (model) => fmt.rate(rate(model)) },
+    { title: "Requests/s", align: "right", wide: true, cell: (model) => fmt.rate(rate(model)) },
     { title: "Failed", align: "right", wide: true, cell: (model) => fmt.percent((traffic(model)?.failure_rate ?? NaN) / (rate(model) ?? NaN)) },
     { title: "First byte p50", align: "right", wide: true, cell: (model) => fmt.duration(traffic(model)?.first_byte_p50_ms) },
   ];
   return html`<div class="models-grid"><${Table} label="Health of models by region" columns=${columns} ...${table} source=${{ ...table.source, at: undefined }} /></div>
     <div class="spread muted small">
-      <span>A cell shows the replicas that are ready, and their load as a share of capacity or as requests in flight.</span>
+      <span class="wide-only">A cell shows the replicas that are ready, and their load as a share of capacity or as requests in flight.</span>
       ${missing.length > 0 && html`<${Status} tone="warn">Partial: lacks ${fmt.plural(missing.length, "edge")}<//>`}
       ${live.at ? html`<${Age} at=${live.at} staleAfter=${5000} />` : (live.error?.message ?? "Waiting for live data")}
     </div>`;

@@ -117,7 +117,7 @@ export function CredentialStep({ draft, update, presets }) {
       <${Input} required type="url" ...${bind(draft, "url", update)} />
     <//>
     <${Authentication} ...${{ draft, update, presets, scheme }} />
-    <${Field} label="Region" name=${server ? "replicas[0].region" : "providers[0].region"} hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Tenants with a residency need this."}>
+    <${Field} label="Mesh region" name=${server ? "replicas[0].region" : "providers[0].region"} hint=${server ? "Its edges send requests to the server." : "Where it processes requests. Tenants with a residency need this."}>
       <${Select} required=${server} options=${[{ value: "", label: server ? "Choose a region" : "Not stated" }, ...regions]} ...${bind(draft, "region", update)} />
     <//>
   </div>`;

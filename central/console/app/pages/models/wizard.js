@@ -13,7 +13,7 @@ import { CredentialStep, ExistingStep, ModelsStep, PresetStep, PricesStep } from
 const STEPS = {
   preset: { label: "Provider", title: "Choose a provider", hint: "A preset knows the provider's API, paths and authentication.", form: PresetStep },
   existing: { label: "Provider", title: "Choose a provider", hint: "The models use its address and its credential.", form: ExistingStep },
-  credential: { label: "Credential", title: "Connect to it", hint: "Clients never see the address or the credential.", form: CredentialStep },
+  credential: { label: "Credential", title: "Enter the address and the credential", hint: "Clients see neither of them.", form: CredentialStep },
   models: { label: "Models", title: "Name the models", hint: "The context and the output cap bound the cost of a request.", form: ModelsStep },
   prices: {
     label: "Prices",

@@ -91,8 +91,8 @@ function Headroom({ models }) {
     { title: "After worst loss", align: "right", cell: ([, pool]) => figure(pool.headroom_after_loss) },
     { title: "Worst loss", wide: true, cell: ([, pool]) => (pool.worst_loss ? siteLabel(pool.worst_loss) : fmt.UNKNOWN) },
   ];
-  return html`<${Section} title="Headroom" hint="Work tokens per second; known for models with serving.speed">
-    <${Table} label="Headroom" columns=${columns} rows=${Object.entries(models)} empty="No model has replicas" />
+  return html`<${Section} title="Headroom" hint="Tokens per second, for models with serving.speed">
+    <${Table} label="Headroom" columns=${columns} rows=${Object.entries(models).filter(([, pool]) => pool.headroom != null)} empty="No model's capacity is known" />
   <//>`;
 }
 
@@ -106,6 +106,12 @@ function RoundTrips({ sites, links = [] }) {
   };
   const columns = [{ title: "From", cell: (/** @type {Site} */ site) => site.name }, ...sites.map(({ name }) => ({ title: name, align: "right", cell: (/** @type {Site} */ from) => cell(from, name) }))];
   return html`<${Section} title="Round trips"><${Table} label="Round trips" columns=${columns} rows=${sites} /><//>`;
+}
+
+/** "Probing at edge-eu, edge-us". @param {Record<string, string>} doubts The state of a model's replicas by the edge that reports it. */
+function doubtsText(doubts) {
+  const edges = (/** @type {string} */ state) => Object.keys(doubts).filter((edge) => doubts[edge] === state);
+  return [...new Set(Object.values(doubts))].map((state) => `${sentenceCase(state)} at ${edges(state).join(", ")}`).join(". ");
 }
 
 /** @param {{name: string, site?: Site, models: Record<string, Api.PoolRow>, onOrder: (order: Order) => void}} props */
@@ -131,7 +137,7 @@ function SiteDrawer({ name, site, models, onOrder }) {
           found.silent_at.length && ["Unreachable from", found.silent_at.join(", ")],
           found.live && ["Received", `${fmt.rate(found.live.traffic?.rate)} requests/s`],
           ["Served", `${fmt.rate(found.served)} requests/s`],
-          ...rows.map(({ model, doubts }) => Object.keys(doubts).length && [model, Object.entries(doubts).map(([edge, status]) => `${status} at ${edge}`).join(", ")]),
+          ...rows.map(({ model, doubts }) => Object.keys(doubts).length && [model, doubtsText(doubts)]),
         ]}
       />
       ${found.live && html`<${Section} title="Models"><${Table} label="Models" columns=${columns} rows=${rows} empty="No replica runs here" /><//>`}`;

@@ -118,7 +118,7 @@ function Explanation({ response }) {
       ${message && !refusal && html`<${Notice} tone="warn" title="Error message to the client"><p class="error-text">${message}</p><//>`}
     </div>
     ${refusal && html`<${Refusal} refusal=${refusal} />`}
-    ${timeline && html`<${Section} title="Timeline" hint="${micros(request.total_us)} in all"><${Waterfall} timeline=${timeline} request=${request} /><//>`}
+    ${timeline && html`<${Section} title="Timeline" hint="${micros(request.total_us)} in total"><${Waterfall} timeline=${timeline} request=${request} /><//>`}
     ${logged_attempts.length > 0 && html`<${Section} title="Attempts"><${Table} label="Attempts" columns=${ATTEMPT_COLUMNS} rows=${logged_attempts} /><//>`}
     ${timeline?.decision && html`<${Routing} decision=${timeline.decision} served=${request.outcome === "failed" ? null : request.model} />`}
     ${!!timeline?.lost?.length && html`<${Section} title="Lost in conversion"><ul class="requests-notes">${timeline.lost.map((field) => html`<li>${field}</li>`)}</ul><//>`}

@@ -107,6 +107,7 @@ export function Waterfall({ timeline, request }) {
     </div>
     <ul class="legend">
       <li><i class="swatch gateway" />Gateway and network</li>
+      ${!!timeline.attempts?.length && html`<li><i class="swatch attempt" />Attempt</li>`}
       <li><i class="swatch wait" />Waiting</li>
       <li><i class="swatch transfer" />Response</li>
       ${firstByte != null && html`<li><i class="waterfall-mark" />First byte at ${micros(firstByte)}</li>`}

@@ -39,7 +39,8 @@ export function Rollouts() {
 }
 
 /** @param {number} events @param {number} requests */
-const eventShare = (events, requests) => html`${fmt.percent(events / requests)} <span class="muted small wide-only">of ${fmt.compact(requests)}</span>`;
+const eventShare = (events, requests) =>
+  requests ? html`${fmt.percent(events / requests)} <span class="muted small wide-only">of ${fmt.compact(requests)}</span>` : fmt.UNKNOWN;
 
 /** @param {Api.RolloutCheckRow} check */
 function verdict({ evidence, limit, canary_calls: requests }) {
@@ -66,7 +67,7 @@ function RolloutDrawer({ rollout }) {
   const decisions = { running: ["promote", "share", "abort"], paused: ["promote", "resume", "share", "abort"], promoted: ["share", "abort"] };
   /** @param {string} label @param {string} model @param {number} percent @param {number} users */
   const arm = (label, model, percent, users) =>
-    html`<div><span class="muted small">${label}</span><strong class="clip">${model}</strong><span>${fmt.percent(percent / 100)} <span class="muted small">${fmt.plural(users, "user")} seen</span></span></div>`;
+    html`<div><span class="muted small">${label}</span><strong class="clip">${model}</strong><span>${fmt.percent(percent / 100)} <span class="muted small">· ${fmt.plural(users, "user")} seen</span></span></div>`;
   return html`<${Drawer} title=${name} subtitle="Rollout" onClose=${() => setQuery({ rollout: undefined })}>
     <div class="row">
       ${phase(rollout)}<span class="grow" />

@@ -63,7 +63,7 @@ export function KeyFacts({ row }) {
       row.created && ["Created", `${fmt.date(row.created)}${row.created_by ? ` by ${row.created_by}` : ""}`],
       ["Expires", row.expires == null ? "Never" : `${fmt.date(row.expires)}, ${fmt.minute(row.expires)}`],
       row.previous_secret_until && ["Previous secret", `Works until ${fmt.dateTime(row.previous_secret_until)}`],
-      ["Models", row.models?.join(", ") ?? "All of the tenant"],
+      ["Models", row.models?.join(", ") ?? "All that the tenant may use"],
       ["Rate limits", limitsText(row.limits) || "None of its own"],
       labels.length && ["Labels", labels.join(", ")],
     ]}
@@ -90,8 +90,8 @@ function Key({ row, onClose }) {
     ${definition.data && html`<${FilesNotice} kind="key" object=${definition.data} />`}
     <${Section} title="Budgets"><${Loaded} source=${budgets}>${list}<//><//>
     <div class="row">
-      <${Button} small icon="requests" href=${href("requests", { q: `key:${name}` })}>Its requests<//>
-      <${Button} small icon="spend" href=${href("spend", { key: name })}>Its spend<//>
+      <${Button} small icon="requests" href=${href("requests", { q: `key:${name}` })}>Requests<//>
+      <${Button} small icon="spend" href=${href("spend", { key: name })}>Spend<//>
     </div>
     ${dialog === "Rotate" && html`<${RotateKey} row=${row} onClose=${close} />`} ${dialog === "Edit" && html`<${EditKey} row=${row} onClose=${close} />`}
     ${dialog === "Revoke" && html`<${RevokeKey} row=${row} onClose=${close} />`}

@@ -57,7 +57,7 @@ export function Members({ tenant }) {
   const columns = [
     { title: "Name", cell: (binding) => binding.name },
     { title: "Role", cell: (binding) => html`<${Badge}>${binding.role}<//>` },
-    { title: "Who", width: "40%", cell: entries },
+    { title: "Who", width: "40%", cell: (binding) => html`<span class="tenants-wrap">${entries(binding)}</span>` },
     { title: "Issuer", wide: true, cell: (binding) => binding.issuer },
     { title: "", align: "right", cell: (binding) => html`<${RowActions} kind="role_binding" object=${binding} onEdit=${() => edit(binding)} onDelete=${() => remove(binding)} />` },
   ];

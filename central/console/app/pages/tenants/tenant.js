@@ -16,7 +16,7 @@ const TABS = [
   { value: "apps", label: "Apps" },
   { value: "budgets", label: "Budgets" },
   { value: "members", label: "Members" },
-  { value: "settings", label: "Limits and residency" },
+  { value: "settings", label: "Settings" },
 ];
 
 /** @param {{tenant: string}} props */
