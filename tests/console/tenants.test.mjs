@@ -244,6 +244,14 @@ test("a key's holder sees its spend when its budget is exhausted", async (t) => 
   await ui.page.getByRole("table", { name: "Spend by model" }).getByText("demo-large").waitFor();
   assert.deepEqual(await ui.page.getByRole("navigation").getByRole("link").allInnerTexts(), ["Overview"]);
   await ui.checkAccessibility();
+
+  await ui.page.evaluate(() => {
+    window.labels = [];
+    CanvasRenderingContext2D.prototype.fillText = (text) => window.labels.push(text);
+  });
+  await ui.page.getByRole("button", { name: "Use the dark theme" }).click();
+  const amounts = await until(() => ui.page.evaluate(() => window.labels.length > 0 && window.labels.filter((text) => text.includes("."))));
+  assert.ok(amounts.length > 1 && amounts.every((text) => text.startsWith("$")), `the axis shows dollars: ${amounts}`);
 });
 
 test("the longest names, and text with markup, stay text and fit a phone", async (t) => {

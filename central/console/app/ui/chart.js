@@ -52,7 +52,7 @@ function chartOptions(latest, onHover) {
         space: 32,
         size: (_plot, labels) => 14 + 6.5 * Math.max(3, ...(labels ?? []).map((label) => label.length)),
         grid: { stroke: color("--line"), width: 1 },
-        values: (_plot, values) => values.map(latest.current.format ?? fmt.compact).map((label, at, all) => (label === all[at - 1] ? "" : label)),
+        values: (_plot, values) => values.map((value) => (latest.current.format ?? fmt.compact)(value)).map((label, at, all) => (label === all[at - 1] ? "" : label)),
       },
     ],
     series: [{}, ...series.map((one, index) => seriesOptions(one, index, kind)).reverse()],

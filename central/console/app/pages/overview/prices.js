@@ -29,7 +29,7 @@ function warning({ status, deprecated_at, sunset_at }) {
 /** @type {Column<Api.ConfigModel>[]} */
 const COLUMNS = [
   { title: "Model", cell: (model) => html`${model.name} ${warning(model) && html`<${Badge} tone="warn">${warning(model)}<//>`}` },
-  { title: "Context", align: "right", wide: true, cell: ({ context }) => fmt.compact(context == null ? null : Number(context)) },
+  { title: "Context", align: "right", wide: true, cell: ({ context }) => fmt.count(context == null ? null : Number(context)) },
   { title: "Input", align: "right", cell: rateCell((price) => price.input) },
   { title: "Cached", align: "right", wide: true, cell: rateCell((price) => price.cached_input ?? price.input) },
   { title: "Output", align: "right", cell: rateCell((price) => price.output) },
@@ -41,5 +41,5 @@ export function Prices() {
   const routes = useApi("/v1/catalog/routes", { limit: 30 });
   const names = routes.data?.items.map(({ name }) => name).join(", ");
   return html`<${Table} label="Models" source=${models} columns=${COLUMNS} empty="No model is offered yet" />
-    ${names && html`<p class="muted small">Routes, which cost what the model that serves them does: ${names}${routes.data?.next && ", and more"}.</p>`}`;
+    ${names && html`<p class="muted small">A route has the price of the model that serves the request. Routes: ${names}${routes.data?.next && ", and more"}.</p>`}`;
 }
