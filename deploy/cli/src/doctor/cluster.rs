@@ -83,7 +83,7 @@ fn webhooks(rows: &[WebhookRow], findings: &mut Findings) {
                 format!("correct its files or its receiver, and run `portolan webhooks test {name}`"),
             ),
             _no_failure => {
-                findings.ok(Area::Reachability, format!("webhook {name} has no failed event pending"))
+                findings.ok(Area::Reachability, format!("webhook {name} has no failed event pending"));
             }
         }
         if *lost > 0 {
