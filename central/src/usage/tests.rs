@@ -165,7 +165,9 @@ impl SingleNode {
             feed,
         };
         let (consensus, mut events) =
-            Consensus::start(&self.host, options, &endpoint, ReplicatedState::default()).await.unwrap();
+            Box::pin(Consensus::start(&self.host, options, &endpoint, ReplicatedState::default()))
+                .await
+                .unwrap();
         drop(self.host.spawn("events", async move { while events.recv().await.is_some() {} }));
         (consensus, usage, writing)
     }
