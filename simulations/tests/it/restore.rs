@@ -18,11 +18,14 @@ use serde_json::{Value, json};
 use simulations::caller::SimClient;
 use simulations::deployment::{Deployment, MODELS, MeshLayout};
 use simulations::engine::{CutMode, EngineOptions, Link, Machine, PowerLoss, World, run};
+use simulations::operator::SimOperator;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
 const EDGES: [&str; 2] = ["edge-eu", "edge-us"];
+/// The change that a revoked operator attempts.
+const CHANGE: &str = "tenants: [{name: intruder}]";
 /// The price of a call, in nano-dollars.
 const CENT: u64 = 10_000_000;
 /// The budget, in calls.
@@ -151,7 +154,6 @@ fn a_revoked_operator_stays_out_of_a_node_that_catches_up_and_revocations_outlas
 }
 
 async fn restored_with_operator(world: World, is_new_machine: bool) {
-    const CHANGE: &str = "tenants: [{name: intruder}]";
     let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
     let (operator, ann) = (drill.mesh.operator(), drill.mesh.add_operator(&world, "ann").await.unwrap());
     let backup = ann.backup("central-eu").await.unwrap();
@@ -162,21 +164,7 @@ async fn restored_with_operator(world: World, is_new_machine: bool) {
     operator.ask::<Value>("central-eu", Method::POST, "/v1/nodes/edge-stolen/revoke", &role).await.unwrap();
     let role = json!({"role": "operator"});
     operator.ask::<Value>("central-eu", Method::POST, "/v1/nodes/ann/revoke", &role).await.unwrap();
-    // Some of these requests wait at the node when it learns of the revocation.
-    let mut attempts = Vec::new();
-    for turn in 0..40 {
-        if turn == 5 {
-            world.heal();
-        }
-        let ann = ann.clone();
-        attempts.push(
-            drill.clients.spawn("attempt", async move { ann.apply("central-ap", CHANGE).await.is_ok() }),
-        );
-        world.sleep(200 * MS).await;
-    }
-    for attempt in attempts {
-        assert!(!attempt.await.unwrap(), "a revoked operator made a change");
-    }
+    no_change_passes_while_the_partition_heals(&drill, &ann).await;
 
     for name in CENTRALS {
         drill.machine(name).power_off(PowerLoss::Torn);
@@ -211,6 +199,24 @@ async fn restored_with_operator(world: World, is_new_machine: bool) {
     // The backup knows nothing of this edge, so only its revocation can list it.
     let nodes = operator.ask::<Value>("central-eu", Method::GET, "/v1/nodes", &Value::Null).await.unwrap();
     assert!(nodes.to_string().contains("edge-stolen"), "{nodes}");
+}
+
+async fn no_change_passes_while_the_partition_heals(drill: &Drill, ann: &SimOperator) {
+    // Some of these requests wait at the node when it learns of the revocation.
+    let mut attempts = Vec::new();
+    for turn in 0..40 {
+        if turn == 5 {
+            drill.world.heal();
+        }
+        let ann = ann.clone();
+        attempts.push(
+            drill.clients.spawn("attempt", async move { ann.apply("central-ap", CHANGE).await.is_ok() }),
+        );
+        drill.world.sleep(200 * MS).await;
+    }
+    for attempt in attempts {
+        assert!(!attempt.await.unwrap(), "a revoked operator made a change");
+    }
 }
 
 async fn restored(world: World, twist: Twist) {

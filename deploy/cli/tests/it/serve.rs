@@ -200,7 +200,7 @@ fn a_restore_makes_no_later_certificate_an_admin_and_revokes_those_that_it_is_to
         assert!(output.status.success(), "{line}: {output:?}");
     };
     let issue = |name: &str| {
-        succeeds(&format!("pki issue --dir data/pki --role operator --region eu --node {name} --out {name}"))
+        succeeds(&format!("pki issue --dir data/pki --role operator --region eu --node {name} --out {name}"));
     };
     let run_as = |name: &str, command: &str| {
         let admin = site.info()["admin"][0].as_str().unwrap().to_owned();
