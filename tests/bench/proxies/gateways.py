@@ -276,12 +276,11 @@ class LiteLlm(Program):
 
     def __init__(self, site: Site) -> None:
         # The list has the packages of `litellm[proxy]` without those for its database and its enterprise licence.
-        system.install('venv litellm-rust --no-deps -r "$PEERS/constraints/litellm-rust.txt"')
+        system.install('cd "$PEERS" && venv litellm-rust --no-deps -r constraints/litellm-rust.txt')
         super().__init__(site, str(REAL_HOME / "venv-litellm-rust/bin/litellm"))
         self.environment |= {
             "LITELLM_RUST_FIRST": "true",
             "LITELLM_LOG": "ERROR",
-            "RUST_LOG": "error",
             "LITELLM_TELEMETRY": "False",
             "LITELLM_LOCAL_MODEL_COST_MAP": "True",
             "HF_HUB_OFFLINE": "1",

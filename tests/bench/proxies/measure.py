@@ -246,7 +246,7 @@ class Trial:
         self.closed_loop()
         rate, latencies, edge = self.sample["per_s"] / 2, array("d"), self.gateway.pids()
         central = [node.pid for node in self.gateway.mesh.with_role("central")]
-        per_window = max(100, int(rate * seconds / SOAK_WINDOWS))
+        per_window = max(2, int(rate * seconds / SOAK_WINDOWS))
         windows: list[Sample] = []
 
         def record(latency: float) -> None:
