@@ -95,7 +95,7 @@ export function LinkTable({ scene }) {
   const columns = [
     { title: "Between", cell: (link) => `${link.from} and ${link.to}` },
     { title: "State", cell: linkState },
-    { title: "Round trip", align: "right", cell: (link) => fmt.duration(link.cut ? null : link.rtt_ms) },
+    { title: "Round trip", align: "right", cell: (link) => fmt.duration(link.cut || link.age_ms == null ? null : link.rtt_ms) },
   ];
   return scene.links.length > 0 && html`<${Section} title="Links"><${Table} label="Links" columns=${columns} rows=${scene.links} /><//>`;
 }
