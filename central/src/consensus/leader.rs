@@ -204,7 +204,8 @@ impl Consensus {
                             Err(ReadError::NoLeader("unexpected response from the leader".to_owned()))
                         }
                         Err(LeaderRpcError::Unreachable(error)) => {
-                            Err(ReadError::NoLeader(error.to_string()))
+                            tracing::debug!(%error, "the leader cannot be reached");
+                            Err(ReadError::NoLeader("the last one cannot be reached".to_owned()))
                         }
                         Err(LeaderRpcError::NoResponse(why)) => Err(ReadError::NoLeader(why)),
                     }
@@ -261,7 +262,11 @@ impl Consensus {
                 }
                 Ok(Revision(linearizer.read_log_id().index()))
             }
-            Ok(Err(error)) => Err(ReadError::NoLeader(error.to_string())),
+            // Tenants see the reason, and openraft's text has the members' addresses.
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "leadership was not confirmed");
+                Err(ReadError::NoLeader("leadership was not confirmed".to_owned()))
+            }
             Err(Elapsed) => Err(ReadError::NoLeader("no quorum responded".to_owned())),
         }
     }
