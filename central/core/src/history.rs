@@ -228,7 +228,9 @@ impl EpochHistory {
             && roles.iter().all(|role| !of_mesh.contains(&role.as_str()))
             && let Some(newest) = self.records.back_mut().filter(|newest| newest.record.epoch > base)
         {
-            Arc::make_mut(&mut newest.record).kind = Since(EpochKind::Tenant);
+            // The kind changes the record's size, which must equal that of the record in a decoded snapshot.
+            *newest =
+                EpochRecord { kind: Since(EpochKind::Tenant), ..EpochRecord::clone(&newest.record) }.into();
         }
     }
 
