@@ -133,7 +133,8 @@ def check(mesh: Mesh) -> None:
     def send(count: int) -> None:
         expected = len(pulled) + count
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            assert set(pool.map(mesh.chat, ["demo-small"] * count)) == {200}
+            statuses = set(pool.map(mesh.chat, ["demo-small"] * count))
+        assert statuses == {200}, statuses
         wait_for(f"{expected} receipts by cursor", lambda: pull() >= expected)
 
     send(40)
