@@ -94,6 +94,7 @@ async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
 }
 
 /// A model for each fault, path and kind of call, so that no call meets a server that is out for another's failures.
+/// Health checks are off, because on a busy machine they would eject a server before its call.
 fn catalog(url: &str) -> String {
     // A key that is limited for two models is so for all: each fault has a provider of its own.
     let mut yaml = "providers:\n".to_owned();
@@ -114,7 +115,7 @@ fn catalog(url: &str) -> String {
                 writeln!(
                     yaml,
                     "- {{name: {path}-{number}-{kind}, upstream_model: \"{}\", price: {{input: 1, output: 2}}, context: 8192, \
-                     output_cap: 64, {served}, \
+                     output_cap: 64, probe: false, {served}, \
                      timeouts: {{connect_ms: {ms}, first_byte_ms: {ms}, idle_ms: {ms}, total_ms: {}}}}}",
                     fault.model(),
                     5 * ms
