@@ -115,7 +115,7 @@ fn catalog(url: &str) -> String {
                 writeln!(
                     yaml,
                     "- {{name: {path}-{number}-{kind}, upstream_model: \"{}\", price: {{input: 1, output: 2}}, context: 8192, \
-                     output_cap: 64, probe: false, {served}, \
+                     output_cap: 64, serving: {{probe: false}}, {served}, \
                      timeouts: {{connect_ms: {ms}, first_byte_ms: {ms}, idle_ms: {ms}, total_ms: {}}}}}",
                     fault.model(),
                     5 * ms
