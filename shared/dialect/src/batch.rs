@@ -12,6 +12,7 @@ use wire::catalog::{Dialect, Operation};
 use crate::ClientApi;
 use crate::kserve::rest::{self, RestBody};
 use crate::kserve::{InferDirection, InferMessage, grpc};
+use crate::openai::scan::parse_array;
 use crate::raw_object::RawObject;
 
 /// The members of an embeddings response that each request gets. Any other could describe another request's input.
@@ -107,7 +108,7 @@ fn read_embeddings(field: &str, body: &Bytes) -> Option<(CommonPart, BatchInputs
     let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
     let input = members.remove(field)?;
     members.remove("user");
-    let listed: Vec<&RawValue> = serde_json::from_str(input.get()).unwrap_or_else(|_no_list| vec![input]);
+    let listed: Vec<&RawValue> = parse_array(input).unwrap_or_else(|| vec![input]);
     let all_start = |starts: fn(char) -> bool| listed.iter().all(|item| item.get().starts_with(starts));
     let within_brackets = || input.get().strip_prefix('[')?.strip_suffix(']');
     let (count, json, is_tokens) = if listed.is_empty() {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::{ADAPTER_FIELD, FieldLocation, PricedField, PricedFieldKind, PricedFields, tier};
-use crate::openai::scan::{ScannedFields, non_null};
+use crate::openai::scan::{ScannedFields, non_null, parse_array};
 
 /// Fields of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI, `DashScope` and `SGLang`.
 pub(crate) const OPENAI_FIELDS: &[&str; 11] = &[
@@ -288,9 +288,7 @@ fn gemini_tool(name: &str) -> Option<(&'static str, PricedFieldKind)> {
 
 /// The entries of a list; any other value is a list of one.
 pub(super) fn items(list: Option<&RawValue>) -> Vec<&RawValue> {
-    non_null(list)
-        .map(|raw| serde_json::from_str(raw.get()).unwrap_or_else(|_no_list| vec![raw]))
-        .unwrap_or_default()
+    non_null(list).map(|raw| parse_array(raw).unwrap_or_else(|| vec![raw])).unwrap_or_default()
 }
 
 /// Returns the fields of an object; any other value has none.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
+use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -27,6 +28,11 @@ pub(crate) fn object<'a, const N: usize>(
     names: &'static [&'static str; N],
 ) -> Result<ScannedFields<'a, N>, BadRequestError> {
     object_and(body, names, &[]).map(|(fields, [])| fields)
+}
+
+/// The elements of an array; `None` for any other value. A string is not given to serde, whose error would quote all of it.
+pub(crate) fn parse_array<'a, T: Deserialize<'a>>(value: &'a RawValue) -> Option<Vec<T>> {
+    value.get().starts_with('[').then(|| serde_json::from_str(value.get()).ok()).flatten()
 }
 
 /// Parses a request body. It rejects what [`object`] rejects, but scans only a body that needs an error message.

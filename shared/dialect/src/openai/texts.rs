@@ -9,6 +9,8 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::scan::parse_array;
+
 /// The model input of a call, split by how it can be counted.
 #[derive(Clone, Debug, Default)]
 pub struct InputTexts<'a> {
@@ -82,9 +84,9 @@ pub fn chat_texts(body: &[u8]) -> InputTexts<'_> {
             texts.templated_json.push(content.get());
             continue;
         }
-        match serde_json::from_str::<Vec<Part<'_>>>(content.get()) {
-            Ok(parts) => texts.contents.extend(parts.iter().filter_map(|part| parse_text(part.text?))),
-            Err(_no_parts) => texts.contents.extend(parse_text(content)),
+        match parse_array::<Part<'_>>(content) {
+            Some(parts) => texts.contents.extend(parts.iter().filter_map(|part| parse_text(part.text?))),
+            None => texts.contents.extend(parse_text(content)),
         }
     }
     texts
@@ -96,9 +98,9 @@ pub fn input_texts(body: &[u8]) -> InputTexts<'_> {
     let mut texts = InputTexts::default();
     let Ok(Inputs { input, prompt, query, documents }) = serde_json::from_slice(body) else { return texts };
     for given in [input, prompt, query, documents].into_iter().flatten() {
-        match serde_json::from_str::<Vec<&RawValue>>(given.get()) {
-            Ok(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
-            Err(_one) => texts.contents.extend(parse_text(given)),
+        match parse_array::<&RawValue>(given) {
+            Some(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
+            None => texts.contents.extend(parse_text(given)),
         }
     }
     texts

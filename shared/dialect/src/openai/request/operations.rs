@@ -11,6 +11,7 @@ use super::{
     scan_embeddings, stream_options, wrong_type,
 };
 use crate::extras::{OPENAI_FIELDS, PricedFields};
+use crate::openai::scan::parse_array;
 
 /// Tokens that a reranker's template may add around a query and a document. Rerankers that are chat models put
 /// instructions there.
@@ -148,5 +149,5 @@ fn speech(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
 }
 
 fn length(list: &RawValue) -> Option<usize> {
-    serde_json::from_str::<Vec<IgnoredAny>>(list.get()).ok().map(|items| items.len())
+    parse_array::<IgnoredAny>(list).map(|items| items.len())
 }

@@ -14,7 +14,7 @@ use super::item::{is_gateway_content, is_gateway_id};
 use crate::canon::{ConversionError, LossReport};
 use crate::extras::is_hosted_tool;
 use crate::openai::request::apply_edits;
-use crate::openai::scan::{object, span};
+use crate::openai::scan::{object, parse_array, span};
 
 /// An input item, reduced to the fields that decide whether it passes.
 #[derive(Default, Deserialize)]
@@ -137,5 +137,5 @@ fn cleaned_item(index: usize, item: &RawValue, head: &ItemHead<'_>, losses: &mut
 
 /// The elements of an array; any other value has none.
 fn elements(array: &RawValue) -> Vec<&RawValue> {
-    serde_json::from_str(array.get()).unwrap_or_default()
+    parse_array(array).unwrap_or_default()
 }
