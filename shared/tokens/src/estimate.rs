@@ -5,6 +5,8 @@
 //! a Chinese character three quarters. The costs were fitted to OpenAI's o200k vocabulary on prose, code and data in
 //! several scripts; tests on `texts/` hold them to [`ERROR_PER_MILLE`].
 
+mod ascii;
+
 use base::Tokens;
 
 /// Maximum error of an estimate for an ordinary text of a few hundred characters, in thousandths.
@@ -56,7 +58,40 @@ impl TokenEstimator {
 
     /// Adds more text.
     pub fn add(&mut self, more: &str) {
-        more.chars().for_each(|character| self.add_char(CharClass::classify(character)));
+        let mut rest = more;
+        while !rest.is_empty() {
+            rest = self.add_ascii_runs(rest).unwrap_or_else(|| self.add_past_ascii(rest));
+        }
+    }
+
+    /// Adds characters up to and including the first ASCII one, and returns the rest.
+    fn add_past_ascii<'a>(&mut self, text: &'a str) -> &'a str {
+        let mut characters = text.chars();
+        for character in characters.by_ref() {
+            self.add_char(CharClass::classify(character));
+            if character.is_ascii() {
+                break;
+            }
+        }
+        characters.as_str()
+    }
+
+    /// Adds whole runs from the start of `text`, and returns the rest; `None` if it added nothing.
+    fn add_ascii_runs<'a>(&mut self, text: &'a str) -> Option<&'a str> {
+        let first = CharClass::classify(char::from(*text.as_bytes().first().filter(|byte| byte.is_ascii())?));
+        if self.run.is_some_and(|(last, _count)| first.continues_run(last)) {
+            return None;
+        }
+        let runs = ascii::whole_runs(text.as_bytes(), self.ends_with_space())?;
+        let (added, rest) = text.split_at_checked(runs.bytes)?;
+        // The rest begins a new run, so the length of this one does not matter.
+        self.run = Some((CharClass::classify(added.chars().next_back()?), 1));
+        self.milli_tokens = self.milli_tokens.saturating_add(runs.milli_tokens);
+        Some(rest)
+    }
+
+    const fn ends_with_space(&self) -> bool {
+        matches!(self.run, Some((CharClass::Blank | CharClass::Newline, _)))
     }
 
     /// Tokens so far, rounded up.
@@ -68,8 +103,8 @@ impl TokenEstimator {
     fn add_char(&mut self, kind: CharClass) {
         let position = match self.run {
             Some((last, count)) if kind.continues_run(last) => count.saturating_add(1),
-            last => {
-                self.after_space = matches!(last, Some((CharClass::Blank | CharClass::Newline, _)));
+            _new_run => {
+                self.after_space = self.ends_with_space();
                 1
             }
         };

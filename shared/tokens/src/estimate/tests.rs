@@ -40,7 +40,35 @@ fn nothing_has_no_tokens() {
     assert_eq!(TokenEstimator::estimate_text(""), Tokens(0));
 }
 
+fn one_by_one(text: &str) -> TokenEstimator {
+    let mut estimator = TokenEstimator::default();
+    text.chars().for_each(|character| estimator.add_char(CharClass::classify(character)));
+    estimator
+}
+
+fn in_blocks(text: &str) -> TokenEstimator {
+    let mut estimator = TokenEstimator::default();
+    estimator.add(text);
+    estimator
+}
+
+#[test]
+fn blocks_cost_what_their_characters_do_in_real_texts_and_for_every_pair_of_ascii() {
+    let pairs: String =
+        (0..=127_u8).flat_map(|one| (0..=127).flat_map(move |other| [one, other])).map(char::from).collect();
+    for (name, text) in TEXTS.into_iter().chain([("pairs", pairs.as_str())]) {
+        assert_eq!(in_blocks(text), one_by_one(text), "{name}");
+    }
+}
+
 proptest! {
+    #[test]
+    fn blocks_cost_what_their_characters_do_for_runs_of_any_length(
+        text in "([a-z']{1,14}|[A-Z]{1,14}|[0-9]{1,11}|[ \t\n\r]{1,4}|[!-/]{1,3}|[\x00-\x7f]|[aé0ж😀]|[a0 ]{60,70}|a{70}|0{70}){0,60}",
+    ) {
+        prop_assert_eq!(in_blocks(&text), one_by_one(&text));
+    }
+
     /// Estimating in pieces equals estimating the whole text, and adding text never lowers the estimate.
     #[test]
     fn pieces_estimate_as_their_whole(text in "[a-zA-Z0-9 ,.\n{}\"ß漢字かなжα😀]{0,120}", at in 0usize..200) {
