@@ -40,8 +40,6 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn run(arguments: &Serve) -> CliResult {
-    // Where huge pages are the default, they would add about 40 MiB to an idle gateway. A refusal costs only that memory.
-    let _refused = rustix::thread::disable_transparent_huge_pages(true);
     node::with_logging(&arguments.log, arguments.log_json, || node::block_on(Box::pin(serve(arguments))))
 }
 
