@@ -89,7 +89,7 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, UsageServ
         let options =
             ConsensusOptions { id, dir, round_trip, initial_members: members.clone(), request_timeout, feed };
         let (consensus, mut events) =
-            Consensus::start(host, options, &endpoint, ReplicatedState::default()).await.unwrap();
+            Box::pin(Consensus::start(host, options, &endpoint, ReplicatedState::default())).await.unwrap();
         drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
         group.push((consensus.clone(), usage));
         let spawner = host.clone();

@@ -209,7 +209,8 @@ impl CentralNode {
             feed,
         };
         let (consensus, events) =
-            Consensus::start(host, options, &endpoint, central_core::ReplicatedState::default()).await?;
+            Box::pin(Consensus::start(host, options, &endpoint, central_core::ReplicatedState::default()))
+                .await?;
         let metrics = Arc::<NodeMetrics>::default();
         let (trace_stopper, until) = StopHandle::new();
         let tracer = tracer(host, &config, &credentials.identity(), &metrics, until).await?;

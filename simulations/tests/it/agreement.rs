@@ -594,7 +594,7 @@ fn number(at: usize) -> NodeId {
 async fn start(host: Host, at: std::net::SocketAddr, options: ConsensusOptions) -> Consensus {
     let credentials = NodeCredentials::load(&host, Path::new(CREDENTIALS)).await.unwrap();
     let endpoint = MeshEndpoint::bind(&host, at, credentials).unwrap();
-    let started = Consensus::start(&host, options, &endpoint, ReplicatedState::default()).await;
+    let started = Box::pin(Consensus::start(&host, options, &endpoint, ReplicatedState::default())).await;
     let (member, mut events) = started.unwrap();
     drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
     let (serving, spawner) = (member.clone(), host.clone());

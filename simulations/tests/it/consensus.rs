@@ -346,7 +346,7 @@ async fn serve(host: Host, member: ConsensusOptions, ready: impl FnOnce(Consensu
     let credentials = NodeCredentials::load(&host, Path::new("/credentials")).await.unwrap();
     let endpoint = MeshEndpoint::bind(&host, ([0, 0, 0, 0], PORT).into(), credentials).unwrap();
     let (consensus, mut events) =
-        Consensus::start(&host, member, &endpoint, ReplicatedState::default()).await.unwrap();
+        Box::pin(Consensus::start(&host, member, &endpoint, ReplicatedState::default())).await.unwrap();
     drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
     ready(consensus.clone());
     while let Some(connection) = endpoint.accept().await {
