@@ -101,7 +101,7 @@ test("the search completes terms, the tail shows new requests, and a timeline is
   assert.ok(Math.abs(bar.x - track.x - (first_byte_us / total_us) * track.width) < 1.5, "the stream begins at the first byte");
   await ui.checkAccessibility();
 
-  ui.allowStatus(400);
+  ui.allowStatus(422);
   await ui.page.keyboard.press("Escape");
   await field.fill("colour:red");
   await field.press("Enter");
@@ -258,7 +258,7 @@ test("the longest names, and text with markup, stay text and fit a phone", async
   const [tenant, label] = ["W".repeat(63), MARKUP.slice(0, 128)];
   const { name, id } = await usedKey(tenant, { labels: { note: label }, budget: { limit: 5 } });
   const ui = await mesh.open(t, "#/", { width: 390, theme: "dark" });
-  ui.allowStatus(400, 404);
+  ui.allowStatus(400, 404, 422);
   const typed = encodeURIComponent(MARKUP);
   for (const [hash, text] of [
     ["#/tenants", tenant],

@@ -100,6 +100,11 @@ impl AdminError {
         Self::invalid(message, Vec::new())
     }
 
+    /// Turns 400 into 422, for parameters whose schema is any string. Their parsers also serve routes that must keep 400.
+    pub(super) fn into_unprocessable(self) -> Self {
+        if self.status == StatusCode::BAD_REQUEST { Self::unprocessable(self.body.message) } else { self }
+    }
+
     /// The object is not at the version that the request names.
     pub(super) fn precondition_failed(message: impl Into<String>) -> Self {
         Self::new(StatusCode::PRECONDITION_FAILED, "precondition_failed", message)

@@ -90,14 +90,17 @@ fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Resu
     let mut params = QueryReader::new(pairs)?;
     let text = params.take::<String>("q")?.unwrap_or_default();
     let filter = RequestFilter::parse(&text, |name| usage::user(name).map(|hash| hash.to_string()))
-        .map_err(|why| AdminError::bad_request(format!("q: {why}")))?;
+        .map_err(|why| AdminError::unprocessable(format!("q: {why}")))?;
     let (from, to) =
         (take_time(&mut params, "from", now)?, take_time(&mut params, "to", now)?.unwrap_or(now));
     let from = from.unwrap_or_else(|| WallMs::from_millis(to.as_millis().saturating_sub(DEFAULT_RANGE_MS)));
-    let (limit, before) = (params.page_limit()?, params.take::<SearchCursor>("cursor")?);
+    let (limit, before) = (
+        params.page_limit()?,
+        params.take::<SearchCursor>("cursor").map_err(AdminError::into_unprocessable)?,
+    );
     params.finish()?;
     if from > to {
-        return Err(AdminError::bad_request("from: must not be after `to`"));
+        return Err(AdminError::unprocessable("from: must not be after `to`"));
     }
     if *reach != Reach::Mesh && filter.uses(FilterField::Provider) {
         return Err(AdminError::forbidden("a search by provider needs a role for the whole mesh"));
@@ -115,7 +118,7 @@ fn take_time(
         Err(_not_a_number) => usage::parse_time(&text, now),
     };
     let parsed = params.take::<String>(name)?.map(parse).transpose();
-    parsed.map_err(|why| AdminError::bad_request(format!("{name}: {why}; or Unix milliseconds")))
+    parsed.map_err(|why| AdminError::unprocessable(format!("{name}: {why}; or Unix milliseconds")))
 }
 
 fn tenant_scope(reach: &Reach) -> TenantScope {

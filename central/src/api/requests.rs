@@ -6,7 +6,7 @@
 //! - `q` has terms, separated by spaces, that must all match: a request id, `FIELD:VALUE`, `FIELD:ONE,OTHER`,
 //!   `-FIELD:VALUE` to exclude, or `slower:500ms` (also `2s`). The fields are `request`, `tenant`, `app`, `key`, `user`,
 //!   `user_hash`, `scenario`, `model`, `provider`, `region`, `edge`, `served_by`, `country`, `operation`, `rule`, `status`
-//!   (also `4xx`), `outcome` (also `refused`), `code` and `is` (a mark, such as `is:retry`). A mistake gets 400.
+//!   (also `4xx`), `outcome` (also `refused`), `code` and `is` (a mark, such as `is:retry`). A mistake gets 422.
 //! - `from` and `to` bound the end time: Unix milliseconds, an RFC 3339 time, or an age such as `15m`. The default is
 //!   the last hour. For a live tail, repeat the search and merge the rows by `request`.
 //!

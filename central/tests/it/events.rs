@@ -36,10 +36,14 @@ async fn an_export_of_nothing_has_a_cursor_and_a_foreign_cursor_is_refused() {
     let page: ReceiptExportPage =
         world.admin_request(Method::GET, "/v1/receipts/export", Value::Null).await.unwrap();
     assert_eq!((page.receipts.len(), page.more), (0, false));
-    for (cursor, expected) in [(page.next.as_str(), 200), ("0-99999999999999", 409), ("5-0", 409), ("x", 400)]
+    for (cursor, expected) in [(page.next.as_str(), 200), ("0-99999999999999", 409), ("5-0", 409), ("x", 422)]
     {
         let path = format!("/v1/receipts/export?cursor={cursor}");
         assert_eq!(world.exchange(Method::GET, &path, Value::Null).await.0.as_u16(), expected, "{cursor}");
+    }
+    // These match their schemas, so they are not 400.
+    for path in ["/v1/spend?until=x", "/v1/spend?step=x", "/v1/requests?q=x", "/v1/requests?cursor=x"] {
+        assert_eq!(world.exchange(Method::GET, path, Value::Null).await.0.as_u16(), 422, "{path}");
     }
     world.stop().await;
 }

@@ -44,7 +44,7 @@ async fn own_key(
     let days = query.take::<u64>("days")?.unwrap_or(DEFAULT_DAYS);
     query.finish()?;
     if !(1..=MAX_DAYS).contains(&days) {
-        return Err(AdminError::bad_request(format!("days: must be between 1 and {MAX_DAYS}")));
+        return Err(AdminError::unprocessable(format!("days: must be between 1 and {MAX_DAYS}")));
     }
     let no_key = || AdminError::not_found("the caller did not sign in with an API key");
     let Principal::Key(name) = &by.principal else { return Err(no_key()) };

@@ -80,7 +80,7 @@ fn parse_cursor(text: &str) -> Result<(Era, u64), AdminError> {
     let parts =
         text.split_once('-').and_then(|(era, place)| Some((Era(era.parse().ok()?), place.parse().ok()?)));
     parts.ok_or_else(|| {
-        AdminError::bad_request("invalid cursor; use `next` of the last page, or a receipt's `id`")
+        AdminError::unprocessable("invalid cursor; use `next` of the last page, or a receipt's `id`")
     })
 }
 

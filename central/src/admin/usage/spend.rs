@@ -52,11 +52,12 @@ async fn spend(
     let is_csv = match option("format") {
         None | Some("json") => false,
         Some("csv") => true,
-        Some(_other) => return Err(AdminError::bad_request("format: must be json or csv")),
+        Some(_other) => return Err(AdminError::unprocessable("format: must be json or csv")),
     };
-    let params = UsageParams::parse(&shared, now)?.authorized(&by.grants.reach(Permission::ReadUsage))?;
+    let params = UsageParams::parse(&shared, now).map_err(AdminError::into_unprocessable)?;
+    let params = params.authorized(&by.grants.reach(Permission::ReadUsage))?;
     let partial = params.partial;
-    let mut query = spend_query(params, option("step"), now)?;
+    let mut query = spend_query(params, option("step"), now).map_err(AdminError::into_unprocessable)?;
     if is_csv {
         (query.ranks, query.charted) = (0..usize::MAX, 0);
     }
