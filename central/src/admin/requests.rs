@@ -45,7 +45,8 @@ pub(super) fn routes(routes: &mut Routes) {
         .query::<String>("to", &format!("The latest end of a request: {TIME}. Default: now."))
         .query::<String>("cursor", "The `next` of the previous page.")
         .page_limit(PAGE_LIMITS)
-        .status(StatusCode::CONFLICT);
+        .status(StatusCode::CONFLICT)
+        .status(StatusCode::UNPROCESSABLE_ENTITY);
     for (path, id, summary) in [
         ("/v1/requests/{request}", "get_request", "Returns one request's timeline, refusal and receipts."),
         ("/v1/calls/{request}", "get_call", "Returns the same as `get_request`."),

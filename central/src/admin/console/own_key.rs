@@ -29,10 +29,8 @@ pub(super) fn routes(routes: &mut Routes) {
             "get_own_key",
             "Returns the budgets and the usage of the API key that signed in to the console.",
         )
-        .query::<u64>(
-            "days",
-            "The number of days of usage, including today: 30 by default, and at most 366.",
-        );
+        .query::<u64>("days", "The number of days of usage, including today: 30 by default, and at most 366.")
+        .status(http::StatusCode::UNPROCESSABLE_ENTITY);
 }
 
 async fn own_key(

@@ -28,7 +28,8 @@ pub(super) fn routes(routes: &mut Routes) {
         .query::<String>("cursor", "The `next` of a page or a receipt's `id`; absent for the oldest receipt.")
         .query::<TenantName>("tenant", "Only the receipts of this tenant.")
         .page_limit(PAGE_LIMITS)
-        .status(StatusCode::CONFLICT);
+        .status(StatusCode::CONFLICT)
+        .status(StatusCode::UNPROCESSABLE_ENTITY);
 }
 
 async fn export(

@@ -36,6 +36,7 @@ pub(super) fn routes(routes: &mut Routes) {
         .query::<String>("step", "`hour`, `day`, `week` or `month`; by default it depends on the period.")
         .query::<String>("format", "`json`, or `csv` for all rows as `text/csv`.")
         .page_limit(ROW_LIMITS)
+        .status(http::StatusCode::UNPROCESSABLE_ENTITY)
         .returns::<api::SpendReport>();
     describe_filters(route);
 }
