@@ -1,4 +1,4 @@
-//! What tenants must not take from others: operators' epochs, and sessions of the console.
+//! Tests that tenants displace neither operators' epochs nor others' console sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
