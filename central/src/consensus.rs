@@ -19,6 +19,7 @@ mod links;
 mod network;
 mod propose;
 mod protocol;
+mod raft_metrics;
 mod raft_runtime;
 pub(crate) mod restore;
 mod rtt;

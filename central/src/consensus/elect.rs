@@ -1,7 +1,6 @@
 //! Drives elections: feeds leader and candidate messages into [`Candidacy`], and starts an election when one is due.
 
 use base::Mono;
-use openraft::async_runtime::WatchReceiver as _;
 
 use super::candidacy::Candidacy;
 use super::types::{LogId, Vote};
@@ -25,7 +24,7 @@ impl Consensus {
                 }
                 continue;
             }
-            let term = self.raft().metrics().borrow_watched().current_term;
+            let term = self.read_metrics(|metrics| metrics.current_term);
             tracing::debug!(term, "standing for election");
             self.candidacy(|candidacy, now| candidacy.on_election_started(now, term));
             if self.raft().trigger().elect(true).await.is_err() {
@@ -36,7 +35,7 @@ impl Consensus {
 
     /// Records a leader's message, unless it is from an earlier term.
     pub(super) fn on_leader_message(&self, vote: &Vote) {
-        let is_current = *vote >= self.raft().metrics().borrow_watched().vote;
+        let is_current = *vote >= self.read_metrics(|metrics| metrics.vote);
         if is_current {
             self.candidacy(Candidacy::on_leader_message);
         }
@@ -58,8 +57,7 @@ impl Consensus {
 
     /// When to start an election or, if this member may not start one, when to check again.
     fn next_election(&self) -> Mono {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters = || membership.voter_ids().filter(|id| Some(*id) != metrics.current_leader);
         let votes = membership.voter_ids().any(|id| id == metrics.id);

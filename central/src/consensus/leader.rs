@@ -1,6 +1,7 @@
 //! Finds the leader and sends it requests: the read index for linearizable reads, and membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{NodeId, Revision};
@@ -115,16 +116,16 @@ impl Consensus {
     /// The leader as known to this node. Returns `None` for a leader that has gone silent: a request to it would have
     /// an unknown outcome, and a successor is expected soon.
     pub(super) fn leader(&self) -> Option<LeaderLocation> {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
-        let leader = metrics.current_leader?;
-        if leader == metrics.id {
+        let (leader, membership) =
+            self.read_metrics(|metrics| (metrics.current_leader, Arc::clone(&metrics.membership_config)));
+        let leader = leader?;
+        if NodeId(leader) == self.shared.options.id {
             return Some(LeaderLocation::Here);
         }
         if self.is_leader_silent() {
             return None;
         }
-        let node = metrics.membership_config.membership().get_node(&leader)?;
+        let node = membership.membership().get_node(&leader)?;
         Some(LeaderLocation::At(NodeId(leader), node.0.clone()))
     }
 
@@ -147,7 +148,7 @@ impl Consensus {
     async fn wait_for_other_leader(&self, old: NodeId) {
         let mut metrics = self.raft().metrics();
         loop {
-            let now = metrics.borrow_watched().current_leader;
+            let now = self.read_metrics(|metrics| metrics.current_leader);
             let changed = now.is_some_and(|now| now != old.0);
             if changed || metrics.changed().await.is_err() {
                 return;
@@ -247,7 +248,7 @@ impl Consensus {
     /// Confirms this node's leadership with a quorum, which takes one round trip. A leader whose checks keep failing
     /// transfers leadership.
     pub(super) async fn read_index_here(&self) -> Result<Revision, ReadError> {
-        let term = self.raft().metrics().borrow_watched().current_term;
+        let term = self.read_metrics(|metrics| metrics.current_term);
         let (started, timing) = (self.host().now(), self.shared.timing);
         let steps_down = self.is_leader()
             && self.shared.contact.lock().on_request(term, started, timing.quorum_loss_timeout());
@@ -412,8 +413,7 @@ impl Consensus {
 
     /// The voters, and all nodes by id.
     fn membership(&self) -> (BTreeSet<NodeId>, BTreeMap<NodeId, NodeAddr>) {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters = membership.voter_ids().map(NodeId).collect();
         let nodes = membership.nodes().map(|(id, node_addr)| (NodeId(*id), node_addr.0.clone())).collect();
@@ -421,8 +421,7 @@ impl Consensus {
     }
 
     fn check_caught_up(&self, id: NodeId) -> Result<(), MemberError> {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let replication = metrics.replication.as_ref().ok_or(MemberError::NoLeader)?;
         let matched = replication.get(&id.0).ok_or(MemberError::Unknown(id))?;
         let reached = matched.map_or(0, |matched| matched.index);

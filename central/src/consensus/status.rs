@@ -1,7 +1,6 @@
 //! A member's Raft status, for operators and metrics.
 
 use base::{NodeId, Revision};
-use openraft::async_runtime::WatchReceiver as _;
 use wire::control::NodeAddr;
 
 use super::state_machine::revision;
@@ -47,8 +46,7 @@ impl Consensus {
     /// Returns this member's current status.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters: Vec<u64> = membership.voter_ids().collect();
         let matched = |id: &u64| metrics.replication.as_ref()?.get(id).copied().map(revision);
@@ -76,8 +74,7 @@ impl Consensus {
     /// completes its removal.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let steps = membership.get_joint_config();
         let voted = steps.iter().any(|voters| voters.contains(&metrics.id));
@@ -88,8 +85,7 @@ impl Consensus {
     /// Whether this node believes that it is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        let metrics = self.raft().metrics();
-        let leader = metrics.borrow_watched().current_leader;
+        let leader = self.read_metrics(|metrics| metrics.current_leader);
         leader.map(NodeId) == Some(self.shared.options.id)
     }
 }

@@ -46,7 +46,7 @@ impl Consensus {
     async fn wait_for_stop(&self) -> String {
         // The server metrics change rarely and close when Raft stops. The full metrics hold the error, but change with
         // every entry.
-        let (metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
+        let mut server = self.raft().server_metrics();
         let mut storage = self.storage();
         let mut participation = self.shared.participation.subscribe();
         loop {
@@ -56,7 +56,8 @@ impl Consensus {
             if let Participation::Refused(why) = &*participation.borrow_and_update() {
                 return why.clone();
             }
-            let fault = || metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
+            let fault =
+                || self.read_metrics(|metrics| metrics.running_state.as_ref().err().map(ToString::to_string));
             if let Some(fault) = fault() {
                 return fault;
             }
@@ -82,7 +83,7 @@ impl Consensus {
         // lack replication progress.
         let is_busy = || self.are_metrics_stale() || (self.is_leader() && !self.is_fully_synced());
         while if is_busy() { metrics.changed().await } else { server.changed().await }.is_ok() {
-            let term = self.is_leader().then(|| metrics.borrow_watched().current_term);
+            let term = self.is_leader().then(|| self.read_metrics(|metrics| metrics.current_term));
             if term != led
                 && let Some(term) = term
             {
@@ -128,17 +129,14 @@ impl Consensus {
     /// Whether the server metrics are ahead of the full metrics. openraft sends them in that order, so a task on
     /// another thread may be woken by the first and read the second too early, and nothing would wake it again.
     fn are_metrics_stale(&self) -> bool {
-        let (server, metrics) = (self.raft().server_metrics(), self.raft().metrics());
-        let server = server.borrow_watched().clone();
-        let metrics = metrics.borrow_watched();
+        let (server, metrics) = (self.server_metrics(), self.metrics());
         (server.vote, server.current_leader) != (metrics.vote, metrics.current_leader)
             || server.membership_config != metrics.membership_config
     }
 
     /// Whether the state needs no update until the membership changes: it has every member, each known to have a log.
     fn is_fully_synced(&self) -> bool {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let mut members = metrics.membership_config.membership().nodes();
         self.is_synced()
             && self.read(|state| members.all(|(id, _place)| state.registry().joined.contains(&NodeId(*id))))
@@ -146,8 +144,7 @@ impl Consensus {
 
     /// Whether the state has everything that [`Consensus::sync_members`] would record now.
     fn is_synced(&self) -> bool {
-        let metrics = self.raft().metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         self.read(|state| {
             let registry = state.registry();
@@ -176,5 +173,50 @@ impl Consensus {
                 self.step_down("the leader's disk is full").await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+    use crate::usage::tests::SingleNode;
+
+    async fn check_membership_during_commits() {
+        let node = SingleNode::new().await;
+        let (member, _usage, _writing) = node.start().await;
+        let is_done = Arc::new(AtomicBool::new(false));
+        let (reader, should_stop) = (member.clone(), Arc::clone(&is_done));
+        let reading = member.host().compute(move || {
+            while !should_stop.load(Ordering::Relaxed) {
+                std::hint::black_box((reader.is_fully_synced(), reader.are_metrics_stale()));
+            }
+        });
+        let committing = async {
+            for _ in 0..200 {
+                member.propose(Command::Joined(BTreeSet::from([NodeId(1)]))).await.unwrap();
+            }
+            is_done.store(true, Ordering::Relaxed);
+        };
+        tokio::join!(reading, committing).0.unwrap();
+        member.shutdown().await;
+    }
+
+    #[test]
+    fn checking_the_membership_does_not_deadlock_with_commits() {
+        // A deadlock blocks the runtime's threads, so this thread waits outside of it.
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+        let (done, finished) = std::sync::mpsc::channel();
+        let entered = runtime.enter();
+        drop(runtime::Host::real().spawn("test", async move {
+            Box::pin(check_membership_during_commits()).await;
+            done.send(()).unwrap();
+        }));
+        drop(entered);
+        let outcome = finished.recv_timeout(Duration::from_secs(60));
+        runtime.shutdown_background();
+        assert_eq!(outcome, Ok(()));
     }
 }

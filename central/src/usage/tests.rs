@@ -122,13 +122,13 @@ async fn a_damaged_store_is_set_aside() {
     assert!(host.disk().list(dir.path()).await.unwrap().contains(&"usage.db.damaged".to_owned()));
 }
 
-pub(super) struct SingleNode {
+pub(crate) struct SingleNode {
     pub(super) host: Host,
     pub(super) dir: TempDir,
 }
 
 impl SingleNode {
-    pub(super) async fn new() -> Self {
+    pub(crate) async fn new() -> Self {
         let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
         let day = Duration::from_secs(24 * 3_600);
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), day).unwrap();
@@ -144,7 +144,7 @@ impl SingleNode {
     }
 
     /// Starts a single-node cluster that feeds a store.
-    pub(super) async fn start(&self) -> (Consensus, UsageService, AbortOnDrop<()>) {
+    pub(crate) async fn start(&self) -> (Consensus, UsageService, AbortOnDrop<()>) {
         let data = self.dir.path().join("data");
         self.host.disk().create_dir_all(&data).await.unwrap();
         let credentials = NodeCredentials::load(&self.host, self.dir.path()).await.unwrap();

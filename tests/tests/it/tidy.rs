@@ -36,6 +36,7 @@ const PURE: [&str; 17] = [
 /// any node, and tests that use real I/O.
 const BAN_EXEMPT_FILES: &[&str] = &[
     "central/src/backup/tests.rs",
+    "central/src/consensus/raft_metrics.rs",
     "central/usage/src/tests.rs",
     "deploy/cli/build.rs",
     "deploy/cli/src/commands/backup.rs",
