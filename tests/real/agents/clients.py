@@ -87,6 +87,8 @@ def codex(reader: tasks.Reader, model_prefix: str, native_model: str) -> Client:
     command = [str(NODE / "node_modules/.bin/codex"), "exec", "--skip-git-repo-check", "--sandbox", "workspace-write"]
     for setting in ("analytics.enabled", "feedback.enabled", "check_for_update_on_startup", "features.plugins"):
         command += ["--config", f"{setting}=false"]
+    # Each sandbox would create and remove mount points in /tmp, and so race with those of parallel runs.
+    command += ["--config", "sandbox_workspace_write.exclude_slash_tmp=true"]
     return Client("codex.md", command, reader, (OpenAi, native_model), model_prefix)
 
 
