@@ -13,7 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use runtime::{Host, Lock};
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use crate::ingress::{BodyEnd, BodySender, ResponseBody, StallMonitor};
 
@@ -36,6 +36,8 @@ pub(super) enum Behaviour {
     Events(&'static [&'static str]),
     /// The first events; after [`MockServer::go_on`], the second ones and the end.
     Paused(Vec<String>, Vec<String>),
+    /// One word, and then each event that the test sends.
+    Fed(broadcast::Sender<Bytes>),
     /// Streams events endlessly, as fast as they are read.
     Flood,
     /// Never responds.
@@ -181,6 +183,14 @@ async fn serve(state: Arc<State>, request: Request<Incoming>) -> Result<Response
                 sender.send(event.into()).await;
             }
             BodyEnd::Complete
+        }),
+        Behaviour::Fed(events) => flow(open, |_state, sender| async move {
+            let mut events = events.subscribe();
+            sender.send(word("first").into()).await;
+            while let Ok(event) = events.recv().await {
+                sender.send(event).await;
+            }
+            BodyEnd::Aborted
         }),
         Behaviour::Flood => flow(open, |state, sender| async move {
             let event: Bytes = word(&"x".repeat(16 * 1024)).into();

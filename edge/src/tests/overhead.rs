@@ -1,0 +1,217 @@
+//! Guards the cost of a request and of a stream chunk with counts that do not depend on timing.
+//!
+//! The edge runs alone on the test's thread, whose allocations are counted; clients and the model server have another
+//! thread. A key, a rate limit, a strict budget, records and metrics are on. A figure is the lower quartile of many
+//! repetitions, which leaves out the periodic background work.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use base::{Amount, Tokens, Unit};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use runtime::{AbortOnDrop, Host};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::broadcast;
+use wire::catalog::{Budget, Window};
+
+use super::caller::{TestClient, Transport};
+use super::counting_host::{HostCalls, counting_host};
+use super::fixtures;
+use super::server::{self, Behaviour, MockServer};
+use super::world::TestEdge;
+
+// Allocations and bytes are about a tenth above their measured values. Lower them when the cost falls.
+const SMALL_REQUEST: Cost = Cost { allocations: 200, bytes: 79_000, writes: 4, computes: 0 };
+const LARGE_REQUEST: Cost = Cost { allocations: 200, bytes: 440_000, writes: 4, computes: 1 };
+const CHUNK: Cost = Cost { allocations: 5, bytes: 9_700, writes: 1, computes: 0 };
+const BYTES_PER_OPEN_STREAM: i64 = 66_000;
+
+const REPETITIONS: usize = 60;
+
+#[derive(Clone, Copy, Debug)]
+struct Cost {
+    allocations: u64,
+    /// The total size of the allocations.
+    bytes: u64,
+    writes: u64,
+    computes: u64,
+}
+
+impl Cost {
+    fn lower_quartile(samples: &[Self]) -> Self {
+        let of = |field: fn(&Self) -> u64| lower_quartile(samples.iter().map(field).collect());
+        Self {
+            allocations: of(|cost| cost.allocations),
+            bytes: of(|cost| cost.bytes),
+            writes: of(|cost| cost.writes),
+            computes: of(|cost| cost.computes),
+        }
+    }
+
+    fn assert_within(self, limit: Self) {
+        let is_within = self.allocations <= limit.allocations
+            && self.bytes <= limit.bytes
+            && (1..=limit.writes).contains(&self.writes)
+            && self.computes <= limit.computes;
+        assert!(is_within, "measured {self:?}; the limit is {limit:?}");
+    }
+}
+
+fn lower_quartile<T: Copy + Ord>(mut values: Vec<T>) -> T {
+    values.sort_unstable();
+    values[values.len() / 4]
+}
+
+/// An edge whose thread does nothing else.
+struct MeasuredEdge {
+    world: TestEdge,
+    calls: Arc<HostCalls>,
+    client: TestClient,
+    _central: AbortOnDrop<()>,
+    outside_host: Host,
+    edge_thread: Runtime,
+    outside: Runtime,
+}
+
+impl MeasuredEdge {
+    fn start(behaviour: Behaviour) -> Self {
+        let outside = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let outside_host = outside.block_on(async { Host::real() });
+        let server = outside.block_on(MockServer::start(&outside_host, behaviour));
+        let limit = Amount(1 << 50);
+        let budget = Budget { window: Window::Total, limit, ..fixtures::budget("all", Unit::Tokens) };
+        let edge_thread = Builder::new_current_thread().enable_all().build().unwrap();
+        let (world, calls, central) = edge_thread.block_on(async {
+            let (host, calls) = counting_host();
+            let starting = TestEdge::start_on(host, &server.url, |config, catalog| {
+                config.node_limits.body_bytes = 1 << 20;
+                // These are sampled by rate, so their share would depend on the machine's speed.
+                config.record.recent.bytes = 0;
+                let mut tenant = catalog.tenants.get("acme").unwrap().clone();
+                tenant.limits.requests_per_s = Some(1_000_000);
+                tenant.limits.tokens_per_min = Some(1 << 40);
+                catalog.tenants.insert(tenant.name.clone(), tenant);
+                catalog.budgets.insert(budget.name.clone(), budget.clone());
+                catalog.models.get_mut("tiny").unwrap().output_cap = Some(Tokens(4_096));
+            });
+            let world = Box::pin(starting).await;
+            let central = world.fund(&budget);
+            (world, calls, central)
+        });
+        let client = TestClient::new(&outside_host, world.plain, world.secure, &world.authority);
+        Self { world, calls, client, _central: central, outside_host, edge_thread, outside }
+    }
+
+    /// Runs a client's step. Returns its result, its cost to the edge, and the growth of the edge's heap.
+    fn measure<T: Send + 'static>(&self, step: impl Future<Output = T> + Send + 'static) -> (T, Cost, i64) {
+        let counters =
+            || [&self.calls.writes, &self.calls.computes].map(|count| count.load(Ordering::Relaxed));
+        let before = counters();
+        let entered = self.outside.enter();
+        let running = self.outside_host.spawn("client", step);
+        drop(entered);
+        let mut result = None;
+        let heap = allocation_counter::measure(|| result = Some(self.edge_thread.block_on(running).unwrap()));
+        let after = counters();
+        let (writes, computes) = (after[0] - before[0], after[1] - before[1]);
+        let cost = Cost { allocations: heap.count_total, bytes: heap.bytes_total, writes, computes };
+        (result.unwrap(), cost, heap.bytes_current)
+    }
+
+    fn connect(&self) -> SendRequest<Full<Bytes>> {
+        self.outside.block_on(async {
+            let stream = TokioIo::new(self.client.stream(Transport::Plain1).await);
+            let (sender, connection) = http1::handshake(stream).await.unwrap();
+            drop(self.outside_host.spawn("connection", connection));
+            sender
+        })
+    }
+
+    fn request(&self, prompt_bytes: usize, stream: bool) -> http::Request<Full<Bytes>> {
+        let line = "Fix the \"retry\" loop in src/main.rs, and run the tests.\n";
+        let messages =
+            [serde_json::json!({"role": "user", "content": line.repeat(prompt_bytes / line.len())})];
+        let body = serde_json::json!({"model": "tiny", "messages": messages, "stream": stream});
+        let mut request = self.client.post("/v1/chat/completions", body.to_string());
+        request.headers_mut().insert("host", "localhost".parse().unwrap());
+        request
+    }
+}
+
+fn request_cost(prompt_bytes: usize) -> Cost {
+    let edge = MeasuredEdge::start(Behaviour::Complete);
+    let (mut sender, mut samples) = (edge.connect(), Vec::new());
+    for _ in 0..REPETITIONS {
+        let request = edge.request(prompt_bytes, false);
+        let (same_sender, cost, _growth) = edge.measure(async move {
+            sender.ready().await.unwrap();
+            let response = sender.send_request(request).await.unwrap();
+            assert_eq!(response.status(), 200);
+            response.into_body().collect().await.unwrap();
+            sender
+        });
+        sender = same_sender;
+        samples.push(cost);
+    }
+    assert_eq!(edge.edge_thread.block_on(edge.world.receipts(REPETITIONS)).len(), REPETITIONS);
+    Cost::lower_quartile(&samples)
+}
+
+#[test]
+fn a_request_of_1_kb_stays_within_its_recorded_cost() {
+    request_cost(1_000).assert_within(SMALL_REQUEST);
+}
+
+#[test]
+fn a_request_of_100_kb_stays_within_its_recorded_cost() {
+    request_cost(100_000).assert_within(LARGE_REQUEST);
+}
+
+/// Opens a stream on a new connection, and reads its first event. Also returns the growth of the edge's heap.
+fn open_stream(edge: &MeasuredEdge) -> (hyper::body::Incoming, i64) {
+    let (mut sender, request) = (edge.connect(), edge.request(1_000, true));
+    let (body, _cost, growth) = edge.measure(async move {
+        let response = sender.send_request(request).await.unwrap();
+        assert_eq!(response.status(), 200);
+        let mut body = response.into_body();
+        body.frame().await.unwrap().unwrap();
+        body
+    });
+    (body, growth)
+}
+
+#[test]
+fn a_stream_chunk_stays_within_its_recorded_cost() {
+    let events = broadcast::Sender::new(1);
+    let edge = MeasuredEdge::start(Behaviour::Fed(events.clone()));
+    let (mut body, mut samples) = (open_stream(&edge).0, Vec::new());
+    for _ in 0..REPETITIONS {
+        let events = events.clone();
+        let (same_body, cost, _growth) = edge.measure(async move {
+            events.send(server::word(" word").into()).unwrap();
+            let chunk = body.frame().await.unwrap().unwrap().into_data().unwrap();
+            assert_eq!(chunk, server::word(" word"));
+            body
+        });
+        body = same_body;
+        samples.push(cost);
+    }
+    Cost::lower_quartile(&samples).assert_within(CHUNK);
+}
+
+#[test]
+fn an_open_stream_stays_within_its_recorded_memory() {
+    let events = broadcast::Sender::new(1);
+    let edge = MeasuredEdge::start(Behaviour::Fed(events));
+    let (_bodies, mut growths): (Vec<_>, Vec<_>) = (0..REPETITIONS).map(|_| open_stream(&edge)).unzip();
+    // Background work also frees memory, so this is the median.
+    growths.sort_unstable();
+    let bytes = growths[REPETITIONS / 2];
+    assert!(
+        (1..=BYTES_PER_OPEN_STREAM).contains(&bytes),
+        "{bytes} bytes; the limit is {BYTES_PER_OPEN_STREAM}"
+    );
+}
