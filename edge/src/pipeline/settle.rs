@@ -375,7 +375,8 @@ impl CallState {
         if let Some(open) = &mut self.0 {
             open.status = status;
             open.times.head = Some(now);
-            // The headers would pin the connection's read buffer, and only a continuation needs them again.
+            // The URI and the headers would pin the connection's read buffer. Only a continuation needs headers again.
+            open.arrival.uri = http::Uri::default();
             open.arrival.headers =
                 if open.continuer.is_some() { open.arrival.upstream_headers() } else { HeaderMap::new() };
             open.meter = CostMeter::of(open);
