@@ -20,6 +20,7 @@ use wire::ledger::Outcome;
 
 use super::{BillingIdentity, BudgetError, Budgets, StorageError};
 use crate::budget::spool::tests::receipt;
+use crate::tests::counting_host::counting_host;
 
 const BUDGET: BudgetId = BudgetId(1);
 
@@ -32,6 +33,24 @@ async fn a_call_waits_for_its_first_credit_and_leaves_one_receipt() {
     world.settled().await;
     world.exchange().await;
     assert_eq!(world.row(), (Amount(7), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_of_a_steady_load_share_their_syncs() {
+    let (dir, (host, calls)) = (tempfile::tempdir().unwrap(), counting_host());
+    let world = World::on(host, dir.path(), 1_000_000).await;
+    let (first, ()) = tokio::join!(world.hold(1_000), world.exchange());
+    drop(first.unwrap().settle(receipt(0), &[(BUDGET, Amount(1))]));
+    world.settled().await;
+    let before = calls.syncs.load(Ordering::Relaxed);
+    for number in 1..=200 {
+        drop(world.hold(1).await.unwrap().settle(receipt(number), &[(BUDGET, Amount(1))]));
+        world.host.sleep(Duration::from_millis(1)).await;
+    }
+    world.settled().await;
+    let syncs = calls.syncs.load(Ordering::Relaxed) - before;
+    assert!(syncs <= 25, "{syncs} syncs for 200 receipts in 200 ms");
+    assert_eq!(world.purse.batch(Incarnation(1), 0, 1_000).unwrap().receipts.len(), 201);
 }
 
 #[tokio::test(start_paused = true)]

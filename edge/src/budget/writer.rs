@@ -16,6 +16,9 @@ use crate::budget::spool::SpoolLog;
 
 /// Pause before a full disk is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The spool is synced at most this often, unless a full batch waits. No call waits for the spool, and the intent log
+/// and the journal's ceilings cover the receipts that are not synced yet.
+const SPOOL_SYNC_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Writes the journal and the spool, and ticks the wallet.
 #[derive(Debug)]
@@ -125,6 +128,7 @@ async fn write_spool(budgets: &Budgets, log: &mut SpoolLog, stop: &StopToken) ->
             wait(&budgets.shared.spool, stop).await;
             continue;
         }
+        let next_sync = budgets.shared.host.now() + SPOOL_SYNC_INTERVAL;
         let floor = loop {
             match log.write(&entries).await {
                 Ok(floor) => break floor,
@@ -139,6 +143,9 @@ async fn write_spool(budgets: &Budgets, log: &mut SpoolLog, stop: &StopToken) ->
         budgets.shared.link.notify_one();
         if log.needs_purge() {
             purge(budgets, log).await?;
+        }
+        if entries.len() < SpoolLog::max_batch() && !stop.is_requested() {
+            budgets.shared.host.sleep_until(next_sync).await;
         }
     }
 }

@@ -22,6 +22,10 @@ pub use attempt::AttemptRecord;
 
 /// Maximum records queued for the sink.
 const QUEUE_CAPACITY: usize = 8_192;
+/// Maximum records in one write.
+const MAX_BATCH: usize = 256;
+/// The pause after a write that had room for more records, so that a steady load does not cost a write per call.
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// The size at which a record file is rotated.
 const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
@@ -286,14 +290,14 @@ struct RecordWriter {
 
 impl RecordWriter {
     async fn run(mut self, mut records: mpsc::Receiver<CallRecord>, stop: StopToken) {
-        let mut batch = Vec::with_capacity(256);
+        let mut batch = Vec::with_capacity(MAX_BATCH);
         loop {
             let count = tokio::select! {
                 biased;
-                count = records.recv_many(&mut batch, 256) => count,
+                count = records.recv_many(&mut batch, MAX_BATCH) => count,
                 () = stop.requested() => {
                     records.close();
-                    records.recv_many(&mut batch, 256).await
+                    records.recv_many(&mut batch, MAX_BATCH).await
                 }
             };
             if count == 0 {
@@ -302,6 +306,9 @@ impl RecordWriter {
             let lines = lines(&batch);
             batch.clear();
             self.write_all(lines, count).await;
+            if count < MAX_BATCH && !stop.is_requested() {
+                self.host.sleep(BATCH_INTERVAL).await;
+            }
         }
     }
 
