@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use wire::ledger::{Charge, Receipt, Usage};
 
 use crate::dimensions::{self, Dimensions};
+use crate::packs;
 use crate::store::{coverage, entry_of, first_place, save};
 use crate::sums::{self, HourlySums, to_sql_int};
 use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageReader, UsageStore, UsageStoreError};
@@ -141,6 +142,7 @@ impl UsageStore {
         let behind = first_place(Revision(pruned.0.saturating_add(1)));
         transaction.execute("DELETE FROM receipts WHERE place < ?", [behind])?;
         sums_of(&transaction, i64::MAX)?.write(&transaction, "hours")?;
+        packs::invalidate_all(&transaction)?;
         save(&transaction, &covered, pruned)?;
         transaction.commit()?;
         (self.coverage, self.pruned) = (covered, pruned);

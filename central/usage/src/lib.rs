@@ -14,6 +14,7 @@ mod error;
 mod exchange;
 mod export;
 mod listing;
+mod packs;
 mod prune;
 mod query;
 mod schema;

@@ -7,6 +7,7 @@ use base::{Revision, WallMs};
 
 use crate::exchange::sums_of;
 use crate::export::first_unexported;
+use crate::packs::{self, Source};
 use crate::store::{IdCache, entry_of, first_place, save};
 use crate::sums::to_sql_int;
 use crate::{HOUR_MS, UsageStore, UsageStoreError};
@@ -36,7 +37,8 @@ pub struct UnexportedReceipts {
 }
 
 impl UsageStore {
-    /// Prunes one step of expired data. Returns whether there may be more.
+    /// Prunes one step of expired data or, if there is none, packs one step of hours for spend reports. Returns
+    /// whether there may be more.
     ///
     /// # Errors
     /// [`UsageStoreError`]; the store is unchanged.
@@ -44,7 +46,17 @@ impl UsageStore {
         let receipts =
             self.prune_receipts(to_sql_int(policy.receipts_from.as_millis()), policy.unexported)?;
         let hours = self.prune_hours(policy.hours_from.min(policy.receipts_from))?;
-        Ok(receipts || hours)
+        Ok(receipts || hours || self.pack()?)
+    }
+
+    /// Packs what appending has left, so that a store without new receipts also catches up.
+    fn pack(&mut self) -> Result<bool, UsageStoreError> {
+        let transaction = self.connection.0.transaction()?;
+        let newest = "SELECT max(place), taken FROM receipts";
+        let now: Option<i64> = transaction.query_row(newest, (), |row| row.get(1))?;
+        let more = self.packer.step(&transaction, now.unwrap_or(i64::MAX), 0)?;
+        transaction.commit()?;
+        Ok(more)
     }
 
     fn prune_receipts(
@@ -84,7 +96,8 @@ impl UsageStore {
             return Ok(false);
         }
         sums_of(&transaction, end)?.write(&transaction, "base")?;
-        let deleted = transaction.execute("DELETE FROM receipts WHERE place < ?", [end])?;
+        let delete = format!("DELETE FROM receipts WHERE place < ? RETURNING at / {HOUR_MS}");
+        let deleted = packs::delete_expired(&transaction, Source::Receipts, &delete, [end])?;
         save(&transaction, &self.coverage, upto)?;
         transaction.commit()?;
         self.pruned = upto;
@@ -94,14 +107,15 @@ impl UsageStore {
     fn prune_hours(&mut self, from: WallMs) -> Result<bool, UsageStoreError> {
         let (hour, last) = (to_sql_int(from.as_millis() / HOUR_MS), to_sql_int(from.as_millis()));
         let transaction = self.connection.0.transaction()?;
-        let mut deleted = 0;
-        for table in ["hours", "base"] {
-            let delete = format!(
+        let delete = |table: &str| {
+            format!(
                 "DELETE FROM {table} WHERE (hour, dims) IN
                  (SELECT hour, dims FROM {table} WHERE hour < ? AND last < ? LIMIT ?)"
-            );
-            deleted += transaction.execute(&delete, (hour, last, ROWS_PER_STEP))?;
-        }
+            )
+        };
+        let (of_hours, expired) = (delete("hours") + " RETURNING hour", (hour, last, ROWS_PER_STEP));
+        let deleted = packs::delete_expired(&transaction, Source::Totals, &of_hours, expired)?
+            + transaction.execute(&delete("base"), expired)?;
         if deleted > 0 {
             transaction.execute(
                 "DELETE FROM dims WHERE id IN (SELECT id FROM dims WHERE NOT EXISTS

@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use crate::UsageStoreError;
 
 /// The format that this build writes.
-pub(crate) const FORMAT: i64 = 6;
+pub(crate) const FORMAT: i64 = 7;
 
 /// The bits of a `place` that number the receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than
 /// 16 bytes.
@@ -124,8 +124,27 @@ INSERT INTO dims SELECT *, '', '', '' FROM dims_5;
 DROP TABLE dims_5;
 ";
 
+/// Migration from format 6 to 7: packs, and the queue of hours to pack, which starts with every hour that has totals.
+/// `changed` is the log's time of an hour's last change. `after_key` and `after_place` locate its last packed row.
+const PACKS: &str = "
+CREATE TABLE packs (
+    hour INTEGER NOT NULL, source INTEGER NOT NULL, part INTEGER NOT NULL, data BLOB NOT NULL,
+    UNIQUE (hour, source, part)
+);
+CREATE TABLE pack_queue (
+    hour INTEGER NOT NULL, source INTEGER NOT NULL, changed INTEGER NOT NULL DEFAULT 0,
+    parts INTEGER NOT NULL DEFAULT 0, after_key INTEGER NOT NULL DEFAULT -1, after_place INTEGER NOT NULL DEFAULT -1,
+    PRIMARY KEY (hour, source)
+) WITHOUT ROWID;
+WITH RECURSIVE used (hour) AS (
+    SELECT min(hour) FROM hours
+    UNION ALL SELECT (SELECT min(hour) FROM hours WHERE hours.hour > used.hour) FROM used WHERE used.hour IS NOT NULL
+)
+INSERT INTO pack_queue (hour, source) SELECT hour, column1 FROM used, (VALUES (0), (1)) WHERE hour IS NOT NULL;
+";
+
 /// The migrations from each format to the next.
-const MIGRATIONS: [&str; 5] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING];
+const MIGRATIONS: [&str; 6] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
@@ -252,6 +271,39 @@ mod tests {
             view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
         assert_eq!(totals.groups[0].values, ["0000000000000008", "0000000000"]);
         assert_eq!(totals.groups[0].total.cost, 6);
+    }
+
+    #[test]
+    fn stores_of_formats_4_to_6_report_the_same_spend_before_and_after_packing() {
+        for format in 4..FORMAT {
+            let mut connection = Connection::open_in_memory().unwrap();
+            create_tables(&connection).unwrap();
+            MIGRATIONS.iter().take(3).for_each(|step| connection.execute_batch(step).unwrap());
+            connection
+                .execute_batch(
+                    "INSERT INTO dims VALUES (7, 'call', 't', 'a', 'k', 'm', 'p', 'r', 's', 'chat', 'complete', '', '', '');
+                     INSERT INTO hours VALUES (0, 7, 2, 1, 1, 0, 9, 4, 5, 6), (3, 7, 2, 1, 1, 0, 9, 4, 5, 20);
+                     INSERT INTO receipts VALUES (1, 2, 3, zeroblob(16), 1, 7, 1, 0, 9, 0, 5, 6, '[]', 0, 0, 0, 0, 0, 0, NULL, 8);",
+                )
+                .unwrap();
+            let later = &MIGRATIONS[3..usize::try_from(format).unwrap() - 1];
+            later.iter().for_each(|step| connection.execute_batch(step).unwrap());
+            connection.pragma_update(None, "user_version", format).unwrap();
+            prepare(&mut connection).unwrap();
+            let view = crate::UsageReader(connection);
+            let reports = || {
+                [crate::Dimension::Model, crate::Dimension::User].map(|by| {
+                    let (step, filter) = (crate::Dimension::Hour, crate::UsageFilter::default());
+                    view.spend(&crate::SpendQuery { by, hours: 0..4, step, filter, ranks: 0..9, charted: 1 })
+                        .unwrap()
+                })
+            };
+            let before = reports();
+            assert_eq!(before.each_ref().map(|page| &page.groups[0].costs), [&[6, 0, 0, 20], &[6, 0, 0, 0]]);
+            assert!(!crate::packs::Packer::default().step(&view.0, i64::MAX, 0).unwrap());
+            assert_eq!(view.0.query_row("SELECT count(*) FROM packs", (), |row| row.get(0)), Ok(3));
+            assert_eq!(reports(), before);
+        }
     }
 
     #[test]

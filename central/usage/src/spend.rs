@@ -1,24 +1,28 @@
 //! Queries spend by one dimension and over time, together with the period before, in one scan.
 
-use std::collections::BTreeMap;
+mod groups;
+mod scan;
+
 use std::ops::Range;
 
-use base::{UserHash, WallMs};
-use rusqlite::{Connection, Row, params_from_iter};
+use base::WallMs;
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::Window;
 
-use crate::query::{MAX_SUMS, kept_from};
+use self::groups::Groups;
+use self::scan::SpendScan;
+use crate::packs::Source;
+use crate::query::kept_from;
 use crate::store::user_number;
-use crate::sums::{self, to_sql_int};
+use crate::sums::to_sql_int;
 use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageFilter, UsageReader, UsageStoreError};
 
 /// Maximum number of steps in a period.
-const MAX_STEPS: usize = 1_000;
-/// Maximum number of values of the dimension.
-const MAX_VALUES: usize = 1_000_000;
-/// Hourly totals are looked up by index if the filter matches at most one in this many combinations of dimensions.
+const MAX_STEPS: u16 = 1_000;
+/// Hourly totals can be looked up by index if the filter matches at most one in this many combinations of dimensions.
 const INDEX_SELECTIVITY: usize = 8;
+/// The index is the first choice if it can yield at most this many rows. Beyond that, scanning packs is usually faster.
+const MAX_INDEX_ROWS: usize = 50_000;
 
 /// A query for spend.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,21 +75,6 @@ pub struct SpendPage {
     pub kept_from: Option<WallMs>,
 }
 
-/// The sums of a scan in progress.
-struct SpendScan {
-    /// The first hour of the period, and the step of each hour.
-    first_hour: i64,
-    step_of_hour: Vec<usize>,
-    steps: Vec<(WallMs, PeriodTotals)>,
-    /// The index into `groups` of each value.
-    values: BTreeMap<String, usize>,
-    /// `None` for a value without usage in either period.
-    groups: Vec<Option<PeriodTotals>>,
-    /// The group, step and cost of each row of the period.
-    costs: Vec<(usize, usize, u64)>,
-    rows: usize,
-}
-
 impl UsageReader {
     /// Computes spend over the store's contents.
     ///
@@ -93,218 +82,62 @@ impl UsageReader {
     /// [`UsageStoreError::QueryTooLarge`], or a database failure.
     pub fn spend(&self, query: &SpendQuery) -> Result<SpendPage, UsageStoreError> {
         let transaction = self.0.unchecked_transaction()?;
-        let mut scan = SpendScan::new(query)?;
-        let group_of_dims = scan.read_dims(&transaction, query)?;
+        let steps = Steps::new(query)?;
         let start = query.hours.start.saturating_sub(query.hours.end.saturating_sub(query.hours.start));
         let hours = to_sql_int(start)..to_sql_int(query.hours.end);
-        if query.by != Dimension::User && query.filter.user.is_none() {
-            scan.read_hours(&transaction, &hours, &group_of_dims)?;
-            return Ok(scan.finish(query));
-        }
-        scan.read_receipts(&transaction, query, &hours, &group_of_dims)?;
-        Ok(SpendPage { kept_from: kept_from(&transaction)?, ..scan.finish(query) })
-    }
-}
-
-impl SpendScan {
-    fn new(query: &SpendQuery) -> Result<Self, UsageStoreError> {
-        let (mut steps, mut step_of_hour) = (Vec::new(), Vec::new());
-        for hour in query.hours.clone() {
-            if steps.is_empty() || begins_step(query.step, hour) {
-                steps.push((WallMs::from_millis(hour.saturating_mul(HOUR_MS)), PeriodTotals::default()));
-            }
-            if steps.len() > MAX_STEPS {
-                return Err(UsageStoreError::QueryTooLarge { what: "steps", most: MAX_STEPS });
-            }
-            step_of_hour.push(steps.len() - 1);
-        }
-        Ok(Self {
-            first_hour: to_sql_int(query.hours.start),
-            step_of_hour,
-            steps,
-            values: BTreeMap::new(),
-            groups: Vec::new(),
-            costs: Vec::new(),
-            rows: 0,
-        })
-    }
-
-    fn group_of(&mut self, value: String) -> Result<usize, UsageStoreError> {
-        let next = self.groups.len();
-        let group = *self.values.entry(value).or_insert(next);
-        if group == next {
-            self.groups.push(None);
-        }
-        if self.groups.len() > MAX_VALUES {
-            return Err(UsageStoreError::QueryTooLarge { what: "groups", most: MAX_VALUES });
-        }
-        Ok(group)
-    }
-
-    /// The group of each combination of dimensions that matches the filter, indexed by its id less the lowest id.
-    fn read_dims(
-        &mut self,
-        connection: &Connection,
-        query: &SpendQuery,
-    ) -> Result<DimsIndex, UsageStoreError> {
-        let filter = &query.filter;
-        // Every dimension but time and the end user is a column of the same name.
-        let column = |dimension: Dimension| match dimension {
-            stored if !stored.is_time() && stored != Dimension::User => stored.as_str(),
-            _absent => "''",
-        };
-        let mut sql = format!("SELECT id, {} FROM dims WHERE 1", column(query.by));
-        sql.extend(filter.equal.iter().map(|(dimension, _value)| format!(" AND {} = ?", column(*dimension))));
-        sql.extend(
-            filter.tenants.iter().map(|all| format!(" AND tenant IN ({})", vec!["?"; all.len()].join(","))),
-        );
-        let values = filter.equal.iter().map(|(_dimension, value)| value.as_str());
-        let tenants = filter.tenants.iter().flatten().map(base::TenantName::as_str);
-        let lowest: Option<i64> = connection.query_row("SELECT min(id) FROM dims", (), |row| row.get(0))?;
-        let highest: Option<i64> = connection.query_row("SELECT max(id) FROM dims", (), |row| row.get(0))?;
-        let lowest = lowest.unwrap_or_default();
-        let span = usize::try_from(highest.unwrap_or_default() - lowest).unwrap_or_default();
-        let mut index = DimsIndex { lowest, groups: vec![None; span + 1] };
-        let mut select = connection.prepare(&sql)?;
-        let mut rows = select.query(params_from_iter(values.chain(tenants)))?;
-        while let Some(row) = rows.next()? {
-            let (slot, group) = (index.slot(row.get(0)?), self.group_of(row.get(1)?)?);
-            if let Some(entry) = index.groups.get_mut(slot) {
-                *entry = Some(group);
-            }
-        }
-        Ok(index)
-    }
-
-    fn read_hours(
-        &mut self,
-        connection: &Connection,
-        hours: &Range<i64>,
-        index: &DimsIndex,
-    ) -> Result<(), UsageStoreError> {
-        let columns = sums::COLUMNS;
-        let matching = (index.lowest..).zip(&index.groups).filter(|(_id, group)| group.is_some());
-        let (sql, passes): (_, Vec<Option<i64>>) =
-            if matching.clone().count().saturating_mul(INDEX_SELECTIVITY) <= index.groups.len() {
-                ("INDEXED BY hours_dims WHERE dims = ?3", matching.map(|(id, _group)| Some(id)).collect())
-            } else {
-                ("WHERE ?3 IS NULL", vec![None])
-            };
-        let mut select = connection.prepare(&format!(
-            "SELECT hour, dims, {columns} FROM hours {sql} AND hour >= ?1 AND hour < ?2"
-        ))?;
-        for dims in passes {
-            let mut rows = select.query((hours.start, hours.end, dims))?;
-            while let Some(row) = rows.next()? {
-                self.count_row("hourly totals")?;
-                if let Some(group) = index.group(row.get(1)?) {
-                    self.add(group, row)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn read_receipts(
-        &mut self,
-        connection: &Connection,
-        query: &SpendQuery,
-        hours: &Range<i64>,
-        index: &DimsIndex,
-    ) -> Result<(), UsageStoreError> {
         let user = query.filter.user.map(user_number);
-        let of_user = user.map_or("?3 IS NULL", |_user| "user = ?3");
-        let mut select = connection.prepare(&format!(
-            "SELECT at / {HOUR_MS}, dims, {}, user FROM receipts JOIN dims ON dims.id = receipts.dims
-             WHERE {of_user} AND at >= ?1 AND at < ?2",
-            sums::OF_RECEIPT
-        ))?;
-        let ms = |hour: i64| hour.saturating_mul(to_sql_int(HOUR_MS));
-        let mut rows = select.query((ms(hours.start), ms(hours.end), user))?;
-        while let Some(row) = rows.next()? {
-            self.count_row("receipts")?;
-            let Some(mut group) = index.group(row.get(1)?) else { continue };
-            if query.by == Dimension::User {
-                let user = row.get::<_, Option<i64>>("user")?.map(|user| UserHash(user.cast_unsigned()));
-                group = self.group_of(user.map(|user| user.to_string()).unwrap_or_default())?;
+        if query.by == Dimension::User || user.is_some() {
+            let mut groups = Groups::read(&transaction, query, Source::Receipts)?;
+            let mut scan = SpendScan::new(&transaction, Source::Receipts, &steps, &mut groups);
+            if user.is_some() { scan.read_rows(&hours, user) } else { scan.read_all(&hours) }?;
+            return Ok(SpendPage { kept_from: kept_from(&transaction)?, ..scan.finish(query) });
+        }
+        let mut groups = Groups::read(&transaction, query, Source::Totals)?;
+        let matching = groups.matching_ids().count();
+        let is_selective = matching.saturating_mul(INDEX_SELECTIVITY) <= groups.id_count();
+        if !is_selective || matching.saturating_mul(2 * steps.of_hour.len()) > MAX_INDEX_ROWS {
+            let mut scan = SpendScan::new(&transaction, Source::Totals, &steps, &mut groups);
+            match scan.read_all(&hours) {
+                // With the index, only matching rows count toward the limit.
+                Err(UsageStoreError::QueryTooLarge { .. }) if is_selective => {}
+                read => return read.map(|()| scan.finish(query)),
             }
-            self.add(group, row)?;
         }
-        Ok(())
+        let mut scan = SpendScan::new(&transaction, Source::Totals, &steps, &mut groups);
+        scan.read_by_index(&hours)?;
+        Ok(scan.finish(query))
+    }
+}
+
+/// The steps of a period.
+struct Steps {
+    first_hour: i64,
+    /// The index into `starts` of each hour of the period.
+    of_hour: Vec<u16>,
+    starts: Vec<WallMs>,
+}
+
+impl Steps {
+    fn new(query: &SpendQuery) -> Result<Self, UsageStoreError> {
+        let (mut starts, mut of_hour) = (Vec::new(), Vec::new());
+        for hour in query.hours.clone() {
+            if starts.is_empty() || begins_step(query.step, hour) {
+                starts.push(WallMs::from_millis(hour.saturating_mul(HOUR_MS)));
+            }
+            let step = u16::try_from(starts.len() - 1).ok().filter(|step| *step < MAX_STEPS);
+            of_hour.push(
+                step.ok_or(UsageStoreError::QueryTooLarge { what: "steps", most: MAX_STEPS as usize })?,
+            );
+        }
+        Ok(Self { first_hour: to_sql_int(query.hours.start), of_hour, starts })
     }
 
-    const fn count_row(&mut self, what: &'static str) -> Result<(), UsageStoreError> {
-        self.rows += 1;
-        if self.rows > MAX_SUMS {
-            Err(UsageStoreError::QueryTooLarge { what, most: MAX_SUMS })
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Adds a row that has its hour in the first column, and its sums from the third on.
-    fn add(&mut self, group: usize, row: &Row<'_>) -> Result<(), UsageStoreError> {
-        let (offset, total) = (row.get::<_, i64>(0)? - self.first_hour, ReceiptTotal::read(row, 2)?);
+    /// The step of an hour, and whether the hour is in the period before.
+    fn of(&self, hour: i64) -> Option<(u16, bool)> {
+        let offset = hour - self.first_hour;
         let is_previous = offset < 0;
-        let offset = if is_previous { offset + to_sql_int(self.step_of_hour.len() as u64) } else { offset };
-        let step = usize::try_from(offset).ok().and_then(|offset| self.step_of_hour.get(offset).copied());
-        let Some(step) = step else { return Ok(()) };
-        let of_group = self.groups.get_mut(group).map(Option::get_or_insert_default);
-        for totals in of_group.into_iter().chain(self.steps.get_mut(step).map(|(_start, totals)| totals)) {
-            let sum = if is_previous { &mut totals.previous } else { &mut totals.current };
-            sum.add(&total);
-        }
-        if !is_previous {
-            self.costs.push((group, step, total.cost));
-        }
-        Ok(())
-    }
-
-    fn finish(self, query: &SpendQuery) -> SpendPage {
-        let Self { steps, values, groups: sums, costs, .. } = self;
-        let used = |(value, group): (String, usize)| Some((group, value, sums.get(group)?.as_ref()?));
-        let mut ranked: Vec<(usize, String, &PeriodTotals)> = values.into_iter().filter_map(used).collect();
-        // The sort is stable, so ties stay in the order of their values.
-        ranked.sort_by_key(|(_group, _value, of)| {
-            std::cmp::Reverse((of.current.cost, of.current.calls, of.previous.cost))
-        });
-        let group_count = ranked.len();
-        let (mut groups, mut rank_of_group) = (Vec::new(), vec![usize::MAX; sums.len()]);
-        for (group, value, totals) in ranked.into_iter().take(query.ranks.end).skip(query.ranks.start) {
-            let mut costs = Vec::new();
-            if let Some(rank) = rank_of_group.get_mut(group).filter(|_rank| groups.len() < query.charted) {
-                (*rank, costs) = (groups.len(), vec![0_u64; steps.len()]);
-            }
-            groups.push(SpendGroup { value, totals: *totals, costs });
-        }
-        for (group, step, cost) in costs {
-            let charted = rank_of_group.get(group).and_then(|rank| groups.get_mut(*rank));
-            if let Some(sum) = charted.and_then(|charted| charted.costs.get_mut(step)) {
-                *sum = sum.saturating_add(cost);
-            }
-        }
-        let mut totals = PeriodTotals::default();
-        for (_start, of_step) in &steps {
-            totals.current.add(&of_step.current);
-            totals.previous.add(&of_step.previous);
-        }
-        SpendPage { totals, steps, groups, group_count, kept_from: None }
-    }
-}
-
-/// The group of each combination of dimensions, by id; `None` for one that the filter excludes.
-struct DimsIndex {
-    lowest: i64,
-    groups: Vec<Option<usize>>,
-}
-
-impl DimsIndex {
-    fn slot(&self, id: i64) -> usize {
-        usize::try_from(id - self.lowest).unwrap_or(usize::MAX)
-    }
-
-    fn group(&self, id: i64) -> Option<usize> {
-        self.groups.get(self.slot(id)).copied().flatten()
+        let offset = if is_previous { offset + to_sql_int(self.of_hour.len() as u64) } else { offset };
+        Some((*self.of_hour.get(usize::try_from(offset).ok()?)?, is_previous))
     }
 }
 

@@ -10,12 +10,15 @@ use wire::ledger::{Charge, Receipt};
 
 use crate::coverage::Coverage;
 use crate::dimensions::{self, Dimensions};
+use crate::packs::{self, Packer};
 use crate::schema::{self, PLACE_BITS};
 use crate::sums::{HourlySums, to_sql_int};
 use crate::{EntryReceipts, ReceiptTotal, RevisionRange, UsageStoreError};
 
 /// Maximum number of cached ids of dimension combinations, and of edges.
 const MAX_CACHED_IDS: usize = 65_536;
+/// More than the number of statements that the writer caches.
+const CACHED_STATEMENTS: usize = 32;
 
 /// The location of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,7 @@ pub struct UsageStore {
     /// Receipts of entries up to this one are pruned; `base` holds their sums.
     pub(crate) pruned: Revision,
     pub(crate) ids: IdCache,
+    pub(crate) packer: Packer,
 }
 
 /// Caches the database ids of dimension combinations and edges.
@@ -58,9 +62,16 @@ impl UsageStore {
             StoreLocation::Memory => Connection::open_in_memory()?,
         };
         schema::for_writing(&connection)?;
+        connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
         schema::prepare(&mut connection)?;
         let (coverage, pruned) = coverage(&connection)?;
-        Ok(Self { connection: UsageReader(connection), coverage, pruned, ids: IdCache::default() })
+        Ok(Self {
+            connection: UsageReader(connection),
+            coverage,
+            pruned,
+            ids: IdCache::default(),
+            packer: Packer::default(),
+        })
     }
 
     /// The last log entry that this store knows of.
@@ -125,6 +136,10 @@ impl UsageStore {
             }
         }
         sums.write(&transaction, "hours")?;
+        if let Some(now) = batches.iter().map(|batch| to_sql_int(batch.taken.as_millis())).max() {
+            sums.hours().into_iter().try_for_each(|hour| packs::invalidate(&transaction, hour, now))?;
+            self.packer.step(&transaction, now, count)?;
+        }
         save(&transaction, coverage, self.pruned)?;
         transaction.commit()?;
         Ok(count)

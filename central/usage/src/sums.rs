@@ -1,6 +1,6 @@
 //! Sums of receipts, by hour and combination of dimensions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::{Connection, Row};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_inpu
 pub(crate) const OF_RECEIPT: &str =
     "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost";
 
+/// Whether the receipts of a combination of dimensions count in `calls`.
+pub(crate) const IS_CALL: &str = "kind IN ('call', 'shadow')";
+
 const MAX_SUM: u64 = i64::MAX.unsigned_abs();
 
 impl ReceiptTotal {
@@ -49,6 +52,7 @@ impl ReceiptTotal {
         }
     }
 
+    #[inline]
     pub(crate) fn add(&mut self, more: &Self) {
         let sum = |one: u64, other: u64| one.saturating_add(other).min(MAX_SUM);
         self.calls = sum(self.calls, more.calls);
@@ -103,6 +107,11 @@ impl HourlySums {
         let (sum, last) = self.0.entry(cell).or_default();
         sum.add(total);
         *last = (*last).max(taken);
+    }
+
+    /// The hours that have sums.
+    pub(crate) fn hours(&self) -> BTreeSet<i64> {
+        self.0.keys().map(|(hour, _dims)| *hour).collect()
     }
 
     /// Adds these sums to those in `table`.

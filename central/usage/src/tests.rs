@@ -5,6 +5,7 @@
 mod crash;
 mod export;
 mod model;
+mod packs;
 mod queries;
 mod spend;
 

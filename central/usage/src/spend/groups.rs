@@ -1,0 +1,138 @@
+//! Numbers the values of the dimension that a spend report groups by.
+
+#![expect(clippy::disallowed_types, reason = "the hash maps are only used for lookups, never iterated")]
+
+use std::collections::HashMap;
+
+use base::UserHash;
+use foldhash::fast::RandomState;
+use rusqlite::{Connection, params_from_iter};
+
+use super::SpendQuery;
+use crate::packs::{Source, UsageRow};
+use crate::{Dimension, UsageStoreError, sums};
+
+/// Maximum number of values of the dimension.
+const MAX_VALUES: u32 = 1_000_000;
+
+/// A value of the dimension. Values sort as their texts do: the only text among users is the empty one.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GroupValue {
+    Text(Box<str>),
+    User(u64),
+}
+
+impl GroupValue {
+    pub(super) fn text(&self) -> String {
+        match self {
+            Self::Text(text) => text.to_string(),
+            Self::User(user) => UserHash(*user).to_string(),
+        }
+    }
+}
+
+/// How a row counts in a report.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Membership {
+    /// The index into [`Groups::values`].
+    pub(super) group: u32,
+    /// False for a receipt whose kind does not count in `calls`.
+    pub(super) counts_calls: bool,
+}
+
+/// The groups of a report.
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    pub(super) values: Vec<GroupValue>,
+    /// Each combination of dimensions, by its id less `lowest_id`; `None` for one that the filter excludes.
+    dims: Vec<Option<Membership>>,
+    lowest_id: i64,
+    /// The group of each end user, if the report is by user. Clients choose the keys, so the hasher is seeded.
+    users: Option<HashMap<u64, u32, RandomState>>,
+}
+
+impl Groups {
+    /// Reads the combinations of dimensions that match the query's filter.
+    pub(super) fn read(
+        connection: &Connection,
+        query: &SpendQuery,
+        source: Source,
+    ) -> Result<Self, UsageStoreError> {
+        let filter = &query.filter;
+        // Every dimension but time and the end user is a column of the same name.
+        let column = |dimension: Dimension| match dimension {
+            stored if !stored.is_time() && stored != Dimension::User => stored.as_str(),
+            _absent => "''",
+        };
+        let counts_calls = if source == Source::Receipts { sums::IS_CALL } else { "1" };
+        let mut sql = format!("SELECT id, {}, {counts_calls} FROM dims WHERE 1", column(query.by));
+        sql.extend(filter.equal.iter().map(|(dimension, _value)| format!(" AND {} = ?", column(*dimension))));
+        sql.extend(
+            filter.tenants.iter().map(|all| format!(" AND tenant IN ({})", vec!["?"; all.len()].join(","))),
+        );
+        let values = filter.equal.iter().map(|(_dimension, value)| value.as_str());
+        let tenants = filter.tenants.iter().flatten().map(base::TenantName::as_str);
+        let lowest: Option<i64> = connection.query_row("SELECT min(id) FROM dims", (), |row| row.get(0))?;
+        let highest: Option<i64> = connection.query_row("SELECT max(id) FROM dims", (), |row| row.get(0))?;
+        let lowest_id = lowest.unwrap_or_default();
+        let span = usize::try_from(highest.unwrap_or_default() - lowest_id).unwrap_or_default();
+        let users = (query.by == Dimension::User).then(HashMap::default);
+        let mut groups = Self { values: Vec::new(), dims: vec![None; span + 1], lowest_id, users };
+        let mut texts: HashMap<Box<str>, u32, RandomState> = HashMap::default();
+        let mut select = connection.prepare(&sql)?;
+        let mut rows = select.query(params_from_iter(values.chain(tenants)))?;
+        while let Some(row) = rows.next()? {
+            let text = row.get_ref(1)?.as_str().map_err(rusqlite::Error::from)?;
+            let group = match texts.get(text) {
+                Some(known) => *known,
+                None => {
+                    let group = push(&mut groups.values, GroupValue::Text(text.into()))?;
+                    texts.insert(text.into(), group);
+                    group
+                }
+            };
+            let slot = groups.slot(row.get(0)?);
+            if let Some(entry) = groups.dims.get_mut(slot) {
+                *entry = Some(Membership { group, counts_calls: row.get(2)? });
+            }
+        }
+        Ok(groups)
+    }
+
+    /// The ids of the combinations of dimensions that match the filter.
+    pub(super) fn matching_ids(&self) -> impl Iterator<Item = i64> {
+        (self.lowest_id..).zip(&self.dims).filter_map(|(id, found)| found.map(|_matches| id))
+    }
+
+    /// The number of ids from the lowest to the highest, whether they match or not.
+    pub(super) const fn id_count(&self) -> usize {
+        self.dims.len()
+    }
+
+    /// The group of a row, or `None` if the filter excludes it.
+    #[inline]
+    pub(super) fn of(&mut self, row: &UsageRow) -> Result<Option<Membership>, UsageStoreError> {
+        let Some(mut found) = self.dims.get(self.slot(row.dims())).copied().flatten() else {
+            return Ok(None);
+        };
+        if let (Some(users), Some(user)) = (&mut self.users, row.user()) {
+            found.group = match users.get(&user) {
+                Some(known) => *known,
+                None => *users.entry(user).or_insert(push(&mut self.values, GroupValue::User(user))?),
+            };
+        }
+        Ok(Some(found))
+    }
+
+    fn slot(&self, id: i64) -> usize {
+        usize::try_from(id.wrapping_sub(self.lowest_id)).unwrap_or(usize::MAX)
+    }
+}
+
+/// Adds a value and returns its index.
+fn push(values: &mut Vec<GroupValue>, value: GroupValue) -> Result<u32, UsageStoreError> {
+    let group = u32::try_from(values.len()).ok().filter(|group| *group < MAX_VALUES);
+    let group = group.ok_or(UsageStoreError::QueryTooLarge { what: "groups", most: MAX_VALUES as usize })?;
+    values.push(value);
+    Ok(group)
+}
