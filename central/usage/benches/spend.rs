@@ -1,11 +1,11 @@
-//! Measures spend reports over a million receipts of 100,000 keys, spread evenly over 30 days. Nearly every receipt has
-//! an hourly total of its own, which is the slowest case.
+//! Measures spend reports over a million receipts of 100,000 keys and 100,000 end users, spread evenly over 30 days.
+//! Nearly every receipt has an hourly total of its own, which is the slowest case.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark panics if its setup fails")]
 
 use std::sync::Arc;
 
-use base::{NanoUsd, RequestId, Revision, Tokens, WallMs};
+use base::{NanoUsd, RequestId, Revision, Tokens, UserHash, WallMs};
 use criterion::{Criterion, criterion_group, criterion_main};
 use usage_store::{
     Dimension, EntryReceipts, HOUR_MS, RevisionRange, SpendQuery, StoreLocation, UsageFilter, UsageReader,
@@ -17,11 +17,13 @@ use wire::ledger::{Outcome, Receipt, ReceiptKind, Usage};
 const RECEIPTS: u64 = 1_000_000;
 const PER_ENTRY: u64 = 10_000;
 const KEYS: u64 = 100_000;
+const USERS: u64 = 100_000;
 const FIRST_HOUR: u64 = 480_000;
 const HOURS: u64 = 30 * 24;
 
 fn receipt(n: u64) -> Receipt {
     let key = (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20) % KEYS;
+    let user = (n.wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 20) % USERS;
     Receipt {
         request: RequestId(n.into()),
         kind: ReceiptKind::Call,
@@ -30,7 +32,7 @@ fn receipt(n: u64) -> Receipt {
         app: "app".parse().unwrap(),
         key: format!("key-{key}").parse().unwrap(),
         scenario: None,
-        user: None,
+        user: Some(UserHash(user.wrapping_mul(0x94d0_49bb_1331_11eb) | 1 << 63)),
         model: Some(format!("model-{}", key % 7).parse().unwrap()),
         operation: Some(Operation::Chat),
         region: "eu".parse().unwrap(),
@@ -38,7 +40,7 @@ fn receipt(n: u64) -> Receipt {
         provider: None,
         provider_key: None,
         attempts: 1,
-        usage: Usage::of_text(Tokens(1_234), Tokens(321)),
+        usage: Usage::of_text(Tokens(n % 20_000), Tokens(n % 1_500)),
         estimated: false,
         requested_model: base::Since(None),
         routing: base::Since::default(),
@@ -56,8 +58,9 @@ fn spend(criterion: &mut Criterion) {
     let mut store = UsageStore::open(&StoreLocation::File(path.clone())).unwrap();
     for entry in 0..RECEIPTS / PER_ENTRY {
         let numbers = entry * PER_ENTRY..(entry + 1) * PER_ENTRY;
+        let taken = receipt(numbers.end).at;
         let receipts = Arc::new(numbers.map(|n| ("edge".parse().unwrap(), receipt(n))).collect());
-        let batch = EntryReceipts { revision: Revision(entry + 1), taken: WallMs::default(), receipts };
+        let batch = EntryReceipts { revision: Revision(entry + 1), taken, receipts };
         store.append(RevisionRange::new(Revision(entry), batch.revision), &[batch]).unwrap();
     }
     let all = UsageFilter::default();
@@ -69,6 +72,7 @@ fn spend(criterion: &mut Criterion) {
         ("7 days by model", Dimension::Model, 7, &all),
         ("30 days by model", Dimension::Model, 30, &all),
         ("30 days by key", Dimension::Key, 30, &all),
+        ("30 days by user", Dimension::User, 30, &all),
         ("30 days of one tenant by key", Dimension::Key, 30, &tenant),
     ] {
         let hours = FIRST_HOUR + HOURS - days * 24..FIRST_HOUR + HOURS;
