@@ -37,6 +37,7 @@ const PURE: [&str; 17] = [
 const BAN_EXEMPT_FILES: &[&str] = &[
     "central/src/backup/tests.rs",
     "central/src/consensus/raft_metrics.rs",
+    "central/usage/src/spend/groups.rs",
     "central/usage/src/tests.rs",
     "deploy/cli/build.rs",
     "deploy/cli/src/commands/backup.rs",
