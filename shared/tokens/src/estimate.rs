@@ -5,12 +5,15 @@
 //! a Chinese character three quarters. The costs were fitted to OpenAI's o200k vocabulary on prose, code and data in
 //! several scripts; tests on `texts/` hold them to [`ERROR_PER_MILLE`].
 
-mod ascii;
+mod blocks;
 
 use base::Tokens;
 
 /// Maximum error of an estimate for an ordinary text of a few hundred characters, in thousandths.
 pub const ERROR_PER_MILLE: u64 = 150;
+
+/// A shorter text is read one character at a time.
+const MIN_BLOCKS_BYTES: usize = 32;
 
 /// An incremental token estimate. The result does not depend on how the text is split.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,43 +54,30 @@ impl TokenEstimator {
     /// Estimates the tokens of a complete text.
     #[must_use]
     pub fn estimate_text(text: &str) -> Tokens {
-        let mut estimate = Self::default();
-        estimate.add(text);
-        estimate.tokens()
+        Self::estimate_utf8(text.as_bytes())
+    }
+
+    /// Like [`Self::estimate_text`], for bytes that may start or end within a character.
+    #[must_use]
+    pub fn estimate_utf8(text: &[u8]) -> Tokens {
+        Tokens(blocks::milli_tokens(text, false).div_ceil(1_000))
+    }
+
+    /// Estimates the text that the `contents` of a JSON string stand for, without copying it.
+    #[must_use]
+    pub fn estimate_escaped(contents: &[u8]) -> Tokens {
+        Tokens(blocks::milli_tokens(contents, true).div_ceil(1_000))
     }
 
     /// Adds more text.
     pub fn add(&mut self, more: &str) {
-        let mut rest = more;
-        while !rest.is_empty() {
-            rest = self.add_ascii_runs(rest).unwrap_or_else(|| self.add_past_ascii(rest));
+        let (start, middle, end) = split_at_spaces(more).unwrap_or((more, "", ""));
+        start.chars().for_each(|character| self.add_char(CharClass::classify(character)));
+        if !middle.is_empty() {
+            let cost = blocks::milli_tokens(middle.as_bytes(), false);
+            *self = Self { milli_tokens: self.milli_tokens.saturating_add(cost), ..Self::default() };
         }
-    }
-
-    /// Adds characters up to and including the first ASCII one, and returns the rest.
-    fn add_past_ascii<'a>(&mut self, text: &'a str) -> &'a str {
-        let mut characters = text.chars();
-        for character in characters.by_ref() {
-            self.add_char(CharClass::classify(character));
-            if character.is_ascii() {
-                break;
-            }
-        }
-        characters.as_str()
-    }
-
-    /// Adds whole runs from the start of `text`, and returns the rest; `None` if it added nothing.
-    fn add_ascii_runs<'a>(&mut self, text: &'a str) -> Option<&'a str> {
-        let first = CharClass::classify(char::from(*text.as_bytes().first().filter(|byte| byte.is_ascii())?));
-        if self.run.is_some_and(|(last, _count)| first.continues_run(last)) {
-            return None;
-        }
-        let runs = ascii::whole_runs(text.as_bytes(), self.ends_with_space())?;
-        let (added, rest) = text.split_at_checked(runs.bytes)?;
-        // The rest begins a new run, so the length of this one does not matter.
-        self.run = Some((CharClass::classify(added.chars().next_back()?), 1));
-        self.milli_tokens = self.milli_tokens.saturating_add(runs.milli_tokens);
-        Some(rest)
+        end.chars().for_each(|character| self.add_char(CharClass::classify(character)));
     }
 
     const fn ends_with_space(&self) -> bool {
@@ -114,7 +104,16 @@ impl TokenEstimator {
     }
 }
 
+/// Splits a long text before the first and the last space that begins a run. No cost depends on what precedes these.
+fn split_at_spaces(text: &str) -> Option<(&str, &str, &str)> {
+    let begins_run = |pair: &[u8]| matches!(pair, [before, b' '] if !before.is_ascii_whitespace());
+    let pairs = (text.len() >= MIN_BLOCKS_BYTES).then(|| text.as_bytes().windows(2))?;
+    let (first, last) = (pairs.clone().position(begins_run)? + 1, pairs.clone().rposition(begins_run)? + 1);
+    Some((text.get(..first)?, text.get(first..last)?, text.get(last..)?))
+}
+
 impl CharClass {
+    #[inline]
     fn classify(character: char) -> Self {
         match character {
             'a'..='z' | 'ß'..='ö' | 'ø'..='ÿ' | '\'' => Self::Lowercase,

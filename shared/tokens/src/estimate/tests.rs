@@ -58,10 +58,37 @@ fn blocks_cost_what_their_characters_do_in_real_texts_and_for_every_pair_of_asci
         (0..=127_u8).flat_map(|one| (0..=127).flat_map(move |other| [one, other])).map(char::from).collect();
     for (name, text) in TEXTS.into_iter().chain([("pairs", pairs.as_str())]) {
         assert_eq!(in_blocks(text), one_by_one(text), "{name}");
+        assert_every_spelling_costs_the_same(text);
     }
 }
 
+/// Compares a text, its JSON string, and that string in ASCII with the text's characters.
+fn assert_every_spelling_costs_the_same(text: &str) {
+    let json = serde_json::to_string(text).unwrap();
+    let ascii: String = text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
+    let expected = one_by_one(text).milli_tokens;
+    assert_eq!(blocks::milli_tokens(text.as_bytes(), false), expected);
+    assert_eq!(blocks::milli_tokens(&json.as_bytes()[1..json.len() - 1], true), expected);
+    assert_eq!(blocks::milli_tokens(ascii.as_bytes(), true), expected);
+}
+
 proptest! {
+    #[test]
+    fn a_text_costs_the_same_with_and_without_escapes(
+        text in r#"([a-zé']{1,14}|[A-ZÉ]{1,14}|[0-9]{1,11}|[ \t\n\r]{1,4}|[\\"/nu]{1,5}|[жα]{1,9}|[漢か—😀𠀀]{1,3}|[\x00-\x7f]|.|a{70}|0{70}|ж{70}){0,300}"#,
+    ) {
+        assert_every_spelling_costs_the_same(&text);
+    }
+
+    #[test]
+    fn any_bytes_cost_at_most_two_tokens_each(
+        bytes in prop::collection::vec(prop_oneof![any::<u8>(), prop::sample::select(&b"\\ud8c0"[..])], 0..3_000),
+    ) {
+        for estimate in [TokenEstimator::estimate_utf8, TokenEstimator::estimate_escaped] {
+            prop_assert!(estimate(&bytes).0 <= 2 * bytes.len() as u64);
+        }
+    }
+
     #[test]
     fn blocks_cost_what_their_characters_do_for_runs_of_any_length(
         text in "([a-z']{1,14}|[A-Z]{1,14}|[0-9]{1,11}|[ \t\n\r]{1,4}|[!-/]{1,3}|[\x00-\x7f]|[aé0ж😀]|[a0 ]{60,70}|a{70}|0{70}){0,60}",
