@@ -24,6 +24,7 @@ mod mapped;
 mod native;
 mod ollama;
 pub mod openai;
+mod outline;
 mod overrides;
 pub mod prefill;
 pub mod progress;
@@ -43,6 +44,7 @@ pub use extras::{DestinationModel, PricedFields};
 pub use listed_model::ListedModel;
 pub use mapped::{template_overhead_bytes, write_fields};
 pub use native::{PassthroughRequest, UnconvertedPart};
+pub use outline::OutlinedJson;
 
 pub use overrides::apply_overrides;
 pub use table::support_table;

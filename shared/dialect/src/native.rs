@@ -15,7 +15,7 @@ use crate::extras::{
 use crate::openai::request::apply_edits;
 use crate::openai::responses::passthrough;
 use crate::openai::scan::{non_null, object, object_and, span};
-use crate::{ClientApi, UrlParams};
+use crate::{ClientApi, OutlinedJson, UrlParams};
 
 /// The fields that route and bound a passthrough call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +77,24 @@ impl PassthroughRequest {
             ClientApi::Responses => responses(body),
             ClientApi::Openai => None,
         }
+    }
+
+    /// Like [`Self::scan`] for the body of `json`. It parses only the outline, unless the API's scan reads contents.
+    #[must_use]
+    pub fn scan_outlined(
+        api: ClientApi,
+        url_params: UrlParams<'_>,
+        json: &OutlinedJson,
+        unconverted: UnconvertedPart,
+    ) -> Option<Self> {
+        if api == ClientApi::Responses {
+            return Self::scan(api, url_params, json.body(), unconverted);
+        }
+        let mut scanned = Self::scan(api, url_params, json.outline(), unconverted)?;
+        for span in scanned.model_at.iter_mut().map(|(span, _prefix)| span).chain([&mut scanned.cap_at.0]) {
+            *span = json.body_span(span.clone());
+        }
+        Some(scanned)
     }
 
     /// Whether the request asks for a stream.

@@ -16,8 +16,9 @@ use bytes::Bytes;
 use memchr::memmem;
 
 use super::HistoryTarget;
-use crate::ClientApi;
+use super::repair::is_json_object;
 use crate::canon::LossReport;
+use crate::{ClientApi, OutlinedJson};
 use editor::JsonEditor;
 pub use issuers::{PassthroughTagger, separate_issuers};
 pub use rejected::without_reasoning;
@@ -44,6 +45,14 @@ pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -
         edited = unanswered::add_results(&edited, target.client, losses);
     }
     if target.adds_cache_marks() { marks::add(&edited, target) } else { edited }
+}
+
+/// Whether [`patch`] may repair tool arguments in a chat completion that its outline does not show. No other edit
+/// depends on more than the start of a long string.
+#[must_use]
+pub fn outline_hides_repair(json: &OutlinedJson, target: HistoryTarget<'_>) -> bool {
+    let is_valid = |quoted| serde_json::from_slice::<String>(quoted).is_ok_and(|text| is_json_object(&text));
+    target.is_repaired() && !json.shortened_arguments().all(is_valid)
 }
 
 impl HistoryTarget<'_> {

@@ -27,7 +27,7 @@ pub(super) fn repaired_arguments(
     target: HistoryTarget<'_>,
     losses: &mut LossReport,
 ) -> Option<String> {
-    if arguments.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(arguments).is_ok() {
+    if is_json_object(arguments) {
         return None;
     }
     if arguments.trim().is_empty() {
@@ -36,6 +36,10 @@ pub(super) fn repaired_arguments(
     let note = "tool arguments that are not a JSON object are sent as `malformed_arguments`";
     losses.drop(conversation_path(target.client), note);
     Some(json!({"malformed_arguments": arguments}).to_string())
+}
+
+pub(super) fn is_json_object(text: &str) -> bool {
+    text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// Makes tool call ids unique, and finds the call that each result belongs to.

@@ -113,6 +113,11 @@ pub(super) fn detect(
 }
 
 impl FeatureSpans {
+    pub(super) fn spans_mut(&mut self) -> impl Iterator<Item = &mut Range<usize>> {
+        let reasoning = self.reasoning.iter_mut().map(|(span, _replacement)| span);
+        self.tools.iter_mut().chain(&mut self.choices).chain(reasoning)
+    }
+
     /// Returns the edits of `body` that disable the features in `off`.
     pub(super) fn edits(&self, body: &[u8], off: DisabledFeatures) -> Vec<BodyEdit> {
         let mut edits = Vec::new();

@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use super::BadRequestError;
 use super::audio::{self, AudioInput};
 use super::request::wrong_type;
+use crate::OutlinedJson;
 use crate::extras::is_one_hour_cache_control;
 
 /// Tokens that a template may add to a call: a default system prompt, dates, the generation prompt.
@@ -130,8 +131,11 @@ struct Part<'a> {
     cache_control: Option<&'a RawValue>,
 }
 
-/// Measures a chat call with these `messages` in a body of `bytes` bytes.
-pub(super) fn measure_messages(bytes: usize, messages: &RawValue) -> Result<InputSize, BadRequestError> {
+/// Measures a chat call whose `messages` are a slice of the outline of `json`.
+pub(super) fn measure_messages(
+    json: &OutlinedJson,
+    messages: &RawValue,
+) -> Result<InputSize, BadRequestError> {
     if !messages.get().starts_with('[') {
         return Err(wrong_type("messages", "an array of messages", messages));
     }
@@ -140,36 +144,42 @@ pub(super) fn measure_messages(bytes: usize, messages: &RawValue) -> Result<Inpu
     if list.is_empty() {
         return Err(BadRequestError::field("messages", "is empty; send at least one message".to_owned()));
     }
-    let mut facts = InputSize { bytes, messages: list.len(), ..InputSize::default() };
+    let mut facts = InputSize { bytes: json.body().len(), messages: list.len(), ..InputSize::default() };
     facts.long_cache = list.iter().any(|message| is_one_hour_cache_control(message.cache_control));
     for content in list.iter().filter_map(|message| message.content) {
         if content.get().starts_with('[') {
-            count_parts(content, &mut facts)?;
+            count_parts(json, content, &mut facts)?;
         }
     }
     Ok(facts)
 }
 
-fn count_parts(content: &RawValue, facts: &mut InputSize) -> Result<(), BadRequestError> {
+fn count_parts(
+    json: &OutlinedJson,
+    content: &RawValue,
+    facts: &mut InputSize,
+) -> Result<(), BadRequestError> {
     let bad =
         |_wrong_type| BadRequestError::field("messages", "has a `content` that cannot be read".to_owned());
     let parts: Vec<&RawValue> = serde_json::from_str(content.get()).map_err(bad)?;
     for raw in parts.iter().filter(|part| part.get().starts_with('{')) {
         let part: Part<'_> = serde_json::from_str(raw.get()).map_err(bad)?;
         facts.long_cache |= is_one_hour_cache_control(part.cache_control);
+        let original = json.original(raw.get().as_bytes());
         match part.kind.as_deref() {
             Some("text" | "refusal") => {}
             Some("image_url") => {
                 facts.images += 1;
-                facts.media_bytes += raw.get().len();
+                facts.media_bytes += original.len();
             }
             Some("input_audio") => {
-                facts.audio = facts.audio.combine(audio::measure_part(raw.get()));
-                facts.media_bytes += raw.get().len();
+                let part = audio::measure_part(str::from_utf8(original).unwrap_or_default());
+                facts.audio = facts.audio.combine(part);
+                facts.media_bytes += original.len();
             }
             Some("file") => {
                 facts.files += 1;
-                facts.media_bytes += raw.get().len();
+                facts.media_bytes += original.len();
             }
             Some(_) | None => facts.unbounded = Some("content part"),
         }

@@ -9,10 +9,12 @@ use std::ops::Range;
 use base::Tokens;
 use bytes::{Bytes, BytesMut};
 use serde_json::value::RawValue;
+use wire::catalog::Operation;
 
 use super::features::{self, DisabledFeatures, UsedFeatures};
 use super::input_size::{self, InputSize};
 use super::scan::{self, non_null, span};
+use crate::OutlinedJson;
 use crate::extras::{OPENAI_FIELDS, PricedFields};
 pub use operations::scan_call;
 
@@ -130,6 +132,27 @@ pub struct RequestPatch<'a> {
 /// # Errors
 /// [`BadRequestError`] if the body is not JSON, or a scanned field is missing or has the wrong type.
 pub fn scan_chat(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
+    scan_chat_outline(&OutlinedJson::unshortened(body.clone()))
+}
+
+/// Like [`scan_call`] for the body of `json`. Of a valid chat call, it parses only the outline.
+///
+/// # Errors
+/// [`BadRequestError`] as from [`scan_call`], with positions in the body.
+pub fn scan_outlined(operation: Operation, json: &OutlinedJson) -> Result<ScannedRequest, BadRequestError> {
+    if operation == Operation::Chat
+        && json.is_shortened()
+        && let Ok(mut scanned) = scan_chat_outline(json)
+    {
+        scanned.spans.convert(|span| json.body_span(span));
+        return Ok(scanned);
+    }
+    scan_call(operation, json.body())
+}
+
+/// The result has the sizes of the body, and spans of the outline.
+fn scan_chat_outline(json: &OutlinedJson) -> Result<ScannedRequest, BadRequestError> {
+    let body = json.outline();
     let ([n_predict, n_cmpl, best_of, fields @ ..], priced) =
         scan::object_and(body, CHAT_FIELDS, OPENAI_FIELDS)?;
     reject_synonyms(&[("n_predict", n_predict, "max_tokens"), ("n_cmpl", n_cmpl, "n")])?;
@@ -148,7 +171,7 @@ pub fn scan_chat(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
     let mut spans = PatchSpans { start: first_brace(body), ..PatchSpans::default() };
     let name = model_name(body, model, &mut spans)?;
     let messages = non_null(messages).ok_or_else(|| missing_field("messages", "an array of messages"))?;
-    let mut facts = input_size::measure_messages(body.len(), messages)?;
+    let mut facts = input_size::measure_messages(json, messages)?;
     let ([tools, ..], mut priced) = (feature_fields, PricedFields::from_openai(priced));
     priced.add_chat(tools, web, facts.long_cache);
     let (uses, feature_fields) = features::detect(body, feature_fields, n, &facts);
@@ -228,6 +251,14 @@ impl ScannedRequest {
         apply_edits(body, &edits)
     }
 
+    /// Like [`Self::patch`], but patches the outline of the scanned body.
+    #[must_use]
+    pub fn patch_outline(&self, json: &OutlinedJson, patch: &RequestPatch<'_>) -> Bytes {
+        let mut scanned = self.clone();
+        scanned.spans.convert(|span| json.outline_span(span));
+        scanned.patch(json.outline(), patch)
+    }
+
     fn request_usage(&self, insert: &mut String) -> Option<(Range<usize>, Cow<'static, str>)> {
         match &self.spans.usage {
             UsageOptionSpan::Absent => {
@@ -237,6 +268,24 @@ impl ScannedRequest {
             UsageOptionSpan::Options(whole) => Some((whole.clone(), "{\"include_usage\":true}".into())),
             UsageOptionSpan::FirstField(at) => Some((*at..*at, "\"include_usage\":true,".into())),
             UsageOptionSpan::Value(value) => Some((value.clone(), "true".into())),
+        }
+    }
+}
+
+impl PatchSpans {
+    /// Converts the spans between a body and its outline. No string precedes `start`, so it is the same in both.
+    fn convert(&mut self, convert: impl Fn(Range<usize>) -> Range<usize>) {
+        let usage = match &mut self.usage {
+            UsageOptionSpan::Absent => None,
+            UsageOptionSpan::Options(span) | UsageOptionSpan::Value(span) => Some(span),
+            UsageOptionSpan::FirstField(at) => {
+                *at = convert(*at..*at).start;
+                None
+            }
+        };
+        let caps = self.caps.iter_mut().map(|(span, _cap)| span);
+        for span in caps.chain([&mut self.model]).chain(usage).chain(self.features.spans_mut()) {
+            *span = convert(span.clone());
         }
     }
 }

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::scan::parse_array;
+use crate::OutlinedJson;
 
 /// The model input of a call, split by how it can be counted.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +31,22 @@ pub struct InputText<'a> {
     /// The JSON string in the body, including quotes. Never shorter than the text.
     pub raw: &'a str,
 }
+
+impl InputText<'_> {
+    /// The whole of a text that was extracted from the outline of `json`. `None` if it has an unpaired surrogate.
+    #[must_use]
+    pub fn whole<'a>(&'a self, json: &'a OutlinedJson) -> Option<Cow<'a, str>> {
+        let original = json.original(self.raw.as_bytes());
+        if original == self.raw.as_bytes() {
+            return Some(Cow::Borrowed(&self.text));
+        }
+        serde_json::from_slice(original).ok().map(|JsonString(text)| text)
+    }
+}
+
+/// A string that borrows from the body if it has no escapes.
+#[derive(Deserialize)]
+struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// A chat request, reduced to the fields whose text counts as input.
 #[derive(Deserialize)]
@@ -123,8 +140,6 @@ impl<'a> InputTexts<'a> {
 
 /// Parses a JSON string, borrowing from the body if it has no escapes.
 fn parse_text(raw: &RawValue) -> Option<InputText<'_>> {
-    #[derive(Deserialize)]
-    struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
     let JsonString(text) = serde_json::from_str(raw.get()).ok()?;
     Some(InputText { text, raw: raw.get() })
 }
