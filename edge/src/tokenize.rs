@@ -6,6 +6,7 @@
 //! the tokenizer rejects, is bounded by its byte length.
 
 mod files;
+mod sample;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,29 +14,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use base::{ModelName, Tokens};
-use bytes::Bytes;
-use dialect::openai::{self, CountedInput, InputTexts};
+use dialect::OutlinedJson;
+use dialect::openai::{self, CountedInput, InputText, InputTexts};
 use edge_core::estimate::Calibration;
 use edge_core::plan::ResolvedRoute;
 use runtime::{Host, Lock};
-use tokens::{ContentDigest, TokenCountCache, TokenEstimator, Tokenizer};
+use tokens::{ContentDigest, TokenCountCache, Tokenizer};
 use wire::catalog::{Model, Operation};
 use wire::control::MissingTokenizer;
 
 use files::TokenizerFiles;
+use sample::BodyText;
 
 /// Longer bodies are counted on the compute pool: a built-in tokenizer takes about 0.3 ms for 16 KiB.
 const MAX_INLINE_BYTES: usize = 16 * 1024;
 /// The same for a tokenizer file, which takes 0.2 to 1.3 us per byte.
 const MAX_INLINE_BYTES_FILE: usize = 1024;
+/// The same for the outline of a body that is only estimated. The estimate itself takes a bounded time.
+const MAX_INLINE_OUTLINE_BYTES: usize = 256 * 1024;
 
 /// Bytes per call that a built-in tokenizer counts, about 20 ms of work. Cached texts are free.
 const MAX_COUNTED_BYTES: usize = 1024 * 1024;
 /// The same for a tokenizer file: 60 ms on prose, 330 ms on the worst input found.
 const MAX_COUNTED_BYTES_FILE: usize = 256 * 1024;
-
-/// Bytes per call that are estimated; the rest is extrapolated.
-const MAX_ESTIMATED_BYTES: usize = 256 * 1024;
 
 /// Shorter texts are faster to count than to cache.
 const MIN_CACHED_BYTES: usize = 1024;
@@ -129,12 +130,12 @@ impl TokenCounter {
         drop(host.spawn("vocabulary", building));
     }
 
-    /// Counts the input in `body` for each model of `offer`.
+    /// Counts the input in `json` for each model of `offer`.
     pub(crate) async fn count_input(
         &self,
         host: &Host,
         operation: Operation,
-        body: &Bytes,
+        json: &OutlinedJson,
         offer: &ResolvedRoute,
     ) -> InputTokens {
         let known = |model: &Model| Some((model.tokenizer.clone()?, self.tokenizer(model)?));
@@ -143,28 +144,42 @@ impl TokenCounter {
         tokenizers.sort_unstable();
         tokenizers.dedup();
         let is_quick = |(_name, tokenizer): &(String, Tokenizer)| {
-            body.len() <= max_inline_bytes(tokenizer) && self.is_built(tokenizer)
+            json.body().len() <= max_inline_bytes(tokenizer) && self.is_built(tokenizer)
         };
-        if body.len() <= MAX_INLINE_BYTES && tokenizers.iter().all(is_quick) {
-            return self.0.count_input(operation, body, tokenizers);
+        if json.outline().len() <= MAX_INLINE_OUTLINE_BYTES && tokenizers.iter().all(is_quick) {
+            return self.0.count_input(operation, json, tokenizers);
         }
-        let (shared, body) = (Arc::clone(&self.0), body.clone());
-        let counting = host.compute(move || shared.count_input(operation, &body, tokenizers));
+        let (shared, json) = (Arc::clone(&self.0), json.clone());
+        let counting = host.compute(move || shared.count_input(operation, &json, tokenizers));
         // Without a count, the byte length bounds the input.
         counting.await.unwrap_or_default()
     }
 }
 
 /// Estimates the tokens of a call's text without a tokenizer.
-pub(crate) fn estimate_input(operation: Operation, body: &[u8]) -> Tokens {
-    TextEstimates::of(&texts_of(operation, body)).total()
+pub(crate) fn estimate_input(operation: Operation, json: &OutlinedJson) -> Tokens {
+    let texts = texts_of(operation, json);
+    estimate(json, &texts, texts.contents.iter())
 }
 
-fn texts_of(operation: Operation, body: &[u8]) -> InputTexts<'_> {
+/// The texts of the outline.
+fn texts_of(operation: Operation, json: &OutlinedJson) -> InputTexts<'_> {
     match operation {
-        Operation::Chat => openai::chat_texts(body),
-        _other => openai::input_texts(body),
+        Operation::Chat => openai::chat_texts(json.outline()),
+        _other => openai::input_texts(json.outline()),
     }
+}
+
+/// Estimates `contents` and the part of `texts` that no tokenizer counts.
+fn estimate<'a>(
+    json: &'a OutlinedJson,
+    texts: &'a InputTexts<'a>,
+    contents: impl Iterator<Item = &'a InputText<'a>> + Clone,
+) -> Tokens {
+    let contents = contents.map(|content| BodyText::string(json.original(content.raw.as_bytes())));
+    let templated = texts.templated_json.iter().map(|value| BodyText::json(json.original(value.as_bytes())));
+    let ids = Tokens(u64::try_from(texts.token_ids).unwrap_or(u64::MAX));
+    sample::estimate(contents.chain(templated)).saturating_add(ids)
 }
 
 const fn max_inline_bytes(tokenizer: &Tokenizer) -> usize {
@@ -215,16 +230,15 @@ impl TokenCounterInner {
     fn count_input(
         &self,
         operation: Operation,
-        body: &[u8],
+        json: &OutlinedJson,
         tokenizers: Vec<(String, Tokenizer)>,
     ) -> InputTokens {
-        let texts = texts_of(operation, body);
-        let estimates = TextEstimates::of(&texts);
+        let texts = texts_of(operation, json);
         let exact = tokenizers.into_iter().map(|(tokenizer_name, tokenizer)| {
-            let (counted, rest) = self.exact(&tokenizer, operation, body, &texts, &estimates);
+            let (counted, rest) = self.exact(&tokenizer, operation, json, &texts);
             ExactCount { tokenizer_name, counted, rest }
         });
-        InputTokens { exact: exact.collect(), estimated: estimates.total() }
+        InputTokens { exact: exact.collect(), estimated: estimate(json, &texts, texts.contents.iter()) }
     }
 
     /// The exact count, and an estimate of the uncounted rest.
@@ -232,9 +246,8 @@ impl TokenCounterInner {
         &self,
         tokenizer: &Tokenizer,
         operation: Operation,
-        body: &[u8],
+        json: &OutlinedJson,
         texts: &InputTexts<'_>,
-        estimates: &TextEstimates,
     ) -> (CountedInput, Tokens) {
         // Chat texts are concatenated; each embedding input gets its own special tokens.
         let around = match operation {
@@ -243,20 +256,21 @@ impl TokenCounterInner {
         };
         let growth = tokenizer.max_tokens_per_byte().saturating_sub(1);
         let grown = |json: &[u8]| if growth == 0 { 0 } else { growth.saturating_mul(expandable_bytes(json)) };
-        let (mut counted, mut rest) = (CountedInput::default(), estimates.other);
-        let (mut beyond, mut remaining_bytes) = (grown(body), max_counted_bytes(tokenizer));
-        for (content, estimate) in texts.contents.iter().zip(&estimates.contents) {
-            match self.count(tokenizer, &content.text, &mut remaining_bytes) {
+        let (mut counted, mut uncounted) = (CountedInput::default(), Vec::new());
+        let (mut beyond, mut remaining_bytes) = (grown(json.body()), max_counted_bytes(tokenizer));
+        for content in &texts.contents {
+            match content.whole(json).and_then(|text| self.count(tokenizer, &text, &mut remaining_bytes)) {
                 Some(count) => {
-                    counted.bytes += content.raw.len();
+                    let raw = json.original(content.raw.as_bytes());
+                    counted.bytes += raw.len();
                     counted.tokens = counted.tokens.saturating_add(count).saturating_add(around);
-                    beyond = beyond.saturating_sub(grown(content.raw.as_bytes()));
+                    beyond = beyond.saturating_sub(grown(raw));
                 }
-                None => rest = rest.saturating_add(*estimate),
+                None => uncounted.push(content),
             }
         }
         counted.expansion = Tokens(beyond);
-        (counted, rest)
+        (counted, estimate(json, texts, uncounted.into_iter()))
     }
 
     /// The cached count of a text, or a new count if `remaining_bytes` allows it.
@@ -298,44 +312,6 @@ fn digest(text: &str) -> ContentDigest {
 fn sha256(bytes: &[u8]) -> ContentDigest {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     digest.as_ref().try_into().unwrap_or_default()
-}
-
-/// Token estimates for each text of a call.
-struct TextEstimates {
-    contents: Vec<Tokens>,
-    /// Estimate of the input that no tokenizer counts.
-    other: Tokens,
-}
-
-impl TextEstimates {
-    fn of(texts: &InputTexts<'_>) -> Self {
-        let mut remaining_bytes = MAX_ESTIMATED_BYTES;
-        let contents =
-            texts.contents.iter().map(|content| estimate(&content.text, &mut remaining_bytes)).collect();
-        let beside = texts.templated_json.iter().map(|json| estimate(json, &mut remaining_bytes));
-        let numbers = Tokens(u64::try_from(texts.token_ids).unwrap_or(u64::MAX));
-        Self { contents, other: beside.fold(numbers, Tokens::saturating_add) }
-    }
-
-    fn total(&self) -> Tokens {
-        self.contents.iter().copied().fold(self.other, Tokens::saturating_add)
-    }
-}
-
-/// Estimates a text from as much of it as `remaining_bytes` allows.
-fn estimate(text: &str, remaining_bytes: &mut usize) -> Tokens {
-    let end =
-        (0..=text.len().min(*remaining_bytes)).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
-    *remaining_bytes -= end;
-    let read = TokenEstimator::estimate_text(text.get(..end).unwrap_or_default());
-    let unread = text.len() - end;
-    if unread == 0 {
-        return read;
-    }
-    // With no sample at all, assume four bytes per token.
-    let (tokens, bytes) = if end == 0 { (1, 4) } else { (u128::from(read.0), end as u128) };
-    let more = u64::try_from(tokens * unread as u128 / bytes).unwrap_or(u64::MAX);
-    read.saturating_add(Tokens(more))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub(crate) mod losses;
 pub(crate) mod mapped;
 mod media;
 mod prefill;
+mod prefix;
 pub(crate) mod probe;
 mod recording;
 pub(crate) mod repair;
@@ -35,7 +36,7 @@ use dialect::gemini::ResponseFraming;
 use dialect::openai::responses::EchoedSettings;
 use dialect::openai::{self, BadRequestError, MediaTokenBounds, ScannedRequest};
 use dialect::wav::BadAudioError;
-use dialect::{ClientApi, ClientFormat, PricedFields};
+use dialect::{ClientApi, ClientFormat, OutlinedJson, PricedFields};
 use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::{ResolvedRoute, RouteTable, TargetAttempt, UpstreamPath};
 use egress::Payload;
@@ -68,8 +69,6 @@ const TOKENS_PER_MESSAGE: u64 = 4;
 const TOKENS_PER_REPLY: u64 = 3;
 /// Typical tokens of a screenshot or scaled photo, for models without `image_tokens`.
 const LIKELY_IMAGE_TOKENS: Tokens = Tokens(1_500);
-/// Below this body size, prefill is too fast for a prompt cache to matter.
-const MIN_CACHEABLE_BYTES: usize = 2_048;
 
 /// The request body is invalid, or cannot be converted for a model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,13 +93,13 @@ pub(crate) struct ParsedCall {
     form: ClientFormat,
     /// Single or batch embedding, in APIs that distinguish them.
     batch: EmbedMethod,
-    /// The original request if its API is not OpenAI's; `body` then holds the OpenAI form.
+    /// The original request if its API is not OpenAI's; `json` then holds the OpenAI form.
     foreign: Option<ForeignCall>,
-    /// Files or tensors; `body` holds the other fields.
+    /// Files or tensors; `json` holds the other fields.
     attachment: Option<Box<Attachment>>,
     /// The configured model name, if the client asked for a dated variant that is not configured.
     undated: Option<String>,
-    body: Bytes,
+    json: OutlinedJson,
     scanned: ScannedRequest,
     input_tokens: InputTokens,
     /// Set if one model can be sent `previous_response_id` instead of the history.
@@ -196,15 +195,29 @@ pub(crate) async fn read_multipart(
 
 /// Parses a JSON call.
 pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, ParseError> {
+    read_outlined(target, outline(target, body))
+}
+
+/// Outlines a body, unless it may hold tensors or every scan of its API reads all of it.
+pub(crate) fn outline(target: &CallTarget, body: Bytes) -> OutlinedJson {
+    if target.verb.operation() == Operation::Infer || target.form.api == ClientApi::Responses {
+        OutlinedJson::unshortened(body)
+    } else {
+        OutlinedJson::new(body)
+    }
+}
+
+/// Parses a JSON call that has been outlined.
+pub(crate) fn read_outlined(target: &CallTarget, json: OutlinedJson) -> Result<ParsedCall, ParseError> {
     let operation = target.verb.operation();
-    let (foreign, body) = match target.form.api {
-        ClientApi::Openai => (None, body),
+    let (foreign, json) = match target.form.api {
+        ClientApi::Openai => (None, json),
         ClientApi::Anthropic | ClientApi::Gemini | ClientApi::Responses => {
-            let (foreign, form) = ForeignCall::parse_losses(target, body).map_err(ParseError::Invalid)?;
-            (Some(foreign), form)
+            let (foreign, form) = ForeignCall::parse_losses(target, json).map_err(ParseError::Invalid)?;
+            (Some(foreign), OutlinedJson::new(form))
         }
     };
-    let scanned = openai::scan_call(operation, &body).map_err(ParseError::Body)?;
+    let scanned = openai::scan_outlined(operation, &json).map_err(ParseError::Body)?;
     Ok(ParsedCall {
         operation,
         form: ClientFormat { include_usage: scanned.include_usage, ..target.form },
@@ -213,7 +226,7 @@ pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, Parse
         undated: None,
         foreign,
         scanned,
-        body,
+        json,
         input_tokens: InputTokens::default(),
         continuation: None,
         disabled_features: BTreeSet::new(),
@@ -315,13 +328,6 @@ impl ParsedCall {
         self.scanned.stream
     }
 
-    /// A hash of the conversation's start, if the body is long enough for prompt caching.
-    pub(crate) fn prefix_hash(&self) -> Option<u64> {
-        let texts = (self.operation == Operation::Chat && self.body.len() >= MIN_CACHEABLE_BYTES)
-            .then(|| openai::conversation_prefix(&self.body))?;
-        Some(texts.iter().fold(0, |hash, text| crc32c::crc32c_append(hash, text.as_bytes())).into())
-    }
-
     /// Request fields that the response repeats.
     pub(crate) fn echo(&self) -> EchoedSettings {
         let repeated = self.foreign.as_ref().filter(|_foreign| self.form.api == ClientApi::Responses);
@@ -344,7 +350,7 @@ impl ParsedCall {
             Some(Attachment::Files(files)) => files.len(),
             Some(Attachment::Tensors(tensors)) => tensors.len(),
             Some(Attachment::Infer(input)) => input.len,
-            None => self.foreign.as_ref().map_or(self.body.len(), ForeignCall::len),
+            None => self.foreign.as_ref().map_or_else(|| self.json.body().len(), ForeignCall::len),
         }
     }
 
@@ -355,7 +361,7 @@ impl ParsedCall {
         host: &Host,
         offer: &ResolvedRoute,
     ) {
-        self.input_tokens = token_counter.count_input(host, self.operation, &self.body, offer).await;
+        self.input_tokens = token_counter.count_input(host, self.operation, &self.json, offer).await;
     }
 
     /// How the call uses a feature, if it does.

@@ -12,7 +12,7 @@ mod record;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dialect::ClientApi;
+use dialect::{ClientApi, OutlinedJson};
 use wire::catalog::{Model, Operation, Residency};
 
 use crate::identity::Caller;
@@ -39,9 +39,9 @@ pub(crate) async fn read_call(
     edge: &Edge,
     arrival: &Arrival,
     caller: &Caller,
-    body: &Bytes,
+    json: &OutlinedJson,
 ) -> Result<(ParsedCall, References), Rejection> {
-    let (target, api) = (&arrival.target, arrival.target.form.api);
+    let (target, api, body) = (&arrival.target, arrival.target.form.api, json.body());
     let parse = |body: &Bytes| convert::read_buffered(target, &arrival.headers, body.clone());
     let mut references = References::default();
     let call = if api == ClientApi::Responses {
@@ -61,11 +61,13 @@ pub(crate) async fn read_call(
         }
         references.expansion = Some(Box::new(expansion));
         call
-    } else {
+    } else if arrival.operation == Operation::Infer {
         parse(body)?
+    } else {
+        convert::read_outlined(target, json.clone())?
     };
     if arrival.operation != Operation::Infer && target.verb != CallKind::CountTokens {
-        references.ids = RequestIds::scan(api, body);
+        references.ids = RequestIds::scan(api, json);
     }
     Ok((call, references))
 }

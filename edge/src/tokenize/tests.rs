@@ -1,5 +1,6 @@
+use bytes::Bytes;
 use edge_core::plan::RouteTable;
-use tokens::TokenizerId;
+use tokens::{TokenEstimator, TokenizerId};
 use wire::catalog::Catalog;
 
 use super::*;
@@ -110,6 +111,28 @@ async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
     assert_eq!((counted.tokens, counted.expansion), (Tokens(12), Tokens(2 * (4 + 6))));
 }
 
+#[test]
+fn an_outline_is_counted_and_estimated_as_its_body() {
+    let text = r#"the \"pilot\" \u00e9 数了数\n"#.repeat(400);
+    let body = format!(
+        r#"{{"tools":[{{"description":"{text}"}}],"messages":[{{"role":"user","content":"{text}"}},
+        {{"role":"user","content":[{{"text":"{text}"}},{{"text":"hi"}}]}},{{"role":"tool","content":"{text}"}}]}}"#
+    );
+    let count = |json: &OutlinedJson| {
+        let tokenizers = vec![("o200k_base".to_owned(), Tokenizer::O200kBase)];
+        TokenCounter::new().0.count_input(Operation::Chat, json, tokenizers)
+    };
+    let outlined = OutlinedJson::new(body.into());
+    assert!(outlined.is_shortened());
+    assert_eq!(count(&outlined), count(&OutlinedJson::unshortened(outlined.body().clone())));
+}
+
+#[tokio::test]
+async fn a_long_text_that_ends_in_half_a_character_is_bounded_by_its_bytes() {
+    let said = said(&TokenCounter::new(), &body(&format!(r"{}\ud800", PROSE.repeat(100)))).await;
+    assert_eq!(said.counted(&model(Some("o200k_base"))), CountedInput::default());
+}
+
 async fn put(dir: &std::path::Path, name: &str, text: &str) {
     let bytes = Bytes::copy_from_slice(text.as_bytes());
     runtime::write_atomic(Host::real().disk().as_ref(), &dir.join(name), bytes).await.unwrap();
@@ -135,7 +158,7 @@ async fn said_to(counting: &TokenCounter, operation: Operation, body: &str, toke
     let mut catalog = Catalog::default();
     catalog.models.insert("tiny".parse().unwrap(), model(Some(tokenizer)));
     let offers = RouteTable::compile(&catalog, &"here".parse().unwrap());
-    let body = Bytes::from(body.to_owned());
+    let body = OutlinedJson::new(Bytes::from(body.to_owned()));
     counting.count_input(&Host::real(), operation, &body, offers.find("tiny").unwrap()).await
 }
 

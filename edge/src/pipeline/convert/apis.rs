@@ -82,7 +82,7 @@ impl ParsedCall {
             Some(foreign) => {
                 foreign.chat().and_then(|call| call.thinking).map(|set| set != ReasoningConfig::Off)
             }
-            None => serde_json::from_slice::<ChatEffort>(&self.body)
+            None => serde_json::from_slice::<ChatEffort>(self.json.outline())
                 .ok()
                 .and_then(|chat| chat.reasoning_effort)
                 .map(|effort| effort != "none"),

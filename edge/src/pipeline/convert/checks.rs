@@ -24,7 +24,7 @@ enum Stop {
 impl ParsedCall {
     /// The request's fields as JSON, in OpenAI's form.
     pub(crate) fn json(&self) -> &[u8] {
-        &self.body
+        self.json.body()
     }
 
     /// The stop sequences to enforce. `losses` shows whether the target gets them. If it does, enforcing them changes
@@ -41,8 +41,8 @@ impl ParsedCall {
         let is_lost = losses.listed().iter().any(|loss| loss.path == field);
         let may_have_stops = self.operation == Operation::Chat
             && (is_lost || is_translated)
-            && memchr::memmem::find(&self.body, b"\"stop\"").is_some();
-        let sequences = match may_have_stops.then(|| serde_json::from_slice(&self.body)) {
+            && memchr::memmem::find(self.json.outline(), b"\"stop\"").is_some();
+        let sequences = match may_have_stops.then(|| serde_json::from_slice(self.json.outline())) {
             Some(Ok(Request { stop: Stop::One(one) })) => vec![one],
             Some(Ok(Request { stop: Stop::Many(all) })) => all,
             Some(Err(_)) | None => Vec::new(),
@@ -55,6 +55,7 @@ impl ParsedCall {
 
     /// The number of dimensions that an embeddings call asks for.
     pub(super) fn requested_width(&self) -> Option<u64> {
-        (self.operation == Operation::Embeddings).then(|| dialect::vectors::requested_width(&self.body))?
+        (self.operation == Operation::Embeddings)
+            .then(|| dialect::vectors::requested_width(self.json.outline()))?
     }
 }

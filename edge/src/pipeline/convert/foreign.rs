@@ -12,7 +12,9 @@ use dialect::gemini::{self, EmbedMethod};
 use dialect::history::separate_issuers;
 use dialect::openai::InputSize;
 use dialect::shape;
-use dialect::{ClientApi, PassthroughRequest, PricedFields, UnconvertedPart, UpstreamApi, UrlParams};
+use dialect::{
+    ClientApi, OutlinedJson, PassthroughRequest, PricedFields, UnconvertedPart, UpstreamApi, UrlParams,
+};
 use edge_core::bound::CostBound;
 use wire::catalog::{CallFeature, Dialect, Model};
 
@@ -48,12 +50,15 @@ impl ForeignCall {
     ///
     /// # Errors
     /// [`ConversionError`] names the invalid field in the client's terms.
-    pub(super) fn parse_losses(target: &CallTarget, body: Bytes) -> Result<(Self, Bytes), ConversionError> {
-        let api = target.form.api;
+    pub(super) fn parse_losses(
+        target: &CallTarget,
+        json: OutlinedJson,
+    ) -> Result<(Self, Bytes), ConversionError> {
+        let (api, body) = (target.form.api, json.body());
         let mut parse_losses = api.losses();
         let place = UrlParams { model: &target.model, stream: target.verb == CallKind::ChatStream };
-        let canonical = CanonicalRequest::read(target, place, &body, &mut parse_losses);
-        shape::check_after_reading(&body, &parse_losses)?;
+        let canonical = CanonicalRequest::read(target, place, body, &mut parse_losses);
+        shape::check_after_reading(body, &parse_losses)?;
         let mut openai_losses = parse_losses.clone();
         let form = match &canonical {
             Ok(CanonicalRequest::Chat(call)) => {
@@ -66,7 +71,7 @@ impl ForeignCall {
         };
         let is_compaction = target.verb == CallKind::Compact;
         let native = (is_compaction || matches!(target.verb, CallKind::Chat | CallKind::ChatStream))
-            .then(|| PassthroughRequest::scan(api, place, &body, unread(&canonical, &parse_losses)))
+            .then(|| PassthroughRequest::scan_outlined(api, place, &json, unread(&canonical, &parse_losses)))
             .flatten()
             .map(Box::new);
         if let Some(refusal) = native.as_ref().and_then(|native| native.refusal()) {
@@ -89,6 +94,7 @@ impl ForeignCall {
             (Err(conversion_error), None) => return Err(conversion_error),
         };
         let openai_losses = if is_compaction { Err(no_compaction()) } else { openai_losses };
+        let body = json.into_body();
         Ok((Self { canonical, native, priced, parse_losses, openai_losses, body, is_compaction }, form))
     }
 

@@ -70,7 +70,7 @@ impl ParsedCall {
 
     /// The JSON in the client's API. Of a form or of tensors, it holds the other fields.
     pub(crate) fn client_body(&self) -> &Bytes {
-        self.foreign.as_ref().map_or(&self.body, ForeignCall::body)
+        self.foreign.as_ref().map_or_else(|| self.json.body(), ForeignCall::body)
     }
 
     /// The summary of the call's OpenAI form, which every API has.
@@ -88,7 +88,7 @@ impl ParsedCall {
         if self.has_unread_content() {
             return Tokens(self.len() as u64 / BYTES_PER_TOKEN);
         }
-        crate::tokenize::estimate_input(self.operation, &self.body)
+        crate::tokenize::estimate_input(self.operation, &self.json)
     }
 
     /// Whether the call generates text, and so has the parameters that a rule can override.

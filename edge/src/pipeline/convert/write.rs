@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
 use dialect::fit::{FitTarget, NativeFit, ReplacedNames, fit_call, fit_native};
-use dialect::history::separate_issuers;
+use dialect::history::{outline_hides_repair, separate_issuers};
 use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
-use dialect::{ApiAdapter, ClientApi, DestinationModel, PricedFields, UrlParams, wav};
+use dialect::{ApiAdapter, ClientApi, DestinationModel, OutlinedJson, PricedFields, UrlParams, wav};
 use edge_core::bound::CostBound;
 use egress::Payload;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
 
-use super::foreign::ForeignCall;
 use super::{Attachment, ParseError, ParsedCall, history};
 
 /// A request body in the target's API.
@@ -61,9 +60,11 @@ impl ParsedCall {
         let passthrough = self.passes_through((model, bound));
         let (to, mut losses) =
             (DestinationModel { model, price: bound.price(model), passthrough }, self.form.api.losses());
-        let body = self.foreign.as_ref().map_or(&self.body, ForeignCall::body);
-        let filtered = self.priced().filter(body, to, &mut losses)?;
+        let filtered = self.priced().filter(self.client_body(), to, &mut losses)?;
         let mut written = match &self.foreign {
+            None if filtered.is_none() && self.fits_by_outline(model, bound) => {
+                SerializedCall::new(self.patched(None, model, bound)?, losses)
+            }
             None => self.converted(self.patched(filtered.as_ref(), model, bound)?, model, losses)?,
             Some(foreign) if passthrough => {
                 let body = foreign.patched(
@@ -95,21 +96,40 @@ impl ParsedCall {
         model: &Model,
         bound: &CostBound,
     ) -> Result<Bytes, ParseError> {
+        let patch = self.patch_for(model, bound);
+        Ok(match filtered {
+            Some(body) => {
+                let json = OutlinedJson::new(body.clone());
+                openai::scan_outlined(self.operation, &json).map_err(ParseError::Body)?.patch(body, &patch)
+            }
+            None => self.scanned.patch(self.json.body(), &patch),
+        })
+    }
+
+    fn patch_for<'a>(&self, model: &'a Model, bound: &CostBound) -> RequestPatch<'a> {
         let is_off = |feature| self.disabled_features.contains(&feature);
         let off = DisabledFeatures {
             tools: is_off(CallFeature::Tools),
             choices: is_off(CallFeature::Choices),
             reasoning: is_off(CallFeature::Reasoning),
         };
-        let name = Some(model.upstream_name());
         let include_usage = model.dialect == Dialect::Openai;
-        let patch = RequestPatch { model: name, include_usage, cap: bound.wire_cap, off };
-        Ok(match filtered {
-            Some(body) => {
-                openai::scan_call(self.operation, body).map_err(ParseError::Body)?.patch(body, &patch)
-            }
-            None => self.scanned.patch(&self.body, &patch),
-        })
+        RequestPatch { model: Some(model.upstream_name()), include_usage, cap: bound.wire_cap, off }
+    }
+
+    /// Whether the outline of a long chat completion shows that fitting it to `model` would change nothing.
+    fn fits_by_outline(&self, model: &Model, bound: &CostBound) -> bool {
+        if !self.json.is_shortened()
+            || (self.operation, model.dialect) != (Operation::Chat, Dialect::Openai)
+            || self.has_unreadable_images(model)
+        {
+            return false;
+        }
+        let outline = self.scanned.patch_outline(&self.json, &self.patch_for(model, bound));
+        let is_unchanged =
+            |fitted: SerializedCall| fitted.losses.is_empty() && fitted.body.as_bytes() == Some(&outline);
+        self.fitted_in_place(outline.clone(), model, self.form.api.losses()).is_ok_and(is_unchanged)
+            && !outline_hides_repair(&self.json, history::target(self.form.api, model))
     }
 
     /// Fits a chat call that is already in the API of `model`.
@@ -215,5 +235,81 @@ pub(super) fn write_embed(
     match ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()) {
         Some(adapter) => adapter.write_embeddings_call(embed, losses),
         None => egress::target_of(model.dialect, true).write_embeddings_call(embed, losses),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::WallMs;
+    use serde_json::{Value, json};
+    use wire::catalog::UpstreamProfile;
+
+    use super::super::{read, read_outlined};
+    use super::*;
+    use crate::ingress::CallTarget;
+    use crate::tests::fixtures;
+
+    fn models() -> Vec<Model> {
+        let traits = [
+            ("earlier_reasoning", "never"),
+            ("earlier_reasoning", "required"),
+            ("system_messages", "never"),
+            ("signed_tool_calls", "true"),
+        ];
+        let plain = fixtures::model("m", "http://127.0.0.1:1");
+        let known = traits.map(Some).into_iter().chain([None]).map(|setting| {
+            let mut profile = UpstreamProfile::default();
+            profile.traits.family = Some("some".into());
+            setting.into_iter().for_each(|(name, value)| profile.traits.set(name, value).unwrap());
+            Model { profile: std::sync::Arc::new(profile).into(), ..plain.clone() }
+        });
+        known.chain([plain.clone()]).collect()
+    }
+
+    /// Conversations with long strings. The first needs no repair.
+    fn conversations() -> Vec<Value> {
+        let text = "a \"line\" of text\n".repeat(400);
+        let call = |arguments: String| {
+            let function = json!({"name": "f", "arguments": arguments});
+            json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]})
+        };
+        let (user, valid) = (json!({"role": "user", "content": text}), json!({"text": text}).to_string());
+        let result = json!({"role": "tool", "tool_call_id": "c", "content": text});
+        let url = format!("data:image/jpeg;base64,iVBORw0KGgo{}", "A".repeat(9_001));
+        vec![
+            json!([{"role": "system", "content": text}, user, call(valid.clone()), result]),
+            json!([user, call(format!("{valid} and more")), result]),
+            json!([user, call(valid), user]),
+            json!([user, result]),
+            json!([user, {"role": "assistant", "content": ""}, user]),
+            json!([user, {"role": "assistant", "content": text, "reasoning_content": text}, user]),
+            json!([{"role": "user", "content": [{"type": "image_url", "image_url": {"url": url}}]}]),
+        ]
+    }
+
+    #[test]
+    fn a_call_is_sized_and_written_the_same_with_and_without_its_outline() {
+        let target = CallTarget::default();
+        for (index, messages) in conversations().into_iter().enumerate() {
+            let body =
+                Bytes::from(json!({"messages": messages, "model": "alias", "stream": true}).to_string());
+            let outlined = read(&target, body.clone()).unwrap();
+            let whole = read_outlined(&target, OutlinedJson::unshortened(body)).unwrap();
+            assert!(outlined.json.is_shortened());
+            assert_eq!(outlined.prefix_hash(), whole.prefix_hash());
+            for model in models() {
+                assert_eq!(outlined.size(&model), whole.size(&model));
+                let bound =
+                    CostBound::of(&whole.size(&model), Operation::Chat, &model, true, WallMs::from_millis(0));
+                let written = |call: &ParsedCall| {
+                    let written = call.serialize((&model, &bound)).unwrap();
+                    (written.body.as_bytes().cloned(), written.losses.listed().to_vec())
+                };
+                assert!(written(&outlined) == written(&whole), "{index}: {:?}", model.profile.traits);
+                if index == 0 && model.profile.traits.family.is_none() {
+                    assert!(outlined.fits_by_outline(&model, &bound));
+                }
+            }
+        }
     }
 }

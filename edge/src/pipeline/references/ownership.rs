@@ -7,8 +7,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dialect::ClientApi;
 use dialect::canon::ConversionError;
+use dialect::{ClientApi, OutlinedJson};
 
 use super::expand::MAX_ID_BYTES;
 use super::json;
@@ -42,9 +42,10 @@ pub(super) struct RequestIds {
 }
 
 impl RequestIds {
-    pub(super) fn scan(api: ClientApi, body: &[u8]) -> Self {
+    pub(super) fn scan(api: ClientApi, body: &OutlinedJson) -> Self {
         let mut ids = Self::default();
-        json::for_each_string(body, |keys, string| {
+        json::for_each_string(body.outline(), |keys, string| {
+            let string = body.original(string);
             if let Some(id) = named_id(api, keys, string).filter(|_id| ids.named.len() <= MAX_IDS) {
                 ids.named.entry(id).or_insert_with(|| path(keys));
             }
@@ -317,12 +318,12 @@ mod tests {
         let body = r#"{"metadata":{"file_id":"x"},"tools":[{"input_schema":{"default":{"container":"x"}}}],
             "messages":[{"content":[{"input":{"file_id":"x"}},{"text":"\"file_id\":\"x\""}]}],
             "contents":[{"parts":[{"functionCall":{"args":{"file_id":"x"}}},{"functionResponse":{"response":{"file_id":"x"}}}]}]}"#;
-        assert!(RequestIds::scan(ClientApi::Anthropic, body.as_bytes()).is_empty());
+        assert!(RequestIds::scan(ClientApi::Anthropic, &outlined(body)).is_empty());
     }
 
     #[test]
     fn only_what_the_provider_created_becomes_the_tenants() {
-        let ids = RequestIds::scan(ClientApi::Anthropic, br#"{"container":"granted"}"#);
+        let ids = RequestIds::scan(ClientApi::Anthropic, &outlined(r#"{"container":"granted"}"#));
         let answer = br#"{"id":"msg","container":{"id":"granted"},"content":[{"type":"tool_use","input":{"file_id":"claimed"}},
             {"content":{"content":[{"file_id":"made"}]}}]}"#;
         assert_eq!(ids.created(ClientApi::Anthropic, answer), ["made".to_owned()].into());
@@ -357,6 +358,18 @@ mod tests {
     }
 
     fn named(api: ClientApi, body: &str) -> Vec<String> {
-        RequestIds::scan(api, body.as_bytes()).named.into_keys().collect()
+        RequestIds::scan(api, &outlined(body)).named.into_keys().collect()
+    }
+
+    fn outlined(body: &str) -> OutlinedJson {
+        OutlinedJson::new(body.to_owned().into())
+    }
+
+    #[test]
+    fn an_id_is_found_at_the_end_of_a_long_url() {
+        let body = format!(r#"{{"url":"{}gs://bucket/object"}}"#, " ".repeat(9_000));
+        assert!(outlined(&body).is_shortened());
+        let ids = RequestIds::scan(ClientApi::Openai, &outlined(&body));
+        assert_eq!(ids.named.into_keys().collect::<Vec<_>>(), ["gs://bucket/object"]);
     }
 }

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use base::{Code, ModelName};
 use canary::{Assignment, Subject};
-use dialect::openai;
 use edge_core::plan::{ModelCandidate, ResolvedRoute, RouteTable};
-use wire::catalog::Operation;
 use wire::catalog::rollout::CanaryRollout;
 use wire::rollout::Arm;
 
@@ -140,14 +138,8 @@ pub(super) fn assign(
 
 /// The end user, else the conversation by its id or by its first messages, else the key.
 fn subject<'a>(&RoutingContext { arrival, caller, call, .. }: &RoutingContext<'a>) -> Subject<'a> {
-    let first_messages = || {
-        let texts =
-            (call.operation() == Operation::Chat).then(|| openai::conversation_prefix(call.json()))?;
-        let hash = texts.iter().fold(0, |hash, text| crc32c::crc32c_append(hash, text.as_bytes()));
-        (!texts.is_empty()).then_some(hash.into())
-    };
     let attribution = &arrival.attribution;
-    let conversation = || attribution.session.or_else(first_messages).map(Subject::Conversation);
+    let conversation = || attribution.session.or_else(|| call.conversation_hash()).map(Subject::Conversation);
     let user = attribution.named_user().map(|user| Subject::EndUser(user.0));
     user.or_else(conversation).unwrap_or_else(|| Subject::Key(caller.principal().key.as_str()))
 }

@@ -1,6 +1,7 @@
 //! Reads a request's body, JSON or multipart, and parses it into a [`ParsedCall`].
 
 use bytes::Bytes;
+use dialect::OutlinedJson;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use wire::catalog::Operation;
@@ -45,21 +46,21 @@ pub(crate) async fn read_call(
         ((Box::pin(convert::read_multipart(target, form)).await?, References::default()), content)
     } else {
         convert::check_json_headers(headers)?;
-        let mut body = read_body(edge, caller, headers, body).await?;
+        let body = read_body(edge, caller, headers, body).await?;
         details.bytes_in = body.len() as u64;
         // Tensors may follow the JSON, at an offset that a header gives.
-        if arrival.operation != Operation::Infer {
-            body = json_text::without_mark(body);
-            if let Some(copy) = json_text::with_integers(&body) {
-                body = replace(edge, caller, body, copy)?;
-            }
+        let is_text = arrival.operation != Operation::Infer;
+        let mut json = convert::outline(target, if is_text { json_text::without_mark(body) } else { body });
+        if is_text && let Some(copy) = json_text::outlined_with_integers(&json) {
+            json = convert::outline(target, replace(edge, caller, json, copy)?);
         }
-        details.body_user = end_user::from_json(target.form.api, &body);
+        details.body_user = end_user::from_json(target.form.api, json.outline());
         if let Some(deployment) = target.deployment() {
-            let copy = dialect::openai::with_model(&body, deployment).map_err(convert::ParseError::Body)?;
-            body = replace(edge, caller, body, copy)?;
+            let copy =
+                dialect::openai::with_model(json.body(), deployment).map_err(convert::ParseError::Body)?;
+            json = convert::outline(target, replace(edge, caller, json, copy)?);
         }
-        (references::read_call(edge, arrival, caller, &body).await?, body)
+        (references::read_call(edge, arrival, caller, &json).await?, json.into_body())
     };
     call.measure_audio(&edge.host, caller.snapshot().catalog()).await?;
     let mut call = rules::apply(edge, arrival, caller, call)?;
@@ -73,7 +74,12 @@ pub(crate) async fn read_call(
 }
 
 /// Replaces a body by its edited copy, also in the memory budget.
-fn replace(edge: &Edge, caller: &identity::Caller, body: Bytes, copy: Bytes) -> Result<Bytes, Rejection> {
+fn replace(
+    edge: &Edge,
+    caller: &identity::Caller,
+    body: OutlinedJson,
+    copy: Bytes,
+) -> Result<Bytes, Rejection> {
     drop(body);
     hold_copy(edge, caller, copy)
 }

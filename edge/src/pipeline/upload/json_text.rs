@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use dialect::OutlinedJson;
 use serde_json::value::RawValue;
 
 pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
@@ -56,6 +57,12 @@ const MAX_NUMBER_BYTES: usize = 40;
 
 pub(crate) fn without_mark(body: Bytes) -> Bytes {
     if body.starts_with(BYTE_ORDER_MARK) { body.slice(BYTE_ORDER_MARK.len()..) } else { body }
+}
+
+/// Like [`with_integers`]. The body is read only if its outline needs a change.
+pub(super) fn outlined_with_integers(json: &OutlinedJson) -> Option<Bytes> {
+    let copy = with_integers(json.outline())?;
+    if json.is_shortened() { with_integers(json.body()) } else { Some(copy) }
 }
 
 /// A copy of `body` with whole numbers written as integers; `None` if it needs no change or is not a JSON object.
@@ -144,6 +151,13 @@ mod tests {
         ] {
             assert_eq!(with_integers(unchanged.as_bytes()), None, "{unchanged}");
         }
+    }
+
+    #[test]
+    fn a_long_body_keeps_its_text_when_a_number_is_rewritten() {
+        let body = |cap: &str| format!(r#"{{"input":"{}","max_tokens":{cap}}}"#, "x".repeat(9_000));
+        let rewritten = |cap: &str| outlined_with_integers(&OutlinedJson::new(body(cap).into()));
+        assert_eq!((rewritten("6e2"), rewritten("600")), (Some(body("600").into()), None));
     }
 
     #[test]
