@@ -26,6 +26,7 @@ const SYMBOL: u8 = 0;
 const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 
 /// The character for each letter after a backslash. An invalid escape counts as a symbol.
+#[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
 const UNESCAPED: [u8; 256] = {
     let mut table = [SYMBOL; 256];
     (table[b'n' as usize], table[b'r' as usize], table[b't' as usize]) = (b'\n', b'\r', b'\t');
