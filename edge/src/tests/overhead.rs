@@ -25,7 +25,7 @@ use super::world::TestEdge;
 
 // Allocations and bytes are about a tenth above their measured values. Lower them when the cost falls.
 const SMALL_REQUEST: Cost = Cost { allocations: 200, bytes: 79_000, writes: 4, computes: 0 };
-const LARGE_REQUEST: Cost = Cost { allocations: 200, bytes: 440_000, writes: 4, computes: 1 };
+const LARGE_REQUEST: Cost = Cost { allocations: 200, bytes: 440_000, writes: 4, computes: 0 };
 const CHUNK: Cost = Cost { allocations: 5, bytes: 9_700, writes: 1, computes: 0 };
 const BYTES_PER_OPEN_STREAM: i64 = 66_000;
 
