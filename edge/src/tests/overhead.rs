@@ -23,7 +23,7 @@ use super::fixtures;
 use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
-// Allocations and bytes are about a tenth above their measured values. Lower them when the cost falls.
+// Upper limits. A failure prints the measured cost. Lower them when the cost falls.
 const SMALL_REQUEST: Cost = Cost { allocations: 200, bytes: 79_000, writes: 4, computes: 0 };
 const LARGE_REQUEST: Cost = Cost { allocations: 200, bytes: 440_000, writes: 4, computes: 0 };
 const CHUNK: Cost = Cost { allocations: 5, bytes: 9_700, writes: 1, computes: 0 };
