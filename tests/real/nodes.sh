@@ -108,16 +108,17 @@ served() { wc -l <served; }
 has_served() { [ "$(served)" -ge "$1" ]; }
 ledger() { operate ledger check --json | jq -r ".rows[0] | $1"; }
 has_all_receipts() { [ "$(ledger '.receipts / 10000000')" = "$(served)" ]; }
-alerts() { # expiry; prints 1 if the rule of docs/certificates.md fires for it after two hours, else 0
-    # shellcheck disable=SC2016 # The backticks are Markdown's.
-    { echo "groups: " && echo "- name: docs" && echo "  rules:" && sed -n '/^- alert:/,/^```/s/^[- ]/  &/p' "$root/docs/certificates.md"; } >rules.yml
+alerts() { # expiry; prints 1 if the shipped warning fires for it after two hours, else 0
     for count in 0 1; do
         cat >rules-test.yml <<YAML
-rule_files: [rules.yml]
+rule_files: ["$root/deploy/monitoring/alerts.rules.yml"]
 tests:
   - interval: 1m
     input_series: [{series: portolan_node_certificate_expiry_timestamp_seconds, values: "$(($1 - EPOCHSECONDS))+0x120"}]
-    promql_expr_test: [{expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 2h, exp_samples: [{labels: "{}", value: $count}]}]
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="PortolanNodeCertificateExpiring", alertstate="firing"}) or vector(0)
+        eval_time: 2h
+        exp_samples: [{labels: "{}", value: $count}]
 YAML
         if isolated promtool test rules rules-test.yml &>>promtool.log; then echo "$count"; fi
     done
