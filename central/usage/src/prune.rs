@@ -104,13 +104,15 @@ impl UsageStore {
         Ok(deleted > 0)
     }
 
+    /// An hour stays while it has receipts: an export may hold them back, and they need their rows of `dims`.
     fn prune_hours(&mut self, from: WallMs) -> Result<bool, UsageStoreError> {
         let (hour, last) = (to_sql_int(from.as_millis() / HOUR_MS), to_sql_int(from.as_millis()));
         let transaction = self.connection.0.transaction()?;
         let delete = |table: &str| {
             format!(
                 "DELETE FROM {table} WHERE (hour, dims) IN
-                 (SELECT hour, dims FROM {table} WHERE hour < ? AND last < ? LIMIT ?)"
+                 (SELECT hour, dims FROM {table} WHERE hour < ? AND last < ? AND NOT EXISTS
+                  (SELECT 1 FROM receipts WHERE at >= hour * {HOUR_MS} AND at < (hour + 1) * {HOUR_MS}) LIMIT ?)"
             )
         };
         let (of_hours, expired) = (delete("hours") + " RETURNING hour", (hour, last, ROWS_PER_STEP));

@@ -102,3 +102,19 @@ fn what_nobody_took_is_kept_longer_but_not_for_ever() {
 fn entry_end(of: u64) -> u64 {
     ((of + 1) << 20) - 1
 }
+
+#[test]
+fn unexported_receipts_stay_readable_past_the_retention_of_hours() {
+    let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
+    store.append(span(0, 90), &batches(span(0, 90))).unwrap();
+    let all = receipts(&parcels(&store, SMALL));
+    let far = WallMs::from_millis(START + 1_000 * HOUR_MS);
+    let unexported = Some(UnexportedReceipts { after: 0, from: WallMs::from_millis(0) });
+    while store.prune(&PrunePolicy { receipts_from: far, hours_from: far, unexported }).unwrap() {}
+    let kept = receipts(&parcels(&store, SMALL));
+    assert_eq!(kept.len(), all.len());
+    assert_eq!(kept, all);
+
+    while store.prune(&PrunePolicy { receipts_from: far, hours_from: far, unexported: None }).unwrap() {}
+    assert_eq!(all_totals(&store), []);
+}
