@@ -253,7 +253,7 @@ pub(crate) fn quic_client_config(
     let mut config = ClientConfig::new(Arc::new(crypto));
     let entropy = host.clone();
     config
-        .transport_config(transport(purpose))
+        .transport_config(Arc::new(transport(purpose)))
         .initial_dst_cid_provider(Arc::new(move || random_cid(&entropy)));
     Ok(config)
 }
@@ -266,7 +266,7 @@ fn server_config(host: &Host, credentials: &NodeCredentials) -> Result<ServerCon
         QuicServerConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(tls::token_key(host)));
     config
-        .transport_config(transport(ConnectionPurpose::Calls))
+        .transport_config(Arc::new(transport(ConnectionPurpose::Calls)))
         .max_incoming(2 * MAX_HANDSHAKES)
         .time_source(Arc::new(TokenTime(host.clone())));
     Ok(config)

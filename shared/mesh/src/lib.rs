@@ -8,6 +8,7 @@
 
 mod assembler;
 mod authorize;
+mod congestion;
 mod connection;
 mod credentials;
 mod directory;

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quinn::congestion::CubicConfig;
 use quinn::{ConnectionId, ConnectionIdGenerator, EndpointConfig, TransportConfig, VarInt};
 use ring::hmac;
 use runtime::Host;
+
+use crate::congestion::LossTolerantCubicFactory;
 
 /// The peer was rejected. The close reason names the failed check.
 pub(crate) const REFUSED: VarInt = VarInt::from_u32(1);
@@ -80,7 +81,7 @@ impl ConnectionPurpose {
 
 /// The transport limits and timers for `purpose`. An acceptor learns the purpose only after the handshake, so it starts
 /// with those for calls.
-pub(crate) fn transport(purpose: ConnectionPurpose) -> Arc<TransportConfig> {
+pub(crate) fn transport(purpose: ConnectionPurpose) -> TransportConfig {
     let mut config = TransportConfig::default();
     let window = u64::from(STREAM_WINDOW) * u64::from(purpose.max_streams());
     config
@@ -94,9 +95,9 @@ pub(crate) fn transport(purpose: ConnectionPurpose) -> Arc<TransportConfig> {
         .send_window(SEND_WINDOW)
         .datagram_send_buffer_size(DATAGRAM_BUFFER)
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
-        .congestion_controller_factory(Arc::new(CubicConfig::default()))
+        .congestion_controller_factory(Arc::new(LossTolerantCubicFactory))
         .initial_rtt(Duration::from_millis(100));
-    Arc::new(config)
+    config
 }
 
 /// The endpoint configuration. The stateless reset key is derived from the node's key, so that a restarted node can
