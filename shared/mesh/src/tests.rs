@@ -1,11 +1,13 @@
 //! Tests of nodes over loopback. This file has the shared helpers.
 
 mod calls;
+mod emulated_link;
 mod joining;
 mod malformed;
 mod reconnecting;
 mod refusals;
 mod rotation;
+mod throughput;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,7 +41,10 @@ struct Mesh {
 
 impl Mesh {
     fn new(name: &'static str) -> Self {
-        let host = Host::real();
+        Self::on(Host::real(), name)
+    }
+
+    fn on(host: Host, name: &'static str) -> Self {
         let authority = pki::create_authority(&host, &name.parse().unwrap(), 100 * DAY).unwrap();
         Self { host, name, authority }
     }

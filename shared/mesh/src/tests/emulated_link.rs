@@ -1,0 +1,175 @@
+//! A seeded, in-memory link between two datagram sockets, for tests on the paused clock.
+//!
+//! Each direction has a bottleneck with a drop-tail queue, followed by random loss and delay. Packets stay in order.
+
+use std::io::{self, IoSliceMut};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use base::Mono;
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use runtime::{Entropy, Host, HostParts, Lock};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+
+/// Bytes of the IPv4 and UDP headers.
+const HEADERS: u64 = 28;
+
+/// A packet with its arrival time.
+type InFlight = (Mono, Vec<u8>);
+
+/// The properties of a link, the same in both directions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Link {
+    pub(super) mbit_per_second: u64,
+    pub(super) round_trip: Duration,
+    /// A packet that would wait longer than this at the bottleneck is dropped.
+    pub(super) queue: Duration,
+    /// The probability that a packet is lost after the bottleneck.
+    pub(super) loss: f64,
+    /// The upper bound of a packet's random extra delay.
+    pub(super) jitter: Duration,
+}
+
+/// What happened at the bottleneck of one direction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct QueueCounters {
+    pub(super) offered: u32,
+    pub(super) dropped: u32,
+    /// The sum of the queueing delays of the packets that were not dropped.
+    pub(super) waited: Duration,
+}
+
+/// One end of a link.
+#[derive(Debug)]
+pub(super) struct LinkSocket {
+    host: Host,
+    link: Link,
+    local: SocketAddr,
+    remote: SocketAddr,
+    bottleneck: Lock<Bottleneck>,
+    outgoing: UnboundedSender<InFlight>,
+    incoming: Lock<UnboundedReceiver<Vec<u8>>>,
+}
+
+#[derive(Debug)]
+struct Bottleneck {
+    /// When the last queued packet will have been transmitted.
+    idle_at: Mono,
+    random: fastrand::Rng,
+    counters: QueueCounters,
+}
+
+impl Link {
+    /// Creates both ends of the link.
+    pub(super) fn sockets(self, host: &Host) -> [Arc<LinkSocket>; 2] {
+        let [near, far] = [1, 2].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        let ((to_far, at_far), (to_near, at_near)) = (delay_line(host), delay_line(host));
+        [(near, far, to_far, at_near), (far, near, to_near, at_far)].map(
+            |(local, remote, outgoing, incoming)| {
+                let random = fastrand::Rng::with_seed(host.random_u64());
+                let bottleneck =
+                    Lock::new(Bottleneck { idle_at: host.now(), random, counters: QueueCounters::default() });
+                let (host, incoming) = (host.clone(), Lock::new(incoming));
+                Arc::new(LinkSocket { host, link: self, local, remote, bottleneck, outgoing, incoming })
+            },
+        )
+    }
+}
+
+/// A channel that delivers packets in order, none before its arrival time.
+fn delay_line(host: &Host) -> (UnboundedSender<InFlight>, UnboundedReceiver<Vec<u8>>) {
+    let (input, mut in_flight) = mpsc::unbounded_channel();
+    let (arrived, output) = mpsc::unbounded_channel();
+    let clock = host.clone();
+    drop(host.spawn("delay-line", async move {
+        while let Some((at, packet)) = in_flight.recv().await {
+            if at > clock.now() {
+                clock.sleep_until(at).await;
+            }
+            drop(arrived.send(packet));
+        }
+    }));
+    (input, output)
+}
+
+impl LinkSocket {
+    /// Returns the counters of the outgoing direction, and resets them.
+    pub(super) fn take_counters(&self) -> QueueCounters {
+        std::mem::take(&mut self.bottleneck.lock().counters)
+    }
+}
+
+impl AsyncUdpSocket for LinkSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(AlwaysWritable)
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let (now, link) = (self.host.now(), self.link);
+        let mut bottleneck = self.bottleneck.lock();
+        let wait = bottleneck.idle_at.since(now);
+        bottleneck.counters.offered += 1;
+        if wait > link.queue {
+            bottleneck.counters.dropped += 1;
+            return Ok(());
+        }
+        bottleneck.counters.waited += wait;
+        let bits = 8 * (transmit.contents.len() as u64 + HEADERS);
+        bottleneck.idle_at = now + wait + Duration::from_nanos(bits * 1_000 / link.mbit_per_second);
+        if bottleneck.random.f64() >= link.loss {
+            let delay = link.round_trip / 2 + link.jitter.mul_f64(bottleneck.random.f64());
+            drop(self.outgoing.send((bottleneck.idle_at + delay, transmit.contents.to_vec())));
+        }
+        Ok(())
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let Poll::Ready(Some(packet)) = self.incoming.lock().poll_recv(cx) else { return Poll::Pending };
+        let len = packet.len();
+        buffers[0][..len].copy_from_slice(&packet);
+        meta[0] = RecvMeta { addr: self.remote, len, stride: len, ecn: None, dst_ip: None };
+        Poll::Ready(Ok(1))
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.local)
+    }
+
+    /// False enables path MTU discovery, as on a real socket.
+    fn may_fragment(&self) -> bool {
+        false
+    }
+}
+
+#[derive(Debug)]
+struct AlwaysWritable;
+
+impl UdpPoller for AlwaysWritable {
+    fn poll_writable(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// A host whose random numbers follow from `seed`.
+pub(super) fn seeded_host(seed: u64) -> Host {
+    let entropy = Arc::new(SeededEntropy(Lock::new(fastrand::Rng::with_seed(seed))));
+    Host::from_parts(HostParts { entropy, ..Host::real().parts().clone() })
+}
+
+#[derive(Debug)]
+struct SeededEntropy(Lock<fastrand::Rng>);
+
+impl Entropy for SeededEntropy {
+    fn fill(&self, bytes: &mut [u8]) {
+        self.0.lock().fill(bytes);
+    }
+}
