@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::{Mono, WallMs};
 use dialect::{ClientApi, anthropic, openai};
 use edge_core::limits::{Cost, LimitExceeded, LimiterPermit, RateKind, RateStatus};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue};
 
 use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
@@ -99,7 +99,11 @@ pub(crate) struct RateLimitStatus {
 
 impl RateLimitStatus {
     /// The rate limit headers in the client's API.
-    pub(crate) fn headers(&self, api: ClientApi, now: WallMs) -> HeaderMap {
+    pub(crate) fn headers(
+        &self,
+        api: ClientApi,
+        now: WallMs,
+    ) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
         let convert = |rate: RateStatus| openai::RateLimitInfo {
             limit: rate.limit,
             remaining: rate.remaining,
@@ -115,7 +119,7 @@ impl RateLimitStatus {
         };
         let header =
             |(name, value)| Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?));
-        headers.into_iter().filter_map(header).collect()
+        headers.into_iter().filter_map(header)
     }
 
     fn add(&mut self, per: RateKind, status: RateStatus) {

@@ -267,7 +267,9 @@ fn execute(
         (permit.notices.clone(), permit.rate_limits.headers(arrival.target.form.api, host.wall()));
     let state = CallState::new(edge, arrival, caller, &call, permit, times);
     dispatch_and_respond(edge, call, route, state).map_ok(move |mut response| {
-        response.headers_mut().extend(rates);
+        for (name, value) in rates {
+            response.headers_mut().insert(name, value);
+        }
         // A fallback model has already set the notices of its own budgets.
         if !response.headers().contains_key(headers::BUDGET) {
             response.headers_mut().extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));

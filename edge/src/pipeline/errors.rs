@@ -329,9 +329,8 @@ impl AdmissionError {
     /// Builds the client's error; `now` and `wall` determine the retry advice.
     pub(crate) fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
         match self {
-            Self::Limit(limited) => {
-                limit_rejection(&limited, now).rate_limit_headers(limited.rate_limits.headers(api, wall))
-            }
+            Self::Limit(limited) => limit_rejection(&limited, now)
+                .rate_limit_headers(limited.rate_limits.headers(api, wall).collect()),
             Self::Budget(refusal, short) => budget_rejection(&refusal, short.as_ref(), wall),
         }
     }

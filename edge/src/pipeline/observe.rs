@@ -201,7 +201,7 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         at: arrival.at,
         node: edge.node.clone(),
         region: edge.region.clone(),
-        trace: Some(format!("{:032x}", arrival.trace.trace)),
+        trace: Some(base::Hex128(arrival.trace.trace).to_string()),
         caller,
         country: country(arrival),
         http: arrival.connection.http,

@@ -23,11 +23,11 @@ use super::fixtures;
 use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
-// Upper limits. A failure prints the measured cost. Lower them when the cost falls.
-const SMALL_REQUEST: Cost = Cost { allocations: 200, bytes: 79_000, writes: 4, computes: 0 };
-const LARGE_REQUEST: Cost = Cost { allocations: 200, bytes: 440_000, writes: 4, computes: 0 };
-const CHUNK: Cost = Cost { allocations: 5, bytes: 9_700, writes: 1, computes: 0 };
-const BYTES_PER_OPEN_STREAM: i64 = 66_000;
+// Upper limits. `--nocapture` shows the measured cost. Lower them when the cost falls.
+const SMALL_REQUEST: Cost = Cost { allocations: 163, bytes: 69_000, writes: 4, computes: 0 };
+const LARGE_REQUEST: Cost = Cost { allocations: 175, bytes: 420_000, writes: 4, computes: 0 };
+const CHUNK: Cost = Cost { allocations: 5, bytes: 1_000, writes: 1, computes: 0 };
+const BYTES_PER_OPEN_STREAM: i64 = 64_000;
 
 const REPETITIONS: usize = 60;
 
@@ -56,6 +56,7 @@ impl Cost {
             && self.bytes <= limit.bytes
             && (1..=limit.writes).contains(&self.writes)
             && self.computes <= limit.computes;
+        println!("measured {self:?}");
         assert!(is_within, "measured {self:?}; the limit is {limit:?}");
     }
 }
@@ -210,6 +211,7 @@ fn an_open_stream_stays_within_its_recorded_memory() {
     // Background work also frees memory, so this is the median.
     growths.sort_unstable();
     let bytes = growths[REPETITIONS / 2];
+    println!("measured {bytes} bytes per open stream");
     assert!(
         (1..=BYTES_PER_OPEN_STREAM).contains(&bytes),
         "{bytes} bytes; the limit is {BYTES_PER_OPEN_STREAM}"

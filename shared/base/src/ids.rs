@@ -252,7 +252,8 @@ impl RequestId {
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "req_{:032x}", self.0)
+        f.write_str("req_")?;
+        crate::Hex128(self.0).fmt(f)
     }
 }
 

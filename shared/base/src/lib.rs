@@ -6,6 +6,7 @@
 mod address_range;
 mod error_code;
 mod extras;
+mod hex;
 mod ids;
 pub mod level;
 pub mod mutant;
@@ -23,6 +24,7 @@ pub mod wildcard;
 pub use address_range::AddressRange;
 pub use error_code::{Blame, Code, Elsewhere};
 pub use extras::ChargeableExtras;
+pub use hex::Hex128;
 pub use ids::{
     BudgetId, Epoch, Era, IdError, Incarnation, KeyHash, ModelName, Name, NodeId, RegionName, RequestId,
     Revision, Role, Stamp, TenantName, UserHash, WindowId,

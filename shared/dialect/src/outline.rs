@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 /// A shorter text is parsed faster than it is outlined.
-const MIN_BODY_BYTES: usize = 4 * 1024;
+const MIN_BODY_BYTES: usize = 512;
 
 /// A shorter string is kept whole.
 const MIN_STRING_BYTES: usize = 256;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base::{Code, ModelName, Mono, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use runtime::{Host, OpenMode, StopToken};
 use serde::Serialize;
@@ -375,15 +375,17 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn lines(records: &[CallRecord]) -> Bytes {
-    let mut lines = BytesMut::new();
+    const USUAL_LINE_BYTES: usize = 1024;
+    let mut lines = Vec::with_capacity(records.len() * USUAL_LINE_BYTES);
     for record in records {
+        let start = lines.len();
         // A record has only strings, numbers and lists, so serialization cannot fail.
-        if let Ok(line) = serde_json::to_vec(record) {
-            lines.extend_from_slice(&line);
-            lines.extend_from_slice(b"\n");
+        match serde_json::to_writer(&mut lines, record) {
+            Ok(()) => lines.push(b'\n'),
+            Err(_impossible) => lines.truncate(start),
         }
     }
-    lines.freeze()
+    lines.into()
 }
 
 #[cfg(test)]

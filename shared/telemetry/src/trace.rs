@@ -80,7 +80,7 @@ impl TraceContext {
 impl fmt::Display for TraceContext {
     /// Formats the `traceparent` header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.span, u8::from(self.sampled))
+        write!(f, "00-{}-{:016x}-{:02x}", base::Hex128(self.trace), self.span, u8::from(self.sampled))
     }
 }
 

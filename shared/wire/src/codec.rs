@@ -24,6 +24,9 @@ pub const MAX_STATE: usize = 1024 * 1024 * 1024;
 /// length can cause.
 const MAX_INTEGER_WIDTH: usize = 16;
 
+/// Holds a receipt or the head of a call without growing.
+const INITIAL_CAPACITY: usize = 512;
+
 /// First byte of a payload above level 1.
 const LEVEL_PREFIX: u8 = 0xFF;
 
@@ -100,8 +103,8 @@ fn encode_within<T: Serialize + ?Sized>(
     ceiling: u16,
     limit: usize,
 ) -> Result<Vec<u8>, CodecError> {
-    let bytes = at_lowest_level(ceiling, |level| {
-        let mut bytes = Vec::new();
+    let mut bytes = at_lowest_level(ceiling, |level| {
+        let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
         if level > FIRST_LEVEL {
             let level = u8::try_from(level).map_err(|_wide| EncodeError::Other("a level above 255"))?;
             bytes.extend([LEVEL_PREFIX, level]);
@@ -111,6 +114,10 @@ fn encode_within<T: Serialize + ?Sized>(
     })?;
     if bytes.len() > limit {
         return Err(CodecError::Encode(format!("{} bytes exceed the limit of {limit}", bytes.len())));
+    }
+    // Logs and queues keep many small messages.
+    if bytes.len() < INITIAL_CAPACITY {
+        bytes.shrink_to_fit();
     }
     Ok(bytes)
 }

@@ -179,7 +179,7 @@ fn unadmitted(
 fn blank_timeline(arrival: &Arrival) -> RequestTimeline {
     let decision = arrival.route_trace.decision().and_then(|decision| serde_json::to_value(decision).ok());
     RequestTimeline {
-        trace: Some(format!("{:032x}", arrival.trace.trace)),
+        trace: Some(base::Hex128(arrival.trace.trace).to_string()),
         routed_us: arrival.routed.map(|at| offset(arrival, at)),
         decision: match decision {
             Some(serde_json::Value::Object(fields)) => Some(fields),

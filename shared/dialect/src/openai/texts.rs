@@ -1,6 +1,6 @@
 //! Extracts the texts of a call that a tokenizer can count, as the model receives them.
 //!
-//! Only strings that certainly reach the model as one text are returned, unescaped: user, assistant and system content,
+//! Only strings that certainly reach the model as one text are returned: user, assistant and system content,
 //! and embedding inputs. Everything else (roles, names, tool calls and results, schemas) is rendered by an unknown
 //! template, so it is bounded by its size in bytes.
 
@@ -26,22 +26,20 @@ pub struct InputTexts<'a> {
 /// One countable text.
 #[derive(Clone, Debug)]
 pub struct InputText<'a> {
-    /// The unescaped text.
-    pub text: Cow<'a, str>,
     /// The JSON string in the body, including quotes. Never shorter than the text.
     pub raw: &'a str,
 }
 
 impl InputText<'_> {
-    /// The whole of a text that was extracted from the outline of `json`. `None` if it has an unpaired surrogate.
+    /// The whole, unescaped text of a string from the outline of `json`. `None` if it has an unpaired surrogate.
     #[must_use]
     pub fn whole<'a>(&'a self, json: &'a OutlinedJson) -> Option<Cow<'a, str>> {
-        let original = json.original(self.raw.as_bytes());
-        if original == self.raw.as_bytes() {
-            return Some(Cow::Borrowed(&self.text));
-        }
-        serde_json::from_slice(original).ok().map(|JsonString(text)| text)
+        unescape(json.original(self.raw.as_bytes()))
     }
+}
+
+fn unescape(quoted: &[u8]) -> Option<Cow<'_, str>> {
+    serde_json::from_slice(quoted).ok().map(|JsonString(text)| text)
 }
 
 /// A string that borrows from the body if it has no escapes.
@@ -102,8 +100,8 @@ pub fn chat_texts(body: &[u8]) -> InputTexts<'_> {
             continue;
         }
         match parse_array::<Part<'_>>(content) {
-            Some(parts) => texts.contents.extend(parts.iter().filter_map(|part| parse_text(part.text?))),
-            None => texts.contents.extend(parse_text(content)),
+            Some(parts) => texts.contents.extend(parts.iter().filter_map(|part| as_text(part.text?))),
+            None => texts.contents.extend(as_text(content)),
         }
     }
     texts
@@ -117,7 +115,7 @@ pub fn input_texts(body: &[u8]) -> InputTexts<'_> {
     for given in [input, prompt, query, documents].into_iter().flatten() {
         match parse_array::<&RawValue>(given) {
             Some(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
-            None => texts.contents.extend(parse_text(given)),
+            None => texts.contents.extend(as_text(given)),
         }
     }
     texts
@@ -127,7 +125,7 @@ impl<'a> InputTexts<'a> {
     /// Adds a string, a token id or an array of token ids.
     fn input(&mut self, input: &'a RawValue) {
         match input.get().as_bytes().first() {
-            Some(b'"') => self.contents.extend(parse_text(input)),
+            Some(b'"') => self.contents.extend(as_text(input)),
             Some(b'[') => {
                 let commas = memchr::memchr_iter(b',', input.get().as_bytes()).count();
                 self.token_ids = self.token_ids.saturating_add(commas + 1);
@@ -138,10 +136,9 @@ impl<'a> InputTexts<'a> {
     }
 }
 
-/// Parses a JSON string, borrowing from the body if it has no escapes.
-fn parse_text(raw: &RawValue) -> Option<InputText<'_>> {
-    let JsonString(text) = serde_json::from_str(raw.get()).ok()?;
-    Some(InputText { text, raw: raw.get() })
+/// The value as a text, if it is a string.
+fn as_text(raw: &RawValue) -> Option<InputText<'_>> {
+    raw.get().starts_with('"').then(|| InputText { raw: raw.get() })
 }
 
 /// Returns the JSON contents up to and including the first user message. All calls of one conversation share this
@@ -157,6 +154,10 @@ pub fn conversation_prefix(body: &[u8]) -> Vec<&str> {
 mod tests {
     use super::*;
 
+    fn text<'a>(parsed: &InputText<'a>) -> Option<Cow<'a, str>> {
+        unescape(parsed.raw.as_bytes())
+    }
+
     #[test]
     fn contents_are_told_unescaped_and_all_else_is_not() {
         let body = br#"{"model":"m","tools":[{"type":"function"}],"messages":[
@@ -166,12 +167,16 @@ mod tests {
             {"role":"user","content":"\ud800"},{"role":"tool","content":"\n"}]}"#;
         let texts = chat_texts(body);
         let told: Vec<_> =
-            texts.contents.iter().map(|parsed| (parsed.text.as_ref(), parsed.raw.len())).collect();
-        assert_eq!(told, [("be\nbrief", 11), ("look: 你", 14)], "half a character is left to its bytes");
+            texts.contents.iter().filter_map(|parsed| Some((text(parsed)?, parsed.raw.len()))).collect();
+        assert_eq!(
+            told,
+            [("be\nbrief".into(), 11), ("look: 你".into(), 14)],
+            "half a character is left to its bytes"
+        );
         assert_eq!(texts.templated_json, [r#"[{"type":"function"}]"#, r#"[{"id":"c"}]"#, r#""\n""#]);
         assert!(matches!(
-            chat_texts(br#"{"messages":[{"role":"user","content":"plain"}]}"#).contents[0].text,
-            Cow::Borrowed(_)
+            text(&chat_texts(br#"{"messages":[{"role":"user","content":"plain"}]}"#).contents[0]),
+            Some(Cow::Borrowed(_))
         ));
         assert!(chat_texts(b"{").contents.is_empty());
     }
@@ -180,7 +185,10 @@ mod tests {
     fn inputs_are_texts_or_numbers() {
         let count = |body: &str| {
             let texts = input_texts(body.as_bytes());
-            (texts.contents.iter().map(|parsed| parsed.text.to_string()).collect::<Vec<_>>(), texts.token_ids)
+            (
+                texts.contents.iter().map(|parsed| text(parsed).unwrap().into_owned()).collect::<Vec<_>>(),
+                texts.token_ids,
+            )
         };
         assert_eq!(count(r#"{"input":"one"}"#), (vec!["one".to_owned()], 0));
         assert_eq!(count(r#"{"input":["a","b"]}"#), (vec!["a".to_owned(), "b".to_owned()], 0));

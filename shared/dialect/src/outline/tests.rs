@@ -102,7 +102,7 @@ fn only_long_contents_of_long_bodies_are_shortened() {
     );
     assert_eq!(outline(format!(r#"{{"arguments":"{long}"}}"#)), r#"{"arguments":"{}"}"#);
     for kept in [
-        format!(r#"{{"text":"{}"}}"#, &long[..1_000]),
+        format!(r#"{{"text":"{}"}}"#, &long[..MIN_BODY_BYTES / 2 + 1]),
         format!(r#"{{"model":"{long}"}}"#),
         format!(r#"{{"a":"text","{long}":1}}"#),
         format!(r#"["text","{long}"]"#),

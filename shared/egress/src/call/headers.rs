@@ -43,14 +43,20 @@ const TO_CALLER: [&str; 11] = [
 ];
 
 /// Headers in which upstreams return their id of a request, by preference.
-const REQUEST_IDS: [&str; 6] = [
-    "request-id",
-    "x-request-id",
-    "x-amzn-requestid",
-    "apim-request-id",
-    "mistral-correlation-id",
-    "x-ds-trace-id",
+static REQUEST_IDS: [HeaderName; 6] = [
+    HeaderName::from_static("request-id"),
+    X_REQUEST_ID,
+    HeaderName::from_static("x-amzn-requestid"),
+    HeaderName::from_static("apim-request-id"),
+    HeaderName::from_static("mistral-correlation-id"),
+    HeaderName::from_static("x-ds-trace-id"),
 ];
+
+const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+const X_CLIENT_REQUEST_ID: HeaderName = HeaderName::from_static("x-client-request-id");
+
+/// The usual number of headers of a request to an upstream, and of a response with the edge's own headers.
+pub(crate) const USUAL_HEADERS: usize = 12;
 
 /// Maximum length in bytes of an upstream's request id.
 const MAX_REQUEST_ID: usize = 128;
@@ -74,14 +80,14 @@ pub(crate) fn add_request_id(request: RequestId, headers: &mut HeaderMap) {
     if request != RequestId::default()
         && let Ok(id) = HeaderValue::try_from(request.to_string())
     {
-        headers.entry("x-request-id").or_insert_with(|| id.clone());
-        headers.insert("x-client-request-id", id);
+        headers.entry(X_REQUEST_ID).or_insert_with(|| id.clone());
+        headers.insert(X_CLIENT_REQUEST_ID, id);
     }
 }
 
 /// Returns the upstream's own id of the request, which is not an echo of `ours`.
 pub(crate) fn request_id(headers: &HeaderMap, ours: RequestId) -> Option<&str> {
-    let mut ids = REQUEST_IDS.iter().filter_map(|name| headers.get(*name)?.to_str().ok());
+    let mut ids = REQUEST_IDS.iter().filter_map(|name| headers.get(name)?.to_str().ok());
     ids.find(|id| (1..=MAX_REQUEST_ID).contains(&id.len()) && id.parse().ok() != Some(ours))
 }
 
@@ -93,8 +99,11 @@ pub(crate) fn for_caller(headers: &HeaderMap, rules: &ResponseRules) -> HeaderMa
     };
     let passes =
         |name: &str| (TO_CALLER.contains(&name) || rules.allows_header(name)) && !is_hop_by_hop(name);
-    let passing = headers.iter().filter(|(name, _value)| passes(name.as_str()));
-    passing.map(|(name, value)| (name.clone(), value.clone())).collect()
+    let mut passing = HeaderMap::with_capacity(USUAL_HEADERS);
+    for (name, value) in headers.iter().filter(|(name, _value)| passes(name.as_str())) {
+        passing.append(name, value.clone());
+    }
+    passing
 }
 
 #[cfg(test)]

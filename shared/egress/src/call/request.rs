@@ -37,6 +37,7 @@ pub(crate) fn build(
     }
     let uri = upstream.origin.target(&path, absolute)?;
     let headers = request.headers_mut();
+    headers.reserve(headers::USUAL_HEADERS);
     if !absolute {
         headers.insert(HOST, upstream.origin.host_header().clone());
     }
@@ -69,7 +70,7 @@ pub(crate) fn build(
         None => call.traceparent.as_ref().and_then(|value| HeaderValue::from_str(value).ok()),
     };
     if let Some(value) = trace {
-        headers.insert("traceparent", value);
+        headers.insert(const { HeaderName::from_static("traceparent") }, value);
     }
     *request.uri_mut() = uri;
     *request.method_mut() = method;

@@ -36,6 +36,9 @@ const CONTENT_CHECKS_PER_IDLE: u32 = 8;
 /// Maximum size in bytes of a read that is examined for keep-alives.
 const MAX_KEEP_ALIVE: usize = 256;
 
+/// Maximum size in bytes of a chunk that is copied out of the read buffer.
+const MAX_COPIED_CHUNK: usize = 2 * 1024;
+
 /// The timeouts of an attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptTimeouts {
@@ -134,7 +137,7 @@ impl RawBody {
         match self {
             Self::Http(connection, incoming) => connection
                 .poll_frame(incoming, cx)
-                .map_ok(|frame| frame.into_data().unwrap_or_default())
+                .map_ok(|frame| detached(frame.into_data().unwrap_or_default()))
                 .map_err(|_broken| UpstreamFault::Cut),
             Self::Messages(chunks) => chunks.lock().poll_next_unpin(cx),
         }
@@ -287,6 +290,12 @@ impl BodySource {
             self.permit.instance().return_connection(connection, self.timer.host.now(), self.keep_alive);
         }
     }
+}
+
+/// Copies a short chunk out of the connection's read buffer. hyper reads again while the chunk waits to be sent, and
+/// would allocate a new buffer of 8 KiB for each chunk that still refers to the old one.
+fn detached(chunk: Bytes) -> Bytes {
+    if chunk.len() <= MAX_COPIED_CHUNK { Bytes::copy_from_slice(&chunk) } else { chunk }
 }
 
 /// Whether `data` is only white space, comments or pings, which some servers send until a whole response is ready.

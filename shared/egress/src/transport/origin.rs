@@ -149,9 +149,9 @@ impl Origin {
 
     /// Builds the request target for `path`. If `absolute`, it includes scheme and host, as HTTP/2 requires.
     pub(crate) fn target(&self, path: &str, absolute: bool) -> Option<Uri> {
-        let target = format!("{}{path}", self.prefix);
+        let target = [&*self.prefix, path].concat();
         if !absolute {
-            return target.parse().ok();
+            return target.try_into().ok();
         }
         let scheme = if self.tls { Scheme::HTTPS } else { Scheme::HTTP };
         Uri::builder().scheme(scheme).authority(self.authority.clone()).path_and_query(target).build().ok()
