@@ -23,7 +23,7 @@ use super::fixtures;
 use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
-// Upper limits. `--nocapture` shows the measured cost. Lower them when the cost falls.
+// Upper limits. A failure prints the measured cost. Lower them when the cost falls.
 const SMALL_REQUEST: Cost = Cost { allocations: 163, bytes: 69_000, writes: 4, computes: 0 };
 const LARGE_REQUEST: Cost = Cost { allocations: 175, bytes: 420_000, writes: 4, computes: 0 };
 const CHUNK: Cost = Cost { allocations: 5, bytes: 1_000, writes: 1, computes: 0 };
@@ -56,7 +56,6 @@ impl Cost {
             && self.bytes <= limit.bytes
             && (1..=limit.writes).contains(&self.writes)
             && self.computes <= limit.computes;
-        println!("measured {self:?}");
         assert!(is_within, "measured {self:?}; the limit is {limit:?}");
     }
 }
@@ -211,7 +210,6 @@ fn an_open_stream_stays_within_its_recorded_memory() {
     // Background work also frees memory, so this is the median.
     growths.sort_unstable();
     let bytes = growths[REPETITIONS / 2];
-    println!("measured {bytes} bytes per open stream");
     assert!(
         (1..=BYTES_PER_OPEN_STREAM).contains(&bytes),
         "{bytes} bytes; the limit is {BYTES_PER_OPEN_STREAM}"
