@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Displays as `{:032x}` does, in fewer instructions and with one write.
+/// Displays as `{:032x}` does, with one write.
 #[derive(Clone, Copy, Debug)]
 pub struct Hex128(pub u128);
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// A shorter text is parsed faster than it is outlined.
+/// A shorter text has little to shorten, and is not outlined.
 const MIN_BODY_BYTES: usize = 512;
 
 /// A shorter string is kept whole.

@@ -24,7 +24,7 @@ pub const MAX_STATE: usize = 1024 * 1024 * 1024;
 /// length can cause.
 const MAX_INTEGER_WIDTH: usize = 16;
 
-/// Holds a receipt or the head of a call without growing.
+/// The initial size of the encoder's buffer, so that small messages do not reallocate it.
 const INITIAL_CAPACITY: usize = 512;
 
 /// First byte of a payload above level 1.

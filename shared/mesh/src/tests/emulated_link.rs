@@ -34,7 +34,7 @@ pub(super) struct Link {
     pub(super) jitter: Duration,
 }
 
-/// What happened at the bottleneck of one direction.
+/// Packet counts and queueing delay at one direction's bottleneck.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueCounters {
     pub(super) offered: u32,
