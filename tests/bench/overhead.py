@@ -22,7 +22,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.cluster import Cluster
-from proxies import system
+from proxies import plot, system
 from proxies.cases import CASES, GROUPS, KB, OTHER_ROWS, TARGET_ROWS
 from proxies.gateways import Envoy, Gateway, LiteLlm, Nginx, Site, Upstream
 from proxies.measure import Trial
@@ -63,22 +63,29 @@ def parse_arguments() -> argparse.Namespace:
     add("portolan", help="a release build")
     add("cases", nargs="*", metavar="CASE", help="default: all")
     add("--quick", action="store_true", help="one round of 2 s, without LiteLLM; by default only the cases `targets`")
+    add(
+        "--train", action="store_true", help="the load for a PGO build: the cases `training`, alone and without targets"
+    )
     add("--rounds", type=count(99), metavar="N", help="measurements per case and gateway (default: 3)")
     add("--seconds", type=positive, help="length of a measurement (default: 5)")
     add("--streams", type=count(4000), default=1000, metavar="N", help="parallel streams (default: 1000)")
     add("--against", metavar="NAMES", help=f"the other gateways, or `none` (default: {','.join(OTHERS)})")
     add("--soak", type=positive, metavar="MINUTES", help="load Portolan at half its capacity; by default no cases")
     add("--json", type=Path, metavar="FILE", help="also write all samples, rows and verdicts to this file")
+    add("--plot", type=Path, metavar="FILE", help="also draw the rows that have a target, as SVG")
     add("--profile", type=Path, metavar="DIR", help="save Portolan's profiles as DIR/CASE.data; needs perf")
     options = parser.parse_intermixed_args()
+    if options.train:
+        options.quick, options.against, options.cases = True, "none", options.cases or ["training"]
     default_against = OTHERS[:2] if options.quick else OTHERS
     options.against = options.against.lower().split(",") if options.against else default_against
     if unknown := (set(options.cases) - set(names)) | (set(options.against) - {*OTHERS, "none"}):
         parser.error(f"unknown case or gateway: {', '.join(sorted(unknown))}; --help lists them")
     if not (os.path.isfile(options.portolan) and os.access(options.portolan, os.X_OK)):
         parser.error(f"{options.portolan} is not an executable; build it with `cargo build --release`")
-    if options.json and not options.json.parent.is_dir():
-        parser.error(f"--json: the directory {options.json.parent} does not exist")
+    for option, path in (("--json", options.json), ("--plot", options.plot)):
+        if path and not path.parent.is_dir():
+            parser.error(f"{option}: the directory {path.parent} does not exist")
     if options.profile and not shutil.which("perf"):
         parser.error("--profile needs perf (Debian's linux-perf)")
     chosen = options.cases or ([] if options.soak else ["targets"] if options.quick else CASES)
@@ -196,7 +203,7 @@ def main() -> None:
         versions = measure(options, results)
     except MeasurementError as error:
         raise SystemExit(f"error: {error}") from None
-    facts, verdicts = machine.facts(), results.verdicts(TARGET_ROWS)
+    facts, verdicts = machine.facts(), results.verdicts([] if options.train else TARGET_ROWS)
     method = f"Medians of {options.rounds} rounds of {options.seconds:g} s; ± is half their range."
     if options.rounds == 1:
         method = f"One round of {options.seconds:g} s, so the noise is unknown."
@@ -209,6 +216,8 @@ def main() -> None:
         judged = {"rows": results.rows(TARGET_ROWS + OTHER_ROWS), "verdicts": list(map(dataclasses.asdict, verdicts))}
         measured = {"samples": results.samples, "failures": results.failures, "soak": results.soak}
         options.json.write_text(json.dumps(run | judged | measured, indent=1) + "\n")
+    if options.plot:
+        options.plot.write_text(plot.svg(results.rows(TARGET_ROWS)))
     sys.exit(any(verdict.met is False for verdict in verdicts))
 
 

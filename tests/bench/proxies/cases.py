@@ -62,6 +62,10 @@ LINEAR_SERIES = {"text": ("100kb", "1mb", "10mb"), "base64": ("100kb-base64", "1
 GROUPS = {
     "targets": ("1kb", "peer", "relay", "h2load", "100kb", "latency", "streams"),
     "linearity": LINEAR_SERIES["text"] + LINEAR_SERIES["base64"],
+    "training": (
+        *("1kb", "peer", "relay", "100kb", "1mb-base64", "1kb-converted", "100kb-converted", "agent"),
+        *("streams", "streams-converted", "1kb-messages", "100kb-messages", "streams-messages", "http2"),
+    ),
 }
 
 

@@ -30,7 +30,8 @@ class Verdict:
         return f"{ {True: 'PASS', False: 'FAIL', None: 'SKIPPED'}[self.met] } {self.title}: {self.detail}"
 
 
-def _number(value: float) -> str:
+def number(value: float) -> str:
+    """A figure with about three significant digits."""
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.1f}" if abs(value) >= 10 else f"{value:.2f}"
 
 
@@ -47,7 +48,7 @@ def _cell(summary: Json | None, unit: str = "") -> str:
     if summary is None:
         return "-"
     noise = summary["noise_percent"]
-    return _number(summary["median"]) + unit + ("" if noise is None else f" ±{noise:.0f} %")
+    return number(summary["median"]) + unit + ("" if noise is None else f" ±{noise:.0f} %")
 
 
 def markdown(lines: list[list[str]]) -> str:
@@ -156,11 +157,11 @@ class Results:
         for figure, limit in SOAK_LIMITS.items() if self.soak else ():
             values = [window[figure] for window in self.soak]
             early, late = statistics.median(values[quarter : 2 * quarter]), statistics.median(values[-quarter:])
-            detail = f"{_number(early)} in the second quarter, {_number(late)} in the last"
+            detail = f"{number(early)} in the second quarter, {number(late)} in the last"
             yield Verdict(f"Soak: {figure} grows ≤ {limit} ×", late <= early * limit, detail)
 
     def soak_table(self) -> str:
         """The windows of the soak."""
         if not self.soak:
             return ""
-        return markdown([list(self.soak[0]), *([_number(value) for value in row.values()] for row in self.soak)])
+        return markdown([list(self.soak[0]), *([number(value) for value in row.values()] for row in self.soak)])
