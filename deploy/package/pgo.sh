@@ -1,0 +1,46 @@
+#!/usr/bin/env bash
+# Builds the release with profile-guided optimization: an instrumented build, a training load, and the final build.
+set -euo pipefail
+# shellcheck source=deploy/package/common.sh
+source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+
+usage="usage: $0
+Writes pgo/portolan in Cargo's target directory, and prints its path.
+LLVM_PROFDATA names an llvm-profdata of rustc's LLVM version [default: that of rustup's llvm-tools, or the one on PATH]."
+case ${1:-} in
+'') ;;
+-h | --help) echo "$usage" && exit ;;
+*) fail "unknown argument $1"$'\n'"$usage" 2 ;;
+esac
+require cargo rustc python3
+[ -z "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ] || fail "unset RUSTFLAGS and CARGO_ENCODED_RUSTFLAGS: they would replace this build's flags"
+[ "$(nproc)" -ge 2 ] || fail "the training load needs two cores"
+
+work=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}/pgo")
+[[ $work != *\'* ]] || fail "the path $work has an apostrophe; set CARGO_TARGET_DIR to one without"
+host=$(rustc -vV | sed -n 's/^host: //p')
+llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+profdata=${LLVM_PROFDATA:-$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:$PATH command -v "llvm-profdata-$llvm" llvm-profdata | head -1 || true)}
+[[ $("$profdata" merge --version 2>/dev/null) == *"LLVM version $llvm."* ]] ||
+    fail "llvm-profdata $llvm was not found: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA"
+profdata=$(realpath -s "$(command -v "$profdata")")
+cd "$repository"
+
+# The profile names functions by their symbols, which depend on Cargo's profile. So both builds use the same one, and differ only in
+# the flags $1. With `--target`, the flags do not apply to build scripts and macros.
+build() {
+    CARGO_PROFILE_RELEASE_DEBUG=${CARGO_PROFILE_RELEASE_DEBUG:-false} \
+        cargo build --release --locked -p portolan --target "$host" --target-dir "$work" --config "build.rustflags=[$1]"
+}
+
+# Counters are inserted before link-time optimization, so the instrumented build can skip it.
+build "'-Cprofile-generate=$work/profiles','-Clto=off','-Clinker-plugin-lto=no'"
+rm -rf "$work/profiles" "$work"/*.profdata
+env -u LLVM_PROFILE_FILE python3 -B tests/bench/overhead.py "$work/$host/release/portolan" --train >&2 || fail "the training load failed"
+"$profdata" merge --output "$work/merged" "$work/profiles"
+# Cargo notices a new profile only by its name.
+profile=$work/$(sha256sum <"$work/merged" | cut -c1-16).profdata
+mv "$work/merged" "$profile"
+build "'-Cprofile-use=$profile'"
+install "$work/$host/release/portolan" "$work/portolan"
+echo "$work/portolan"
