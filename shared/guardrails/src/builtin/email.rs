@@ -1,0 +1,46 @@
+//! Detects e-mail addresses, and leaves out what only looks like one in source code and logs.
+
+use super::Definition;
+use crate::matcher::ends_with_escape;
+
+/// RFC 5321, section 4.5.3.1, in characters here.
+const MAX_LOCAL_PART_CHARS: usize = 64;
+const MAX_DOMAIN_BYTES: usize = 255;
+
+/// The `@` is at most this far from the start of an address.
+pub(crate) const MAX_LOCAL_PART_BYTES: usize = 2 * MAX_LOCAL_PART_CHARS;
+
+/// Digits and the Latin, Greek and Cyrillic letters of at most two bytes. Scripts without spaces are left out, since
+/// the sentence before an address would count as part of it.
+const LETTERS: &str = r"0-9A-Za-z\u{C0}-\u{D6}\u{D8}-\u{F6}\u{F8}-\u{24F}\u{386}-\u{52F}";
+
+/// Endings of file names and systemd units, as in `icon@2x.png` and `getty@tty1.service`. None is a top-level domain.
+const FILE_EXTENSIONS: [&str; 28] = [
+    "avif", "conf", "css", "gif", "gz", "html", "ico", "jpeg", "jpg", "js", "json", "jsx", "lock", "log",
+    "mjs", "patch", "png", "service", "slice", "socket", "svg", "tgz", "timer", "ts", "txt", "webp", "yaml",
+    "yml",
+];
+
+pub(super) const DEFINITION: Definition =
+    Definition { pattern, max_bytes: MAX_LOCAL_PART_BYTES + 1 + MAX_DOMAIN_BYTES, may_follow, validate };
+
+fn pattern() -> String {
+    let rest = MAX_LOCAL_PART_CHARS - 1;
+    let top_level = r"[A-Za-z]{2,24}|xn--[0-9a-z]{2,24}|[\u{430}-\u{44F}]{2,8}";
+    format!(r"[{LETTERS}][{LETTERS}._%+\-]{{0,{rest}}}@(?:[{LETTERS}][{LETTERS}\-]*\.)+(?:{top_level})")
+}
+
+fn may_follow(before: &[u8]) -> bool {
+    !before.last().is_some_and(u8::is_ascii_alphanumeric) || ends_with_escape(before)
+}
+
+fn validate(address: &str) -> Option<usize> {
+    let (local_part, domain) = address.split_once('@')?;
+    let (first, last) = (domain.split('.').next()?, domain.rsplit('.').next()?);
+    let is_ssh_remote = local_part == "git";
+    let is_file = FILE_EXTENSIONS.iter().any(|extension| extension.eq_ignore_ascii_case(last));
+    // A package and its version, such as `react@19.0.0-rc.development`.
+    let is_version = first.trim_start_matches('v').bytes().all(|byte| byte.is_ascii_digit())
+        && domain.as_bytes().get(first.len() + 1).is_some_and(u8::is_ascii_digit);
+    (!is_ssh_remote && !is_file && !is_version).then_some(address.len())
+}

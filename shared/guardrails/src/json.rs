@@ -1,0 +1,223 @@
+//! Scans JSON text that arrives in pieces, such as the arguments of a tool call.
+//!
+//! Each string, whether a key or a value, is decoded and scanned as a text of its own, and so is each number. A masked
+//! number becomes a string. Everything that is not masked keeps its bytes, so valid JSON stays valid.
+//!
+//! The nesting is not checked. From the first character outside a string that JSON does not allow there, the rest is
+//! scanned as one text, in which escape sequences are still decoded.
+
+mod escape;
+mod scalar;
+
+use std::borrow::Cow;
+use std::{fmt, mem};
+
+use crate::buffer::{Released, ScanBuffer, batches};
+use crate::findings::Findings;
+use crate::limits::MAX_JSON_NUMBER_BYTES;
+use crate::set::{RuleSet, ScannedText};
+use crate::stream::StreamStatus;
+use escape::EscapeLog;
+use scalar::LongNumber;
+
+/// Scans one JSON text piece by piece, with the result of [`RuleSet::scan_json`].
+///
+/// It holds back what a [`TextStream`](crate::TextStream) would of the current string, an incomplete escape sequence,
+/// and a number or literal until it ends.
+pub struct JsonStream {
+    buffer: ScanBuffer,
+    mode: Mode,
+    escapes: EscapeLog,
+    /// The start of an escape sequence that the last piece ended in.
+    partial_escape: String,
+    /// The current number or literal, and the whitespace after it.
+    scalar: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Outside strings.
+    Structure,
+    String,
+    LongNumber(LongNumber),
+    /// The text is not JSON.
+    Invalid,
+}
+
+impl RuleSet {
+    /// Scans a whole JSON text, as a [`JsonStream`] does. The text need not be valid.
+    #[must_use]
+    pub fn scan_json<'a>(&self, json: &'a str) -> ScannedText<'a> {
+        let (mut stream, mut out) = (JsonStream::new(self), String::with_capacity(json.len()));
+        let _status = stream.push(json, &mut out);
+        let findings = stream.finish(&mut out);
+        let unchanged = json.get(..out.len()).filter(|_| !findings.has_masked());
+        ScannedText { text: unchanged.map_or(Cow::Owned(out), Cow::Borrowed), findings }
+    }
+}
+
+impl JsonStream {
+    /// Begins a text.
+    #[must_use]
+    pub fn new(set: &RuleSet) -> Self {
+        Self {
+            buffer: ScanBuffer::new(set),
+            mode: Mode::Structure,
+            escapes: EscapeLog::default(),
+            partial_escape: String::new(),
+            scalar: String::new(),
+        }
+    }
+
+    /// Takes the next piece, and appends to `out` what can be released.
+    pub fn push(&mut self, piece: &str, out: &mut String) -> StreamStatus {
+        for batch in batches(piece) {
+            let mut chars = batch.chars();
+            while !self.partial_escape.is_empty()
+                && let Some(next) = chars.next()
+            {
+                let mut escape = mem::take(&mut self.partial_escape);
+                escape.push(next);
+                self.read(&escape, false, out);
+            }
+            self.read(chars.as_str(), false, out);
+            self.release(false, out);
+        }
+        StreamStatus::of(&self.buffer)
+    }
+
+    /// Ends the text, and appends the rest to `out`. The tail that was held back may still block the text.
+    #[must_use]
+    pub fn finish(mut self, out: &mut String) -> Findings {
+        let escape = mem::take(&mut self.partial_escape);
+        self.read(&escape, true, out);
+        self.end_scalar(out);
+        self.release(true, out);
+        self.buffer.into_findings()
+    }
+
+    /// The findings so far.
+    #[must_use]
+    pub const fn findings(&self) -> &Findings {
+        self.buffer.findings()
+    }
+
+    fn read(&mut self, mut raw: &str, is_last: bool, out: &mut String) {
+        while !raw.is_empty() && !self.buffer.is_blocked() {
+            raw = match self.mode {
+                Mode::Structure => self.read_structure(raw, out),
+                Mode::String | Mode::Invalid => self.read_text(raw, is_last, out),
+                Mode::LongNumber(_) => self.read_long_number(raw, out),
+            };
+        }
+    }
+
+    /// Reads one character outside strings, and returns the rest.
+    fn read_structure<'a>(&mut self, raw: &'a str, out: &mut String) -> &'a str {
+        let mut chars = raw.chars();
+        let Some(next) = chars.next() else { return raw };
+        match next {
+            '{' | '}' | '[' | ']' | ',' | ':' => {
+                self.end_scalar(out);
+                self.copy(next, out);
+            }
+            '"' => {
+                self.end_scalar(out);
+                self.copy(next, out);
+                self.mode = Mode::String;
+            }
+            ' ' | '\t' | '\n' | '\r' if self.scalar.is_empty() => self.copy(next, out),
+            // Another number after the whitespace would show that the text is not JSON, as in a card number.
+            ' ' | '\t' | '\n' | '\r' => {
+                self.scalar.push(next);
+                if self.scalar.len() > MAX_JSON_NUMBER_BYTES {
+                    self.end_scalar(out);
+                }
+            }
+            _ if !scalar::continues(&self.scalar, next) => {
+                self.stream_scalar(Mode::Invalid);
+                return raw;
+            }
+            _ => {
+                self.scalar.push(next);
+                if self.scalar.len() > MAX_JSON_NUMBER_BYTES {
+                    self.stream_scalar(Mode::LongNumber(LongNumber::NeedsDigit));
+                }
+            }
+        }
+        chars.as_str()
+    }
+
+    /// Reads up to and including the next escape sequence or closing quote, and returns the rest.
+    fn read_text<'a>(&mut self, raw: &'a str, is_last: bool, out: &mut String) -> &'a str {
+        let closing = if self.mode == Mode::String { b'"' } else { b'\\' };
+        let special = memchr::memchr2(b'\\', closing, raw.as_bytes());
+        let (plain, rest) = special.and_then(|at| raw.split_at_checked(at)).unwrap_or((raw, ""));
+        self.buffer.append(plain);
+        if let Some(rest) = rest.strip_prefix('"') {
+            self.release(true, out);
+            self.copy('"', out);
+            self.mode = Mode::Structure;
+            return rest;
+        }
+        let Some((decoded, source, rest)) = escape::decode(rest, is_last) else {
+            self.partial_escape.push_str(rest);
+            return "";
+        };
+        self.escapes.record(self.buffer.appended(), decoded, source);
+        self.buffer.append(decoded.encode_utf8(&mut [0; 4]));
+        rest
+    }
+
+    fn read_long_number<'a>(&mut self, raw: &'a str, out: &mut String) -> &'a str {
+        let rest = raw.trim_start_matches(scalar::is_number_char);
+        self.buffer.append(raw.strip_suffix(rest).unwrap_or_default());
+        if !rest.is_empty() {
+            self.release(true, out);
+            self.mode = Mode::Structure;
+        }
+        rest
+    }
+
+    /// Stops holding the current scalar, which begins a text in `mode`.
+    fn stream_scalar(&mut self, mode: Mode) {
+        self.buffer.append(&self.scalar);
+        self.scalar.clear();
+        self.mode = mode;
+    }
+
+    fn end_scalar(&mut self, out: &mut String) {
+        if !self.scalar.is_empty() {
+            scalar::scan(&self.scalar, &mut self.buffer, out);
+            self.scalar.clear();
+        }
+    }
+
+    fn copy(&self, structural: char, out: &mut String) {
+        if !self.buffer.is_blocked() {
+            out.push(structural);
+        }
+    }
+
+    /// Scans the current text, and writes what it releases in its original form.
+    fn release(&mut self, is_complete: bool, out: &mut String) {
+        let write = |released: Released<'_>| match (&mut self.mode, released) {
+            (Mode::LongNumber(number), released) => number.write(&released, out),
+            (_, Released::Text(offset, text)) => self.escapes.restore(offset, text, out),
+            (_, Released::Replacement(replacement)) => out.push_str(replacement),
+        };
+        if is_complete {
+            self.buffer.end_text(write);
+            self.escapes.forget_before(usize::MAX);
+        } else {
+            self.buffer.release(write);
+            self.escapes.forget_before(self.buffer.settled());
+        }
+    }
+}
+
+impl fmt::Debug for JsonStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JsonStream").field("findings", self.findings()).finish_non_exhaustive()
+    }
+}

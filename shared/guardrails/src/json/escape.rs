@@ -1,0 +1,102 @@
+//! Decodes JSON's escape sequences (RFC 8259, section 7), and restores their original form in released text.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
+/// The bytes of `\uXXXX`.
+const UNIT_BYTES: usize = 6;
+const HIGH_SURROGATES: RangeInclusive<u16> = 0xD800..=0xDBFF;
+
+/// The escape sequences in the text that has not been released, in order.
+#[derive(Default)]
+pub(super) struct EscapeLog(VecDeque<Escape>);
+
+struct Escape {
+    /// The offset of the character in the decoded text.
+    offset: usize,
+    decoded: char,
+    /// The sequence, padded with zeros.
+    source: [u8; 2 * UNIT_BYTES],
+}
+
+/// What a text has where `\uXXXX` is expected.
+enum CodeUnit {
+    Value(u16),
+    Incomplete,
+    Invalid,
+}
+
+impl EscapeLog {
+    pub(super) fn record(&mut self, offset: usize, decoded: char, sequence: &str) {
+        let mut source = [0; 2 * UNIT_BYTES];
+        source.iter_mut().zip(sequence.bytes()).for_each(|(slot, byte)| *slot = byte);
+        self.0.push_back(Escape { offset, decoded, source });
+    }
+
+    /// Appends `text`, which is at `offset` in the decoded text, to `out` as it was written.
+    pub(super) fn restore(&mut self, offset: usize, text: &str, out: &mut String) {
+        self.forget_before(offset);
+        let mut copied = 0;
+        for escape in self.0.iter().take_while(|escape| escape.offset < offset + text.len()) {
+            let start = escape.offset - offset;
+            out.push_str(text.get(copied..start).unwrap_or_default());
+            out.extend(escape.source.into_iter().take_while(|byte| *byte != 0).map(char::from));
+            copied = start + escape.decoded.len_utf8();
+        }
+        out.push_str(text.get(copied..).unwrap_or_default());
+    }
+
+    pub(super) fn forget_before(&mut self, offset: usize) {
+        while self.0.front().is_some_and(|escape| escape.offset < offset) {
+            self.0.pop_front();
+        }
+    }
+}
+
+/// Decodes the escape sequence that `raw` begins with, and returns the character, the sequence and the rest. Returns
+/// `None` if `raw` is empty, or if more text follows and could change the result.
+///
+/// The backslash of an invalid sequence stands for itself, and an unpaired surrogate for U+FFFD.
+pub(super) fn decode(raw: &str, is_last: bool) -> Option<(char, &str, &str)> {
+    let (decoded, len) = match raw.as_bytes() {
+        [] => return None,
+        [_, byte @ (b'"' | b'\\' | b'/'), ..] => (char::from(*byte), 2),
+        [_, b'b', ..] => ('\u{8}', 2),
+        [_, b'f', ..] => ('\u{C}', 2),
+        [_, b'n', ..] => ('\n', 2),
+        [_, b'r', ..] => ('\r', 2),
+        [_, b't', ..] => ('\t', 2),
+        bytes => decode_unicode(bytes, is_last)?,
+    };
+    let (sequence, rest) = raw.split_at_checked(len)?;
+    Some((decoded, sequence, rest))
+}
+
+fn decode_unicode(raw: &[u8], is_last: bool) -> Option<(char, usize)> {
+    let first = match code_unit(raw) {
+        CodeUnit::Value(unit) => unit,
+        CodeUnit::Incomplete if !is_last => return None,
+        CodeUnit::Incomplete | CodeUnit::Invalid => return Some(('\\', 1)),
+    };
+    let second = match code_unit(raw.get(UNIT_BYTES..)?) {
+        CodeUnit::Value(unit) => Some(unit),
+        CodeUnit::Incomplete if !is_last && HIGH_SURROGATES.contains(&first) => return None,
+        CodeUnit::Incomplete | CodeUnit::Invalid => None,
+    };
+    let decoded = char::decode_utf16([first].into_iter().chain(second)).next()?;
+    let decoded = decoded.unwrap_or(char::REPLACEMENT_CHARACTER);
+    Some((decoded, decoded.len_utf16() * UNIT_BYTES))
+}
+
+fn code_unit(raw: &[u8]) -> CodeUnit {
+    if !raw.iter().zip(b"\\u").all(|(byte, expected)| byte == expected) {
+        return CodeUnit::Invalid;
+    }
+    let mut digits = raw.iter().take(UNIT_BYTES).skip(2).map(|digit| char::from(*digit).to_digit(16));
+    let value = digits.try_fold(0, |value, digit| Some(value << 4 | u16::try_from(digit?).ok()?));
+    match value {
+        None => CodeUnit::Invalid,
+        Some(_) if raw.len() < UNIT_BYTES => CodeUnit::Incomplete,
+        Some(value) => CodeUnit::Value(value),
+    }
+}
