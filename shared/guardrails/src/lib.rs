@@ -19,6 +19,7 @@ mod automaton;
 mod buffer;
 mod builtin;
 mod error;
+pub mod external;
 mod findings;
 mod json;
 pub mod limits;

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a helper's failure is the test's failure")]
 
 mod builtins;
+mod external;
 mod json;
 mod properties;
 mod reference;

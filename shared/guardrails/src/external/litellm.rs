@@ -1,0 +1,188 @@
+//! LiteLLM's generic guardrail API, as the `generic_guardrail_api` module of its source defines it.
+//!
+//! The parser is stricter than LiteLLM's, which lets a text pass if the action is missing or unknown.
+
+use std::fmt;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
+
+use super::{ResponseError, check_count, parse};
+use crate::scanner::floor_boundary;
+
+/// The path below the guard's base URL.
+pub const PATH: &str = "/beta/litellm_basic_guardrail_api";
+
+/// The header that carries the guard's API key.
+pub const API_KEY_HEADER: &str = "x-api-key";
+
+/// A longer reason for a block is cut to this many bytes.
+pub const MAX_REASON_BYTES: usize = 1_024;
+
+/// One call of a guard.
+#[derive(Clone, Copy, Default)]
+#[expect(missing_debug_implementations, reason = "it holds prompts and completions")]
+pub struct GuardRequest<'a> {
+    /// Where the texts come from.
+    pub input_type: InputType,
+    /// The texts, which the guard may rewrite.
+    pub texts: &'a [&'a str],
+    /// Images as URLs or in base64. They can only be blocked.
+    pub images: &'a [&'a str],
+    /// Tool calls. They can only be blocked; arguments that the guard may rewrite belong in `texts` too.
+    pub tool_calls: &'a [ToolCall<'a>],
+    /// The model that the client asked for.
+    pub model: Option<&'a str>,
+    /// The id of the model call.
+    pub call_id: Option<&'a str>,
+    /// The id of the trace that the call belongs to.
+    pub trace_id: Option<&'a str>,
+    /// The name of the caller's key, sent as `user_api_key_alias`.
+    pub key_name: Option<&'a str>,
+    /// The caller's tenant, sent as `user_api_key_team_id`.
+    pub tenant: Option<&'a str>,
+    /// The end user that the client named, sent as `user_api_key_end_user_id`.
+    pub end_user: Option<&'a str>,
+    /// The guard's own settings, sent as `additional_provider_specific_params`.
+    pub parameters: Option<&'a Map<String, Value>>,
+}
+
+/// Where the texts of a request come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum InputType {
+    /// The client's request, before the model.
+    #[default]
+    Request,
+    /// The model's response.
+    Response,
+}
+
+/// A call of a tool by the model.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "it holds a part of a completion")]
+pub struct ToolCall<'a> {
+    /// The call's id.
+    pub id: &'a str,
+    /// The tool's name.
+    pub name: &'a str,
+    /// The arguments as JSON text.
+    pub arguments: &'a str,
+}
+
+/// A guard's response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GuardResponse {
+    /// What the guard decided.
+    pub verdict: Verdict,
+    /// For each text, the characters at its end that a stream holds back until the next call. They are all 0 unless the
+    /// guard says otherwise, and may exceed the text's length.
+    pub holdback_chars: Vec<usize>,
+}
+
+/// A guard's decision. `Debug` leaves out its texts.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The texts pass unchanged.
+    Pass,
+    /// The call is refused, with the guard's reason. The reason may quote the texts, so it must not be logged.
+    Block(Option<String>),
+    /// These texts replace those of the request, one for one. At least one differs.
+    Rewrite(Vec<String>),
+}
+
+#[derive(Deserialize)]
+struct RawResponse {
+    action: String,
+    blocked_reason: Option<String>,
+    texts: Option<Vec<String>>,
+    images: Option<Vec<String>>,
+    structured_messages: Option<Vec<IgnoredAny>>,
+    stream_holdback_chars: Option<Vec<usize>>,
+}
+
+impl GuardRequest<'_> {
+    /// The JSON body. Absent fields are `null`, as LiteLLM sends them.
+    #[must_use]
+    pub fn body(&self) -> Vec<u8> {
+        let caller = [
+            ("user_api_key_alias", self.key_name),
+            ("user_api_key_team_id", self.tenant),
+            ("user_api_key_end_user_id", self.end_user),
+        ];
+        let caller: Map<_, _> =
+            caller.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.into()))).collect();
+        let tool_call = |ToolCall { id, name, arguments }: &ToolCall<'_>| json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}});
+        let tool_calls: Vec<_> = self.tool_calls.iter().map(tool_call).collect();
+        let body = json!({
+            "input_type": match self.input_type {
+                InputType::Request => "request",
+                InputType::Response => "response",
+            },
+            "litellm_call_id": self.call_id,
+            "litellm_trace_id": self.trace_id,
+            "model": self.model,
+            "texts": self.texts,
+            "images": (!self.images.is_empty()).then_some(self.images),
+            "tool_calls": (!tool_calls.is_empty()).then_some(tool_calls),
+            "tools": null,
+            "structured_messages": null,
+            "request_data": caller,
+            "additional_provider_specific_params": self.parameters.cloned().unwrap_or_default(),
+        });
+        body.to_string().into_bytes()
+    }
+
+    /// Parses the guard's response. As in LiteLLM, returned texts apply under the action `NONE` too.
+    ///
+    /// # Errors
+    /// [`ResponseError`] if the response is malformed, or asks for a change that cannot be applied.
+    pub fn parse_response(&self, body: &[u8]) -> Result<GuardResponse, ResponseError> {
+        let mut raw: RawResponse = parse(body)?;
+        let no_holdback = vec![0; self.texts.len()];
+        let has_intervened = match raw.action.as_str() {
+            "NONE" => false,
+            "GUARDRAIL_INTERVENED" => true,
+            "BLOCKED" => {
+                raw.blocked_reason
+                    .iter_mut()
+                    .for_each(|text| text.truncate(floor_boundary(text, MAX_REASON_BYTES)));
+                return Ok(GuardResponse {
+                    verdict: Verdict::Block(raw.blocked_reason),
+                    holdback_chars: no_holdback,
+                });
+            }
+            _ => return Err(ResponseError::UnknownAction),
+        };
+        let changes_images = non_empty(raw.images).is_some_and(|images| images != self.images);
+        if changes_images || non_empty(raw.structured_messages).is_some() {
+            return Err(ResponseError::UnsupportedChange);
+        }
+        let holdback_chars = non_empty(raw.stream_holdback_chars).unwrap_or(no_holdback);
+        check_count(self.texts.len(), holdback_chars.len())?;
+        let verdict = match non_empty(raw.texts) {
+            None if has_intervened => return Err(ResponseError::UnsupportedChange),
+            None => Verdict::Pass,
+            Some(texts) => {
+                check_count(self.texts.len(), texts.len())?;
+                if texts == self.texts { Verdict::Pass } else { Verdict::Rewrite(texts) }
+            }
+        };
+        Ok(GuardResponse { verdict, holdback_chars })
+    }
+}
+
+impl fmt::Debug for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Pass => "Pass",
+            Self::Block(_) => "Block",
+            Self::Rewrite(_) => "Rewrite",
+        })
+    }
+}
+
+/// LiteLLM reads an empty list as an absent one.
+fn non_empty<T>(list: Option<Vec<T>>) -> Option<Vec<T>> {
+    list.filter(|list| !list.is_empty())
+}
