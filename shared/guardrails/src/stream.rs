@@ -9,7 +9,8 @@ use crate::set::RuleSet;
 /// Scans one text piece by piece, with the result of [`RuleSet::scan`].
 ///
 /// It holds back only the tail from which a rule that blocks or masks could still match, which is at most
-/// [`MAX_MATCH_BYTES`](crate::limits::MAX_MATCH_BYTES) long. Checksums are tested once a value has ended.
+/// [`MAX_MATCH_BYTES`](crate::limits::MAX_MATCH_BYTES) long. Checksums are tested once a value has ended. A value
+/// inside the partial match of a rule that observes takes effect when that match is decided.
 pub struct TextStream(ScanBuffer);
 
 /// Whether a stream can go on.

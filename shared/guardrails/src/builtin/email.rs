@@ -34,13 +34,21 @@ fn may_follow(before: &[u8]) -> bool {
     !before.last().is_some_and(u8::is_ascii_alphanumeric) || ends_with_escape(before)
 }
 
-fn validate(address: &str) -> Option<usize> {
-    let (local_part, domain) = address.split_once('@')?;
-    let (first, last) = (domain.split('.').next()?, domain.rsplit('.').next()?);
+fn validate(text: &str) -> Option<usize> {
+    let (local_part, domain) = text.split_once('@')?;
+    let (first, rest) = domain.split_once('.')?;
     let is_ssh_remote = local_part == "git";
-    let is_file = FILE_EXTENSIONS.iter().any(|extension| extension.eq_ignore_ascii_case(last));
     // A package and its version, such as `react@19.0.0-rc.development`.
     let is_version = first.trim_start_matches('v').bytes().all(|byte| byte.is_ascii_digit())
-        && domain.as_bytes().get(first.len() + 1).is_some_and(u8::is_ascii_digit);
-    (!is_ssh_remote && !is_file && !is_version).then_some(address.len())
+        && rest.starts_with(|c: char| c.is_ascii_digit());
+    if is_ssh_remote || is_version {
+        return None;
+    }
+    let (stem, last) = text.rsplit_once('.')?;
+    if !FILE_EXTENSIONS.iter().any(|extension| extension.eq_ignore_ascii_case(last)) {
+        return Some(text.len());
+    }
+    // A file may be named after an address, as `ann@example.com.json` is.
+    let has_domain = rest.contains('.') && first.starts_with(char::is_alphabetic);
+    has_domain.then_some(stem.len())
 }

@@ -68,8 +68,8 @@ fn private_key_pattern() -> String {
     // Between lines there may be escaped line breaks, quotes, line numbers, or the marks of a diff.
     let separator = r"(?:[^[:alnum:]/+=\-]|\\[nrt]|\n-)+";
     let gap = format!("{separator}(?:[0-9/+]{{1,7}}{separator})*");
-    let field_value = r"(?:-?[ -,.-\[\]-~])+";
-    let fields = format!(r"(?:{gap}(?:Proc-Type|DEK-Info|Version|Comment): {field_value})*");
+    let field_value = r"(?:-?[ -,.-\[\]-~])+(?:[\n\r]|\\[nr])";
+    let fields = format!(r"(?:(?:{gap})?(?:Proc-Type|DEK-Info|Version|Comment): {field_value})*");
     let base64 = "[[:alnum:]/+=]";
     let line = format!("{base64}{{16,}}");
     let footer = format!("(?:{gap}{base64}{{1,15}}){{0,2}}(?:{gap})?-----END {label}");

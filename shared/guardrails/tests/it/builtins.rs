@@ -62,7 +62,7 @@ fn source_code_logs_and_ids_are_left_alone() {
 }
 
 #[test]
-fn a_number_is_cut_before_what_follows_it() {
+fn a_value_is_cut_before_what_follows_it() {
     let set = builtins(Action::Mask);
     let cases = [
         ("4111 1111 1111 1111 123", "[CARD] 123"),
@@ -70,6 +70,7 @@ fn a_number_is_cut_before_what_follows_it() {
         ("BE68 5390 0754 7034 and then 12 more", "[IBAN] and then 12 more"),
         ("+1 415 555 0132 2026", "[PHONE] 2026"),
         ("a@example.com,b@example.org", "[EMAIL],[EMAIL]"),
+        ("users/ann@example.com.json", "users/[EMAIL].json"),
     ];
     for (text, masked) in cases {
         assert_eq!(set.scan(text).text, masked);

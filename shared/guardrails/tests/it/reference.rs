@@ -1,5 +1,5 @@
 //! A slow implementation of the rules that shares no code with the package. It tries every substring: patterns on a
-//! PikeVM, and words by comparing them in lower case.
+//! `PikeVM`, and words by comparing them in lower case.
 
 use guardrails::{Action, Detector, RuleSpec};
 use regex_automata::nfa::thompson::pikevm::PikeVM;

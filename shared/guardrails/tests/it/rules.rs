@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use guardrails::Action::{Block, Mask, Observe};
-use guardrails::limits::{MAX_PATTERN_BYTES, MAX_RULES, MAX_WORD_CHARS, MAX_WORDS};
+use guardrails::limits::{MAX_PATTERN_BYTES, MAX_PATTERN_MATCH_CHARS, MAX_RULES, MAX_WORD_CHARS, MAX_WORDS};
 use guardrails::{Detector, JsonStream, RuleSet, RuleSpec, SpecError, TextStream};
 
 use crate::{builtin_specs, compile, counts, pattern, rule, words};
@@ -46,6 +46,12 @@ fn patterns_take_the_longest_match_with_ascii_classes() {
     for (source, text, masked) in cases {
         assert_eq!(compile(&[pattern("p", source, Mask)]).scan(text).text, masked, "{source}");
     }
+}
+
+#[test]
+fn a_pattern_may_match_up_to_the_limit() {
+    let set = compile(&[pattern("p", &format!("😀{{{MAX_PATTERN_MATCH_CHARS}}}"), Mask)]);
+    assert_eq!(set.scan(&"😀".repeat(MAX_PATTERN_MATCH_CHARS + 1)).text, "<p>😀");
 }
 
 #[test]
