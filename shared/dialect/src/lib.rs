@@ -21,6 +21,7 @@ pub mod history;
 pub mod kserve;
 mod listed_model;
 mod mapped;
+pub mod mcp;
 mod native;
 mod ollama;
 pub mod openai;

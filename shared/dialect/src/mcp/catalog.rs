@@ -1,0 +1,94 @@
+//! What the gateway knows about one server: its revision, its lists and which of its tools are approved.
+//!
+//! Clients' lists and calls are decided from catalogs alone. So no request waits for a server that it does not call, and
+//! a client sees a tool only in the form whose digest was compared.
+
+use std::collections::BTreeMap;
+
+use super::digest::ToolDigest;
+use super::handshake::ConnectedServer;
+use super::listing::{Entry, ListKind, Listing};
+
+/// Which tools of a server clients may see and call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ToolApproval {
+    /// Every tool, in whatever form the server lists it.
+    Any,
+    /// The tools with these names and digests. A new or changed tool is hidden and refused.
+    Pinned(BTreeMap<String, ToolDigest>),
+}
+
+/// The last known state of a server.
+#[derive(Clone, Debug)]
+pub struct ServerCatalog {
+    /// The operator's approvals.
+    pub approval: ToolApproval,
+    /// The result of the gateway's own handshake; `None` while the server is unreachable. Its session is never used for
+    /// a client's request.
+    pub connected: Option<ConnectedServer>,
+    listings: BTreeMap<ListKind, Listing>,
+}
+
+impl ServerCatalog {
+    /// A server that has not been reached yet.
+    #[must_use]
+    pub const fn new(approval: ToolApproval) -> Self {
+        Self { approval, connected: None, listings: BTreeMap::new() }
+    }
+
+    /// The lists that the server declares, which are the ones to fetch.
+    pub fn offered_lists(&self) -> impl Iterator<Item = ListKind> {
+        ListKind::ALL.into_iter().filter(|kind| self.offers(*kind) == Some(true))
+    }
+
+    /// The last fetched list of a kind.
+    #[must_use]
+    pub fn listing(&self, kind: ListKind) -> Option<&Listing> {
+        self.listings.get(&kind)
+    }
+
+    /// Replaces the list of its kind.
+    pub fn set_listing(&mut self, listing: Listing) {
+        self.listings.insert(listing.kind, listing);
+    }
+
+    /// The name, digest and JSON definition of each listed tool that is not approved in its present form.
+    pub fn pending_tools(&self) -> impl Iterator<Item = (&str, ToolDigest, &str)> {
+        let tools = self.listing(ListKind::Tools).into_iter().flat_map(|listing| listing.entries.iter());
+        tools
+            .filter(|(name, tool)| !self.is_approved(name, tool))
+            .map(|(name, tool)| (name.as_str(), tool.digest, &*tool.definition))
+    }
+
+    pub(super) fn is_approved(&self, name: &str, tool: &Entry) -> bool {
+        match &self.approval {
+            ToolApproval::Any => true,
+            ToolApproval::Pinned(digests) => digests.get(name) == Some(&tool.digest),
+        }
+    }
+
+    pub(super) fn list_state(&self, kind: ListKind) -> ListState<'_> {
+        match (self.offers(kind), self.listing(kind)) {
+            (Some(true), Some(listing)) => ListState::Known(listing),
+            (Some(false), _) => ListState::NotOffered,
+            (Some(true), None) | (None, _) => ListState::Unavailable,
+        }
+    }
+
+    /// `None` while the server is unreachable.
+    fn offers(&self, kind: ListKind) -> Option<bool> {
+        let capabilities = self.connected.as_ref()?.capabilities;
+        Some(match kind {
+            ListKind::Tools => capabilities.tools,
+            ListKind::Prompts => capabilities.prompts,
+            ListKind::Resources | ListKind::ResourceTemplates => capabilities.resources,
+        })
+    }
+}
+
+pub(super) enum ListState<'a> {
+    Known(&'a Listing),
+    NotOffered,
+    /// The server is unreachable, or the list has not been fetched.
+    Unavailable,
+}

@@ -1,0 +1,193 @@
+//! Writes an allowed request for its server, in the server's revision.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use base::Hex128;
+
+use super::error::McpError;
+use super::exchange::{Exchange, Peers};
+use super::gateway::Request;
+use super::handshake::ServerConnection;
+use super::headers::{self, NAME_HEADER};
+use super::json::{Json, Object};
+use super::jsonrpc::MessageId;
+use super::names::{Endpoint, ServerName};
+use super::param_headers::ParamValue;
+use super::transport::UpstreamRequest;
+use super::version::{self, META_CAPABILITIES, META_CLIENT, META_LOG_LEVEL, META_VERSION, ProtocolVersion};
+
+/// The extension with which a stateless client lets a server answer with a task.
+const TASKS_EXTENSION: &str = "io.modelcontextprotocol/tasks";
+
+/// The methods that go to one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ForwardedMethod {
+    CallTool,
+    GetPrompt,
+    ReadResource,
+    Complete,
+    Subscribe,
+    Unsubscribe,
+}
+
+impl ForwardedMethod {
+    pub(super) fn parse(method: &str) -> Option<Self> {
+        match method {
+            "tools/call" => Some(Self::CallTool),
+            "prompts/get" => Some(Self::GetPrompt),
+            "resources/read" => Some(Self::ReadResource),
+            "completion/complete" => Some(Self::Complete),
+            "resources/subscribe" => Some(Self::Subscribe),
+            "resources/unsubscribe" => Some(Self::Unsubscribe),
+            _other => None,
+        }
+    }
+
+    pub(super) const fn is_subscription(self) -> bool {
+        matches!(self, Self::Subscribe | Self::Unsubscribe)
+    }
+
+    pub(super) const fn exists_in(self, version: ProtocolVersion) -> bool {
+        !(self.is_subscription() && version.is_stateless())
+    }
+
+    /// The parameter that `Mcp-Name` repeats.
+    pub(super) const fn name_param(self) -> Option<&'static str> {
+        match self {
+            Self::CallTool | Self::GetPrompt => Some("name"),
+            Self::ReadResource => Some("uri"),
+            Self::Complete | Self::Subscribe | Self::Unsubscribe => None,
+        }
+    }
+}
+
+/// A request that the caller may make, and its server.
+pub struct Forward<'a> {
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) server: &'a ServerName,
+    /// The connection of the gateway's own handshake.
+    pub(super) known: &'a ServerConnection,
+    /// The client's own session with the server.
+    pub(super) session: Option<ServerConnection>,
+    pub(super) method: ForwardedMethod,
+    /// The server's own name or URI of the item, which `request` already has.
+    pub(super) name: String,
+    pub(super) param_values: Vec<ParamValue<'a>>,
+    pub(super) request: Request<'a>,
+}
+
+impl<'a> Forward<'a> {
+    /// The server that gets the request.
+    #[must_use]
+    pub const fn server(&self) -> &'a ServerName {
+        self.server
+    }
+
+    /// The server's own name of the tool, if the request is a tool call. Such a call is billable, and must not be
+    /// retried or hedged once it may have reached the server. Other requests are free and may be repeated.
+    #[must_use]
+    pub fn billable_tool(&self) -> Option<&str> {
+        (self.method == ForwardedMethod::CallTool).then_some(&self.name)
+    }
+
+    /// The connection for [`Self::prepare`]. `None` if the server needs a session and the client has none with it; then
+    /// one from [`super::Handshake::initialize`] is needed. Servers keep state in sessions, so that one may be reused
+    /// only for the same key.
+    #[must_use]
+    pub fn connection(&self) -> Option<ServerConnection> {
+        self.session.clone().or_else(|| self.known.session_id.is_none().then(|| self.known.clone()))
+    }
+
+    /// Refuses the request for a reason outside the protocol, such as an exhausted budget.
+    #[must_use]
+    pub fn refusal(&self, status: u16, message: impl Into<Cow<'static, str>>) -> McpError {
+        McpError::refusal(status, message).answering(Some(&self.request.id))
+    }
+
+    /// Writes the request, and returns the reader of its response. `unique` must not repeat within a session: it
+    /// replaces the client's id where several clients may share a session, since their ids may collide.
+    ///
+    /// # Errors
+    /// The request continues an `input_required` result, which the server's revision does not have.
+    pub fn prepare(
+        self,
+        connection: ServerConnection,
+        unique: u128,
+    ) -> Result<(UpstreamRequest, Exchange), McpError> {
+        let Request { version: client, id, mut envelope, mut params, source } = self.request;
+        let (owns_session, is_stateless) =
+            (self.session.as_ref() == Some(&connection), connection.version.is_stateless());
+        if !is_stateless && (params.has("inputResponses") || params.has("requestState")) {
+            let message = "The server's protocol version has no `inputResponses` or `requestState`.";
+            return Err(McpError::invalid_params(message).answering(Some(&id)));
+        }
+        // A receiver that has not declared tasks runs the request at once.
+        params.remove("task");
+        let mut meta = params.take_object("_meta").unwrap_or_default();
+        let min_log_severity = match meta.text(META_LOG_LEVEL) {
+            _any if !client.is_stateless() => Some(0),
+            level => level.and_then(|level| version::log_severity(&level)),
+        };
+        translate_meta(&mut meta, client, connection.version);
+        if !meta.is_empty() {
+            params.set("_meta", meta);
+        }
+        let sent_id = if owns_session || is_stateless {
+            id.clone()
+        } else {
+            MessageId::Text(Hex128(unique).to_string().into())
+        };
+        envelope.set("id", sent_id.to_json());
+        let mut request = UpstreamRequest::post(&connection, &envelope.with("params", params), source);
+        if is_stateless {
+            add_repeated_headers(
+                &mut request,
+                self.method.name_param().map(|_| &*self.name),
+                &self.param_values,
+            );
+        }
+        let (endpoint, server) = (self.endpoint.clone(), self.server.clone());
+        let peers = Peers { endpoint, server, connection, client, owns_session, min_log_severity };
+        Ok((request, Exchange { peers, method: self.method, client_id: id, sent_id }))
+    }
+}
+
+impl fmt::Debug for Forward<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Forward")
+            .field("server", self.server)
+            .field("method", &self.method)
+            .finish_non_exhaustive()
+    }
+}
+
+fn translate_meta(meta: &mut Object<'_>, client: ProtocolVersion, server: ProtocolVersion) {
+    match (client.is_stateless(), server.is_stateless()) {
+        (_, false) => {
+            for key in [META_VERSION, META_CAPABILITIES, META_CLIENT, META_LOG_LEVEL] {
+                meta.remove(key);
+            }
+        }
+        // The client could not answer an `input_required` result, so the server is told of no capabilities.
+        (false, true) => version::set_gateway_meta(meta),
+        (true, true) => {
+            let capabilities = meta.get_mut(META_CAPABILITIES).and_then(Json::object_mut);
+            if let Some(extensions) = capabilities.and_then(|declared| declared.object_mut("extensions")) {
+                extensions.remove(TASKS_EXTENSION);
+            }
+        }
+    }
+}
+
+/// Adds the headers that repeat parts of the body.
+fn add_repeated_headers(request: &mut UpstreamRequest, name: Option<&str>, params: &[ParamValue<'_>]) {
+    if let Some(name) = name {
+        request.add_header(NAME_HEADER, headers::encode_value(name));
+    }
+    for param in params {
+        if let Some(text) = &param.text {
+            request.add_header(param.header.to_owned(), headers::encode_value(text));
+        }
+    }
+}

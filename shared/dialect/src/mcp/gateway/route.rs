@@ -1,0 +1,160 @@
+//! Finds the server for a request that names a tool, a prompt or a resource, and checks that the caller may use it.
+//!
+//! The allow-lists are checked before the catalog, so the error for a denied name does not depend on whether it exists.
+
+use super::{Decision, Gateway, Request};
+use crate::mcp::access::ItemKind;
+use crate::mcp::catalog::{ListState, ServerCatalog};
+use crate::mcp::error::McpError;
+use crate::mcp::forward::{Forward, ForwardedMethod};
+use crate::mcp::handshake::ConnectedServer;
+use crate::mcp::headers::RequestHeaders;
+use crate::mcp::json::{Json, Object};
+use crate::mcp::listing::{Entry, ListKind};
+use crate::mcp::names::ServerName;
+use crate::mcp::param_headers::ParamValue;
+use crate::mcp::session::ClientSession;
+use crate::mcp::version::ProtocolVersion;
+
+/// Room for a server's prefix in the length of a name, in bytes.
+const MAX_PREFIX_BYTES: usize = 64;
+
+/// An item that the caller may use.
+struct Target<'a> {
+    server: &'a ServerName,
+    connected: &'a ConnectedServer,
+    /// The server's own name or URI of the item.
+    name: String,
+    /// `None` for a resource, which need not be listed.
+    entry: Option<&'a Entry>,
+}
+
+impl<'a> Gateway<'a> {
+    pub(super) fn route(
+        &self,
+        headers: &RequestHeaders<'_>,
+        method: ForwardedMethod,
+        mut request: Request<'a>,
+        session: Option<&ClientSession>,
+    ) -> Result<Decision<'a>, McpError> {
+        let (kind, holder) = named_item(method, &mut request.params)?;
+        let member = if kind == ItemKind::Resource { "uri" } else { "name" };
+        let public = holder.text(member).filter(|name| name.len() <= kind.max_bytes() + MAX_PREFIX_BYTES);
+        let public = public.ok_or_else(|| {
+            McpError::invalid_params(format!(
+                "`{member}` must be a string of at most {} bytes.",
+                kind.max_bytes()
+            ))
+        })?;
+        let Target { server, connected, name, entry } = self.target(kind, &public, request.version)?;
+        holder.set(member, name.clone());
+        let session = session.and_then(|session| session.connection(server));
+        if method == ForwardedMethod::Complete && !connected.capabilities.completions {
+            let no_values = Object::default().with("completion", Json::Raw(r#"{"values":[]}"#));
+            return Ok(Decision::Reply(request.answer(no_values)));
+        }
+        if method.is_subscription() && session.is_none() {
+            let message =
+                "Subscriptions need a session with the resource's server, and this session has none.";
+            return Err(McpError::method_not_found(request.version, message));
+        }
+        let param_values = match entry.filter(|_entry| method == ForwardedMethod::CallTool) {
+            Some(tool) => check_arguments(headers, tool, &request)?,
+            None => Vec::new(),
+        };
+        let (endpoint, known) = (self.endpoint, &connected.connection);
+        Ok(Decision::Forward(Box::new(Forward {
+            endpoint,
+            server,
+            known,
+            session,
+            method,
+            name,
+            param_values,
+            request,
+        })))
+    }
+
+    fn target(&self, kind: ItemKind, public: &str, client: ProtocolVersion) -> Result<Target<'a>, McpError> {
+        let unknown = || match kind {
+            ItemKind::Tool => McpError::invalid_params(format!("Unknown tool: {public}")),
+            ItemKind::Prompt => McpError::invalid_params(format!("Unknown prompt: {public}")),
+            ItemKind::Resource => McpError::unknown_resource(client, public),
+        };
+        let (server, catalog, name) = self.allowed_item(kind, public).ok_or_else(unknown)?;
+        let unavailable = || McpError::internal(format!("The MCP server {server} is unavailable."));
+        let connected = catalog.connected.as_ref().ok_or_else(unavailable)?;
+        let listed = |list| match catalog.list_state(list) {
+            ListState::Known(listing) => listing.entries.get(&name).ok_or_else(unknown),
+            ListState::NotOffered => Err(unknown()),
+            ListState::Unavailable => Err(unavailable()),
+        };
+        let entry = match kind {
+            ItemKind::Tool => Some(listed(ListKind::Tools)?),
+            ItemKind::Prompt => Some(listed(ListKind::Prompts)?),
+            ItemKind::Resource if connected.capabilities.resources => None,
+            ItemKind::Resource => return Err(unknown()),
+        };
+        if kind == ItemKind::Tool && entry.is_some_and(|tool| !catalog.is_approved(&name, tool)) {
+            let message =
+                format!("The tool {public} is new or has changed, and waits for an operator's approval.");
+            return Err(McpError::invalid_params(message));
+        }
+        Ok(Target { server, connected, name, entry })
+    }
+
+    fn allowed_item(
+        &self,
+        kind: ItemKind,
+        public: &str,
+    ) -> Option<(&'a ServerName, &'a ServerCatalog, String)> {
+        let (server, name) = self.endpoint.resolve(kind, public)?;
+        let (server, catalog) = self.servers.get_key_value(server)?;
+        self.access.allows(kind, server, name).then(|| (server, catalog, name.to_owned()))
+    }
+}
+
+/// The kind of item that a request names, and the object that has its `name` or `uri`.
+fn named_item<'p, 'a>(
+    method: ForwardedMethod,
+    params: &'p mut Object<'a>,
+) -> Result<(ItemKind, &'p mut Object<'a>), McpError> {
+    match method {
+        ForwardedMethod::CallTool => Ok((ItemKind::Tool, params)),
+        ForwardedMethod::GetPrompt => Ok((ItemKind::Prompt, params)),
+        ForwardedMethod::ReadResource | ForwardedMethod::Subscribe | ForwardedMethod::Unsubscribe => {
+            Ok((ItemKind::Resource, params))
+        }
+        ForwardedMethod::Complete => completed_item(params).ok_or_else(|| {
+            McpError::invalid_params(
+                "`ref` must be a `ref/prompt` with a `name`, or a `ref/resource` with a `uri`.",
+            )
+        }),
+    }
+}
+
+/// A reference with both a name and a URI is refused, since a server might use the one that was not checked.
+fn completed_item<'p, 'a>(params: &'p mut Object<'a>) -> Option<(ItemKind, &'p mut Object<'a>)> {
+    let reference =
+        params.object_mut("ref").filter(|members| !members.has_case_variant(&["type", "name", "uri"]))?;
+    match &*reference.text("type")? {
+        "ref/prompt" if !reference.has("uri") => Some((ItemKind::Prompt, reference)),
+        "ref/resource" if !reference.has("name") => Some((ItemKind::Resource, reference)),
+        _other => None,
+    }
+}
+
+/// Checks a call's arguments against its `Mcp-Param-*` headers, and returns the values of those headers.
+fn check_arguments<'a>(
+    headers: &RequestHeaders<'_>,
+    tool: &'a Entry,
+    request: &Request<'_>,
+) -> Result<Vec<ParamValue<'a>>, McpError> {
+    let arguments = request.params.get("arguments").filter(|_arguments| request.params.has("arguments"));
+    if arguments.is_some_and(|arguments| !arguments.is_object()) {
+        return Err(McpError::invalid_params("`arguments` must be an object."));
+    }
+    let values = tool.param_headers.values(arguments.and_then(Json::as_raw))?;
+    values.iter().try_for_each(|value| value.check(headers, request.version.is_stateless()))?;
+    Ok(values)
+}

@@ -1,0 +1,224 @@
+//! Fetches all pages of one list from one server, and prepares its entries for merging.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::WallMs;
+
+use super::access::ItemKind;
+use super::digest::ToolDigest;
+use super::error::{METHOD_NOT_FOUND, ServerError};
+use super::handshake::ServerConnection;
+use super::json::{Json, MAX_ELEMENTS, Object};
+use super::jsonrpc::MessageId;
+use super::param_headers::ParamHeaders;
+use super::transport::{ServerResponse, UpstreamRequest};
+
+/// Maximum number of pages of a list. It also ends a cycle of cursors.
+const MAX_PAGES: usize = 100;
+
+/// Maximum size of all responses for a list, in bytes.
+const MAX_LIST_BYTES: usize = 16 << 20;
+
+/// Maximum size of an entry, in bytes.
+const MAX_ENTRY_BYTES: usize = 256 << 10;
+
+/// Maximum length of a server's cursor, in bytes.
+const MAX_CURSOR_BYTES: usize = 8192;
+
+/// Upper limit of a list's `ttlMs`, and so of the time for which a client may keep a list from before a change of its
+/// allow-lists.
+pub(super) const MAX_TTL: Duration = Duration::from_secs(300);
+
+/// The lists of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "the protocol's names")]
+pub enum ListKind {
+    Tools,
+    Prompts,
+    Resources,
+    ResourceTemplates,
+}
+
+impl ListKind {
+    pub(super) const ALL: [Self; 4] = [Self::Tools, Self::Prompts, Self::Resources, Self::ResourceTemplates];
+
+    pub(super) const fn method(self) -> &'static str {
+        match self {
+            Self::Tools => "tools/list",
+            Self::Prompts => "prompts/list",
+            Self::Resources => "resources/list",
+            Self::ResourceTemplates => "resources/templates/list",
+        }
+    }
+
+    /// The member of the result that holds the entries.
+    pub(super) const fn member(self) -> &'static str {
+        match self {
+            Self::Tools => "tools",
+            Self::Prompts => "prompts",
+            Self::Resources => "resources",
+            Self::ResourceTemplates => "resourceTemplates",
+        }
+    }
+
+    /// The member of an entry that identifies it.
+    pub(super) const fn key(self) -> &'static str {
+        match self {
+            Self::Tools | Self::Prompts => "name",
+            Self::Resources => "uri",
+            Self::ResourceTemplates => "uriTemplate",
+        }
+    }
+
+    pub(super) const fn item(self) -> ItemKind {
+        match self {
+            Self::Tools => ItemKind::Tool,
+            Self::Prompts => ItemKind::Prompt,
+            Self::Resources | Self::ResourceTemplates => ItemKind::Resource,
+        }
+    }
+}
+
+/// One complete list of one server. Clones share the entries.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    pub(super) kind: ListKind,
+    /// By the server's own name or URI.
+    pub(super) entries: Arc<BTreeMap<String, Entry>>,
+    expires: WallMs,
+    skipped: usize,
+}
+
+impl Listing {
+    /// The end of the shortest `ttlMs` of the pages, at most five minutes after the fetch. A page without one expires at
+    /// once. An expired list is still used, but clients are told not to cache it.
+    #[must_use]
+    pub const fn expires(&self) -> WallMs {
+        self.expires
+    }
+
+    /// The number of entries that were left out as malformed, too large or repeated.
+    #[must_use]
+    pub const fn skipped(&self) -> usize {
+        self.skipped
+    }
+}
+
+/// A tool, prompt, resource or template.
+#[derive(Debug)]
+pub(super) struct Entry {
+    /// The JSON object as the server sent it.
+    pub(super) definition: Box<str>,
+    pub(super) digest: ToolDigest,
+    pub(super) param_headers: ParamHeaders,
+}
+
+impl Entry {
+    fn read(kind: ListKind, definition: &str) -> Option<(String, Self)> {
+        (definition.len() <= MAX_ENTRY_BYTES).then_some(())?;
+        let members = Object::parse(definition).filter(|members| !members.has_case_variant(&[kind.key()]))?;
+        let name =
+            members.text(kind.key()).filter(|name| (1..=kind.item().max_bytes()).contains(&name.len()))?;
+        let digest = ToolDigest::of(definition)?;
+        let param_headers = if kind == ListKind::Tools {
+            // Clients reject a whole list for one tool without a schema.
+            ParamHeaders::of_schema(
+                members.get("inputSchema").filter(|schema| schema.is_object())?.as_raw()?,
+            )?
+        } else {
+            ParamHeaders::default()
+        };
+        Some((name.into_owned(), Self { definition: definition.into(), digest, param_headers }))
+    }
+}
+
+/// A fetch that waits for its next page.
+#[derive(Debug)]
+pub struct ListFetch {
+    kind: ListKind,
+    connection: ServerConnection,
+    unique: u128,
+    entries: BTreeMap<String, Entry>,
+    expires: WallMs,
+    skipped: usize,
+    pages: usize,
+    bytes: usize,
+}
+
+/// The next step of a fetch.
+#[derive(Debug)]
+pub enum ListStep {
+    /// Send the request, and pass its response to [`ListFetch::advance`].
+    Send(Box<ListFetch>, UpstreamRequest),
+    /// The list is complete.
+    Done(Listing),
+}
+
+impl ListFetch {
+    /// Starts a fetch. Its request ids are made from `unique`, which must not repeat within a session.
+    #[must_use]
+    pub fn start(kind: ListKind, connection: ServerConnection, unique: u128) -> ListStep {
+        let (entries, expires) = (BTreeMap::new(), WallMs::from_millis(u64::MAX));
+        Self { kind, connection, unique, entries, expires, skipped: 0, pages: 0, bytes: 0 }
+            .send(Object::default())
+    }
+
+    /// Reads a page. A server that lacks the method has an empty list.
+    ///
+    /// # Errors
+    /// [`ServerError`] for a failed response, or a list of more than 100 pages, 10,000 entries or 16 MiB.
+    pub fn advance(mut self, response: &ServerResponse<'_>, now: WallMs) -> Result<ListStep, ServerError> {
+        self.bytes = self.bytes.saturating_add(response.body.len());
+        check_limit(self.bytes, MAX_LIST_BYTES, "bytes in a list")?;
+        let status = response.check_status(&self.connection);
+        let cursor =
+            match response.read_result(&self.id(), |page| status.and_then(|()| self.add_page(page, now))) {
+                Err(ServerError::Rpc(METHOD_NOT_FOUND)) if self.pages == 0 => {
+                    self.expires = now.plus(MAX_TTL);
+                    None
+                }
+                other => status.and(other)?,
+            };
+        self.pages += 1;
+        let Some(cursor) = cursor else {
+            let Self { kind, entries, expires, skipped, .. } = self;
+            return Ok(ListStep::Done(Listing { kind, entries: Arc::new(entries), expires, skipped }));
+        };
+        check_limit(self.pages + 1, MAX_PAGES, "pages of a list")?;
+        check_limit(cursor.len(), MAX_CURSOR_BYTES, "bytes in a cursor")?;
+        Ok(self.send(Object::default().with("cursor", cursor)))
+    }
+
+    fn send(self, params: Object<'_>) -> ListStep {
+        let request = self.connection.request(&self.id(), self.kind.method(), params);
+        ListStep::Send(Box::new(self), request)
+    }
+
+    fn id(&self) -> MessageId {
+        MessageId::Text(format!("{:032x}-{}", self.unique, self.pages).into())
+    }
+
+    /// Returns the cursor of the next page.
+    fn add_page(&mut self, mut page: Object<'_>, now: WallMs) -> Result<Option<String>, ServerError> {
+        let ttl = page.get("ttlMs").and_then(Json::as_integer).and_then(|ms| u64::try_from(ms).ok());
+        self.expires = self.expires.min(now.plus(Duration::from_millis(ttl.unwrap_or(0)).min(MAX_TTL)));
+        let entries =
+            page.get_mut(self.kind.member()).and_then(Json::array_mut).ok_or(ServerError::Malformed)?;
+        check_limit(self.entries.len() + self.skipped + entries.len(), MAX_ELEMENTS, "entries of a list")?;
+        for entry in entries {
+            match entry.as_raw().and_then(|definition| Entry::read(self.kind, definition)) {
+                Some((name, entry)) if !self.entries.contains_key(&name) => {
+                    self.entries.insert(name, entry);
+                }
+                Some(_) | None => self.skipped += 1,
+            }
+        }
+        Ok(page.text("nextCursor").filter(|cursor| !cursor.is_empty()).map(Into::into))
+    }
+}
+
+const fn check_limit(count: usize, limit: usize, unit: &'static str) -> Result<(), ServerError> {
+    if count > limit { Err(ServerError::TooLarge { limit, unit }) } else { Ok(()) }
+}
