@@ -89,7 +89,7 @@ fn known_version(text: &[u8]) -> Result<ProtocolVersion, McpError> {
     ProtocolVersion::parse(text).ok_or_else(|| McpError::unsupported_version(text))
 }
 
-fn parse(body: &[u8]) -> Result<Message<'_>, McpError> {
+fn parse(body: &Bytes) -> Result<Message<'_>, McpError> {
     if body.len() > MAX_MESSAGE_BYTES {
         return Err(McpError::new(
             413,
@@ -101,7 +101,7 @@ fn parse(body: &[u8]) -> Result<Message<'_>, McpError> {
         return Err(McpError::new(400, PARSE_ERROR, "The body is not UTF-8."));
     };
     match shape::check(body, ShapeCheck::UniqueKeys) {
-        Ok(()) => Message::parse(text).map_err(|reason| malformed(text, reason.to_owned())),
+        Ok(()) => Message::from_client(text, body).map_err(|reason| malformed(text, reason.to_owned())),
         Err(refused) => Err(malformed(text, format!("Invalid request: {}.", refused.message))),
     }
 }

@@ -10,9 +10,10 @@ use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visit
 use serde_json::value::RawValue;
 
 use super::transport::Body;
+use crate::OutlinedJson;
 
 /// Maximum number of members of a parsed object. Tool arguments, schemas and structured results are not parsed.
-pub(super) const MAX_MEMBERS: usize = 128;
+const MAX_MEMBERS: usize = 128;
 
 /// Maximum number of elements of a parsed array: the entries of a page, or the content blocks of a result.
 pub(super) const MAX_ELEMENTS: usize = 10_000;
@@ -97,6 +98,35 @@ impl<'a> Object<'a> {
         let mut parser = serde_json::Deserializer::from_str(text);
         let object = parser.deserialize_map(ObjectVisitor { nested }).ok()?;
         parser.end().ok().and(object)
+    }
+
+    /// Like [`Self::parse_nested`] for `text`, the body of `json`. Only the outline is parsed, which is faster for long
+    /// strings.
+    pub(super) fn parse_outlined(
+        text: &'a str,
+        json: &OutlinedJson,
+        nested: &'static [&'static str],
+    ) -> Option<Self> {
+        if !json.is_shortened() {
+            return Self::parse_nested(text, nested);
+        }
+        let outline = str::from_utf8(json.outline()).ok()?;
+        Object::parse_nested(outline, nested)?.map_raw(&|raw| {
+            let start = raw.as_ptr().addr().checked_sub(outline.as_ptr().addr())?;
+            text.get(json.body_span(start..start + raw.len()))
+        })
+    }
+
+    /// Replaces the raw values of an object that has just been parsed.
+    fn map_raw<'b>(self, replace: &impl Fn(&str) -> Option<&'b str>) -> Option<Object<'b>> {
+        let members = self.0.into_iter().map(|(key, value)| {
+            let value = match value {
+                Json::Object(object) => object.map_raw(replace)?.into(),
+                other => Json::Raw(replace(other.as_raw()?)?),
+            };
+            Some((key.into_owned().into(), value))
+        });
+        members.collect::<Option<_>>().map(Object)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Json<'a>> {

@@ -2,13 +2,17 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
+
 use super::MAX_MESSAGE_BYTES;
 use super::json::{Json, Object};
+use crate::OutlinedJson;
 
 /// Maximum length of a string id or of a method's name, in bytes.
 const MAX_ID_BYTES: usize = 512;
 
 const ENVELOPE_MEMBERS: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "error"];
+const NESTED_MEMBERS: [&str; 2] = ["params", "result"];
 
 /// The id of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,10 +54,23 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Reads a message in one pass over its text. The error says what is wrong, for the sender.
-    pub(super) fn parse(text: &'a str) -> Result<Self, &'static str> {
-        let mut members = Object::parse_nested(text, &["params", "result"])
-            .ok_or("A message, its `params` and its `result` must be objects with at most 128 members.")?;
+    /// Reads a client's message; `text` is all of `body`. The error tells the client what is wrong.
+    pub(super) fn from_client(text: &'a str, body: &Bytes) -> Result<Self, &'static str> {
+        let members = Object::parse_outlined(text, &OutlinedJson::new(body.clone()), &NESTED_MEMBERS);
+        Self::new(
+            members.ok_or(
+                "A message, its `params` and its `result` must be objects with at most 128 members.",
+            )?,
+        )
+    }
+
+    /// Reads a server's message, in one pass over its text.
+    pub(super) fn from_server(bytes: &'a [u8]) -> Option<Self> {
+        (bytes.len() <= MAX_MESSAGE_BYTES).then_some(())?;
+        Self::new(Object::parse_nested(str::from_utf8(bytes).ok()?, &NESTED_MEMBERS)?).ok()
+    }
+
+    fn new(mut members: Object<'a>) -> Result<Self, &'static str> {
         if members.has_case_variant(&ENVELOPE_MEMBERS) {
             return Err("The members of a message must be named in lower case.");
         }
@@ -61,12 +78,6 @@ impl<'a> Message<'a> {
             return Err("`jsonrpc` must be \"2.0\".");
         }
         Ok(Self { kind: kind_of(&mut members)?, members })
-    }
-
-    /// Reads a server's message, whose sender gets no explanation.
-    pub(super) fn from_server(bytes: &'a [u8]) -> Option<Self> {
-        (bytes.len() <= MAX_MESSAGE_BYTES).then_some(())?;
-        Self::parse(str::from_utf8(bytes).ok()?).ok()
     }
 }
 
