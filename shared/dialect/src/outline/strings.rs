@@ -2,10 +2,10 @@
 //!
 //! It accepts what `serde_json` accepts in a value that it skips: surrogates need not be paired.
 
-use wide::u8x16;
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, mask8x64, u8x64};
 
 const BLOCK_BYTES: usize = 64;
-const LANES: usize = 16;
 
 /// After this many blocks without an escape, a faster search looks for the next one. Searching at once would cost a
 /// mispredicted branch on most lines of prose.
@@ -14,10 +14,7 @@ const PLAIN_BLOCKS_BEFORE_SEARCH: u32 = 4;
 const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 const MAX_CONTINUATION_BYTES: usize = 3;
 
-type Block = [u8; BLOCK_BYTES];
-
 /// Bit `i` stands for byte `i` of a block.
-#[derive(Default)]
 struct Masks {
     backslash: u64,
     /// Quotes and control characters.
@@ -27,35 +24,36 @@ struct Masks {
 }
 
 impl Masks {
-    #[inline]
-    fn of(block: &Block) -> Self {
-        let mut masks = Self::default();
-        for (index, lanes) in block.as_chunks::<LANES>().0.iter().enumerate() {
-            let bytes = u8x16::from_array(*lanes);
-            let bits = |matches: u8x16| u64::from(matches.to_bitmask()) << (index * LANES);
-            let is = |byte: u8| bytes.simd_eq(u8x16::splat(byte));
-            masks.backslash |= bits(is(b'\\'));
-            masks.stop |= bits(is_stop(bytes));
-            masks.common_escape |= bits(is(b'n') | is(b't') | is(b'"') | is(b'\\'));
+    #[inline(always)]
+    fn of<S: Simd>(bytes: u8x64<S>) -> Self {
+        let backslash = bytes.simd_eq(b'\\');
+        let common_escape = backslash | bytes.simd_eq(b'n') | bytes.simd_eq(b't') | bytes.simd_eq(b'"');
+        Self {
+            backslash: backslash.to_bitmask(),
+            stop: is_stop(bytes).to_bitmask(),
+            common_escape: common_escape.to_bitmask(),
         }
-        masks
     }
 }
 
-#[inline]
-fn is_stop(bytes: u8x16) -> u8x16 {
+#[inline(always)]
+fn is_stop<S: Simd>(bytes: u8x64<S>) -> mask8x64<S> {
     // Flipping one bit swaps the quote and the space, so that quotes and control characters are one range.
-    let flipped = bytes ^ u8x16::splat(2);
-    flipped.min(u8x16::splat(b' ')).simd_eq(flipped)
+    (bytes ^ 2).simd_le(b' ')
 }
 
-#[inline]
-fn is_plain(block: &Block) -> bool {
-    let special = block.as_chunks::<LANES>().0.iter().fold(u8x16::splat(0), |found, lanes| {
-        let bytes = u8x16::from_array(*lanes);
-        found | is_stop(bytes) | bytes.simd_eq(u8x16::splat(b'\\'))
-    });
-    special.to_bitmask() == 0
+/// The length of the blocks at the start of `text` that have no quote, control character or backslash.
+#[inline(always)]
+fn plain_len<S: Simd>(simd: S, text: &[u8]) -> usize {
+    let mut len = 0;
+    for block in text.as_chunks::<BLOCK_BYTES>().0 {
+        let bytes = u8x64::simd_from(simd, *block);
+        if (is_stop(bytes) | bytes.simd_eq(b'\\')).any_true() {
+            break;
+        }
+        len += BLOCK_BYTES;
+    }
+    len
 }
 
 /// Returns the bytes that follow an unescaped backslash, and 1 if the next block starts with such a byte. `first` is that
@@ -70,18 +68,27 @@ const fn escaped_bytes(backslash: u64, first: u64) -> (u64, u64) {
 /// The number of bytes before the closing quote of the string whose opening quote precedes `text`. `None` if the string
 /// has a control character or an invalid escape, or does not end. UTF-8 is not checked.
 pub(super) fn validated_len(text: &[u8]) -> Option<usize> {
+    dispatch!(Level::new(), simd => validate(simd, text))
+}
+
+/// Every function that takes a vector must be inlined into this one, or it is compiled without the instructions of `simd`.
+#[inline(always)]
+pub(super) fn validate<S: Simd>(simd: S, text: &[u8]) -> Option<usize> {
     let (mut at, mut first_escaped, mut plain_blocks) = (0, 0, 0);
     loop {
         let rest = text.get(at..)?;
-        let masks = match rest.first_chunk() {
-            Some(block) => Masks::of(block),
+        // The branches yield a reference: if each made its own vector, LLVM would handle the bytes one by one.
+        let mut padded;
+        let block = match rest.first_chunk() {
+            Some(block) => block,
             None => {
                 // The padding consists of control characters, so the loop ends here.
-                let mut padded = [0; BLOCK_BYTES];
+                padded = [0; BLOCK_BYTES];
                 padded.get_mut(..rest.len())?.copy_from_slice(rest);
-                Masks::of(&padded)
+                &padded
             }
         };
+        let masks = Masks::of(u8x64::simd_from(simd, *block));
         let escaped;
         (escaped, first_escaped) = escaped_bytes(masks.backslash, first_escaped);
         let stops = masks.stop & !escaped;
@@ -98,8 +105,7 @@ pub(super) fn validated_len(text: &[u8]) -> Option<usize> {
         at += BLOCK_BYTES;
         plain_blocks = (plain_blocks + 1) * u32::from(masks.backslash == 0);
         if plain_blocks == PLAIN_BLOCKS_BEFORE_SEARCH {
-            let blocks = text.get(at..)?.as_chunks().0;
-            at += BLOCK_BYTES * blocks.iter().take_while(|block| is_plain(block)).count();
+            at += plain_len(simd, text.get(at..)?);
             plain_blocks = 0;
         }
     }

@@ -1,6 +1,7 @@
 //! Compares outlines with `serde_json`, and scans of an outline with scans of its body.
 
 use base::Tokens;
+use fearless_simd::{Level, dispatch};
 use proptest::prelude::*;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -118,6 +119,8 @@ fn assert_validated_as_by_serde_json(contents: &[u8]) {
     let mut values = serde_json::Deserializer::from_slice(&text).into_iter::<serde::de::IgnoredAny>();
     let expected = values.next().unwrap().ok().map(|_string| values.byte_offset() - 2);
     assert_eq!(strings::validated_len(contents), expected, "{}", contents.escape_ascii());
+    let on_oldest_cpus = dispatch!(Level::baseline(), simd => strings::validate(simd, contents));
+    assert_eq!(on_oldest_cpus, expected, "{}", contents.escape_ascii());
 }
 
 #[test]

@@ -4,12 +4,12 @@
 //! The text is first narrowed to one byte per character: ASCII stays as it is, and any other character or JSON escape
 //! becomes a byte of its class.
 
-use wide::u8x16;
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, u8x64};
 
 use super::CharClass;
 
 const BLOCK_BYTES: usize = 64;
-const LANES: usize = 16;
 
 /// Characters that are narrowed before they are counted.
 const BATCH_BYTES: usize = 16 * BLOCK_BYTES;
@@ -39,17 +39,20 @@ type Block = [u8; BLOCK_BYTES];
 /// The cost of UTF-8 `text` in thousandths of a token. If it `has_escapes`, it is the contents of a JSON string. Parts of
 /// a character at its ends are ignored or count as symbols.
 pub(super) fn milli_tokens(text: &[u8], has_escapes: bool) -> u64 {
+    dispatch!(Level::new(), simd => count(simd, text, has_escapes))
+}
+
+/// Every function that takes a vector must be inlined into this one, or it is compiled without the instructions of `simd`.
+#[inline(always)]
+pub(super) fn count<S: Simd>(simd: S, text: &[u8], has_escapes: bool) -> u64 {
     // No byte of UTF-8 has the second value.
-    let escape = u8x16::splat(if has_escapes { b'\\' } else { u8::MAX });
+    let escape = if has_escapes { b'\\' } else { u8::MAX };
     let (mut counter, mut batch) = (BlockCounter::default(), [0; BATCH_BYTES + 3 * BLOCK_BYTES]);
     let (mut read, mut len) = (0, 0);
     for start in (0..text.len()).step_by(BLOCK_BYTES) {
         let rest = text.get(start..).unwrap_or_default();
-        let is_special = |bytes: u8x16| bytes | bytes.simd_eq(escape);
-        let mut special = match rest.first_chunk() {
-            Some(block) => mask(block, is_special),
-            None => mask(&padded(rest), is_special),
-        };
+        let bytes = load(simd, rest);
+        let mut special = bytes.simd_gt(0x7f).to_bitmask() | equal(bytes, escape);
         special &= u64::MAX << (read - start);
         while special != 0 {
             let offset = special.trailing_zeros() as usize;
@@ -65,12 +68,12 @@ pub(super) fn milli_tokens(text: &[u8], has_escapes: bool) -> u64 {
         len += copy_ascii(text, read..end, batch.get_mut(len..).unwrap_or_default());
         read = end;
         if len >= BATCH_BYTES {
-            counter.add(batch.get(..BATCH_BYTES).unwrap_or_default());
+            counter.add(simd, batch.get(..BATCH_BYTES).unwrap_or_default());
             batch.copy_within(BATCH_BYTES..BATCH_BYTES + BLOCK_BYTES, 0);
             len -= BATCH_BYTES;
         }
     }
-    counter.add(batch.get(..len).unwrap_or_default());
+    counter.add(simd, batch.get(..len).unwrap_or_default());
     counter.milli_tokens
 }
 
@@ -148,25 +151,35 @@ const fn class_byte(class: CharClass) -> u8 {
     }
 }
 
-/// Bit `i` is the highest bit of what `select` makes of byte `i`.
+/// The first block of `bytes`, filled up with zeros.
 #[inline(always)]
-fn mask(block: &Block, select: impl Fn(u8x16) -> u8x16) -> u64 {
-    let mut bits = 0;
-    for (index, lanes) in block.as_chunks::<LANES>().0.iter().enumerate() {
-        bits |= u64::from(select(u8x16::from_array(*lanes)).to_bitmask()) << (index * LANES);
-    }
-    bits
+fn load<S: Simd>(simd: S, bytes: &[u8]) -> u8x64<S> {
+    // The branches yield a reference: if each made its own vector, LLVM could handle the bytes one by one.
+    let filled;
+    let block = match bytes.first_chunk() {
+        Some(block) => block,
+        None => {
+            filled = padded(bytes);
+            &filled
+        }
+    };
+    u8x64::simd_from(simd, *block)
+}
+
+/// Bit `i` is set if byte `i` is `byte`.
+#[inline(always)]
+fn equal<S: Simd>(bytes: u8x64<S>, byte: u8) -> u64 {
+    bytes.simd_eq(byte).to_bitmask()
 }
 
 #[inline(always)]
-fn is(bytes: u8x16, byte: u8) -> u8x16 {
-    bytes.simd_eq(u8x16::splat(byte))
+fn either<S: Simd>(bytes: u8x64<S>, one: u8, other: u8) -> u64 {
+    (bytes.simd_eq(one) | bytes.simd_eq(other)).to_bitmask()
 }
 
 #[inline(always)]
-fn is_within(bytes: u8x16, first: u8, last: u8) -> u8x16 {
-    let offset = bytes - u8x16::splat(first);
-    offset.min(u8x16::splat(last - first)).simd_eq(offset)
+fn within<S: Simd>(bytes: u8x64<S>, first: u8, last: u8) -> u64 {
+    (bytes - first).simd_le(last - first).to_bitmask()
 }
 
 /// Moves each bit of a block's mask to the character that comes `by` places later.
@@ -202,23 +215,23 @@ struct BlockCounter {
 
 impl BlockCounter {
     /// Only the last call may have a part of a block.
-    fn add(&mut self, characters: &[u8]) {
+    #[inline(always)]
+    fn add<S: Simd>(&mut self, simd: S, characters: &[u8]) {
         for chunk in characters.chunks(BLOCK_BYTES) {
-            let block = chunk.first_chunk().copied().unwrap_or_else(|| padded(chunk));
-            self.add_block(&block, u64::MAX >> (BLOCK_BYTES - chunk.len()));
+            self.add_block(load(simd, chunk), u64::MAX >> (BLOCK_BYTES - chunk.len()));
         }
     }
 
     /// The bytes that are not `present` are zero.
     #[inline(always)]
-    fn add_block(&mut self, block: &Block, present: u64) {
+    fn add_block<S: Simd>(&mut self, block: u8x64<S>, present: u64) {
         let before = self.previous;
-        let lower = mask(block, |bytes| is_within(bytes, b'a', b'z') | is(bytes, b'\''));
-        let upper = mask(block, |bytes| is_within(bytes, b'A', b'Z'));
-        let digit = mask(block, |bytes| is_within(bytes, b'0', b'9'));
-        let blank = mask(block, |bytes| is(bytes, b' ') | is(bytes, b'\t'));
-        let newline = mask(block, |bytes| is(bytes, b'\n') | is(bytes, b'\r'));
-        let visible = mask(block, |bytes| is_within(bytes, b'!', b'~'));
+        let lower = within(block, b'a', b'z') | equal(block, b'\'');
+        let upper = within(block, b'A', b'Z');
+        let digit = within(block, b'0', b'9');
+        let blank = either(block, b' ', b'\t');
+        let newline = either(block, b'\n', b'\r');
+        let visible = within(block, b'!', b'~');
         let (letter, space) = (lower | upper, blank | newline);
         let punctuation = visible & !(letter | digit);
         let (cyrillic, other_letter) = match present & !(visible | space) {
@@ -271,15 +284,15 @@ impl BlockCounter {
     }
 
     /// Adds the `others` that are not visible ASCII or whitespace. Returns the Cyrillic and the other letters.
-    #[inline]
-    fn add_other_classes(&mut self, block: &Block, others: u64) -> (u64, u64) {
-        let of = |byte| mask(block, |bytes| is(bytes, byte));
-        let wide = of(WIDE_PUNCTUATION);
+    #[inline(always)]
+    fn add_other_classes<S: Simd>(&mut self, block: u8x64<S>, others: u64) -> (u64, u64) {
+        let wide = equal(block, WIDE_PUNCTUATION);
         self.milli_tokens += cost(wide, CharClass::WidePunctuation, 1);
         if others == wide {
             return (0, 0);
         }
-        let (han, syllable, cyrillic, letter) = (of(HAN), of(SYLLABLE), of(CYRILLIC), of(LETTER));
+        let (han, syllable) = (equal(block, HAN), equal(block, SYLLABLE));
+        let (cyrillic, letter) = (equal(block, CYRILLIC), equal(block, LETTER));
         let words = |letters: u64, previous: u64, class| {
             let continuing = letters & shifted(letters, previous, 1);
             cost(letters & !continuing, class, 1) + cost(continuing, class, 2)

@@ -1,3 +1,4 @@
+use fearless_simd::{Level, dispatch};
 use proptest::prelude::*;
 
 use super::*;
@@ -62,14 +63,28 @@ fn blocks_cost_what_their_characters_do_in_real_texts_and_for_every_pair_of_asci
     }
 }
 
+/// The sets of vector instructions that this processor has.
+fn levels() -> impl Iterator<Item = Level> {
+    let best = Level::new();
+    #[cfg(target_arch = "x86_64")]
+    let between = [best.as_sse4_2().map(Level::Sse4_2), best.as_avx2().map(Level::Avx2)];
+    #[cfg(not(target_arch = "x86_64"))]
+    let between = [None];
+    between.into_iter().flatten().chain([Level::baseline(), best])
+}
+
 /// Compares a text, its JSON string, and that string in ASCII with the text's characters.
 fn assert_every_spelling_costs_the_same(text: &str) {
     let json = serde_json::to_string(text).unwrap();
     let ascii: String = text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
     let expected = one_by_one(text).milli_tokens;
-    assert_eq!(blocks::milli_tokens(text.as_bytes(), false), expected);
-    assert_eq!(blocks::milli_tokens(&json.as_bytes()[1..json.len() - 1], true), expected);
-    assert_eq!(blocks::milli_tokens(ascii.as_bytes(), true), expected);
+    for (spelling, has_escapes) in [(text, false), (&json[1..json.len() - 1], true), (&ascii, true)] {
+        // The estimate can be billed, so it must not depend on the processor.
+        for level in levels() {
+            let cost = dispatch!(level, simd => blocks::count(simd, spelling.as_bytes(), has_escapes));
+            assert_eq!(cost, expected, "{level:?}");
+        }
+    }
 }
 
 proptest! {
