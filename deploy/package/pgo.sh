@@ -22,7 +22,7 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 profdata=${LLVM_PROFDATA:-$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:$PATH command -v "llvm-profdata-$llvm" llvm-profdata | head -1 || true)}
 [[ $("$profdata" merge --version 2>/dev/null) == *"LLVM version $llvm."* ]] ||
-    fail "llvm-profdata $llvm was not found: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA"
+    fail "${profdata:-llvm-profdata} is missing, or is not of LLVM $llvm: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA to such a program"
 profdata=$(realpath -s "$(command -v "$profdata")")
 cd "$repository"
 
