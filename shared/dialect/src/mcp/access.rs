@@ -155,18 +155,7 @@ fn may_traverse(uri: &[u8]) -> bool {
 
 /// Decodes the valid escapes of `text` and drops its tabs and line breaks. `None` if that changes nothing.
 fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|value| u8::try_from(value).ok());
-    let (mut decoded, mut rest) = (Vec::with_capacity(text.len()), text);
-    while let Some((byte, tail)) = rest.split_first() {
-        rest = tail;
-        if let (b'%', [high, low, after @ ..]) = (byte, tail)
-            && let Some((high, low)) = digit(high).zip(digit(low))
-        {
-            decoded.push(high << 4 | low);
-            rest = after;
-        } else if !b"\t\r\n".contains(byte) {
-            decoded.push(*byte);
-        }
-    }
+    let parts = text.split(|byte| b"\t\r\n".contains(byte));
+    let decoded: Vec<u8> = parts.flat_map(percent_encoding::percent_decode).collect();
     (decoded.len() < text.len()).then_some(decoded)
 }
