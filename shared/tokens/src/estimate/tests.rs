@@ -79,6 +79,7 @@ fn assert_every_spelling_costs_the_same(text: &str) {
     let ascii: String = text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
     let expected = one_by_one(text).milli_tokens;
     for (spelling, has_escapes) in [(text, false), (&json[1..json.len() - 1], true), (&ascii, true)] {
+        assert_eq!(blocks::milli_tokens(spelling.as_bytes(), has_escapes), expected);
         // The estimate can be billed, so it must not depend on the processor.
         for level in levels() {
             let cost = dispatch!(level, simd => blocks::count(simd, spelling.as_bytes(), has_escapes));
