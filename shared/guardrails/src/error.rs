@@ -13,11 +13,11 @@ pub struct RuleError {
     pub index: usize,
     /// The rule's name.
     pub name: String,
-    /// What is wrong with the rule.
+    /// The reason for the refusal.
     pub reason: SpecError,
 }
 
-/// What is wrong with a rule, and how to correct it. A message continues a sentence whose subject is the rule.
+/// A validation error of a rule, with its fix. A message continues a sentence whose subject is the rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum SpecError {

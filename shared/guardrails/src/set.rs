@@ -46,7 +46,7 @@ pub(crate) struct Rule {
     pub(crate) matcher: Matcher,
 }
 
-/// What the rules so far have used of the limits on a whole set.
+/// Running totals of the compiled rules, for the limits on a whole set.
 #[derive(Default)]
 struct Totals {
     words: usize,

@@ -1,19 +1,19 @@
 //! The specification of a rule, before it is compiled.
 
-/// What to find, and what to do with it.
+/// A guardrail rule: a detector and an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSpec {
     /// Names the rule in findings and errors. It is unique in its set.
     pub name: String,
-    /// What the rule finds.
+    /// The detector that finds the matches.
     pub detector: Detector,
-    /// What happens to a match.
+    /// The action for each match.
     pub action: Action,
     /// Replaces a masked value. The default names the built-in detector, as `[EMAIL]` does, or is `[REDACTED]`.
     pub replacement: Option<String>,
 }
 
-/// What a rule finds.
+/// The detector of a rule: built in, a word list or a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Detector {
     /// A well-known kind of value.
@@ -41,7 +41,7 @@ pub enum Builtin {
     Secret,
 }
 
-/// What happens to a match. The order is the precedence among matches with the same start.
+/// The action of a rule on a match. The order is the precedence among matches with the same start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     /// Ends the text before the match.

@@ -20,7 +20,7 @@ const MAX_URI_BYTES: usize = 4096;
 /// Maximum number of times that a URI may be percent-encoded.
 const MAX_ENCODINGS: usize = 3;
 
-/// What an allow-list controls.
+/// The kind of item that a pattern of an allow-list covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ItemKind {
     /// Tools, by name.
@@ -103,7 +103,7 @@ impl AllowList {
     }
 }
 
-/// What a caller may use: the intersection of its allow-lists.
+/// A caller's permissions: the intersection of its allow-lists.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Access<'a> {
     /// A tenant without a list may use nothing.

@@ -1,4 +1,4 @@
-//! What the gateway knows about one server: its revision, its lists and which of its tools are approved.
+//! The catalog of one MCP server: its revision, its lists and its approved tools.
 //!
 //! Clients' lists and calls are decided from catalogs alone. So no request waits for a server that it does not call, and
 //! a client sees a tool only in the form whose digest was compared.
@@ -9,7 +9,7 @@ use super::digest::ToolDigest;
 use super::handshake::ConnectedServer;
 use super::listing::{Entry, ListKind, Listing};
 
-/// Which tools of a server clients may see and call.
+/// The approval policy for a server's tools. Clients see and call only approved tools.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToolApproval {
     /// Every tool, in whatever form the server lists it.

@@ -155,7 +155,7 @@ pub enum ServerError {
     TooLarge {
         /// The limit, in `unit`.
         limit: usize,
-        /// What is counted, in the plural.
+        /// The unit of the limit, in the plural.
         unit: &'static str,
     },
 }

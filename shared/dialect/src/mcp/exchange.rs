@@ -19,7 +19,7 @@ use super::results;
 use super::transport::{self, Reply, UpstreamRequest};
 use super::version::ProtocolVersion;
 
-/// How a forwarded request ended at its server.
+/// The outcome of a forwarded request at its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The server returned a final result.

@@ -43,7 +43,7 @@ pub struct Gateway<'a> {
     pub now: WallMs,
 }
 
-/// What to do with a client's request.
+/// The gateway's routing decision for a client's request.
 #[derive(Debug)]
 pub enum Decision<'a> {
     /// Send this response.

@@ -15,7 +15,7 @@ fn handshake_id() -> MessageId {
     MessageId::Text("portolan-handshake".into())
 }
 
-/// What each request to a server must carry.
+/// The protocol version and session id that each request to a server carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerConnection {
     /// The agreed revision.

@@ -37,7 +37,7 @@ impl MessageId {
     }
 }
 
-/// What a message is. `Error` has no id if its sender could not read the request.
+/// The type of a JSON-RPC message. `Error` has no id if its sender could not read the request.
 #[derive(Debug)]
 pub(super) enum MessageKind<'a> {
     Request { id: MessageId, method: Cow<'a, str> },

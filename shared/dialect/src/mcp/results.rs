@@ -6,7 +6,7 @@ use super::forward::ForwardedMethod;
 use super::json::{Json, Object};
 use super::names::Endpoint;
 
-/// What is wrong with a result, as the end of a sentence about its server.
+/// The error text for an invalid result, as the end of a sentence about its server.
 type Problem = &'static str;
 
 const MALFORMED: Problem = "returned malformed content, or more than 10,000 blocks of it";

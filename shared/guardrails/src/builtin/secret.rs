@@ -47,7 +47,7 @@ const TOKENS: [&str; 28] = [
     r"eyJ[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]{16,}",
 ];
 
-/// A token whose last `TAIL_BYTES` have fewer than `MIN_DISTINCT_BYTES` values is a placeholder, such as a row of `x`.
+/// A token whose last `TAIL_BYTES` have fewer than `MIN_DISTINCT_BYTES` values is not a secret, but a sample such as `sk-xxxx…`.
 /// Random hexadecimal digits fail this test about four times in ten million.
 const TAIL_BYTES: usize = 16;
 const MIN_DISTINCT_BYTES: u32 = 5;

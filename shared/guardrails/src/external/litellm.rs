@@ -24,7 +24,7 @@ pub const MAX_REASON_BYTES: usize = 1_024;
 #[derive(Clone, Copy, Default)]
 #[expect(missing_debug_implementations, reason = "it holds prompts and completions")]
 pub struct GuardRequest<'a> {
-    /// Where the texts come from.
+    /// The source of the texts.
     pub input_type: InputType,
     /// The texts, which the guard may rewrite.
     pub texts: &'a [&'a str],
@@ -48,7 +48,7 @@ pub struct GuardRequest<'a> {
     pub parameters: Option<&'a Map<String, Value>>,
 }
 
-/// Where the texts of a request come from.
+/// The source of a guard request's texts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InputType {
     /// The client's request, before the model.
@@ -73,7 +73,7 @@ pub struct ToolCall<'a> {
 /// A guard's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GuardResponse {
-    /// What the guard decided.
+    /// The guard's decision.
     pub verdict: Verdict,
     /// For each text, the characters at its end that a stream holds back until the next call. They are all 0 unless the
     /// guard says otherwise, and may exceed the text's length.

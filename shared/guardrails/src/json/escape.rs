@@ -19,7 +19,7 @@ struct Escape {
     source: [u8; 2 * UNIT_BYTES],
 }
 
-/// What a text has where `\uXXXX` is expected.
+/// The result of parsing one `\uXXXX` escape.
 enum CodeUnit {
     Value(u16),
     Incomplete,

@@ -1,4 +1,4 @@
-//! What the built-in detectors find, and what they leave alone.
+//! Matches and false positives of the built-in detectors.
 
 use guardrails::Action;
 

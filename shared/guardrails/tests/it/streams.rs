@@ -1,4 +1,4 @@
-//! What a stream holds back, and how much memory it needs.
+//! The held-back text and the memory use of a stream.
 
 use guardrails::Action::{Block, Mask, Observe};
 use guardrails::limits::MAX_MATCH_BYTES;

@@ -46,7 +46,7 @@ impl Cursor {
         Some(Self { server: server.parse().ok()?, name: name.to_owned() })
     }
 
-    /// Where the next page starts in the list of `server`; `None` if that list is over.
+    /// The start of the next page in the list of `server`; `None` if that list is over.
     fn start(&self, server: &ServerName) -> Option<Bound<&str>> {
         (*server >= self.server)
             .then(|| if *server == self.server { Excluded(&*self.name) } else { Unbounded })

@@ -234,7 +234,7 @@ fn a_server_without_completions_is_not_asked_for_them() {
     assert_eq!(fixture.reply(&post).1["result"]["completion"], json!({"values": []}));
 }
 
-/// What the client gets if the server answers with `result`.
+/// The client's response and the outcome if the server answers with `result`.
 fn relayed(fixture: &Fixture, post: &Post, result: &Value) -> (Value, Outcome) {
     let (request, exchange) = fixture.forward(post);
     let (reply, outcome) = exchange.read_body(200, &answer(&request, result));
