@@ -15,6 +15,8 @@ esac
 require cargo rustc python3
 [ -z "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ] || fail "unset RUSTFLAGS and CARGO_ENCODED_RUSTFLAGS: they would replace this build's flags"
 [ "$(nproc)" -ge 2 ] || fail "the training load needs two cores"
+# The benchmark installs h2load only as root, and only after the first build.
+[ "$(id -u)" = 0 ] || require h2load
 
 work=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}/pgo")
 [[ $work != *\'* ]] || fail "the path $work has an apostrophe; set CARGO_TARGET_DIR to one without"
