@@ -88,9 +88,11 @@ impl CostBound {
         let input = input(size, operation, model);
         let price = model.price.as_ref().and_then(|price| price.at(at));
         let (each, wire_cap) = match operation {
-            Operation::Embeddings | Operation::Moderations | Operation::Rerank | Operation::Infer => {
-                (Some(Tokens(0)), None)
-            }
+            Operation::Embeddings
+            | Operation::Moderations
+            | Operation::Rerank
+            | Operation::Infer
+            | Operation::Mcp => (Some(Tokens(0)), None),
             Operation::Chat if size.is_compaction => (model.context.filter(|_context| strict), None),
             Operation::Chat | Operation::Completions => {
                 let (each, wire_cap) = output_per_choice(size, model, input, strict);

@@ -570,7 +570,11 @@ impl OpenCall {
             code,
             charges: Vec::new(),
             requested_model: Since(requested_model),
-            routing: Since(ReceiptRouting { rule: self.rule.clone(), rollout: self.rollout_arm() }),
+            routing: Since(ReceiptRouting {
+                rule: self.rule.clone(),
+                rollout: self.rollout_arm(),
+                ..ReceiptRouting::default()
+            }),
         }
     }
 

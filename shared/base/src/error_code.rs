@@ -172,6 +172,12 @@ codes! {
     RegistrationConflict = "registration_conflict", 409, Caller, No;
     /// A heartbeat names a server that is not registered; it should register again.
     NotRegistered = "not_registered", 404, Caller, No;
+    /// A guardrail blocks the request or the response; the message names the guardrail.
+    GuardrailBlocked = "guardrail_blocked", 400, Caller, No;
+    /// An external guard gave no valid result, and its guardrail fails closed.
+    GuardrailUnavailable = "guardrail_unavailable", 503, Operator, No;
+    /// The request has `Cache-Control: only-if-cached`, and the cache has no response for it.
+    NotCached = "not_cached", 504, Caller, No;
 }
 
 #[cfg(test)]

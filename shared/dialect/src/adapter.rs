@@ -54,7 +54,8 @@ impl ApiAdapter {
             | Dialect::Kserve
             | Dialect::KserveGrpc
             | Dialect::Triton
-            | Dialect::TritonGrpc => None,
+            | Dialect::TritonGrpc
+            | Dialect::Mcp => None,
             Dialect::Cohere => Some(Self::Cohere),
             Dialect::Ollama => Some(Self::Ollama),
             Dialect::Responses => Some(Self::Responses),

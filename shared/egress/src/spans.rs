@@ -50,6 +50,7 @@ pub fn gen_ai_provider(dialect: Dialect, host: &str) -> &'static str {
         Dialect::Cohere => "cohere",
         Dialect::Ollama => "ollama",
         Dialect::Kserve | Dialect::KserveGrpc | Dialect::Triton | Dialect::TritonGrpc => "kserve",
+        Dialect::Mcp => "mcp",
         Dialect::Mapped => "custom",
     }
 }

@@ -5,14 +5,17 @@
 
 mod acme;
 mod audit;
+mod cache;
 mod central;
 mod certificates;
 mod continuations;
 mod edge;
 mod events;
 mod geo;
+mod guardrails;
 mod issuers;
 mod keys;
+mod mcp;
 mod providers;
 mod quality;
 mod queue;
@@ -29,14 +32,17 @@ mod verification;
 
 pub use acme::AcmeMetrics;
 pub use audit::AuditMetrics;
+pub use cache::{CacheMetrics, CacheResult};
 pub use central::{BudgetLevels, CentralMetrics};
 pub use certificates::CertificateMetrics;
 pub use continuations::ContinuationMetrics;
 pub use edge::{AttemptPath, BudgetGauges, EdgeMetrics, ModelMetrics, TenantMetrics};
 pub use events::EventMetrics;
 pub use geo::GeoMetrics;
+pub use guardrails::GuardrailMetrics;
 pub use issuers::IssuerMetrics;
 pub use keys::{KeyCooldownLabel, KeyLevels, KeyMetrics, KeyResult};
+pub use mcp::McpMetrics;
 pub use providers::{ProviderFamilies, ProviderMetrics};
 pub use quality::{QualityFamilies, QualityMetrics};
 pub use queue::{QueueDepthGuard, QueueMetrics};

@@ -24,7 +24,9 @@ const FORM_DELIMITER: &str = "--portolan-verification";
 /// The reason why no request can be generated for the caller's operation.
 pub(super) fn obstacle(caller: &ModelCaller<'_>) -> Option<&'static str> {
     match caller.operation {
-        Operation::Realtime | Operation::ImageEdits => Some("requests of this operation are not generated"),
+        Operation::Realtime | Operation::ImageEdits | Operation::Mcp => {
+            Some("requests of this operation are not generated")
+        }
         Operation::Infer if is_mapped(caller) => None,
         Operation::Infer
             if tensors(caller.model).is_none() && !sample(caller.model).contains_key("inputs") =>
@@ -102,7 +104,7 @@ pub(super) fn invalid(caller: &ModelCaller<'_>) -> Vec<Value> {
                 json!({"inputs": [{"name": "no-such-tensor", "datatype": "INT32", "shape": [1], "data": [0]}]}),
             ]
         }
-        Operation::Realtime | Operation::ImageEdits => Vec::new(),
+        Operation::Realtime | Operation::ImageEdits | Operation::Mcp => Vec::new(),
     }
 }
 
@@ -136,7 +138,11 @@ fn usual(model: &Model, operation: Operation) -> Value {
         Operation::Images => json!({"prompt": "A grey circle."}),
         Operation::Speech => json!({"input": "Ready.", "voice": "alloy"}),
         Operation::Infer => json!({"inputs": tensors(model)}),
-        Operation::Transcriptions | Operation::Translations | Operation::Realtime | Operation::ImageEdits => {
+        Operation::Transcriptions
+        | Operation::Translations
+        | Operation::Realtime
+        | Operation::ImageEdits
+        | Operation::Mcp => {
             json!({})
         }
     }

@@ -43,7 +43,7 @@ pub fn check(
         Operation::Moderations | Operation::Rerank => member("results"),
         Operation::Embeddings | Operation::Images | Operation::ImageEdits => member("data"),
         Operation::Transcriptions | Operation::Translations => member("text"),
-        Operation::Speech | Operation::Realtime | Operation::Infer => None,
+        Operation::Speech | Operation::Realtime | Operation::Infer | Operation::Mcp => None,
     };
     result
         .filter(|result| operation == Operation::Rerank || !is_empty_list(result))

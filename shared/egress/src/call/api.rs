@@ -51,7 +51,8 @@ pub const fn target_of(dialect: Dialect, native_responses: bool) -> UpstreamApi 
         | Dialect::Kserve
         | Dialect::KserveGrpc
         | Dialect::Triton
-        | Dialect::TritonGrpc => UpstreamApi::Openai,
+        | Dialect::TritonGrpc
+        | Dialect::Mcp => UpstreamApi::Openai,
         Dialect::Anthropic => UpstreamApi::Anthropic,
         Dialect::Gemini => UpstreamApi::Gemini,
     }

@@ -74,7 +74,7 @@ impl UpstreamAttempt<'_> {
             _any => self.read_buffered(BodyReader::new(source, transcoder), &head.headers, progress).await?,
         };
         let label = match operation {
-            Operation::Realtime | Operation::Infer => None,
+            Operation::Realtime | Operation::Infer | Operation::Mcp => None,
             _any if stream => (!is_events).then_some(EVENT_STREAM),
             Operation::Speech => adapted.then_some(BINARY),
             _any => (adapted || is_events).then_some(JSON),

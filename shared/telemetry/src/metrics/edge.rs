@@ -109,6 +109,12 @@ pub struct EdgeMetrics {
     pub store: super::StoreMetrics,
     /// Streams whose upstream failed.
     pub continuations: super::ContinuationMetrics,
+    /// The metrics of the MCP gateway.
+    pub mcp: super::McpMetrics,
+    /// The metrics of guardrails and the content log.
+    pub guardrails: super::GuardrailMetrics,
+    /// The metrics of the response cache.
+    pub cache: super::CacheMetrics,
     /// Copies of calls.
     pub shadow: super::ShadowMetrics,
     /// Canary rollouts.
@@ -167,6 +173,9 @@ impl EdgeMetrics {
             acme: super::AcmeMetrics::default(),
             store: super::StoreMetrics::default(),
             continuations: super::ContinuationMetrics::default(),
+            mcp: super::McpMetrics::default(),
+            guardrails: super::GuardrailMetrics::default(),
+            cache: super::CacheMetrics::default(),
             shadow: super::ShadowMetrics::default(),
             rules: super::RuleMetrics::default(),
             rollouts: super::RolloutMetrics::default(),
@@ -250,6 +259,9 @@ impl EdgeMetrics {
         self.keys.register(registry);
         self.store.register(registry);
         self.continuations.register(registry);
+        self.mcp.register(registry);
+        self.guardrails.register(registry);
+        self.cache.register(registry);
         self.shadow.register(registry);
         self.rules.register(registry);
         self.rollouts.register(registry);

@@ -33,11 +33,13 @@ pub enum Dialect {
     Triton,
     /// KServe V2 over gRPC, with Triton's streams.
     TritonGrpc,
+    /// The Model Context Protocol over Streamable HTTP. Level 2.
+    Mcp,
 }
 
 impl Dialect {
     /// All dialects.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Openai,
         Self::Anthropic,
         Self::Gemini,
@@ -50,6 +52,7 @@ impl Dialect {
         Self::KserveGrpc,
         Self::Triton,
         Self::TritonGrpc,
+        Self::Mcp,
     ];
 
     /// Whether the dialect supports an operation.
@@ -63,6 +66,7 @@ impl Dialect {
             Self::Cohere => matches!(operation, Chat | Embeddings | Rerank),
             Self::Mapped => matches!(operation, Chat | Embeddings | Transcriptions | Speech),
             Self::Kserve | Self::KserveGrpc | Self::Triton | Self::TritonGrpc => matches!(operation, Infer),
+            Self::Mcp => matches!(operation, Operation::Mcp),
         }
     }
 
@@ -94,6 +98,7 @@ impl Dialect {
             Self::KserveGrpc => "kserve-grpc",
             Self::Triton => "triton",
             Self::TritonGrpc => "triton-grpc",
+            Self::Mcp => "mcp",
         }
     }
 }

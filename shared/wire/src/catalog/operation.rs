@@ -30,11 +30,13 @@ pub enum Operation {
     Realtime,
     /// Runs inference on tensors.
     Infer,
+    /// A request to an MCP server, such as a tool call. Level 2.
+    Mcp,
 }
 
 impl Operation {
     /// All operations.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Chat,
         Self::Embeddings,
         Self::Completions,
@@ -47,6 +49,7 @@ impl Operation {
         Self::Speech,
         Self::Realtime,
         Self::Infer,
+        Self::Mcp,
     ];
 
     /// The path in OpenAI's API, or at servers that extend it.
@@ -64,7 +67,7 @@ impl Operation {
             Self::Translations => "/v1/audio/translations",
             Self::Speech => "/v1/audio/speech",
             Self::Realtime => "/v1/realtime",
-            Self::Infer => return None,
+            Self::Infer | Self::Mcp => return None,
         })
     }
 
@@ -84,6 +87,7 @@ impl Operation {
             Self::Speech => "speech",
             Self::Realtime => "realtime",
             Self::Infer => "infer",
+            Self::Mcp => "mcp",
         }
     }
 

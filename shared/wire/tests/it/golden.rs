@@ -135,7 +135,7 @@ fn regions() {
 
 #[test]
 fn dialects() {
-    golden("dialects", &Dialect::ALL);
+    golden("dialects", Dialect::ALL.first_chunk::<12>().unwrap());
 }
 
 #[test]

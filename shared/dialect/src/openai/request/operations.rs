@@ -29,10 +29,14 @@ pub fn scan_call(operation: Operation, body: &Bytes) -> Result<ScannedRequest, B
         Operation::Rerank => rerank(body),
         Operation::Images | Operation::ImageEdits => images(body),
         Operation::Speech => speech(body),
-        Operation::Transcriptions | Operation::Translations | Operation::Realtime | Operation::Infer => {
+        Operation::Transcriptions
+        | Operation::Translations
+        | Operation::Realtime
+        | Operation::Infer
+        | Operation::Mcp => {
             let [model, stream] = scan::object(body, &["model", "stream"])?;
             let mut scanned = scan_common(body, model, stream)?;
-            scanned.uses.audio = operation != Operation::Infer;
+            scanned.uses.audio = !matches!(operation, Operation::Infer | Operation::Mcp);
             scanned.facts.unbounded = (operation == Operation::Realtime).then_some("conversation");
             Ok(scanned)
         }
