@@ -51,5 +51,11 @@ pub use overrides::apply_overrides;
 pub use table::support_table;
 pub use target::{UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
 
+/// Reading and writing of single JSON strings, for code that edits a body in place.
+pub mod json_string {
+    pub use crate::outline::strings::validated_len;
+    pub use crate::tree::string::{plain_len, write_string};
+}
+
 /// Maximum size of a stream event or message in bytes. One event can hold a whole image.
 pub const MAX_EVENT: usize = 8 << 20;

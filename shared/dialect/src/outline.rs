@@ -4,7 +4,7 @@
 //! it is valid JSON exactly if the text is. Keys, names and ids are never shortened. A parser that needs the whole of a
 //! value gets it from [`OutlinedJson::original`].
 
-mod strings;
+pub(crate) mod strings;
 
 use std::ops::Range;
 use std::sync::Arc;

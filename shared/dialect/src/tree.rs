@@ -6,7 +6,7 @@
 mod compact;
 mod convert;
 mod parse;
-mod string;
+pub(crate) mod string;
 mod text;
 
 use std::borrow::Cow;

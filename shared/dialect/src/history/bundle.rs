@@ -72,6 +72,34 @@ pub(super) fn split_id(id: &str) -> Option<(&str, &str)> {
     Some((own.strip_suffix(ID_SEPARATOR).filter(|own| !own.is_empty())?, bundle))
 }
 
+/// Passes the text and signature of each reasoning part that a tool call id or a signature carries to `edit`, which may
+/// return another text. Returns the new id or signature if a text changed.
+///
+/// # Errors
+/// The first error of `edit`.
+pub fn edit_bundled_reasoning<E>(
+    carrier: &str,
+    mut edit: impl FnMut(&str, &str) -> Result<Option<String>, E>,
+) -> Result<Option<String>, E> {
+    let (own_id, encoded) = split_id(carrier).unwrap_or(("", carrier));
+    let Some(mut bundle) = ReasoningBundle::read(encoded) else { return Ok(None) };
+    let mut is_changed = false;
+    for (text, signature) in &mut bundle.reasoning {
+        if let Some(text) = text
+            && let Some(edited) = edit(text, signature)?
+        {
+            *text = edited;
+            is_changed = true;
+        }
+    }
+    if !is_changed || own_id.is_empty() {
+        return Ok(is_changed.then(|| bundle.to_signature()));
+    }
+    let mut id = own_id.to_owned();
+    bundle.append_to_id(&mut id);
+    Ok(Some(id))
+}
+
 /// Replaces the bundles in a turn by their content. They take precedence over the copies of the reasoning that the
 /// client displayed.
 pub(super) fn unpack(turn: &mut ChatTurn) {

@@ -67,7 +67,7 @@ const fn escaped_bytes(backslash: u64, first: u64) -> (u64, u64) {
 
 /// The number of bytes before the closing quote of the string whose opening quote precedes `text`. `None` if the string
 /// has a control character or an invalid escape, or does not end. UTF-8 is not checked.
-pub(super) fn validated_len(text: &[u8]) -> Option<usize> {
+pub fn validated_len(text: &[u8]) -> Option<usize> {
     dispatch!(Level::new(), simd => validate(simd, text))
 }
 

@@ -33,7 +33,7 @@ fn find_in_block(block: &[u8; BLOCK_BYTES]) -> Option<usize> {
 
 /// Returns the number of bytes before the first quote, backslash or control character.
 #[inline(always)]
-pub(crate) fn plain_len(bytes: &[u8]) -> usize {
+pub fn plain_len(bytes: &[u8]) -> usize {
     // Most strings are short.
     if let Some(block) = bytes.first_chunk()
         && let Some(len) = find_in_block(block)
@@ -86,7 +86,7 @@ fn is_short_and_plain(bytes: &[u8]) -> bool {
 
 /// Appends a string in quotes, with the same escapes as `serde_json`.
 #[inline(always)]
-pub(super) fn write_string(text: &str, out: &mut Vec<u8>) {
+pub fn write_string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     if is_short_and_plain(text.as_bytes()) {
         out.extend_from_slice(text.as_bytes());
