@@ -83,6 +83,10 @@ impl ScanBuffer {
         &self.scanner.findings
     }
 
+    pub(crate) fn take_findings(&mut self) -> Findings {
+        std::mem::take(&mut self.scanner.findings)
+    }
+
     pub(crate) fn into_findings(self) -> Findings {
         self.scanner.findings
     }

@@ -48,6 +48,15 @@ impl Findings {
         other.iter().for_each(|finding| self.add(&finding.rule, finding.action, finding.count));
     }
 
+    /// Adds the findings of a text that repeats earlier ones: only those of rules that have not matched yet.
+    pub fn merge_repeated(&mut self, other: &Self) {
+        for finding in other.iter() {
+            if self.iter().all(|known| known.rule != finding.rule) {
+                self.0.push(finding.clone());
+            }
+        }
+    }
+
     pub(crate) fn add(&mut self, rule: &Arc<str>, action: Action, count: u64) {
         match self.0.iter_mut().find(|finding| finding.action == action && finding.rule == *rule) {
             Some(finding) => finding.count = finding.count.saturating_add(count),

@@ -7,6 +7,7 @@
 //! scanned as one text, in which escape sequences are still decoded.
 
 mod escape;
+mod precheck;
 mod scalar;
 
 use std::borrow::Cow;
@@ -18,6 +19,7 @@ use crate::limits::MAX_JSON_NUMBER_BYTES;
 use crate::set::{RuleSet, ScannedText};
 use crate::stream::StreamStatus;
 use escape::EscapeLog;
+pub use escape::unescape_json;
 use scalar::LongNumber;
 
 /// Scans one JSON text piece by piece, with the result of [`RuleSet::scan_json`].
@@ -45,9 +47,13 @@ enum Mode {
 }
 
 impl RuleSet {
-    /// Scans a whole JSON text, as a [`JsonStream`] does. The text need not be valid.
+    /// Scans a whole JSON text, as a [`JsonStream`] does. The text need not be valid. Unless a rule matches, valid
+    /// JSON is read in place, and only strings with escape sequences are decoded into a buffer.
     #[must_use]
     pub fn scan_json<'a>(&self, json: &'a str) -> ScannedText<'a> {
+        if precheck::has_no_match(self, json) {
+            return ScannedText { text: Cow::Borrowed(json), findings: Findings::default() };
+        }
         let (mut stream, mut out) = (JsonStream::new(self), String::with_capacity(json.len()));
         let _status = stream.push(json, &mut out);
         let findings = stream.finish(&mut out);
@@ -94,6 +100,11 @@ impl JsonStream {
         self.end_scalar(out);
         self.release(true, out);
         self.buffer.into_findings()
+    }
+
+    /// Removes and returns the findings so far. A blocked stream stays blocked.
+    pub fn take_findings(&mut self) -> Findings {
+        self.buffer.take_findings()
     }
 
     /// The findings so far.

@@ -49,6 +49,11 @@ impl TextStream {
         self.0.into_findings()
     }
 
+    /// Removes and returns the findings so far. A blocked stream stays blocked.
+    pub fn take_findings(&mut self) -> Findings {
+        self.0.take_findings()
+    }
+
     /// The findings so far.
     #[must_use]
     pub const fn findings(&self) -> &Findings {

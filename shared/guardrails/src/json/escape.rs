@@ -53,6 +53,25 @@ impl EscapeLog {
     }
 }
 
+/// Decodes the JSON string whose opening quote precedes `raw`, and appends it to `out`. Returns the text after the
+/// closing quote, which is empty if there is none. An unpaired surrogate becomes U+FFFD.
+pub fn unescape_json<'a>(raw: &'a str, out: &mut String) -> &'a str {
+    let mut copied = 0;
+    for at in memchr::memchr2_iter(b'\\', b'"', raw.as_bytes()) {
+        // The second byte of an escape sequence lies before `copied`.
+        let (Some(plain), Some(rest)) = (raw.get(copied..at), raw.get(at..)) else { continue };
+        out.push_str(plain);
+        if let Some(rest) = rest.strip_prefix('"') {
+            return rest;
+        }
+        let Some((decoded, sequence, _rest)) = decode(rest, true) else { return "" };
+        out.push(decoded);
+        copied = at + sequence.len();
+    }
+    out.push_str(raw.get(copied..).unwrap_or_default());
+    ""
+}
+
 /// Decodes the escape sequence that `raw` begins with, and returns the character, the sequence and the rest. Returns
 /// `None` if `raw` is empty, or if more text follows and could change the result.
 ///

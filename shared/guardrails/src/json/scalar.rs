@@ -2,7 +2,7 @@
 
 use crate::buffer::{Released, ScanBuffer};
 
-const LITERALS: [&str; 3] = ["true", "false", "null"];
+pub(super) const LITERALS: [&str; 3] = ["true", "false", "null"];
 
 /// The output so far of a number that is too long to hold back. Its start may have been released, so it cannot become
 /// a string, and is cut off at its first masked value.

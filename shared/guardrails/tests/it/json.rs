@@ -22,6 +22,14 @@ fn unchanged_parts_keep_their_bytes() {
 }
 
 #[test]
+fn json_without_matches_or_escapes_is_scanned_without_allocation() {
+    let set = builtins(Mask);
+    let json = format!("[{}null]", r#"{"path": "src/lib.rs", "line": -1.5e3, "all": true}, "#.repeat(500));
+    let allocations = allocation_counter::measure(|| assert_eq!(set.scan_json(&json).text, json));
+    assert_eq!(allocations.count_total, 0);
+}
+
+#[test]
 fn keys_are_scanned_and_no_match_spans_two_values() {
     let set = compile(&[pattern("p", r#"1,2|a","b|key|null"#, Mask)]);
     check(&set, r#"{"key":[1,2,"a","b",null,"1,2"]}"#, r#"{"<p>":[1,2,"a","b",null,"<p>"]}"#);
