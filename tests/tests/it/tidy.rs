@@ -12,8 +12,9 @@ use base::Code;
 use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 18] = [
+const PURE: [&str; 19] = [
     "shared/canary",
+    "shared/content",
     "shared/guardrails",
     "shared/audio",
     "shared/rules",

@@ -1,0 +1,172 @@
+//! Holds a stream's events until an external guard has seen their texts.
+//!
+//! Each event is read twice: on arrival to record its texts, and on release to write the approved texts in their place.
+
+mod texts;
+mod window;
+
+use std::{fmt, mem};
+
+use base::Code;
+use bytes::Bytes;
+use dialect::ClientFormat;
+
+use crate::error::{ContentError, Result};
+use crate::listing::Replacements;
+use crate::stream::{EventRewriter, Frame, FrameReader};
+use crate::text::Text;
+use texts::{ApprovedTexts, RecordedTexts};
+
+/// When a [`StreamGate`] has its texts checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GateMode {
+    /// Once, at the end of the stream.
+    Whole,
+    /// Repeatedly. Tool arguments are still checked whole, and delay the events after them.
+    Window {
+        /// The new characters after which a check is due.
+        chars: usize,
+        /// The characters at the end of a text that are held back and checked again with the next window. The guard sees
+        /// a value of up to this length whole before any of it is sent.
+        overlap_chars: usize,
+    },
+}
+
+/// Buffers a stream. Whenever it [is due](Self::is_due), the caller has its [texts](Self::texts) checked, and then
+/// [releases](Self::release) or [fails](Self::fail) it before pushing more.
+pub struct StreamGate {
+    mode: GateMode,
+    reader: FrameReader,
+    buffer: EventBuffer,
+    approved: ApprovedTexts,
+    output: EventRewriter<ApprovedTexts>,
+    is_finished: bool,
+    status: Result<()>,
+}
+
+/// The events that wait for a check, and their texts.
+struct EventBuffer {
+    recorder: EventRewriter<RecordedTexts>,
+    texts: RecordedTexts,
+    events: Vec<Vec<u8>>,
+    event_bytes: usize,
+    max_bytes: usize,
+    discarded_output: Vec<u8>,
+}
+
+impl StreamGate {
+    /// Creates a gate. `max_bytes` limits the buffered events together with the stream's text so far.
+    #[must_use]
+    pub fn new(format: ClientFormat, mode: GateMode, max_bytes: usize) -> Self {
+        let buffer = EventBuffer {
+            recorder: EventRewriter::new(format),
+            texts: RecordedTexts::default(),
+            events: Vec::new(),
+            event_bytes: 0,
+            max_bytes,
+            discarded_output: Vec::new(),
+        };
+        Self {
+            mode,
+            reader: FrameReader::new(format),
+            buffer,
+            approved: ApprovedTexts::default(),
+            output: EventRewriter::new(format),
+            is_finished: false,
+            status: Ok(()),
+        }
+    }
+
+    /// Buffers the next bytes, which may end anywhere. Only keep-alives are appended to `out`.
+    ///
+    /// # Errors
+    /// [`ContentError`] if the stream is malformed or too large. Later calls fail too.
+    pub fn push(&mut self, bytes: &Bytes, out: &mut Vec<u8>) -> Result<()> {
+        self.status?;
+        self.status = self.reader.push(bytes, |frame| self.buffer.add(frame, out));
+        self.status
+    }
+
+    /// Ends the input, which makes the last check due.
+    ///
+    /// # Errors
+    /// As [`Self::push`].
+    pub fn finish(&mut self) -> Result<()> {
+        self.status?;
+        self.is_finished = true;
+        self.status = self.reader.finish(|frame| self.buffer.add(frame, &mut Vec::new()));
+        self.status
+    }
+
+    /// Whether a window is full or the input has ended.
+    #[must_use]
+    pub fn is_due(&self) -> bool {
+        match self.mode {
+            GateMode::Whole => self.is_finished,
+            GateMode::Window { chars, .. } => self.is_finished || self.buffer.texts.fills_window(chars),
+        }
+    }
+
+    /// The texts that have not been released, in the form of [`list_texts`](crate::list_texts).
+    #[must_use]
+    pub fn texts(&self) -> Vec<Text> {
+        self.buffer.texts.list()
+    }
+
+    /// Appends the buffered events to `out`. `changed` replaces [`Self::texts`] one for one. Log probabilities are kept
+    /// only in a whole stream without changes.
+    ///
+    /// # Errors
+    /// [`ContentError`] if signed reasoning would change, or `changed` has the wrong length. `out` must still be sent.
+    pub fn release(&mut self, changed: Option<&[String]>, out: &mut Vec<u8>) -> Result<()> {
+        self.status?;
+        self.status = self.write_approved(changed, out);
+        self.status
+    }
+
+    /// Appends the events that end the stream with an error. The buffered events are never sent.
+    pub fn fail(&mut self, code: Code, message: &str, out: &mut Vec<u8>) {
+        self.output.fail(code, message, out);
+    }
+
+    fn write_approved(&mut self, changed: Option<&[String]>, out: &mut Vec<u8>) -> Result<()> {
+        let listed = if changed.is_some() { self.texts() } else { Vec::new() };
+        let replacements = Replacements::new(&listed, changed.unwrap_or_default())?;
+        let overlap_chars = match self.mode {
+            GateMode::Whole => 0,
+            GateMode::Window { overlap_chars, .. } => overlap_chars,
+        };
+        self.approved.drops_tokens = self.mode != GateMode::Whole || !replacements.is_empty();
+        self.buffer.texts.approve(&replacements, overlap_chars, &mut self.approved);
+        out.reserve(mem::take(&mut self.buffer.event_bytes));
+        for event in self.buffer.events.drain(..) {
+            self.output.rewrite(Frame::Event(&event), &mut self.approved, out)?;
+        }
+        if self.is_finished { self.output.rewrite(Frame::End, &mut self.approved, out) } else { Ok(()) }
+    }
+}
+
+impl fmt::Debug for StreamGate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StreamGate").field("mode", &self.mode).finish_non_exhaustive()
+    }
+}
+
+impl EventBuffer {
+    fn add(&mut self, frame: Frame<'_>, out: &mut Vec<u8>) -> Result<()> {
+        self.discarded_output.clear();
+        self.recorder.rewrite(frame, &mut self.texts, &mut self.discarded_output)?;
+        match frame {
+            Frame::KeepAlive(bytes) => out.extend_from_slice(bytes),
+            Frame::Event(event) => {
+                self.event_bytes += event.len() + size_of::<Vec<u8>>();
+                self.events.push(event.to_vec());
+            }
+            Frame::End => {}
+        }
+        if self.event_bytes + self.texts.retained_bytes > self.max_bytes {
+            return Err(ContentError::TooLarge { limit: self.max_bytes });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! Passes one streamed text through every rule set.
+
+use std::mem;
+
+use guardrails::{Findings, JsonStream, RuleSet, TextStream};
+
+use super::{RuleScanner, record};
+use crate::error::Result;
+use crate::text::{DeltaEditor, TextTraits, common_prefix_len};
+
+/// The state of one text in each rule set.
+pub(crate) struct ScanChain {
+    stages: Vec<Stage>,
+    is_repeat: bool,
+    is_masked: bool,
+    /// The input of the next stage.
+    pending: String,
+    spare: String,
+    /// The end of an interrupted text, which is scanned again with its continuation but not sent again.
+    already_sent: String,
+}
+
+enum Stage {
+    Text(TextStream),
+    Json(JsonStream),
+    Ended,
+}
+
+impl DeltaEditor for RuleScanner {
+    type Open = ScanChain;
+
+    fn open(&mut self, traits: TextTraits, flushed: String) -> ScanChain {
+        ScanChain {
+            stages: self.sets.iter().map(|set| Stage::new(set, traits.is_json)).collect(),
+            is_repeat: traits.is_repeat,
+            is_masked: false,
+            pending: flushed.clone(),
+            spare: String::new(),
+            already_sent: flushed,
+        }
+    }
+
+    fn push(&mut self, text: &mut ScanChain, piece: &str, out: &mut String) -> Result<()> {
+        text.pending.push_str(piece);
+        text.advance(false, &mut self.findings, out)
+    }
+
+    fn close(&mut self, mut text: ScanChain, out: &mut String) -> Result<bool> {
+        text.advance(true, &mut self.findings, out).map(|()| text.is_masked)
+    }
+}
+
+impl ScanChain {
+    /// After a block, the text before the match still passes through the later stages, which keep their tails.
+    fn advance(&mut self, is_last: bool, totals: &mut [Findings], out: &mut String) -> Result<()> {
+        let mut result = Ok(());
+        for (stage, total) in self.stages.iter_mut().zip(totals) {
+            self.spare.clear();
+            let mut found = stage.push(&self.pending, &mut self.spare);
+            if is_last && result.is_ok() {
+                found.merge(&stage.finish(&mut self.spare));
+            }
+            mem::swap(&mut self.pending, &mut self.spare);
+            self.is_masked |= found.has_masked();
+            result = result.and(record(total, &found, self.is_repeat));
+        }
+        let repeated = common_prefix_len(&self.already_sent, &self.pending);
+        let new = self.pending.get(repeated..).unwrap_or_default();
+        self.already_sent.drain(..if new.is_empty() { repeated } else { self.already_sent.len() });
+        out.push_str(new);
+        self.pending.clear();
+        result
+    }
+}
+
+impl Stage {
+    fn new(set: &RuleSet, is_json: bool) -> Self {
+        if is_json { Self::Json(JsonStream::new(set)) } else { Self::Text(TextStream::new(set)) }
+    }
+
+    /// Returns the new findings, which also show a block.
+    fn push(&mut self, piece: &str, out: &mut String) -> Findings {
+        match self {
+            Self::Text(stream) => {
+                let _status = stream.push(piece, out);
+                stream.take_findings()
+            }
+            Self::Json(stream) => {
+                let _status = stream.push(piece, out);
+                stream.take_findings()
+            }
+            Self::Ended => Findings::default(),
+        }
+    }
+
+    fn finish(&mut self, out: &mut String) -> Findings {
+        match mem::replace(self, Self::Ended) {
+            Self::Text(stream) => stream.finish(out),
+            Self::Json(stream) => stream.finish(out),
+            Self::Ended => Findings::default(),
+        }
+    }
+}

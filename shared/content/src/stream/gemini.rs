@@ -1,0 +1,73 @@
+//! The texts of a Gemini stream. Each candidate is a group, and its consecutive text parts form one text.
+
+use super::open_texts::{EventEdit, Field};
+use super::template::{DeltaTemplate, copy_members};
+use crate::error::{ContentError, Result};
+use crate::json::{Value, field_of, items_of, number_of};
+use crate::text::DeltaEditor;
+
+pub(super) fn read(root: Value<'_>, event: &mut EventEdit<'_, impl DeltaEditor>) -> Result<()> {
+    let [candidates, error] = root.fields(["candidates", "error"])?;
+    if error.is_some() {
+        event.texts.discard();
+    }
+    for candidate in items_of(candidates) {
+        let [index, content, reasons @ ..] =
+            candidate.fields(["index", "content", "finishReason", "finish_reason"])?;
+        let group = number_of(index);
+        for part in items_of(field_of(content, "parts")?) {
+            read_part(root, group, part, event)?;
+        }
+        if reasons
+            .into_iter()
+            .flatten()
+            .any(|reason| !matches!(&*reason.text(), "" | "FINISH_REASON_UNSPECIFIED"))
+        {
+            event.close(|key| key.group == group)?;
+        }
+    }
+    Ok(())
+}
+
+fn read_part(
+    root: Value<'_>,
+    group: u64,
+    part: Value<'_>,
+    event: &mut EventEdit<'_, impl DeltaEditor>,
+) -> Result<()> {
+    let [text, thought, signatures @ ..] =
+        part.fields(["text", "thought", "thoughtSignature", "thought_signature"])?;
+    let Some(text) = text else {
+        refuse_partial_arguments(part)?;
+        return event.close(|key| key.group == group);
+    };
+    let is_thought = thought.is_some_and(Value::is_true);
+    if text.has_text() {
+        let field = if is_thought { Field::Reasoning } else { Field::Text };
+        event.interrupt(|key| key.group == group && key.field != field)?;
+        event.delta(field.of(group, 0), Some(text), || {
+            let ids = copy_members(root, ["modelVersion", "responseId"])?;
+            let head = format!(
+                r#"{ids}"candidates":[{{"index":{group},"content":{{"role":"model","parts":[{{"text":"#
+            );
+            let foot = if is_thought { r#","thought":true}]}}]"# } else { "}]}}]" };
+            Ok(DeltaTemplate { head, foot, ..DeltaTemplate::default() })
+        })?;
+    }
+    // Gemini 2.5 signs the first piece of its answer, which does not end there.
+    if signatures.iter().any(Option::is_some) && (is_thought || !text.has_text()) {
+        event.interrupt(|key| key.group == group)?;
+    }
+    Ok(())
+}
+
+fn refuse_partial_arguments(part: Value<'_>) -> Result<()> {
+    for call in part.fields(["functionCall", "function_call"])?.into_iter().flatten() {
+        if call.fields(["partialArgs", "partial_args"])?.iter().any(Option::is_some) {
+            return Err(ContentError::Uninspectable(
+                "function arguments arrive in parts; turn off `streamFunctionCallArguments`",
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! Texts, and the interface between the code that finds them and the code that reads or changes them.
+
+use std::fmt;
+
+use dialect::canon::signature;
+
+use crate::error::Result;
+
+/// A decoded text of a request or response. `Debug` shows only its kind and length.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Text {
+    /// The text's role in the conversation.
+    pub kind: TextKind,
+    /// The text.
+    pub text: String,
+}
+
+/// The role of a text in a conversation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TextKind {
+    /// System and developer instructions.
+    System,
+    /// A user's message or document, or the input of an operation other than chat.
+    User,
+    /// The model's output, with its refusals and citations.
+    Assistant,
+    /// The model's reasoning.
+    Reasoning,
+    /// The arguments of a tool call.
+    ToolArguments,
+    /// The result of a tool call.
+    ToolResult,
+    /// Prose in a tool definition, a schema or another setting. Only built-in rules see it.
+    ToolDefinition,
+    /// An error message, or the value of an unknown request field.
+    Other,
+}
+
+/// The properties that a text has from its place.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TextTraits {
+    pub(crate) kind: TextKind,
+    /// Whether the text is meant to be JSON. If it is valid, an edit must keep it so.
+    pub(crate) is_json: bool,
+    /// Whether the body or stream normally has the same text in another place too.
+    pub(crate) is_repeat: bool,
+}
+
+/// Reads or changes whole texts.
+pub(crate) trait TextEditor {
+    /// Returns the replacement of `text`, or `None` to keep it.
+    fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>>;
+
+    /// Whether log probabilities and token ids are removed, because they would reveal the original text.
+    fn drops_tokens(&self) -> bool {
+        false
+    }
+}
+
+/// Also reads or changes texts that arrive in pieces.
+pub(crate) trait DeltaEditor: TextEditor {
+    /// The state of one text.
+    type Open;
+
+    /// Begins a text. If it continues one that was interrupted, `flushed` is what [`Self::close`] wrote for that.
+    fn open(&mut self, traits: TextTraits, flushed: String) -> Self::Open;
+
+    /// Takes the next piece, and appends what is sent in its place to `out`.
+    fn push(&mut self, text: &mut Self::Open, piece: &str, out: &mut String) -> Result<()>;
+
+    /// Appends what was held back to `out`, and returns whether any part of the text was changed.
+    fn close(&mut self, text: Self::Open, out: &mut String) -> Result<bool>;
+}
+
+impl TextKind {
+    /// The name in logs.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::System => "system",
+            Self::User => "user",
+            Self::Assistant => "assistant",
+            Self::Reasoning => "reasoning",
+            Self::ToolArguments => "tool_arguments",
+            Self::ToolResult => "tool_result",
+            Self::ToolDefinition => "tool_definition",
+            Self::Other => "other",
+        }
+    }
+}
+
+impl TextTraits {
+    pub(crate) const fn plain(kind: TextKind) -> Self {
+        Self { kind, is_json: false, is_repeat: false }
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Text").field("kind", &self.kind).field("bytes", &self.text.len()).finish()
+    }
+}
+
+/// Whether a provider checks the reasoning text against this signature. Those of OpenAI and Gemini hold encrypted
+/// reasoning, of which the text is only a summary. An empty one only names its issuer.
+pub(crate) fn signs_text(tagged: &str) -> bool {
+    let (family, value) = signature::untag(tagged);
+    !value.is_empty() && !matches!(family, Some(signature::OPENAI | signature::GEMINI))
+}
+
+/// The bytes of the characters with which both texts begin.
+pub(crate) fn common_prefix_len(left: &str, right: &str) -> usize {
+    left.chars().zip(right.chars()).take_while(|(left, right)| left == right).map(|(c, _)| c.len_utf8()).sum()
+}
+
+/// The longest start of `text` that has at most `max_bytes`.
+pub(crate) fn truncated(text: &str, max_bytes: usize) -> &str {
+    (0..=max_bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}

@@ -1,0 +1,260 @@
+//! Visits every text of a request, response or event. The APIs' field names do not conflict, so one walk serves all.
+
+mod document;
+mod fields;
+mod mcp;
+
+use bytes::Bytes;
+use dialect::history::edit_bundled_reasoning;
+use wire::catalog::Operation;
+
+use crate::error::{ContentError, Result};
+use crate::json::{Edits, JsonIndex, JsonKind, Value, items_of, text_of};
+use crate::text::{TextEditor, TextKind, TextTraits, signs_text};
+use document::TextDocument;
+pub(crate) use fields::repeats_reasoning;
+use fields::{Handling, Part, is_identifier};
+
+/// The direction and operation of a whole body. An MCP body is one JSON-RPC message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyKind {
+    /// A JSON request. A token count is a chat request.
+    Request(Operation),
+    /// A response that is not streamed.
+    Response(Operation),
+}
+
+/// Passes the texts of one JSON value to an editor, and records its changes.
+pub(crate) struct Walker<'a, E> {
+    pub(crate) editor: &'a mut E,
+    pub(crate) edits: &'a mut Edits,
+    /// The sorted offsets of the strings that the caller has dealt with.
+    pub(crate) handled: &'a [usize],
+    pub(crate) buffer: &'a mut String,
+}
+
+/// What a value inherits from those around it.
+#[derive(Clone, Copy)]
+struct Scope {
+    traits: TextTraits,
+    is_signed: bool,
+    /// Whether `url` and `data` hold a file.
+    is_media: bool,
+}
+
+/// Whether the responses of an operation can hold text.
+#[must_use]
+pub const fn has_response_text(operation: Operation) -> bool {
+    !matches!(operation, Operation::Embeddings | Operation::Moderations | Operation::Speech)
+}
+
+/// Passes the texts of `body` to `editor`, and returns the new body if it changed.
+pub(crate) fn edit_body(kind: BodyKind, body: &[u8], editor: &mut impl TextEditor) -> Result<Option<Bytes>> {
+    let (BodyKind::Request(operation) | BodyKind::Response(operation)) = kind;
+    let is_response = kind == BodyKind::Response(operation);
+    if matches!(operation, Operation::Realtime | Operation::Infer) {
+        return Err(ContentError::Uninspectable("realtime sessions and tensors are not supported"));
+    }
+    if is_response && !has_response_text(operation) {
+        return Ok(None);
+    }
+    let (mut index, mut edits) = (JsonIndex::default(), Edits::default());
+    let root = index.parse(body).and_then(require_object);
+    let is_transcript = is_response && operation.takes_audio();
+    if is_transcript
+        && root.is_err()
+        && let Ok(text) = str::from_utf8(body)
+    {
+        return Ok(editor.edit(text, TextTraits::plain(TextKind::Assistant))?.map(Bytes::from));
+    }
+    let mut walker = Walker { editor, edits: &mut edits, handled: &[], buffer: &mut String::new() };
+    match kind {
+        _either if operation == Operation::Mcp => walker.mcp_message(root?, is_response)?,
+        BodyKind::Request(_) => walker.request(root?)?,
+        BodyKind::Response(_) if is_transcript => walker.transcript(root?)?,
+        BodyKind::Response(_) => walker.response(root?, false)?,
+    }
+    Ok(edits.apply(body))
+}
+
+pub(crate) fn require_object(value: Value<'_>) -> Result<Value<'_>> {
+    (value.kind() == JsonKind::Object)
+        .then_some(value)
+        .ok_or(ContentError::Uninspectable("it is not a JSON object"))
+}
+
+impl<E: TextEditor> Walker<'_, E> {
+    /// Visits a response or a stream event.
+    pub(crate) fn response(&mut self, root: Value<'_>, is_repeat: bool) -> Result<()> {
+        let scope = Scope::of(TextKind::Assistant).repeated(is_repeat);
+        root.members()
+            .try_for_each(|(key, value)| self.member(fields::of_response(&key, value, root)?, value, scope))
+    }
+
+    fn request(&mut self, root: Value<'_>) -> Result<()> {
+        let scope = Scope::of(TextKind::User);
+        root.members()
+            .try_for_each(|(key, value)| self.member(fields::of_request(&key, value)?, value, scope))
+    }
+
+    /// Segments and words repeat the text in pieces, which can split a value. They are emptied if the text changes.
+    fn transcript(&mut self, root: Value<'_>) -> Result<()> {
+        let [text, segments, words] = root.fields(["text", "segments", "words"])?;
+        for (key, value) in root.members() {
+            if !(text.is_some_and(Value::has_text) && matches!(&*key, "segments" | "words")) {
+                self.member(fields::of_response(&key, value, root)?, value, Scope::of(TextKind::Assistant))?;
+            }
+        }
+        if !self.edits.is_empty() {
+            [segments, words].into_iter().flatten().for_each(|pieces| self.empty(pieces));
+        }
+        Ok(())
+    }
+
+    fn member(&mut self, handling: Handling, value: Value<'_>, scope: Scope) -> Result<()> {
+        let scope = Scope { is_media: false, ..scope };
+        match handling {
+            Handling::Skip => Ok(()),
+            Handling::Content => self.value(value, scope),
+            Handling::ContentOf(kind) => self.value(value, scope.with_kind(kind)),
+            Handling::RepeatedReasoning => {
+                self.value(value, scope.with_kind(TextKind::Reasoning).repeated(true))
+            }
+            Handling::Media => self.value(value, Scope { is_media: true, ..scope }),
+            Handling::Json(kind) => self.json(value, scope.with_kind(kind)),
+            Handling::PartsOrJson => self.parts_or_json(value, scope),
+            Handling::Setting => self.setting(value, scope.with_kind(TextKind::ToolDefinition)),
+            Handling::Id if !is_identifier(value) => self.bundle(value, Some(scope)),
+            Handling::Id | Handling::Signature => self.bundle(value, None),
+            Handling::File(encoding) => {
+                let written = value.text();
+                if let Some(document) = TextDocument::decode(&written, encoding)?
+                    && let Some(edited) = self.editor.edit(&document.text, scope.traits)?
+                {
+                    self.edits.replace_with_string(value.span(), &document.encode(&edited));
+                }
+                Ok(())
+            }
+            Handling::Tokens => {
+                if self.editor.drops_tokens() {
+                    self.empty(value);
+                }
+                Ok(())
+            }
+            Handling::Requests => items_of(Some(value)).chain([value]).try_for_each(|one| self.request(one)),
+            Handling::Response => self.response(value, scope.traits.is_repeat),
+        }
+    }
+
+    fn value(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
+        match value.kind() {
+            JsonKind::String => self.string(value, scope),
+            JsonKind::Array => value.children().try_for_each(|item| self.value(item, scope)),
+            JsonKind::Object => self.object(value, scope),
+            JsonKind::Null | JsonKind::Bool | JsonKind::Number => Ok(()),
+        }
+    }
+
+    fn object(&mut self, object: Value<'_>, scope: Scope) -> Result<()> {
+        let part = Part::read(object, scope.traits.kind, scope.is_media)?;
+        let scope = Scope { is_signed: scope.is_signed || part.is_signed()?, ..scope.with_kind(part.kind) };
+        object.members().try_for_each(|(key, value)| self.member(part.handling(&key, value)?, value, scope))
+    }
+
+    fn string(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
+        if !value.has_text() || self.handled.binary_search(&value.span().start).is_ok() {
+            return Ok(());
+        }
+        if let Some(edited) = self.editor.edit(value.decode(self.buffer), scope.traits)? {
+            if scope.is_signed {
+                return Err(ContentError::SignedReasoning);
+            }
+            self.edits.replace_with_string(value.span(), &edited);
+        }
+        Ok(())
+    }
+
+    fn json(&mut self, value: Value<'_>, mut scope: Scope) -> Result<()> {
+        scope.traits.is_json = true;
+        if value.kind() == JsonKind::String {
+            return self.string(value, scope);
+        }
+        if value.children().next().is_some()
+            && let Some(edited) = self.editor.edit(value.raw(), scope.traits)?
+        {
+            self.edits.replace(value.span(), &edited);
+        }
+        Ok(())
+    }
+
+    fn parts_or_json(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
+        if value.kind() == JsonKind::Array {
+            value.children().try_for_each(|item| self.parts_or_json(item, scope))
+        } else if value.kind() == JsonKind::Object && value.field("type")?.is_none() {
+            self.json(value, scope)
+        } else {
+            self.value(value, scope)
+        }
+    }
+
+    fn setting(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
+        if value.kind() == JsonKind::String {
+            return if is_identifier(value) { Ok(()) } else { self.string(value, scope) };
+        }
+        items_of(Some(value)).try_for_each(|item| self.setting(item, scope))?;
+        let mut is_mcp = None;
+        for (key, member) in value.members() {
+            let mut is_mcp = || {
+                *is_mcp.get_or_insert_with(|| value.field("type").is_ok_and(|name| text_of(name) == "mcp"))
+            };
+            match &*key {
+                // The provider needs these to reach a remote MCP server, and the model does not see them.
+                "authorization" | "headers" | "server_url" if is_mcp() => {}
+                "description" if member.has_text() => self.string(member, scope)?,
+                _other => self.setting(member, scope)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The gateway packs reasoning into ids and signatures in base64, from where it returns to the model. With
+    /// `as_text`, the string itself is a text too.
+    fn bundle(&mut self, value: Value<'_>, as_text: Option<Scope>) -> Result<()> {
+        let traits = Scope::of(TextKind::Reasoning).repeated(true).traits;
+        let edit = |text: &str, signature: &str| match self.editor.edit(text, traits)? {
+            Some(_edited) if signs_text(signature) => Err(ContentError::SignedReasoning),
+            edited => Ok(edited),
+        };
+        let carrier = value.decode(self.buffer);
+        let mut edited = edit_bundled_reasoning(carrier, edit)?;
+        if let Some(scope) = as_text {
+            edited = self.editor.edit(edited.as_deref().unwrap_or(carrier), scope.traits)?.or(edited);
+        }
+        if let Some(edited) = edited {
+            self.edits.replace_with_string(value.span(), &edited);
+        }
+        Ok(())
+    }
+
+    fn empty(&mut self, value: Value<'_>) {
+        if value.children().next().is_some() {
+            self.edits.replace(value.span(), if value.kind() == JsonKind::Array { "[]" } else { "null" });
+        }
+    }
+}
+
+impl Scope {
+    const fn of(kind: TextKind) -> Self {
+        Self { traits: TextTraits::plain(kind), is_signed: false, is_media: false }
+    }
+
+    const fn with_kind(mut self, kind: TextKind) -> Self {
+        self.traits.kind = kind;
+        self
+    }
+
+    const fn repeated(mut self, is_repeat: bool) -> Self {
+        self.traits.is_repeat = is_repeat;
+        self
+    }
+}

@@ -1,0 +1,313 @@
+//! Decides from its name and place how a field is inspected. A field that is not listed holds text.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+
+use super::document::{FileEncoding, is_text_type};
+use crate::error::{ContentError, Result};
+use crate::json::{JsonKind, Value, items_of, text_of};
+use crate::text::{TextKind, signs_text};
+
+const TOKEN_PROMPT: ContentError =
+    ContentError::Uninspectable("the prompt is given as token ids or embeddings; send it as text");
+
+/// How the value of a field is inspected.
+#[derive(Clone, Copy)]
+pub(super) enum Handling {
+    Skip,
+    /// A text, or parts with texts.
+    Content,
+    /// As `Content`, of another kind than the enclosing part.
+    ContentOf(TextKind),
+    /// Reasoning that another field of the message has too.
+    RepeatedReasoning,
+    /// An object that describes a file.
+    Media,
+    /// A string with a file or its URL.
+    File(FileEncoding),
+    /// JSON of any shape, inline or in a string. Its keys and numbers are inspected too.
+    Json(TextKind),
+    /// Texts, parts that have a `type`, or JSON of any shape.
+    PartsOrJson,
+    /// Names and keywords, among which only descriptions and other prose are texts.
+    Setting,
+    /// An id, which is also a text unless it is an identifier.
+    Id,
+    Signature,
+    /// Log probabilities or token ids.
+    Tokens,
+    /// One or several nested requests.
+    Requests,
+    /// The response inside an event.
+    Response,
+}
+
+/// An object below the root, such as a message or a content part.
+pub(super) struct Part<'a> {
+    pub(super) kind: TextKind,
+    object: Value<'a>,
+    type_name: Cow<'a, str>,
+    is_media: bool,
+    /// It depends on other members, and is kept so that repeated keys do not take quadratic time.
+    data_handling: OnceCell<Result<Handling>>,
+}
+
+/// The handling of a top-level field of a request.
+pub(super) fn of_request(key: &str, value: Value<'_>) -> Result<Handling> {
+    Ok(match key {
+        _any if value.kind() == JsonKind::Null => Handling::Skip,
+        "prompt_token_ids" | "input_ids" | "prompt_embeds" | "input_embeds" => return Err(TOKEN_PROMPT),
+        "prompt" | "input" | "query" | "documents" if has_numbers(value) => return Err(TOKEN_PROMPT),
+        "messages" | "contents" | "content" | "prompt" | "input" | "query" | "texts" | "suffix" | "title"
+        | "prediction" | "negative_prompt" => Handling::Content,
+        "documents" => Handling::PartsOrJson,
+        "system" | "instructions" | "systemInstruction" | "system_instruction" => {
+            Handling::ContentOf(TextKind::System)
+        }
+        "requests" | "generateContentRequest" | "generate_content_request" => Handling::Requests,
+        "chat_template_kwargs" => Handling::Json(TextKind::Other),
+        // These identify or authenticate the caller, and the model does not see them.
+        "model" | "user" | "safety_identifier" | "prompt_cache_key" | "metadata" | "client_metadata"
+        | "labels" | "mcp_servers" => Handling::Skip,
+        "text" if value.kind() == JsonKind::Object => Handling::Setting,
+        "tools"
+        | "functions"
+        | "tool_choice"
+        | "function_call"
+        | "toolConfig"
+        | "tool_config"
+        | "response_format"
+        | "output_config"
+        | "output_format"
+        | "generationConfig"
+        | "generation_config"
+        | "safetySettings"
+        | "safety_settings"
+        | "thinking"
+        | "reasoning"
+        | "reasoning_effort"
+        | "verbosity"
+        | "service_tier"
+        | "include"
+        | "modalities"
+        | "audio"
+        | "stop"
+        | "stop_sequences"
+        | "truncation"
+        | "context_management"
+        | "cache_control"
+        | "prompt_cache_retention"
+        | "previous_response_id"
+        | "conversation"
+        | "container"
+        | "cachedContent"
+        | "cached_content"
+        | "encoding_format"
+        | "taskType"
+        | "task_type"
+        | "voice"
+        | "size"
+        | "quality"
+        | "style" => Handling::Setting,
+        _unknown => Handling::ContentOf(TextKind::Other),
+    })
+}
+
+/// The handling of a top-level field of a response or an event.
+pub(super) fn of_response(key: &str, value: Value<'_>, root: Value<'_>) -> Result<Handling> {
+    let is_object = value.kind() == JsonKind::Object;
+    Ok(match key {
+        "id" | "item_id" | "responseId" | "type" | "object" | "model" | "modelVersion" | "model_version"
+        | "system_fingerprint" | "service_tier" | "provider" | "obfuscation" | "usage" | "usageMetadata"
+        | "usage_metadata" | "timings" | "task" | "size" | "quality" | "background" | "output_format" => {
+            Handling::Skip
+        }
+        // The Responses API repeats these from the request.
+        "instructions"
+        | "tools"
+        | "tool_choice"
+        | "metadata"
+        | "user"
+        | "safety_identifier"
+        | "prompt"
+        | "prompt_cache_key"
+        | "prompt_cache_retention"
+        | "truncation" => Handling::Skip,
+        "text" | "reasoning" if is_object => Handling::Skip,
+        "response" | "message" if is_object => Handling::Response,
+        "error" | "message" | "code" | "param" => Handling::ContentOf(TextKind::Other),
+        "choices" | "candidates" | "delta" => Handling::Content,
+        // Generated images.
+        "data" => Handling::Media,
+        _other => Part::new(root, TextKind::Assistant, Cow::Borrowed(""), false).handling(key, value)?,
+    })
+}
+
+impl<'a> Part<'a> {
+    pub(super) fn read(object: Value<'a>, outer: TextKind, is_media: bool) -> Result<Self> {
+        let [type_name, role, thought] = object.fields(["type", "role", "thought"])?;
+        let type_name = text_of(type_name);
+        let kind = match (&*text_of(role), &*type_name) {
+            // Gemini's system instruction may have any role.
+            _any if outer == TextKind::System => outer,
+            _any if thought.is_some_and(Value::is_true) => TextKind::Reasoning,
+            ("system" | "developer", _) => TextKind::System,
+            ("user", _) => TextKind::User,
+            ("assistant" | "model", _) => TextKind::Assistant,
+            ("tool" | "function", _) => TextKind::ToolResult,
+            (_, "thinking" | "reasoning") => TextKind::Reasoning,
+            (_, name) if name.ends_with("tool_result") || name.ends_with("_call_output") => {
+                TextKind::ToolResult
+            }
+            (_, name) if name.ends_with("_call") => TextKind::ToolArguments,
+            _other => outer,
+        };
+        Ok(Self::new(object, kind, type_name, is_media))
+    }
+
+    const fn new(object: Value<'a>, kind: TextKind, type_name: Cow<'a, str>, is_media: bool) -> Self {
+        Self { kind, object, type_name, is_media, data_handling: OnceCell::new() }
+    }
+
+    /// Whether the part is reasoning whose text a signature covers.
+    pub(super) fn is_signed(&self) -> Result<bool> {
+        if self.kind != TextKind::Reasoning {
+            return Ok(false);
+        }
+        let [signature, encrypted] = self.object.fields(["signature", "encrypted_content"])?.map(text_of);
+        // A Responses client gets another API's signature in `encrypted_content`, after this tag.
+        Ok(signs_text(&signature) || encrypted.strip_prefix("signed:").is_some_and(signs_text))
+    }
+
+    pub(super) fn handling(&self, key: &str, value: Value<'_>) -> Result<Handling> {
+        let is_string = match value.kind() {
+            JsonKind::Null | JsonKind::Bool | JsonKind::Number => return Ok(Handling::Skip),
+            JsonKind::String => true,
+            JsonKind::Array | JsonKind::Object => false,
+        };
+        Ok(match key {
+            "arguments" | "args" => Handling::Json(TextKind::ToolArguments),
+            "reasoning" | "reasoning_content" if repeats_reasoning(self.object, key)? => {
+                Handling::RepeatedReasoning
+            }
+            "reasoning" | "reasoning_content" | "reasoning_details" => {
+                Handling::ContentOf(TextKind::Reasoning)
+            }
+            "output" if self.kind == TextKind::ToolArguments => Handling::ContentOf(TextKind::ToolResult),
+            "data" if is_string => (*self.data_handling.get_or_init(|| self.of_data()))?,
+            _other if is_string => self.of_string(key, value),
+            _other => self.of_container(key),
+        })
+    }
+
+    fn of_string(&self, key: &str, value: Value<'_>) -> Handling {
+        match key {
+            "signature" | "thoughtSignature" | "thought_signature" => Handling::Signature,
+            "encrypted_content" | "encrypted_index" | "encrypted_stdout" | "b64_json"
+            | "partial_image_b64" => Handling::Skip,
+            "result" if self.type_name == "image_generation_call" => Handling::Skip,
+            "file_data" => Handling::File(FileEncoding::UnknownBase64),
+            "image_url" | "file_url" | "audio_url" | "video_url" | "fileUri" | "file_uri" => {
+                Handling::File(FileEncoding::Url)
+            }
+            "url" if self.is_media => Handling::File(FileEncoding::Url),
+            "type"
+            | "role"
+            | "name"
+            | "namespace"
+            | "tool_name"
+            | "server_name"
+            | "server_label"
+            | "status"
+            | "phase"
+            | "format"
+            | "detail"
+            | "ttl"
+            | "media_type"
+            | "mimeType"
+            | "mime_type"
+            | "language"
+            | "outcome"
+            | "execution"
+            | "finish_reason"
+            | "finishReason"
+            | "native_finish_reason"
+            | "stop_reason"
+            | "blockReason"
+            | "reason"
+            | "category"
+            | "probability"
+            | "severity"
+                if is_identifier(value) =>
+            {
+                Handling::Skip
+            }
+            _id if key == "id" || key.ends_with("_id") => Handling::Id,
+            _other => Handling::Content,
+        }
+    }
+
+    fn of_container(&self, key: &str) -> Handling {
+        match key {
+            "input" | "env" => Handling::Json(TextKind::ToolArguments),
+            "response" => Handling::Json(TextKind::ToolResult),
+            "variables" | "document" | "attributes" => Handling::Json(self.kind),
+            "content" | "output" if self.kind == TextKind::ToolResult => Handling::PartsOrJson,
+            "tool_calls" | "executableCode" | "executable_code" => {
+                Handling::ContentOf(TextKind::ToolArguments)
+            }
+            "codeExecutionResult" | "code_execution_result" => Handling::ContentOf(TextKind::ToolResult),
+            "tools" => Handling::Setting,
+            "source" | "image_url" | "audio_url" | "video_url" | "input_audio" | "audio" | "inlineData"
+            | "inline_data" => Handling::Media,
+            // llama.cpp repeats the output in `__verbose`.
+            "logprobs"
+            | "logprobsResult"
+            | "logprobs_result"
+            | "prompt_logprobs"
+            | "token_ids"
+            | "prompt_token_ids"
+            | "completion_probabilities"
+            | "__verbose" => Handling::Tokens,
+            _other => Handling::Content,
+        }
+    }
+
+    fn of_data(&self) -> Result<Handling> {
+        let media_types = self.object.fields(["media_type", "mimeType", "mime_type"])?;
+        let mut media_types = media_types.into_iter().flatten().peekable();
+        let is_file = self.is_media || media_types.peek().is_some();
+        Ok(match &*self.type_name {
+            "redacted_thinking" | "reasoning.encrypted" => Handling::Skip,
+            "" | "base64" | "image" | "audio" if is_file => {
+                let is_text = media_types.any(|name| is_text_type(&name.text()));
+                if is_text { Handling::File(FileEncoding::TextBase64) } else { Handling::Skip }
+            }
+            _other => Handling::Content,
+        })
+    }
+}
+
+/// Whether the field `key` of a chat message repeats the reasoning of another. Servers write it in up to three.
+pub(crate) fn repeats_reasoning(message: Value<'_>, key: &str) -> Result<bool> {
+    let [details, content, _plain] =
+        message.fields(["reasoning_details", "reasoning_content", "reasoning"])?;
+    for detail in items_of(details) {
+        if detail.fields(["text", "summary"])?.into_iter().flatten().any(Value::has_text) {
+            return Ok(true);
+        }
+    }
+    Ok(key == "reasoning" && content.is_some_and(Value::has_text))
+}
+
+/// Whether a string has only the characters of names, ids and base64.
+pub(super) fn is_identifier(value: Value<'_>) -> bool {
+    let is_allowed = |byte: u8| {
+        byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.' | b':' | b'/' | b'+' | b'=' | b'|')
+    };
+    value.text().bytes().all(is_allowed)
+}
+
+fn has_numbers(value: Value<'_>) -> bool {
+    value.kind() == JsonKind::Number || items_of(Some(value)).any(has_numbers)
+}
