@@ -40,6 +40,8 @@ pub struct StreamGate {
     buffer: EventBuffer,
     approved: ApprovedTexts,
     output: EventRewriter<ApprovedTexts>,
+    /// The least overlap of the next release.
+    holdback_chars: usize,
     is_finished: bool,
     status: Result<()>,
 }
@@ -72,6 +74,7 @@ impl StreamGate {
             buffer,
             approved: ApprovedTexts::default(),
             output: EventRewriter::new(format),
+            holdback_chars: 0,
             is_finished: false,
             status: Ok(()),
         }
@@ -113,6 +116,11 @@ impl StreamGate {
         self.buffer.texts.list()
     }
 
+    /// Raises the overlap of the next release to `chars`, at a guard's request.
+    pub fn hold_back(&mut self, chars: usize) {
+        self.holdback_chars = self.holdback_chars.max(chars);
+    }
+
     /// Appends the buffered events to `out`. `changed` replaces [`Self::texts`] one for one. Log probabilities are kept
     /// only in a whole stream without changes.
     ///
@@ -134,7 +142,7 @@ impl StreamGate {
         let replacements = Replacements::new(&listed, changed.unwrap_or_default())?;
         let overlap_chars = match self.mode {
             GateMode::Whole => 0,
-            GateMode::Window { overlap_chars, .. } => overlap_chars,
+            GateMode::Window { overlap_chars, .. } => overlap_chars.max(mem::take(&mut self.holdback_chars)),
         };
         self.approved.drops_tokens = self.mode != GateMode::Whole || !replacements.is_empty();
         self.buffer.texts.approve(&replacements, overlap_chars, &mut self.approved);

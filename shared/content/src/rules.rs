@@ -15,8 +15,15 @@ pub use filter::StreamFilter;
 #[derive(Debug)]
 pub struct RuleScanner {
     sets: Vec<RuleSet>,
-    findings: Vec<Findings>,
+    tally: Tally,
     drops_tokens: bool,
+}
+
+/// The findings of each rule set. A repeated text counts only for rules that match no other text.
+#[derive(Debug)]
+struct Tally {
+    reported: Vec<Findings>,
+    without_repeats: Vec<Findings>,
 }
 
 impl RuleScanner {
@@ -24,7 +31,8 @@ impl RuleScanner {
     #[must_use]
     pub fn new(sets: Vec<RuleSet>) -> Self {
         let drops_tokens = sets.iter().any(|set| set.has_action(Action::Mask));
-        Self { findings: vec![Findings::default(); sets.len()], sets, drops_tokens }
+        let none = vec![Findings::default(); sets.len()];
+        Self { tally: Tally { reported: none.clone(), without_repeats: none }, sets, drops_tokens }
     }
 
     /// Returns the masked body, or `None` if it is unchanged. If any rule masks, log probabilities are removed.
@@ -38,23 +46,23 @@ impl RuleScanner {
     /// The findings of each set so far.
     #[must_use]
     pub fn findings(&self) -> &[Findings] {
-        &self.findings
+        &self.tally.reported
     }
 
     /// The index of the set that blocked the content, and the name of its rule.
     #[must_use]
     pub fn blocked_by(&self) -> Option<(usize, &str)> {
-        self.findings.iter().enumerate().find_map(|(index, findings)| Some((index, findings.blocked_by()?)))
+        self.findings().iter().enumerate().find_map(|(index, findings)| Some((index, findings.blocked_by()?)))
     }
 }
 
 impl TextEditor for RuleScanner {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
         let mut masked: Option<String> = None;
-        for (set, total) in self.sets.iter().zip(&mut self.findings) {
+        for (index, set) in self.sets.iter().enumerate() {
             let input = masked.as_deref().unwrap_or(text);
             let scanned = if traits.is_json { set.scan_json(input) } else { set.scan(input) };
-            record(total, &scanned.findings, traits.is_repeat)?;
+            self.tally.record(index, &scanned.findings, traits.is_repeat)?;
             if scanned.findings.has_masked() {
                 masked = Some(scanned.text.into_owned());
             }
@@ -67,12 +75,21 @@ impl TextEditor for RuleScanner {
     }
 }
 
-/// Adds `found` to `total`, and fails if it has a block.
-fn record(total: &mut Findings, found: &Findings, is_repeat: bool) -> Result<()> {
-    if is_repeat {
-        total.merge_repeated(found);
-    } else {
-        total.merge(found);
+impl Tally {
+    /// Adds what the set at `index` found, and fails if that has a block.
+    fn record(&mut self, index: usize, found: &Findings, is_repeat: bool) -> Result<()> {
+        if !found.is_empty()
+            && let Some((reported, without_repeats)) =
+                self.reported.get_mut(index).zip(self.without_repeats.get_mut(index))
+        {
+            if is_repeat {
+                reported.merge_repeated(found);
+            } else {
+                without_repeats.merge(found);
+                let earlier = std::mem::replace(reported, without_repeats.clone());
+                reported.merge_repeated(&earlier);
+            }
+        }
+        found.blocked_by().map_or(Ok(()), |_rule| Err(ContentError::Blocked))
     }
-    found.blocked_by().map_or(Ok(()), |_rule| Err(ContentError::Blocked))
 }

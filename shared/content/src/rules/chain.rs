@@ -4,7 +4,7 @@ use std::mem;
 
 use guardrails::{Findings, JsonStream, RuleSet, TextStream};
 
-use super::{RuleScanner, record};
+use super::{RuleScanner, Tally};
 use crate::error::Result;
 use crate::text::{DeltaEditor, TextTraits, common_prefix_len};
 
@@ -42,19 +42,19 @@ impl DeltaEditor for RuleScanner {
 
     fn push(&mut self, text: &mut ScanChain, piece: &str, out: &mut String) -> Result<()> {
         text.pending.push_str(piece);
-        text.advance(false, &mut self.findings, out)
+        text.advance(false, &mut self.tally, out)
     }
 
     fn close(&mut self, mut text: ScanChain, out: &mut String) -> Result<bool> {
-        text.advance(true, &mut self.findings, out).map(|()| text.is_masked)
+        text.advance(true, &mut self.tally, out).map(|()| text.is_masked)
     }
 }
 
 impl ScanChain {
     /// After a block, the text before the match still passes through the later stages, which keep their tails.
-    fn advance(&mut self, is_last: bool, totals: &mut [Findings], out: &mut String) -> Result<()> {
+    fn advance(&mut self, is_last: bool, tally: &mut Tally, out: &mut String) -> Result<()> {
         let mut result = Ok(());
-        for (stage, total) in self.stages.iter_mut().zip(totals) {
+        for (index, stage) in self.stages.iter_mut().enumerate() {
             self.spare.clear();
             let mut found = stage.push(&self.pending, &mut self.spare);
             if is_last && result.is_ok() {
@@ -62,7 +62,7 @@ impl ScanChain {
             }
             mem::swap(&mut self.pending, &mut self.spare);
             self.is_masked |= found.has_masked();
-            result = result.and(record(total, &found, self.is_repeat));
+            result = result.and(tally.record(index, &found, self.is_repeat));
         }
         let repeated = common_prefix_len(&self.already_sent, &self.pending);
         let new = self.pending.get(repeated..).unwrap_or_default();

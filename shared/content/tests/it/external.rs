@@ -78,6 +78,8 @@ fn a_window_is_released_without_its_overlap_which_is_checked_again() {
         gate.release(None, &mut out).unwrap();
         gate.push(&events[2], &mut out).unwrap();
         assert_eq!(gate.texts()[0].text, "Ada Lovelace ");
+        gate.hold_back(13);
+        gate.release(None, &mut out).unwrap();
 
         gate.fail(Code::GuardrailBlocked, "refused", &mut out);
         let output = String::from_utf8(out).unwrap();
