@@ -18,7 +18,7 @@ use dialect::gemini::ResponseFraming;
 use dialect::{ClientApi, ClientFormat};
 
 use crate::error::{ContentError, Result};
-use crate::json::{Edits, JsonIndex};
+use crate::json::{Edits, JsonIndex, field_of};
 use crate::prompt::hide_in_response;
 use crate::text::DeltaEditor;
 use crate::walk::{Walker, require_object};
@@ -134,6 +134,12 @@ impl<E: DeltaEditor> EventRewriter<E> {
         if self.format.api == ClientApi::Responses {
             let [number, response] = root.fields(["sequence_number", "response"])?;
             self.writer.renumber(number, &mut self.edits);
+            // A failed response repeats its unfinished texts, including what was held back.
+            if self.texts.has_discarded
+                && let Some(output) = field_of(response, "output")?
+            {
+                self.edits.replace(output.span(), "[]");
+            }
             if let Some((response, prompt)) = response.zip(self.hidden_prompt.as_ref()) {
                 hide_in_response(response, prompt, &mut self.edits);
             }

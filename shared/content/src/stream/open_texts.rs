@@ -40,6 +40,8 @@ pub(super) struct OpenTexts<T> {
     pub(super) last_group: Option<u64>,
     /// Whether the current event starts a block, so that its deltas cannot be sent without it.
     pub(super) starts_block: bool,
+    /// Whether the stream failed in the middle of a text.
+    pub(super) has_discarded: bool,
     open: Vec<OpenText<T>>,
     /// The flushed tails of texts that may continue.
     interrupted: BTreeMap<TextKey, String>,
@@ -96,6 +98,7 @@ impl<T> OpenTexts<T> {
         Self {
             last_group: None,
             starts_block: false,
+            has_discarded: false,
             open: Vec::new(),
             interrupted: BTreeMap::new(),
             changed_reasoning: BTreeSet::new(),
@@ -126,6 +129,7 @@ impl<T> OpenTexts<T> {
 
     /// Drops what is held back when the stream fails, since it may be most of a value.
     pub(super) fn discard(&mut self) {
+        self.has_discarded |= !self.open.is_empty();
         self.open.clear();
     }
 

@@ -136,6 +136,18 @@ fn an_error_event_passes_and_drops_the_held_text() {
 }
 
 #[test]
+fn a_failed_response_does_not_repeat_the_held_text() {
+    let output = json!([{"content": [{"text": "4111 1111 1111 111"}]}]);
+    let events = [
+        json!({"type": "response.output_text.delta", "delta": "4111 1111 1111 111"}),
+        json!({"type": "error"}),
+        json!({"type": "response.failed", "response": {"output": output}}),
+    ];
+    let filtered = mask(Responses, &events.map(event));
+    assert_eq!(payloads(sse(Responses), &filtered.output)[2]["response"], json!({"output": []}));
+}
+
+#[test]
 fn log_probabilities_do_not_reveal_held_text() {
     let first = event(
         json!({"choices": [{"delta": {"content": "ada@"}, "logprobs": {"content": [{"token": "ada@"}]}}]}),
