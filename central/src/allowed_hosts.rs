@@ -13,8 +13,8 @@ use wire::catalog::{Catalog, CatalogObject};
 const MAX_ENTRIES: usize = 1_024;
 
 /// Fields whose content is sent to an upstream or has names that the operator chose. No node connects to a URL in them.
-const OPAQUE_FIELDS: [&str; 8] =
-    ["request", "apis", "mapping", "schema", "params", "claims", "headers", "tags"];
+const OPAQUE_FIELDS: [&str; 10] =
+    ["request", "apis", "mapping", "schema", "params", "claims", "headers", "tags", "parameters", "rules"];
 
 /// A list of domains and address ranges. The default has none, and allows every host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,7 +75,13 @@ impl AllowedHosts {
     /// The URLs outside the list in those of `objects` that differ from `current`.
     pub(crate) fn problems(&self, objects: &[CatalogObject], current: &Catalog) -> Vec<CatalogProblem> {
         let has_urls = |object: &&CatalogObject| {
-            matches!(object, CatalogObject::Provider(_) | CatalogObject::Model(_) | CatalogObject::Issuer(_))
+            matches!(
+                object,
+                CatalogObject::Provider(_)
+                    | CatalogObject::Model(_)
+                    | CatalogObject::Issuer(_)
+                    | CatalogObject::Guardrail(_)
+            )
         };
         let mut problems = Vec::new();
         for object in objects.iter().filter(|object| !self.allows_all() && has_urls(object)) {

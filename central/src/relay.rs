@@ -57,7 +57,11 @@ impl ProviderRelay {
             })
         };
         self.shared.egress.install(catalog.providers.values().flat_map(upstreams).collect());
-        self.shared.issued.send_replace(RegionCredentials::new(stamp, &catalog, &sealed, open));
+        let mut issued = RegionCredentials::new(stamp, &catalog, &sealed, open);
+        if catalog.models.values().any(|model| model.policy.mcp.is_some()) {
+            issued.add_mcp_secrets(self.shared.keys.as_deref().map_or(&[], SealKeys::mcp_secrets));
+        }
+        self.shared.issued.send_replace(issued);
     }
 
     #[must_use]

@@ -11,12 +11,18 @@ use std::path::Path;
 
 use central_core::{CredentialId, SealedSecret};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
 use runtime::Host;
+
+/// The newest key and one more, so that MCP sessions outlast a rotation.
+const MAX_MCP_SECRETS: usize = 2;
 
 /// The keys that encrypt and decrypt credentials.
 pub struct SealKeys {
     first: u32,
     keys: BTreeMap<u32, LessSafeKey>,
+    /// Derived from the first keys of the file, in their order.
+    mcp_secrets: Vec<String>,
 }
 
 /// The key file is unusable, or encryption or decryption failed.
@@ -52,6 +58,11 @@ impl SealKeys {
         sealed.key == self.first
     }
 
+    /// The secrets with which edges seal MCP session ids, newest first. They do not reveal the sealing keys.
+    pub(crate) fn mcp_secrets(&self) -> &[String] {
+        &self.mcp_secrets
+    }
+
     /// Loads a key file.
     ///
     /// # Errors
@@ -65,19 +76,25 @@ impl SealKeys {
 
     /// Parses one key per line. The error is the number of the invalid line.
     fn parse(text: &str) -> Result<Self, usize> {
-        let (mut first, mut keys) = (None, BTreeMap::new());
+        let (mut first, mut keys, mut mcp_secrets) = (None, BTreeMap::new(), Vec::new());
         for (at, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (id, key) = key(line).ok_or(at + 1)?;
+            let (id, bytes) = key(line).ok_or(at + 1)?;
+            let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &bytes).ok().ok_or(at + 1)?);
+            if mcp_secrets.len() < MAX_MCP_SECRETS {
+                let derived =
+                    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), b"portolan mcp sessions");
+                mcp_secrets.push(hex(derived.as_ref()));
+            }
             first.get_or_insert(id);
             if keys.insert(id, key).is_some() {
                 return Err(at + 1);
             }
         }
-        first.map(|first| Self { first, keys }).ok_or(1)
+        first.map(|first| Self { first, keys, mcp_secrets }).ok_or(1)
     }
 
     /// Encrypts the credential of a provider key.
@@ -124,8 +141,11 @@ impl fmt::Debug for SealKeys {
 pub fn new_key_file(host: &Host, id: u32) -> String {
     let mut key = [0_u8; 32];
     host.fill_random(&mut key);
-    let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{id} {digits}\n")
+    format!("{id} {}\n", hex(&key))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The associated data of a seal. No name can contain the NUL separator.
@@ -134,7 +154,7 @@ fn associated_data(of: &CredentialId) -> Aad<Vec<u8>> {
     Aad::from(format!("{}\0{}{}", of.provider, of.key, replica.unwrap_or_default()).into_bytes())
 }
 
-fn key(line: &str) -> Option<(u32, LessSafeKey)> {
+fn key(line: &str) -> Option<(u32, [u8; 32])> {
     let (id, digits) = line.split_once(' ')?;
     let digits = digits.trim();
     if digits.len() != 64 || !digits.is_ascii() {
@@ -144,8 +164,7 @@ fn key(line: &str) -> Option<(u32, LessSafeKey)> {
     for (at, byte) in key.iter_mut().enumerate() {
         *byte = u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok()?;
     }
-    let key = UnboundKey::new(&AES_256_GCM, &key).ok()?;
-    Some((id.parse().ok()?, LessSafeKey::new(key)))
+    Some((id.parse().ok()?, key))
 }
 
 #[cfg(test)]
@@ -171,6 +190,17 @@ mod tests {
         assert_eq!(rotated.seal(&host, &one, "x").unwrap().key, 2);
         let lost = SealKeys::parse(&new_key_file(&host, 2)).unwrap();
         assert!(matches!(lost.open(&one, &sealed), Err(SealError::UnknownKey { key: 1, .. })));
+    }
+
+    #[test]
+    fn mcp_secrets_follow_a_rotation_and_differ_from_the_keys() {
+        let line = |id: u32| format!("{id} {}\n", id.to_string().repeat(64));
+        let secrets = |ids: &[u32]| {
+            SealKeys::parse(&ids.iter().copied().map(line).collect::<String>()).unwrap().mcp_secrets
+        };
+        assert_eq!(secrets(&[3, 2, 1]), [secrets(&[3]), secrets(&[2])].concat());
+        assert_ne!(secrets(&[3]), secrets(&[2]));
+        assert!(!line(1).contains(&secrets(&[1])[0]));
     }
 
     #[test]

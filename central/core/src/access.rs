@@ -1,6 +1,7 @@
 //! Authorization at the admin API: the roles of a principal, what it may see, and what it may change.
 
 mod changes;
+mod content;
 mod epochs;
 mod grants;
 mod plans;
@@ -13,6 +14,7 @@ mod visibility;
 mod widening;
 
 pub use changes::{ChangeAuthority, Denial, SecretOrigin};
+pub(crate) use content::mcp_servers_of;
 pub use epochs::visible_change_counts;
 pub use grants::{Grant, Grants, Permission, Principal, Reach, TokenIdentity};
 pub use rollback::{keep_withdrawn, rollback_errors};

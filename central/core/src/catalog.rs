@@ -2,6 +2,7 @@
 
 mod check;
 mod compatibility;
+pub(crate) mod guard_reach;
 mod indexed;
 mod inference;
 pub mod limits;

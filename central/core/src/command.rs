@@ -116,6 +116,10 @@ pub enum Command {
     Console(Only<2, crate::access::ConsoleCommand>),
     /// A step of webhooks or of the Kafka export, or a change of the display currency.
     Events(Only<2, Box<crate::events::EventCommand>>),
+    /// An operator purges cached responses.
+    PurgeCache(Only<2, Box<crate::cache_purge::CachePurge>>),
+    /// An operator approves MCP tools, or withdraws approvals.
+    ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

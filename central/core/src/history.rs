@@ -72,7 +72,8 @@ struct RetainedEpoch {
     bytes: usize,
     /// The previous versions of the providers that the epoch changed or removed.
     providers: Arc<[Provider]>,
-    /// Whether only registered or placed replicas changed. Neither a rollback nor an export reads those from an old epoch.
+    /// Whether only registered or placed replicas, or cache generations, changed. Neither a rollback nor an export reads
+    /// those from an old epoch.
     is_automatic: bool,
 }
 
@@ -89,7 +90,10 @@ impl EpochRecord {
             let replicas = model.replicas.iter().filter(|one| !one.is_placed() && !one.is_registered());
             Some(Model { replicas: replicas.cloned().collect(), ..model.clone() })
         };
-        let is_same = |(new, old)| configured(new).is_some_and(|new| Some(new) == configured(old));
+        let is_same = |(new, old)| {
+            configured(new).is_some_and(|new| Some(new) == configured(old))
+                || crate::cache_purge::is_purge(new, old)
+        };
         !self.forward.is_empty()
             && self.forward.len() == self.back.len()
             && self.forward.iter().zip(&self.back).all(is_same)
@@ -143,7 +147,7 @@ impl EpochHistory {
         (self.newest().0.checked_sub(have.0) == Some(changes.len() as u64)).then_some(changes)
     }
 
-    /// Whether nothing but registered and placed replicas has changed since epoch `base`.
+    /// Whether nothing but registered and placed replicas and cache generations has changed since epoch `base`.
     #[must_use]
     pub fn is_unedited_since(&self, base: Epoch) -> bool {
         let mut later = self.records.iter().filter(|retained| retained.record.epoch > base);

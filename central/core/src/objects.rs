@@ -28,11 +28,13 @@ pub enum ObjectKind {
     Issuer,
     RoleBinding,
     Region,
+    Guardrail,
+    Prompt,
 }
 
 impl ObjectKind {
     /// Every kind.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Tenant,
         Self::App,
         Self::Key,
@@ -44,6 +46,8 @@ impl ObjectKind {
         Self::Issuer,
         Self::RoleBinding,
         Self::Region,
+        Self::Guardrail,
+        Self::Prompt,
     ];
 
     /// The kind's name. That of its list in a file has an `s` appended.
@@ -61,6 +65,8 @@ impl ObjectKind {
             Self::Issuer => "issuer",
             Self::RoleBinding => "role_binding",
             Self::Region => "region",
+            Self::Guardrail => "guardrail",
+            Self::Prompt => "prompt",
         }
     }
 
@@ -90,6 +96,8 @@ impl ObjectKind {
             Self::Issuer => ObjectId::Issuer(Only(name.parse()?)),
             Self::RoleBinding => ObjectId::RoleBinding(Only(name.parse()?)),
             Self::Region => ObjectId::Region(Only(name.parse()?)),
+            Self::Guardrail => ObjectId::Guardrail(Only(name.parse()?)),
+            Self::Prompt => ObjectId::Prompt(Only(name.parse()?)),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The plan of a configuration change: a diff by object and field, with warnings.
 
 mod compare;
+mod content;
 pub mod credentials;
 pub mod edit;
 mod holds;
@@ -124,6 +125,7 @@ pub fn resolve(
     let problems = problems.chain(unusable_credentials(current, &next, &credentials, context));
     let problems =
         problems.chain(mistakes::problems(current, &next)).chain(rollouts::catalog::problems(current, &next));
+    let problems = problems.chain(content::problems(current, &next));
     let located = problems.map(|problem| parsed.locate(&mistakes::with_missing_price(problem, &next)));
     let faults: Vec<SettingError> = refusals.into_iter().chain(located).collect();
     drop(parsed);
@@ -180,6 +182,8 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
     crate::verification::keep_results(&mut next, current);
     crate::status_feed::keep_outages(&mut next, current);
     next.keep_fetched_keys(current);
+    crate::cache_purge::carry_over(&mut next, current);
+    crate::tool_approvals::carry_over(&mut next, current);
     next
 }
 
@@ -226,6 +230,7 @@ fn steps(
             step.warnings.extend(shadow::stopped_by(&object.id(), current, next));
             step.warnings.extend(rule_warnings.of(object, next));
             step.warnings.extend(liveness::warnings(object, next));
+            step.warnings.extend(content::warnings(object, next));
             step
         }
         Change::Remove(id) => {
@@ -268,6 +273,7 @@ fn history_warning(old: &CatalogObject, new: &CatalogObject) -> Option<String> {
             })
         }
         (CatalogObject::Model(old), CatalogObject::Model(new)) => warnings::repricing_warning(old, new),
+        (CatalogObject::Tenant(old), CatalogObject::Tenant(new)) => content::deleted_log(old, new),
         (_old, _new) => None,
     }
 }

@@ -150,6 +150,8 @@ impl ReplicatedState {
             Command::Acme(command) => self.change_acme(command, effects),
             Command::RefreshCredential(refresh) => self.refresh_credential(refresh, effects),
             Command::Rollout(command) => self.change_rollouts(now, command, effects),
+            Command::PurgeCache(purge) => self.purge_cache(now, purge, effects),
+            Command::ApproveTools(change) => self.change_approvals(now, change, effects),
             Command::Verified(run) => self.record_verification(now, run, effects),
             Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),

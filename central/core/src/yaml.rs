@@ -9,18 +9,22 @@ pub(crate) mod accounts;
 mod apis;
 mod auth;
 mod budgets;
+mod cache;
 mod callers;
 mod certificates;
+mod content_log;
 mod continuation;
 pub(crate) mod defaults;
 mod errors;
 mod export;
 mod groups;
+mod guardrails;
 mod inference;
 mod issuers;
 mod learning;
 mod lora;
 mod mapping;
+mod mcp;
 mod models;
 mod network;
 mod overrides;
@@ -28,6 +32,7 @@ mod presets;
 mod prices;
 mod principals;
 mod profile;
+mod prompts;
 mod regions;
 mod registry;
 mod replicas;
@@ -277,6 +282,8 @@ type ReadObject = fn(&mut FieldReader<'_, '_>, &mut ReadContext<'_>) -> Option<C
 
 /// The inputs and side outputs of parsing one object.
 struct ReadContext<'a> {
+    /// The format level of the mesh.
+    level: u16,
     current: &'a Catalog,
     revoked: &'a dyn RevokedSecrets,
     hash: &'a dyn Fn(&[u8]) -> KeyHash,
@@ -297,7 +304,7 @@ impl ReadContext<'_> {
     }
 }
 
-const LISTS: [(&str, ReadObject); 11] = [
+const LISTS: [(&str, ReadObject); 13] = [
     ("tenants", principals::tenant),
     ("apps", principals::app),
     ("keys", principals::key),
@@ -309,6 +316,8 @@ const LISTS: [(&str, ReadObject); 11] = [
     ("issuers", issuers::read),
     ("role_bindings", role_bindings::read),
     ("regions", regions::read),
+    ("guardrails", guardrails::read),
+    ("prompts", prompts::read),
 ];
 
 impl ConfigReader<'_> {
@@ -346,6 +355,7 @@ impl ConfigReader<'_> {
     ) {
         let Some(mut fields) = FieldReader::open(item, faults) else { return };
         let mut context = ReadContext {
+            level: self.options.level,
             current: self.current,
             revoked: self.revoked,
             hash: self.hash,

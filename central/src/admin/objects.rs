@@ -57,6 +57,8 @@ fn object_path(kind: ObjectKind) -> (String, Vec<SchemaSource>) {
         | ObjectKind::Provider
         | ObjectKind::Budget
         | ObjectKind::Issuer
+        | ObjectKind::Guardrail
+        | ObjectKind::Prompt
         | ObjectKind::RoleBinding => ("{name}", vec![name]),
     };
     (format!("{}/{rest}", list_path(kind)), schemas)

@@ -170,7 +170,7 @@ impl ReceiptRow {
             [Dimension::RequestedModel, Dimension::User, Dimension::Rule, Dimension::Rollout, Dimension::Arm];
         let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
         let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
-        let ReceiptRouting { rule, rollout } = receipt.routing.0;
+        let ReceiptRouting { rule, rollout, .. } = receipt.routing.0;
         Self {
             request: receipt.request.to_string(),
             at: receipt.at,

@@ -294,6 +294,8 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::KeySetFetched(_)
         | Command::Events(_)
         | Command::Ship(_) => true,
+        // A repeated purge begins another epoch, and a repeated approval may undo a revocation.
+        Command::PurgeCache(_) | Command::ApproveTools(_) => false,
         // A repeated drain becomes a shift, and a repeated rollout conflicts.
         Command::Steer(steer) => matches!(
             steer,

@@ -158,6 +158,7 @@ impl MeshAcceptor {
             StreamPurpose::Refusal
             | StreamPurpose::Replay
             | StreamPurpose::Requests(_)
+            | StreamPurpose::EdgeQuery(_)
             | StreamPurpose::RouteQuery(_)
             | StreamPurpose::Stored
             | StreamPurpose::Responses(_)
@@ -224,6 +225,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         StreamPurpose::Refusal
         | StreamPurpose::Replay
         | StreamPurpose::Requests(_)
+        | StreamPurpose::EdgeQuery(_)
         | StreamPurpose::RouteQuery(_)
         | StreamPurpose::Stored
         | StreamPurpose::Responses(_)

@@ -23,6 +23,8 @@ const QUORUM_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct RegionCredentials {
     stamp: Stamp,
     regions: BTreeMap<RegionName, BTreeMap<UpstreamId, UpstreamCredentials>>,
+    /// The same for every region.
+    mcp_sessions: Option<UpstreamCredentials>,
 }
 
 impl RegionCredentials {
@@ -37,7 +39,7 @@ impl RegionCredentials {
             let secret = KeySecret { version: sealed.get(&of)?.nonce, secret: open(&of) };
             Some((of.key, secret))
         };
-        let mut all = Self { stamp, regions: BTreeMap::new() };
+        let mut all = Self { stamp, ..Self::default() };
         for provider in catalog.providers.values().filter(|provider| !provider.direct.is_empty()) {
             let keys = key_names(provider).map(|key| CredentialId::of_provider(provider.name.clone(), key));
             let issued = UpstreamCredentials {
@@ -65,12 +67,23 @@ impl RegionCredentials {
         all
     }
 
+    /// Adds the secrets of MCP sessions. An edge keeps an earlier secret in the place of each that this node lacks.
+    pub(super) fn add_mcp_secrets(&mut self, secrets: &[String]) {
+        let [newest, previous] = [secrets.first(), secrets.last()]
+            .map(|secret| KeySecret { version: [0; 12], secret: secret.cloned() });
+        let named = [("newest", newest), ("previous", previous)];
+        let keys = named.into_iter().filter_map(|(name, key)| Some((name.parse().ok()?, key))).collect();
+        self.mcp_sessions = Some(UpstreamCredentials { url: String::new(), auth: Auth::Dialect, keys });
+    }
+
     fn insert(&mut self, region: &RegionName, id: UpstreamId, issued: UpstreamCredentials) {
         self.regions.entry(region.clone()).or_default().insert(id, issued);
     }
 
     fn of_region(&self, region: &RegionName) -> CredentialSet {
-        CredentialSet { stamp: self.stamp, upstreams: self.regions.get(region).cloned().unwrap_or_default() }
+        let mut upstreams = self.regions.get(region).cloned().unwrap_or_default();
+        upstreams.extend(self.mcp_sessions.clone().map(|secrets| (UpstreamId::McpSessions, secrets)));
+        CredentialSet { stamp: self.stamp, upstreams }
     }
 }
 

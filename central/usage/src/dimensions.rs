@@ -253,6 +253,7 @@ impl Dimensions {
                         arm: parse_variant(&text(16)?, &ARMS, Arm::as_str)?,
                     })
                 })?,
+                ..ReceiptRouting::default()
             }),
         })
     }

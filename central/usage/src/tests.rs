@@ -46,6 +46,7 @@ fn receipt(seed: u64) -> Receipt {
                     wire::rollout::Arm::Baseline
                 },
             }),
+            ..Default::default()
         }),
         operation: Some(Operation::Chat),
         region: word("eu"),

@@ -1,5 +1,7 @@
 //! The specification of a rule, before it is compiled.
 
+use wire::catalog::guardrail::{BuiltinDetector, GuardAction, GuardrailRule, RuleDetector};
+
 /// A guardrail rule: a detector and an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSpec {
@@ -57,6 +59,26 @@ impl RuleSpec {
     #[must_use]
     pub fn new(name: impl Into<String>, detector: Detector, action: Action) -> Self {
         Self { name: name.into(), detector, action, replacement: None }
+    }
+}
+
+impl From<&GuardrailRule> for RuleSpec {
+    fn from(rule: &GuardrailRule) -> Self {
+        let detector = match &rule.detector {
+            RuleDetector::Builtin(BuiltinDetector::Email) => Detector::Builtin(Builtin::Email),
+            RuleDetector::Builtin(BuiltinDetector::Phone) => Detector::Builtin(Builtin::Phone),
+            RuleDetector::Builtin(BuiltinDetector::Card) => Detector::Builtin(Builtin::Card),
+            RuleDetector::Builtin(BuiltinDetector::Iban) => Detector::Builtin(Builtin::Iban),
+            RuleDetector::Builtin(BuiltinDetector::Secret) => Detector::Builtin(Builtin::Secret),
+            RuleDetector::Words(words) => Detector::Words(words.clone()),
+            RuleDetector::Pattern(pattern) => Detector::Pattern(pattern.clone()),
+        };
+        let action = match rule.action {
+            GuardAction::Block => Action::Block,
+            GuardAction::Mask => Action::Mask,
+            GuardAction::Observe => Action::Observe,
+        };
+        Self { name: rule.name.to_string(), detector, action, replacement: rule.replacement.clone() }
     }
 }
 

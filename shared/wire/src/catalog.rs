@@ -1,5 +1,5 @@
 //! The configuration that every node holds: tenants, apps, keys, providers, models, groups, routes, budgets, issuers,
-//! role bindings and regions.
+//! role bindings, regions, guardrails and prompts.
 //!
 //! Central validates a whole change before it becomes an epoch, so a [`Catalog`] is always consistent: every name that
 //! an object refers to exists. Credentials are sent separately, as [`crate::credentials`], to the edges that need them.
@@ -21,6 +21,7 @@ mod credit;
 mod dialect;
 mod diff;
 pub mod errors;
+pub mod guardrail;
 pub mod issuer;
 mod key_lifecycle;
 pub mod mapping;
@@ -31,6 +32,7 @@ mod owner;
 pub mod policy;
 mod pricing;
 mod profile;
+mod prompt;
 mod region;
 pub mod response;
 mod roles;
@@ -49,6 +51,7 @@ pub use budget::{Budget, BudgetMode, BudgetScope, Window};
 pub use credit::{CreditPolicy, MAX_STANDING_MS, WhenShort};
 pub use dialect::Dialect;
 pub use diff::take_part;
+pub use guardrail::Guardrail;
 pub use issuer::Issuer;
 pub use key_lifecycle::{KeyLifecycle, MintRecord, PreviousSecret, RequestDigest, SecretIssue};
 pub use mapping::Mapping;
@@ -57,6 +60,7 @@ pub use overrides::RequestOverrides;
 pub use owner::Owner;
 pub use pricing::{DefaultPrices, GUARDED_FIELDS, TIER_FIELDS, UnpricedAction, UnpricedPolicy};
 pub use profile::UpstreamProfile;
+pub use prompt::{Prompt, PromptRef};
 pub use region::{Coordinates, Region};
 pub use roles::{AdminRole, RoleBinding};
 pub use schema::ModelSchema;
@@ -395,6 +399,8 @@ pub enum CatalogObject {
     Issuer(Only<2, Issuer>),
     RoleBinding(Only<2, RoleBinding>),
     Region(Only<2, Region>),
+    Guardrail(Only<2, Guardrail>),
+    Prompt(Only<2, Prompt>),
 }
 
 /// Identifies any configured object by kind and name.
@@ -412,6 +418,8 @@ pub enum ObjectId {
     Issuer(Only<2, Name>),
     RoleBinding(Only<2, Name>),
     Region(Only<2, RegionName>),
+    Guardrail(Only<2, Name>),
+    Prompt(Only<2, Name>),
 }
 
 impl CatalogObject {
@@ -430,6 +438,8 @@ impl CatalogObject {
             Self::Issuer(issuer) => ObjectId::Issuer(Only(issuer.name.clone())),
             Self::RoleBinding(binding) => ObjectId::RoleBinding(Only(binding.name.clone())),
             Self::Region(region) => ObjectId::Region(Only(region.name.clone())),
+            Self::Guardrail(guardrail) => ObjectId::Guardrail(Only(guardrail.name.clone())),
+            Self::Prompt(prompt) => ObjectId::Prompt(Only(prompt.name.clone())),
         }
     }
 }
@@ -448,6 +458,8 @@ impl fmt::Display for ObjectId {
             Self::Issuer(Only(name)) => write!(f, "issuer {name}"),
             Self::RoleBinding(Only(name)) => write!(f, "role_binding {name}"),
             Self::Region(Only(name)) => write!(f, "region {name}"),
+            Self::Guardrail(Only(name)) => write!(f, "guardrail {name}"),
+            Self::Prompt(Only(name)) => write!(f, "prompt {name}"),
         }
     }
 }
@@ -489,6 +501,10 @@ pub struct Catalog {
     pub api_owned: base::Since<2, SharedMap<ObjectId, ()>>,
     #[serde(default)]
     pub regions: base::Since<2, SharedMap<RegionName, Region>>,
+    #[serde(default)]
+    pub guardrails: base::Since<2, SharedMap<Name, Guardrail>>,
+    #[serde(default)]
+    pub prompts: base::Since<2, SharedMap<Name, Prompt>>,
 }
 
 impl Catalog {
@@ -516,6 +532,8 @@ impl Catalog {
                 drop(self.role_bindings.insert(binding.name.clone(), binding));
             }
             CatalogObject::Region(Only(region)) => drop(self.regions.insert(region.name.clone(), region)),
+            CatalogObject::Guardrail(Only(one)) => drop(self.guardrails.insert(one.name.clone(), one)),
+            CatalogObject::Prompt(Only(one)) => drop(self.prompts.insert(one.name.clone(), one)),
         }
     }
 
@@ -533,11 +551,13 @@ impl Catalog {
             ObjectId::Issuer(Only(name)) => drop(self.issuers.remove(name)),
             ObjectId::RoleBinding(Only(name)) => drop(self.role_bindings.remove(name)),
             ObjectId::Region(Only(name)) => drop(self.regions.remove(name)),
+            ObjectId::Guardrail(Only(name)) => drop(self.guardrails.remove(name)),
+            ObjectId::Prompt(Only(name)) => drop(self.prompts.remove(name)),
         }
     }
 
     /// All objects, ordered by kind: tenants, apps, keys, providers, models, groups, routes, budgets, issuers, role
-    /// bindings and regions.
+    /// bindings, regions, guardrails and prompts.
     pub fn objects(&self) -> impl Iterator<Item = CatalogObject> {
         let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
         let apps = self.apps.values().cloned().map(CatalogObject::App);
@@ -560,5 +580,7 @@ impl Catalog {
             .chain(issuers)
             .chain(bindings)
             .chain(self.regions.values().cloned().map(Only).map(CatalogObject::Region))
+            .chain(self.guardrails.values().cloned().map(Only).map(CatalogObject::Guardrail))
+            .chain(self.prompts.values().cloned().map(Only).map(CatalogObject::Prompt))
     }
 }

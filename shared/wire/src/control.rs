@@ -65,6 +65,8 @@ pub enum StreamPurpose {
     Requests(Only<2, ()>),
     /// A central node sends another node a [`crate::capture::CaptureCommand`].
     Capture(Only<2, ()>),
+    /// A central node sends an edge a [`crate::edge_query::EdgeQuery`].
+    EdgeQuery(Only<2, ()>),
 }
 
 /// A provider's request not to use a key for a while.

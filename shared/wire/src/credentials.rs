@@ -24,6 +24,8 @@ pub enum UpstreamId {
     Provider(Name),
     /// A replica of a model.
     Replica(ModelName, Name),
+    /// No upstream: the secrets with which edges seal MCP session ids. See [`CredentialSet::mcp_secrets`].
+    McpSessions,
 }
 
 /// The credentials of one upstream. An edge uses them only while its own configuration has the same URL and scheme.
@@ -66,6 +68,12 @@ impl CredentialSet {
             }
         }
         merged
+    }
+
+    /// The key material for MCP session ids, newest first. Every region has the same.
+    pub fn mcp_secrets(&self) -> impl Iterator<Item = &str> {
+        let issued = self.upstreams.get(&UpstreamId::McpSessions).into_iter();
+        issued.flat_map(|issued| issued.keys.values()).filter_map(|key| key.secret.as_deref())
     }
 
     /// The credentials of an upstream, if they were issued for this URL and scheme.

@@ -237,6 +237,10 @@ pub struct ReceiptRouting {
     pub rule: Option<Name>,
     /// The rollout that the call took part in.
     pub rollout: Option<crate::rollout::RolloutArm>,
+    /// Set for a cache hit: the cost that it avoided.
+    pub saved: Option<NanoUsd>,
+    /// The MCP tool that was called, by its server's own name of at most 256 bytes.
+    pub tool: Option<String>,
 }
 
 impl Receipt {

@@ -12,6 +12,7 @@ pub mod catalog;
 pub mod codec;
 pub mod control;
 pub mod credentials;
+pub mod edge_query;
 pub mod explain;
 pub mod feedback;
 pub mod frame;

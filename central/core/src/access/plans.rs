@@ -46,6 +46,11 @@ impl ChangeAuthority {
         let is_unchanged = |object: &CatalogObject| {
             visible.object(&object.id()).is_some_and(|now| export_object(&now) == export_object(object))
         };
+        // Planning would compile its patterns before the change is authorized.
+        if let Some(guardrail) = parsed.objects.iter().find(|one| matches!(one, CatalogObject::Guardrail(_)))
+        {
+            return Err(Denial::needs_mesh_admin(&guardrail.id(), "change it"));
+        }
         // A tenant's files are not the operator's, whose pruning would remove what they add.
         for (id, stated) in &mut parsed.owners {
             if visible.object(id).is_none() || visible.owner(id) == Owner::Api {

@@ -9,15 +9,17 @@ use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId};
 use crate::EpochHistory;
 use crate::catalog::{CatalogProblem, IndexedCatalog};
 
-/// Gives `old`, the content of an earlier epoch, the current issuers, role bindings and trust in client certificates,
-/// and the newest secret of each key. A key whose name has passed to another tenant comes back revoked.
-/// Returns the keys whose secrets were replaced.
+/// Gives `old`, the content of an earlier epoch, the current issuers, role bindings, trust in client certificates,
+/// cache generations and tool approvals, and the newest secret of each key. A key whose name has passed to another
+/// tenant comes back revoked. Returns the keys whose secrets were replaced.
 pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
     for change in old.changes_to(current) {
         if matches!(change.id(), ObjectId::Issuer(_) | ObjectId::RoleBinding(_)) {
             old.apply(change);
         }
     }
+    crate::cache_purge::carry_over(old, current);
+    crate::tool_approvals::carry_over(old, current);
     for tenant in current.tenants.values() {
         let trust = &tenant.policy.certificates;
         if old.tenants.get(&tenant.name).is_some_and(|old| old.policy.certificates != *trust)

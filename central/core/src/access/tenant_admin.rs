@@ -11,7 +11,8 @@ use serde_json::Value;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId, Tenant, Window};
 
-use super::{Denial, Reach, SecretOrigin, is_visible_id, is_visible_name, tenant_of};
+use super::widening::app_policies;
+use super::{Denial, Reach, SecretOrigin, content, is_visible_id, is_visible_name, tenant_of};
 use crate::catalog::IndexedCatalog;
 use crate::yaml::export_object;
 
@@ -62,6 +63,8 @@ impl<'a> FieldRules<'a> {
         for field in changed_fields(&before, &after) {
             let action = match field {
                 free if FREE_FIELDS.contains(&free) => None,
+                // `check_inherited` covers it.
+                "mcp" => None,
                 "hash" => (self.secrets == SecretOrigin::Chosen).then(|| {
                     "choose a secret; use `portolan keys create` or `portolan keys rotate`".to_owned()
                 }),
@@ -92,6 +95,29 @@ impl<'a> FieldRules<'a> {
             if let Some(action) = action {
                 return Err(Denial::needs_mesh_admin(&id, &action));
             }
+        }
+        self.check_inherited(old, new)
+    }
+
+    /// Refuses to free an existing app or key from a guardrail or an MCP allow-list, also by moving a key to another app.
+    fn check_inherited(&self, old: Option<&CatalogObject>, new: &CatalogObject) -> Result<(), Denial> {
+        let (before, after) = match (old, new) {
+            (Some(CatalogObject::App(old)), CatalogObject::App(new)) => {
+                (app_policies(self.indexed, old), app_policies(self.next, new))
+            }
+            (Some(CatalogObject::Key(old)), CatalogObject::Key(new)) => {
+                (rules::caller_policies(self.indexed, old), rules::caller_policies(self.next, new))
+            }
+            _other => return Ok(()),
+        };
+        if content::drops_guardrail(before, after) {
+            return Err(Denial::needs_mesh_admin(
+                &new.id(),
+                "move it to an app that lacks one of its guardrails",
+            ));
+        }
+        if content::widens_mcp(before, after) {
+            return Err(Denial::needs_mesh_admin(&new.id(), "widen its `mcp`"));
         }
         Ok(())
     }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use base::{ModelName, Name, Only, Since, TenantName};
 use wire::catalog::policy::ModelPolicy;
 use wire::catalog::policy::lifecycle::ModelStatus;
+use wire::catalog::policy::mcp::{McpAccess, McpServer};
 use wire::catalog::{
     Budget, BudgetScope, Catalog, CatalogObject, Change, Limits, Model, ModelGroup, ObjectId, Route, Timeouts,
 };
 
-use super::Reach;
+use super::{Reach, content};
 
 /// The tenant that an object belongs to; `None` for an object of the mesh. A key's budget is looked up in `catalog`.
 #[must_use]
@@ -25,7 +26,9 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
         | CatalogObject::Group(_)
         | CatalogObject::Route(_)
         | CatalogObject::Issuer(_)
-        | CatalogObject::Region(_) => None,
+        | CatalogObject::Region(_)
+        | CatalogObject::Guardrail(_)
+        | CatalogObject::Prompt(_) => None,
     }
 }
 
@@ -60,7 +63,11 @@ pub fn is_visible_id(reach: &Reach, catalog: &Catalog, id: &ObjectId) -> bool {
         ObjectId::Model(_) | ObjectId::Group(_) | ObjectId::Route(_) => {
             tenants.iter().any(|tenant| is_offered(catalog, tenant, id))
         }
-        ObjectId::Provider(_) | ObjectId::Issuer(_) | ObjectId::Region(_) => false,
+        ObjectId::Provider(_)
+        | ObjectId::Issuer(_)
+        | ObjectId::Region(_)
+        | ObjectId::Guardrail(_)
+        | ObjectId::Prompt(_) => false,
     }
 }
 
@@ -76,7 +83,11 @@ fn is_offered(catalog: &Catalog, tenant: &TenantName, id: &ObjectId) -> bool {
         ObjectId::Model(name) => catalog.models.get(name).is_some_and(|model| {
             model.policy.lifecycle.status != ModelStatus::Draft
                 && catalog.offers_model(model, Some(tenant))
-                && is_listed(name)
+                && if model.policy.mcp.is_some() {
+                    reaches_server(catalog, tenant, name)
+                } else {
+                    is_listed(name)
+                }
         }),
         ObjectId::Group(name) => catalog
             .groups
@@ -87,6 +98,28 @@ fn is_offered(catalog: &Catalog, tenant: &TenantName, id: &ObjectId) -> bool {
         }),
         _other => false,
     }
+}
+
+fn mcp_access<'a>(catalog: &'a Catalog, tenant: &TenantName) -> Option<&'a McpAccess> {
+    catalog.tenants.get(tenant)?.policy.caller.mcp.as_deref()
+}
+
+fn reaches_server(catalog: &Catalog, tenant: &TenantName, server: &ModelName) -> bool {
+    let mut named = mcp_access(catalog, tenant).into_iter().flat_map(content::mcp_servers_of);
+    named.any(|name| name == "*" || name == server.as_str())
+}
+
+/// The prices of the tools of an MCP server that the tenants within `reach` may call.
+fn public_server(reach: &Reach, catalog: &Catalog, model: &Model) -> Option<Arc<McpServer>> {
+    let (Reach::Tenants(tenants), Some(server)) = (reach, &model.policy.mcp) else { return None };
+    let patterns =
+        tenants.iter().filter_map(|tenant| mcp_access(catalog, tenant)).flat_map(|access| &access.tools);
+    let mut prices = server.prices.clone();
+    prices.retain(|tool, _price| {
+        let name = format!("{}/{tool}", model.name);
+        patterns.clone().any(|pattern| content::covers(pattern, &name))
+    });
+    Some(Arc::new(McpServer { default_price: server.default_price, prices, ..McpServer::default() }))
 }
 
 /// Whether the filter passes an object of `catalog`.
@@ -123,7 +156,9 @@ pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<
             .any(|id| is_visible_id(reach, catalog, id))
     };
     Some(match object {
-        CatalogObject::Model(model) => CatalogObject::Model(public_model(model)),
+        CatalogObject::Model(model) => {
+            CatalogObject::Model(public_model(public_server(reach, catalog, &model), model))
+        }
         CatalogObject::Group(ModelGroup { name, mut models, .. }) => {
             models.retain(is_known);
             CatalogObject::Group(ModelGroup { name, models, scoring: None, policy: Since::default() })
@@ -146,8 +181,8 @@ pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<
 }
 
 /// The fields of a model that its clients need. A field that is added later stays hidden.
-fn public_model(model: Model) -> Model {
-    let policy = ModelPolicy { lifecycle: model.policy.lifecycle, ..ModelPolicy::default() };
+fn public_model(mcp: Option<Arc<McpServer>>, model: Model) -> Model {
+    let policy = ModelPolicy { lifecycle: model.policy.lifecycle, mcp, ..ModelPolicy::default() };
     Model {
         upstream_model: crate::yaml::default_upstream(&model.name),
         name: model.name,

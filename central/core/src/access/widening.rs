@@ -9,6 +9,7 @@ use wire::catalog::policy::overrides::Override;
 use wire::catalog::policy::substitutes::ScenarioModels;
 use wire::catalog::{App, Catalog, Change, Key, Model, ObjectId, Residency, Tenant};
 
+use super::content;
 use crate::EpochHistory;
 
 /// The settings that allow more after a rollback than before it, each as a phrase such as "`tenants` of model m".
@@ -21,7 +22,7 @@ pub struct WiderAccess {
 }
 
 /// The policies that bind a tenant, an app or a key: its own and those above it.
-type PolicyChain<'a> = [Option<&'a CallerPolicy>; 3];
+pub(super) type PolicyChain<'a> = [Option<&'a CallerPolicy>; 3];
 
 impl WiderAccess {
     /// Compares `next`, the content of an earlier epoch, with `current`. An object that was deleted since is compared
@@ -83,6 +84,9 @@ impl WiderAccess {
         for (now, then) in latest.models.diff(&next.models).filter_map(|one| one.old.zip(one.new)) {
             let is_wider = has_more_tenants((latest, now), (next, then));
             self.confirm_if(is_wider, "tenants", &ObjectId::Model(now.name.clone()));
+            let servers = now.policy.mcp.as_deref().zip(then.policy.mcp.as_deref());
+            let approves_more = servers.is_some_and(|(now, then)| content::approves_more(now, then));
+            self.confirm_if(approves_more, "mcp", &ObjectId::Model(now.name.clone()));
         }
         for (now, then) in latest.groups.diff(&next.groups).filter_map(|one| one.old.zip(one.new)) {
             let is_wider = is_wider_audience(&now.policy.audience, &then.policy.audience);
@@ -91,6 +95,8 @@ impl WiderAccess {
         for (now, then) in latest.routes.diff(&next.routes).filter_map(|one| one.old.zip(one.new)) {
             let is_wider = is_wider_audience(&now.policy.audience, &then.policy.audience);
             self.confirm_if(is_wider, "tenants", &ObjectId::Route(now.name.clone()));
+            let drops_one = now.policy.guardrails.iter().any(|name| !then.policy.guardrails.contains(name));
+            self.confirm_if(drops_one, "guardrails", &ObjectId::Route(now.name.clone()));
         }
     }
 
@@ -135,6 +141,12 @@ impl WiderAccess {
         self.confirm_if(!listed.is_empty() && has_more_models, "models", id);
         self.confirm_if(are_wider_scenarios(&now.policy.scenarios, &then.policy.scenarios), "scenarios", id);
         self.confirm_if(then.policy.allows_shadow && !now.policy.allows_shadow, "allow_shadow", id);
+        self.confirm_if(then.policy.caller.mcp.is_some() && now.policy.caller.mcp.is_none(), "mcp", id);
+        self.confirm_if(
+            then.policy.content_log.is_some() && now.policy.content_log.is_none(),
+            "content_log",
+            id,
+        );
         let has_more_grants = then.storage.grants.iter().any(|grant| !now.storage.grants.contains(grant));
         self.confirm_if(has_more_grants, "provider_ids", id);
         let (now, then) = (&now.steering, &then.steering);
@@ -166,10 +178,12 @@ impl WiderAccess {
         let is_wider = allow_lists(now).any(|outer| !allow_lists(then).any(|inner| is_within(inner, outer)));
         self.confirm_if(is_wider, "allowed_ips", id);
         self.confirm_if(!overrides(then).is_subset(&overrides(now)), "overrides", id);
+        self.confirm_if(content::drops_guardrail(now, then), "guardrails", id);
+        self.confirm_if(content::widens_mcp(now, then), "mcp", id);
     }
 }
 
-fn app_policies<'a>(catalog: &'a Catalog, app: &'a App) -> PolicyChain<'a> {
+pub(super) fn app_policies<'a>(catalog: &'a Catalog, app: &'a App) -> PolicyChain<'a> {
     [app.policy.0.as_deref(), catalog.tenants.get(&app.tenant).map(|tenant| &tenant.policy.caller), None]
 }
 

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 use wire::catalog::{CatalogObject, Model};
 
+use crate::tool_approvals::digests_json;
 use crate::yaml::{export_object, instant_json};
 
 pub(super) fn of(object: &CatalogObject) -> Value {
@@ -40,5 +41,6 @@ fn model_state(model: &Model) -> Value {
         rollouts.insert(rollout.name.to_string(), step);
     }
     let verified = model.policy.verification.is_verified.then_some(true);
-    json!({ "tokens": tokens, "replicas": replicas, "rollouts": rollouts, "verified": verified })
+    let approved = model.policy.mcp.as_ref().map(|server| digests_json(&server.api_approved));
+    json!({ "tokens": tokens, "replicas": replicas, "rollouts": rollouts, "verified": verified, "approved": approved })
 }

@@ -5,8 +5,10 @@
 mod access;
 pub(super) mod changed;
 mod copies;
+mod guardrails;
 mod issuers;
 mod lora;
+mod mcp;
 mod registry;
 mod role_bindings;
 mod rules;
@@ -16,8 +18,8 @@ use std::fmt;
 
 use base::{ModelName, Name};
 use wire::catalog::{
-    App, Budget, BudgetMode, BudgetScope, Catalog, Key, Limits, Model, ModelGroup, ObjectId, Provider,
-    Replica, Route, RouteStrategy, RouteTarget, Tenant, Timeouts,
+    App, Budget, BudgetMode, BudgetScope, Catalog, Key, Limits, Model, ModelGroup, ObjectId, Provider, Route,
+    RouteStrategy, RouteTarget, Tenant, Timeouts,
 };
 
 use super::{compatibility, url};
@@ -117,6 +119,8 @@ impl Checker<'_> {
         self.substitutes_and_scenarios(&id, tenant);
         self.tenant_models(&id, tenant);
         self.private_substitutes(tenant);
+        self.mcp_substitutes(tenant);
+        self.tenant_content(tenant);
     }
 
     fn grants(&mut self, tenant: &Tenant) {
@@ -144,6 +148,7 @@ impl Checker<'_> {
         let id = ObjectId::App(app.tenant.clone(), app.name.clone());
         self.tenant_exists(&id, app.tenant.as_str());
         self.limits(&id, &app.limits);
+        self.caller_content(&id, &app.tenant, app.policy.as_deref());
     }
 
     fn serving(&mut self) {
@@ -156,6 +161,8 @@ impl Checker<'_> {
         catalog.routes.values().for_each(|route| self.route(route));
         self.copies();
         self.audiences();
+        self.mcp_servers();
+        catalog.guardrails.values().for_each(|guardrail| self.external_guard(guardrail));
     }
 
     fn limits(&mut self, id: &ObjectId, limits: &Limits) {
@@ -195,6 +202,7 @@ impl Checker<'_> {
             self.add(&id, "app", message);
         }
         self.limits(&id, &key.limits);
+        self.caller_content(&id, &key.tenant, key.policy.as_deref());
         for (at, name) in key.models.iter().flatten().enumerate() {
             if !self.is_allowable_name(name) {
                 self.add(&id, format!("models[{at}]"), unknown_name_message(name));
@@ -219,7 +227,7 @@ impl Checker<'_> {
 
     fn provider(&mut self, provider: &Provider) {
         let id = ObjectId::Provider(provider.name.clone());
-        if let Err(error) = url::check(&provider.base_url) {
+        if let Err(error) = url::check_upstream(&provider.base_url, provider.dialect) {
             self.add(&id, "base_url", error.to_string());
         }
         let mut seen = BTreeSet::new();
@@ -329,18 +337,18 @@ impl Checker<'_> {
         }
         self.registry_entry(&id, model);
         self.limits(&id, &model.limits);
-        self.replicas(&id, &model.replicas);
+        self.replicas(&id, model);
         self.timeouts(&id, &model.timeouts);
     }
 
-    fn replicas(&mut self, id: &ObjectId, replicas: &[Replica]) {
+    fn replicas(&mut self, id: &ObjectId, model: &Model) {
         let mut seen = BTreeMap::new();
-        for (at, replica) in replicas.iter().enumerate() {
+        for (at, replica) in model.replicas.iter().enumerate() {
             if let Some(first) = seen.insert(&replica.name, at) {
                 let message = format!("replicas[{first}] has this name already; names are unique in a model");
                 self.add(id, format!("replicas[{at}].name"), message);
             }
-            if let Err(error) = url::check(&replica.url) {
+            if let Err(error) = url::check_upstream(&replica.url, model.dialect) {
                 self.add(id, format!("replicas[{at}].url"), error.to_string());
             }
             let fields = [
@@ -407,6 +415,7 @@ impl Checker<'_> {
             }
         }
         self.rules(route);
+        self.route_content(route);
         if route.stale_if_error_s.is_some_and(|seconds| seconds > MAX_STALE_S) {
             self.add(&id, "stale_if_error_s", format!("must be at most {MAX_STALE_S}, a week"));
         }

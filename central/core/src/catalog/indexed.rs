@@ -324,6 +324,8 @@ fn resized(mut size: usize, old: &Catalog, new: &Catalog) -> usize {
     resize(&mut size, &old.issuers.0, &new.issuers.0);
     resize(&mut size, &old.role_bindings.0, &new.role_bindings.0);
     resize(&mut size, &old.regions.0, &new.regions.0);
+    resize(&mut size, &old.guardrails.0, &new.guardrails.0);
+    resize(&mut size, &old.prompts.0, &new.prompts.0);
     size
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wire::catalog::guardrail::{ExternalGuard, GuardApi, GuardEndpoint};
 use wire::catalog::issuer::{AppChoice, Issuer};
 use wire::catalog::{App, Budget, BudgetScope, Catalog, CatalogObject, Key, ObjectId, RoleBinding, Tenant};
 
@@ -19,7 +20,9 @@ pub(crate) fn target(id: &ObjectId) -> ObjectId {
         | ObjectId::Budget(_)
         | ObjectId::Issuer(_)
         | ObjectId::RoleBinding(_)
-        | ObjectId::Region(_) => id.clone(),
+        | ObjectId::Region(_)
+        | ObjectId::Guardrail(_)
+        | ObjectId::Prompt(_) => id.clone(),
     }
 }
 
@@ -33,7 +36,8 @@ pub(crate) fn referrers(
         return found;
     }
     for object in catalog.objects() {
-        for id in of_object(&object).into_iter().chain(of_audience(&object)) {
+        for id in of_object(&object).into_iter().chain(of_audience(&object)).chain(of_content_policy(&object))
+        {
             if let Some(referrers) = found.get_mut(&id) {
                 referrers.insert(object.id());
             }
@@ -44,7 +48,8 @@ pub(crate) fn referrers(
 
 fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
     match object {
-        CatalogObject::Provider(_) | CatalogObject::Region(_) => Vec::new(),
+        CatalogObject::Provider(_) | CatalogObject::Region(_) | CatalogObject::Prompt(_) => Vec::new(),
+        CatalogObject::Guardrail(guardrail) => guardrail.external().map(of_guard).unwrap_or_default(),
         CatalogObject::Issuer(issuer) => of_issuer(issuer),
         CatalogObject::RoleBinding(binding) => of_role_binding(binding),
         CatalogObject::Tenant(tenant) => of_tenant(tenant),
@@ -65,6 +70,34 @@ fn of_object(object: &CatalogObject) -> Vec<ObjectId> {
         }
         CatalogObject::Budget(budget) => of_budget(budget),
     }
+}
+
+fn of_guard(guard: &ExternalGuard) -> Vec<ObjectId> {
+    if let GuardApi::Moderation { model, .. } = &guard.api {
+        return vec![ObjectId::Model(model.clone())];
+    }
+    let provider = |endpoint: &GuardEndpoint| match endpoint {
+        GuardEndpoint::Provider(name) => Some(ObjectId::Provider(name.clone())),
+        GuardEndpoint::Url { .. } => None,
+    };
+    guard.endpoints.iter().filter_map(provider).collect()
+}
+
+/// The guardrails and prompts that an object names. They are not indexed, because a change of one checks every object.
+fn of_content_policy(object: &CatalogObject) -> Vec<ObjectId> {
+    let (guardrails, prompts): (Vec<_>, &[_]) = match object {
+        CatalogObject::Route(route) => (route.policy.guardrails.iter().collect(), &route.policy.prompts),
+        CatalogObject::Tenant(Tenant { policy, .. }) => {
+            let redacting = policy.content_log.iter().flat_map(|log| &log.redact);
+            (policy.caller.guardrails.iter().chain(redacting).collect(), &policy.prompts)
+        }
+        CatalogObject::App(App { policy, .. }) | CatalogObject::Key(Key { policy, .. }) => {
+            (policy.iter().flat_map(|policy| &policy.guardrails).collect(), &[])
+        }
+        _other => return Vec::new(),
+    };
+    let guardrails = guardrails.into_iter().map(|name| ObjectId::Guardrail(name.clone().into()));
+    guardrails.chain(prompts.iter().map(|prompt| ObjectId::Prompt(prompt.name.clone().into()))).collect()
 }
 
 fn of_audience(object: &CatalogObject) -> impl Iterator<Item = ObjectId> {

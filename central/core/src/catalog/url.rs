@@ -1,6 +1,6 @@
 //! Validation of upstream base URLs: a scheme, a host, an optional port and path, and no secrets.
 
-use wire::catalog::Transport;
+use wire::catalog::{Dialect, Transport};
 
 /// The reason why a string is not a valid upstream URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +75,19 @@ pub(crate) fn check_endpoint(text: &str) -> Result<(), UrlError> {
         .ok_or(UrlError::Scheme)?;
     // Unlike a base URL, an endpoint may have a query and end in a version.
     check(&format!("{}/-", text.replace('?', "/")))
+}
+
+/// Validates an HTTP URL without a query. It may end in a version.
+///
+/// # Errors
+/// The first [`UrlError`] found.
+pub(crate) fn check_http(text: &str) -> Result<(), UrlError> {
+    if text.contains('?') { Err(UrlError::Query) } else { check_endpoint(text) }
+}
+
+/// Validates the URL of a provider or replica. That of an MCP server is its whole endpoint.
+pub(super) fn check_upstream(text: &str, dialect: Dialect) -> Result<(), UrlError> {
+    if dialect == Dialect::Mcp { check_http(text) } else { check(text) }
 }
 
 fn check_authority(authority: &str) -> Result<(), UrlError> {

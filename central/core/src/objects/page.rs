@@ -102,6 +102,13 @@ fn entries<'a>(
         ObjectKind::Region => Box::new(
             named(&catalog.regions.0, query).map(|one| (ObjectId::Region(Only(one.name.clone())), None)),
         ),
+        ObjectKind::Guardrail => Box::new(
+            named(&catalog.guardrails.0, query)
+                .map(|one| (ObjectId::Guardrail(Only(one.name.clone())), None)),
+        ),
+        ObjectKind::Prompt => Box::new(
+            named(&catalog.prompts.0, query).map(|one| (ObjectId::Prompt(Only(one.name.clone())), None)),
+        ),
         ObjectKind::RoleBinding => Box::new(
             named(&catalog.role_bindings.0, query)
                 .map(|one| (ObjectId::RoleBinding(Only(one.name.clone())), one.tenant.as_ref())),

@@ -14,7 +14,7 @@ use crate::yaml::{self, SourceFile, accounts};
 pub use document::Assignment;
 use document::DocumentNode;
 
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 13] = [
     "tenant",
     "app",
     "key",
@@ -26,6 +26,8 @@ const KINDS: [&str; 11] = [
     "issuer",
     "role_binding",
     "region",
+    "guardrail",
+    "prompt",
 ];
 
 /// Maximum number of dependents that an error lists for one object.

@@ -3,7 +3,9 @@
 
 use base::{NanoUsd, Rates};
 use settings::decimal;
-use wire::catalog::{Catalog, CatalogObject, Model, ObjectId, Operation, RequestOverrides};
+use wire::catalog::{
+    Catalog, CatalogObject, Dialect, Model, ObjectId, Operation, Provider, RequestOverrides,
+};
 
 use crate::catalog::CatalogProblem;
 
@@ -113,6 +115,9 @@ fn url_mistakes(object: &CatalogObject) -> Vec<(CatalogProblem, bool)> {
         Some((CatalogProblem { object: object.id(), field, message }, is_certain && !has_own_paths))
     };
     match object {
+        // The URL of an MCP server is its whole endpoint.
+        CatalogObject::Provider(Provider { dialect: Dialect::Mcp, .. })
+        | CatalogObject::Model(Model { dialect: Dialect::Mcp, .. }) => Vec::new(),
         CatalogObject::Provider(provider) => {
             // Its models may set paths of their own, for which a version is a valid root.
             let is_version = provider.base_url.trim_end_matches('/').ends_with("/v1beta");
@@ -135,7 +140,9 @@ fn url_mistakes(object: &CatalogObject) -> Vec<(CatalogProblem, bool)> {
         | CatalogObject::Budget(_)
         | CatalogObject::Issuer(_)
         | CatalogObject::RoleBinding(_)
-        | CatalogObject::Region(_) => Vec::new(),
+        | CatalogObject::Region(_)
+        | CatalogObject::Guardrail(_)
+        | CatalogObject::Prompt(_) => Vec::new(),
     }
 }
 

@@ -81,7 +81,9 @@ pub(super) fn for_object(
         | CatalogObject::Route(_)
         | CatalogObject::Issuer(_)
         | CatalogObject::RoleBinding(_)
-        | CatalogObject::Region(_) => Vec::new(),
+        | CatalogObject::Region(_)
+        | CatalogObject::Guardrail(_)
+        | CatalogObject::Prompt(_) => Vec::new(),
     }
 }
 
@@ -197,7 +199,9 @@ fn refusal_reason(model: &Model, unit: Unit) -> Option<&'static str> {
     let versions = model.price.as_ref().map(|price| price.versions.as_slice()).unwrap_or_default();
     let per_token = !versions.iter().all(PriceVersion::is_free_by_token);
     match unit {
-        Unit::NanoUsd if versions.is_empty() => Some("no `price`, so that every call is refused"),
+        Unit::NanoUsd if versions.is_empty() && model.policy.mcp.is_none() => {
+            Some("no `price`, so that every call is refused")
+        }
         Unit::NanoUsd if open && per_token => Some(UNBOUNDED_OUTPUT),
         Unit::Tokens | Unit::OutputTokens if open => Some(UNBOUNDED_OUTPUT),
         Unit::NanoUsd | Unit::Tokens | Unit::Requests | Unit::InputTokens | Unit::OutputTokens => None,

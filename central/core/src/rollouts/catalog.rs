@@ -110,6 +110,9 @@ pub fn start_error(catalog: &Catalog, spec: &RolloutSpec) -> Option<String> {
         let Some(model) = catalog.models.get(name).filter(|_| !name.is_pattern()) else {
             return Some(format!("{field}: {name} is not a single model; `portolan get models` lists them"));
         };
+        if model.policy.mcp.is_some() {
+            return Some(format!("{field}: {name} is an MCP server, and rollouts apply only to models"));
+        }
         if let Some(why) = model.not_live() {
             return Some(format!("{field}: {name} {}, so it takes no requests", why.describe()));
         }

@@ -1,6 +1,7 @@
 //! Configuration changes. Each is applied atomically as one epoch.
 
 mod checks;
+mod maintained;
 mod registration;
 
 use std::collections::BTreeSet;
@@ -52,6 +53,8 @@ impl ReplicatedState {
             return CommandReply::Refused(CommandRejection::Conflict { base: change.base, now: change.base });
         }
         next.keep_placed(&self.catalog);
+        crate::cache_purge::carry_over(&mut next, &self.catalog);
+        crate::tool_approvals::carry_over(&mut next, &self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
         let broken = rollouts::catalog::problems(&self.catalog, &next);
         let next = self.candidate(next);

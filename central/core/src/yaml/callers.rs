@@ -17,8 +17,16 @@ const MAX_LABEL_BYTES: usize = 128;
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<CallerPolicy> {
     let (labels, environment) = (labels(fields, "labels"), fields.optional("environment", word));
     let allowed_ips = super::access::allowed_ips(fields);
+    let (guardrails, mcp) = (super::guardrails::names(fields, "guardrails"), super::mcp::access(fields));
     let overrides = fields.list("overrides", request_override)?.map(|list| list.into_iter().collect());
-    Some(CallerPolicy { labels: labels?, environment: environment?, overrides, allowed_ips: allowed_ips? })
+    Some(CallerPolicy {
+        labels: labels?,
+        environment: environment?,
+        overrides,
+        allowed_ips: allowed_ips?,
+        guardrails: guardrails?,
+        mcp: mcp?,
+    })
 }
 
 fn request_override(value: &SettingValue) -> Result<Override, String> {
@@ -59,6 +67,8 @@ pub(super) fn extended(mut object: Json, policy: Option<&CallerPolicy>) -> Json 
     if let Some((fields, policy)) = object.as_object_mut().zip(policy) {
         fields.insert("overrides".to_owned(), json!(policy.overrides));
         fields.insert("allowed_ips".to_owned(), super::access::list_json(&policy.allowed_ips));
+        fields.insert("guardrails".to_owned(), super::access::list_json(&policy.guardrails));
+        fields.insert("mcp".to_owned(), json!(policy.mcp.as_deref().map(super::mcp::access_json)));
         fields.insert("environment".to_owned(), json!(policy.environment));
         fields.insert("labels".to_owned(), json!(Some(&policy.labels).filter(|labels| !labels.is_empty())));
     }

@@ -71,6 +71,8 @@ pub fn object(object: &CatalogObject) -> Value {
         CatalogObject::Issuer(issuer) => super::issuers::to_json(issuer),
         CatalogObject::RoleBinding(binding) => super::role_bindings::to_json(binding),
         CatalogObject::Region(region) => super::regions::to_json(region),
+        CatalogObject::Guardrail(guardrail) => super::guardrails::to_json(guardrail),
+        CatalogObject::Prompt(prompt) => super::prompts::to_json(prompt),
     })
 }
 
@@ -87,6 +89,8 @@ pub(crate) const fn list_of(object: &CatalogObject) -> &'static str {
         CatalogObject::Issuer(_) => "issuers",
         CatalogObject::RoleBinding(_) => "role_bindings",
         CatalogObject::Region(_) => "regions",
+        CatalogObject::Guardrail(_) => "guardrails",
+        CatalogObject::Prompt(_) => "prompts",
     }
 }
 
@@ -101,6 +105,8 @@ fn tenant_json(tenant: &Tenant) -> Value {
         "models": access::list_json(&tenant.policy.models),
         "client_certificates": tenant.policy.certificates.as_ref().map(super::certificates::to_json),
         "max_objects": tenant.policy.max_objects,
+        "prompts": access::list_json(&tenant.policy.prompts),
+        "content_log": tenant.policy.content_log.as_deref().map(super::content_log::to_json),
         "allow_shadow": tenant.policy.allows_shadow.then_some(true),
         "store_responses": tenant.storage.discards_responses.then_some(false),
         "provider_ids": super::storage::grants_json(&tenant.storage),
@@ -224,6 +230,7 @@ fn model_json(model: &Model) -> Value {
         "registration": model.policy.registration.as_ref().map(super::replicas::registration_json),
         "provider": model.provider,
         "lora": model.policy.lora.as_ref().map(super::lora::to_json),
+        "mcp": model.policy.mcp.as_deref().map(super::mcp::server_json),
         "verify": super::verification::to_json(&model.policy.verification),
         "timeouts": super::timeouts::to_json(model.timeouts),
         "limits": limits_json(&model.limits),
@@ -262,6 +269,9 @@ fn route_json(route: &Route) -> Value {
         "targets": route.targets.iter().map(target).collect::<Vec<_>>(),
         "stale_if_error_s": route.stale_if_error_s,
         "last_resort": route.last_resort,
+        "cache": route.policy.cache.map(super::cache::to_json),
+        "guardrails": access::list_json(&route.policy.guardrails),
+        "prompts": access::list_json(&route.policy.prompts),
         "shadow": route.policy.shadow.as_ref().map(super::shadow::to_json),
     })
 }
@@ -343,14 +353,14 @@ fn threshold_json(threshold: &Threshold) -> Value {
 }
 
 /// Sets those of the fields of `more` in `form` that are not null.
-fn with_fields(mut form: Value, more: Value) -> Value {
+pub(super) fn with_fields(mut form: Value, more: Value) -> Value {
     if let (Value::Object(fields), Value::Object(more)) = (&mut form, more) {
         fields.extend(more.into_iter().filter(|(_name, value)| !value.is_null()));
     }
     form
 }
 
-fn without_nulls(value: Value) -> Value {
+pub(super) fn without_nulls(value: Value) -> Value {
     match value {
         Value::Object(fields) => fields
             .into_iter()

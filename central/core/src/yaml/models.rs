@@ -26,6 +26,9 @@ pub(super) fn provider(
 ) -> Option<CatalogObject> {
     let name: Option<Name> = fields.required("name", word);
     let dialect = fields.or("dialect", dialect, Dialect::Openai);
+    if dialect == Some(Dialect::Mcp) && read_context.level == base::level::FIRST_LEVEL {
+        fields.invalid("dialect", "needs format level 2; upgrade every node, then run `portolan level 2`");
+    }
     let base_url = fields.required("base_url", text);
     let region = fields.optional("region", word);
     let direct = fields.list("direct", word);
@@ -112,10 +115,10 @@ pub(super) fn model(
     let dialect = fields.or("dialect", dialect, inherited.unwrap_or_default());
     let operations = fields.list("operations", operation);
     let (operations, profile) = super::traits::capabilities::read(fields, operations);
-    let default = if dialect.is_some_and(|dialect| dialect.supports(Operation::Infer)) {
-        Operation::Infer
-    } else {
-        Operation::Chat
+    let default = match dialect {
+        Some(Dialect::Mcp) => Operation::Mcp,
+        Some(dialect) if dialect.supports(Operation::Infer) => Operation::Infer,
+        Some(_) | None => Operation::Chat,
     };
     let operations = operations.map(|given| given.unwrap_or_else(|| vec![default]));
     let generates_text = |one: &Operation| one.is_capped() || *one == Operation::Realtime;
@@ -135,7 +138,8 @@ pub(super) fn model(
         (overrides::read(fields), fields.mapping("mapping", |of| mapping::read(of, mapped)));
     let schema = fields.mapping("schema", schemas::read);
     let serving = fields.mapping("serving", serving::read);
-    let (policy, verification) = (model_policy(fields), super::verification::read(fields, name.as_ref()));
+    let (policy, verification) =
+        (model_policy(fields, dialect), super::verification::read(fields, name.as_ref()));
     let policy =
         policy.zip(verification).map(|(policy, verification)| ModelPolicy { verification, ..policy });
     let policy = policy.zip(super::lora::read(fields)).map(|(policy, lora)| ModelPolicy { lora, ..policy });
@@ -164,14 +168,16 @@ pub(super) fn model(
     }))
 }
 
-fn model_policy(fields: &mut FieldReader<'_, '_>) -> Option<ModelPolicy> {
+fn model_policy(fields: &mut FieldReader<'_, '_>, dialect: Option<Dialect>) -> Option<ModelPolicy> {
     let (queue, registration) = (super::replicas::queue(fields), super::replicas::registration(fields));
     let (lifecycle, registry) = (super::registry::lifecycle(fields), super::registry::entry(fields));
     let continuation = fields.mapping("continuation", super::continuation::read);
     let shadow = fields.mapping("shadow", super::shadow::read);
     let inference = super::inference::read(fields);
     let audience = super::access::audience(fields);
+    let mcp = super::mcp::server(fields, dialect);
     Some(ModelPolicy {
+        mcp: mcp?,
         audience: audience?,
         inference: inference?,
         continuation: continuation?,
@@ -283,6 +289,9 @@ pub(super) fn route(
         (fields.optional("stale_if_error_s", positive), fields.optional("last_resort", word));
     let rules = super::rules::read(fields, context.source);
     let shadow = fields.mapping("shadow", super::shadow::read);
+    let cache = fields.mapping("cache", super::cache::read);
+    let (guardrails, prompts) =
+        (super::guardrails::names(fields, "guardrails"), super::prompts::references(fields));
     let audience = super::access::audience(fields)?;
     Some(CatalogObject::Route(Route {
         name: name?,
@@ -291,8 +300,16 @@ pub(super) fn route(
         targets: targets?.into_iter().map(|(model, weight)| RouteTarget { model, weight }).collect(),
         stale_if_error_s: stale_if_error_s?,
         last_resort: last_resort?,
-        policy: Arc::new(RoutePolicy { rules: rules?, selection: strategy?.1, shadow: shadow?, audience })
-            .into(),
+        policy: Arc::new(RoutePolicy {
+            rules: rules?,
+            selection: strategy?.1,
+            shadow: shadow?,
+            audience,
+            cache: cache?,
+            guardrails: guardrails?,
+            prompts: prompts?,
+        })
+        .into(),
     }))
 }
 

@@ -40,6 +40,8 @@ pub(super) fn tenant(
     let models = super::access::models(fields);
     let certificates = fields.mapping("client_certificates", super::certificates::trust);
     let max_objects = fields.optional("max_objects", whole);
+    let prompts = super::prompts::references(fields);
+    let content_log = fields.mapping("content_log", super::content_log::read);
     Some(CatalogObject::Tenant(Tenant {
         name: name?,
         limits: limits?,
@@ -58,6 +60,9 @@ pub(super) fn tenant(
                 models: models?,
                 certificates: certificates?,
                 max_objects: max_objects?,
+                prompts: prompts?,
+                content_log: content_log?.map(Into::into),
+                cache_generation: 0,
             }
             .into(),
         ),

@@ -3,7 +3,7 @@
 use base::template;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use serde_json::Value as Json;
-use settings::{SettingValue, ValueKind, decimal, text};
+use settings::{FieldReader, SettingValue, ValueKind, decimal, text, whole};
 
 /// Headers that frame a request. Only the gateway sets them.
 const FRAMING_HEADERS: [&str; 10] = [
@@ -80,6 +80,34 @@ pub(super) fn text_template(value: &SettingValue, known: &[&str]) -> Result<Stri
 pub(super) fn variant<T: DeserializeOwned>(value: &SettingValue) -> Result<T, String> {
     T::deserialize(text(value)?.into_deserializer())
         .map_err(|error: serde::de::value::Error| error.to_string().replace("variant", "value"))
+}
+
+/// A whole number from `MIN` to `MAX`.
+pub(super) fn bounded<const MIN: u32, const MAX: u32>(value: &SettingValue) -> Result<u32, String> {
+    let number = u32::try_from(whole::<u64>(value)?).ok().filter(|number| (MIN..=MAX).contains(number));
+    number.ok_or_else(|| format!("must lie between {MIN} and {MAX}"))
+}
+
+/// Reads an optional list of at most `limit` different items. A field without a value is an error.
+pub(super) fn distinct_list<T: PartialEq>(
+    fields: &mut FieldReader<'_, '_>,
+    name: &'static str,
+    read: fn(&SettingValue) -> Result<T, String>,
+    limit: usize,
+) -> Option<Vec<T>> {
+    let is_given = fields.reject_blank(&[name]);
+    let items = fields.list(name, read)?.unwrap_or_default();
+    if items.len() > limit {
+        fields.invalid(name, format!("has {} entries; the limit is {limit}", items.len()));
+        return None;
+    }
+    if let Some(at) =
+        items.iter().enumerate().position(|(at, item)| items.iter().take(at).any(|other| other == item))
+    {
+        fields.invalid(&format!("{name}[{at}]"), "is in the list already; remove it");
+        return None;
+    }
+    is_given.then_some(items)
 }
 
 /// Letters, digits, `-`, `_` and `.`.

@@ -2,6 +2,7 @@
 
 mod access;
 mod changes;
+mod content;
 mod copies;
 mod credentials;
 mod credit;

@@ -13,6 +13,7 @@ mod audit;
 mod crashes;
 mod identities;
 mod issuers;
+mod maintained;
 mod recovery;
 mod registration;
 mod tenant_epochs;

@@ -6,7 +6,7 @@ use super::{ConfirmArgs, ReportArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
-    /// Kind of object: tenant, app, key, provider, model, group, route or budget
+    /// Kind of object, such as tenant, key, model, route, budget, guardrail or prompt
     pub(crate) kind: String,
     /// Names of the objects; an app is TENANT/APP
     #[arg(required = true, value_name = "NAME")]
@@ -19,7 +19,7 @@ pub(crate) struct DeleteArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SetArgs {
-    /// Kind of object: tenant, app, key, provider, model, group, route or budget
+    /// Kind of object, such as tenant, key, model, route, budget, guardrail or prompt
     pub(crate) kind: String,
     /// Name of the object; an app is TENANT/APP
     pub(crate) name: String,

@@ -96,6 +96,8 @@ fn select(catalog: &Value, kind: &str, name: Option<&str>) -> Result<Value, CliE
         "issuers",
         "role_bindings",
         "regions",
+        "guardrails",
+        "prompts",
     ];
     if !kinds.contains(&kind.as_str()) {
         let message = format!("unknown object kind {kind:?}; expected one of {}", kinds.join(", "));

@@ -19,7 +19,7 @@ pub fn take_part(changes: &mut impl Iterator<Item = Change>, size: usize) -> Vec
 
 impl Catalog {
     /// The changes from this configuration to `new`, each object at most once: removals first, then new and changed
-    /// objects, each after the objects that it refers to. Changes of owners follow.
+    /// objects in the order of [`Self::objects`]. Changes of owners follow.
     #[must_use]
     pub fn changes_to(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
@@ -34,6 +34,8 @@ impl Catalog {
         changes.add(&self.issuers.0, &new.issuers.0, |issuer| CatalogObject::Issuer(Only(issuer)));
         changes.add(&self.role_bindings.0, &new.role_bindings.0, |one| CatalogObject::RoleBinding(Only(one)));
         changes.add(&self.regions.0, &new.regions.0, |region| CatalogObject::Region(Only(region)));
+        changes.add(&self.guardrails.0, &new.guardrails.0, |one| CatalogObject::Guardrail(Only(one)));
+        changes.add(&self.prompts.0, &new.prompts.0, |one| CatalogObject::Prompt(Only(one)));
         let Changes { mut removals, mut puts } = changes;
         removals.reserve_exact(puts.len());
         removals.append(&mut puts);
@@ -64,6 +66,12 @@ impl Catalog {
             ObjectId::Region(Only(name)) => {
                 self.regions.get(name).cloned().map(Only).map(CatalogObject::Region)
             }
+            ObjectId::Guardrail(Only(name)) => {
+                self.guardrails.get(name).cloned().map(Only).map(CatalogObject::Guardrail)
+            }
+            ObjectId::Prompt(Only(name)) => {
+                self.prompts.get(name).cloned().map(Only).map(CatalogObject::Prompt)
+            }
         }
     }
 
@@ -82,7 +90,7 @@ impl Catalog {
         let callers = self.tenants.len() + self.apps.len() + self.keys.len() + self.budgets.len();
         let access = self.issuers.0.len() + self.role_bindings.0.len();
         let serving = self.providers.len() + self.models.len() + self.groups.len() + self.routes.len();
-        callers + access + serving + self.regions.0.len()
+        callers + access + serving + self.regions.0.len() + self.guardrails.0.len() + self.prompts.0.len()
     }
 }
 

@@ -1,12 +1,15 @@
 //! Routing and lifecycle settings of configured objects. All of them need format level 2, and every default means off.
 
 pub mod audience;
+pub mod cache;
 pub mod caller;
 pub mod certificates;
+pub mod content_log;
 pub mod group;
 pub mod inference;
 pub mod lifecycle;
 pub mod lora;
+pub mod mcp;
 pub mod model;
 pub mod overrides;
 pub mod prefill;

@@ -18,8 +18,12 @@ pub(in crate::catalog) fn problems(old: &Catalog, new: &Catalog) -> Vec<CatalogP
         // A model that a grant names may have moved to another provider.
         new.tenants.values().for_each(|tenant| checker.grants(tenant));
         new.tenants.values().for_each(|tenant| checker.private_substitutes(tenant));
+        new.tenants.values().for_each(|tenant| checker.mcp_substitutes(tenant));
     } else if old.tenants.diff(&new.tenants).any(|tenant| tenant.new.is_none()) {
         checker.audiences();
+    }
+    if super::guardrails::affects_references(old, new) {
+        checker.content_policies();
     }
     changed(&old.budgets, &new.budgets).for_each(|budget| checker.budget(budget));
     changed(&old.issuers.0, &new.issuers.0).for_each(|issuer| checker.issuer(issuer));

@@ -81,6 +81,8 @@ impl ReplicatedState {
             },
             Command::ServerRegistration(registration) => registration_subject(registration),
             Command::Verified(run) => AuditSubject::new("model.verify", &run.model, is_requested),
+            Command::PurgeCache(purge) => AuditSubject::new("cache.purge", &purge.scope, false),
+            Command::ApproveTools(change) => AuditSubject::new("mcp.approvals", &change.server, false),
             Command::FeedRead(_) => subject("provider.status", false),
             Command::Rollout(rollout) => match &*rollout.0 {
                 RolloutCommand::Start { spec, .. } => AuditSubject::new("rollout.start", &spec.name, false),

@@ -66,7 +66,7 @@ impl ReplicatedState {
     }
 
     /// An attached edge takes only one change per log entry, so the proposer must try again.
-    fn shared_entry_conflict(&self) -> CommandReply {
+    pub(super) fn shared_entry_conflict(&self) -> CommandReply {
         CommandReply::Refused(CommandRejection::Conflict { base: self.epoch(), now: self.epoch() })
     }
 

@@ -14,4 +14,8 @@ pub struct CallerPolicy {
     pub overrides: Option<std::collections::BTreeSet<super::overrides::Override>>,
     /// The addresses that clients may have; empty for any. A key is bound by the lists of its tenant, app and itself.
     pub allowed_ips: Vec<base::AddressRange>,
+    /// The guardrails of its calls. A key is bound by the lists of its tenant, app and itself.
+    pub guardrails: Vec<base::Name>,
+    /// The MCP items that it may use. A tenant without a list may use none; an app or key without one inherits.
+    pub mcp: Option<std::sync::Arc<super::mcp::McpAccess>>,
 }

@@ -27,4 +27,6 @@ pub struct ModelPolicy {
     pub inference: super::inference::InferencePolicy,
     /// The tenants that may use it.
     pub audience: super::audience::Audience,
+    /// The settings of an MCP server; `None` for the defaults.
+    pub mcp: Option<std::sync::Arc<super::mcp::McpServer>>,
 }

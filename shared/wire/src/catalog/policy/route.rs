@@ -13,4 +13,10 @@ pub struct RoutePolicy {
     pub selection: super::strategy::Selection,
     /// The tenants that may use it.
     pub audience: super::audience::Audience,
+    /// Set if identical requests are served from the cache.
+    pub cache: Option<super::cache::RouteCache>,
+    /// The guardrails of the calls that name this route.
+    pub guardrails: Vec<base::Name>,
+    /// The system prompts that it adds, in order.
+    pub prompts: Vec<crate::catalog::PromptRef>,
 }

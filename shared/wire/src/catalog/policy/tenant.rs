@@ -19,4 +19,10 @@ pub struct TenantPolicy {
     pub certificates: Option<super::certificates::CertificateTrust>,
     /// The quota of its apps, keys, budgets and role bindings; `None` for the default.
     pub max_objects: Option<u32>,
+    /// The system prompts that are added to its requests, in order.
+    pub prompts: Vec<crate::catalog::PromptRef>,
+    /// Set if edges log its redacted prompts and completions.
+    pub content_log: Option<std::sync::Arc<super::content_log::ContentLog>>,
+    /// A part of its cache keys, which a purge raises. Central maintains it; files do not contain it.
+    pub cache_generation: u64,
 }

@@ -1,0 +1,153 @@
+//! The errors and warnings of a plan about guardrails, prompts and MCP. The state machine makes none of these checks,
+//! because the size of a compiled pattern may differ between builds.
+
+use std::collections::BTreeSet;
+
+use base::{Name, Only};
+use guardrails::{RuleError, RuleSet, RuleSpec, SpecError};
+use wire::catalog::guardrail::RuleDetector;
+use wire::catalog::policy::CallerPolicy;
+use wire::catalog::policy::mcp::McpApproval;
+use wire::catalog::{Catalog, CatalogObject, Dialect, Guardrail, Model, ObjectId, Prompt, Tenant};
+
+use super::warnings::list_names;
+use crate::catalog::{CatalogProblem, guard_reach};
+
+/// Every edge compiles the guardrails of the whole mesh.
+const MAX_GUARDRAILS: usize = 4_096;
+
+/// The errors of the guardrails and prompts that are new or changed in `next`.
+pub(super) fn problems(current: &Catalog, next: &Catalog) -> Vec<CatalogProblem> {
+    let changed = current.guardrails.0.diff(&next.guardrails.0).filter_map(|guardrail| guardrail.new);
+    if next.guardrails.len() > MAX_GUARDRAILS {
+        let message = format!("a mesh may have {MAX_GUARDRAILS} guardrails; remove unused ones");
+        return changed.take(1).map(|one| problem(one, "name".to_owned(), message.clone())).collect();
+    }
+    let prompts = current.prompts.0.diff(&next.prompts.0).filter_map(|prompt| prompt.old.zip(prompt.new));
+    changed
+        .flat_map(compile_errors)
+        .chain(prompts.filter_map(|(old, new)| rewritten_version(old, new)))
+        .collect()
+}
+
+fn problem(guardrail: &Guardrail, field: String, message: String) -> CatalogProblem {
+    CatalogProblem { object: ObjectId::Guardrail(Only(guardrail.name.clone())), field, message }
+}
+
+fn compile_errors(guardrail: &Guardrail) -> Vec<CatalogProblem> {
+    let specs: Vec<RuleSpec> = guardrail.rules().iter().map(RuleSpec::from).collect();
+    let locate = |error: RuleError| {
+        let field = match (&error.reason, guardrail.rules().get(error.index).map(|rule| &rule.detector)) {
+            (SpecError::TooManyRules | SpecError::BadName | SpecError::DuplicateName, _) => "name",
+            (SpecError::BadReplacement, _) => "replacement",
+            (_, Some(RuleDetector::Words(_))) => "words",
+            (_, Some(RuleDetector::Pattern(_))) => "pattern",
+            (_, Some(RuleDetector::Builtin(_)) | None) => "detect",
+        };
+        problem(guardrail, format!("rules[{}].{field}", error.index), error.to_string())
+    };
+    RuleSet::compile(&specs).err().into_iter().flatten().map(locate).collect()
+}
+
+/// Records name a prompt by its version, so a number keeps its text. The newest version stays, because it tells which
+/// numbers have been used.
+fn rewritten_version(old: &Prompt, new: &Prompt) -> Option<CatalogProblem> {
+    let newest = *old.versions.keys().next_back()?;
+    let rewritten =
+        new.versions.range(..=newest).find(|(number, text)| old.versions.get(*number) != Some(*text));
+    let (field, message) = match rewritten {
+        Some((number, _text)) => (
+            format!("versions.{number}"),
+            format!(
+                "versions up to {newest} are published and cannot change; add the text as version {}",
+                u64::from(newest) + 1
+            ),
+        ),
+        None if new.versions.range(newest..).next().is_none() => (
+            "versions".to_owned(),
+            format!(
+                "lacks the newest published version, {newest}; keep it, and set `current` to use an older one"
+            ),
+        ),
+        None => return None,
+    };
+    Some(CatalogProblem { object: ObjectId::Prompt(Only(new.name.clone())), field, message })
+}
+
+/// The warnings for a new or changed object.
+pub(super) fn warnings(object: &CatalogObject, next: &Catalog) -> Vec<String> {
+    let (tenant, policy) = match object {
+        CatalogObject::Model(model) => return unapproved_server(model).into_iter().collect(),
+        CatalogObject::Route(route) => {
+            let tenants =
+                || next.tenants.values().filter(|tenant| next.offers_route(route, Some(&tenant.name)));
+            return route
+                .policy
+                .guardrails
+                .iter()
+                .filter_map(|name| out_of_reach(name, tenants(), next))
+                .collect();
+        }
+        CatalogObject::Tenant(tenant) => (&tenant.name, Some(&tenant.policy.caller)),
+        CatalogObject::App(app) => (&app.tenant, app.policy.as_deref()),
+        CatalogObject::Key(key) => (&key.tenant, key.policy.as_deref()),
+        _other => return Vec::new(),
+    };
+    let Some((policy, tenant)) = policy.and_then(|policy| Some((policy, next.tenants.get(tenant)?))) else {
+        return Vec::new();
+    };
+    let mut names: BTreeSet<&Name> = policy.guardrails.iter().collect();
+    if matches!(object, CatalogObject::Tenant(_)) && !next.guardrails.is_empty() {
+        let guarded = next.routes.values().filter(|route| !route.policy.guardrails.is_empty());
+        let offered = guarded.filter(|route| next.offers_route(route, Some(&tenant.name)));
+        names.extend(offered.flat_map(|route| &route.policy.guardrails));
+    }
+    let guards = names.into_iter().filter_map(|name| out_of_reach(name, std::iter::once(tenant), next));
+    guards.chain(unusable_patterns(policy, tenant, next)).collect()
+}
+
+fn out_of_reach<'a>(
+    name: &Name,
+    tenants: impl Iterator<Item = &'a Tenant>,
+    next: &Catalog,
+) -> Option<String> {
+    let guard = next.guardrails.get(name)?.external()?;
+    let is_outside = |tenant: &&Tenant| {
+        let steering = &tenant.steering;
+        let by_country = steering.countries.keys().map(|country| steering.of_country(country));
+        by_country.chain([steering.residency.clone()]).any(|one| !guard_reach::is_within(next, guard, &one))
+    };
+    let mut outside = tenants.filter(is_outside).map(|tenant| tenant.name.as_str()).peekable();
+    outside.peek()?;
+    let tenants = list_names("tenant", outside);
+    Some(format!(
+        "guardrail {name} is outside a residency of {tenants}, so its `on_error` decides those requests"
+    ))
+}
+
+fn unusable_patterns(policy: &CallerPolicy, tenant: &Tenant, next: &Catalog) -> Option<String> {
+    let access = policy.mcp.as_deref()?;
+    if tenant.policy.caller.mcp.is_none() {
+        return Some(format!("`mcp` allows nothing while tenant {} has no `mcp`", tenant.name));
+    }
+    let is_known =
+        |name: &str| name == "*" || next.models.get(name).is_some_and(|model| model.dialect == Dialect::Mcp);
+    let unknown: BTreeSet<&str> =
+        crate::access::mcp_servers_of(access).filter(|name| !is_known(name)).collect();
+    (!unknown.is_empty())
+        .then(|| format!("`mcp` names the unknown {}", list_names("server", unknown.into_iter())))
+}
+
+fn unapproved_server(model: &Model) -> Option<String> {
+    let server = model.policy.mcp.as_deref()?;
+    (server.approval == McpApproval::Pinned && server.approved_digests().next().is_none())
+        .then(|| format!("no tool is approved yet; review them with `portolan mcp tools {}`", model.name))
+}
+
+/// Warns if a tenant's content log loses a region.
+pub(super) fn deleted_log(old: &Tenant, new: &Tenant) -> Option<String> {
+    let kept = new.policy.content_log.as_ref().map_or(&[][..], |log| &log.regions);
+    let lost = old.policy.content_log.as_ref()?.regions.iter().filter(|region| !kept.contains(region));
+    let lost: Vec<&str> = lost.map(base::RegionName::as_str).collect();
+    (!lost.is_empty()).then(|| format!("edges in {} delete its content log", lost.join(", ")))
+}

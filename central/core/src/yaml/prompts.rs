@@ -1,0 +1,77 @@
+//! Parsing and export of system prompts, and of the lists that refer to them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::Only;
+use serde_json::{Value, json};
+use settings::{FieldReader, SettingValue, positive, text, word};
+use wire::catalog::{CatalogObject, Prompt, PromptRef};
+
+use super::ReadContext;
+use super::values::distinct_list;
+
+/// The most prompts of one route or tenant.
+const MAX_LISTED: usize = 8;
+const MAX_VERSIONS: usize = 64;
+/// The size of all versions of a prompt.
+const MAX_PROMPT_BYTES: usize = 512 * 1024;
+
+pub(super) fn read(
+    fields: &mut FieldReader<'_, '_>,
+    _context: &mut ReadContext<'_>,
+) -> Option<CatalogObject> {
+    fields.reject_blank(&["current"]);
+    let (name, current) = (fields.required("name", word), fields.optional("current", positive));
+    let versions = fields.entries("versions", |key| Ok(version(&text(key)?)?.to_string()), prompt_text)?;
+    let versions: BTreeMap<u32, Arc<str>> =
+        versions.into_iter().filter_map(|(number, text)| Some((number.parse().ok()?, text))).collect();
+    let Some(newest) = versions.keys().next_back().copied() else {
+        fields.missing("versions", "needs at least one version, such as {1: \"Answer briefly.\"}");
+        return None;
+    };
+    if versions.len() > MAX_VERSIONS
+        || versions.values().map(|text| text.len()).sum::<usize>() > MAX_PROMPT_BYTES
+    {
+        let message = format!(
+            "may have {MAX_VERSIONS} versions and {MAX_PROMPT_BYTES} bytes in all; remove old versions"
+        );
+        fields.invalid("versions", message);
+        return None;
+    }
+    let current = current?.unwrap_or(newest);
+    if !versions.contains_key(&current) {
+        fields.invalid("current", format!("there is no version {current}; the newest is {newest}"));
+        return None;
+    }
+    Some(CatalogObject::Prompt(Only(Prompt { name: name?, current, versions })))
+}
+
+/// Accepts one spelling of each number, so that no two keys of a mapping mean the same version.
+fn version(digits: &str) -> Result<u32, String> {
+    let number = digits.parse().ok().filter(|number: &u32| *number > 0 && number.to_string() == digits);
+    number.ok_or_else(|| "a version is a whole number from 1, without leading zeros".to_owned())
+}
+
+fn prompt_text(value: &SettingValue) -> Result<Arc<str>, String> {
+    let text = text(value)?;
+    if text.trim().is_empty() { Err("must not be empty".to_owned()) } else { Ok(text.into()) }
+}
+
+/// Reads the field `prompts` of a route or tenant.
+pub(super) fn references(fields: &mut FieldReader<'_, '_>) -> Option<Vec<PromptRef>> {
+    distinct_list(fields, "prompts", reference, MAX_LISTED)
+}
+
+fn reference(value: &SettingValue) -> Result<PromptRef, String> {
+    let given = text(value)?;
+    let (name, number) = given.split_once('@').map_or((&*given, None), |(name, number)| (name, Some(number)));
+    let name = name
+        .parse()
+        .map_err(|_invalid| "must be NAME or NAME@VERSION of an object under `prompts`, not a text")?;
+    Ok(PromptRef { name, version: number.map(version).transpose()? })
+}
+
+pub(super) fn to_json(prompt: &Prompt) -> Value {
+    json!({ "name": prompt.name, "current": prompt.current, "versions": prompt.versions })
+}

@@ -1,0 +1,93 @@
+//! Cache generations and tool approvals, which central maintains across files and rollbacks.
+
+use base::Only;
+use central_core::cache_purge::{CachePurge, PurgeScope};
+use central_core::tool_approvals::ApprovalChange;
+
+use super::*;
+use crate::content::MESH;
+
+fn started() -> Log {
+    let mut log = Log::new();
+    log.apply(Command::RaiseLevel { to: 2 });
+    assert_eq!(apply(&mut log, MESH), CommandReply::Changed(Epoch(1)));
+    log
+}
+
+fn apply(log: &mut Log, text: &str) -> CommandReply {
+    log.change(crate::files::resolved(log.state.catalog(), text, true).changes).reply
+}
+
+fn roll_back(log: &mut Log, to: u64) {
+    let reply =
+        log.apply(Command::Rollback { base: log.state.epoch(), to: Epoch(to), by: "ops".into() }).reply;
+    assert!(matches!(reply, CommandReply::Changed(_)), "{reply:?}");
+}
+
+fn purge(log: &mut Log, scope: PurgeScope) -> CommandReply {
+    log.apply(Command::PurgeCache(Only(Box::new(CachePurge { scope, by: "ops".into() })))).reply
+}
+
+fn approve(log: &mut Log, tool: &str, digest: Option<u8>) -> CommandReply {
+    let tools = [(tool.to_owned(), digest.map(|byte| [byte; 32]))].into();
+    let change = ApprovalChange { server: "github".parse().unwrap(), tools, by: "ops".into() };
+    log.apply(Command::ApproveTools(Only(Box::new(change)))).reply
+}
+
+/// The generations of route `chat` and tenant `globex`.
+fn generations(log: &Log) -> (u64, u64) {
+    let catalog = log.state.catalog();
+    let cache = catalog.routes.get("chat").unwrap().policy.cache.unwrap();
+    (cache.generation, catalog.tenants.get("globex").unwrap().policy.cache_generation)
+}
+
+fn approved(log: &Log) -> Vec<(&str, u8)> {
+    let server = log.state.catalog().models.get("github").unwrap().policy.mcp.as_ref().unwrap();
+    server.approved_digests().map(|(tool, digest)| (tool.as_str(), digest[0])).collect()
+}
+
+#[test]
+fn neither_a_file_nor_a_rollback_nor_a_new_object_of_the_same_name_lowers_a_generation() {
+    let mut log = started();
+    purge(&mut log, PurgeScope::Route("chat".parse().unwrap()));
+    purge(&mut log, PurgeScope::Tenant("globex".parse().unwrap()));
+    assert_eq!(generations(&log), (2, 3));
+    assert_eq!(apply(&mut log, MESH), CommandReply::Unchanged(Epoch(3)));
+    apply(&mut log, &MESH.replace("ttl_s: 300", "ttl_s: 9").replace("globex", "globex, weight: 2"));
+    assert_eq!(generations(&log), (2, 3));
+    roll_back(&mut log, 1);
+    assert_eq!(generations(&log), (2, 3));
+    apply(&mut log, &MESH.replace("name: chat", "name: other").replace("globex", "other"));
+    roll_back(&mut log, 1);
+    assert_eq!(generations(&log), (7, 7));
+    assert!(matches!(purge(&mut log, PurgeScope::Route("m".parse().unwrap())), CommandReply::Refused(_)));
+}
+
+#[test]
+fn purges_push_no_epoch_of_an_operator_out_of_the_history() {
+    let mut log = started();
+    apply(&mut log, &MESH.replace("ttl_s: 300", "ttl_s: 9"));
+    for _purge in 0..100 {
+        purge(&mut log, PurgeScope::All);
+    }
+    assert!(log.state.history().is_unedited_since(Epoch(2)));
+    roll_back(&mut log, 1);
+    let cache = log.state.catalog().routes.get("chat").unwrap().policy.cache.unwrap();
+    assert_eq!((cache.ttl_s, cache.generation), (300, 102));
+}
+
+#[test]
+fn an_approval_lasts_until_it_is_revoked_or_the_file_decides_anew() {
+    let mut log = started();
+    approve(&mut log, "merge", Some(1));
+    approve(&mut log, "get_issue", Some(2));
+    assert_eq!(apply(&mut log, MESH), CommandReply::Unchanged(Epoch(3)));
+    apply(&mut log, &MESH.replace("merge: 0.5", "merge: 1"));
+    assert_eq!(approved(&log), [("get_issue", 2), ("merge", 1)]);
+    approve(&mut log, "merge", None);
+    roll_back(&mut log, 2);
+    assert_eq!(approved(&log), [("get_issue", 2)]);
+    apply(&mut log, &MESH.replace("abab", "0303"));
+    assert_eq!(approved(&log), [("get_issue", 3)]);
+    assert!(matches!(approve(&mut log, "get_issue", None), CommandReply::Refused(_)));
+}
