@@ -3,16 +3,19 @@
 
 mod acme;
 mod audit;
+mod cache;
 mod captures;
 mod console;
 mod credit;
 mod diagnostics;
 mod edit;
 mod events;
+mod guardrails;
 mod identities;
 mod inspect;
 mod keys;
 mod live;
+mod mcp;
 mod me;
 mod objects;
 mod propagation;
@@ -29,6 +32,7 @@ mod verification;
 
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
+pub use cache::{CacheEdgeRow, CacheResponse, PurgeCacheRequest};
 pub use captures::{CaptureNodeRow, CaptureResponse, CaptureRow, CapturesResponse, StartCaptureRequest};
 pub use console::{
     ConsoleLink, ConsoleLinkRequest, ConsoleSession, ConsoleSessionRequest, ConsoleSignIn, OwnKey,
@@ -43,6 +47,7 @@ pub use edit::EditRequest;
 pub use events::{
     ExportedReceipt, ReceiptExportPage, WebhookEventRow, WebhookRow, WebhookTestResponse, WebhooksResponse,
 };
+pub use guardrails::{ContentLogResponse, DeletedContentLog, GuardrailsResponse};
 pub use identities::{
     CreatedToken, IssuerRequest, IssuerResponse, NodeRow, RevokeNodeRequest, TokenRequest, TokenRow,
 };
@@ -55,6 +60,10 @@ pub use live::{
     LiveMarkKind, LiveMember, LiveModel, LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider,
     LiveRegion, LiveRegionPoint, LiveRegionState, LiveSeries, LiveSpend, LiveSummary, LiveTenant,
     LiveTraffic,
+};
+pub use mcp::{
+    KeyMcpAccess, McpEdgeRow, McpServerRow, McpServersResponse, McpToolRow, McpToolState,
+    ToolApprovalsRequest,
 };
 pub use me::{HeldRole, MeResponse};
 pub use objects::{ObjectChangeResponse, ObjectsResponse};

@@ -180,6 +180,11 @@ fn resolve<'a>(catalog: &'a Catalog, name: &ModelName) -> Result<(&'a Model, Mod
         };
         return Err(VerifyError::NotFound(format!("no model {name}; {hint}")));
     };
+    if model.policy.mcp.is_some() {
+        return Err(VerifyError::Refused(format!(
+            "{name} is an MCP server; check it with `portolan mcp tools {name}`"
+        )));
+    }
     if !name.is_pattern() {
         return Ok((model, name.clone()));
     }

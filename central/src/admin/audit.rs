@@ -111,6 +111,18 @@ pub(super) async fn record_request(State(admin): SharedState, request: Request, 
     response
 }
 
+/// An event of the running request, which the tenant's admins can read too.
+pub(super) fn tenant_event(
+    category: AuditCategory,
+    action: &str,
+    tenant: &TenantName,
+) -> Result<AuditEvent, AdminError> {
+    let scope =
+        AuditScope::current().ok_or_else(|| AdminError::internal("the request has no audit scope"))?;
+    let event = AuditEvent::new(category, scope.actor().clone(), scope.request(), action);
+    Ok(AuditEvent { tenant: Some(tenant.to_string()), ..event })
+}
+
 /// An actor as the audit log names it.
 pub(super) fn audit_actor(actor: &Actor) -> AuditActor {
     let role = |grant: &Grant| match &grant.tenant {

@@ -24,7 +24,6 @@ use super::routes::Routes;
 use super::signature::SchemaSource;
 use super::{ActorExtension, AdminState, ApiResult, SharedState, refusals, requests};
 use crate::api;
-use crate::consensus::AuditScope;
 
 /// The time for a node to answer, which may include several megabytes.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
@@ -172,10 +171,7 @@ async fn delete(
 
 /// An event of the running request, which the captured tenant's admins can read too.
 fn audit_event(category: AuditCategory, action: &str, spec: &CaptureSpec) -> Result<AuditEvent, AdminError> {
-    let scope =
-        AuditScope::current().ok_or_else(|| AdminError::internal("the request has no audit scope"))?;
-    let event = AuditEvent::new(category, scope.actor().clone(), scope.request(), action);
-    Ok(AuditEvent { tenant: Some(spec.tenant.to_string()), ..event.with_target(spec.id.as_str()) })
+    Ok(super::audit::tenant_event(category, action, &spec.tenant)?.with_target(spec.id.as_str()))
 }
 
 impl AdminState {

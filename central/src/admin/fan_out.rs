@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{Name, Role};
+use base::{Name, Only, Role};
 use central_core::ReplicatedState;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use mesh::MeshError;
@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::SemaphorePermit;
 use wire::control::{NodeAddr, StreamPurpose};
+use wire::edge_query::EdgeQuery;
 use wire::frame::FrameKind;
 
 use super::AdminState;
@@ -20,6 +21,8 @@ use super::error::AdminError;
 pub(crate) const MAX_FAN_OUTS: usize = 32;
 /// The most nodes that one of them queries at the same time.
 const MAX_CONCURRENT_NODES: usize = 64;
+/// The time for an edge to answer an [`EdgeQuery`], for which it may wait five seconds for an MCP server.
+const EDGE_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The format level from which nodes answer these queries.
 const MIN_LEVEL: u16 = 2;
 
@@ -80,6 +83,25 @@ impl AdminState {
         timeout: Duration,
     ) -> BoxStream<'_, (NodeAddr, Option<R>)> {
         skip_silent(edges, &self.live.silent_edges(), |others| self.fan_out(others, purpose, query, timeout))
+    }
+
+    /// Passes each edge's reply to `merge` as it arrives. Returns the edges that did not respond, by name.
+    pub(super) async fn query_edges<R: DeserializeOwned + Send + 'static>(
+        &self,
+        query: &EdgeQuery,
+        mut merge: impl FnMut(NodeAddr, R) + Send,
+    ) -> Vec<Name> {
+        let purpose = StreamPurpose::EdgeQuery(Only(()));
+        let mut replies = self.fan_out_unless_silent(self.edge_nodes(), purpose, query, EDGE_QUERY_TIMEOUT);
+        let mut unresponsive = Vec::new();
+        while let Some((node, reply)) = replies.next().await {
+            match reply {
+                Some(reply) => merge(node, reply),
+                None => unresponsive.push(node.name),
+            }
+        }
+        unresponsive.sort();
+        unresponsive
     }
 
     async fn ask_node(

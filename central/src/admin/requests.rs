@@ -109,7 +109,7 @@ fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Resu
     Ok(SearchQuery { filter, tenants: tenant_scope(reach), from, to, before, limit })
 }
 
-fn take_time(
+pub(super) fn take_time(
     params: &mut QueryReader,
     name: &'static str,
     now: WallMs,

@@ -57,6 +57,12 @@ pub struct CreateKeyRequest {
     /// Whether the key may request debug headers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub debug: Option<bool>,
+    /// Guardrails of its requests, besides those of its tenant and app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guardrails: Option<Vec<Name>>,
+    /// The MCP items that it may use; those of its app by default.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "from_object")]
+    pub mcp: Option<super::KeyMcpAccess>,
 }
 
 impl CreateKeyRequest {
@@ -79,6 +85,8 @@ impl CreateKeyRequest {
             priority: None,
             overrides: None,
             debug: None,
+            guardrails: None,
+            mcp: None,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Roles at the admin API of a running node: a mesh of two tenants, and a certificate for each role.
 
 mod changes;
+mod content;
 mod walk;
 
 use bytes::Bytes;

@@ -52,7 +52,7 @@ pub(crate) struct EdgeSession {
     receiver: FrameReceiver,
     first: Option<ToEdge>,
     _connection: MeshConnection,
-    _endpoint: MeshEndpoint,
+    pub(crate) endpoint: MeshEndpoint,
 }
 
 impl TestMesh {
@@ -215,7 +215,7 @@ impl TestMesh {
         };
         sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(hello)).await.unwrap();
         let host = self.host.clone();
-        EdgeSession { host, sender, receiver, first: None, _connection: connection, _endpoint: endpoint }
+        EdgeSession { host, sender, receiver, first: None, _connection: connection, endpoint }
     }
 
     /// Sends an admin request.

@@ -6,7 +6,9 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 mod bills;
 mod budgets;
+pub(crate) mod cache;
 mod catalog;
+pub(crate) mod content;
 mod context;
 mod diagnostics;
 mod edit;
@@ -15,6 +17,7 @@ pub(crate) mod identities;
 pub(crate) mod keys;
 mod ledger;
 pub(crate) mod login;
+pub(crate) mod mcp;
 mod members;
 mod models;
 mod nodes;
@@ -235,6 +238,24 @@ pub(crate) enum Command {
     Requests {
         #[command(subcommand)]
         command: requests::RequestsCommand,
+    },
+    /// Show or purge the edges' response caches
+    Cache {
+        #[command(subcommand)]
+        command: cache::CacheCommand,
+    },
+    /// Count the results of each guardrail since the edges started
+    #[command(after_help = "Examples:\n  portolan guardrails")]
+    Guardrails(ReportArgs),
+    /// Read or delete a tenant's log of redacted prompts and completions
+    Content {
+        #[command(subcommand)]
+        command: content::ContentCommand,
+    },
+    /// List and approve the tools of MCP servers
+    Mcp {
+        #[command(subcommand)]
+        command: mcp::McpCommand,
     },
     /// Record one tenant's raw upstream exchanges for a limited time
     Capture {

@@ -15,7 +15,7 @@ use crate::files::{self, ReadAccess};
 use crate::out;
 
 /// The headings of the top-level help, and their commands in order.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Getting started",
         &["init", "import", "serve", "up", "console", "context", "login", "logout", "whoami", "status"],
@@ -52,6 +52,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "currency",
         ],
     ),
+    ("Cache, guardrails and tools", &["cache", "guardrails", "content", "mcp"]),
     (
         "Troubleshooting",
         &[

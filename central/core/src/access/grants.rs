@@ -134,17 +134,19 @@ pub enum Permission {
     ReadAudit,
     /// Plans and makes changes of configuration. The handler authorizes each changed object.
     ChangeConfig,
-    /// Steers regions, placement and rollouts, and verifies models.
+    /// Steers regions, placement and rollouts, verifies models and purges caches.
     Operate,
     /// Corrects spending, and settles the credit of lost and crashed edges.
     CorrectLedger,
-    /// Manages the cluster, its certificates and tokens, and downloads backups.
+    /// Manages the cluster, its certificates and tokens, downloads backups and approves MCP tools.
     Administer,
+    /// Reads content logs. The handler applies the tenant filter.
+    ReadContent,
 }
 
 impl Permission {
     /// Every permission.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Authenticated,
         Self::ReadConfig,
         Self::ReadUsage,
@@ -154,6 +156,7 @@ impl Permission {
         Self::Operate,
         Self::CorrectLedger,
         Self::Administer,
+        Self::ReadContent,
     ];
 
     /// The permission's name in the API and the docs.
@@ -169,6 +172,7 @@ impl Permission {
             Self::Operate => "operate",
             Self::CorrectLedger => "correct_ledger",
             Self::Administer => "administer",
+            Self::ReadContent => "read_content",
         }
     }
 }
@@ -193,6 +197,7 @@ impl Grant {
             Permission::ReadMesh => is_mesh_wide,
             Permission::ReadAudit => role == AdminRole::Admin || is(AdminRole::Auditor),
             Permission::ChangeConfig => role == AdminRole::Admin || is(AdminRole::Finance),
+            Permission::ReadContent => role == AdminRole::Admin,
             Permission::Operate => is(AdminRole::Operator),
             Permission::CorrectLedger => is(AdminRole::Finance),
             Permission::Administer => is(AdminRole::Admin),

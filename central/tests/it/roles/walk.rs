@@ -14,9 +14,20 @@ const ROLES: [(&str, &[&str]); 7] = [
     ("operator", &["read_mesh", "operate"]),
     ("finance", &["read_mesh", "change_config", "correct_ledger"]),
     ("auditor", &["read_mesh", "read_audit"]),
-    ("admin", &["read_mesh", "read_audit", "change_config", "operate", "correct_ledger", "administer"]),
+    (
+        "admin",
+        &[
+            "read_mesh",
+            "read_audit",
+            "change_config",
+            "operate",
+            "correct_ledger",
+            "administer",
+            "read_content",
+        ],
+    ),
     ("acme-member", &[]),
-    ("acme-admin", &["change_config", "read_audit"]),
+    ("acme-admin", &["change_config", "read_audit", "read_content"]),
 ];
 const OF_EVERY_ROLE: [&str; 3] = ["authenticated", "read_config", "read_usage"];
 
@@ -24,9 +35,13 @@ const OF_EVERY_ROLE: [&str; 3] = ["authenticated", "read_config", "read_usage"];
 const READS_WITH_A_BODY: [&str; 1] = ["/v1/route/explain"];
 
 /// The permission of each route below a path, for reads and for writes. These have no tenant filter, or issue credentials.
-const BY_PREFIX: [(&str, &str, &str); 14] = [
+const BY_PREFIX: [(&str, &str, &str); 18] = [
     ("/v1/backup", "administer", "administer"),
     ("/v1/captures", "administer", "administer"),
+    ("/v1/cache", "read_mesh", "operate"),
+    ("/v1/guardrails", "read_mesh", "administer"),
+    ("/v1/mcp", "read_mesh", "administer"),
+    ("/v1/content", "read_content", "administer"),
     ("/v1/tokens", "administer", "administer"),
     ("/v1/replica-tokens", "administer", "administer"),
     ("/v1/level", "administer", "administer"),

@@ -48,6 +48,12 @@ pub(crate) struct CreateKeyArgs {
     /// Address or CIDR range from which the key works; repeatable [default: any]
     #[arg(long = "allow-ip", value_name = "CIDR", value_delimiter = ',')]
     pub(crate) allowed_ips: Vec<AddressRange>,
+    /// Guardrail of its requests, besides those of its tenant and app; repeatable
+    #[arg(long = "guardrail", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) guardrails: Vec<Name>,
+    /// MCP tools that it may use, and then no prompts or resources; repeatable [default: as its app]
+    #[arg(long = "mcp-tool", value_name = "SERVER/TOOL", value_delimiter = ',')]
+    pub(crate) mcp_tools: Vec<String>,
     /// Label for routing rules and filters; repeatable
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,

@@ -97,7 +97,7 @@ pub(crate) struct StartCaptureArgs {
 }
 
 /// Central reads a number as Unix milliseconds. One from before 2001 is an age without its unit, or is in seconds.
-fn time_or_age(text: &str) -> Result<String, &'static str> {
+pub(super) fn time_or_age(text: &str) -> Result<String, &'static str> {
     if text.parse::<u64>().is_ok_and(|number| number < 1_000_000_000_000) {
         return Err("an age needs a unit, as in 30s, 15m, 2h or 1d; a Unix time is in milliseconds");
     }

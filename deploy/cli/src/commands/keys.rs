@@ -1,7 +1,9 @@
 //! `portolan keys`: creates, lists, rotates and revokes API keys.
 
 use base::WallMs;
-use central::api::{ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, RotateKeyRequest};
+use central::api::{
+    ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyMcpAccess, KeyPage, RotateKeyRequest,
+};
 use runtime::Host;
 use serde_json::Value;
 
@@ -64,6 +66,9 @@ fn create_request(options: &CreateKeyArgs) -> CreateKeyRequest {
         allowed_ips: (!options.allowed_ips.is_empty())
             .then(|| options.allowed_ips.iter().map(ToString::to_string).collect()),
         labels: Some(options.labels.iter().cloned().collect()),
+        guardrails: (!options.guardrails.is_empty()).then(|| options.guardrails.clone()),
+        mcp: (!options.mcp_tools.is_empty())
+            .then(|| KeyMcpAccess { tools: options.mcp_tools.clone(), ..KeyMcpAccess::default() }),
         limits: Some(limits),
         budget,
         ..CreateKeyRequest::new(options.name.clone(), options.tenant.clone(), options.app.clone())
