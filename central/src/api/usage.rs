@@ -118,6 +118,12 @@ pub struct ReceiptRow {
     /// The call's arm of that rollout.
     #[serde(default)]
     pub arm: Option<wire::rollout::Arm>,
+    /// The MCP tool that was called; the model is its server.
+    #[serde(default)]
+    pub tool: Option<String>,
+    /// For a hit of the response cache, the cost that it avoided; otherwise `None`.
+    #[serde(default)]
+    pub saved: Option<NanoUsd>,
     /// The value of every other dimension except time; `None` if the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Number of upstream attempts.
@@ -166,11 +172,18 @@ impl ReceiptRow {
     /// `edge` wrote the receipt.
     pub(crate) fn new(edge: Name, receipt: Receipt) -> Self {
         let dimensions = Dimensions::of(&receipt);
-        let own_fields =
-            [Dimension::RequestedModel, Dimension::User, Dimension::Rule, Dimension::Rollout, Dimension::Arm];
+        let own_fields = [
+            Dimension::RequestedModel,
+            Dimension::User,
+            Dimension::Rule,
+            Dimension::Rollout,
+            Dimension::Arm,
+            Dimension::Tool,
+            Dimension::Cache,
+        ];
         let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
         let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
-        let ReceiptRouting { rule, rollout, .. } = receipt.routing.0;
+        let ReceiptRouting { rule, rollout, saved, tool } = receipt.routing.0;
         Self {
             request: receipt.request.to_string(),
             at: receipt.at,
@@ -179,6 +192,8 @@ impl ReceiptRow {
             values: timeless.map(|one| (*one, value(*one))).collect(),
             requested_model: receipt.requested_model.0,
             rule,
+            saved,
+            tool,
             arm: rollout.as_ref().map(|of| of.arm),
             rollout: rollout.map(|of| of.rollout),
             attempts: receipt.attempts,

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use base::{Code, ModelName, Name, RegionName, Since, TenantName};
+use base::{Code, ModelName, Name, NanoUsd, RegionName, Since, TenantName};
 use rusqlite::Row;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Operation;
@@ -60,6 +60,10 @@ pub enum Dimension {
     Rollout,
     /// The call's arm of its rollout.
     Arm,
+    /// The MCP tool that was called.
+    Tool,
+    /// `hit` for a call that the response cache served.
+    Cache,
 }
 
 impl Dimension {
@@ -82,6 +86,8 @@ impl Dimension {
         Self::Rule,
         Self::Rollout,
         Self::Arm,
+        Self::Tool,
+        Self::Cache,
         Self::Hour,
         Self::Day,
         Self::Week,
@@ -102,6 +108,7 @@ impl Dimension {
             Self::Kind => Some(KINDS.map(kind).into()),
             Self::Outcome => Some(OUTCOMES.map(outcome).into()),
             Self::Arm => Some(ARMS.map(Arm::as_str).into()),
+            Self::Cache => Some(vec![CACHE_HIT]),
             _open => None,
         }
     }
@@ -132,6 +139,8 @@ impl Dimension {
             Self::Rule => "rule",
             Self::Rollout => "rollout",
             Self::Arm => "arm",
+            Self::Tool => "tool",
+            Self::Cache => "cache",
         }
     }
 }
@@ -171,20 +180,24 @@ pub struct Dimensions {
     pub(crate) outcome: Outcome,
     pub(crate) code: Option<Code>,
     pub(crate) requested_model: Since<2, Option<ModelName>>,
+    /// Its `saved` only marks a cache hit; the amount is zero here.
     pub(crate) routing: Since<2, ReceiptRouting>,
 }
 
 /// The columns of [`Dimensions`], in the order in which they are written and read.
 pub(crate) const COLUMNS: &str = "kind, tenant, app, key, model, provider, region, served_by, operation, outcome, code, provider_key, scenario, \
-     requested_model, rule, rollout, arm";
+     requested_model, rule, rollout, arm, tool, cache";
 
 /// The number of columns in [`COLUMNS`].
-pub(crate) const COUNT: usize = 17;
+pub(crate) const COUNT: usize = 19;
 
 impl Dimensions {
     /// Extracts a receipt's dimensions.
     #[must_use]
     pub fn of(receipt: &Receipt) -> Self {
+        let saved = receipt.routing.saved.map(|_amount| NanoUsd(0));
+        // No provider bills a cache hit, so none is counted in a provider's usage.
+        let unless_cached = |name: &Option<Name>| name.clone().filter(|_name| saved.is_none());
         Self {
             kind: receipt.kind,
             tenant: receipt.tenant.clone(),
@@ -192,15 +205,15 @@ impl Dimensions {
             key: receipt.key.clone(),
             scenario: receipt.scenario.clone(),
             model: receipt.model.clone(),
-            provider: receipt.provider.clone(),
-            provider_key: receipt.provider_key.clone(),
+            provider: unless_cached(&receipt.provider),
+            provider_key: unless_cached(&receipt.provider_key),
             region: receipt.region.clone(),
             served_by: receipt.served_by.clone(),
             operation: receipt.operation,
             outcome: receipt.outcome,
             code: receipt.code,
             requested_model: receipt.requested_model.clone(),
-            routing: receipt.routing.clone(),
+            routing: Since(ReceiptRouting { saved, ..receipt.routing.0.clone() }),
         }
     }
 
@@ -224,6 +237,8 @@ impl Dimensions {
             self.text(Dimension::Rule),
             self.text(Dimension::Rollout),
             self.text(Dimension::Arm),
+            self.text(Dimension::Tool),
+            self.text(Dimension::Cache),
         ]
     }
 
@@ -253,7 +268,8 @@ impl Dimensions {
                         arm: parse_variant(&text(16)?, &ARMS, Arm::as_str)?,
                     })
                 })?,
-                ..ReceiptRouting::default()
+                tool: optional(&text(17)?, |text| Ok(text.to_owned()))?,
+                saved: (text(18)? == CACHE_HIT).then_some(NanoUsd(0)),
             }),
         })
     }
@@ -279,10 +295,14 @@ impl Dimensions {
             Dimension::Rule => self.routing.rule.as_ref().map_or("", Name::as_str),
             Dimension::Rollout => self.routing.rollout.as_ref().map_or("", |of| of.rollout.as_str()),
             Dimension::Arm => self.routing.rollout.as_ref().map_or("", |of| of.arm.as_str()),
+            Dimension::Tool => self.routing.tool.as_deref().unwrap_or(""),
+            Dimension::Cache => self.routing.saved.map_or("", |_zero| CACHE_HIT),
             Dimension::Hour | Dimension::Day | Dimension::Week | Dimension::Month | Dimension::User => "",
         }
     }
 }
+
+const CACHE_HIT: &str = "hit";
 
 const ARMS: [Arm; 2] = [Arm::Baseline, Arm::Canary];
 

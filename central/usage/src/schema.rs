@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use crate::UsageStoreError;
 
 /// The format that this build writes.
-pub(crate) const FORMAT: i64 = 7;
+pub(crate) const FORMAT: i64 = 8;
 
 /// The bits of a `place` that number the receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than
 /// 16 bytes.
@@ -143,8 +143,32 @@ WITH RECURSIVE used (hour) AS (
 INSERT INTO pack_queue (hour, source) SELECT hour, column1 FROM used, (VALUES (0), (1)) WHERE hour IS NOT NULL;
 ";
 
+/// Migration from format 7 to 8: the MCP tool and cache hits become dimensions, and the amount saved is summed. Packs
+/// stay valid.
+const SAVINGS: &str = "
+ALTER TABLE dims RENAME TO dims_7;
+CREATE TABLE dims (
+    id INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL, tenant TEXT NOT NULL, app TEXT NOT NULL, key TEXT NOT NULL, model TEXT NOT NULL,
+    provider TEXT NOT NULL, region TEXT NOT NULL, served_by TEXT NOT NULL, operation TEXT NOT NULL,
+    outcome TEXT NOT NULL, code TEXT NOT NULL, provider_key TEXT NOT NULL, scenario TEXT NOT NULL,
+    requested_model TEXT NOT NULL, rule TEXT NOT NULL, rollout TEXT NOT NULL, arm TEXT NOT NULL,
+    tool TEXT NOT NULL, cache TEXT NOT NULL,
+    UNIQUE (
+        tenant, app, key, model, provider, region, served_by, operation, outcome, code, kind, provider_key, scenario,
+        requested_model, rule, rollout, arm, tool, cache
+    )
+);
+INSERT INTO dims SELECT *, '', '' FROM dims_7;
+DROP TABLE dims_7;
+ALTER TABLE receipts ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE hours ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE base ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE incoming ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
+";
+
 /// The migrations from each format to the next.
-const MIGRATIONS: [&str; 6] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS];
+const MIGRATIONS: [&str; 7] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS, SAVINGS];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
@@ -274,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_of_formats_4_to_6_report_the_same_spend_before_and_after_packing() {
+    fn stores_of_formats_4_to_7_report_the_same_spend_before_and_after_packing() {
         for format in 4..FORMAT {
             let mut connection = Connection::open_in_memory().unwrap();
             create_tables(&connection).unwrap();
@@ -303,6 +327,11 @@ mod tests {
             assert!(!crate::packs::Packer::default().step(&view.0, i64::MAX, 0).unwrap());
             assert_eq!(view.0.query_row("SELECT count(*) FROM packs", (), |row| row.get(0)), Ok(3));
             assert_eq!(reports(), before);
+            let by = vec![crate::Dimension::Tool, crate::Dimension::Cache];
+            let totals =
+                view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
+            assert_eq!(totals.groups[0].values, ["", ""]);
+            assert_eq!((totals.groups[0].total.cost, totals.groups[0].total.saved.0), (26, 0));
         }
     }
 

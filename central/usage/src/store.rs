@@ -174,7 +174,7 @@ impl IdCache {
         let mut find = connection.prepare_cached(
             "SELECT id FROM dims WHERE kind = ? AND tenant = ? AND app = ? AND key = ? AND model = ? AND provider = ?
              AND region = ? AND served_by = ? AND operation = ? AND outcome = ? AND code = ? AND provider_key = ?
-             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ?",
+             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ? AND tool = ? AND cache = ?",
         )?;
         let found = find.query_row(dims.columns(), |row| row.get(0));
         let id = match found.optional()? {
@@ -222,8 +222,8 @@ impl<'a> ReceiptInserter<'a> {
         let statement = connection.prepare_cached(
             "INSERT INTO receipts (place, taken, at, request, edge, dims, attempts, estimated, input, cached_input,
              output, cost, charges, cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
-             cache_write_1h, image_output, web_searches, service_tier)
-             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+             cache_write_1h, image_output, web_searches, service_tier, saved)
+             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
         )?;
         Ok(Self { connection, statement, ids, charges: String::new() })
     }
@@ -266,6 +266,7 @@ impl<'a> ReceiptInserter<'a> {
             to_sql_int(usage.image_output.0.0),
             usage.web_searches.0,
             usage.service_tier.0.map(ServiceTier::as_str),
+            receipt.routing.saved.map_or(0, |saved| to_sql_int(saved.0)),
         ])?;
         Ok(dims)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::Since;
 use rusqlite::{Connection, Row};
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Receipt, ReceiptKind};
@@ -25,14 +26,18 @@ pub struct ReceiptTotal {
     pub output: u64,
     /// Cost in nano-dollars.
     pub cost: u64,
+    /// The cost that hits of the response cache avoided, in nano-dollars.
+    #[serde(default)]
+    #[schema(value_type = u64)]
+    pub saved: Since<2, u64>,
 }
 
 /// The columns of [`ReceiptTotal`], in the order in which they are written and read.
-pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_input, output, cost";
+pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_input, output, cost, saved";
 
 /// The same columns for a single receipt joined with its dimensions.
 pub(crate) const OF_RECEIPT: &str =
-    "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost";
+    "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost, saved";
 
 /// Whether the receipts of a combination of dimensions count in `calls`.
 pub(crate) const IS_CALL: &str = "kind IN ('call', 'shadow')";
@@ -49,6 +54,7 @@ impl ReceiptTotal {
             cached_input: receipt.usage.cached_input.0.min(MAX_SUM),
             output: receipt.usage.output.0.min(MAX_SUM),
             cost: receipt.cost.0.min(MAX_SUM),
+            saved: Since(receipt.routing.saved.map_or(0, |saved| saved.0.min(MAX_SUM))),
         }
     }
 
@@ -62,11 +68,21 @@ impl ReceiptTotal {
         self.cached_input = sum(self.cached_input, more.cached_input);
         self.output = sum(self.output, more.output);
         self.cost = sum(self.cost, more.cost);
+        self.saved.0 = sum(self.saved.0, more.saved.0);
     }
 
-    fn columns(&self) -> [i64; 7] {
-        [self.calls, self.attempts, self.estimated, self.input, self.cached_input, self.output, self.cost]
-            .map(to_sql_int)
+    fn columns(&self) -> [i64; 8] {
+        [
+            self.calls,
+            self.attempts,
+            self.estimated,
+            self.input,
+            self.cached_input,
+            self.output,
+            self.cost,
+            self.saved.0,
+        ]
+        .map(to_sql_int)
     }
 
     pub(crate) fn read(row: &Row<'_>, first: usize) -> Result<Self, UsageStoreError> {
@@ -81,6 +97,7 @@ impl ReceiptTotal {
             cached_input: at(4)?,
             output: at(5)?,
             cost: at(6)?,
+            saved: Since(at(7)?),
         })
     }
 }
@@ -126,13 +143,13 @@ impl HourlySums {
         };
         let adding: Vec<String> = COLUMNS.split(", ").map(add).collect();
         let mut put = connection.prepare_cached(&format!(
-            "INSERT INTO {table} (hour, dims, last, {COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
+            "INSERT INTO {table} (hour, dims, last, {COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)
              ON CONFLICT (hour, dims) DO UPDATE SET last = max(last, excluded.last), {}",
             adding.join(", ")
         ))?;
         for ((hour, dims), (total, last)) in &self.0 {
-            let [calls, attempts, estimated, input, cached, output, cost] = total.columns();
-            put.execute((hour, dims, last, calls, attempts, estimated, input, cached, output, cost))?;
+            let [calls, attempts, estimated, input, cached, output, cost, saved] = total.columns();
+            put.execute((hour, dims, last, calls, attempts, estimated, input, cached, output, cost, saved))?;
         }
         Ok(())
     }

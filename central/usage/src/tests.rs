@@ -46,7 +46,8 @@ fn receipt(seed: u64) -> Receipt {
                     wire::rollout::Arm::Baseline
                 },
             }),
-            ..Default::default()
+            saved: (seed % 4 == 1).then_some(NanoUsd(seed % 3 * 500)),
+            tool: (seed % 8 == 3).then(|| "get_issue".to_owned()),
         }),
         operation: Some(Operation::Chat),
         region: word("eu"),

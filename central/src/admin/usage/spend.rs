@@ -159,17 +159,20 @@ fn total(sums: ReceiptTotal) -> api::SpendTotal {
 /// One line for each row. An unknown figure is an empty cell.
 fn csv(report: &api::SpendReport, currency: Option<&DisplayCurrency>) -> String {
     let converted = currency.map(|to| format!(",cost_{}", to.code.to_ascii_lowercase())).unwrap_or_default();
+    let has_savings = report.total.sums.saved.0 > 0;
+    let savings = if has_savings { ",saved_usd" } else { "" };
     let mut text = format!(
-        "{},calls,attempts,estimated,input,cached_input,output,cost,cost_usd,previous_cost_usd{converted}\n",
+        "{},calls,attempts,estimated,input,cached_input,output,cost,cost_usd,previous_cost_usd{converted}{savings}\n",
         report.by
     );
     text.extend(report.rows.iter().map(|row| {
-        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost } = row.total.sums;
+        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved } = row.total.sums;
+        let saved = if has_savings { format!(",{}", decimal::text(NanoUsd(saved.0))) } else { String::new() };
         let (value, dollars) = (text_cell(row.value.as_deref().unwrap_or_default()), decimal::text(NanoUsd(cost)));
         let previous = row.previous.map(|total| decimal::text(NanoUsd(total.sums.cost))).unwrap_or_default();
         let converted = currency.map(|to| format!(",{}", convert(cost, to))).unwrap_or_default();
         format!(
-            "{value},{calls},{attempts},{estimated},{input},{cached_input},{output},{cost},{dollars},{previous}{converted}\n"
+            "{value},{calls},{attempts},{estimated},{input},{cached_input},{output},{cost},{dollars},{previous}{converted}{saved}\n"
         )
     }));
     text
@@ -247,6 +250,15 @@ mod tests {
             (None, None, None)
         );
         assert_eq!(report(&query, page(), days_ago(3)).kept_from, Some(days_ago(3)));
+    }
+
+    #[test]
+    fn csv_ends_with_the_savings_if_there_are_any() {
+        let mut page = page();
+        page.totals.current.saved.0 = 500_000_000;
+        page.groups[0].totals = page.totals;
+        let text = csv(&report(&query(&[], None).unwrap(), page, WallMs::default()), None);
+        assert!(text.contains(",saved_usd\n") && text.ends_with(",0.25,0.5\n"), "{text}");
     }
 
     #[test]

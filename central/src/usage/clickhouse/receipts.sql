@@ -43,6 +43,9 @@ CREATE TABLE IF NOT EXISTS {table} (
     service_tier String,
     rule String,
     rollout String,
-    arm String
+    arm String,
+    tool String,
+    cache String,
+    saved_nano UInt64
 ) ENGINE = ReplacingMergeTree PARTITION BY toYYYYMM(day) ORDER BY (day, era, place);
 CREATE VIEW IF NOT EXISTS {view} AS SELECT * FROM {table} FINAL;

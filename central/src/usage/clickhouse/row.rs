@@ -54,6 +54,9 @@ struct ClickHouseRow<'a> {
     rule: &'a str,
     rollout: &'a str,
     arm: &'a str,
+    tool: &'a str,
+    cache: &'a str,
+    saved_nano: u64,
 }
 
 /// One element of the `charges` column.
@@ -123,6 +126,9 @@ pub(super) fn write(
         rule: of(Dimension::Rule),
         rollout: of(Dimension::Rollout),
         arm: of(Dimension::Arm),
+        tool: of(Dimension::Tool),
+        cache: of(Dimension::Cache),
+        saved_nano: receipt.routing.saved.map_or(0, |saved| saved.0),
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');

@@ -380,7 +380,7 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
     let added =
         statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
     let added: Vec<_> = added.collect();
-    assert_eq!((added.len(), added[0], added[7]), (8, "requested_model String", "arm String"));
+    assert_eq!((added.len(), added[0], added[10]), (11, "requested_model String", "saved_nano UInt64"));
     let [.., dropped, _table, view] = statements.as_slice() else { panic!("{statements:?}") };
     assert_eq!(dropped, "DROP TABLE IF EXISTS `default`.`receipts_once`");
     assert!(view.contains("CREATE VIEW IF NOT EXISTS `default`.`receipts_once`"), "{view}");

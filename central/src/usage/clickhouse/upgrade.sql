@@ -6,5 +6,8 @@ ALTER TABLE {table}
     ADD COLUMN IF NOT EXISTS service_tier String,
     ADD COLUMN IF NOT EXISTS rule String,
     ADD COLUMN IF NOT EXISTS rollout String,
-    ADD COLUMN IF NOT EXISTS arm String;
+    ADD COLUMN IF NOT EXISTS arm String,
+    ADD COLUMN IF NOT EXISTS tool String,
+    ADD COLUMN IF NOT EXISTS cache String,
+    ADD COLUMN IF NOT EXISTS saved_nano UInt64;
 CREATE OR REPLACE VIEW {view} AS SELECT * FROM {table} FINAL;

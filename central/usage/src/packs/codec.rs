@@ -2,13 +2,13 @@
 //!
 //! A blob has a CRC-32C of the rest (4 bytes), the number of rows (2 bytes), and its columns. A column has its minimum
 //! (8 bytes), a width of 0, 1, 2, 4 or 8 (1 byte), and each row's difference from the minimum in that many bytes. All
-//! numbers are little-endian.
+//! numbers are little-endian. The last column, which format 8 added, is left out if all its values are zero.
 
 use rusqlite::Row;
 
 use crate::{ReceiptTotal, UsageStoreError};
 
-const COLUMNS: usize = 10;
+const COLUMNS: usize = 11;
 const WIDTHS: [u8; 5] = [0, 1, 2, 4, 8];
 
 /// An hourly total or a receipt: the id of its dimensions, whether it has an end user, that user, and its sums.
@@ -31,6 +31,7 @@ impl UsageRow {
             total.cached_input,
             total.output,
             total.cost,
+            total.saved.0,
         ]))
     }
 
@@ -43,15 +44,26 @@ impl UsageRow {
     }
 
     pub(crate) const fn total(&self) -> ReceiptTotal {
-        let [_dims, _has_user, _user, calls, attempts, estimated, input, cached_input, output, cost] = self.0;
-        ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost }
+        let [_dims, _has_user, _user, calls, attempts, estimated, input, cached_input, output, cost, saved] =
+            self.0;
+        ReceiptTotal {
+            calls,
+            attempts,
+            estimated,
+            input,
+            cached_input,
+            output,
+            cost,
+            saved: base::Since(saved),
+        }
     }
 }
 
 /// Encodes rows. Returns `None` if there are more than 65,535.
 pub(crate) fn encode(rows: &[UsageRow]) -> Option<Vec<u8>> {
     let mut body = u16::try_from(rows.len()).ok()?.to_le_bytes().to_vec();
-    for column in 0..COLUMNS {
+    let saves_nothing = rows.iter().all(|row| row.total().saved.0 == 0);
+    for column in 0..COLUMNS - usize::from(saves_nothing) {
         let values = || rows.iter().filter_map(|row| row.0.get(column).copied());
         let minimum = values().min().unwrap_or_default();
         let spread = values().max().unwrap_or_default() - minimum;
@@ -89,7 +101,11 @@ impl<'a> Part<'a> {
         let (rows, mut rest) = body.split_first_chunk()?;
         let rows = usize::from(u16::from_le_bytes(*rows));
         let mut columns = Vec::with_capacity(COLUMNS);
-        for _column in 0..COLUMNS {
+        for column in 0..COLUMNS {
+            if column == COLUMNS - 1 && rest.is_empty() {
+                columns.push(Column { minimum: 0, width: 0, differences: rest });
+                break;
+            }
             let (minimum, after) = rest.split_first_chunk()?;
             let (&width, after) = after.split_first().filter(|(width, _after)| WIDTHS.contains(width))?;
             let (differences, after) = after.split_at_checked(rows * usize::from(width))?;
@@ -136,7 +152,7 @@ mod tests {
     /// Rows whose columns have any width.
     fn rows() -> impl Strategy<Value = Vec<UsageRow>> {
         let values = proptest::collection::vec(any::<[u64; COLUMNS]>(), 0..6);
-        (proptest::array::uniform10(0u32..=64), values).prop_map(|(shifts, rows)| {
+        (proptest::array::uniform11(0u32..=64), values).prop_map(|(shifts, rows)| {
             let narrow = |row: [u64; COLUMNS]| {
                 UsageRow(std::array::from_fn(|at| row[at].checked_shr(shifts[at]).unwrap_or(7)))
             };
@@ -147,8 +163,8 @@ mod tests {
     #[test]
     fn the_encoding_of_format_7_does_not_change() {
         let rows = [
-            UsageRow([5, 1, u64::MAX, 1, 0, 0, 256, 0, 9, 65_536]),
-            UsageRow([7, 0, 0, 1, 0, 0, 0, 0, 9, 0]),
+            UsageRow([5, 1, u64::MAX, 1, 0, 0, 256, 0, 9, 65_536, 0]),
+            UsageRow([7, 0, 0, 1, 0, 0, 0, 0, 9, 0, 0]),
         ];
         let column = |minimum: u8, rest: &[u8]| [&[minimum, 0, 0, 0, 0, 0, 0, 0], rest].concat();
         let body = [
@@ -166,6 +182,9 @@ mod tests {
         ]
         .concat();
         assert_eq!(encode(&rows).unwrap(), [&crc32c::crc32c(&body).to_le_bytes(), body.as_slice()].concat());
+        let mut decoded = vec![UsageRow([9; COLUMNS])];
+        Part::parse(&encode(&rows).unwrap()).unwrap().decode(&mut decoded);
+        assert_eq!(decoded, rows);
     }
 
     proptest! {

@@ -194,3 +194,24 @@ fn old_hours_are_forgotten_once_nothing_came_into_them_for_as_long() {
     let dims: i64 = store.view().0.query_row("SELECT count(*) FROM dims", (), |row| row.get(0)).unwrap();
     assert_eq!(dims, 0);
 }
+
+#[test]
+fn cache_hits_sum_their_savings_and_count_for_no_provider() {
+    let with = |saved: Option<u64>| {
+        let mut receipt = receipt(8);
+        receipt.routing.saved = saved.map(NanoUsd);
+        (word("edge"), receipt)
+    };
+    let receipts = Arc::new(vec![with(None), with(Some(0)), with(Some(30)), with(Some(12))]);
+    let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
+    store.append(span(0, 1), &[EntryReceipts { receipts, ..batch(1) }]).unwrap();
+    let query = UsageQuery { by: vec![Dimension::Cache, Dimension::Provider], ..everything() };
+    let groups = store.view().totals(&query).unwrap().groups;
+    let rows: Vec<_> =
+        groups.iter().map(|one| (one.values.join("/"), one.total.calls, one.total.saved.0)).collect();
+    assert_eq!(rows, [("/vendor".to_owned(), 1, 0), ("hit/".to_owned(), 3, 42)]);
+    let stored = store.view().receipts_of(receipt(8).request, 9).unwrap();
+    let saved: Vec<_> =
+        stored.iter().map(|(_edge, receipt)| receipt.routing.saved.map(|saved| saved.0)).collect();
+    assert_eq!(saved, [None, Some(0), Some(30), Some(12)]);
+}

@@ -26,7 +26,7 @@ impl UsageFilterArgs {
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
-    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, user, hour, day, week, month
+    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, hour, day, week, month
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     #[command(flatten)]
@@ -98,6 +98,12 @@ pub(crate) struct UsageFilterArgs {
     /// Only calls in this arm of a rollout: baseline, canary
     #[arg(long)]
     pub(crate) arm: Option<String>,
+    /// Only calls of this MCP tool, by its server's own name
+    #[arg(long)]
+    pub(crate) tool: Option<String>,
+    /// Only calls that the response cache served (hit), or only the others (an empty value)
+    #[arg(long, value_name = "RESULT")]
+    pub(crate) cache: Option<String>,
     /// Maximum number of rows
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub(crate) limit: usize,

@@ -33,6 +33,7 @@ fn recorded_usage() -> impl Strategy<Value = UsageByKey> {
                 cached_input: cached,
                 output,
                 cost,
+                ..ReceiptTotal::default()
             };
             (LineKey { period, model, key: Some(["a", "b"][key].to_owned()) }, RecordedUsage(total))
         };

@@ -3,7 +3,10 @@
 use central::api::{ReceiptRow, ReceiptsResponse};
 use usage_store::Dimension;
 
-use super::usage::{QueryString, check_filters, cost_cells, cost_headings, missing_receipts_warning};
+use super::usage::{
+    QueryString, check_filters, cost_cells, cost_headings, missing_receipts_warning, saved_cell,
+    saved_heading,
+};
 use crate::args::{self, OutputFormat, UsageFilterArgs};
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
@@ -79,6 +82,8 @@ async fn fetch(
 
 fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
     let has_routing = receipts.iter().any(|receipt| receipt.rule.is_some() || receipt.rollout.is_some());
+    let has_tools = receipts.iter().any(|receipt| receipt.tool.is_some());
+    let has_hits = receipts.iter().any(|receipt| receipt.saved.is_some());
     let shown = COLUMNS.iter().map(|one| one.as_str());
     let heading: Vec<&str> = ["ended", "request", "edge", "user"]
         .into_iter()
@@ -86,6 +91,8 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
         .chain(["input", "output"])
         .chain(cost_headings(format))
         .chain(["rule", "rollout", "arm"].into_iter().filter(|_| has_routing))
+        .chain(has_tools.then_some("tool"))
+        .chain(has_hits.then(|| saved_heading(format)))
         .collect();
     let mut table = out::Table::new(&heading).text_columns(heading.len());
     for receipt in receipts {
@@ -100,8 +107,12 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
         let names = [&receipt.rule, &receipt.rollout].map(|name| name.as_ref().map(base::Name::as_str));
         let routing = names.into_iter().chain([receipt.arm.map(wire::rollout::Arm::as_str)]);
         let routing = routing.filter(|_| has_routing).map(|text| text.unwrap_or_default().to_owned());
+        let tool = has_tools.then(|| receipt.tool.clone().unwrap_or_default());
+        let saved =
+            has_hits.then(|| receipt.saved.map(|saved| saved_cell(format, saved)).unwrap_or_default());
+        let optional = routing.chain(tool).chain(saved);
         table.row(
-            who.into_iter().chain([user]).chain(values).chain(sums).chain(cost).chain(routing).collect(),
+            who.into_iter().chain([user]).chain(values).chain(sums).chain(cost).chain(optional).collect(),
         );
     }
     table

@@ -79,6 +79,16 @@ pub(super) fn cost_cells(format: OutputFormat, cost: NanoUsd) -> Vec<String> {
     }
 }
 
+/// The heading of the amount that cache hits saved.
+pub(super) fn saved_heading(format: OutputFormat) -> &'static str {
+    if format == OutputFormat::Csv { "saved_usd" } else { "saved" }
+}
+
+/// The cell under [`saved_heading`], in dollars.
+pub(super) fn saved_cell(format: OutputFormat, saved: NanoUsd) -> String {
+    cost_cells(format, saved).pop().unwrap_or_default()
+}
+
 /// The warning for results that are missing receipts.
 pub(super) fn missing_receipts_warning(entries: u64) -> String {
     format!("incomplete result: the queried node is missing the receipts of {entries} log entries")
@@ -110,16 +120,24 @@ pub(super) async fn fetch(
 }
 
 fn table(report: &UsageReport, format: OutputFormat) -> out::Table {
+    let has_savings = report.rows.iter().any(|row| row.total.saved.0 > 0);
     let sums = ["calls", "attempts", "estimated", "input", "cached_input", "output"];
-    let heading: Vec<&str> =
-        report.by.iter().map(|by| by.as_str()).chain(sums).chain(cost_headings(format)).collect();
+    let heading: Vec<&str> = report
+        .by
+        .iter()
+        .map(|by| by.as_str())
+        .chain(sums)
+        .chain(cost_headings(format))
+        .chain(has_savings.then(|| saved_heading(format)))
+        .collect();
     let mut table = out::Table::new(&heading).text_columns(report.by.len());
     for UsageGroup { values, total } in &report.rows {
         let values = report.by.iter().map(|by| values.get(by).cloned().flatten().unwrap_or_default());
         let sums =
             [total.calls, total.attempts, total.estimated, total.input, total.cached_input, total.output];
         let sums = sums.into_iter().map(|sum| sum.to_string());
-        table.row(values.chain(sums).chain(cost_cells(format, NanoUsd(total.cost))).collect());
+        let saved = has_savings.then(|| saved_cell(format, NanoUsd(total.saved.0)));
+        table.row(values.chain(sums).chain(cost_cells(format, NanoUsd(total.cost))).chain(saved).collect());
     }
     table
 }
@@ -180,6 +198,8 @@ impl QueryString {
             ("rule", &filter.rule),
             ("rollout", &filter.rollout),
             ("arm", &filter.arm),
+            ("tool", &filter.tool),
+            ("cache", &filter.cache),
         ];
         let mut query = Self::default();
         for (name, value) in given {
