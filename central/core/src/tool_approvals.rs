@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::ModelName;
-use dialect::mcp::ToolDigest;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use wire::catalog::Catalog;
 use wire::catalog::policy::mcp::{McpApproval, McpServer};
 
@@ -99,10 +97,4 @@ pub(crate) fn check_tool_name(name: &str) -> Result<(), String> {
     Err(format!(
         "a tool is named in full, in 1 to {MAX_TOOL_NAME_BYTES} bytes without `*` or control characters"
     ))
-}
-
-/// The digests in hexadecimal by tool; null if there are none.
-pub(crate) fn digests_json(digests: &BTreeMap<String, [u8; 32]>) -> Value {
-    let texts = digests.iter().map(|(tool, digest)| (tool, ToolDigest(*digest).to_string()));
-    if digests.is_empty() { Value::Null } else { texts.collect() }
 }

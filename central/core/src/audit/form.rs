@@ -1,9 +1,10 @@
 //! The form in which records compare objects: that of the files, and the parts that only central sets.
 
+use data_encoding::HEXLOWER;
 use serde_json::{Map, Value, json};
+use wire::catalog::policy::mcp::McpServer;
 use wire::catalog::{CatalogObject, Model};
 
-use crate::tool_approvals::digests_json;
 use crate::yaml::{export_object, instant_json};
 
 pub(super) fn of(object: &CatalogObject) -> Value {
@@ -41,6 +42,11 @@ fn model_state(model: &Model) -> Value {
         rollouts.insert(rollout.name.to_string(), step);
     }
     let verified = model.policy.verification.is_verified.then_some(true);
-    let approved = model.policy.mcp.as_ref().map(|server| digests_json(&server.api_approved));
+    let approved = model.policy.mcp.as_deref().map(approved_tools);
     json!({ "tokens": tokens, "replicas": replicas, "rollouts": rollouts, "verified": verified, "approved": approved })
+}
+
+/// The first 16 digits of each approved digest. A whole one would be redacted, because it looks like a secret.
+fn approved_tools(server: &McpServer) -> Value {
+    server.approved_digests().map(|(tool, digest)| (tool, HEXLOWER.encode(&digest[..8]))).collect()
 }

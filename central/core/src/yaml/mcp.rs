@@ -12,7 +12,7 @@ use wire::catalog::policy::mcp::{McpAccess, McpServer};
 
 use super::access::list_json;
 use super::values::{bounded, variant};
-use crate::tool_approvals::{MAX_TOOLS, check_tool_name, digests_json};
+use crate::tool_approvals::{MAX_TOOLS, check_tool_name};
 
 /// Reads the settings of a model. An MCP server always has some, so that no mesh below format level 2 accepts it.
 pub(super) fn server(
@@ -68,6 +68,12 @@ pub(super) fn server_json(server: &McpServer) -> Value {
         "approved": digests_json(&server.approved),
         "refresh_s": server.refresh_s,
     })
+}
+
+/// The digests in hexadecimal by tool; null if there are none.
+fn digests_json(digests: &BTreeMap<String, [u8; 32]>) -> Value {
+    let texts = digests.iter().map(|(tool, digest)| (tool, ToolDigest(*digest).to_string()));
+    if digests.is_empty() { Value::Null } else { texts.collect() }
 }
 
 /// Reads the allow-list of a tenant, app or key.

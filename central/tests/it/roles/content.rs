@@ -95,7 +95,7 @@ async fn counts_are_summed_and_purges_and_approvals_outlast_an_apply() {
     assert_eq!(column(tools, "state"), ["changed", "approved", "new", "missing"]);
     assert_eq!(tools[0]["price"], 2_000_000_000);
     let audited = admin.get("/v1/audit").await.to_string();
-    assert!(audited.contains("cache.purge") && audited.contains(&"01".repeat(32)), "{audited}");
+    assert!(audited.contains("cache.purge") && audited.contains(&"01".repeat(8)), "{audited}");
     world.stop().await;
 }
 
