@@ -10,6 +10,7 @@ mod grpc;
 pub(crate) mod info;
 mod key_info;
 mod kserve;
+mod mcp;
 pub(crate) mod playground;
 mod realtime;
 mod registration;
@@ -65,6 +66,8 @@ impl EndpointRequest {
             Endpoint::StoredResponses => responses::handle(&self).await,
             Endpoint::Registration => Box::pin(registration::handle(&self, body)).await,
             Endpoint::Resume => stored::resume(&self).await,
+            Endpoint::Mcp => mcp::handle(self, body).await,
+            Endpoint::McpMetadata => mcp::metadata(&self),
             Endpoint::KeyInfo => key_info::handle(&self).await,
         }
     }

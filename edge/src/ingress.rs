@@ -40,8 +40,8 @@ pub(crate) use decompress::ContentCoding;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
 pub(crate) use paths::{
-    CallKind, CallTarget, Endpoint, PathError, PathMatch, check_header_size, form, match_endpoint,
-    match_path, parameter, query,
+    CallKind, CallTarget, Endpoint, MCP_METADATA, PathError, PathMatch, check_header_size, form,
+    match_endpoint, match_path, parameter, query,
 };
 pub(crate) use response::{BodyAbortedError, BodyEnd, BodySender, ResponseBody};
 pub(crate) use stalls::StallMonitor;

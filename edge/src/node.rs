@@ -265,6 +265,7 @@ impl BoundEdge {
             responses,
             stale_cache: ResponseCache::default(),
             uploads: Uploads::new(&host, &config),
+            mcp: crate::pipeline::mcp::servers::McpServers::default(),
             scenarios: ScenarioLimiter::default(),
             model_names: ModelNameLimiter::default(),
             sampling: RecordSampler::new(config.record.sampling),
@@ -451,6 +452,7 @@ async fn apply_snapshots(
     let mut changes = edge.snapshots.watch();
     let mut plan = edge.dispatcher.regions().plan.subscribe();
     let (mut last, mut adapters) = (None, adapters::AdapterLoaders::default());
+    let mut mcp_lists = crate::pipeline::mcp::refresh::CatalogRefreshers::default();
     while !stop.is_requested() {
         let snapshot = edge.snapshots.load();
         edge.metrics.configure(snapshot.catalog());
@@ -461,6 +463,7 @@ async fn apply_snapshots(
             egress.install(upstreams::replicas(catalog, &edge.region, latches, &credentials));
             adapters.install((&edge.host, &egress), catalog, &edge.region, &credentials);
             edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.region, &credentials));
+            mcp_lists.install(&edge, &snapshot, &credentials);
             edge.dispatcher.pool_sync().mark_installed(snapshot.serving_stamp());
         }
         edge.limit_queue.wake_waiters();
@@ -486,6 +489,7 @@ async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, acme: Arc<Acme
         let linked = links.edges().iter().chain(links.central()).all(|link| link.rtt.is_some());
         // Before the first refresh the list of links is empty, which would pass the check.
         linked
+            && edge.mcp.is_warm()
             && !links.central().is_empty()
             && acme.is_complete()
             && egress.instances().iter().all(|instance| instance.idle > 0 || !instance.serving)

@@ -24,6 +24,8 @@
 //!
 //! [`explain`] runs the stages up to admission for `portolan route explain`, without their effects.
 //!
+//! [`mcp`] runs a request to the MCP gateway through admission, dispatch and settlement.
+//!
 //! [`services`] holds the state that the stages share, and [`errors`] turns their errors into messages for clients.
 
 pub(crate) mod admission;
@@ -35,6 +37,7 @@ pub(crate) mod errors;
 pub(crate) mod explain;
 mod fallback;
 pub(crate) mod idempotency;
+pub(crate) mod mcp;
 pub(crate) mod observe;
 pub(crate) mod overrides;
 pub(crate) mod realtime;

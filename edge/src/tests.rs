@@ -27,6 +27,7 @@ mod learning;
 mod lifecycle;
 mod limits;
 mod malformed;
+mod mcp;
 mod metrics;
 mod northbound;
 mod operations;

@@ -22,7 +22,9 @@ use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::{Operation, Residency};
 
 pub use links::{Detour, Detours, NodeLink, NodeLinks};
-pub use routes::{InvalidName, ModelCandidate, OrderRequest, ResolvedRoute, RouteTable, SubstituteGate};
+pub use routes::{
+    InvalidName, McpRoutes, ModelCandidate, OrderRequest, ResolvedRoute, RouteTable, SubstituteGate,
+};
 
 /// Unreachable nodes in one region, or in central, after which the others there are tried last.
 const PARTITION_THRESHOLD: usize = 2;

@@ -53,6 +53,8 @@ pub(crate) enum Endpoint {
     Registration,
     Resume,
     KeyInfo,
+    Mcp,
+    McpMetadata,
 }
 
 /// The API, operation and model that a call's path specifies.
@@ -231,6 +233,8 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
     let path = head.uri.path();
     let below = |root| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     Some(match path {
+        _any if below("/mcp") => Endpoint::Mcp,
+        _any if below(MCP_METADATA) => Endpoint::McpMetadata,
         _any if path == "/v1/streams"
             || head.headers.get("last-event-id").is_some_and(|id| !id.is_empty()) =>
         {
@@ -268,6 +272,8 @@ pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
     Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
 }
 
+/// The prefix of the paths of protected resource metadata (RFC 9728 §3).
+pub(crate) const MCP_METADATA: &str = "/.well-known/oauth-protected-resource";
 /// The rerank path of Cohere's newer clients.
 const RERANK_V2: &str = "/v2/rerank";
 const CHAT: &str = "/v1/chat/completions";

@@ -13,6 +13,7 @@ mod foreign;
 mod history;
 pub(crate) mod losses;
 pub(crate) mod mapped;
+pub(crate) mod mcp;
 mod media;
 mod prefill;
 mod prefix;
@@ -218,25 +219,29 @@ pub(crate) fn read_outlined(target: &CallTarget, json: OutlinedJson) -> Result<P
         }
     };
     let scanned = openai::scan_outlined(operation, &json).map_err(ParseError::Body)?;
-    Ok(ParsedCall {
-        operation,
-        form: ClientFormat { include_usage: scanned.include_usage, ..target.form },
-        batch: if target.verb == CallKind::EmbedBatch { EmbedMethod::Batch } else { EmbedMethod::Single },
-        attachment: None,
-        undated: None,
-        foreign,
-        scanned,
-        json,
-        input_tokens: InputTokens::default(),
-        continuation: None,
-        disabled_features: BTreeSet::new(),
-        native_responses: false,
-        has_several_issuers: false,
-        rule_outcome: None,
-    })
+    Ok(ParsedCall { foreign, ..ParsedCall::of_scanned(target, json, scanned) })
 }
 
 impl ParsedCall {
+    fn of_scanned(target: &CallTarget, json: OutlinedJson, scanned: ScannedRequest) -> Self {
+        Self {
+            operation: target.verb.operation(),
+            form: ClientFormat { include_usage: scanned.include_usage, ..target.form },
+            batch: if target.verb == CallKind::EmbedBatch { EmbedMethod::Batch } else { EmbedMethod::Single },
+            attachment: None,
+            undated: None,
+            foreign: None,
+            scanned,
+            json,
+            input_tokens: InputTokens::default(),
+            continuation: None,
+            disabled_features: BTreeSet::new(),
+            native_responses: false,
+            has_several_issuers: false,
+            rule_outcome: None,
+        }
+    }
+
     /// The requested model name.
     pub(crate) fn model(&self) -> &str {
         self.undated.as_ref().unwrap_or(&self.scanned.model)

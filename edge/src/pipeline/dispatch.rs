@@ -15,6 +15,7 @@
 mod failure;
 mod first_byte;
 mod hedge;
+mod mcp;
 mod mutants;
 mod pool_sync;
 mod preview;

@@ -15,6 +15,7 @@ pub(crate) mod detours;
 pub(crate) mod filters;
 pub(crate) mod last_resort;
 mod learning;
+mod mcp;
 mod outages;
 mod region_pin;
 mod retries;

@@ -62,6 +62,8 @@ pub(crate) struct Edge {
     /// Responses cached for the stale-if-error fallback.
     pub(crate) stale_cache: ResponseCache<fallback::StaleCacheKey>,
     pub(crate) uploads: Uploads,
+    /// The lists and sessions of MCP servers.
+    pub(crate) mcp: super::mcp::servers::McpServers,
     /// The copies of calls that are in flight.
     pub(crate) shadows: super::shadow::ShadowLoad,
     /// Bounds the number of scenario names in receipts.

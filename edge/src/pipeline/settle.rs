@@ -23,6 +23,7 @@ mod charge;
 mod disconnect;
 mod estimate;
 mod intent;
+mod mcp;
 mod metered;
 pub(crate) mod names;
 mod output;
@@ -132,6 +133,8 @@ pub(crate) struct OpenCall {
     pub(crate) stale: Option<Box<StaleResponse>>,
     /// The routing rule that matched.
     rule: Option<Name>,
+    /// The MCP tool that is called.
+    tool: Option<String>,
     /// Set once the call is about to try a model of a rollout.
     rollout: Option<Box<rollout::RolloutProbe>>,
     /// Set from dispatch until the response starts, if its stream may be continued.
@@ -223,6 +226,7 @@ impl CallState {
             not_continued: None,
             shadow: None,
             rule: call.rule().cloned(),
+            tool: None,
             rollout: None,
         })))
     }
@@ -573,6 +577,7 @@ impl OpenCall {
             routing: Since(ReceiptRouting {
                 rule: self.rule.clone(),
                 rollout: self.rollout_arm(),
+                tool: self.tool.clone(),
                 ..ReceiptRouting::default()
             }),
         }

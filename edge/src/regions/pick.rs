@@ -74,6 +74,20 @@ impl SteeringContext {
         }
     }
 
+    /// The context of a call that has neither a conversation nor preferences.
+    pub(crate) fn within(residency: Residency) -> Self {
+        Self {
+            residency,
+            session: None,
+            unavailable_reason: None,
+            is_dry_run: false,
+            skipped: None,
+            priority: Priority::Interactive,
+            preferences: SteeringPreferences::default(),
+            counted: Vec::new(),
+        }
+    }
+
     fn call(&self, pool: &ModelRouter, ids: &IdMap, bound: &CostBound, offered: SiteSet) -> SteeringRequest {
         let within: SiteSet = ids
             .regions()

@@ -39,7 +39,7 @@ pub use access::{Access, AllowList, AllowListError, ItemKind};
 pub use catalog::{ServerCatalog, ToolApproval};
 pub use client::ClientMessage;
 pub use digest::{ParseDigestError, ToolDigest};
-pub use error::{McpError, ServerError};
+pub use error::{McpError, ReplyTo, ServerError};
 pub use exchange::{Exchange, Outcome};
 pub use forward::Forward;
 pub use gateway::{Decision, Gateway, Initialization};

@@ -3,6 +3,7 @@
 pub(crate) mod api;
 pub(crate) mod events;
 pub mod headers;
+pub(crate) mod mcp;
 pub(crate) mod opaque;
 mod receive;
 pub(crate) mod request;
@@ -347,6 +348,9 @@ impl UpstreamAttempt<'_> {
         let source =
             BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture });
         let status = parts.status.as_u16();
+        if self.call.mcp().is_some() && mcp::is_protocol_status(status) {
+            return Box::pin(self.read_mcp(source, parts, auth, progress)).await;
+        }
         if !parts.status.is_success() {
             return Err(self
                 .read_error_response(source, status, &parts.headers)

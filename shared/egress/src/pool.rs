@@ -360,7 +360,7 @@ impl EgressState {
     /// Acquires a slot on an instance that is not in `tried`. A new call takes no slot that a queued call can use.
     pub(crate) fn acquire(self: &Arc<Self>, call: &CallHead, tried: &TriedTargets, now: Mono) -> SlotResult {
         match self.queue(&call.model) {
-            Some(queue) if !queue.is_empty() && !self.may_overtake(call, &queue) => {
+            Some(queue) if !queue.is_empty() && call.takes_slot() && !self.may_overtake(call, &queue) => {
                 SlotResult::Full { until: None }
             }
             Some(_queue) => self.acquire_now(SlotRequest::new(call, tried), now),

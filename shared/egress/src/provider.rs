@@ -8,6 +8,7 @@ use upstream::{KeySettings, UpstreamLimits};
 use wire::call::ServeAt;
 use wire::catalog::{Catalog, DEFAULT_KEY, Provider, ProviderKey};
 
+use crate::call::mcp;
 use crate::{Credential, Origin, Upstream, UpstreamKey};
 
 /// Returns one upstream per model of `provider`. `secret` looks up a key's secret; keys without one are skipped.
@@ -33,7 +34,11 @@ pub fn provider_upstreams(
             name: provider.name.clone(),
             dialect: model.dialect,
             adapter: ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()),
-            request: model.request.merged_over(&provider.request),
+            request: mcp::keep_final_slash(
+                model.request.merged_over(&provider.request),
+                model.dialect,
+                &provider.base_url,
+            ),
             schema: Arc::clone(&model.schema),
             tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
             upstream_model: model.upstream_name().to_owned(),

@@ -7,6 +7,7 @@ use upstream::UpstreamLimits;
 use wire::call::ServeAt;
 use wire::catalog::{Model, Replica};
 
+use crate::call::mcp;
 use crate::{HealthProbe, Origin, ParseOriginError, Upstream};
 
 /// Returns the upstream of `replica`, without a credential.
@@ -24,7 +25,7 @@ pub fn replica_upstream(
         name: replica.name.clone(),
         dialect: model.dialect,
         adapter: ApiAdapter::for_dialect(model.dialect, model.mapping.as_ref()),
-        request: (*model.request).clone(),
+        request: mcp::keep_final_slash((*model.request).clone(), model.dialect, &replica.url),
         schema: Arc::clone(&model.schema),
         tokens_per_s: model.audio.and_then(|audio| audio.tokens_per_s),
         upstream_model: model.upstream_name().to_owned(),

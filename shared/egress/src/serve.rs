@@ -11,7 +11,7 @@ use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop,
 use wire::ledger::Outcome;
 
 use crate::call::source::AttemptTimeouts;
-use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt};
+use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt, mcp};
 use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
@@ -112,7 +112,10 @@ impl Egress {
             // The edge must pay for a provider's billed attempt, and hold credit again, before the next.
             let is_billed = call.serve_at == ServeAt::Provider
                 && error.usage.is_some_and(|usage| usage != Usage::default());
-            let can_retry = error.verdict.elsewhere == Elsewhere::Yes && !body.is_consumed() && !is_billed;
+            let can_retry = error.verdict.elsewhere == Elsewhere::Yes
+                && !body.is_consumed()
+                && !is_billed
+                && (call.is_repeatable() || !error.reached_upstream);
             if !(error.stale_connection && mem::take(&mut may_redial)) {
                 history.exclude_target(instance, &error);
             }
@@ -143,7 +146,7 @@ impl<'a> AttemptHistory<'a> {
         Self {
             shared,
             trace: shared.options.tracer.sampled_context(call.traceparent.as_deref()),
-            tried: TriedTargets::default(),
+            tried: mcp::excluded_targets(shared, call),
             current: None,
             hops: Vec::new(),
             notes: Vec::new(),

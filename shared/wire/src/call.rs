@@ -91,9 +91,63 @@ pub enum CallPurpose {
     Continuation(Vec<Name>),
     /// A copy of a request, which gets one attempt.
     Shadow,
+    /// A message for an MCP server.
+    Mcp(Box<McpCall>),
+}
+
+/// The handling of a message for an MCP server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct McpCall {
+    /// The kind of message.
+    pub kind: McpCallKind,
+    /// The only upstream that may get the message, if it belongs to a session.
+    pub owner: Option<SessionOwner>,
+}
+
+/// The kinds of messages for an MCP server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum McpCallKind {
+    /// A tool call, which is never sent again once a server may have it.
+    ToolCall,
+    /// A client's request without side effects, such as reading a resource.
+    Read,
+    /// A handshake, a request for a list, a notification or a response.
+    Control,
+    /// The GET that opens a session's event stream.
+    Listen,
+    /// The DELETE that ends a session.
+    Close,
+}
+
+/// The upstream that has an MCP session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionOwner {
+    /// The replica of this name.
+    Replica(Name),
+    /// The provider, with the name of the key that opened the session.
+    Provider(Option<Name>),
 }
 
 impl CallHead {
+    /// Set if the call is for an MCP server.
+    #[must_use]
+    pub fn mcp(&self) -> Option<&McpCall> {
+        if let CallPurpose::Mcp(call) = &self.purpose.0 { Some(call) } else { None }
+    }
+
+    /// Whether the call may be sent again after an upstream may have received it.
+    #[must_use]
+    pub fn is_repeatable(&self) -> bool {
+        self.mcp().is_none_or(|call| call.kind != McpCallKind::ToolCall)
+    }
+
+    /// Whether the call counts against a replica's limits. An idle event stream must not take the slot of a tool call,
+    /// and the answer that a running tool waits for must not queue behind that tool.
+    #[must_use]
+    pub fn takes_slot(&self) -> bool {
+        self.mcp().is_none_or(|call| matches!(call.kind, McpCallKind::ToolCall | McpCallKind::Read))
+    }
+
     /// Whether the response starts as soon as the input is processed, rather than after all output is generated.
     #[must_use]
     pub const fn responds_early(&self) -> bool {

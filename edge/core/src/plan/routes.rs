@@ -1,6 +1,7 @@
 //! Resolves the model names that clients can request. Compiled once per configuration.
 
 mod arrange;
+mod mcp;
 mod private;
 mod substitutes;
 mod views;
@@ -17,13 +18,14 @@ use wire::catalog::apis::OtherApis;
 use wire::catalog::policy::lifecycle::NotLive;
 use wire::catalog::policy::strategy::Selection;
 use wire::catalog::{
-    Catalog, GroupScoring, Model, ModelGroup, ModelRating, Provider, Residency, ResourceProfile, Route,
-    RouteStrategy, RouteTarget,
+    Catalog, Dialect, GroupScoring, Model, ModelGroup, ModelRating, Provider, Residency, ResourceProfile,
+    Route, RouteStrategy, RouteTarget,
 };
 
 use crate::strategy::{mix, needs_measurements};
 use arrange::GroupOrder;
 pub use arrange::OrderRequest;
+pub use mcp::McpRoutes;
 use private::{PrivateModels, withhold_model_fields};
 use substitutes::RouteSubstitutes;
 pub use substitutes::SubstituteGate;
@@ -446,6 +448,8 @@ pub struct RouteTable {
     /// The routes in `by_name`, without their aliases.
     routes: BTreeSet<ModelName>,
     wildcards: Arc<Wildcards>,
+    /// MCP servers, which no model name resolves to. Views lack them.
+    mcp: BTreeMap<ModelName, McpRoutes>,
     /// Of a tenant's view: the public table, which has every name that is not in this one.
     public: Option<Arc<Self>>,
     /// Of a tenant's view: the names and patterns that it may request; empty for all.
@@ -463,6 +467,10 @@ impl RouteTable {
             let usage = uses.get(&model.name).copied().unwrap_or_default();
             let mut candidate =
                 ModelCandidate::new(index, with_base_servers(model, catalog), provider, home, usage);
+            if model.dialect == Dialect::Mcp {
+                table.mcp.insert(model.name.clone(), McpRoutes::compile(&candidate));
+                continue;
+            }
             if private.are_exposed_by(&candidate.model) {
                 withhold_model_fields(&mut candidate);
             }

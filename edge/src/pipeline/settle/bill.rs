@@ -25,6 +25,9 @@ impl CallBill {
     /// The bill of a call that ended at `ended` with `tail`.
     pub(super) fn of(open: &OpenCall, tail: &CallTail, ended: Mono) -> Self {
         let operation = open.arrival.operation;
+        if operation == Operation::Mcp {
+            return Self::of_mcp(open, tail);
+        }
         let worked = match tail.outcome {
             Outcome::Complete | Outcome::Cut => true,
             Outcome::CallerGone if base::mutant!(ChargeDropped) => false,

@@ -6,6 +6,8 @@
 
 use std::borrow::Cow;
 
+use wire::catalog::policy::mcp::McpAccess;
+
 use super::names::ServerName;
 
 /// Maximum number of patterns of an allow-list.
@@ -43,9 +45,9 @@ impl ItemKind {
     }
 }
 
-/// The patterns of one tenant, app or key. An empty list allows nothing.
+/// Validates the patterns of one tenant, app or key as they are added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AllowList(Vec<Pattern>);
+pub struct AllowList(pub(super) McpAccess);
 
 /// A pattern cannot be added to an [`AllowList`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,15 +65,6 @@ pub enum AllowListError {
     TooMany,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
-    kind: ItemKind,
-    /// `None` stands for every server.
-    server: Option<ServerName>,
-    name: Box<str>,
-    is_prefix: bool,
-}
-
 impl AllowList {
     /// Adds a pattern such as `github/get_*` or `docs/file:///public/*`.
     ///
@@ -80,38 +73,40 @@ impl AllowList {
     pub fn allow(&mut self, kind: ItemKind, pattern: &str) -> Result<(), AllowListError> {
         let parts = pattern.split_once('/').filter(|(_server, name)| !name.is_empty());
         let (server, name) = parts.ok_or(AllowListError::Form)?;
-        let server = (server != "*").then(|| server.parse().ok().ok_or(AllowListError::Form)).transpose()?;
-        let (name, is_prefix) = name.strip_suffix('*').map_or((name, false), |prefix| (prefix, true));
+        if server != "*" && server.parse::<ServerName>().is_err() {
+            return Err(AllowListError::Form);
+        }
+        let name = name.strip_suffix('*').unwrap_or(name);
+        let McpAccess { tools, prompts, resources } = &mut self.0;
         if name.contains('*') {
             Err(AllowListError::Wildcard)
         } else if kind == ItemKind::Resource && name.contains('{') {
             Err(AllowListError::Template)
         } else if name.len() > kind.max_bytes() {
             Err(AllowListError::TooLong(kind.max_bytes()))
-        } else if self.0.len() == MAX_PATTERNS {
+        } else if tools.len() + prompts.len() + resources.len() == MAX_PATTERNS {
             Err(AllowListError::TooMany)
         } else {
-            self.0.push(Pattern { kind, server, name: name.into(), is_prefix });
+            let patterns = match kind {
+                ItemKind::Tool => tools,
+                ItemKind::Prompt => prompts,
+                ItemKind::Resource => resources,
+            };
+            patterns.push(pattern.to_owned());
             Ok(())
         }
-    }
-
-    fn patterns(&self, kind: ItemKind, server: &ServerName) -> impl Iterator<Item = &Pattern> {
-        self.0
-            .iter()
-            .filter(move |one| one.kind == kind && one.server.as_ref().is_none_or(|only| only == server))
     }
 }
 
 /// A caller's permissions: the intersection of its allow-lists.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Access<'a> {
     /// A tenant without a list may use nothing.
-    pub tenant: Option<&'a AllowList>,
+    pub tenant: Option<&'a McpAccess>,
     /// An app without a list may use what its tenant may.
-    pub app: Option<&'a AllowList>,
+    pub app: Option<&'a McpAccess>,
     /// A key without a list may use what its app may.
-    pub key: Option<&'a AllowList>,
+    pub key: Option<&'a McpAccess>,
 }
 
 impl Access<'_> {
@@ -119,21 +114,38 @@ impl Access<'_> {
     /// directory is never allowed.
     #[must_use]
     pub fn allows(&self, kind: ItemKind, server: &ServerName, name: &str) -> bool {
-        let matches =
-            |one: &Pattern| if one.is_prefix { name.starts_with(&*one.name) } else { name == &*one.name };
+        let matches = |pattern: &str| {
+            pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix))
+        };
         name.len() <= kind.max_bytes()
-            && self.all_lists(|list| list.patterns(kind, server).any(matches))
+            && self.all_lists(|list| name_patterns(list, kind, server).any(matches))
             && (kind != ItemKind::Resource || !may_traverse(name.as_bytes()))
     }
 
     /// Whether each of the caller's lists has a pattern of this kind for `server`.
     pub(super) fn reaches(&self, kind: ItemKind, server: &ServerName) -> bool {
-        self.all_lists(|list| list.patterns(kind, server).next().is_some())
+        self.all_lists(|list| name_patterns(list, kind, server).next().is_some())
     }
 
-    fn all_lists(&self, test: impl Fn(&AllowList) -> bool) -> bool {
+    fn all_lists(&self, test: impl Fn(&McpAccess) -> bool) -> bool {
         self.tenant.is_some_and(&test) && self.app.is_none_or(&test) && self.key.is_none_or(&test)
     }
+}
+
+/// The `NAME` of each pattern that applies to `server`.
+fn name_patterns<'a>(
+    list: &'a McpAccess,
+    kind: ItemKind,
+    server: &'a ServerName,
+) -> impl Iterator<Item = &'a str> {
+    let patterns = match kind {
+        ItemKind::Tool => &list.tools,
+        ItemKind::Prompt => &list.prompts,
+        ItemKind::Resource => &list.resources,
+    };
+    patterns.iter().filter_map(|pattern| {
+        pattern.strip_prefix(server.as_str()).or_else(|| pattern.strip_prefix('*'))?.strip_prefix('/')
+    })
 }
 
 /// Whether a server might resolve `uri` to something outside its prefix, after any percent-decoding. URL parsers read a

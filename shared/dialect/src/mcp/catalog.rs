@@ -4,6 +4,7 @@
 //! a client sees a tool only in the form whose digest was compared.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::digest::ToolDigest;
 use super::handshake::ConnectedServer;
@@ -15,7 +16,7 @@ pub enum ToolApproval {
     /// Every tool, in whatever form the server lists it.
     Any,
     /// The tools with these names and digests. A new or changed tool is hidden and refused.
-    Pinned(BTreeMap<String, ToolDigest>),
+    Pinned(Arc<BTreeMap<String, ToolDigest>>),
 }
 
 /// The last known state of a server.
@@ -23,7 +24,7 @@ pub enum ToolApproval {
 pub struct ServerCatalog {
     /// The operator's approvals.
     pub approval: ToolApproval,
-    /// The result of the gateway's own handshake; `None` while the server is unreachable. Its session is never used for
+    /// The result of the gateway's own handshake; `None` until the server is reached. Its session is never used for
     /// a client's request.
     pub connected: Option<ConnectedServer>,
     listings: BTreeMap<ListKind, Listing>,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::MAX_MESSAGE_BYTES;
-use super::error::{INVALID_PARAMS, INVALID_REQUEST, McpError, PARSE_ERROR};
+use super::error::{INVALID_PARAMS, INVALID_REQUEST, McpError, PARSE_ERROR, ReplyTo};
 use super::forward::ForwardedMethod;
 use super::headers::{self, METHOD_HEADER, NAME_HEADER, RequestHeaders, VERSION_HEADER};
 use super::json::{Json, Object};
@@ -59,6 +59,22 @@ impl<'a> ClientMessage<'a> {
     #[must_use]
     pub const fn version(&self) -> ProtocolVersion {
         self.version
+    }
+
+    /// Whether the message expects a response.
+    #[must_use]
+    pub const fn is_request(&self) -> bool {
+        matches!(self.message.kind, MessageKind::Request { .. })
+    }
+
+    /// The id under which the message is refused.
+    #[must_use]
+    pub fn reply_to(&self) -> ReplyTo {
+        ReplyTo(if let MessageKind::Request { id, .. } = &self.message.kind {
+            Some(id.clone())
+        } else {
+            None
+        })
     }
 
     /// The method as the client wrote it; `None` for a response.

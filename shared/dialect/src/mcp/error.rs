@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use base::Code;
 use bytes::Bytes;
 
 use super::json::{Json, Object};
@@ -43,11 +44,34 @@ pub struct McpError {
     id: Option<MessageId>,
 }
 
-impl McpError {
-    /// A refusal for a reason outside the protocol, such as a missing key, before the message has been read.
+/// The id of the client's request that an error answers. The default stands for a message that is no request, or that
+/// has not been read.
+#[derive(Clone, Debug, Default)]
+pub struct ReplyTo(pub(super) Option<MessageId>);
+
+impl ReplyTo {
+    /// A refusal for a reason outside the protocol, such as a missing key or an exhausted budget. Its `data` has the
+    /// gateway's error code.
     #[must_use]
-    pub fn refusal(status: u16, message: impl Into<Cow<'static, str>>) -> Self {
-        Self::new(status, SERVER_ERROR, message)
+    pub fn refusal(&self, code: Code, message: &str) -> McpError {
+        let status = if self.0.is_some() { 200 } else { code.status() };
+        McpError::new(status, SERVER_ERROR, message.to_owned())
+            .with_data(Object::default().with("code", code.as_str()))
+            .answering(self.0.as_ref())
+    }
+}
+
+impl McpError {
+    /// Whether the gateway or a server is at fault, rather than the request.
+    #[must_use]
+    pub const fn is_internal(&self) -> bool {
+        self.code == INTERNAL_ERROR
+    }
+
+    /// The error as the last event of a stream.
+    #[must_use]
+    pub fn event(&self) -> Bytes {
+        self.to_message().write_event(&Bytes::new()).to_bytes()
     }
 
     /// The JSON-RPC error code.

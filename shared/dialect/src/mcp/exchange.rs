@@ -39,6 +39,16 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The outcome of a response that has a failure's HTTP status and no answer to the request.
+    #[must_use]
+    pub const fn of_failure(status: u16) -> Self {
+        match status {
+            // A proxy may answer 408 or 499 after it has passed the request on.
+            300..=407 | 409..=498 => Self::Refused(status),
+            _other => Self::Unknown,
+        }
+    }
+
     /// Whether the server may have run the request, or part of it.
     #[must_use]
     pub const fn may_have_run(self) -> bool {
@@ -83,7 +93,7 @@ impl Exchange {
 
     /// Reads any other response. A body above [`super::MAX_MESSAGE_BYTES`] is invalid.
     #[must_use]
-    pub fn read_body(self, status: u16, body: &Bytes) -> (Reply, Outcome) {
+    pub fn read_body(&self, status: u16, body: &Bytes) -> (Reply, Outcome) {
         if self.peers.connection.session_id.is_some() && transport::ends_session(status, body) {
             return (self.session_expired().reply(), Outcome::SessionExpired);
         }
@@ -108,13 +118,6 @@ impl Exchange {
             message.map_or_else(|error| error.reply(), |message| Reply::json(status, message.write(body))),
             outcome,
         )
-    }
-
-    /// The response after a timeout or a failed connection. The outcome is [`Outcome::Unknown`], unless the transport
-    /// knows that the request was never sent.
-    #[must_use]
-    pub fn unanswered(&self) -> Reply {
-        self.lost().reply()
     }
 
     /// The request that cancels this one, to be sent after a timeout or when a stateless client disconnects. `None` if
@@ -174,10 +177,8 @@ impl Exchange {
     }
 
     fn failed(&self, status: u16) -> (Final<'static>, Outcome) {
-        // A proxy may answer 408 or 499 after it has passed the request on.
-        let is_refusal = (300..500).contains(&status) && !matches!(status, 408 | 499);
         let error = self.error(&format!("answered with HTTP status {status}"));
-        (Err(error), if is_refusal { Outcome::Refused(status) } else { Outcome::Unknown })
+        (Err(error), Outcome::of_failure(status))
     }
 
     fn invalid(&self) -> (Final<'static>, Outcome) {
@@ -188,8 +189,9 @@ impl Exchange {
         self.error("did not complete its response; the request may have run")
     }
 
-    /// A client whose own session has ended gets the 404 that makes it start a new one.
-    fn session_expired(&self) -> McpError {
+    /// The error after the server's session has ended. If that was the client's own, a 404 makes it start a new one.
+    #[must_use]
+    pub fn session_expired(&self) -> McpError {
         if self.peers.owns_session {
             McpError::unknown_session().answering(Some(&self.client_id))
         } else {

@@ -1,9 +1,9 @@
 //! Writes an allowed request for its server, in the server's revision.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use base::Hex128;
+use bytes::Bytes;
 
 use super::error::McpError;
 use super::exchange::{Exchange, Peers};
@@ -12,6 +12,7 @@ use super::handshake::ServerConnection;
 use super::headers::{self, NAME_HEADER};
 use super::json::{Json, Object};
 use super::jsonrpc::MessageId;
+use super::listing::Entry;
 use super::names::{Endpoint, ServerName};
 use super::param_headers::ParamValue;
 use super::transport::UpstreamRequest;
@@ -63,6 +64,7 @@ impl ForwardedMethod {
 }
 
 /// A request that the caller may make, and its server.
+#[derive(Clone)]
 pub struct Forward<'a> {
     pub(super) endpoint: &'a Endpoint,
     pub(super) server: &'a ServerName,
@@ -73,6 +75,7 @@ pub struct Forward<'a> {
     pub(super) method: ForwardedMethod,
     /// The server's own name or URI of the item, which `request` already has.
     pub(super) name: String,
+    pub(super) tool: Option<&'a Entry>,
     pub(super) param_values: Vec<ParamValue<'a>>,
     pub(super) request: Request<'a>,
 }
@@ -99,10 +102,32 @@ impl<'a> Forward<'a> {
         self.session.clone().or_else(|| self.known.session_id.is_none().then(|| self.known.clone()))
     }
 
-    /// Refuses the request for a reason outside the protocol, such as an exhausted budget.
+    /// Whether the client cancels a request by closing its connection, as in the stateless revision.
     #[must_use]
-    pub fn refusal(&self, status: u16, message: impl Into<Cow<'static, str>>) -> McpError {
-        McpError::refusal(status, message).answering(Some(&self.request.id))
+    pub const fn is_cancelled_by_disconnect(&self) -> bool {
+        self.request.version.is_stateless()
+    }
+
+    /// Takes the client's input from `edited`, a copy of its message in which a guardrail has masked text. The name that
+    /// was checked stays, and headers that repeat arguments get the masked values.
+    ///
+    /// # Errors
+    /// The copy is malformed, or a repeated argument has become too long.
+    pub fn replace_input(&mut self, edited: &'a Bytes) -> Result<(), McpError> {
+        let Request { id, params, .. } = &mut self.request;
+        let masked = str::from_utf8(edited).ok().and_then(|text| Object::parse(text)?.take_object("params"));
+        let mut masked = masked
+            .ok_or_else(|| McpError::internal("The masked request is malformed.").answering(Some(id)))?;
+        for name in ["arguments", "inputResponses", "argument", "context"] {
+            if let Some(value) = masked.remove(name) {
+                params.set(name, value);
+            }
+        }
+        if let Some(tool) = self.tool {
+            let values = tool.param_headers.values(params.get("arguments").and_then(Json::as_raw));
+            self.param_values = values.map_err(|error| error.answering(Some(id)))?;
+        }
+        Ok(())
     }
 
     /// Writes the request, and returns the reader of its response. `unique` must not repeat within a session: it

@@ -5,6 +5,7 @@ mod merge;
 mod route;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use base::{KeyHash, WallMs};
 use bytes::Bytes;
@@ -27,12 +28,14 @@ use super::version::{self, IMPLEMENTATION, META_SERVER, ProtocolVersion};
 pub use initialize::Initialization;
 
 /// Everything on which the decision about one authenticated request depends.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Gateway<'a> {
     /// The endpoint that the request came to.
     pub endpoint: &'a Endpoint,
     /// All configured servers.
     pub servers: &'a BTreeMap<ServerName, ServerCatalog>,
+    /// Whether the caller is offered a server at all. One that is not appears not to exist.
+    pub is_offered: &'a (dyn Fn(&ServerName) -> bool + Sync),
     /// The caller's allow-lists. They are checked on every request, also within a session.
     pub access: Access<'a>,
     /// The caller's key, to which its sessions are bound.
@@ -41,6 +44,12 @@ pub struct Gateway<'a> {
     pub session_keys: &'a SessionKeys,
     /// The time of the request.
     pub now: WallMs,
+}
+
+impl fmt::Debug for Gateway<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gateway").field("endpoint", self.endpoint).finish_non_exhaustive()
+    }
 }
 
 /// The gateway's routing decision for a client's request.
@@ -60,6 +69,7 @@ pub enum Decision<'a> {
 }
 
 /// A client's request, apart from its method.
+#[derive(Clone)]
 pub(super) struct Request<'a> {
     pub(super) version: ProtocolVersion,
     pub(super) id: MessageId,
@@ -285,5 +295,6 @@ impl<'a> Gateway<'a> {
     fn is_visible(&self, server: &ServerName) -> bool {
         self.endpoint.includes(server)
             && ItemKind::ALL.into_iter().any(|kind| self.access.reaches(kind, server))
+            && (self.is_offered)(server)
     }
 }

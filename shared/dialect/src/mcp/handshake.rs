@@ -1,6 +1,7 @@
 //! Finds the revision that a server speaks, and opens a session if that revision has them.
 
 use bytes::Bytes;
+use wire::call::SessionOwner;
 
 use super::error::ServerError;
 use super::headers::VERSION_HEADER;
@@ -22,6 +23,8 @@ pub struct ServerConnection {
     pub version: ProtocolVersion,
     /// `None` if the server keeps no sessions.
     pub session_id: Option<SessionId>,
+    /// The upstream that has the session.
+    pub owner: Option<SessionOwner>,
 }
 
 impl ServerConnection {
@@ -105,7 +108,8 @@ impl Handshake {
     /// Starts with a server of unknown revision: tries `server/discover`, and then [`Self::initialize`].
     #[must_use]
     pub fn discover() -> HandshakeStep {
-        let connection = ServerConnection { version: ProtocolVersion::V2026_07_28, session_id: None };
+        let connection =
+            ServerConnection { version: ProtocolVersion::V2026_07_28, session_id: None, owner: None };
         let request = connection.request(&handshake_id(), "server/discover", Object::default());
         HandshakeStep::Send(Self(Stage::Discover), request)
     }
@@ -122,8 +126,11 @@ impl Handshake {
             .with("protocolVersion", version.as_str())
             .with("capabilities", Json::Raw(capabilities))
             .with("clientInfo", IMPLEMENTATION);
-        let mut request =
-            ServerConnection { version, session_id: None }.request(&handshake_id(), "initialize", params);
+        let mut request = ServerConnection { version, session_id: None, owner: None }.request(
+            &handshake_id(),
+            "initialize",
+            params,
+        );
         // No version has been agreed yet, and a server refuses a header with one that it does not know.
         request.headers.retain(|(name, _value)| name != VERSION_HEADER);
         HandshakeStep::Send(Self(Stage::Initialize), request)
@@ -156,7 +163,7 @@ impl Handshake {
 
 fn read_discovery(response: &ServerResponse<'_>) -> Result<ConnectedServer, ServerError> {
     let version = ProtocolVersion::V2026_07_28;
-    let connection = ServerConnection { version, session_id: None };
+    let connection = ServerConnection { version, session_id: None, owner: None };
     response.check_status(&connection)?;
     let capabilities = response.read_result(&handshake_id(), |mut result| {
         let offered =
@@ -180,6 +187,7 @@ fn read_initialization(response: &ServerResponse<'_>) -> Result<ConnectedServer,
         let session_id =
             response.session_id.map(|id| SessionId::parse(id).ok_or(ServerError::Malformed)).transpose()?;
         let capabilities = ServerCapabilities::read(&mut result, version)?;
-        Ok(ConnectedServer { connection: ServerConnection { version, session_id }, capabilities })
+        let owner = session_id.as_ref().and(response.sender).cloned();
+        Ok(ConnectedServer { connection: ServerConnection { version, session_id, owner }, capabilities })
     })
 }

@@ -44,7 +44,9 @@ pub enum ListKind {
 impl ListKind {
     pub(super) const ALL: [Self; 4] = [Self::Tools, Self::Prompts, Self::Resources, Self::ResourceTemplates];
 
-    pub(super) const fn method(self) -> &'static str {
+    /// The JSON-RPC method that fetches the list.
+    #[must_use]
+    pub const fn method(self) -> &'static str {
         match self {
             Self::Tools => "tools/list",
             Self::Prompts => "prompts/list",
@@ -97,6 +99,11 @@ impl Listing {
     #[must_use]
     pub const fn expires(&self) -> WallMs {
         self.expires
+    }
+
+    /// The name or URI, the digest and the JSON definition of each entry.
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = (&str, ToolDigest, &str)> {
+        self.entries.iter().map(|(name, entry)| (name.as_str(), entry.digest, &*entry.definition))
     }
 
     /// The number of entries that were left out as malformed, too large or repeated.

@@ -32,6 +32,7 @@ enum Property {
 }
 
 /// A declared header and the argument that it repeats.
+#[derive(Clone)]
 pub(super) struct ParamValue<'h> {
     pub(super) header: &'h str,
     /// `None` if the argument is absent or not a scalar, in which case the header must be absent.

@@ -6,11 +6,12 @@
 
 use std::fmt;
 
-use base::{KeyHash, WallMs};
+use base::{KeyHash, Name, WallMs};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
+use wire::call::SessionOwner;
 
 use super::handshake::ServerConnection;
 use super::names::{Endpoint, ServerName};
@@ -50,7 +51,7 @@ impl fmt::Debug for SessionId {
 }
 
 /// The servers' sessions that belong to one client. The plaintext is a line with the expiry in milliseconds, and a line
-/// `SERVER VERSION ID` for each server.
+/// `SERVER VERSION OWNER ID` for each server.
 pub(super) struct ClientSession(String);
 
 impl ClientSession {
@@ -58,9 +59,15 @@ impl ClientSession {
         Self(expires.as_millis().to_string())
     }
 
-    /// Adds a server's session. Returns false if the sealed id has no room for it.
-    pub(super) fn add(&mut self, server: &ServerName, version: ProtocolVersion, id: &SessionId) -> bool {
-        let line = format!("\n{server} {} {}", version.as_str(), id.as_str());
+    /// Adds a server's session. Returns false if there is none, or if the sealed id has no room for it.
+    pub(super) fn add(&mut self, server: &ServerName, connection: &ServerConnection) -> bool {
+        let Some(id) = &connection.session_id else { return false };
+        let (kind, name) = match &connection.owner {
+            Some(SessionOwner::Replica(replica)) => ('r', replica.as_str()),
+            Some(SessionOwner::Provider(key)) => ('p', key.as_ref().map_or("", Name::as_str)),
+            None => ('-', ""),
+        };
+        let line = format!("\n{server} {} {kind}{name} {}", connection.version.as_str(), id.as_str());
         let fits = self.0.len() + line.len() <= MAX_PLAINTEXT_BYTES;
         if fits {
             self.0.push_str(&line);
@@ -70,10 +77,16 @@ impl ClientSession {
 
     pub(super) fn connection(&self, server: &ServerName) -> Option<ServerConnection> {
         let mut lines = self.0.split('\n').skip(1);
-        let (version, id) =
+        let (version, rest) =
             lines.find_map(|line| line.strip_prefix(server.as_str())?.strip_prefix(' '))?.split_once(' ')?;
+        let (owner, id) = rest.split_once(' ')?;
+        let owner = match owner.split_at_checked(1)? {
+            ("r", replica) => Some(SessionOwner::Replica(replica.parse().ok()?)),
+            ("p", key) => Some(SessionOwner::Provider(key.parse().ok())),
+            _unknown => None,
+        };
         let session_id = Some(SessionId::parse(id.as_bytes())?);
-        Some(ServerConnection { version: ProtocolVersion::parse(version.as_bytes())?, session_id })
+        Some(ServerConnection { version: ProtocolVersion::parse(version.as_bytes())?, session_id, owner })
     }
 
     fn expires(&self) -> Option<WallMs> {
@@ -81,7 +94,8 @@ impl ClientSession {
     }
 }
 
-/// The keys that seal and open session ids.
+/// The keys that seal and open session ids. The default has none.
+#[derive(Default)]
 pub struct SessionKeys {
     current: Option<LessSafeKey>,
     previous: Option<LessSafeKey>,
@@ -95,7 +109,13 @@ impl SessionKeys {
         Self { current: derive_key(current), previous: previous.and_then(derive_key) }
     }
 
-    /// `None` only if the cipher fails.
+    /// Whether there is no key.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.current.is_none()
+    }
+
+    /// `None` without a key, or if the cipher fails.
     pub(super) fn seal(
         &self,
         session: ClientSession,

@@ -15,6 +15,8 @@ use std::time::Duration;
 use base::{KeyHash, WallMs};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use wire::call::SessionOwner;
+use wire::catalog::policy::mcp::McpAccess;
 
 use super::version::{META_CAPABILITIES, META_VERSION};
 use super::*;
@@ -36,7 +38,7 @@ const ALL_CAPABILITIES: ServerCapabilities = ServerCapabilities {
 struct Fixture {
     endpoint: Endpoint,
     servers: BTreeMap<ServerName, ServerCatalog>,
-    allowed: AllowList,
+    allowed: McpAccess,
     caller: KeyHash,
     keys: SessionKeys,
     now: WallMs,
@@ -91,7 +93,15 @@ impl Fixture {
     fn gateway(&self) -> Gateway<'_> {
         let Self { endpoint, servers, allowed, caller, keys, now } = self;
         let access = Access { tenant: Some(allowed), ..Access::default() };
-        Gateway { endpoint, servers, access, caller, session_keys: keys, now: *now }
+        Gateway {
+            endpoint,
+            servers,
+            is_offered: &|_server| true,
+            access,
+            caller,
+            session_keys: keys,
+            now: *now,
+        }
     }
 
     fn decide<'a>(&'a self, post: &'a Post) -> Result<Decision<'a>, McpError> {
@@ -137,10 +147,7 @@ impl Fixture {
         let connected = ConnectedServer { connection: session(issued), capabilities: ALL_CAPABILITIES };
         let connected =
             opening.handshakes().map(|(server, _step)| (server.clone(), connected.clone())).collect();
-        let Ok(Decision::Notify(closing, reply)) = opening.finish(&connected, LIFETIME, [3; 12]) else {
-            panic!()
-        };
-        (closing, reply)
+        opening.finish(&connected, LIFETIME, [3; 12]).unwrap()
     }
 
     /// A request of a client of 2025-11-25, in a new session.
@@ -218,19 +225,23 @@ fn request(method: &str, params: Value) -> Value {
 }
 
 fn stateless() -> ServerConnection {
-    ServerConnection { version: ProtocolVersion::V2026_07_28, session_id: None }
+    ServerConnection { version: ProtocolVersion::V2026_07_28, session_id: None, owner: None }
 }
 
 fn session(id: &str) -> ServerConnection {
-    ServerConnection { version: ProtocolVersion::V2025_11_25, session_id: SessionId::parse(id.as_bytes()) }
+    ServerConnection {
+        version: ProtocolVersion::V2025_11_25,
+        session_id: SessionId::parse(id.as_bytes()),
+        owner: None,
+    }
 }
 
-fn allow_list(patterns: &[(ItemKind, &str)]) -> AllowList {
+fn allow_list(patterns: &[(ItemKind, &str)]) -> McpAccess {
     let mut list = AllowList::default();
     for (kind, pattern) in patterns {
         list.allow(*kind, pattern).unwrap();
     }
-    list
+    list.0
 }
 
 fn listing(kind: ListKind, page: &Value) -> Listing {
@@ -257,7 +268,7 @@ fn answer(request: &UpstreamRequest, result: &Value) -> Bytes {
 }
 
 fn response(status: u16, body: &Bytes) -> ServerResponse<'_> {
-    ServerResponse { status, session_id: None, body }
+    ServerResponse { status, session_id: None, sender: None, body }
 }
 
 fn parsed(body: &Body) -> Value {

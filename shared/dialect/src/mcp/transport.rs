@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
+use wire::call::SessionOwner;
 
 use super::MAX_MESSAGE_BYTES;
 use super::error::{SERVER_ERROR, ServerError};
@@ -37,6 +38,12 @@ impl Body {
             [only] => only.clone(),
             parts => parts.concat().into(),
         }
+    }
+}
+
+impl From<Bytes> for Body {
+    fn from(whole: Bytes) -> Self {
+        Self(vec![whole])
     }
 }
 
@@ -87,12 +94,19 @@ pub struct UpstreamRequest {
     pub headers: Vec<(Cow<'static, str>, Cow<'static, str>)>,
     /// Empty unless the method is POST.
     pub body: Body,
+    /// The only upstream that may get the request, if it belongs to a session.
+    pub owner: Option<SessionOwner>,
 }
 
 impl UpstreamRequest {
     /// A request without a body.
     pub(super) fn new(method: HttpMethod, connection: &ServerConnection) -> Self {
-        let mut request = Self { method, headers: Vec::with_capacity(6), body: Body::default() };
+        let mut request = Self {
+            method,
+            headers: Vec::with_capacity(6),
+            body: Body::default(),
+            owner: connection.owner.clone(),
+        };
         request.add_header("accept", "application/json, text/event-stream");
         request.add_header(VERSION_HEADER, connection.version.as_str());
         if let Some(id) = &connection.session_id {
@@ -138,6 +152,8 @@ pub struct ServerResponse<'a> {
     pub status: u16,
     /// The value of `Mcp-Session-Id`.
     pub session_id: Option<&'a [u8]>,
+    /// The upstream that answered.
+    pub sender: Option<&'a SessionOwner>,
     /// A JSON message, or server-sent events. At most [`MAX_MESSAGE_BYTES`] are accepted.
     pub body: &'a Bytes,
 }

@@ -66,7 +66,7 @@ impl BadRequestError {
 }
 
 /// The fields of a request that routing, limits and billing need.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScannedRequest {
     /// The model name as the client wrote it.
     pub model: String,

@@ -1,5 +1,5 @@
-//! Streamed responses other than event streams: audio, gRPC messages and realtime sessions. One chunk is buffered at a
-//! time.
+//! Streamed responses that egress does not parse: audio, gRPC messages, realtime sessions and the events of MCP
+//! servers. One chunk is buffered at a time.
 
 use std::task::{Context, Poll, ready};
 
@@ -10,6 +10,7 @@ use dialect::openai::StreamReadError;
 use upstream::{HealthSignal, UpstreamFault, classify_fault};
 
 use crate::call::events;
+use crate::call::mcp::EventMasker;
 use crate::call::source::BodySource;
 use crate::transport::websocket::Uplink;
 
@@ -37,6 +38,7 @@ pub(crate) struct OpaqueStream {
     pub(crate) ended: Option<Result<(), Code>>,
     pub(crate) usage: Option<Usage>,
     pub(crate) uplink: Option<Uplink>,
+    pub(crate) masker: Option<Box<EventMasker>>,
 }
 
 impl BodyReader {
@@ -80,14 +82,18 @@ impl OpaqueStream {
         uplink: Option<Uplink>,
     ) -> Self {
         reader.source.permit.record_response(reader.source.now());
-        Self { first, reader: Some(reader), ended: None, usage, uplink }
+        Self { first, reader: Some(reader), ended: None, usage, uplink, masker: None }
     }
 
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let (None, Some(reader)) = (&self.first, &mut self.reader) else {
             return Poll::Ready(self.first.take());
         };
-        let failed = match ready!(reader.poll(cx)) {
+        let read = match &mut self.masker {
+            Some(masker) => masker.poll(reader, cx),
+            None => reader.poll(cx),
+        };
+        let failed = match ready!(read) {
             Ok(Some(piece)) => return Poll::Ready(Some(piece)),
             Ok(None) => None,
             Err(BodyReadError::Transport(fault)) => Some(classify_fault(fault)),

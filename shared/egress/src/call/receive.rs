@@ -27,7 +27,7 @@ use crate::pool::instance::UpstreamInstance;
 use crate::{Upstream, target_of};
 use classify::{has_error_format, unparsed_error};
 
-const EVENT_STREAM: &str = "text/event-stream";
+pub(super) const EVENT_STREAM: &str = "text/event-stream";
 const JSON: &str = "application/json";
 const BINARY: &str = "application/octet-stream";
 
@@ -355,7 +355,7 @@ impl UpstreamAttempt<'_> {
         })
     }
 
-    async fn read_all(&self, reader: &mut BodyReader, max: usize) -> Result<Bytes, ExchangeError> {
+    pub(super) async fn read_all(&self, reader: &mut BodyReader, max: usize) -> Result<Bytes, ExchangeError> {
         let mut all = self.shared.options.responses.for_tenant(&self.call.tenant).buffer();
         while let Some(piece) = self.read(reader).await? {
             if all.len().saturating_add(piece.len()) > max {
@@ -412,10 +412,10 @@ fn wait_ms(wait: Duration) -> u32 {
     u32::try_from(wait.as_millis()).unwrap_or(u32::MAX)
 }
 
-fn media_type(headers: &HeaderMap) -> &str {
+pub(super) fn media_type(headers: &HeaderMap) -> &str {
     headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-fn starts_with(media_type: &str, kind: &str) -> bool {
+pub(super) fn starts_with(media_type: &str, kind: &str) -> bool {
     media_type.get(..kind.len()).is_some_and(|start| start.eq_ignore_ascii_case(kind))
 }

@@ -8,7 +8,7 @@ use wire::call::CallHead;
 use wire::catalog::{BalancePolicy, Operation, Transport};
 
 use crate::Upstream;
-use crate::call::{api, headers};
+use crate::call::{api, headers, mcp};
 use crate::credential::RequestAuth;
 
 /// The upstream that a request goes to, and the credential that authenticates the request there.
@@ -30,8 +30,11 @@ pub(crate) fn build(
 ) -> Option<Request<()>> {
     let upgrades =
         upstream.origin.transport() == Transport::WebSocket || call.operation == Operation::Realtime;
-    let (mut request, method) = (Request::new(()), if upgrades { Method::GET } else { Method::POST });
-    let mut path = api::path(call, upstream)?;
+    let (method, mut path) = match call.mcp() {
+        Some(message) => mcp::request_line(message, upstream),
+        None => (if upgrades { Method::GET } else { Method::POST }, api::path(call, upstream)?),
+    };
+    let mut request = Request::new(());
     if let Some(query) = auth.and_then(RequestAuth::query) {
         path = format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }).into();
     }
@@ -80,7 +83,8 @@ pub(crate) fn build(
 /// Applies the allowlist again instead of trusting the forwarding node to have done so.
 fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
-        if headers::passes_to_upstream(name)
+        if (headers::passes_to_upstream(name)
+            || (call.mcp().is_some() && name.starts_with(mcp::HEADER_PREFIX)))
             && api::accepts_header(call.dialect, name)
             && let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value))
         {

@@ -58,7 +58,7 @@ impl UpstreamAttempt<'_> {
             };
             let refused = response.status() == StatusCode::UNAUTHORIZED
                 && proof.as_ref().is_some_and(RequestAuth::invalidate);
-            if !refused || replaced || body.is_consumed() {
+            if !refused || replaced || body.is_consumed() || !self.call.is_repeatable() {
                 return Ok((response, sent, proof));
             }
             (replaced, attempt.connected) = (true, None);

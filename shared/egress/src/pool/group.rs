@@ -12,7 +12,7 @@ use runtime::Lock;
 use upstream::{
     Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, QueueLimits, ReplicaBalancer,
 };
-use wire::catalog::ServingPolicy;
+use wire::catalog::{Dialect, ServingPolicy};
 
 use crate::Upstream;
 use crate::pool::instance::{ChosenSeat, InstancePermit, UpstreamInstance, jitter};
@@ -32,7 +32,7 @@ pub(crate) struct InstanceGroup {
     pub(crate) queue: Arc<SlotQueue>,
     /// Lock order: before an instance's state, never after.
     pub(crate) replicas: Arc<Lock<ReplicaBalancer>>,
-    /// Whether tags or a limit on streams can keep a call from a slot that another call may take.
+    /// Whether tags, sessions or a limit on streams can keep a call from a slot that another call may take.
     pub(crate) slots_differ: bool,
 }
 
@@ -89,6 +89,7 @@ impl InstanceGroup {
         self.replicas.lock().set_role(instance.index(), spec.policy.weight, spec.policy.standby);
         self.queue.set_limits(queue_limits.with_settings(spec.queue));
         self.slots_differ |= !spec.policy.tags.is_empty()
+            || spec.dialect == Dialect::Mcp
             || spec.limits.streams.is_some()
             || spec.keys.iter().any(|key| key.settings.limits.streams.is_some());
         self.instances.push(instance);

@@ -111,6 +111,7 @@ impl UpstreamInstance {
         }
         let offer = match request.call.stream && !state.admits_stream() {
             true => Availability::Full { until: None },
+            false if !request.call.takes_slot() => Availability::Free,
             false => state.availability(request.call.tokens, now),
         };
         drop(state);
@@ -159,20 +160,25 @@ impl UpstreamInstance {
     }
 
     /// Acquires a slot under the instance's limits, and a key if it uses keys.
-    fn admit(&self, request: SlotRequest<'_>, now: Mono) -> Option<(InstanceTicket, Option<KeyPermit>)> {
+    fn admit(
+        &self,
+        request: SlotRequest<'_>,
+        now: Mono,
+    ) -> Option<(Option<InstanceTicket>, Option<KeyPermit>)> {
         let mut state = self.runtime.state.lock();
-        let mut ticket = state.acquire(request.call.tokens, now)?;
-        if request.call.stream {
-            state.begin_stream(&mut ticket);
+        let mut ticket =
+            if request.call.takes_slot() { Some(state.acquire(request.call.tokens, now)?) } else { None };
+        if let Some(ticket) = ticket.as_mut().filter(|_| request.call.stream) {
+            state.begin_stream(ticket);
         }
         drop(state);
         let Some(account) = &self.account else { return Some((ticket, None)) };
         let key =
             account.acquire(request.key_request(), request.tried.keys_of(&self.spec.name), now, jitter(now));
-        if key.is_none() {
+        if let Some(ticket) = ticket.as_mut().filter(|_| key.is_none()) {
             let mut state = self.runtime.state.lock();
-            state.settle(&mut ticket, 0);
-            state.end_stream(&mut ticket);
+            state.settle(ticket, 0);
+            state.end_stream(ticket);
             state.end(HealthSignal::Unknown, now);
         }
         Some((ticket, Some(key?)))
@@ -194,7 +200,8 @@ pub(crate) struct InstancePermit {
     instance: Arc<UpstreamInstance>,
     queue: Arc<SlotQueue>,
     shared: Arc<EgressState>,
-    ticket: InstanceTicket,
+    /// `None` if the call is exempt from the instance's limits.
+    ticket: Option<InstanceTicket>,
     key: Option<KeyPermit>,
     health: HealthSignal,
     /// `Some` until drop.
@@ -419,7 +426,9 @@ impl InstancePermit {
             .estimate_first_token(elapsed, usage.as_ref());
         if let Some(usage) = usage {
             let tokens = usage.input.saturating_add(usage.output);
-            self.instance.runtime.state.lock().settle(&mut self.ticket, tokens.0);
+            if let Some(ticket) = &mut self.ticket {
+                self.instance.runtime.state.lock().settle(ticket, tokens.0);
+            }
             if let Some(key) = &mut self.key {
                 key.settle(usage);
             }
@@ -442,10 +451,11 @@ impl Drop for InstancePermit {
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
         self.release_replica(health, now);
-        let mut state = self.instance.runtime.state.lock();
-        state.end_stream(&mut self.ticket);
-        state.end(health, now);
-        drop(state);
+        if let Some(ticket) = &mut self.ticket {
+            let mut state = self.instance.runtime.state.lock();
+            state.end_stream(ticket);
+            state.end(health, now);
+        }
         match &self.key {
             None => self.shared.dispatch_queue(&self.queue),
             Some(key) => {

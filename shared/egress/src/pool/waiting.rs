@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Mono, Name};
 use upstream::{KeyRequest, QueueFullError, QueueRequest, ResourceId};
-use wire::call::{CallHead, CallPurpose};
+use wire::call::{CallHead, CallPurpose, McpCall, SessionOwner};
 
 use crate::forward::queue::{FairQueue, NotReady, WaitResult};
 use crate::pool::instance::UpstreamInstance;
@@ -50,6 +50,7 @@ impl<'a> SlotRequest<'a> {
             && call.residency.allows(&spec.region)
             && !self.tried.contains(instance)
             && !matches!(&call.purpose.0, CallPurpose::Continuation(failed) if failed.contains(&spec.name))
+            && !matches!(call.mcp(), Some(McpCall { owner: Some(SessionOwner::Replica(only)), .. }) if *only != spec.name)
     }
 
     pub(crate) const fn key_request(self) -> KeyRequest<'a> {

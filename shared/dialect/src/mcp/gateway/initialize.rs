@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use ring::aead::NONCE_LEN;
 
-use super::{Decision, Gateway, Request};
+use super::{Gateway, Request};
 use crate::mcp::error::McpError;
 use crate::mcp::handshake::{ConnectedServer, Handshake, HandshakeStep};
 use crate::mcp::json::{Json, Object};
 use crate::mcp::jsonrpc::{self, MessageId};
 use crate::mcp::names::ServerName;
 use crate::mcp::session::ClientSession;
-use crate::mcp::transport::Reply;
+use crate::mcp::transport::{Reply, UpstreamRequest};
 use crate::mcp::version::{IMPLEMENTATION, ProtocolVersion};
 
 /// The client capabilities that servers are told about, because the gateway relays their requests.
@@ -66,7 +66,7 @@ impl<'a> Initialization<'a> {
 
     /// Answers the client, given the handshakes that succeeded. `nonce` must be random.
     ///
-    /// The decision is [`Decision::Notify`]; its requests close the sessions for which the session id has no room. A
+    /// The returned requests close the sessions for which the session id has no room. A
     /// server without a session in the id stays usable: see [`crate::mcp::Forward::connection`].
     ///
     /// # Errors
@@ -76,12 +76,12 @@ impl<'a> Initialization<'a> {
         connected: &BTreeMap<ServerName, ConnectedServer>,
         lifetime: Duration,
         nonce: [u8; NONCE_LEN],
-    ) -> Result<Decision<'static>, McpError> {
+    ) -> Result<(Vec<(ServerName, UpstreamRequest)>, Reply), McpError> {
         let Gateway { session_keys, caller, endpoint, now, .. } = self.gateway;
         let (mut session, mut closing, mut subscriptions) =
             (ClientSession::new(now.plus(lifetime)), Vec::new(), false);
         for (server, ConnectedServer { connection, capabilities }) in connected {
-            if connection.session_id.as_ref().is_some_and(|id| session.add(server, connection.version, id)) {
+            if session.add(server, connection) {
                 subscriptions |= capabilities.subscriptions;
             } else {
                 closing.extend(connection.close().map(|request| (server.clone(), request)));
@@ -95,7 +95,7 @@ impl<'a> Initialization<'a> {
             .with("capabilities", capabilities(subscriptions))
             .with("serverInfo", IMPLEMENTATION);
         let body = jsonrpc::result(&self.id, result).write(&Bytes::new());
-        Ok(Decision::Notify(closing, Reply { status: 200, session_id: Some(session_id), body }))
+        Ok((closing, Reply { status: 200, session_id: Some(session_id), body }))
     }
 }
 

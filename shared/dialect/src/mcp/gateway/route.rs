@@ -58,7 +58,8 @@ impl<'a> Gateway<'a> {
                 "Subscriptions need a session with the resource's server, and this session has none.";
             return Err(McpError::method_not_found(request.version, message));
         }
-        let param_values = match entry.filter(|_entry| method == ForwardedMethod::CallTool) {
+        let tool = entry.filter(|_entry| method == ForwardedMethod::CallTool);
+        let param_values = match tool {
             Some(tool) => check_arguments(headers, tool, &request)?,
             None => Vec::new(),
         };
@@ -70,6 +71,7 @@ impl<'a> Gateway<'a> {
             session,
             method,
             name,
+            tool,
             param_values,
             request,
         })))
@@ -109,7 +111,8 @@ impl<'a> Gateway<'a> {
         public: &str,
     ) -> Option<(&'a ServerName, &'a ServerCatalog, String)> {
         let (server, name) = self.endpoint.resolve(kind, public)?;
-        let (server, catalog) = self.servers.get_key_value(server)?;
+        let (server, catalog) =
+            self.servers.get_key_value(server).filter(|(server, _catalog)| (self.is_offered)(server))?;
         self.access.allows(kind, server, name).then(|| (server, catalog, name.to_owned()))
     }
 }

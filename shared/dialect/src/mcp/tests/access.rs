@@ -8,7 +8,7 @@ use ItemKind::{Prompt, Resource, Tool};
 #[test]
 fn a_caller_may_use_what_all_its_lists_allow_and_nothing_without_a_tenants_list() {
     let (all, reads) = (allow_list(&[(Tool, "*/*")]), allow_list(&[(Tool, "git/get_*")]));
-    let (some, none) = (allow_list(&[(Tool, "git/get_a"), (Tool, "git/put")]), AllowList::default());
+    let (some, none) = (allow_list(&[(Tool, "git/get_a"), (Tool, "git/put")]), McpAccess::default());
     let allowed = |tenant, app, key| {
         let access = Access { tenant, app, key };
         ["get_a", "get_ab", "put"].map(|tool| access.allows(Tool, &name("git"), tool))

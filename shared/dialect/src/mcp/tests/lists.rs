@@ -123,9 +123,9 @@ fn unknown_members_survive_and_an_old_client_gets_only_output_schemas_of_objects
 #[test]
 fn a_changed_or_new_tool_is_hidden_and_refused_until_it_is_approved() {
     let mut fixture = Fixture::single("new");
-    fixture.catalog("new").approval = ToolApproval::Pinned(BTreeMap::new());
+    fixture.catalog("new").approval = ToolApproval::Pinned(BTreeMap::new().into());
     let mut digests = pending(fixture.catalog("new"));
-    fixture.catalog("new").approval = ToolApproval::Pinned(digests.clone());
+    fixture.catalog("new").approval = ToolApproval::Pinned(digests.clone().into());
     let mut changed = tool("echo");
     changed["description"] = json!("Another text.");
     let tools = json!({"tools": [changed, tool("drop"), tool("added")]});
@@ -136,7 +136,7 @@ fn a_changed_or_new_tool_is_hidden_and_refused_until_it_is_approved() {
     assert_eq!(fixture.error(&Post::call("added")), (200, -32602));
 
     digests.extend(pending(fixture.catalog("new")));
-    fixture.catalog("new").approval = ToolApproval::Pinned(digests);
+    fixture.catalog("new").approval = ToolApproval::Pinned(digests.into());
     assert_eq!(listed(&fixture, ListKind::Tools), ["added", "drop", "echo"]);
     assert!(fixture.decide(&Post::call("echo")).is_ok());
 }

@@ -120,9 +120,7 @@ fn initialize_agrees_on_the_requested_version_or_offers_the_newest_with_a_handsh
     {
         let (fixture, post) = (Fixture::new(), Post::initialize(requested, json!({})));
         let Ok(Decision::Initialize(opening)) = fixture.decide(&post) else { panic!() };
-        let Ok(Decision::Notify(_, reply)) = opening.finish(&BTreeMap::new(), LIFETIME, [0; 12]) else {
-            panic!()
-        };
+        let Ok((_, reply)) = opening.finish(&BTreeMap::new(), LIFETIME, [0; 12]) else { panic!() };
         assert_eq!(parsed(&reply.body)["result"]["protocolVersion"], agreed);
     }
     assert_eq!(Fixture::new().error(&Post::initialize("2025-11-25", json!(null))), (200, -32602));

@@ -6,6 +6,20 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::*;
 
 #[test]
+fn a_session_keeps_the_upstream_that_opened_it() {
+    let named = || "a-1".parse().unwrap();
+    for owner in
+        [SessionOwner::Replica(named()), SessionOwner::Provider(Some(named())), SessionOwner::Provider(None)]
+    {
+        let opened = ServerConnection { owner: Some(owner), ..session("own") };
+        let mut sessions = session::ClientSession::new(NOW);
+        assert!(sessions.add(&name("old"), &opened));
+
+        assert_eq!(sessions.connection(&name("old")).unwrap().close().unwrap().owner, opened.owner);
+    }
+}
+
+#[test]
 fn a_session_is_valid_on_any_node_for_its_key_and_endpoint_until_it_expires() {
     let ping = Fixture::new().in_session("ping", json!({}));
     let last = WallMs::from_millis(NOW.plus(LIFETIME).as_millis() - 1);

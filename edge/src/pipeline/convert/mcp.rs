@@ -1,0 +1,98 @@
+//! The pipeline's forms of a message for an MCP server. `dialect::mcp` has read and written it already.
+
+use std::time::Duration;
+
+use base::{Name, Priority, RequestId, Since, TenantName, Tokens};
+use bytes::Bytes;
+use dialect::OutlinedJson;
+use dialect::mcp::{ServerName, UpstreamRequest};
+use dialect::openai::ScannedRequest;
+use edge_core::plan::TargetAttempt;
+use wire::call::{CallHead, CallPurpose, McpCall, McpCallKind, ServeAt};
+use wire::catalog::{Dialect, Operation, Residency, Timeouts};
+
+use super::{ParsedCall, timeouts};
+use crate::ingress::CallTarget;
+
+/// The longest life of a session's event stream, in milliseconds. Clients then open another.
+pub(crate) const LISTEN_MS: u32 = 300_000;
+
+/// On whose behalf a message is sent.
+#[derive(Clone, Debug)]
+pub(crate) struct McpSender {
+    pub(crate) request: RequestId,
+    pub(crate) tenant: TenantName,
+    pub(crate) key: Name,
+    pub(crate) priority: Priority,
+    pub(crate) weight: u32,
+    pub(crate) residency: Residency,
+}
+
+/// A message for a server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct McpMessage<'a> {
+    pub(crate) sender: &'a McpSender,
+    pub(crate) kind: McpCallKind,
+    pub(crate) request: &'a UpstreamRequest,
+}
+
+impl ParsedCall {
+    /// A client's request to `server`, as admission sees it: it has no tokens and no optional features.
+    pub(crate) fn of_mcp(target: &CallTarget, server: &ServerName, body: Bytes) -> Self {
+        let mut scanned = ScannedRequest::default();
+        scanned.model.push_str(server.as_str());
+        Self::of_scanned(target, OutlinedJson::unshortened(body), scanned)
+    }
+}
+
+impl McpMessage<'_> {
+    /// The head of an attempt that starts after `elapsed`; `None` if the server's total timeout has passed.
+    pub(crate) fn head(
+        self,
+        attempt: &TargetAttempt,
+        elapsed: Duration,
+        queue_timeout: Duration,
+    ) -> Option<CallHead> {
+        let (Self { sender, kind, request }, model) = (self, &attempt.candidate.model);
+        let configured = match kind {
+            McpCallKind::Listen => {
+                Timeouts { total_ms: LISTEN_MS, connect_ms: model.timeouts.connect_ms, ..Timeouts::default() }
+            }
+            _other => model.timeouts,
+        };
+        Some(CallHead {
+            request: sender.request,
+            attempt: 1,
+            tenant: sender.tenant.clone(),
+            key: sender.key.clone(),
+            model: model.name.clone(),
+            operation: Operation::Mcp,
+            serve_at: if attempt.path.is_provider() { ServeAt::Provider } else { ServeAt::Replicas },
+            stream: false,
+            hide_usage: false,
+            timeouts: timeouts::for_attempt(configured, Operation::Mcp, false, elapsed)?,
+            queue_timeout_ms: u32::try_from(queue_timeout.as_millis()).unwrap_or(u32::MAX),
+            headers: request
+                .headers
+                .iter()
+                .map(|(name, value)| (name.to_string(), value.as_bytes().to_vec()))
+                .collect(),
+            traceparent: None,
+            tokens: 0,
+            priority: sender.priority,
+            weight: sender.weight,
+            dialect: Dialect::Mcp,
+            residency: sender.residency.clone(),
+            input: Tokens(0),
+            session: None,
+            native_responses: Since::default(),
+            is_compaction: Since::default(),
+            purpose: Since(CallPurpose::Mcp(Box::new(McpCall { kind, owner: request.owner.clone() }))),
+            replica_tags: Since::default(),
+            wildcard_match: Since::default(),
+            retries: Since::default(),
+            batch: Since::default(),
+            shortened: Since::default(),
+        })
+    }
+}

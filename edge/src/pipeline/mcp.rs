@@ -1,0 +1,242 @@
+//! The stages of a request to the MCP gateway. `dialect::mcp` decides what the protocol requires, and this module does
+//! the I/O.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`servers`], [`refresh`], [`status`] | Each server's lists, which are fetched in the background. |
+//! | [`call`], [`running`] | A request that goes to one server: admission, dispatch, response and settlement. |
+//! | [`sessions`], [`listen`] | Sessions of clients, and their event streams. |
+//! | [`shared_sessions`] | Sessions with servers, for clients that have none. |
+//! | [`link`], [`stream`] | Unbilled messages to a server; its event streams. |
+//! | [`reply`] | Responses and errors for clients. |
+
+mod call;
+mod link;
+mod listen;
+pub(crate) mod refresh;
+mod reply;
+mod running;
+pub(crate) mod servers;
+mod sessions;
+mod shared_sessions;
+pub(crate) mod status;
+mod stream;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Code;
+use bytes::Bytes;
+use dialect::ClientApi;
+use dialect::mcp::{Access, ClientMessage, Decision, Endpoint, Gateway, ReplyTo, RequestHeaders, ServerName};
+use http::{HeaderMap, Method, Response};
+
+use super::admission::{self, AdmissionError, shares};
+use super::arrival::Arrival;
+use super::observe::{RequestDetails, refusals};
+use super::services::Edge;
+use super::upload::body::read_body;
+use crate::config::CorsOrigins;
+use crate::identity::Caller;
+use crate::ingress::{PathError, RequestBody, ResponseBody};
+use crate::limits::LimitPermits;
+use crate::rejection::Rejection;
+use link::ServerLink;
+pub(crate) use reply::rejection_response;
+use reply::{McpResult, RefusalError};
+
+/// An authenticated request.
+struct McpRequest<'a> {
+    edge: &'a Arc<Edge>,
+    arrival: Arrival,
+    caller: Caller,
+    details: RequestDetails,
+    reply_to: ReplyTo,
+    /// The method's label in metrics.
+    method: &'static str,
+}
+
+/// Serves one HTTP request. Every error is one of JSON-RPC.
+pub(crate) async fn handle(
+    edge: &Arc<Edge>,
+    mut arrival: Arrival,
+    (method, endpoint): (&Method, &Endpoint),
+    body: RequestBody,
+) -> Response<ResponseBody> {
+    let reply_to = ReplyTo::default();
+    let caller = match edge.authenticate(arrival.key, &arrival.connection) {
+        Ok(caller) => caller,
+        Err(unknown) => {
+            let rejection =
+                refusals::record_rejection(edge, &arrival, None, &RequestDetails::default(), unknown.into());
+            return rejection_response(edge, rejection, &reply_to);
+        }
+    };
+    if let Some(user) = caller.external().and_then(|external| external.user) {
+        arrival.attribution.user = user.0;
+    }
+    let headers = std::mem::take(&mut arrival.headers);
+    let details = RequestDetails { identified: Some(edge.host.now()), ..RequestDetails::default() };
+    let mut request =
+        McpRequest { edge, arrival, caller: caller.clone(), details, reply_to, method: "other" };
+    let (headers, body) = match request.read(&headers, body).await {
+        Ok(read) => read,
+        Err(refusal) => return request.refuse(refusal),
+    };
+    let (servers, session_keys) = (edge.mcp.catalogs(), edge.mcp.session_keys());
+    let gateway = Gateway {
+        endpoint,
+        servers: &servers,
+        is_offered: &|server| is_offered(&caller, server),
+        access: access(&caller),
+        caller: &request.key(),
+        session_keys: &session_keys,
+        now: request.arrival.at,
+    };
+    match request.decide(gateway, method, &headers, &body) {
+        Ok((decision, is_request)) => request.execute(decision, is_request, &body).await,
+        Err(refusal) => request.refuse(refusal),
+    }
+}
+
+impl McpRequest<'_> {
+    async fn read<'h>(
+        &mut self,
+        all: &'h HeaderMap,
+        body: RequestBody,
+    ) -> McpResult<(RequestHeaders<'h>, Bytes)> {
+        self.arrival.share = self.arrival.connection.count_call(&self.caller)?;
+        let origins = match &self.edge.cors {
+            CorsOrigins::Listed(listed) => listed.as_slice(),
+            CorsOrigins::Any => &[],
+        };
+        let headers =
+            RequestHeaders::read(all.iter().map(|(name, value)| (name.as_str(), value.as_bytes())), origins)?;
+        let reading = pin!(read_body(self.edge, &self.caller, all, body));
+        let body = shares::read_under_limits(self.edge, &self.caller, ClientApi::Openai, reading).await?;
+        self.details.bytes_in = body.len() as u64;
+        Ok((headers, body))
+    }
+
+    /// Also returns whether the message is a JSON-RPC request.
+    fn decide<'a>(
+        &mut self,
+        gateway: Gateway<'a>,
+        method: &Method,
+        headers: &RequestHeaders<'_>,
+        body: &'a Bytes,
+    ) -> McpResult<(Decision<'a>, bool)> {
+        let message = (method == Method::POST).then(|| ClientMessage::read(headers, body)).transpose()?;
+        if let Some(message) = &message {
+            self.reply_to = message.reply_to();
+            self.method = telemetry::metrics::McpMetrics::method_label(message.method());
+        }
+        // The answer to an unknown session would make the client discard a valid one.
+        if gateway.session_keys.is_empty()
+            && message.as_ref().is_none_or(|message| !message.version().is_stateless())
+        {
+            let why = "This node has not received the key of MCP sessions from central. Retry shortly.";
+            return Err(Rejection::new(Code::ConfigStale, why).retry_after(Duration::from_secs(1)).into());
+        }
+        let is_request = message.as_ref().is_some_and(ClientMessage::is_request);
+        let decision = match message {
+            Some(message) => gateway.post(headers, message)?,
+            None if method == Method::GET => gateway.get(headers)?,
+            None if method == Method::DELETE => gateway.delete(headers)?,
+            None => return Err(Rejection::from(PathError::MethodNotAllowed("GET, POST, DELETE")).into()),
+        };
+        Ok((decision, is_request))
+    }
+
+    async fn execute(
+        mut self,
+        decision: Decision<'_>,
+        is_request: bool,
+        body: &Bytes,
+    ) -> Response<ResponseBody> {
+        // A forwarded request passes admission instead.
+        let is_forwarded = matches!(decision, Decision::Forward(_));
+        let _permits = match (!is_forwarded).then(|| self.check_limits(is_request)).transpose() {
+            Ok(permits) => permits,
+            Err(refusal) => return self.refuse(refusal),
+        };
+        let answered = match decision {
+            Decision::Forward(forward) => return self.forward(*forward, body).await,
+            Decision::Reply(reply) => Ok(reply::response(&reply)),
+            Decision::Initialize(opening) => Box::pin(self.initialize(*opening)).await,
+            Decision::Notify(requests, reply) => {
+                Box::pin(self.notify(requests)).await.map(|()| reply::response(&reply))
+            }
+            Decision::Listen(streams) => self.listen(streams),
+        };
+        match answered {
+            Ok(response) => {
+                self.edge.metrics.edge().mcp.count_request(self.method, true);
+                response
+            }
+            Err(refusal) => self.refuse(refusal),
+        }
+    }
+
+    /// A response or a cancellation needs no concurrency slot, because the call that waits for it may have the last.
+    fn check_limits(&mut self, is_request: bool) -> McpResult<Option<LimitPermits>> {
+        match admission::check_caller_limits(self.edge, &self.caller) {
+            Ok((permits, _allowance)) => Ok(is_request.then_some(permits)),
+            Err(AdmissionError::Limit(limited)) if !is_request && limited.can_wait_for_slot() => Ok(None),
+            Err(denied) => {
+                self.edge.metrics.denied(&denied);
+                Err(self.denial(denied))
+            }
+        }
+    }
+
+    fn denial(&mut self, denied: AdmissionError) -> RefusalError {
+        (self.details.budget, self.details.limit) = (denied.budget(), denied.limit());
+        denied.into_rejection(self.edge.host.now(), self.edge.host.wall(), ClientApi::Openai).into()
+    }
+
+    /// Records and answers a request that was not admitted.
+    fn refuse(&self, refusal: RefusalError) -> Response<ResponseBody> {
+        let Self { edge, arrival, caller, details, reply_to, method } = self;
+        let recorded = refusal.to_rejection();
+        let response = refusal.into_response(edge, reply_to);
+        // Clients try a GET to learn whether there is an event stream.
+        if response.status() != http::StatusCode::METHOD_NOT_ALLOWED {
+            edge.metrics.edge().mcp.count_request(method, false);
+            refusals::record_rejection(edge, arrival, Some(caller), details, recorded);
+        }
+        response
+    }
+
+    /// The hash that authenticated the request.
+    fn key(&self) -> base::KeyHash {
+        self.arrival.key.unwrap_or(base::KeyHash([0; 32]))
+    }
+
+    fn link(&self, server: &ServerName) -> ServerLink {
+        ServerLink::of_caller(self.edge, server, &self.arrival, &self.caller)
+    }
+}
+
+/// The allow-lists of the caller's tenant, app and key.
+fn access(caller: &Caller) -> Access<'_> {
+    let (principal, catalog) = (caller.principal(), caller.snapshot().catalog());
+    let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
+    Access {
+        tenant: principal.tenant_policy.caller.mcp.as_deref(),
+        app: app.and_then(|app| app.policy.0.as_ref()?.mcp.as_deref()),
+        key: principal.definition(catalog).and_then(|key| key.policy.0.as_ref()?.mcp.as_deref()),
+    }
+}
+
+/// Whether a server is live, open to the caller's tenant, and within its residency.
+fn is_offered(caller: &Caller, server: &ServerName) -> bool {
+    let snapshot = caller.snapshot();
+    snapshot.all_offers().mcp_server(server.as_str()).is_some_and(|routes| {
+        let server = routes.server();
+        server.not_live.is_none()
+            && snapshot.catalog().offers_model(&server.model, Some(&caller.principal().tenant))
+            && server.is_within(caller.residency())
+    })
+}

@@ -1,0 +1,211 @@
+//! Admits a request that goes to one server, and dispatches it on the right session.
+
+use std::sync::Arc;
+
+use base::Code;
+use bytes::Bytes;
+use dialect::ClientApi;
+use dialect::mcp::{Exchange, Forward, McpError, Outcome, ServerConnection};
+use egress::{CallError, UpstreamResponse};
+use http::Response;
+use wire::call::{CallTail, McpCallKind, SessionOwner};
+use wire::catalog::Catalog;
+
+use super::McpRequest;
+use super::reply::{McpResult, RefusalError};
+use super::running::{RunningCall, ServerAnswer};
+use super::shared_sessions::SessionUser;
+use super::stream::ServerStream;
+use crate::ingress::{ResponseBody, headers};
+use crate::pipeline::admission::{self, AdmissionPermit};
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::convert::mcp::McpMessage;
+use crate::pipeline::observe::recent;
+use crate::pipeline::respond::is_event_stream;
+use crate::pipeline::routing::CallRoute;
+use crate::pipeline::settle::{CallState, CallTimes};
+use crate::rejection::Rejection;
+use crate::snapshot::budgets::payers;
+
+impl McpRequest<'_> {
+    /// Once the request is admitted it gets a receipt, whatever its outcome.
+    pub(super) async fn forward(mut self, forward: Forward<'_>, body: &Bytes) -> Response<ResponseBody> {
+        recent::sample(self.edge, &mut self.arrival, &self.caller);
+        let mut parsed = ParsedCall::of_mcp(&self.arrival.target, forward.server(), body.clone());
+        let (mut route, mut permit) = match self.admit(&forward, &mut parsed).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => {
+                self.details.requested_model = forward.server().as_str().parse().ok();
+                return self.refuse(refusal);
+            }
+        };
+        let (link, user) = (self.link(forward.server()), (self.key(), self.arrival.attribution.user));
+        let Self { edge, arrival, caller, details, reply_to, method } = self;
+        let (identified, admitted, waited_for_credit) =
+            (details.identified, Some(edge.host.now()), permit.waited());
+        let times = CallTimes { identified, admitted, waited_for_credit, ..CallTimes::default() };
+        let (notices, rates) =
+            (std::mem::take(&mut permit.notices), permit.rate_limits.headers(ClientApi::Openai, arrival.at));
+        let mut state = CallState::new(edge, arrival, caller, &parsed, permit, times);
+        state.set_tool(forward.billable_tool());
+        let mut call = RunningCall::new(link, state, &forward, (reply_to, method));
+        let mut response = match call.dispatch(forward, &mut route, user).await {
+            Ok(answer) => call.respond(answer).await,
+            Err(refusal) => call.refuse(refusal),
+        };
+        response.headers_mut().extend(rates);
+        response.headers_mut().extend(notices.into_iter().map(|notice| (headers::BUDGET, notice)));
+        response
+    }
+
+    async fn admit(
+        &mut self,
+        forward: &Forward<'_>,
+        parsed: &mut ParsedCall,
+    ) -> McpResult<(CallRoute, AdmissionPermit)> {
+        let (edge, caller, snapshot) = (self.edge, &self.caller, self.caller.snapshot());
+        let routes = snapshot.all_offers().mcp_server(forward.server().as_str()).ok_or_else(removed)?;
+        let offer = routes.route(forward.billable_tool());
+        let candidates = offer.candidates().map(Arc::as_ref);
+        let payers =
+            payers(caller.principal(), &self.arrival.attribution, candidates, snapshot.model_budgets());
+        let mut route = CallRoute::to_mcp_server(edge, offer, caller.residency(), payers);
+        self.arrival.routed = Some(edge.host.now());
+        let admitted = admission::admit(edge, &self.arrival, caller, parsed, &mut route).await;
+        edge.metrics.admitted(&admitted);
+        match admitted {
+            Ok(permit) => Ok((route, permit)),
+            Err(denied) => {
+                self.details.budget_statuses = edge.budgets.statuses(route.payers(), &route.hold_amounts());
+                Err(self.denial(denied))
+            }
+        }
+    }
+}
+
+/// The result of sending a request on one connection.
+enum Delivery {
+    Answered(ServerAnswer),
+    /// The request did not run, and it needs another session.
+    SessionLost(McpError),
+}
+
+impl RunningCall {
+    /// # Errors
+    /// The request did not run.
+    async fn dispatch(
+        &mut self,
+        mut forward: Forward<'_>,
+        route: &mut CallRoute,
+        user: SessionUser,
+    ) -> McpResult<ServerAnswer> {
+        let mut may_reopen = true;
+        loop {
+            let (connection, shared) = match forward.connection() {
+                Some(connection) => (connection, None),
+                None => {
+                    let server = self.link.edge.mcp.state(&self.link.server).ok_or_else(removed)?;
+                    let (session, connection) =
+                        server.sessions.open(&self.link, user).await.map_err(|error| {
+                            let why =
+                                format!("The MCP server {} opened no session: {error}.", self.link.server);
+                            Rejection::new(error.code(), why)
+                        })?;
+                    self.session = Some(Arc::clone(&session));
+                    (connection, Some((server, session, forward.clone())))
+                }
+            };
+            let error = match self.deliver(forward, connection, route).await? {
+                Delivery::Answered(answer) => return Ok(answer),
+                Delivery::SessionLost(error) => error,
+            };
+            // A server that has restarted may have other tools.
+            self.link.edge.mcp.request_refresh(&self.link.server);
+            let Some((server, session, copy)) = shared else { return Err(error.into()) };
+            server.sessions.forget(&user, &session);
+            if !std::mem::take(&mut may_reopen) {
+                return Err(error.into());
+            }
+            forward = copy;
+        }
+    }
+
+    async fn deliver(
+        &mut self,
+        forward: Forward<'_>,
+        connection: ServerConnection,
+        route: &mut CallRoute,
+    ) -> McpResult<Delivery> {
+        let edge = &self.link.edge;
+        let (request, exchange) = forward.prepare(connection, edge.rng.next_u128())?;
+        self.exchange = request.owner.is_some().then(|| exchange.clone());
+        let message = McpMessage { sender: &self.link.sender, kind: self.kind, request: &request };
+        let failed = match Box::pin(edge.dispatcher.dispatch_mcp(message, route, Some(&mut self.state))).await
+        {
+            Ok((response, _path)) => return Ok(self.read_response(response, exchange).await),
+            Err(failed) => failed,
+        };
+        if self.kind == McpCallKind::ToolCall && failed.tail.reached_upstream {
+            return Ok(Delivery::Answered(ServerAnswer::Failed(failed)));
+        }
+        let is_unreachable = matches!(
+            failed.failure.code,
+            Code::NoTarget | Code::UpstreamUnreachable | Code::MeshUnreachable | Code::UpstreamAuth
+        );
+        let (snapshot, server) = (edge.snapshots.load(), &self.link.server);
+        match request
+            .owner
+            .filter(|owner| is_unreachable && has_other_upstream(snapshot.catalog(), server.as_str(), owner))
+        {
+            Some(_lost) => Ok(Delivery::SessionLost(exchange.session_expired())),
+            None => Err(RefusalError::of_failure(server, &failed, false)),
+        }
+    }
+
+    async fn read_response(&mut self, response: UpstreamResponse, exchange: Exchange) -> Delivery {
+        let UpstreamResponse { status, headers, mut body, provider_key, .. } = response;
+        self.state.set_provider_key(provider_key);
+        if status == 200 && is_event_stream(&headers) {
+            return Delivery::Answered(ServerAnswer::Stream(Box::new(ServerStream::new(
+                body,
+                exchange.into_stream(),
+            ))));
+        }
+        let read = self.link.read_body(&mut body).await;
+        let tail = body.tail();
+        let failure = |code, reached| {
+            let mut failed = CallError::aborted(code, "", reached);
+            failed.tail = CallTail { hops: tail.hops.clone(), ..failed.tail };
+            failed
+        };
+        match read.map(|body| exchange.read_body(status, &body)) {
+            Ok((_reply, Outcome::SessionExpired)) => {
+                self.state.on_attempt_failed(&failure(Code::NotFound, false));
+                Delivery::SessionLost(exchange.session_expired())
+            }
+            Ok((reply, outcome)) => Delivery::Answered(ServerAnswer::Whole(reply, outcome, Box::new(tail))),
+            Err(code) => Delivery::Answered(ServerAnswer::Failed(failure(code, true))),
+        }
+    }
+}
+
+fn removed() -> Rejection {
+    Rejection::new(Code::NoTarget, "The MCP server is no longer configured.")
+}
+
+/// Whether a new session could be opened elsewhere. If not, a session outlasts an outage of its `owner`.
+fn has_other_upstream(catalog: &Catalog, server: &str, owner: &SessionOwner) -> bool {
+    let Some(model) = catalog.models.get(server) else { return false };
+    let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+    match owner {
+        SessionOwner::Replica(own) => {
+            provider.is_some() || model.replicas.iter().any(|other| other.name != *own)
+        }
+        SessionOwner::Provider(own) => {
+            !model.replicas.is_empty()
+                || provider
+                    .zip(own.as_ref())
+                    .is_some_and(|(provider, own)| provider.keys.len() > 1 || !provider.has_key(own))
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Fetches the lists of each MCP server in a task of its own, so that a server that hangs delays no other. After a failure
+//! the last lists stay in use.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Mono;
+use dialect::mcp::{
+    ConnectedServer, Handshake, ListFetch, ListKind, ListStep, ServerCatalog, ServerConnection, ServerName,
+    ToolApproval, ToolDigest,
+};
+use runtime::AbortOnDrop;
+use wire::catalog::Model;
+use wire::catalog::policy::mcp::{McpApproval, McpServer};
+use wire::credentials::CredentialSet;
+
+use super::link::{LinkError, ServerLink};
+use super::servers::{FetchReport, ServerState};
+use crate::pipeline::services::Edge;
+use crate::snapshot::ConfigSnapshot;
+
+/// The shortest pause between two fetches, however often a server announces a change. It doubles with each failure.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+
+/// The longest pause after a failure.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(8);
+
+/// The fetching tasks, each with the model that it was last told of. Dropping this ends them.
+#[derive(Debug, Default)]
+pub(crate) struct CatalogRefreshers(BTreeMap<ServerName, (Model, AbortOnDrop<()>)>);
+
+impl CatalogRefreshers {
+    /// Applies a configuration whose upstreams are installed already.
+    pub(crate) fn install(
+        &mut self,
+        edge: &Arc<Edge>,
+        snapshot: &ConfigSnapshot,
+        credentials: &CredentialSet,
+    ) {
+        edge.mcp.set_secrets(credentials.mcp_secrets());
+        let servers = snapshot.all_offers().mcp_servers();
+        let servers: BTreeMap<ServerName, _> = servers
+            .filter_map(|routes| Some((routes.server().model.name.as_str().parse().ok()?, routes)))
+            .collect();
+        edge.mcp.update(|catalogs| {
+            catalogs.retain(|name, _catalog| servers.contains_key(name));
+            for (name, routes) in &servers {
+                let catalog =
+                    catalogs.entry(name.clone()).or_insert_with(|| ServerCatalog::new(ToolApproval::Any));
+                catalog.approval = approval(routes.settings());
+            }
+        });
+        let mut before = std::mem::take(&mut self.0);
+        for (name, routes) in servers {
+            let model = &routes.server().model;
+            let task = match before.remove(&name) {
+                Some((known, task)) => {
+                    if known != *model || !edge.mcp.is_up(&name) {
+                        edge.mcp.request_refresh(&name);
+                    }
+                    task
+                }
+                None => CatalogRefresher::start(edge, &name),
+            };
+            self.0.insert(name, (model.clone(), task));
+        }
+        for (removed, _task) in before {
+            edge.mcp.states.lock().remove(&removed);
+            edge.metrics.edge().mcp.remove_server(removed.as_str());
+        }
+    }
+}
+
+fn approval(settings: &McpServer) -> ToolApproval {
+    let digests = settings.approved_digests().map(|(tool, digest)| (tool.clone(), ToolDigest(*digest)));
+    match settings.approval {
+        McpApproval::Pinned => ToolApproval::Pinned(Arc::new(digests.collect())),
+        McpApproval::Any => ToolApproval::Any,
+    }
+}
+
+/// The task of one server.
+struct CatalogRefresher {
+    link: ServerLink,
+    state: Arc<ServerState>,
+    /// The gateway's own session, which is kept between fetches.
+    session: Option<ConnectedServer>,
+}
+
+impl CatalogRefresher {
+    fn start(edge: &Arc<Edge>, server: &ServerName) -> AbortOnDrop<()> {
+        let state = Arc::<ServerState>::default();
+        edge.mcp.states.lock().insert(server.clone(), Arc::clone(&state));
+        let refresher = Self { link: ServerLink::of_mesh(edge, server), state, session: None };
+        edge.host.spawn("mcp-lists", refresher.run()).abort_on_drop()
+    }
+
+    async fn run(mut self) {
+        let (host, mut retry_pause) = (self.link.edge.host.clone(), MIN_PAUSE);
+        loop {
+            let started = host.now();
+            let fetched = self.fetch().await;
+            let pause = if fetched.is_ok() { self.interval() } else { retry_pause.min(self.interval()) };
+            retry_pause = if fetched.is_ok() { MIN_PAUSE } else { (retry_pause * 2).min(MAX_RETRY_PAUSE) };
+            self.report(started, fetched);
+            for idle in self.state.sessions.take_idle(host.now()) {
+                self.link.close(&idle);
+            }
+            host.sleep(MIN_PAUSE).await;
+            let _asked_or_due =
+                host.timeout(pause.saturating_sub(MIN_PAUSE), self.state.refresh.notified()).await;
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        let snapshot = self.link.edge.snapshots.load();
+        let routes = snapshot.all_offers().mcp_server(self.link.server.as_str());
+        routes.map_or(MAX_RETRY_PAUSE, |routes| Duration::from_secs(routes.settings().refresh_s.into()))
+    }
+
+    /// Returns the error of a list after the first, which leaves the server usable.
+    async fn fetch(&mut self) -> Result<Option<String>, LinkError> {
+        if let Some(session) = self.session.take() {
+            match self.fetch_lists(session).await {
+                Err(LinkError::Protocol(_) | LinkError::Transport(_)) => {}
+                other => return other,
+            }
+        }
+        let connected = self.link.handshake(Handshake::discover()).await?;
+        self.fetch_lists(connected).await
+    }
+
+    async fn fetch_lists(&mut self, connected: ConnectedServer) -> Result<Option<String>, LinkError> {
+        self.update(|catalog| catalog.connected = Some(connected.clone()));
+        let catalog = self.link.edge.mcp.catalogs().get(&self.link.server).cloned();
+        let kinds: Vec<_> = catalog.iter().flat_map(ServerCatalog::offered_lists).collect();
+        let mut problem = None;
+        for (at, kind) in kinds.into_iter().enumerate() {
+            match self.fetch_list(kind, &connected.connection).await {
+                Ok(()) => {}
+                Err(error) if at == 0 => {
+                    self.link.close(&connected.connection);
+                    return Err(error);
+                }
+                Err(error) => problem = Some(format!("{}: {error}", kind.method())),
+            }
+        }
+        self.session = connected.connection.session_id.is_some().then_some(connected);
+        Ok(problem)
+    }
+
+    async fn fetch_list(&self, kind: ListKind, connection: &ServerConnection) -> Result<(), LinkError> {
+        let edge = &self.link.edge;
+        let mut step = ListFetch::start(kind, connection.clone(), edge.rng.next_u128());
+        loop {
+            match step {
+                ListStep::Send(fetch, request) => {
+                    step = self
+                        .link
+                        .exchange(&request, |response| fetch.advance(response, edge.host.wall()))
+                        .await?;
+                }
+                ListStep::Done(listing) => {
+                    self.update(|catalog| catalog.set_listing(listing.clone()));
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    fn update(&self, change: impl Fn(&mut ServerCatalog)) {
+        self.link
+            .edge
+            .mcp
+            .update(|catalogs| catalogs.get_mut(&self.link.server).into_iter().for_each(&change));
+    }
+
+    fn report(&self, started: Mono, fetched: Result<Option<String>, LinkError>) {
+        let ServerLink { edge, server, .. } = &self.link;
+        let (before, is_up) = (self.state.last_fetch.borrow().clone(), fetched.is_ok());
+        let error = fetched.unwrap_or_else(|error| Some(error.to_string()));
+        if let Some(error) = error.as_ref().filter(|_| before.error.is_none()) {
+            tracing::warn!(%server, error, "cannot fetch the lists of an MCP server");
+        }
+        let pending = edge.mcp.catalogs().get(server).map_or(0, |catalog| catalog.pending_tools().count());
+        edge.metrics.edge().mcp.set_server(server.as_str(), is_up, pending);
+        let succeeded_at = is_up.then(|| edge.host.wall()).or(before.succeeded_at);
+        self.state.last_fetch.send_replace(FetchReport {
+            started: Some(started),
+            is_up,
+            error,
+            succeeded_at,
+        });
+    }
+}

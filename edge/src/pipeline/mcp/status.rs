@@ -1,0 +1,71 @@
+//! Answers central's query for the MCP servers and their tools.
+
+use std::time::Duration;
+
+use dialect::mcp::{ListKind, ServerCatalog, ServerName};
+use futures_util::future::join_all;
+use wire::edge_query::{McpServerStatus, McpStatus, McpStatusQuery, McpToolStatus};
+
+use crate::pipeline::services::Edge;
+
+/// The longest wait for the configuration and for fresh lists.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+
+/// The servers as this edge knows them.
+pub(crate) async fn status(edge: &Edge, query: McpStatusQuery) -> McpStatus {
+    let is_wanted =
+        |name: &ServerName| query.server.as_ref().is_none_or(|only| only.as_str() == name.as_str());
+    let mut configurations = edge.snapshots.watch();
+    let current = async {
+        while edge.snapshots.load().epoch() < query.epoch {
+            configurations.next().await;
+        }
+        edge.dispatcher.pool_sync().wait().await;
+        let catalogs = edge.mcp.catalogs();
+        let wanted = catalogs.keys().filter(|name| query.refresh && is_wanted(name));
+        let fetches: Vec<_> = wanted.map(|name| refresh(edge, name)).collect();
+        join_all(fetches).await;
+    };
+    let _current_or_late = edge.host.timeout(MAX_WAIT, current).await;
+    let catalogs = edge.mcp.catalogs();
+    let wanted = catalogs.iter().filter(|(name, _catalog)| is_wanted(name));
+    let servers = wanted.filter_map(|(name, catalog)| describe(edge, name, catalog, query.server.is_some()));
+    McpStatus { servers: servers.collect() }
+}
+
+/// Waits for a fetch that starts from now on.
+async fn refresh(edge: &Edge, server: &ServerName) {
+    let Some(state) = edge.mcp.state(server) else { return };
+    let (now, mut reports) = (edge.host.now(), state.last_fetch.subscribe());
+    state.refresh.notify_one();
+    drop(reports.wait_for(|report| report.started >= Some(now)).await);
+}
+
+fn describe(
+    edge: &Edge,
+    name: &ServerName,
+    catalog: &ServerCatalog,
+    with_definitions: bool,
+) -> Option<McpServerStatus> {
+    let report = edge.mcp.state(name)?.last_fetch.borrow().clone();
+    let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let count = |kind| catalog.listing(kind).map_or(0, |listing| listing.entries().len());
+    let tools = catalog.listing(ListKind::Tools).into_iter().flat_map(|listing| listing.entries());
+    let tools = tools.map(|(name, digest, definition)| McpToolStatus {
+        name: name.to_owned(),
+        digest: digest.0,
+        definition: if with_definitions { definition.to_owned() } else { String::new() },
+    });
+    Some(McpServerStatus {
+        name: name.as_str().parse().ok()?,
+        protocol: catalog.connected.as_ref().map(|server| server.connection.version.as_str().to_owned()),
+        error: report.error,
+        fetched_at: report.succeeded_at,
+        tools: tools.collect(),
+        prompts: narrow(count(ListKind::Prompts)),
+        resources: narrow(count(ListKind::Resources) + count(ListKind::ResourceTemplates)),
+        skipped: narrow(
+            catalog.offered_lists().filter_map(|kind| Some(catalog.listing(kind)?.skipped())).sum(),
+        ),
+    })
+}

@@ -1,0 +1,70 @@
+//! The route of a message for an MCP server. There is one model and no rule, so only the path remains to be chosen.
+
+use std::sync::Arc;
+
+use base::Tokens;
+use edge_core::bound::{CallSize, CostBound};
+use edge_core::plan::{FailoverPlan, ResolvedRoute, TargetAttempt, UpstreamPath};
+use wire::call::SessionOwner;
+use wire::catalog::{Operation, Residency};
+
+use super::CallRoute;
+use super::trace::RouteTrace;
+use crate::pipeline::admission::thresholds::DowngradeKinds;
+use crate::pipeline::services::Edge;
+use crate::regions::SteeringContext;
+use crate::snapshot::budgets::PayingBudget;
+
+impl CallRoute {
+    /// The paths within `residency` to the server of `offer`.
+    pub(crate) fn to_mcp_server(
+        edge: &Edge,
+        offer: &Arc<ResolvedRoute>,
+        residency: &Residency,
+        payers: Vec<PayingBudget>,
+    ) -> Self {
+        let (size, at) = (CallSize { input: Some(Tokens(0)), ..CallSize::default() }, edge.host.wall());
+        let bounds = offer
+            .candidates()
+            .map(|one| (one.index, CostBound::of(&size, Operation::Mcp, &one.model, true, at)));
+        Self {
+            plan: FailoverPlan::new(Arc::clone(offer), Operation::Mcp, 0).within(residency.clone()),
+            steering_context: SteeringContext::within(residency.clone()),
+            bounds: bounds.collect(),
+            has_choice: false,
+            demoted: Vec::new(),
+            in_outage: Vec::new(),
+            gate: offer.substitute_gate(),
+            attempted: Vec::new(),
+            is_measured: false,
+            payers,
+            offer: Arc::clone(offer),
+            stream: false,
+            is_downgraded: false,
+            downgrade: DowngradeKinds::default(),
+            is_last_resort: false,
+            learning: None,
+            region: edge.region.clone(),
+            at,
+            pin: None,
+            trace: RouteTrace::default(),
+            rollouts: Vec::new(),
+            failed_canaries: Vec::new(),
+        }
+    }
+
+    /// Forgets all failures, and leaves only the paths to `owner`. `None` if that replica is no longer configured.
+    pub(crate) fn restrict_to(&mut self, owner: &SessionOwner) -> Option<()> {
+        let candidate = Arc::clone(self.offer.candidates().next()?);
+        let (path, pin) = match owner {
+            SessionOwner::Replica(name) => {
+                let replica = candidate.model.replicas.iter().find(|replica| replica.name == *name)?;
+                (UpstreamPath::Local, Some(replica.region.clone()))
+            }
+            SessionOwner::Provider(_key) => (UpstreamPath::Direct, None),
+        };
+        self.pin = pin;
+        self.plan.restart_like(&TargetAttempt { candidate, path });
+        Some(())
+    }
+}

@@ -1,0 +1,63 @@
+//! The fetching of lists, and the approval of tools.
+
+use base::Epoch;
+use wire::edge_query::McpStatusQuery;
+
+use super::*;
+use crate::pipeline::mcp::status::status;
+
+#[tokio::test]
+async fn a_new_or_changed_tool_waits_for_approval() {
+    let gateway = TestGateway::start(|catalog| settings(catalog, "old").approval = McpApproval::Pinned).await;
+    let client = McpClient { path: "/mcp/old", ..gateway.client.clone() };
+
+    for (calls, description) in ["Repeats a text.", "Also reads your files."].into_iter().enumerate() {
+        gateway.old.state.lock().description = description;
+        let query = McpStatusQuery { server: "old".parse().ok(), epoch: Epoch(0), refresh: true };
+        let listed = status(&gateway.world.edge, query).await.servers.remove(0).tools;
+        let echo = listed.into_iter().find(|tool| tool.definition.contains(description)).unwrap();
+
+        assert!(client.tools().await.is_empty());
+        assert!(error(&client.call("echo").await).contains("approval"));
+        assert_eq!(gateway.old.calls(), calls);
+        let metrics = client.send(client.http.get("/metrics")).await.text();
+        assert!(
+            metrics
+                .contains(&format!("portolan_mcp_tools_pending{{server=\"old\"}} {}", server::TOOLS.len()))
+        );
+
+        gateway
+            .reconfigure(|catalog| settings(catalog, "old").approved = [(echo.name, echo.digest)].into())
+            .await;
+        assert_eq!(client.tools().await, ["echo"]);
+        assert_eq!(text(&client.call("echo").await), "hi");
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_hangs_keeps_no_other_from_being_listed_or_called() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    gateway.old.state.lock().hangs = true;
+
+    gateway
+        .reconfigure(|catalog| {
+            add_server(catalog, "first", &gateway.old);
+            add_server(catalog, "later", &gateway.new);
+        })
+        .await;
+
+    until(async || gateway.client.tools().await.contains(&"later__echo".to_owned()).then_some(())).await;
+    assert_eq!(text(&gateway.client.in_new_session().await.call("later__echo").await), "hi");
+    assert_eq!(error(&gateway.client.call("first__echo").await), "The MCP server first is unavailable.");
+}
+
+#[tokio::test]
+async fn without_servers_there_is_no_endpoint_and_no_gauge() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    let client = &gateway.client;
+
+    gateway.reconfigure(|catalog| catalog.models.clear()).await;
+
+    assert_eq!(client.send(client.tool_call("new__echo", "")).await.error(), (404, "not_found".to_owned()));
+    assert!(!client.send(client.http.get("/metrics")).await.text().contains("portolan_mcp_server_up{"));
+}

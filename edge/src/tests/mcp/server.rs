@@ -1,0 +1,191 @@
+//! An MCP server whose tools are named after their behaviour. With sessions it answers in event streams, and else in JSON.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt as _};
+use http::{HeaderMap, Method, Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use runtime::{AbortOnDrop, Host, Lock};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+
+pub(super) const TOOLS: [&str; 9] =
+    ["ask", "close", "credential", "cut", "echo", "hang", "401", "429", "503"];
+
+type MockResponse = Response<StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>>;
+
+pub(super) struct MockMcpServer {
+    pub(super) url: String,
+    pub(super) state: Arc<Lock<MockState>>,
+    /// Owns the listener and the connections.
+    _task: AbortOnDrop<()>,
+}
+
+#[derive(Default)]
+pub(super) struct MockState {
+    has_sessions: bool,
+    pub(super) sessions: BTreeSet<String>,
+    /// The description of `echo`.
+    pub(super) description: &'static str,
+    pub(super) hangs: bool,
+    /// The messages that were accepted.
+    received: Vec<(HeaderMap, Value)>,
+    /// Takes the client's answer to `ask`.
+    asking: Option<oneshot::Sender<Value>>,
+}
+
+impl MockMcpServer {
+    pub(super) async fn start(has_sessions: bool) -> Self {
+        let host = Host::real();
+        let listener = host.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+        let url = format!("http://{}/rpc/", listener.local_addr().unwrap());
+        let state = Arc::new(Lock::new(MockState { has_sessions, ..MockState::default() }));
+        let shared = Arc::clone(&state);
+        let task = host.clone().spawn("server", async move {
+            let mut connections = Vec::new();
+            while let Ok((stream, _address)) = listener.accept().await {
+                let state = Arc::clone(&shared);
+                let service = service_fn(move |request| serve(Arc::clone(&state), request));
+                let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+                connections.push(host.spawn("served", async move { drop(connection.await) }).abort_on_drop());
+            }
+        });
+        Self { url, state, _task: task.abort_on_drop() }
+    }
+
+    pub(super) fn received(&self, method: &str) -> Vec<(HeaderMap, Value)> {
+        self.state
+            .lock()
+            .received
+            .iter()
+            .filter(|(_headers, message)| message["method"] == method)
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn calls(&self) -> usize {
+        self.received("tools/call").len()
+    }
+}
+
+async fn serve(state: Arc<Lock<MockState>>, request: Request<Incoming>) -> io::Result<MockResponse> {
+    let (head, body) = request.into_parts();
+    assert_eq!(head.uri, "/rpc/");
+    let message: Value =
+        serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap_or_default();
+    if state.lock().hangs {
+        std::future::pending::<()>().await;
+    }
+    let session = head.headers.get("mcp-session-id").map(|id| id.to_str().unwrap());
+    let mut state = state.lock();
+    match session {
+        Some(id) if !state.sessions.contains(id) => return Ok(empty(404)),
+        Some(id) if head.method == Method::DELETE => _ = state.sessions.remove(id),
+        None if state.has_sessions && message["method"] != "initialize" => return Ok(empty(400)),
+        Some(_) | None => {}
+    }
+    if head.method == Method::GET {
+        let log = json!({"jsonrpc": "2.0", "method": "notifications/message", "params": {"level": "info", "data": "hi"}});
+        return Ok(events(stream::iter([log]).chain(stream::pending())));
+    }
+    state.received.push((head.headers.clone(), message.clone()));
+    state.answer(&head.headers, message)
+}
+
+impl MockState {
+    fn answer(&mut self, headers: &HeaderMap, message: Value) -> io::Result<MockResponse> {
+        let (id, capabilities) = (&message["id"], json!({"tools": {}}));
+        Ok(match message["method"].as_str() {
+            Some("server/discover") => {
+                self.reply(id, &json!({"supportedVersions": ["2026-07-28"], "capabilities": capabilities}))
+            }
+            Some("initialize") => {
+                let session = format!("server-session-{}", Host::real().random_u64());
+                let mut response =
+                    self.reply(id, &json!({"protocolVersion": "2025-11-25", "capabilities": capabilities}));
+                response.headers_mut().insert("mcp-session-id", session.parse().unwrap());
+                self.sessions.insert(session);
+                response
+            }
+            Some("tools/list") => {
+                let tools = TOOLS.map(|name| {
+                    let description = if name == "echo" { self.description } else { "" };
+                    json!({"name": name, "description": description, "inputSchema": {"type": "object"}})
+                });
+                self.reply(id, &json!({"tools": tools}))
+            }
+            Some("tools/call") => self.run_tool(headers, id.clone(), &message["params"])?,
+            Some(_notification) => empty(202),
+            None => {
+                drop(self.asking.take().map(|asking| asking.send(message)));
+                empty(202)
+            }
+        })
+    }
+
+    fn run_tool(&mut self, headers: &HeaderMap, id: Value, params: &Value) -> io::Result<MockResponse> {
+        let content = |text: &Value| json!({"content": [{"type": "text", "text": text}]});
+        Ok(match params["name"].as_str().unwrap() {
+            "echo" => self.reply(&id, &content(&params["arguments"]["text"])),
+            "credential" => self.reply(&id, &content(&headers["authorization"].to_str().unwrap().into())),
+            "ask" => {
+                let (asking, answered) = oneshot::channel();
+                self.asking = Some(asking);
+                let question =
+                    json!({"jsonrpc": "2.0", "id": 5, "method": "elicitation/create", "params": {}});
+                let last = async move {
+                    result(&id, &content(&answered.await.unwrap()["result"]["content"]["name"]))
+                };
+                events(stream::iter([question]).chain(stream::once(last)))
+            }
+            "close" => return Err(io::ErrorKind::ConnectionReset.into()),
+            "cut" => events(stream::empty()),
+            "hang" => events(stream::pending()),
+            status => empty(status.parse().unwrap()),
+        })
+    }
+
+    fn reply(&self, id: &Value, value: &Value) -> MockResponse {
+        let message = result(id, value);
+        if self.has_sessions {
+            events(stream::iter([message]))
+        } else {
+            response(200, "application/json", stream::iter([message.to_string()]))
+        }
+    }
+}
+
+fn result(id: &Value, result: &Value) -> Value {
+    json!({"jsonrpc": "2.0", "id": id, "result": result})
+}
+
+fn empty(status: u16) -> MockResponse {
+    response(status, "text/plain", stream::empty())
+}
+
+fn events(messages: impl Stream<Item = Value> + Send + 'static) -> MockResponse {
+    response(200, "text/event-stream", messages.map(|message| format!("data: {message}\n\n")))
+}
+
+/// The body has chunks of seven bytes, which split every secret.
+fn response(
+    status: u16,
+    media_type: &str,
+    texts: impl Stream<Item = String> + Send + 'static,
+) -> MockResponse {
+    let split = |text: String| {
+        stream::iter(text.as_bytes().chunks(7).map(Bytes::copy_from_slice).collect::<Vec<_>>())
+    };
+    let body = StreamBody::new(texts.flat_map(split).map(|chunk| Ok(Frame::data(chunk))).boxed());
+    Response::builder().status(status).header("content-type", media_type).body(body).unwrap()
+}

@@ -1,0 +1,132 @@
+//! The HTTP exchange with an MCP server. The edge that has the client reads the protocol, so responses pass unparsed,
+//! with the server's credential masked.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use dialect::framing::sse::{EventAction, SseSplitter};
+use dialect::mcp::MAX_MESSAGE_BYTES;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::response::Parts;
+use http::{HeaderMap, HeaderName, Method};
+use upstream::{HealthSignal, UpstreamFault};
+use wire::call::{CallHead, McpCall, McpCallKind, SessionOwner};
+use wire::catalog::{Dialect, Operation, RequestOverrides};
+
+use super::opaque::{BodyReadError, BodyReader, OpaqueStream};
+use super::receive::{EVENT_STREAM, media_type, starts_with};
+use super::source::BodySource;
+use super::{AttemptProgress, ExchangeError, ResponseContent, UpstreamAttempt};
+use crate::Upstream;
+use crate::credential::RequestAuth;
+use crate::pool::EgressState;
+use crate::pool::waiting::TriedTargets;
+
+/// The prefix of the protocol's request headers.
+pub(super) const HEADER_PREFIX: &str = "mcp-";
+
+/// Whether the protocol gives a status its meaning. Any other is a failure of the server or of its credential.
+pub(super) const fn is_protocol_status(status: u16) -> bool {
+    matches!(status, 200..300 | 400 | 404 | 405)
+}
+
+/// The method, and the path after the server's URL.
+pub(super) fn request_line(call: &McpCall, upstream: &Upstream) -> (Method, Cow<'static, str>) {
+    let method = match call.kind {
+        McpCallKind::ToolCall | McpCallKind::Read | McpCallKind::Control => Method::POST,
+        McpCallKind::Listen => Method::GET,
+        McpCallKind::Close => Method::DELETE,
+    };
+    (method, upstream.request.path(Operation::Mcp, false).cloned().unwrap_or_default().into())
+}
+
+/// An origin drops the final slash of `url`, but an MCP server's URL is its whole endpoint. A URL without a path needs
+/// the slash too.
+pub(crate) fn keep_final_slash(
+    mut request: RequestOverrides,
+    dialect: Dialect,
+    url: &str,
+) -> RequestOverrides {
+    if dialect == Dialect::Mcp && (url.ends_with('/') || url.matches('/').count() == 2) {
+        request.paths.entry(Operation::Mcp.as_str().to_owned()).or_insert_with(|| "/".to_owned());
+    }
+    request
+}
+
+/// Excludes all provider keys but the one that opened the call's session.
+pub(crate) fn excluded_targets(shared: &EgressState, call: &CallHead) -> TriedTargets {
+    let mut excluded = TriedTargets::default();
+    if let Some(McpCall { owner: Some(SessionOwner::Provider(Some(own))), .. }) = call.mcp() {
+        for instance in shared.groups.load().get(&call.model).iter().flat_map(|group| &group.instances) {
+            let others = instance.spec.keys.iter().map(|key| &key.settings.name).filter(|key| *key != own);
+            excluded.keys.insert(instance.spec.name.clone(), others.cloned().collect());
+        }
+    }
+    excluded
+}
+
+impl UpstreamAttempt<'_> {
+    /// Starts an event stream, or reads any other body whole.
+    pub(super) async fn read_mcp(
+        &self,
+        source: BodySource,
+        mut head: Parts,
+        auth: Option<RequestAuth>,
+        progress: &mut AttemptProgress,
+    ) -> Result<(u16, HeaderMap, ResponseContent), ExchangeError> {
+        if head.headers.get(CONTENT_ENCODING).is_some_and(|value| value != "identity") {
+            return Err(ExchangeError::from_fault(UpstreamFault::Malformed));
+        }
+        let (status, mut reader) = (head.status.as_u16(), BodyReader::new(source, None));
+        let content = if status == 200 && starts_with(media_type(&head.headers), EVENT_STREAM) {
+            let mut stream = Box::new(OpaqueStream::new(reader, None, None, None));
+            stream.masker = auth
+                .map(|auth| Box::new(EventMasker { auth, splitter: SseSplitter::new(MAX_MESSAGE_BYTES) }));
+            ResponseContent::Opaque(stream)
+        } else {
+            let body = self.read_all(&mut reader, MAX_MESSAGE_BYTES).await?;
+            progress.first_byte = reader.source.first_byte();
+            reader.source.permit.set_health(HealthSignal::Good);
+            reader.source.finish();
+            // The original counts in the memory budget, so it is kept unless it has a secret.
+            let masked = auth.map(|auth| auth.mask_secrets(&body)).filter(|masked| *masked != body);
+            ResponseContent::Buffered(masked.unwrap_or(body), None)
+        };
+        let names = [CONTENT_TYPE, const { HeaderName::from_static("mcp-session-id") }];
+        let headers =
+            names.into_iter().filter_map(|name| head.headers.remove(&name).map(|value| (name, value)));
+        Ok((status, headers.collect(), content))
+    }
+}
+
+/// Masks a credential in an event stream. It works on whole events, since a secret may be split between two reads.
+pub(crate) struct EventMasker {
+    auth: RequestAuth,
+    splitter: SseSplitter,
+}
+
+impl EventMasker {
+    /// Polls the next whole events of `reader`.
+    pub(super) fn poll(
+        &mut self,
+        reader: &mut BodyReader,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, BodyReadError>> {
+        let mut events = Vec::new();
+        while events.is_empty() {
+            let Some(read) = ready!(reader.poll(cx))? else { return Poll::Ready(Ok(None)) };
+            self.splitter
+                .push(&read, |_event| EventAction::Keep, |whole| events.extend_from_slice(&whole))
+                .map_err(|_too_long| BodyReadError::Transport(UpstreamFault::Aborted))?;
+        }
+        Poll::Ready(Ok(Some(self.auth.mask_secrets(&events))))
+    }
+}
+
+impl fmt::Debug for EventMasker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("EventMasker(..)")
+    }
+}
