@@ -152,12 +152,12 @@ impl Caller {
 
     /// The model names that the tenant is offered.
     pub(crate) fn offers(&self) -> &RouteTable {
-        &self.snapshot.view(&self.principal.tenant).offers
+        &self.snapshot.view_of(&self.principal).offers
     }
 
     /// The rules of those routes.
     pub(crate) fn rules(&self) -> &RuleTable {
-        &self.snapshot.view(&self.principal.tenant).rules
+        &self.snapshot.view_of(&self.principal).rules
     }
 
     pub(crate) fn has_other_tenants(&self) -> bool {

@@ -42,6 +42,7 @@ use crate::ingress::{Listeners, RequestHandler, StallMonitor};
 use crate::limits::queue::LimitQueue;
 use crate::pipeline::cache::ResponseCache;
 use crate::pipeline::dispatch::Dispatcher;
+use crate::pipeline::guard::GuardServices;
 use crate::pipeline::idempotency::{IdempotencyClient, IdempotencyStore};
 use crate::pipeline::observe::metrics::CallMetrics;
 use crate::pipeline::observe::refusals::RefusalLog;
@@ -256,6 +257,7 @@ impl BoundEdge {
             token_counter,
             budgets,
             dispatcher: Dispatcher::new(&host, serving, &snapshots, links, view.clone(), steering),
+            guards: GuardServices::start(&host, &config.data, &snapshots, &metrics, background),
             metrics: CallMetrics::new(metrics),
             recorder,
             refusals: RefusalLog::default(),
@@ -460,6 +462,7 @@ async fn apply_snapshots(
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
+            edge.guards.credentials.store(Arc::clone(&credentials));
             egress.install(upstreams::replicas(catalog, &edge.region, latches, &credentials));
             adapters.install((&edge.host, &egress), catalog, &edge.region, &credentials);
             edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.region, &credentials));

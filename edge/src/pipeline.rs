@@ -9,6 +9,7 @@
 //! | [`upload`] | Reads the body within its size and time limits. |
 //! | [`references`] | Expands references to responses in the [`store`], checks provider ids, and later stores the response. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
+//! | [`guard`] | Applies guardrails and system prompts to the request, and later guardrails to the response. |
 //! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response from [`cache`]. |
 //! | [`routing`] | Resolves the model name to targets and bounds the cost of each. |
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
@@ -36,6 +37,7 @@ pub(crate) mod dispatch;
 pub(crate) mod errors;
 pub(crate) mod explain;
 mod fallback;
+pub(crate) mod guard;
 pub(crate) mod idempotency;
 pub(crate) mod mcp;
 pub(crate) mod observe;
@@ -72,6 +74,7 @@ use cache::CachedResponse;
 use convert::ParsedCall;
 use dispatch::StartedResponse;
 use fallback::StaleCacheSlot;
+use guard::response::ResponseGuard;
 use idempotency::ClaimOutcome;
 use observe::{RequestDetails, refusals};
 use overrides::Overrides;
@@ -93,7 +96,8 @@ pub(crate) async fn call(
     let host = &edge.host;
     // Identity comes before the body is read, so that an unauthenticated client cannot upload much.
     let of_tap = arrival.tap.as_ref().map(|tap| Ok(tap.caller.clone()));
-    let mut caller = match of_tap.unwrap_or_else(|| edge.authenticate(arrival.key, &arrival.connection)) {
+    let given = of_tap.or_else(|| arrival.guard_caller.take().map(|caller| Ok(*caller)));
+    let mut caller = match given.unwrap_or_else(|| edge.authenticate(arrival.key, &arrival.connection)) {
         Ok(caller) => caller,
         Err(unknown) => {
             return Err(refusals::record_rejection(
@@ -118,7 +122,7 @@ pub(crate) async fn call(
     let details = std::mem::take(&mut guard.details);
     drop(guard);
     let (claim, slot) = (arrival.claim.clone(), arrival.stale_slot.clone());
-    let recorder = arrival.recorder.clone();
+    let (recorder, policy) = (arrival.recorder.clone(), arrival.policy.clone());
     let mut result = match admitted {
         Ok(Continue(admitted)) => {
             let result = execute(edge, arrival, caller, identified, admitted).await;
@@ -139,6 +143,9 @@ pub(crate) async fn call(
     };
     if let Some(slot) = slot {
         result = result.map(|response| slot.tee(response));
+    }
+    if let Some(policy) = policy {
+        Box::pin(policy.log_response(&mut result)).await;
     }
     match claim {
         Some(claim) => Box::pin(claim.finish(result)).await,
@@ -173,8 +180,9 @@ impl AdmissionGuard<'_> {
         arrival.share = arrival.connection.count_call(caller)?;
         arrival.overrides = Overrides::read(&arrival.headers, caller, &arrival.route_trace)?;
         let (mut call, references) = {
+            let api = arrival.target.form.api;
             let reading = pin!(body::read_call(edge, arrival, caller, body, details));
-            shares::read_under_limits(edge, caller, arrival.target.form.api, reading).await?
+            shares::read_under_limits(edge, caller, api, reading).await?
         };
         arrival.attribution.default_user(details.body_user);
         // Idempotency comes before limits and budgets, which the first call may have used up.
@@ -329,5 +337,8 @@ async fn dispatch(
             Box::pin(fallback::fall_back(&edge, &mut call, &route, &mut state, rejection)).await
         }
     };
-    (dispatched, state)
+    match ResponseGuard::of(&state) {
+        Some(guard) => (Box::pin(guard.check(dispatched, &mut state)).await, state),
+        None => (dispatched, state),
+    }
 }

@@ -20,6 +20,7 @@ use wire::call::CallFailure;
 use crate::ingress::{ResponseBody, headers};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const SHOULD_RETRY: &str = "x-should-retry";
 
 /// An error response for a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +69,16 @@ impl Rejection {
             self.headers.get_or_insert_default().insert(egress::call::headers::UPSTREAM_REQUEST_ID, id);
         }
         self
+    }
+
+    /// Marks the error of a call that was billed, so that clients and batches do not repeat it on their own.
+    pub(crate) fn without_retry(mut self) -> Self {
+        self.headers.get_or_insert_default().insert(SHOULD_RETRY, HeaderValue::from_static("false"));
+        self
+    }
+
+    pub(crate) fn allows_retry(&self) -> bool {
+        self.headers.as_ref().is_none_or(|headers| !headers.contains_key(SHOULD_RETRY))
     }
 
     pub(crate) fn with_token_error(self, token_error: Option<TokenErrorKind>) -> Self {
@@ -136,7 +147,7 @@ impl Rejection {
         }
         // OpenAI's and Anthropic's clients retry every 409 unless this header is set.
         if self.code == Code::IdempotencyKeyUsed {
-            headers.insert("x-should-retry", HeaderValue::from_static("false"));
+            headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
         }
         if let Some(methods) = self.allow {
             headers.insert(ALLOW, HeaderValue::from_static(methods));

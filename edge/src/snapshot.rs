@@ -8,6 +8,7 @@
 
 pub(crate) mod budgets;
 pub(crate) mod external;
+pub(crate) mod guardrails;
 pub(crate) mod isolated;
 mod principals;
 pub(crate) mod rollouts;
@@ -43,6 +44,7 @@ pub struct ConfigSnapshot {
     issuers_version: u64,
     serving_stamp: Stamp,
     views: views::TenantViews,
+    guardrails: guardrails::GuardrailTable,
     has_outages: bool,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
@@ -96,6 +98,17 @@ impl ConfigSnapshot {
         self.views.of(&self.catalog, tenant)
     }
 
+    /// The view for a principal's calls. A guardrail may use a public model that the tenant's own list leaves out.
+    pub(crate) fn view_of(&self, principal: &Principal) -> &views::ServingView {
+        let own = self.view(&principal.tenant);
+        let is_unlisted = |model: &ModelName| own.offers.find(model.as_str()).is_none();
+        if principal.guard_model.as_ref().is_some_and(is_unlisted) { &self.views.public } else { own }
+    }
+
+    pub(crate) const fn guardrails(&self) -> &guardrails::GuardrailTable {
+        &self.guardrails
+    }
+
     /// Whether any provider's status feed reports an outage.
     pub(crate) const fn has_outages(&self) -> bool {
         self.has_outages
@@ -132,6 +145,7 @@ impl ConfigSnapshot {
                 + u64::from(token_cache::have_issuers_changed(&self.catalog, &catalog)),
             serving_stamp: self.serving_stamp,
             views: self.views.clone(),
+            guardrails: self.guardrails.successor(&self.catalog, &catalog),
             has_outages: self.has_outages,
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),

@@ -20,6 +20,7 @@ mod fitting;
 pub(crate) mod fixtures;
 mod framing;
 mod golden;
+mod guardrails;
 mod inference;
 mod instances;
 mod jwts;

@@ -27,7 +27,7 @@ use crate::rejection::Rejection;
 /// [`Rejection`], which is recorded like that of a call.
 pub(crate) async fn handle(
     edge: &Arc<Edge>,
-    arrival: Arrival,
+    mut arrival: Arrival,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let mut details = RequestDetails::default();
@@ -38,14 +38,14 @@ pub(crate) async fn handle(
         }
     };
     details.identified = Some(edge.host.now());
-    let counted = count(edge, &arrival, &caller, body, &mut details).await;
+    let counted = count(edge, &mut arrival, &caller, body, &mut details).await;
     counted
         .map_err(|rejection| refusals::record_rejection(edge, &arrival, Some(&caller), &details, rejection))
 }
 
 async fn count(
     edge: &Arc<Edge>,
-    arrival: &Arrival,
+    arrival: &mut Arrival,
     caller: &Caller,
     body: RequestBody,
     details: &mut RequestDetails,

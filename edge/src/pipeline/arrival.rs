@@ -59,6 +59,10 @@ pub(crate) struct Arrival {
     pub(crate) has_stored_state: bool,
     /// Set if model verification makes the call.
     pub(crate) tap: Option<Arc<super::tap::CallTap>>,
+    /// Replaces authentication if a guardrail makes the call.
+    pub(crate) guard_caller: Option<Box<crate::identity::Caller>>,
+    /// The call's guardrails, prompts and content log, once its body is read.
+    pub(crate) policy: Option<Arc<super::guard::CallPolicy>>,
     /// Whether the client requested debug output.
     pub(crate) debug: bool,
     /// The end of routing and the start of admission.
@@ -151,6 +155,8 @@ pub(crate) fn from_head(
         stale_slot: None,
         recorder: None,
         tap: None,
+        guard_caller: None,
+        policy: None,
         has_stored_state: false,
         debug: false,
         routed: None,

@@ -215,6 +215,8 @@ fn blank(edge: &Edge, arrival: &Arrival, caller: Option<&Caller>) -> CallRecord 
         upstream_request_id: None,
         scenario: arrival.attribution.scenario.clone(),
         rule: None,
+        guardrails: arrival.guardrail_records(),
+        prompts: arrival.prompt_versions(),
         rollout: None,
         arm: None,
         user: arrival.attribution.named_user().map(|user| user.to_string()),

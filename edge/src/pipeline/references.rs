@@ -98,6 +98,29 @@ impl References {
                 .is_some_and(|one| one.store || one.has_references || !one.chain.is_empty())
     }
 
+    /// `caller` within the residency of the stored items that the request uses, if they have one.
+    pub(crate) fn restrict(&self, caller: &Caller) -> Option<Caller> {
+        let expansion = self.expansion.as_ref().filter(|one| one.residency.regions().is_some())?;
+        let mut caller = caller.clone();
+        caller.restrict(&expansion.residency, Vec::new());
+        Some(caller)
+    }
+
+    /// Takes the items to store from an `edited` copy of the expanded body.
+    pub(crate) fn replace_input(&mut self, edited: &Bytes) -> Result<(), Rejection> {
+        self.expansion.as_mut().map_or(Ok(()), |one| one.replace_input(edited).ok_or_else(expand::malformed))
+    }
+
+    /// An `edited` copy of the expanded body, with `previous_response_id` in place of the history again.
+    pub(crate) fn without_history(
+        &self,
+        edge: &Edge,
+        caller: &Caller,
+        edited: &Bytes,
+    ) -> Result<Bytes, Rejection> {
+        self.expansion.as_ref().ok_or_else(expand::malformed)?.without_history(edge, caller, edited)
+    }
+
     /// Checks the request's provider ids, and restricts `caller` to the regions and models that its references allow.
     /// Returns a recorder if the response matters to later requests.
     pub(crate) async fn authorize(

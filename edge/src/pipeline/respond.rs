@@ -33,6 +33,8 @@ use crate::pipeline::convert::losses;
 use crate::pipeline::convert::response::TranslatedStream;
 use crate::pipeline::dispatch::{RemainingBody, StartedResponse};
 use crate::pipeline::fallback::StaleResponse;
+use crate::pipeline::guard::response::ResponseGuard;
+use crate::pipeline::guard::stream::StreamGuard;
 use crate::pipeline::observe::debug;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallState;
@@ -254,6 +256,8 @@ struct ResponseRelay {
     body: UpstreamBody,
     /// Set if the target speaks another API than the client.
     translator: Option<Box<TranslatedStream>>,
+    /// Declared before `state`, so that the record of a client that disconnects has the guardrails' findings.
+    guard: Option<Box<StreamGuard>>,
     state: CallState,
     closing: ClosingEvents,
     /// Set if another upstream may continue the stream.
@@ -279,6 +283,7 @@ impl ResponseRelay {
             start,
             body,
             translator,
+            guard: ResponseGuard::of(&state).map(|guard| Box::new(StreamGuard::new(&guard))),
             continuer: state.take_continuer(),
             state,
             closing,
@@ -303,17 +308,22 @@ impl ResponseRelay {
                     None => break,
                 },
             };
-            let translated = match self.translate(&events) {
+            let mut translated = match self.translate(&events) {
                 Ok(translated) => translated,
                 Err(error) => return self.abort_untranslatable(edge, sender, error).await,
             };
-            if !translated.is_empty() {
+            if !translated.is_empty() && self.guard.is_none() {
                 self.state.on_chunk_sent(translated.len(), self.last_activity);
             }
             if let Some(stopped) = self.state.on_events(&events, self.last_activity) {
                 let last = errors::budget_stopped(stopped);
-                let last = self.error_event(&last);
-                return self.stop(edge, sender, [translated, last]).await;
+                let last = self.last_events(translated, &last);
+                return self.stop(edge, sender, last, Code::BudgetExceeded).await;
+            }
+            if self.guard.is_some()
+                && let Some((last, code)) = self.check(edge, &mut translated, false).await
+            {
+                return self.stop(edge, sender, [translated, last], code).await;
             }
             let translated = self.closing.pass(&events, translated);
             if has_end_mark(&translated) {
@@ -342,13 +352,21 @@ impl ResponseRelay {
             (rest, tail) = self.finish(tail);
         }
         let last = match tail.outcome {
+            Outcome::Complete if self.guard.is_some() => {
+                let (last, code) = self.check(edge, &mut rest, true).await.unzip();
+                tail = code.into_iter().fold(tail, mark_cut);
+                last
+            }
             Outcome::Complete => None,
             Outcome::Cut if base::mutant!(CutAsFinished) => None,
             Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
-                Some(self.error_event(&errors::truncated(tail.code.unwrap_or(Code::UpstreamCut))))
+                let [events, last] =
+                    self.last_events(rest, &errors::truncated(tail.code.unwrap_or(Code::UpstreamCut)));
+                rest = events;
+                Some(last)
             }
         };
-        if !rest.is_empty() {
+        if !rest.is_empty() && self.guard.is_none() {
             self.state.on_chunk_sent(rest.len(), self.last_activity);
         }
         let translated = debug::comment(edge, &self.state, Some(&tail));
@@ -384,8 +402,29 @@ impl ResponseRelay {
         Some(continuer.splice(next.start))
     }
 
+    /// Replaces `events` by those that the guardrails release. Returns the error event and code of a refusal.
+    async fn check(&mut self, edge: &Edge, events: &mut Bytes, is_last: bool) -> Option<(Bytes, Code)> {
+        let refusal;
+        (*events, refusal) = self.guard.as_mut()?.check(std::mem::take(events), is_last).await;
+        if !events.is_empty() {
+            self.state.on_chunk_sent(events.len(), edge.host.now());
+        }
+        refusal.map(|refusal| (self.error_event(&refusal), refusal.code()))
+    }
+
+    /// The last `events` of a failed stream, as far as its guardrails release them, and its error event.
+    fn last_events(&mut self, mut events: Bytes, rejection: &Rejection) -> [Bytes; 2] {
+        if let Some(guard) = &mut self.guard {
+            events = guard.check_before_failure(events);
+        }
+        [events, self.error_event(rejection)]
+    }
+
     /// The error event that ends a failed stream.
     fn error_event(&mut self, rejection: &Rejection) -> Bytes {
+        if let Some(event) = self.guard.as_mut().and_then(|guard| guard.fail(rejection)) {
+            return event;
+        }
         match &mut self.translator {
             None => rejection.event(self.form),
             Some(translator) => translator.fail(rejection.code(), rejection.message()),
@@ -413,25 +452,19 @@ impl ResponseRelay {
         sender: &BodySender,
         TranslationError { partial_output }: TranslationError,
     ) -> BodyEnd {
-        let tail = mark_cut(self.body.tail(), Code::UpstreamInvalid);
-        let last = self.error_event(&errors::truncated(Code::UpstreamInvalid));
-        self.end(edge, sender, [partial_output, last], tail).await
+        let last = self.last_events(partial_output, &errors::truncated(Code::UpstreamInvalid));
+        self.stop(edge, sender, last, Code::UpstreamInvalid).await
     }
 
-    /// Ends a stream that has used up its hold. The upstream request is cancelled before the client reads the last
-    /// events.
-    async fn stop(self, edge: &Edge, sender: &BodySender, chunks: [Bytes; 2]) -> BodyEnd {
-        let tail = mark_cut(self.body.tail(), Code::BudgetExceeded);
-        self.end(edge, sender, chunks, tail).await
-    }
-
-    async fn end(
+    /// Ends a stream with `code`. The upstream request is cancelled before the client reads the last events.
+    async fn stop(
         mut self,
         edge: &Edge,
         sender: &BodySender,
         [events, last]: [Bytes; 2],
-        tail: CallTail,
+        code: Code,
     ) -> BodyEnd {
+        let tail = mark_cut(self.body.tail(), code);
         let debug_info = debug::comment(edge, &self.state, Some(&tail));
         let cost = self.state.settle(tail).comment();
         let events = self.closing.flush(events);
@@ -492,7 +525,7 @@ fn has_end_mark(events: &[u8]) -> bool {
     events.ends_with(b"[DONE]") || events.ends_with(br#""message_stop"}"#)
 }
 
-fn mark_cut(tail: CallTail, code: Code) -> CallTail {
+pub(crate) fn mark_cut(tail: CallTail, code: Code) -> CallTail {
     CallTail { outcome: Outcome::Cut, code: Some(code), ..tail }
 }
 

@@ -68,6 +68,7 @@ pub(crate) struct Edge {
     pub(crate) shadows: super::shadow::ShadowLoad,
     /// Bounds the number of scenario names in receipts.
     pub(crate) scenarios: ScenarioLimiter,
+    pub(crate) guards: super::guard::GuardServices,
     pub(crate) model_names: ModelNameLimiter,
     pub(crate) sampling: RecordSampler,
     pub(crate) tracer: Tracer,

@@ -57,6 +57,8 @@ pub struct Principal {
     pub scenarios: Arc<ScenarioBudgets>,
     /// The settings of a caller without an API key. A configured key of the same name has no bearing on it.
     pub(crate) external_key: Option<Arc<Key>>,
+    /// Set if a guardrail makes the call, to this moderation model.
+    pub(crate) guard_model: Option<ModelName>,
     models: Option<BTreeSet<ModelName>>,
 }
 
@@ -86,7 +88,24 @@ impl Principal {
             budgets,
             scenarios: Arc::default(),
             external_key: None,
+            guard_model: None,
             models: None,
+        }
+    }
+
+    /// The principal for a guardrail's call of `model`. It has the same budgets, but none of the limits and lists, which
+    /// the guarded call has met and may have used up.
+    pub(crate) fn for_guard(&self, model: &ModelName) -> Self {
+        Self {
+            tenant: self.tenant.clone(),
+            app: self.app.clone(),
+            key: self.key.clone(),
+            weight: self.weight,
+            steering: Arc::clone(&self.steering),
+            scenarios: Arc::clone(&self.scenarios),
+            external_key: self.external_key.clone(),
+            guard_model: Some(model.clone()),
+            ..Self::of_mesh(self.priority, self.budgets.clone())
         }
     }
 
@@ -286,6 +305,7 @@ impl PrincipalIndex {
             budgets: self.paying_budgets(key),
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
             external_key: None,
+            guard_model: None,
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
         })
     }

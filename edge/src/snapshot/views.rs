@@ -21,7 +21,7 @@ pub(super) struct TenantViews {
     /// Everything, for the mesh's own calls.
     pub(super) whole: ServingView,
     /// For tenants without an entry in `own`.
-    public: ServingView,
+    pub(super) public: ServingView,
     /// For tenants that have a list of models, or that a model, group or route names.
     own: SharedMap<TenantName, Arc<OnceLock<ServingView>>>,
 }

@@ -127,7 +127,7 @@ async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
 }
 
 /// Opens a WebSocket as a browser does, with the sample key of RFC 6455 §1.3.
-async fn connect(stage: &TwoEdgeSetup, path: &str) -> UpgradedSocket {
+pub(super) async fn connect(stage: &TwoEdgeSetup, path: &str) -> UpgradedSocket {
     let headers = [
         ("connection", "Upgrade"),
         ("upgrade", "websocket"),
@@ -156,12 +156,12 @@ async fn accept(stage: &TwoEdgeSetup) -> UpgradedSocket {
     websocket::socket(hyper::upgrade::on(request).await.unwrap(), Role::Server, 1 << 20).await
 }
 
-async fn say(socket: &mut UpgradedSocket, event: Value) {
+pub(super) async fn say(socket: &mut UpgradedSocket, event: Value) {
     socket.send(format!("{event:#}").into()).await.unwrap();
 }
 
 /// Receives the next event, or the socket's close code.
-async fn hear(socket: &mut UpgradedSocket) -> Value {
+pub(super) async fn hear(socket: &mut UpgradedSocket) -> Value {
     loop {
         match soon(socket.next()).await.unwrap().unwrap() {
             Message::Text(event) => return event.parse().unwrap(),

@@ -181,7 +181,7 @@ fn word(text: &str) -> String {
     format!("data: {}\n\n", json!({"choices": [{"delta": {"content": text}}]}))
 }
 
-fn line(id: &str, model: &str) -> String {
+pub(super) fn line(id: &str, model: &str) -> String {
     json!({"custom_id": id, "method": "POST", "url": CHAT, "body": {"model": model, "messages": [{"role": "user", "content": "hi"}]}}).to_string()
 }
 
@@ -217,7 +217,7 @@ async fn old_batches_make_room_for_new_ones() {
     }
 }
 
-async fn submit(stage: &TwoEdgeSetup, content: &str) -> String {
+pub(super) async fn submit(stage: &TwoEdgeSetup, content: &str) -> String {
     let order = json!({"input_file_id": upload(stage, content).await.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
     format!(
         "/v1/batches/{}",
@@ -225,12 +225,12 @@ async fn submit(stage: &TwoEdgeSetup, content: &str) -> String {
     )
 }
 
-async fn comes_to(stage: &TwoEdgeSetup, batch: &str, field: &str, value: Value) -> Value {
+pub(super) async fn comes_to(stage: &TwoEdgeSetup, batch: &str, field: &str, value: Value) -> Value {
     until(async || Some(ask(stage, Method::GET, batch, "").await.json()).filter(|told| told[field] == value))
         .await
 }
 
-async fn ask(stage: &TwoEdgeSetup, method: Method, path: &str, body: &str) -> TestResponse {
+pub(super) async fn ask(stage: &TwoEdgeSetup, method: Method, path: &str, body: &str) -> TestResponse {
     let mut request = with(stage.post(path, body.to_owned()), "x-portolan-user", "ann");
     *request.method_mut() = method;
     stage.there.caller().over(Transport::Plain1, request).await

@@ -50,7 +50,7 @@ pub use pool::{Egress, EgressOptions, Upstream};
 pub use provider::provider_upstreams;
 pub use replica::replica_upstream;
 pub use spans::gen_ai_provider;
-pub use transport::fetch::{FetchError, fetch};
+pub use transport::fetch::{FetchError, FetchPool, fetch};
 pub use transport::origin::{Origin, ParseOriginError};
 pub use transport::proxy::{ProxyError, check_proxy_variables};
 pub use transport::tls::{TlsConfigError, UpstreamTls};

@@ -3,6 +3,7 @@
 //! cannot keep up.
 
 mod attempt;
+mod guardrail;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use wire::ledger::{Outcome, Usage};
 
 use crate::sampling::AdaptiveSampler;
 pub use attempt::AttemptRecord;
+pub use guardrail::{GuardrailRecord, GuardrailResult, GuardrailStage};
 
 /// Maximum records queued for the sink.
 const QUEUE_CAPACITY: usize = 8_192;
@@ -69,6 +71,10 @@ pub struct CallRecord {
     pub scenario: Option<Name>,
     /// The routing rule that matched.
     pub rule: Option<Name>,
+    /// The result of each guardrail at each stage.
+    pub guardrails: Vec<GuardrailRecord>,
+    /// The system prompts that were added, each as `NAME@VERSION`.
+    pub prompts: Vec<String>,
     /// The rollout that the call took part in.
     pub rollout: Option<Name>,
     /// The call's arm of that rollout.
@@ -513,6 +519,8 @@ mod tests {
             upstream_request_id: None,
             scenario: None,
             rule: None,
+            guardrails: Vec::new(),
+            prompts: Vec::new(),
             rollout: None,
             arm: None,
             user: None,

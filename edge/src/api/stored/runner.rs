@@ -214,7 +214,7 @@ impl BatchRunner<'_> {
         let request = self.progress.open.remove(&at).unwrap_or_default();
         let (status, body) = match answer {
             Ok(body) => (200, body),
-            Err(rejection) if self.is_transient(at, rejection.code()) => {
+            Err(rejection) if rejection.allows_retry() && self.is_transient(at, rejection.code()) => {
                 self.defer(at, rejection.retry_delay());
                 return Ok(());
             }

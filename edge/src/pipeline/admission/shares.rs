@@ -71,6 +71,14 @@ pub(crate) async fn read_under_limits<T>(
     reading.await
 }
 
+/// Checks the caller's rate limits without using them. Concurrency is left to admission, where a stream can queue.
+pub(crate) fn check_rates(edge: &Edge, caller: &Caller) -> Result<(), AdmissionError> {
+    match acquire_caller_limits(edge, caller) {
+        Err(AdmissionError::Limit(refusal)) if refusal.refused.until().is_none() => Ok(()),
+        acquired => acquired.map(drop),
+    }
+}
+
 fn acquire_caller_limits(edge: &Edge, caller: &Caller) -> Result<LimitPermits, AdmissionError> {
     let principal = caller.principal();
     let limiters = [

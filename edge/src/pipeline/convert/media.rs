@@ -71,6 +71,16 @@ impl UploadedFiles {
             .collect()
     }
 
+    /// Takes the texts that differ in an edited copy of [`Self::fields`].
+    pub(super) fn replace_fields(&mut self, edited: &[u8]) {
+        let (before, after) = (self.fields(), serde_json::from_slice::<Value>(edited).unwrap_or_default());
+        for FormPart { head, text, .. } in self.form.parts.iter_mut().filter(|part| part.text.is_some()) {
+            if let Some(new) = after.get(&head.name).filter(|new| before.get(&head.name) != Some(new)) {
+                *text = Some(new.as_str().unwrap_or_default().to_owned());
+            }
+        }
+    }
+
     /// Adds the files to the facts from which the cost bound is computed.
     pub(super) fn add_to_facts(&self, facts: &mut InputSize) {
         match &self.audio {
@@ -146,6 +156,9 @@ impl UploadedFiles {
             }
             _other => None,
         };
+        if let Some(field) = &part.text {
+            return Ok(text(field));
+        }
         let Some(conversion) = conversion else { return Ok(self.form.stored.payload(part.range.clone())) };
         let (stored, start, header) =
             (self.form.stored.clone(), part.range.start, Bytes::from(conversion.header()));

@@ -10,7 +10,7 @@ use wire::catalog::Operation;
 use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
 
-use super::{ForeignCall, ParsedCall};
+use super::{Attachment, ForeignCall, ParsedCall};
 use crate::identity::Caller;
 use crate::ingress::CallTarget;
 use crate::rejection::Rejection;
@@ -94,6 +94,26 @@ impl ParsedCall {
     /// Whether the call generates text, and so has the parameters that a rule can override.
     pub(crate) fn has_parameters(&self) -> bool {
         matches!(self.operation, Operation::Chat | Operation::Completions) && !self.is_compaction()
+    }
+
+    /// Replaces [`Self::client_body`] before a rule is chosen. `unexpanded` gives the body of a continuation.
+    pub(crate) fn replace_body(
+        &mut self,
+        target: &CallTarget,
+        body: &Bytes,
+        unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
+    ) -> Result<(), Rejection> {
+        let mut call = Self { attachment: self.attachment.take(), ..super::read(target, body.clone())? };
+        if let Some(Attachment::Files(files)) = call.attachment.as_deref_mut() {
+            files.replace_fields(body);
+            files.add_to_facts(&mut call.scanned.facts);
+        }
+        if let Some(mut continuation) = self.continuation.take() {
+            continuation.call = super::read(target, unexpanded()?)?;
+            call.set_continuation(*continuation);
+        }
+        *self = call;
+        Ok(())
     }
 
     /// Parses the call again from an edited body, so that every bound and conversion sees the edit.

@@ -181,6 +181,8 @@ fn blank_timeline(arrival: &Arrival) -> RequestTimeline {
     RequestTimeline {
         trace: Some(base::Hex128(arrival.trace.trace).to_string()),
         routed_us: arrival.routed.map(|at| offset(arrival, at)),
+        guardrails: arrival.guardrail_records(),
+        prompts: arrival.prompt_versions(),
         decision: match decision {
             Some(serde_json::Value::Object(fields)) => Some(fields),
             _unrecorded => None,

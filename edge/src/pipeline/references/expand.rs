@@ -158,6 +158,25 @@ impl Expansion {
         self.chain.first().filter(|root| root.turn.is_none())?.ids.first()
     }
 
+    /// Replaces `input` by the last items of `edited`.
+    pub(super) fn replace_input(&mut self, edited: &Bytes) -> Option<()> {
+        let items = Request::read(edited)?.items?;
+        let history = items.len().checked_sub(self.input.len())?;
+        self.input = items.into_iter().skip(history).map(|item| item.json).collect();
+        Some(())
+    }
+
+    pub(super) fn without_history(
+        &self,
+        edge: &Edge,
+        caller: &Caller,
+        edited: &Bytes,
+    ) -> Result<Bytes, Rejection> {
+        let (mut members, previous) = Members::read(edited).zip(self.previous()).ok_or_else(malformed)?;
+        members.set(PREVIOUS, json::quoted(previous));
+        with_input(edge, caller, members, self.input.iter())
+    }
+
     /// The model whose upstream has the previous response. Every token stored there was the input or output of some
     /// turn, so the sum of the chain's usage bounds them.
     fn holder(&self, edge: &Edge) -> Option<(ModelName, Tokens)> {

@@ -1,5 +1,7 @@
 //! Reads a request's body, JSON or multipart, and parses it into a [`ParsedCall`].
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dialect::OutlinedJson;
 use http::HeaderMap;
@@ -11,25 +13,25 @@ use crate::ingress::headers::user_hash;
 use crate::ingress::{BodyError, BodyLimits, CallKind, ContentCoding, RequestBody};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::{self, ParsedCall};
-use crate::pipeline::idempotency;
 use crate::pipeline::observe::RequestDetails;
 use crate::pipeline::references::{self, References};
 use crate::pipeline::routing::rules;
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::infer::InferUpload;
 use crate::pipeline::upload::{MultipartForm, end_user, json_text};
+use crate::pipeline::{guard, idempotency};
 use crate::rejection::Rejection;
 
-/// Reads the complete request body within its limits and parses it.
+/// Reads the complete request body within its limits, parses it, and applies its guardrails, prompts and rule.
 pub(crate) async fn read_call(
-    edge: &Edge,
-    arrival: &Arrival,
+    edge: &Arc<Edge>,
+    arrival: &mut Arrival,
     caller: &identity::Caller,
     body: RequestBody,
     details: &mut RequestDetails,
 ) -> Result<(ParsedCall, References), Rejection> {
     let (target, headers) = (&arrival.target, &arrival.headers);
-    let ((mut call, references), content) = if target.verb == CallKind::MappedInfer {
+    let ((mut call, mut references), content) = if target.verb == CallKind::MappedInfer {
         let upload = Box::pin(InferUpload::read(edge, arrival, caller, body)).await?;
         details.bytes_in = upload.size;
         details.body_user = upload.fields.get("user").and_then(|name| user_hash(name.as_str()?.as_bytes()));
@@ -62,13 +64,16 @@ pub(crate) async fn read_call(
         }
         (references::read_call(edge, arrival, caller, &json).await?, json.into_body())
     };
+    if guard::may_apply(caller) {
+        Box::pin(guard::request::apply(edge, arrival, caller, (&mut call, &mut references), details)).await?;
+    }
     call.measure_audio(&edge.host, caller.snapshot().catalog()).await?;
     let mut call = rules::apply(edge, arrival, caller, call)?;
     details.rule = call.rule().cloned();
     call.resolve(caller.offers(), arrival.native_responses)?;
     let is_cached = caller.offers().find(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
-    details.fingerprint =
-        (is_cached || arrival.idempotency_key.is_some()).then(|| idempotency::fingerprint(target, &content));
+    details.fingerprint = (is_cached || arrival.idempotency_key.is_some())
+        .then(|| idempotency::fingerprint(&arrival.target, &content));
     (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
     Ok((call, references))
 }

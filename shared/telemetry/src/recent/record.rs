@@ -5,6 +5,8 @@ use base::{Amount, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, 
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
+use crate::record::GuardrailRecord;
+
 /// The searchable fields of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[expect(missing_docs, reason = "self-explanatory names")]
@@ -119,6 +121,10 @@ pub struct RequestTimeline {
     /// `POST /v1/route/explain`. Under load, an edge records it only for the requests that it samples on arrival.
     #[schema(value_type = Option<Object>)]
     pub decision: Option<serde_json::Map<String, serde_json::Value>>,
+    /// The result of each guardrail at each stage.
+    pub guardrails: Vec<GuardrailRecord>,
+    /// The system prompts that were added, each as `NAME@VERSION`.
+    pub prompts: Vec<String>,
     /// Request fields that were lost in translation, each with a reason.
     pub lost: Vec<String>,
     /// How budgets made the request cheaper: `output_cap`, `cheapest_model`, `features_off`, `substitute`.

@@ -1,0 +1,241 @@
+//! Guardrails, system prompts and the content log.
+//!
+//! A [`CallPolicy`] holds those that apply to one call, and their results. A call to which none applies has no policy.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`request`] | Checks a request and adds its prompts, before anything is routed or stored. |
+//! | [`response`], [`stream`] | Check a response in the client's API, before it is settled or stored. |
+//! | [`check`] | Runs the rules and then the external guards over one body. |
+//! | [`external`] | Calls external guards. |
+//! | [`results`] | Records results, and turns them into errors for clients. |
+//! | [`log`] | Keeps redacted texts on disk. |
+
+mod check;
+mod external;
+pub(crate) mod log;
+pub(crate) mod request;
+pub(crate) mod response;
+mod results;
+pub(crate) mod stream;
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use base::{KeyHash, RequestId};
+use ring::digest::{Context, SHA256};
+use runtime::{Host, Lock, StopToken};
+use telemetry::metrics::EdgeMetrics;
+use telemetry::record::{GuardrailRecord, GuardrailStage};
+use telemetry::trace::TraceContext;
+use wire::catalog::{PromptRef, Route};
+use wire::credentials::CredentialSet;
+
+use crate::identity::{AuthError, Caller};
+use crate::ingress::ConnectionInfo;
+use crate::ingress::headers::Attribution;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::services::Edge;
+use crate::snapshot::SnapshotStore;
+use crate::snapshot::guardrails::CompiledGuardrail;
+use external::AnalysisCache;
+use log::{ContentLogger, LoggedCall};
+
+/// A longer model name is cut before it is logged or sent to a guard.
+const MAX_MODEL_CHARS: usize = 256;
+
+/// The node-wide state of guardrails and the content log.
+#[derive(Debug)]
+pub(crate) struct GuardServices {
+    /// The credentials of the providers that external guards refer to.
+    pub(crate) credentials: ArcSwap<CredentialSet>,
+    pub(crate) log: ContentLogger,
+    analyses: AnalysisCache,
+}
+
+/// The guardrails, prompts and content log of one call. Dropping it emits the metrics and the log entry.
+pub(crate) struct CallPolicy {
+    edge: Arc<Edge>,
+    caller: Caller,
+    origin: CallOrigin,
+    /// Those of the tenant, the app, the key and the route, in that order, each once.
+    guardrails: Vec<Arc<CompiledGuardrail>>,
+    /// Each with its version.
+    prompts: Vec<PromptRef>,
+    /// The prompts' texts, joined.
+    prompt_text: Option<Arc<str>>,
+    results: Lock<Vec<GuardrailRecord>>,
+    logged: Lock<Option<LoggedCall>>,
+}
+
+/// The facts of a call that its guards and its log entry need.
+struct CallOrigin {
+    request: RequestId,
+    model: String,
+    key: Result<KeyHash, AuthError>,
+    connection: Arc<ConnectionInfo>,
+    attribution: Attribution,
+    trace: TraceContext,
+    is_dry_run: bool,
+}
+
+impl GuardServices {
+    pub(crate) fn start(
+        host: &Host,
+        data: &Path,
+        snapshots: &SnapshotStore,
+        metrics: &EdgeMetrics,
+        stop: &StopToken,
+    ) -> Self {
+        let log = ContentLogger::start(host, data.join("content"), snapshots, &metrics.guardrails, stop);
+        Self { credentials: ArcSwap::default(), log, analyses: AnalysisCache::default() }
+    }
+}
+
+impl CallPolicy {
+    /// The policy of a call to the name `model`; `None` if nothing applies.
+    pub(crate) fn of(edge: &Arc<Edge>, arrival: &Arrival, caller: &Caller, model: &str) -> Option<Arc<Self>> {
+        if !may_apply(caller) {
+            return None;
+        }
+        let route = route_of(caller, model);
+        let guardrails = guardrails_of(caller, route);
+        let takes_prompts = arrival.operation == wire::catalog::Operation::Chat;
+        let (prompts, texts) = if takes_prompts { prompts_of(caller, route) } else { Default::default() };
+        if guardrails.is_empty()
+            && prompts.is_empty()
+            && caller.principal().tenant_policy.content_log.is_none()
+        {
+            return None;
+        }
+        let origin = CallOrigin {
+            request: arrival.request,
+            model: model.chars().take(MAX_MODEL_CHARS).collect(),
+            key: arrival.key,
+            connection: Arc::clone(&arrival.connection),
+            attribution: arrival.attribution.clone(),
+            trace: arrival.trace,
+            is_dry_run: arrival.is_dry_run,
+        };
+        Some(Arc::new(Self {
+            edge: Arc::clone(edge),
+            caller: caller.clone(),
+            origin,
+            guardrails,
+            prompts,
+            prompt_text: texts.into_iter().reduce(|all, next| format!("{all}\n\n{next}").into()),
+            results: Lock::default(),
+            logged: Lock::default(),
+        }))
+    }
+
+    /// The guardrails that run at `stage`.
+    fn at(&self, stage: GuardrailStage) -> impl Iterator<Item = &Arc<CompiledGuardrail>> + Clone {
+        self.guardrails.iter().filter(move |guardrail| match stage {
+            GuardrailStage::Request => guardrail.definition.request,
+            GuardrailStage::Response => guardrail.definition.response,
+        })
+    }
+
+    /// The guardrails with compiled rules at `stage`.
+    fn built_in(&self, stage: GuardrailStage) -> Vec<Arc<CompiledGuardrail>> {
+        self.at(stage).filter(|guardrail| guardrail.rules.is_some()).cloned().collect()
+    }
+
+    /// The external guards at `stage`. A dry run calls none.
+    fn external(&self, stage: GuardrailStage) -> Vec<Arc<CompiledGuardrail>> {
+        self.at(stage)
+            .filter(|guardrail| guardrail.is_external() && !self.origin.is_dry_run)
+            .cloned()
+            .collect()
+    }
+}
+
+impl Arrival {
+    /// A hash of the definitions of the call's guardrails and of its prompts' texts; zeros if it has neither.
+    pub(crate) fn policy_digest(&self) -> [u8; 32] {
+        let policy = self.policy.as_ref().filter(|one| !one.guardrails.is_empty() || !one.prompts.is_empty());
+        let Some(policy) = policy else { return [0; 32] };
+        let mut hash = Context::new(&SHA256);
+        hash.update(&(policy.guardrails.len() as u64).to_be_bytes());
+        policy.guardrails.iter().for_each(|guardrail| hash.update(guardrail.digest.as_ref()));
+        hash.update(policy.prompt_text.as_deref().unwrap_or_default().as_bytes());
+        hash.finish().as_ref().first_chunk().copied().unwrap_or_default()
+    }
+
+    /// The results of the call's guardrails so far.
+    pub(crate) fn guardrail_records(&self) -> Vec<GuardrailRecord> {
+        self.policy.as_ref().map(|policy| policy.results.lock().clone()).unwrap_or_default()
+    }
+
+    /// The call's prompts, each as `NAME@VERSION`.
+    pub(crate) fn prompt_versions(&self) -> Vec<String> {
+        self.policy.iter().flat_map(|policy| &policy.prompts).map(PromptRef::to_string).collect()
+    }
+}
+
+impl Drop for CallPolicy {
+    fn drop(&mut self) {
+        if !self.origin.is_dry_run {
+            self.results.lock().iter().for_each(|result| self.edge.metrics.edge().guardrails.record(result));
+            self.submit_log_entry();
+        }
+    }
+}
+
+impl fmt::Debug for CallPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallPolicy").field("results", &self.results).finish_non_exhaustive()
+    }
+}
+
+/// Whether a call of `caller` can have a policy. The call of a moderation model has none, so guards do not recurse.
+pub(crate) fn may_apply(caller: &Caller) -> bool {
+    let (catalog, principal) = (caller.snapshot().catalog(), caller.principal());
+    let is_configured = !catalog.guardrails.is_empty() || !catalog.prompts.is_empty();
+    (is_configured || principal.tenant_policy.content_log.is_some()) && principal.guard_model.is_none()
+}
+
+/// The configured route that a name, an alias or a dated name leads to.
+fn route_of<'a>(caller: &'a Caller, model: &str) -> Option<&'a Route> {
+    let (offers, catalog) = (caller.offers(), caller.snapshot().catalog());
+    let route = catalog.routes.get(offers.find(offers.resolve(model))?.name())?;
+    // A private route may have the name of the model that another tenant calls.
+    catalog.offers_route(route, Some(&caller.principal().tenant)).then_some(route)
+}
+
+fn guardrails_of(caller: &Caller, route: Option<&Route>) -> Vec<Arc<CompiledGuardrail>> {
+    let (snapshot, principal) = (caller.snapshot(), caller.principal());
+    let app = snapshot.catalog().apps.get(&(principal.tenant.clone(), principal.app.clone()));
+    let lists = [
+        Some(&principal.tenant_policy.caller.guardrails),
+        app.and_then(|app| Some(&app.policy.0.as_ref()?.guardrails)),
+        principal.definition(snapshot.catalog()).and_then(|key| Some(&key.policy.0.as_ref()?.guardrails)),
+        route.map(|route| &route.policy.guardrails),
+    ];
+    let mut all = Vec::new();
+    for guardrail in lists.into_iter().flatten().flatten().filter_map(|name| snapshot.guardrails().get(name))
+    {
+        if !all.iter().any(|known| Arc::ptr_eq(known, guardrail)) {
+            all.push(Arc::clone(guardrail));
+        }
+    }
+    all
+}
+
+/// The prompts of a call and their texts. The route's come first, so that its tenants share a cached prefix.
+fn prompts_of(caller: &Caller, route: Option<&Route>) -> (Vec<PromptRef>, Vec<Arc<str>>) {
+    let (mut versions, mut texts) = (Vec::<PromptRef>::new(), Vec::new());
+    let of_route = route.into_iter().flat_map(|route| &route.policy.prompts);
+    for reference in of_route.chain(&caller.principal().tenant_policy.prompts) {
+        if versions.iter().all(|known| known.name != reference.name)
+            && let Some((version, text)) = caller.snapshot().catalog().prompt_text(reference)
+        {
+            versions.push(PromptRef { name: reference.name.clone(), version: Some(version) });
+            texts.push(Arc::clone(text));
+        }
+    }
+    (versions, texts)
+}

@@ -1,0 +1,104 @@
+//! Checks one whole body: first by the built-in rules, so that external guards never see the values that those mask.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use content::{BodyKind, RuleScanner};
+use guardrails::RuleSet;
+use telemetry::record::GuardrailStage;
+
+use super::{CallPolicy, results};
+use crate::pipeline::upload::body::hold_copy;
+use crate::rejection::Rejection;
+use crate::snapshot::guardrails::CompiledGuardrail;
+
+/// Work on more bytes than this runs off the async worker threads.
+pub(super) const MAX_INLINE_BYTES: usize = 64 * 1024;
+
+impl CallPolicy {
+    /// Runs the guardrails of a body's stage. Returns the masked body, or `None` if it is unchanged.
+    ///
+    /// # Errors
+    /// [`Rejection`] if a guardrail blocks the body, or fails closed.
+    pub(crate) async fn check_body(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        self.require_compiled()?;
+        let masked = self.scan_body(kind, body).await?;
+        let guards = self.external(stage_of(kind));
+        if guards.is_empty() {
+            return Ok(masked);
+        }
+        let rewritten = Box::pin(self.submit_body(&guards, kind, masked.as_ref().unwrap_or(body))).await?;
+        Ok(rewritten.or(masked))
+    }
+
+    /// Runs CPU-bound `work` on `size` bytes.
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        size: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Rejection> {
+        if size <= MAX_INLINE_BYTES {
+            return Ok(work());
+        }
+        self.edge.host.compute(work).await.map_err(|_stopped| results::interrupted())
+    }
+
+    /// Counts an edited body in the tenant's memory.
+    pub(super) fn hold(&self, copy: Bytes) -> Result<Bytes, Rejection> {
+        hold_copy(&self.edge, &self.caller, copy)
+    }
+
+    /// Fails closed if a newer central has accepted rules that this edge cannot compile.
+    fn require_compiled(&self) -> Result<(), Rejection> {
+        for guardrail in self.guardrails.iter().filter(|one| one.rules.is_none() && !one.is_external()) {
+            let check = (&**guardrail, GuardrailStage::Request);
+            self.record_error(check, "invalid_rules");
+            if guardrail.is_enforced() {
+                return Err(results::unavailable(check, "this edge cannot compile its rules"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn scan_body(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        let guardrails = self.built_in(stage_of(kind));
+        if guardrails.is_empty() {
+            return Ok(None);
+        }
+        let (mut scanner, body) = (RuleScanner::new(rule_sets(&guardrails)), body.clone());
+        let (scanned, scanner) =
+            self.compute(body.len(), move || (scanner.scan_body(kind, &body), scanner)).await?;
+        self.record_scan((&guardrails, stage_of(kind)), &scanner, scanned.as_ref().err().copied())?;
+        scanned.ok().flatten().map(|masked| self.hold(masked)).transpose()
+    }
+
+    async fn submit_body(
+        &self,
+        guards: &[Arc<CompiledGuardrail>],
+        kind: BodyKind,
+        body: &Bytes,
+    ) -> Result<Option<Bytes>, Rejection> {
+        let (checks, size, body) = ((guards, stage_of(kind)), body.len(), body.clone());
+        let (texts, body) = match self.compute(size, move || (content::list_texts(kind, &body), body)).await?
+        {
+            (Ok(texts), body) => (texts, body),
+            (Err(error), _body) => return self.record_content_error(checks, error).map(|()| None),
+        };
+        let Some(changed) = self.ask_guards(checks, &texts).await?.changed else { return Ok(None) };
+        match self.compute(size, move || content::replace_texts(kind, &body, &texts, &changed)).await? {
+            Ok(rewritten) => rewritten.map(|rewritten| self.hold(rewritten)).transpose(),
+            Err(error) => self.record_content_error(checks, error).map(|()| None),
+        }
+    }
+}
+
+pub(super) fn rule_sets(guardrails: &[Arc<CompiledGuardrail>]) -> Vec<RuleSet> {
+    guardrails.iter().filter_map(|guardrail| guardrail.rules.clone()).collect()
+}
+
+const fn stage_of(kind: BodyKind) -> GuardrailStage {
+    match kind {
+        BodyKind::Request(_) => GuardrailStage::Request,
+        BodyKind::Response(_) => GuardrailStage::Response,
+    }
+}

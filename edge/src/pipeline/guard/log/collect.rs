@@ -1,0 +1,173 @@
+//! Collects the texts of a call for the content log: the request after its guardrails, and the response as it is sent.
+
+use std::sync::{Arc, LazyLock};
+
+use base::TenantName;
+use bytes::Bytes;
+use content::{BodyKind, Text, TextCollector};
+use dialect::ClientFormat;
+use dialect::gemini::ResponseFraming;
+use guardrails::{Action, Builtin, Detector, RuleSet, RuleSpec};
+use telemetry::record::{GuardrailResult, GuardrailStage};
+use wire::catalog::Operation;
+use wire::edge_query::{ContentEntry, LoggedText};
+
+use super::StoredEntry;
+use crate::ingress::{BodyEnd, ResponseBody};
+use crate::pipeline::HandlerResult;
+use crate::pipeline::guard::{CallPolicy, response};
+use crate::pipeline::respond::is_event_stream;
+use crate::snapshot::guardrails::CompiledGuardrail;
+
+/// The most text that an entry keeps of the request, and of the response.
+const MAX_TEXT_BYTES: usize = 64 * 1024;
+
+/// Redacts a log that names no guardrail.
+static ALL_DETECTORS: LazyLock<Option<RuleSet>> = LazyLock::new(|| {
+    let mask = |builtin: Builtin| RuleSpec::new(builtin.as_str(), Detector::Builtin(builtin), Action::Mask);
+    RuleSet::compile(&Builtin::ALL.map(mask)).ok()
+});
+
+/// The texts of a call in progress.
+pub(crate) struct LoggedCall {
+    operation: Operation,
+    form: ClientFormat,
+    input: TextCollector,
+    output: TextCollector,
+    /// Whether the guardrails refused the request, which is then not masked.
+    is_refused: bool,
+}
+
+/// An entry whose texts are not redacted yet.
+pub(super) struct PendingEntry {
+    pub(super) tenant: TenantName,
+    stored: StoredEntry,
+    call: LoggedCall,
+    redacting: Vec<Arc<CompiledGuardrail>>,
+    uses_all_detectors: bool,
+}
+
+impl CallPolicy {
+    /// Starts the call's entry, if its tenant has a log in this region.
+    pub(crate) async fn log_request(
+        &self,
+        operation: Operation,
+        form: ClientFormat,
+        body: &Bytes,
+        is_refused: bool,
+    ) {
+        let Some(settings) = &self.caller.principal().tenant_policy.content_log else { return };
+        if !settings.regions.contains(&self.edge.region) {
+            return self.edge.metrics.edge().guardrails.count_log_entries("out_of_region", 1);
+        }
+        // The log cannot repeat the masks of an external guard.
+        let is_withheld =
+            is_refused && self.at(GuardrailStage::Request).any(|one| one.is_external() && one.is_enforced());
+        let empty = || TextCollector::new(MAX_TEXT_BYTES);
+        let input =
+            if is_withheld { empty() } else { self.collect(BodyKind::Request(operation), body).await };
+        *self.logged.lock() = Some(LoggedCall { operation, form, input, output: empty(), is_refused });
+    }
+
+    /// Adds the texts of the client's response to the call's entry, those of a stream as they are sent.
+    pub(crate) async fn log_response(self: Arc<Self>, result: &mut HandlerResult) {
+        let Ok(response) = result else { return };
+        let call = self.logged.lock().as_ref().map(|call| (call.operation, call.form));
+        let Some((operation, form)) = call.filter(|call| response::has_text(call.0)) else { return };
+        let is_stream = is_event_stream(response.headers()) || form.framing == ResponseFraming::Array;
+        match response.body().as_buffered().cloned() {
+            Some(events) if is_stream => self.log_events(&events),
+            Some(body) => {
+                let output = self.collect(BodyKind::Response(operation), &body).await;
+                if let Some(call) = self.logged.lock().as_mut() {
+                    call.output = output;
+                }
+            }
+            None if is_stream => {
+                let body = std::mem::replace(response.body_mut(), ResponseBody::buffered(Bytes::new()));
+                *response.body_mut() = self.tee_events(body);
+            }
+            None => {}
+        }
+    }
+
+    /// Queues the call's entry, if it has one.
+    pub(crate) fn submit_log_entry(&self) {
+        let (principal, call) = (self.caller.principal(), self.logged.lock().take());
+        let Some((call, settings)) = call.zip(principal.tenant_policy.content_log.as_ref()) else { return };
+        let results = self.results.lock();
+        let entry = ContentEntry {
+            request: self.origin.request.to_string(),
+            at: self.edge.host.wall(),
+            node: self.edge.node.clone(),
+            key: principal.key.clone(),
+            model: self.origin.model.clone(),
+            input: Vec::new(),
+            output: Vec::new(),
+            truncated: false,
+            blocked_by: results
+                .iter()
+                .find(|one| one.result == GuardrailResult::Blocked)
+                .map(|one| one.name.clone()),
+        };
+        let regions = settings.regions.iter().filter(|region| self.caller.residency().allows(*region));
+        let named = settings.redact.iter().filter_map(|name| self.caller.snapshot().guardrails().get(name));
+        let own = self.at(GuardrailStage::Request).filter(|one| call.is_refused && !one.is_external());
+        self.edge.guards.log.submit(PendingEntry {
+            tenant: principal.tenant.clone(),
+            stored: StoredEntry { regions: regions.cloned().collect(), entry },
+            redacting: own.chain(named).cloned().collect(),
+            uses_all_detectors: settings.redact.is_empty(),
+            call,
+        });
+    }
+
+    async fn collect(&self, kind: BodyKind, body: &Bytes) -> TextCollector {
+        let (mut texts, body) = (TextCollector::new(MAX_TEXT_BYTES), body.clone());
+        let collecting = self.compute(body.len(), move || {
+            texts.add_body(kind, &body);
+            texts
+        });
+        collecting.await.unwrap_or_else(|_interrupted| TextCollector::new(MAX_TEXT_BYTES))
+    }
+
+    fn log_events(&self, events: &Bytes) {
+        if let Some(call) = self.logged.lock().as_mut() {
+            call.output.add_events(call.form, events);
+        }
+    }
+
+    fn tee_events(self: Arc<Self>, mut body: ResponseBody) -> ResponseBody {
+        let stall_monitor = self.edge.stall_monitor.clone();
+        ResponseBody::streaming(&stall_monitor, |sender| async move {
+            loop {
+                match body.next_chunk().await {
+                    Ok(Some(events)) => {
+                        self.log_events(&events);
+                        sender.send(events).await;
+                    }
+                    Ok(None) => return BodyEnd::Complete,
+                    Err(_aborted) => return BodyEnd::Aborted,
+                }
+            }
+        })
+    }
+}
+
+impl PendingEntry {
+    /// The redacted entry as a line of JSON; `None` if it cannot be redacted.
+    pub(super) fn into_line(self) -> Option<Vec<u8>> {
+        let sets = self.redacting.iter().map(|guardrail| guardrail.redaction().cloned());
+        let sets: Vec<_> =
+            sets.chain(self.uses_all_detectors.then(|| ALL_DETECTORS.clone())).collect::<Option<_>>()?;
+        let (input, output, mut stored) =
+            (self.call.input.finish(&sets), self.call.output.finish(&sets), self.stored);
+        let logged = |Text { kind, text }| LoggedText { kind: kind.as_str().to_owned(), text };
+        stored.entry.truncated = input.is_truncated || output.is_truncated;
+        stored.entry.input = input.texts.into_iter().map(logged).collect();
+        stored.entry.output = output.texts.into_iter().map(logged).collect();
+        let mut line = serde_json::to_vec(&stored).ok()?;
+        line.push(b'\n');
+        Some(line)
+    }
+}

@@ -1,0 +1,256 @@
+//! The files of the content log. A tenant's entries are lines in segments named `TENANT.START.END.jsonl`, which take
+//! writes between those times and are deleted whole. Nothing is synced, and a new process starts new segments.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{TenantName, WallMs};
+use runtime::{Disk, OpenMode};
+use wire::catalog::policy::content_log::ContentLog;
+
+/// The limit for all tenants together, because the disk also holds the journal and the receipts.
+const MAX_TOTAL_BYTES: u64 = 4 << 30;
+/// A segment takes this fraction of a log's size and retention, up to the two limits below.
+const SEGMENTS_PER_LOG: u32 = 8;
+const MAX_SEGMENT_BYTES: u64 = 4 << 20;
+const MAX_SEGMENT_TIME: Duration = Duration::from_secs(86_400);
+
+/// The segments of all tenants.
+pub(super) struct SegmentStore {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    logs: BTreeMap<TenantName, TenantLog>,
+    bytes: u64,
+    max_bytes: u64,
+}
+
+/// The segments of one tenant, oldest first.
+#[derive(Default)]
+struct TenantLog {
+    segments: VecDeque<Segment>,
+    bytes: u64,
+    /// Whether the last segment is known to end with a whole line.
+    is_appendable: bool,
+}
+
+/// One file of the log.
+#[derive(Clone)]
+pub(super) struct Segment {
+    pub(super) path: PathBuf,
+    start: WallMs,
+    /// No entry is newer.
+    pub(super) end: WallMs,
+    bytes: u64,
+}
+
+impl SegmentStore {
+    pub(super) const fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Self {
+        Self { disk, dir, logs: BTreeMap::new(), bytes: 0, max_bytes: MAX_TOTAL_BYTES }
+    }
+
+    /// Finds the segments of earlier processes.
+    pub(super) async fn load(&mut self) -> io::Result<()> {
+        for name in or_absent(self.disk.list(&self.dir).await)? {
+            let Some((tenant, start, end)) = parse_name(&name) else { continue };
+            let path = self.dir.join(name);
+            let bytes =
+                async { self.disk.open(&path, OpenMode::Read).await?.size().await }.await.unwrap_or(0);
+            let log = self.logs.entry(tenant).or_default();
+            log.segments.push_back(Segment { path, start, end, bytes });
+            log.bytes += bytes;
+            self.bytes += bytes;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.logs.is_empty()
+    }
+
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn tenants(&self) -> Vec<TenantName> {
+        self.logs.keys().cloned().collect()
+    }
+
+    /// A tenant's segments, newest first.
+    pub(super) fn segments(&self, tenant: &TenantName) -> Vec<Segment> {
+        self.logs.get(tenant).into_iter().flat_map(|log| log.segments.iter().rev()).cloned().collect()
+    }
+
+    /// Appends `lines`, and then deletes the oldest segments beyond the limits.
+    pub(super) async fn append(
+        &mut self,
+        tenant: &TenantName,
+        settings: &ContentLog,
+        lines: &[&[u8]],
+        now: WallMs,
+    ) -> io::Result<()> {
+        let mut pending = Vec::new();
+        for (index, line) in lines.iter().enumerate() {
+            pending.extend_from_slice(line);
+            if pending.len() as u64 >= segment_bytes(settings) || index + 1 == lines.len() {
+                self.write(tenant, settings, std::mem::take(&mut pending), now).await?;
+                self.trim(tenant, Some(settings), now).await?;
+            }
+        }
+        while self.bytes > self.max_bytes {
+            let largest =
+                self.logs.iter().max_by_key(|(_tenant, log)| log.bytes).map(|(tenant, _log)| tenant.clone());
+            let Some(largest) = largest else { break };
+            self.remove_oldest(&largest).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a tenant's segments that are beyond its retention or size; all of them without `settings`.
+    pub(super) async fn trim(
+        &mut self,
+        tenant: &TenantName,
+        settings: Option<&ContentLog>,
+        now: WallMs,
+    ) -> io::Result<()> {
+        let is_excess = |log: &TenantLog| {
+            settings.zip(log.segments.front()).is_none_or(|(settings, oldest)| {
+                log.bytes > settings.max_bytes || now.since(oldest.end) >= retention(settings)
+            })
+        };
+        while self.logs.get(tenant).is_some_and(is_excess) {
+            self.remove_oldest(tenant).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        tenant: &TenantName,
+        settings: &ContentLog,
+        lines: Vec<u8>,
+        now: WallMs,
+    ) -> io::Result<()> {
+        let log = self.logs.entry(tenant.clone()).or_default();
+        let is_appendable = std::mem::take(&mut log.is_appendable);
+        let end = now.plus((retention(settings) / SEGMENTS_PER_LOG).min(MAX_SEGMENT_TIME));
+        let has_room =
+            |last: &Segment| (now..=end).contains(&last.end) && last.bytes < segment_bytes(settings);
+        let file = match log.segments.back() {
+            Some(last) if is_appendable && has_room(last) => {
+                self.disk.open(&last.path, OpenMode::Write).await?
+            }
+            last => {
+                let start = last.map_or(now, |last| last.start.plus(Duration::from_millis(1)).max(now));
+                let path = self.dir.join(format!(
+                    "{tenant}.{:015}.{:015}.jsonl",
+                    start.as_millis(),
+                    end.as_millis()
+                ));
+                self.disk.create_dir_all(&self.dir).await?;
+                let file = self.disk.open(&path, OpenMode::Create).await?;
+                log.segments.push_back(Segment { path, start, end, bytes: 0 });
+                file
+            }
+        };
+        let Some(last) = log.segments.back_mut() else { return Ok(()) };
+        let size = lines.len() as u64;
+        let written = file.write_at(last.bytes, lines.into()).await;
+        // A failed write is undone, so that a full disk does not cause a new file for each entry.
+        log.is_appendable = written.is_ok() || file.set_len(last.bytes).await.is_ok();
+        if written.is_ok() || !log.is_appendable {
+            last.bytes += size;
+            log.bytes += size;
+            self.bytes += size;
+        }
+        written
+    }
+
+    async fn remove_oldest(&mut self, tenant: &TenantName) -> io::Result<()> {
+        let Some(log) = self.logs.get_mut(tenant) else { return Ok(()) };
+        if let Some(oldest) = log.segments.front() {
+            or_absent(self.disk.remove(&oldest.path).await)?;
+            log.bytes -= oldest.bytes;
+            self.bytes -= oldest.bytes;
+            log.segments.pop_front();
+        }
+        if log.segments.is_empty() {
+            self.logs.remove(tenant);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn retention(settings: &ContentLog) -> Duration {
+    Duration::from_secs(settings.retention_s.into())
+}
+
+/// Treats a missing file or directory as an empty one.
+pub(super) fn or_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+}
+
+fn segment_bytes(settings: &ContentLog) -> u64 {
+    (settings.max_bytes / u64::from(SEGMENTS_PER_LOG)).min(MAX_SEGMENT_BYTES)
+}
+
+fn parse_name(name: &str) -> Option<(TenantName, WallMs, WallMs)> {
+    let (rest, end) = name.strip_suffix(".jsonl")?.rsplit_once('.')?;
+    let (tenant, start) = rest.rsplit_once('.')?;
+    Some((
+        tenant.parse().ok()?,
+        WallMs::from_millis(start.parse().ok()?),
+        WallMs::from_millis(end.parse().ok()?),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SETTINGS: ContentLog =
+        ContentLog { regions: Vec::new(), retention_s: 80, redact: Vec::new(), max_bytes: 800 };
+    const LINE: &[u8] = &[b'\n'; 50];
+
+    #[tokio::test]
+    async fn a_segment_is_deleted_after_its_retention_even_by_a_later_process() {
+        let (dir, tenant) = (tempfile::tempdir().unwrap(), "acme".parse().unwrap());
+        let mut first = open(&dir).await;
+        for second in [0, 11] {
+            first.append(&tenant, &SETTINGS, &[LINE], at(second)).await.unwrap();
+        }
+        let mut store = open(&dir).await;
+        for (second, files) in [(89, 2), (90, 1), (101, 0)] {
+            store.trim(&tenant, Some(&SETTINGS), at(second)).await.unwrap();
+            assert_eq!(
+                (store.disk.list(dir.path()).await.unwrap().len() as u64, store.bytes()),
+                (files, files * 50)
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_log_stays_within_its_size_and_the_largest_shrinks_when_the_edge_is_full() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = SegmentStore { max_bytes: 900, ..open(&dir).await };
+        let [large, small] = ["large", "small"].map(|name| name.parse().unwrap());
+        store.append(&large, &SETTINGS, &[LINE; 40], at(0)).await.unwrap();
+        assert_eq!(store.bytes(), 800);
+        store.append(&small, &SETTINGS, &[LINE; 6], at(0)).await.unwrap();
+        let on_disk = open(&dir).await;
+        assert_eq!([on_disk.logs[&large].bytes, on_disk.logs[&small].bytes], [600, 300]);
+    }
+
+    async fn open(dir: &tempfile::TempDir) -> SegmentStore {
+        let mut store = SegmentStore::new(Arc::clone(runtime::Host::real().disk()), dir.path().to_owned());
+        store.load().await.unwrap();
+        store
+    }
+
+    fn at(second: u64) -> WallMs {
+        WallMs::from_millis(second * 1_000)
+    }
+}

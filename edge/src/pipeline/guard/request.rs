@@ -1,0 +1,116 @@
+//! The request stage: checks a parsed call, and then adds its system prompts.
+//!
+//! It runs before routing rules, token counting and admission, so every later stage sees only the edited call, and a
+//! refusal costs nothing. Stored history is checked too, because it may have been stored under other guardrails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use content::{BodyKind, ContentError};
+use dialect::canon::ConversionError;
+use telemetry::record::GuardrailStage;
+use wire::catalog::Operation;
+
+use super::CallPolicy;
+use crate::identity::Caller;
+use crate::ingress::{CallKind, CallTarget};
+use crate::pipeline::admission::{self, shares};
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::observe::RequestDetails;
+use crate::pipeline::references::References;
+use crate::pipeline::routing::RouteError;
+use crate::pipeline::services::Edge;
+use crate::rejection::Rejection;
+
+/// Sets the call's policy in `arrival`, and applies it to the request.
+///
+/// # Errors
+/// [`Rejection`] if a guardrail refuses the request.
+pub(crate) async fn apply(
+    edge: &Arc<Edge>,
+    arrival: &mut Arrival,
+    caller: &Caller,
+    (call, references): (&mut ParsedCall, &mut References),
+    details: &mut RequestDetails,
+) -> Result<(), Rejection> {
+    arrival.attribution.default_user(details.body_user);
+    let restricted = references.restrict(caller);
+    arrival.policy = CallPolicy::of(edge, arrival, restricted.as_ref().unwrap_or(caller), call.model());
+    let Some(policy) = arrival.policy.as_ref().filter(|_| arrival.operation != Operation::Mcp) else {
+        return Ok(());
+    };
+    (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
+    policy.trace(arrival);
+    // A token count has passed the limits already, and is not logged.
+    let is_counted = arrival.target.verb != CallKind::CountTokens && !arrival.is_dry_run;
+    policy.check_access(call.model())?;
+    if is_counted && policy.at(GuardrailStage::Request).next().is_some() {
+        shares::check_rates(edge, caller).map_err(|denied| {
+            edge.metrics.denied(&denied);
+            details.limit = denied.limit();
+            denied.into_rejection(edge.host.now(), edge.host.wall(), arrival.target.form.api)
+        })?;
+    }
+    let checked = policy.check_request(arrival.operation, call.client_body()).await;
+    if is_counted {
+        if checked.is_err() {
+            // A refused request counts towards the rate limits, or a client could keep the guards busy for free.
+            drop(admission::check_caller_limits(edge, caller));
+        }
+        let body = checked.as_ref().ok().and_then(Option::as_ref).unwrap_or_else(|| call.client_body());
+        policy.log_request(arrival.operation, call.form(), body, checked.is_err()).await;
+    }
+    policy.edit(&arrival.target, (call, references), checked?)
+}
+
+impl CallPolicy {
+    fn trace(&self, arrival: &Arrival) {
+        if !self.guardrails.is_empty() {
+            let names =
+                || self.guardrails.iter().map(|one| one.name().as_str()).collect::<Vec<_>>().join(", ");
+            arrival.route_trace.step("guardrails", names);
+        }
+        if !self.prompts.is_empty() {
+            arrival.route_trace.step("prompts", || arrival.prompt_versions().join(", "));
+        }
+    }
+
+    /// Refuses a name that routing would refuse, before a guard is called or paid.
+    fn check_access(&self, model: &str) -> Result<(), RouteError> {
+        let name = self.caller.offers().resolve(model);
+        self.caller.offers().find(name).ok_or(RouteError::ModelNotFound)?;
+        self.caller.principal().may_use_model(name).then_some(()).ok_or(RouteError::Forbidden)
+    }
+
+    async fn check_request(&self, operation: Operation, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        let error = match operation {
+            Operation::Realtime => ContentError::Uninspectable("it is a realtime session"),
+            Operation::Infer => ContentError::Uninspectable("it consists of tensors"),
+            _with_text => return self.check_body(BodyKind::Request(operation), body).await,
+        };
+        // The response could not be checked either, so the guardrails of both stages count.
+        self.record_content_error((&self.guardrails, GuardrailStage::Request), error).map(|()| None)
+    }
+
+    /// Replaces the call's body by the `masked` one with the prompts. Stored items get the masks but not the prompts.
+    fn edit(
+        &self,
+        target: &CallTarget,
+        (call, references): (&mut ParsedCall, &mut References),
+        masked: Option<Bytes>,
+    ) -> Result<(), Rejection> {
+        if let Some(masked) = &masked {
+            references.replace_input(masked)?;
+        }
+        let mut edited = masked;
+        if let Some(prompt) = &self.prompt_text {
+            let body = edited.as_ref().unwrap_or_else(|| call.client_body());
+            let prompted = content::insert_system_prompt(target.form.api, body, prompt)
+                .map_err(|error| ConversionError::new(error.field, error.reason))?;
+            edited = Some(self.hold(prompted)?);
+        }
+        let Some(edited) = edited else { return Ok(()) };
+        call.replace_body(target, &edited, || references.without_history(&self.edge, &self.caller, &edited))
+    }
+}

@@ -1,0 +1,69 @@
+//! The result of a guardrail in a call's record. It holds names and counts, and nothing of the checked texts.
+
+use std::collections::BTreeMap;
+
+use base::Name;
+use serde::{Deserialize, Serialize};
+
+/// The result of one guardrail at one stage of a call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub struct GuardrailRecord {
+    pub name: Name,
+    pub stage: GuardrailStage,
+    pub result: GuardrailResult,
+    /// Matches by rule, entity type or category.
+    pub rules: BTreeMap<String, u64>,
+    /// The reason why a check gave no verdict, such as `timeout`.
+    pub error: Option<String>,
+}
+
+/// The side of the model on which a guardrail runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "self-explanatory names")]
+pub enum GuardrailStage {
+    Request,
+    Response,
+}
+
+/// The effect of a guardrail. Of several checks of one stream, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum GuardrailResult {
+    /// Nothing matched.
+    Passed,
+    /// Matches were only counted.
+    Observed,
+    /// Text was replaced.
+    Masked,
+    /// A check gave no verdict.
+    Error,
+    /// The request or response was refused.
+    Blocked,
+}
+
+impl GuardrailStage {
+    /// The name in records and metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Request => "request",
+            Self::Response => "response",
+        }
+    }
+}
+
+impl GuardrailResult {
+    /// The name in records and metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::Observed => "observed",
+            Self::Masked => "masked",
+            Self::Error => "error",
+            Self::Blocked => "blocked",
+        }
+    }
+}
