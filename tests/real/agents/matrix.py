@@ -74,6 +74,7 @@ def main() -> int:
     parser.add_argument("cells", nargs="*", default=["*"], help="CLIENT/TARGET, CLIENT/TARGET+TARGET or CLIENT/direct")
     parser.add_argument("--jobs", type=int, default=3, help="cells that run at once")
     parser.add_argument("--list", action="store_true", help="print the selected cells and exit")
+    parser.add_argument("--guardrails", action="store_true", help="mask values and add a system prompt on every route")
     options = parser.parse_args()
     cells = list(dict.fromkeys(cell for pattern in options.cells for cell in cells_of(pattern)))
     if options.list:
@@ -85,6 +86,8 @@ def main() -> int:
         running(os.environ["PORTOLAN"], root) if needs_mesh else nullcontext() as mesh,
         ThreadPoolExecutor(options.jobs) as pool,
     ):
+        if mesh and options.guardrails:
+            mesh.guard_routes()
         passed = sum(pool.map(lambda number: report(mesh, cells[number], number, root, deadline), range(len(cells))))
     print(f"{passed} of {len(cells)} cells passed")
     if passed < len(cells):

@@ -41,6 +41,14 @@ class Mesh:
         self._route = shared.pop("routes")[0]
         self._apply(shared)
 
+    def guard_routes(self) -> None:
+        """Routes that are added from now on mask with every built-in detector, and add a system prompt."""
+        detectors = ("email", "phone", "card", "iban", "secret")
+        guardrail = {"name": "pii", "rules": [{"name": name, "detect": name, "action": "mask"} for name in detectors]}
+        prompt = {"name": "house", "current": 1, "versions": {"1": "Follow the house rules."}}
+        self._apply({"guardrails": [guardrail], "prompts": [prompt]})
+        self._route |= {"guardrails": ["pii"], "prompts": ["house"]}
+
     def add_route(self, name: str, providers: list[Json], models: list[Json], edge: str) -> None:
         """Returns when the edge serves the route."""
         route = self._route | {"name": name, "targets": [model["name"] for model in models]}

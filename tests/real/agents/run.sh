@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Real coding agents and agent SDKs against imitations of hosted providers, through a mesh. PORTOLAN names the executable.
-#   run.sh [--jobs N] [--list] [CELL...]   runs the matrix, or the cells that match patterns such as 'codex/*'
+#   run.sh [--jobs N] [--list] [--guardrails] [CELL...]
+#                                          runs the matrix, or the cells that match patterns such as 'codex/*'
 #   run.sh check                           tests the imitations
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/../peers/lib.sh"
@@ -18,18 +19,6 @@ install() {
     say "installing with npm: the packages of $here/node/package.json"
     nice -n "$REAL_NICE" npm install --prefix "$node_agents" --ignore-scripts --no-audit --no-fund --no-package-lock --loglevel error >&2
     cp "$node_agents/package.json" "$node_agents/installed"
-}
-
-# Runs a command in a new network namespace that has only loopback, where the machine allows it.
-offline() {
-    local namespace=(unshare --net)
-    [ "$(id -u)" = 0 ] || namespace+=(--map-root-user)
-    if "${namespace[@]}" ip link set lo up 2>/dev/null; then
-        isolated "${namespace[@]}" sh -c 'ip link set lo up && exec env "$@"' sh "$@"
-    else
-        say "SKIPPED network isolation: it needs unshare, ip and the right to create a network namespace"
-        isolated "$@"
-    fi
 }
 
 install

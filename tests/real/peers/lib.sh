@@ -29,6 +29,18 @@ isolated() {
         DO_NOT_TRACK=1 HF_HUB_OFFLINE=1 HF_HUB_DISABLE_TELEMETRY=1 LITELLM_TELEMETRY=False LITELLM_LOCAL_MODEL_COST_MAP=True "$@"
 }
 
+# offline [NAME=VALUE...] COMMAND...: as `isolated`, in a new network namespace that has only loopback, where the machine allows it.
+offline() {
+    local namespace=(unshare --net)
+    [ "$(id -u)" = 0 ] || namespace+=(--map-root-user)
+    if "${namespace[@]}" ip link set lo up 2>/dev/null; then
+        isolated "${namespace[@]}" sh -c 'ip link set lo up && exec env "$@"' sh "$@"
+    else
+        say "SKIPPED network isolation: it needs unshare, ip and the right to create a network namespace"
+        isolated "$@"
+    fi
+}
+
 # venv NAME PIP_ARGUMENT...: creates a virtual environment, with the versions in constraints/NAME.txt if that file exists.
 # CONSTRAINTS selects the file of another NAME. The environment is created again when the arguments or the constraints change.
 venv() {
