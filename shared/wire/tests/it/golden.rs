@@ -224,6 +224,7 @@ fn openings_of_level_2() {
         StreamPurpose::Capture,
     ];
     golden("openings-2", &Vec::from(purposes.map(|purpose| purpose(base::Only(())))));
+    golden("opening-edge-query", &StreamPurpose::EdgeQuery(base::Only(())));
 }
 
 #[test]

@@ -8,9 +8,11 @@ use base::{BudgetId, Epoch, Era, KeyHash, Name, Only, Revision, Since, Stamp, Te
 use central_core::access::{
     AdminToken, AdminTokenCommand, ConsoleCommand, ConsoleCredential, Grant, Principal, TokenIdentity,
 };
+use central_core::cache_purge::{CachePurge, PurgeScope};
 use central_core::events::{
     Condition, ConditionChange, DisplayCurrency, EventCommand, EventContent, Observation, Occurrence,
 };
+use central_core::tool_approvals::ApprovalChange;
 use central_core::{Command, EpochKind, EpochRecord};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -110,4 +112,16 @@ fn the_encoding_of_retained_epochs_does_not_change() {
         kind: Since(kind),
     });
     assert_golden(include_str!("../../golden/epochs.hex"), &Vec::from(records));
+}
+
+#[test]
+fn the_encoding_of_purges_and_tool_approvals_does_not_change() {
+    let scopes = [PurgeScope::All, PurgeScope::Route("r".parse().unwrap()), PurgeScope::Tenant(acme())];
+    let mut commands = Vec::from(
+        scopes.map(|scope| Command::PurgeCache(Only(Box::new(CachePurge { scope, by: "op".into() })))),
+    );
+    let tools = [("a".to_owned(), Some([7; 32])), ("b".to_owned(), None)].into();
+    let change = ApprovalChange { server: "s".parse().unwrap(), tools, by: "op".into() };
+    commands.push(Command::ApproveTools(Only(Box::new(change))));
+    assert_golden(include_str!("../../golden/purges-and-approvals.hex"), &commands);
 }
