@@ -3,6 +3,7 @@
 mod page;
 #[cfg(test)]
 mod tests;
+mod uses;
 
 use base::{IdError, Only};
 use serde_json::{Map, Value};
@@ -12,6 +13,7 @@ use wire::catalog::{Catalog, ObjectId};
 use crate::access::{self, Reach};
 use crate::yaml::{self, SourceFile, accounts};
 pub use page::{ObjectPage, PageQuery, page};
+pub use uses::UsesFilter;
 
 /// A kind of configured object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +76,12 @@ impl ObjectKind {
     #[must_use]
     pub const fn has_tenant(self) -> bool {
         matches!(self, Self::App | Self::Key | Self::Budget | Self::RoleBinding)
+    }
+
+    /// Whether a [`UsesFilter`] applies to this kind.
+    #[must_use]
+    pub const fn has_uses(self) -> bool {
+        matches!(self, Self::Route | Self::Tenant | Self::App | Self::Key)
     }
 
     /// Parses an object's name. That of an app is `TENANT/APP`.

@@ -89,6 +89,11 @@ fn read_routes(routes: &mut Routes, kind: ObjectKind) {
     if kind.has_tenant() {
         route.query::<TenantName>("tenant", "Only the objects of this tenant.");
     }
+    if kind.has_uses() {
+        let pattern = "^(cache|content_log|(guardrail|prompt|mcp):[A-Za-z0-9._-]{1,63})$";
+        let schema = SchemaSource::Literal(json!({"type": "string", "pattern": pattern}));
+        route.param("query", "uses", schema, "Only the objects that have this setting themselves.");
+    }
     route.response = Some(Content::json(SchemaSource::Refined {
         name: format!("{}Page", config_name(id)),
         base: Components::add_type::<api::ObjectsResponse>,
@@ -211,11 +216,12 @@ fn page_query(kind: ObjectKind, pairs: Vec<(String, String)>) -> Result<PageQuer
         Some(_other) => return Err(AdminError::bad_request("owner: must be files or api")),
     };
     let tenant = if kind.has_tenant() { query.take::<TenantName>("tenant")? } else { None };
+    let uses = if kind.has_uses() { query.take("uses")? } else { None };
     query.finish()?;
     if after.as_deref().is_some_and(|name| kind.id(name).is_err()) {
         return Err(AdminError::bad_request("invalid cursor; use `next` of the last response"));
     }
-    Ok(PageQuery { after, prefix, tenant, owner, limit })
+    Ok(PageQuery { after, prefix, tenant, owner, uses, limit })
 }
 
 async fn read(

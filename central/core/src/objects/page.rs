@@ -9,7 +9,7 @@ use base::{Only, SharedMap, TenantName};
 use serde_json::Value;
 use wire::catalog::{Catalog, ObjectId, Owner};
 
-use super::{ObjectKind, export, name_of};
+use super::{ObjectKind, UsesFilter, export, name_of};
 use crate::access::{Reach, tenant_of_budget};
 use crate::catalog::IndexedCatalog;
 
@@ -24,6 +24,8 @@ pub struct PageQuery {
     pub tenant: Option<TenantName>,
     /// Only the objects of this owner.
     pub owner: Option<Owner>,
+    /// Only the objects that have this setting.
+    pub uses: Option<UsesFilter>,
     /// The maximum number of objects.
     pub limit: usize,
 }
@@ -48,7 +50,8 @@ pub fn page(catalog: &IndexedCatalog, reach: &Reach, kind: ObjectKind, query: &P
     for (id, tenant) in entries(catalog, reach, kind, query) {
         let is_selected = tenant.is_none_or(|tenant| reach.includes(tenant))
             && query.tenant.as_ref().is_none_or(|wanted| tenant == Some(wanted))
-            && query.owner.is_none_or(|wanted| catalog.owner(&id) == wanted);
+            && query.owner.is_none_or(|wanted| catalog.owner(&id) == wanted)
+            && query.uses.as_ref().is_none_or(|uses| uses.matches(catalog, reach, &id));
         let Some(item) = is_selected.then(|| export(catalog, reach, &id)).flatten() else { continue };
         if items.len() >= query.limit {
             return ObjectPage { items, next: last.as_ref().map(name_of) };
