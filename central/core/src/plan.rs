@@ -26,6 +26,7 @@ use crate::catalog::{CatalogProblem, IndexedCatalog, missing_credentials, refere
 use crate::rollouts;
 use crate::yaml::{ParsedConfig, PlainCredential, accounts, defaults, export_object};
 pub use compare::CatalogDiff;
+pub(crate) use content::deleted_log;
 
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const MAX_DETAILED_STEPS: usize = 10_000;
@@ -182,6 +183,7 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
     crate::verification::keep_results(&mut next, current);
     crate::status_feed::keep_outages(&mut next, current);
     next.keep_fetched_keys(current);
+    content::keep_newest_versions(&mut next, current);
     crate::cache_purge::carry_over(&mut next, current);
     crate::tool_approvals::carry_over(&mut next, current);
     next
@@ -273,7 +275,7 @@ fn history_warning(old: &CatalogObject, new: &CatalogObject) -> Option<String> {
             })
         }
         (CatalogObject::Model(old), CatalogObject::Model(new)) => warnings::repricing_warning(old, new),
-        (CatalogObject::Tenant(old), CatalogObject::Tenant(new)) => content::deleted_log(old, new),
+        (CatalogObject::Tenant(old), CatalogObject::Tenant(new)) => deleted_log(old, new),
         (_old, _new) => None,
     }
 }

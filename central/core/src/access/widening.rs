@@ -36,6 +36,13 @@ impl WiderAccess {
             }
         }
         let mut wider = Self::compare(current, &latest, next);
+        // The deletion of a content log cannot be undone.
+        for (now, then) in current.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
+            let loss = crate::plan::deleted_log(now, then);
+            wider
+                .to_confirm
+                .extend(loss.map(|loss| format!("unlogged requests of tenant {} ({loss})", now.name)));
+        }
         for key in current.keys.diff(&next.keys).filter(|one| one.old.is_none()).filter_map(|one| one.new) {
             if !key.revoked && latest.keys.get(&key.name).is_none_or(|last| !last.revoked) {
                 wider.to_report.push(format!("the deleted key {}", key.name));

@@ -2,6 +2,7 @@
 //! because the size of a compiled pattern may differ between builds.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use base::{Name, Only};
 use guardrails::{RuleError, RuleSet, RuleSpec, SpecError};
@@ -49,28 +50,27 @@ fn compile_errors(guardrail: &Guardrail) -> Vec<CatalogProblem> {
     RuleSet::compile(&specs).err().into_iter().flatten().map(locate).collect()
 }
 
-/// Records name a prompt by its version, so a number keeps its text. The newest version stays, because it tells which
-/// numbers have been used.
+/// Keeps the newest version of each prompt that an older file lacks, because it tells which numbers have been used.
+pub(super) fn keep_newest_versions(next: &mut Catalog, current: &Catalog) {
+    let prompts = next.prompts.0.clone();
+    for (old, new) in current.prompts.0.diff(&prompts).filter_map(|prompt| prompt.old.zip(prompt.new)) {
+        if let Some((newest, text)) = old.versions.last_key_value()
+            && new.versions.keys().all(|number| number < newest)
+            && let Some(prompt) = next.prompts.get_mut(&new.name)
+        {
+            prompt.versions.insert(*newest, Arc::clone(text));
+        }
+    }
+}
+
+/// Records name a prompt by its version, so a number keeps its text.
 fn rewritten_version(old: &Prompt, new: &Prompt) -> Option<CatalogProblem> {
     let newest = *old.versions.keys().next_back()?;
-    let rewritten =
-        new.versions.range(..=newest).find(|(number, text)| old.versions.get(*number) != Some(*text));
-    let (field, message) = match rewritten {
-        Some((number, _text)) => (
-            format!("versions.{number}"),
-            format!(
-                "versions up to {newest} are published and cannot change; add the text as version {}",
-                u64::from(newest) + 1
-            ),
-        ),
-        None if new.versions.range(newest..).next().is_none() => (
-            "versions".to_owned(),
-            format!(
-                "lacks the newest published version, {newest}; keep it, and set `current` to use an older one"
-            ),
-        ),
-        None => return None,
-    };
+    let (number, _text) =
+        new.versions.range(..=newest).find(|(number, text)| old.versions.get(*number) != Some(*text))?;
+    let (field, free) = (format!("versions.{number}"), u64::from(newest) + 1);
+    let message =
+        format!("versions up to {newest} are published and cannot change; add the text as version {free}");
     Some(CatalogProblem { object: ObjectId::Prompt(Only(new.name.clone())), field, message })
 }
 
@@ -145,7 +145,7 @@ fn unapproved_server(model: &Model) -> Option<String> {
 }
 
 /// Warns if a tenant's content log loses a region.
-pub(super) fn deleted_log(old: &Tenant, new: &Tenant) -> Option<String> {
+pub(crate) fn deleted_log(old: &Tenant, new: &Tenant) -> Option<String> {
     let kept = new.policy.content_log.as_ref().map_or(&[][..], |log| &log.regions);
     let lost = old.policy.content_log.as_ref()?.regions.iter().filter(|region| !kept.contains(region));
     let lost: Vec<&str> = lost.map(base::RegionName::as_str).collect();

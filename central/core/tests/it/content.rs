@@ -2,6 +2,7 @@
 
 use central_core::access::{self, Reach, WiderAccess};
 use central_core::catalog::{self, IndexedCatalog};
+use central_core::objects::{self, ObjectKind, PageQuery};
 use central_core::yaml;
 use serde_json::json;
 use wire::catalog::guardrail::{GuardStreaming, OnGuardError};
@@ -123,13 +124,15 @@ fn a_published_version_of_a_prompt_keeps_its_text() {
         &[
             ("versions: {2: Other., 11: a}", "versions.2: versions up to 10 are published"),
             ("versions: {1: New., 2: Answer briefly., 11: a}", "add the text as version 11"),
-            ("versions: {2: Answer briefly.}", "lacks the newest published version"),
             ("current: 3, versions: {2: a}", "there is no version 3"),
             ("versions: {v1: a}", "a whole number"),
         ],
     );
     let next = applied(&mesh(), "prompts: [{name: house, versions: {2: Answer briefly., 11: New.}}]");
     assert_eq!(next.prompts.get("house").unwrap().current, 11);
+    let reverted = applied(&next, "prompts: [{name: house, versions: {2: Answer briefly.}}]");
+    let prompt = reverted.prompts.get("house").unwrap();
+    assert_eq!((prompt.current, Vec::from_iter(prompt.versions.keys().copied())), (2, vec![2, 11]));
 }
 
 #[test]
@@ -195,4 +198,39 @@ fn fewer_guardrails_and_more_tools_count_as_wider_access() {
     assert_eq!(wider(", mcp: {}", ""), ["`mcp` of app acme/closed"]);
     assert_eq!(wider("abab", "cdcd"), ["`mcp` of model github"]);
     assert_eq!(wider("github/get_*", "github/get_issue"), [""; 0]);
+}
+
+#[test]
+fn lists_are_filtered_by_the_settings_that_the_caller_sees() {
+    let catalog = IndexedCatalog::default().successor(mesh());
+    let names = |reach: &Reach, uses: &str| -> Vec<_> {
+        let query = PageQuery { uses: Some(uses.parse().unwrap()), limit: 9, ..PageQuery::default() };
+        let items =
+            ObjectKind::ALL.into_iter().flat_map(|kind| objects::page(&catalog, reach, kind, &query).items);
+        items.map(|item| item["name"].clone()).collect()
+    };
+    for (uses, expected) in [
+        ("guardrail:names", "web"),
+        ("guardrail:pii", "chat"),
+        ("mcp:github", "acme"),
+        ("cache", "chat"),
+        ("content_log", "acme"),
+    ] {
+        assert_eq!(names(&Reach::Mesh, uses), [expected], "{uses}");
+    }
+    assert_eq!(names(&Reach::Mesh, "prompt:house"), ["acme", "chat"]);
+    assert_eq!(names(&Reach::Tenants(["acme".parse().unwrap()].into()), "prompt:house"), ["acme"]);
+}
+
+#[test]
+fn the_mcp_dialect_needs_format_level_2() {
+    let read = |text: &str| {
+        let (files, revoked) =
+            ([yaml::SourceFile { name: "f".into(), text: text.into() }], std::collections::BTreeSet::new());
+        yaml::read_at(1, &files, &Catalog::default(), &revoked, &|_secret| base::KeyHash([0; 32]))
+    };
+    let errors = read("providers: [{name: p, dialect: mcp, base_url: 'http://s'}]").unwrap_err();
+    assert!(errors[0].what.contains("portolan level 2"));
+    let server = read("models: [{name: s, dialect: mcp}]").unwrap().objects;
+    assert!(wire::codec::encode(&server).unwrap().starts_with(&[0xff, 2]));
 }

@@ -61,6 +61,10 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ExternalGuard> {
         ApiName::Presidio => presidio(fields).zip(endpoints(fields)),
         ApiName::Moderation => moderation(fields).map(|api| (api, Vec::new())),
     });
+    if name.is_none() {
+        // The errors of endpoints do not depend on the API.
+        fields.mappings("endpoints", endpoint);
+    }
     for field in fields.skip(&API_FIELDS).into_iter().filter(|_field| name.is_some()) {
         fields.invalid(field, "does not apply to this `api`; leave it out");
     }

@@ -91,3 +91,16 @@ fn an_approval_lasts_until_it_is_revoked_or_the_file_decides_anew() {
     assert_eq!(approved(&log), [("get_issue", 3)]);
     assert!(matches!(approve(&mut log, "get_issue", None), CommandReply::Refused(_)));
 }
+
+#[test]
+fn a_rollback_that_deletes_a_content_log_needs_a_confirmation() {
+    let mut log = started();
+    apply(&mut log, &MESH.replace("globex", "globex, content_log: {regions: [us]}"));
+    let (current, history) = (log.state.catalog(), log.state.history());
+    let wider = central_core::access::WiderAccess::of_rollback(
+        current,
+        &history.content(current, Epoch(1)).unwrap(),
+        history,
+    );
+    assert_eq!(wider.to_confirm, ["unlogged requests of tenant globex (edges in us delete its content log)"]);
+}
