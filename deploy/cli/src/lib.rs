@@ -63,14 +63,8 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Init(arguments) => init::run(&arguments),
         Command::Serve(arguments) => serve::run(&arguments),
         Command::Validate(arguments) => validate::run(&arguments),
-        Command::Schema(arguments) => {
-            out::raw(schemas::text(arguments.kind));
-            Ok(())
-        }
-        Command::Openapi(_arguments) => {
-            out::raw(central::admin::openapi());
-            Ok(())
-        }
+        Command::Schema(arguments) => print_text(schemas::text(arguments.kind)),
+        Command::Openapi(_arguments) => print_text(central::admin::openapi()),
         Command::Prices { command } => prices::run(&command),
         Command::Import { command } => litellm::run(&command),
         Command::Doctor(arguments) => doctor::run(&arguments),
@@ -142,4 +136,10 @@ fn run(arguments: CliArgs) -> CliResult {
         }
         Command::Man { out } => help::man(&out),
     }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is a whole command")]
+fn print_text(text: &str) -> CliResult {
+    out::raw(text);
+    Ok(())
 }
