@@ -348,7 +348,7 @@ impl UpstreamAttempt<'_> {
         let source =
             BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture });
         let status = parts.status.as_u16();
-        if self.call.mcp().is_some() && mcp::is_protocol_status(status) {
+        if self.call.mcp().is_some_and(|call| mcp::is_protocol_status(call.kind, status)) {
             return Box::pin(self.read_mcp(source, parts, auth, progress)).await;
         }
         if !parts.status.is_success() {

@@ -27,9 +27,10 @@ use crate::pool::waiting::TriedTargets;
 /// The prefix of the protocol's request headers.
 pub(super) const HEADER_PREFIX: &str = "mcp-";
 
-/// Whether the protocol gives a status its meaning. Any other is a failure of the server or of its credential.
-pub(super) const fn is_protocol_status(status: u16) -> bool {
-    matches!(status, 200..300 | 400 | 404 | 405)
+/// Whether the protocol gives a status its meaning. Any other is a failure of the server or of its credential. GET
+/// and DELETE are optional, so no way of refusing them counts as a failure.
+pub(super) const fn is_protocol_status(kind: McpCallKind, status: u16) -> bool {
+    matches!(status, 200..300 | 400 | 404 | 405) || matches!(kind, McpCallKind::Listen | McpCallKind::Close)
 }
 
 /// The method, and the path after the server's URL.
