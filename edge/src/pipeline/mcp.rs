@@ -8,9 +8,11 @@
 //! | [`sessions`], [`listen`] | Sessions of clients, and their event streams. |
 //! | [`shared_sessions`] | Sessions with servers, for clients that have none. |
 //! | [`link`], [`stream`] | Unbilled messages to a server; its event streams. |
+//! | [`guard`] | Guardrails. |
 //! | [`reply`] | Responses and errors for clients. |
 
 mod call;
+mod guard;
 mod link;
 mod listen;
 pub(crate) mod refresh;
@@ -34,6 +36,7 @@ use http::{HeaderMap, Method, Response};
 
 use super::admission::{self, AdmissionError, shares};
 use super::arrival::Arrival;
+use super::guard::CallPolicy;
 use super::observe::{RequestDetails, refusals};
 use super::services::Edge;
 use super::upload::body::read_body;
@@ -42,6 +45,7 @@ use crate::identity::Caller;
 use crate::ingress::{PathError, RequestBody, ResponseBody};
 use crate::limits::LimitPermits;
 use crate::rejection::Rejection;
+use guard::MessageGuard;
 use link::ServerLink;
 pub(crate) use reply::rejection_response;
 use reply::{McpResult, RefusalError};
@@ -212,6 +216,12 @@ impl McpRequest<'_> {
     /// The hash that authenticated the request.
     fn key(&self) -> base::KeyHash {
         self.arrival.key.unwrap_or(base::KeyHash([0; 32]))
+    }
+
+    /// The caller's guardrails, whose results go into the request's record. No route applies.
+    fn guard(&mut self) -> MessageGuard {
+        self.arrival.policy = CallPolicy::of(self.edge, &self.arrival, &self.caller, "");
+        MessageGuard(self.arrival.policy.clone())
     }
 
     fn link(&self, server: &ServerName) -> ServerLink {

@@ -3,6 +3,7 @@
 mod access;
 mod billing;
 mod catalogs;
+mod guardrails;
 mod server;
 mod sessions;
 

@@ -40,6 +40,7 @@ impl McpRequest<'_> {
             }
         };
         let (link, user) = (self.link(forward.server()), (self.key(), self.arrival.attribution.user));
+        let guard = self.guard();
         let Self { edge, arrival, caller, details, reply_to, method } = self;
         let (identified, admitted, waited_for_credit) =
             (details.identified, Some(edge.host.now()), permit.waited());
@@ -48,8 +49,8 @@ impl McpRequest<'_> {
             (std::mem::take(&mut permit.notices), permit.rate_limits.headers(ClientApi::Openai, arrival.at));
         let mut state = CallState::new(edge, arrival, caller, &parsed, permit, times);
         state.set_tool(forward.billable_tool());
-        let mut call = RunningCall::new(link, state, &forward, (reply_to, method));
-        let mut response = match call.dispatch(forward, &mut route, user).await {
+        let mut call = RunningCall::new(link, state, guard, &forward, (reply_to, method));
+        let mut response = match call.dispatch(forward, body, &mut route, user).await {
             Ok(answer) => call.respond(answer).await,
             Err(refusal) => call.refuse(refusal),
         };
@@ -95,11 +96,16 @@ impl RunningCall {
     /// The request did not run.
     async fn dispatch(
         &mut self,
-        mut forward: Forward<'_>,
+        forward: Forward<'_>,
+        body: &Bytes,
         route: &mut CallRoute,
         user: SessionUser,
     ) -> McpResult<ServerAnswer> {
-        let mut may_reopen = true;
+        let masked = self.guard.check_input(body).await?;
+        let (mut forward, mut may_reopen) = (forward, true);
+        if let Some(masked) = &masked {
+            forward.replace_input(masked)?;
+        }
         loop {
             let (connection, shared) = match forward.connection() {
                 Some(connection) => (connection, None),

@@ -22,7 +22,7 @@ use crate::rejection::Rejection;
 impl McpRequest<'_> {
     /// The stream ends with that of any server, and when the caller's permissions change. The client then opens another.
     pub(super) fn listen(
-        &self,
+        &mut self,
         mut streams: Vec<(ServerName, UpstreamRequest, StreamRelay)>,
     ) -> McpResult<Response<ResponseBody>> {
         streams.retain(|(server, ..)| !self.has_limited_keys(server));
@@ -37,11 +37,13 @@ impl McpRequest<'_> {
         let streams = streams.into_iter().map(|(server, request, relay)| {
             open(self.link(&server), request, relay).flatten_stream().boxed()
         });
-        let mut events = stream::select_all(streams);
+        let (mut events, guard) = (stream::select_all(streams), self.guard());
         let ends = edge.host.now() + Duration::from_millis(LISTEN_MS.into());
         Ok(reply::event_stream(ResponseBody::streaming(&self.edge.stall_monitor, move |sender| async move {
             let (_slots, mut next) = (slots, Some(KEEP_ALIVE));
             while let Some(event) = next.filter(|_| is_permitted()) {
+                // A blocked message answers no request, so it is left out.
+                let event = guard.filter_event(event).await.unwrap_or(KEEP_ALIVE);
                 sender.send(event).await;
                 next = tokio::select! {
                     biased;

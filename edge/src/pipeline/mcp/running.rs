@@ -10,6 +10,7 @@ use http::{HeaderValue, Response};
 use wire::call::{CallTail, McpCallKind};
 use wire::ledger;
 
+use super::guard::MessageGuard;
 use super::link::ServerLink;
 use super::reply::{self, RefusalError};
 use super::shared_sessions::SharedSession;
@@ -33,6 +34,7 @@ pub(super) enum ServerAnswer {
 pub(super) struct RunningCall {
     pub(super) link: ServerLink,
     pub(super) state: CallState,
+    pub(super) guard: MessageGuard,
     pub(super) kind: McpCallKind,
     /// Keeps a shared session open.
     pub(super) session: Option<SharedSession>,
@@ -51,12 +53,14 @@ impl RunningCall {
     pub(super) fn new(
         link: ServerLink,
         state: CallState,
+        guard: MessageGuard,
         forward: &Forward<'_>,
         (reply_to, method): (ReplyTo, &'static str),
     ) -> Self {
         Self {
             link,
             state,
+            guard,
             kind: if forward.billable_tool().is_some() { McpCallKind::ToolCall } else { McpCallKind::Read },
             session: None,
             exchange: None,
@@ -77,18 +81,11 @@ impl RunningCall {
     }
 
     pub(super) async fn respond(mut self, answer: ServerAnswer) -> Response<ResponseBody> {
-        let now = self.link.edge.host.now();
         let mut response = match answer {
             ServerAnswer::Failed(failed) => self.fail(*failed),
-            ServerAnswer::Whole(reply, outcome, tail) => {
-                self.state.on_response_started(reply.status, now);
-                let response = reply::response(&reply);
-                self.state.on_chunk_sent(response.body().len().unwrap_or(0), now);
-                self.settle(outcome, *tail, None);
-                response
-            }
+            ServerAnswer::Whole(reply, outcome, tail) => self.respond_whole(reply, outcome, *tail).await,
             ServerAnswer::Stream(mut stream) => {
-                self.state.on_response_started(200, now);
+                self.state.on_response_started(200, self.link.edge.host.now());
                 let first = self.next_event(&mut stream).await;
                 if self.outcome.is_none() {
                     return self.relay(first, stream);
@@ -97,6 +94,26 @@ impl RunningCall {
             }
         };
         response.headers_mut().extend(self.cost.take().map(|cost| (headers::COST, cost)));
+        response
+    }
+
+    async fn respond_whole(
+        &mut self,
+        mut reply: Reply,
+        outcome: Outcome,
+        tail: CallTail,
+    ) -> Response<ResponseBody> {
+        let (edge, body) = (&self.link.edge, reply.body.to_bytes());
+        self.state.on_response_started(reply.status, edge.host.now());
+        let (withheld, response) = match self.guard.check_output(&body).await {
+            Ok(masked) => {
+                reply.body = masked.unwrap_or(body).into();
+                (None, reply::response(&reply))
+            }
+            Err(blocked) => (Some(blocked.code()), reply::rejection_response(edge, blocked, &self.reply_to)),
+        };
+        self.state.on_chunk_sent(response.body().len().unwrap_or(0), edge.host.now());
+        self.settle(outcome, tail, withheld);
         response
     }
 
@@ -125,11 +142,16 @@ impl RunningCall {
     async fn next_event(&mut self, stream: &mut ServerStream) -> Bytes {
         let (host, keep_alive) = (&self.link.edge.host, self.link.edge.node_limits.keep_alive);
         let Ok(event) = host.timeout(keep_alive, stream.next(&self.link)).await else { return KEEP_ALIVE };
-        let event = event.unwrap_or_default();
+        let (event, withheld) = match self.guard.filter_event(event.unwrap_or_default()).await {
+            Ok(event) => (event, None),
+            Err(blocked) => {
+                (self.reply_to.refusal(blocked.code(), blocked.message()).event(), Some(blocked.code()))
+            }
+        };
         self.state.on_chunk_sent(event.len(), host.now());
-        if let Some(outcome) = stream.outcome() {
+        if let Some(outcome) = stream.outcome().or_else(|| withheld.map(|_code| Outcome::Unknown)) {
             let _ended_or_late = host.timeout(END_TIMEOUT, stream.body.next()).await;
-            self.settle(outcome, stream.body.tail(), None);
+            self.settle(outcome, stream.body.tail(), withheld);
         }
         event
     }

@@ -44,9 +44,12 @@ impl McpRequest<'_> {
     }
 
     /// Waits briefly for the servers, so that they usually get a client's messages in order.
-    pub(super) async fn notify(&self, requests: Vec<(ServerName, UpstreamRequest)>) -> McpResult<()> {
-        let mut sending = Vec::new();
-        for (server, request) in requests {
+    pub(super) async fn notify(&mut self, requests: Vec<(ServerName, UpstreamRequest)>) -> McpResult<()> {
+        let (guard, mut sending) = (self.guard(), Vec::new());
+        for (server, mut request) in requests {
+            if let Some(masked) = guard.check_input(&request.body.to_bytes()).await? {
+                request.body = masked.into();
+            }
             let task = self.link(&server).notify(request).ok_or_else(|| {
                 let why = "Too many messages are on their way to MCP servers. Retry shortly.";
                 Rejection::new(Code::Overloaded, why).retry_after(Duration::from_secs(1))

@@ -177,14 +177,15 @@ fn events(messages: impl Stream<Item = Value> + Send + 'static) -> MockResponse 
     response(200, "text/event-stream", messages.map(|message| format!("data: {message}\n\n")))
 }
 
-/// The body has chunks of seven bytes, which split every secret.
+/// An event stream has chunks of seven bytes, which split every secret.
 fn response(
     status: u16,
     media_type: &str,
     texts: impl Stream<Item = String> + Send + 'static,
 ) -> MockResponse {
-    let split = |text: String| {
-        stream::iter(text.as_bytes().chunks(7).map(Bytes::copy_from_slice).collect::<Vec<_>>())
+    let size = if media_type == "text/event-stream" { 7 } else { usize::MAX };
+    let split = move |text: String| {
+        stream::iter(text.as_bytes().chunks(size).map(Bytes::copy_from_slice).collect::<Vec<_>>())
     };
     let body = StreamBody::new(texts.flat_map(split).map(|chunk| Ok(Frame::data(chunk))).boxed());
     Response::builder().status(status).header("content-type", media_type).body(body).unwrap()

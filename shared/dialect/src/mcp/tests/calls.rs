@@ -4,6 +4,22 @@ use super::super::version::{META_CLIENT, META_LOG_LEVEL};
 use super::*;
 
 #[test]
+fn a_masked_argument_is_masked_in_its_header_too() {
+    let call = |region| {
+        Post::stateless("tools/call", json!({"name": "new__locate", "arguments": {"region": region}}))
+    };
+    let (fixture, post, masked) = (Fixture::new(), call("eu").header("mcp-param-region", "eu"), call("[X]"));
+    let Ok(Decision::Forward(mut forward)) = fixture.decide(&post) else { panic!("not forwarded") };
+
+    forward.replace_input(&masked.body).unwrap();
+
+    let (request, _exchange) = forward.prepare(stateless(), 0).unwrap();
+    let params = &parsed(&request.body)["params"];
+    assert_eq!(header(&request, "mcp-param-region"), Some("[X]"));
+    assert_eq!((&params["name"], &params["arguments"]["region"]), (&json!("locate"), &json!("[X]")));
+}
+
+#[test]
 fn only_a_tool_call_is_billable() {
     let fixture = Fixture::new();
     let billable = |post: &Post| match fixture.decide(post).unwrap() {

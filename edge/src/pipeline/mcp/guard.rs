@@ -1,0 +1,44 @@
+//! Applies a caller's guardrails to whole JSON-RPC messages, in both directions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use content::BodyKind;
+use wire::catalog::Operation;
+
+use crate::pipeline::guard::CallPolicy;
+use crate::rejection::Rejection;
+
+/// The guardrails of one request. Each check returns the masked copy, or `None` if nothing changes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MessageGuard(pub(super) Option<Arc<CallPolicy>>);
+
+impl MessageGuard {
+    /// Checks a client's message.
+    pub(super) async fn check_input(&self, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        self.check(BodyKind::Request(Operation::Mcp), message).await
+    }
+
+    /// Checks a server's message.
+    pub(super) async fn check_output(&self, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        self.check(BodyKind::Response(Operation::Mcp), message).await
+    }
+
+    /// Checks an event that the gateway wrote, whose message is on its last line. Returns the event to send.
+    pub(super) async fn filter_event(&self, event: Bytes) -> Result<Bytes, Rejection> {
+        let Some(start) = self.0.as_ref().and_then(|_policy| memchr::memchr(b'{', &event)) else {
+            return Ok(event);
+        };
+        Ok(match self.check_output(&event.slice(start..event.trim_ascii_end().len())).await? {
+            Some(masked) => [&*event.slice(..start), &masked, b"\n\n"].concat().into(),
+            None => event,
+        })
+    }
+
+    async fn check(&self, kind: BodyKind, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        match self.0.as_ref().filter(|_policy| !message.is_empty()) {
+            Some(policy) => Box::pin(policy.check_body(kind, message)).await,
+            None => Ok(None),
+        }
+    }
+}

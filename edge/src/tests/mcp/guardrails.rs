@@ -1,0 +1,45 @@
+//! Guardrails on the messages of clients and of servers.
+
+use http::Method;
+
+use super::sessions::{answer_question, next_message, without_body};
+use super::*;
+
+#[tokio::test]
+async fn arguments_and_answers_are_masked_or_blocked_before_a_server_sees_them() {
+    let gateway = guarded("request").await;
+    let client = gateway.client.in_new_session().await;
+
+    assert_eq!(text(&client.call("new__echo").await), "[W]");
+    assert_eq!(text(&answer_question(&client, "hi").await), "[W]");
+    let blocked = client.send(client.tool_call("new__echo", "forbidden")).await.json();
+    assert_eq!((&blocked["error"]["data"]["code"], gateway.new.calls()), (&json!("guardrail_blocked"), 1));
+}
+
+#[tokio::test]
+async fn results_and_events_are_masked_and_a_blocked_result_is_charged() {
+    let gateway = guarded("response").await;
+    let client = gateway.client.in_new_session().await;
+
+    for tool in ["new__echo", "old__echo"] {
+        assert_eq!(text(&client.call(tool).await), "[W]");
+        let blocked = client.send(client.tool_call(tool, "forbidden")).await;
+        assert_eq!(last_message(&blocked.text())["error"]["data"]["code"], "guardrail_blocked");
+        assert_eq!(blocked.headers["x-portolan-cost"], "0.0000001");
+    }
+    let mut events =
+        client.http.open(Transport::Plain1, without_body(&client, Method::GET)).await.into_body();
+    assert_eq!(next_message(&mut events).await["params"]["data"], "[W]");
+}
+
+async fn guarded(stage: &str) -> TestGateway {
+    let rules = "[{name: a, words: [hi], action: mask, replacement: '[W]'}, {name: b, words: [forbidden], action: block}]";
+    TestGateway::start(|catalog| {
+        catalog.guardrails =
+            stage::catalog(&format!("guardrails: [{{name: g, stages: [{stage}], rules: {rules}}}]"))
+                .guardrails;
+        Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0).caller.guardrails =
+            vec!["g".parse().unwrap()];
+    })
+    .await
+}
