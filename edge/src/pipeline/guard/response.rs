@@ -34,13 +34,11 @@ pub(crate) struct ResponseGuard {
 
 impl ResponseGuard {
     pub(crate) fn of(state: &CallState) -> Option<Self> {
-        let open = state.view()?;
-        let arrival = &open.arrival;
+        let arrival = &state.view()?.arrival;
         let (policy, operation) = (Arc::clone(arrival.policy.as_ref()?), arrival.operation);
         let guard = Self { policy, form: arrival.target.form, operation };
-        let is_needed = guard.policy.at(GuardrailStage::Response).next().is_some() || guard.hidden_prompt().is_some()
-// The log reads a large response only if this stage has buffered it.
-|| (!open.stream && guard.policy.logged.lock().is_some() && !operation.generates_images());
+        let is_needed =
+            guard.policy.at(GuardrailStage::Response).next().is_some() || guard.hidden_prompt().is_some();
         (is_needed && has_text(operation)).then_some(guard)
     }
 

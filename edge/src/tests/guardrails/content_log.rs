@@ -86,6 +86,16 @@ async fn a_log_that_cannot_be_written_fails_no_call() {
     until(async || setup.get("/metrics").await.contains(line).then_some(())).await;
 }
 
+#[tokio::test]
+async fn an_entry_with_a_long_response_is_marked_truncated() {
+    let setup = GuardedEdge::start(LOGGED).await;
+    for words in [10_000, 300_000] {
+        setup.model.does(answer(&"some text ".repeat(words)));
+        let entry = entry_of(&setup, &setup.chat("hi").await).await;
+        assert!(entry.truncated && entry.output.iter().all(|one| one.text.len() <= 64 * 1024));
+    }
+}
+
 fn query() -> ContentLogQuery {
     ContentLogQuery {
         tenant: "acme".parse().unwrap(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
+use wire::catalog::BudgetScope;
 
 use super::*;
 use crate::tests::server::{LAST, word};
@@ -65,6 +66,23 @@ async fn replayed_and_resumed_responses_are_the_masked_ones() {
         assert_masked(&caller.over(Transport::Plain1, again).await.text());
     }
     assert_eq!(setup.model.asked().len(), 1);
+}
+
+#[tokio::test]
+async fn a_shadow_copy_is_of_the_masked_request() {
+    let setup = GuardedEdge::start(&format!(
+        "guardrails: [{{name: g, {RULES}}}]
+tenants: [{{name: acme, allow_shadow: true}}]
+models: [{{name: new, {FREE}, replicas: [{{name: a, region: here, url: 'GUARD'}}]}}]
+routes: [{{name: r, targets: [m], guardrails: [g], shadow: {{model: new, share: 1}}}}]"
+    ))
+    .await;
+    let mut all = setup.world.edge.snapshots.load().catalog().clone();
+    all.budgets.get_mut("all").unwrap().scope =
+        BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap().into());
+    setup.world.install(9, all).await;
+    setup.post(CHAT, &chat("r", MAIL, false)).await;
+    assert_masked(&until(async || setup.guard.asked().pop()).await.to_string());
 }
 
 #[tokio::test]

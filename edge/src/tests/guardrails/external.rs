@@ -234,6 +234,34 @@ async fn calls_have_the_providers_key_and_a_signature_and_share_a_connection() {
     );
 }
 
+#[tokio::test]
+async fn an_explained_route_names_its_guardrails_and_calls_no_guard() {
+    let setup = guarding("request", LITELLM).await;
+    let query = wire::explain::RouteQuery {
+        key: fixtures::hash("sk-test"),
+        model: "m".into(),
+        path: None,
+        headers: Vec::new(),
+        body: None,
+        country: None,
+        at: None,
+        epoch: base::Epoch::default(),
+        balances: Vec::new(),
+    };
+    let explained = Box::pin(crate::pipeline::explain::explain(&setup.world.edge, query)).await.unwrap().json;
+    assert!(explained.contains("guardrails") && setup.guard.asked().is_empty(), "{explained}");
+}
+
+#[tokio::test]
+async fn a_guard_can_hold_back_more_than_the_overlap() {
+    let setup =
+        guarding("response", &format!("{LITELLM}, stream: window, window_chars: 16, overlap_chars: 0")).await;
+    setup.guard.does(reply(&json!({"action": "NONE", "stream_holdback_chars": [3]})));
+    setup.model.does(Behaviour::Hang(&["first of all there is a zeb"]));
+    let start = setup.open(CHAT, &chat("m", "hi", true)).await.until("first").await;
+    assert_eq!(streamed_text(&start), "first of all there is a ");
+}
+
 async fn guarding(stages: &str, external: &str) -> GuardedEdge {
     GuardedEdge::guarding(&format!("stages: [{stages}], external: {{{external}}}")).await
 }

@@ -4,6 +4,21 @@ use super::*;
 
 const PROMPTS: &str = "prompts: [{name: house, current: 2, versions: {1: Old., 2: House.}}, {name: own, current: 1, versions: {1: zebra}}]";
 
+#[test]
+fn the_examples_of_the_how_to_pages_are_valid() {
+    let pages = [include_str!("../../../../docs/guardrails.md"), include_str!("../../../../docs/prompts.md")];
+    for example in pages.concat().split("```yaml\n").skip(1) {
+        let text = example.split("```").next().unwrap().to_owned();
+        let mut all = fixtures::catalog();
+        let parsed =
+            yaml::read(&[SourceFile { name: "page".into(), text }], &all, &BTreeSet::new(), &|_secret| {
+                fixtures::hash("sk-test")
+            });
+        parsed.unwrap().objects.into_iter().for_each(|object| all.apply(Change::Put(object)));
+        assert_eq!(central_core::catalog::check(&all), []);
+    }
+}
+
 #[tokio::test]
 async fn the_routes_prompts_and_then_the_tenants_precede_the_messages_in_each_api() {
     let setup = GuardedEdge::start(&format!(

@@ -36,6 +36,8 @@ pub(crate) struct LoggedCall {
     output: TextCollector,
     /// Whether the guardrails refused the request, which is then not masked.
     is_refused: bool,
+    /// Whether the response was too large to be buffered.
+    lacks_output: bool,
 }
 
 /// An entry whose texts are not redacted yet.
@@ -66,7 +68,8 @@ impl CallPolicy {
         let empty = || TextCollector::new(MAX_TEXT_BYTES);
         let input =
             if is_withheld { empty() } else { self.collect(BodyKind::Request(operation), body).await };
-        *self.logged.lock() = Some(LoggedCall { operation, form, input, output: empty(), is_refused });
+        *self.logged.lock() =
+            Some(LoggedCall { operation, form, input, output: empty(), is_refused, lacks_output: false });
     }
 
     /// Adds the texts of the client's response to the call's entry, those of a stream as they are sent.
@@ -87,7 +90,7 @@ impl CallPolicy {
                 let body = std::mem::replace(response.body_mut(), ResponseBody::buffered(Bytes::new()));
                 *response.body_mut() = self.tee_events(body);
             }
-            None => {}
+            None => self.logged.lock().iter_mut().for_each(|call| call.lacks_output = true),
         }
     }
 
@@ -163,7 +166,7 @@ impl PendingEntry {
         let (input, output, mut stored) =
             (self.call.input.finish(&sets), self.call.output.finish(&sets), self.stored);
         let logged = |Text { kind, text }| LoggedText { kind: kind.as_str().to_owned(), text };
-        stored.entry.truncated = input.is_truncated || output.is_truncated;
+        stored.entry.truncated = input.is_truncated || output.is_truncated || self.call.lacks_output;
         stored.entry.input = input.texts.into_iter().map(logged).collect();
         stored.entry.output = output.texts.into_iter().map(logged).collect();
         let mut line = serde_json::to_vec(&stored).ok()?;
