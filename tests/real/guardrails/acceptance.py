@@ -6,6 +6,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 from local_mesh import Mesh, running, wait_for
 from sdks import API_ERRORS, CLIENTS, Call, Client, responses
@@ -138,7 +139,7 @@ def run_checks(mesh: Mesh, servers: Servers) -> bool:
                 faults.append(f"FAIL {name}: {client.__name__}, stream={is_stream}: {error}")
         print("\n".join(faults) or f"PASS {name}", flush=True)
         has_passed &= not faults
-    logs = "".join(path.read_text() for path in mesh.directory.rglob("*.log"))
+    logs = "".join(Path(node["log"]).read_text() for node in mesh.facts["nodes"])
     is_private = not any(text in logs for text in ("ada@example", "John Smith", PROMPT))
     print("PASS" if is_private else "FAIL", "no log has a value or the prompt")
     return has_passed and is_private
