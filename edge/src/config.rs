@@ -146,6 +146,10 @@ pub struct NodeLimits {
     /// Total bytes of buffered request bodies, including peers' calls. Buffered responses have a separate budget of the
     /// same size.
     pub held_bytes: usize,
+    /// Total bytes of cached responses.
+    pub cache_bytes: usize,
+    /// Bytes of one tenant's cached responses.
+    pub cache_tenant_bytes: usize,
     /// Timeout for a connection's handshake and for each request's headers.
     pub header_timeout: Duration,
     /// Timeout for receiving a request's body.
@@ -182,6 +186,8 @@ impl Default for NodeLimits {
             header_bytes: 32 * 1024,
             body_bytes: 32 * 1024 * 1024,
             held_bytes: 1024 * 1024 * 1024,
+            cache_bytes: 256 * 1024 * 1024,
+            cache_tenant_bytes: 128 * 1024 * 1024,
             header_timeout: Duration::from_secs(30),
             body_timeout: Duration::from_secs(60),
             stall_timeout: Duration::from_secs(60),

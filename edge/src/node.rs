@@ -40,7 +40,7 @@ use crate::control::{self, ControlClient, ControlError};
 pub use crate::ingress::{BindError, TlsError, check_tls_files};
 use crate::ingress::{Listeners, RequestHandler, StallMonitor};
 use crate::limits::queue::LimitQueue;
-use crate::pipeline::cache::ResponseCache;
+use crate::pipeline::cache::EdgeCache;
 use crate::pipeline::dispatch::Dispatcher;
 use crate::pipeline::guard::GuardServices;
 use crate::pipeline::idempotency::{IdempotencyClient, IdempotencyStore};
@@ -265,7 +265,7 @@ impl BoundEdge {
             recent: RecentRequests::new(config.record.recent, host.wall()),
             idempotency: IdempotencyStore::start(&host, remote, background.clone()),
             responses,
-            stale_cache: ResponseCache::default(),
+            cache: EdgeCache::new(&config.node_limits),
             uploads: Uploads::new(&host, &config),
             mcp: crate::pipeline::mcp::servers::McpServers::default(),
             scenarios: ScenarioLimiter::default(),

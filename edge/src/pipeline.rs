@@ -10,7 +10,8 @@
 //! | [`references`] | Expands references to responses in the [`store`], checks provider ids, and later stores the response. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
 //! | [`guard`] | Applies guardrails and system prompts to the request, and later guardrails to the response. |
-//! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response from [`cache`]. |
+//! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response. |
+//! | [`cache`] | Serves a stored response, or that of an identical request in flight. |
 //! | [`routing`] | Resolves the model name to targets and bounds the cost of each. |
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
 //! | [`dispatch`](mod@dispatch) | Tries the targets, with retries and hedging, until one responds. |
@@ -54,7 +55,6 @@ pub(crate) mod tap;
 pub(crate) mod upload;
 pub(crate) mod websocket;
 
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
@@ -70,10 +70,9 @@ use crate::ingress::{RequestBody, ResponseBody, headers};
 use crate::rejection::Rejection;
 use admission::{AdmissionPermit, shares};
 use arrival::Arrival;
-use cache::CachedResponse;
+use cache::{CacheHit, CachedResponse};
 use convert::ParsedCall;
 use dispatch::StartedResponse;
-use fallback::StaleCacheSlot;
 use guard::response::ResponseGuard;
 use idempotency::ClaimOutcome;
 use observe::{RequestDetails, refusals};
@@ -121,17 +120,18 @@ pub(crate) async fn call(
     guard.decided = true;
     let details = std::mem::take(&mut guard.details);
     drop(guard);
-    let (claim, slot) = (arrival.claim.clone(), arrival.stale_slot.clone());
+    let (claim, cache) = (arrival.claim.clone(), arrival.cache.clone());
     let (recorder, policy) = (arrival.recorder.clone(), arrival.policy.clone());
-    let mut result = match admitted {
-        Ok(Continue(admitted)) => {
+    let result = match admitted {
+        Ok(Admitted::Upstream(admitted)) => {
             let result = execute(edge, arrival, caller, identified, admitted).await;
             match recorder {
                 Some(recorder) => result.map(|response| recorder.tee(response)),
                 None => result,
             }
         }
-        Ok(Break(replayed)) => {
+        Ok(Admitted::CacheHit(call, hit)) => Ok(hit.respond(edge, (arrival, caller), &call, identified)),
+        Ok(Admitted::Repeat(replayed)) => {
             observe::replayed(edge, &arrival, &caller, &details, &replayed);
             edge.metrics.edge().idempotency("replayed");
             Ok(replayed.into_response([idempotency::REPLAYED]))
@@ -141,9 +141,7 @@ pub(crate) async fn call(
             Err(refusals::record_rejection(edge, &arrival, Some(&caller), &details, rejection))
         }
     };
-    if let Some(slot) = slot {
-        result = result.map(|response| slot.tee(response));
-    }
+    let mut result = result.map(|response| cache.finish(response));
     if let Some(policy) = policy {
         Box::pin(policy.log_response(&mut result)).await;
     }
@@ -151,6 +149,15 @@ pub(crate) async fn call(
         Some(claim) => Box::pin(claim.finish(result)).await,
         None => result,
     }
+}
+
+/// The source of an accepted request's response.
+#[expect(clippy::large_enum_variant, reason = "the largest variant is the usual one")]
+enum Admitted {
+    Upstream(AdmittedCall),
+    CacheHit(ParsedCall, Box<CacheHit>),
+    /// The first response to its idempotency key.
+    Repeat(CachedResponse),
 }
 
 /// An admitted call with its route and its permit.
@@ -171,10 +178,7 @@ struct AdmissionGuard<'a> {
 }
 
 impl AdmissionGuard<'_> {
-    async fn admit(
-        &mut self,
-        body: RequestBody,
-    ) -> Result<ControlFlow<CachedResponse, AdmittedCall>, Rejection> {
+    async fn admit(&mut self, body: RequestBody) -> Result<Admitted, Rejection> {
         let Self { edge, arrival, caller, details, .. } = self;
         let host = &edge.host;
         arrival.share = arrival.connection.count_call(caller)?;
@@ -193,11 +197,17 @@ impl AdmissionGuard<'_> {
             let fallback = principal.idempotency_fallback;
             match Box::pin(idempotency::claim_key(edge, claim, arrival.key?, fallback)).await? {
                 ClaimOutcome::First(claim) => arrival.claim = Some(claim),
-                ClaimOutcome::Repeat(replayed) => return Ok(Break(replayed)),
+                ClaimOutcome::Repeat(replayed) => return Ok(Admitted::Repeat(replayed)),
             }
         }
         arrival.has_stored_state = references.has_stored_state();
         arrival.recorder = references.authorize(edge, caller, &call).await?;
+        if let Some(route) = cache::route_of(caller, &call)
+            && let Some(hit) =
+                Box::pin(cache::look_up(edge, (arrival, caller), (&call, route), details)).await?
+        {
+            return Ok(Admitted::CacheHit(call, Box::new(hit)));
+        }
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         let extended =
             routing::substitutes::extended_offer(caller, &call).inspect(|offer| call.add_issuers(offer));
@@ -206,9 +216,6 @@ impl AdmissionGuard<'_> {
             with_canaries.iter().for_each(|offer| call.add_issuers(offer));
             let counted = routing::last_resort::or_own(with_canaries.as_deref().unwrap_or(&offer), caller);
             call.count_tokens(&edge.token_counter, host, counted).await;
-            arrival.stale_slot = details.fingerprint.and_then(|fingerprint| {
-                StaleCacheSlot::of(edge, arrival, fingerprint, &offer, call.applied_rule())
-            });
         }
         // Routing: the candidate models and the worst-case cost at each.
         let mut route = routing::route(&RoutingContext::new(edge, arrival, caller, &call))
@@ -235,12 +242,8 @@ impl AdmissionGuard<'_> {
         if !arrival.is_dry_run {
             edge.metrics.count_downgrade(caller, &permit);
         }
-        if let Some(slot) =
-            arrival.stale_slot.as_ref().filter(|_| route.is_downgraded() || route.is_last_resort())
-        {
-            slot.mark_degraded();
-        }
-        Ok(Continue(AdmittedCall { call, route, permit }))
+        arrival.cache.slot().iter().for_each(|slot| slot.on_admitted(&route));
+        Ok(Admitted::Upstream(AdmittedCall { call, route, permit }))
     }
 }
 

@@ -5,6 +5,7 @@ mod adapters;
 mod answers;
 mod bad_input;
 mod body_memory;
+mod cache;
 mod caller;
 mod clients;
 mod continued_streams;

@@ -61,7 +61,7 @@ pub(crate) async fn maintain(objects: Arc<StoredObjects>) {
         if let Err(error) = async { ObjectStore::open(&objects).await?.sweep().await }.await {
             tracing::warn!(%error, "cannot use the files directory");
         }
-        edge.stale_cache.sweep(edge.host.now());
+        crate::pipeline::cache::sweep(edge);
         if edge.host.timeout(SWEEP_INTERVAL, edge.draining.requested()).await.is_ok() {
             return;
         }

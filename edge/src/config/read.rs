@@ -195,6 +195,8 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
     let header_bytes = fields.or("header_bytes", header_bytes, defaults.header_bytes);
     let body_bytes = fields.or("body_bytes", body_bytes, defaults.body_bytes);
     let held_bytes = held_bytes(fields, body_bytes, defaults.held_bytes);
+    let cache_bytes = fields.or("cache_bytes", byte_limit, defaults.cache_bytes);
+    let cache_tenant_bytes = fields.or("cache_tenant_bytes", byte_limit, defaults.cache_tenant_bytes);
     let header_time = fields.or("header_ms", millis, defaults.header_timeout);
     let body_time = fields.or("body_ms", millis, defaults.body_timeout);
     let stall_time = fields.or("stall_ms", millis, defaults.stall_timeout);
@@ -221,6 +223,8 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
         header_bytes: header_bytes?,
         body_bytes: body_bytes?,
         held_bytes: held_bytes?,
+        cache_bytes: cache_bytes?,
+        cache_tenant_bytes: cache_tenant_bytes?,
         header_timeout: header_time?,
         body_timeout: body_time?,
         stall_timeout: stall_time?,

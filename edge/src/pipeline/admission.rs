@@ -7,6 +7,7 @@
 //! Everything acquired is a guard that is released on drop. Limits are enforced per edge and work without central.
 //! Budgets come last, because credit that is held cannot be spent by other requests.
 
+pub(crate) mod cached;
 mod leases;
 mod preview;
 pub(crate) mod shadow;
@@ -371,7 +372,7 @@ async fn hold_budgets(
         let held = if arrival.is_dry_run {
             preview::check_budgets(edge, arrival, route, &amounts).map(|()| None)
         } else {
-            let identity = billing_identity(edge, arrival, caller, route);
+            let identity = billing_identity(edge, arrival, caller);
             budgets.hold_queued(arrival.request, identity, &amounts, queue).await.map(Some)
         };
         leases.end(held.as_ref().map(|_| reached.notices.as_slice()).map_err(|refusal| *refusal));
@@ -397,7 +398,7 @@ async fn hold_budgets(
     }
 }
 
-fn billing_identity(edge: &Edge, arrival: &Arrival, caller: &Caller, route: &CallRoute) -> BillingIdentity {
+fn billing_identity(edge: &Edge, arrival: &Arrival, caller: &Caller) -> BillingIdentity {
     let principal = caller.principal();
     BillingIdentity {
         tenant: principal.tenant.clone(),
@@ -409,7 +410,7 @@ fn billing_identity(edge: &Edge, arrival: &Arrival, caller: &Caller, route: &Cal
             edge.host.now(),
         ),
         user: arrival.attribution.named_user(),
-        region: route.region().clone(),
+        region: edge.region.clone(),
     }
 }
 

@@ -17,7 +17,7 @@ use crate::ingress::headers::{self, Attribution};
 use crate::ingress::{CallTarget, ConnectionInfo};
 use crate::limits::{LimitPermits, LimitRequest};
 use crate::pipeline::admission::{AdmissionError, LimitLevel};
-use crate::pipeline::fallback::StaleCacheSlot;
+use crate::pipeline::cache::CacheUse;
 use crate::pipeline::idempotency::{self, ClaimGuard};
 use crate::pipeline::overrides::Overrides;
 use crate::pipeline::references::ResponseRecorder;
@@ -51,8 +51,7 @@ pub(crate) struct Arrival {
     pub(crate) claim: Option<Arc<ClaimGuard>>,
     /// Whether the client receives the response headers; false for calls made by an endpoint such as a WebSocket.
     pub(crate) client_sees_headers: bool,
-    /// The call's entry in the stale-if-error cache, if its route uses that.
-    pub(crate) stale_slot: Option<Arc<StaleCacheSlot>>,
+    pub(crate) cache: CacheUse,
     /// Set if later requests may refer to the response.
     pub(crate) recorder: Option<Arc<ResponseRecorder>>,
     /// Whether the request reads or creates stored objects.
@@ -152,7 +151,7 @@ pub(crate) fn from_head(
         idempotency_key,
         claim: None,
         client_sees_headers: false,
-        stale_slot: None,
+        cache: CacheUse::Unused,
         recorder: None,
         tap: None,
         guard_caller: None,

@@ -1,218 +1,178 @@
-//! In-memory cache of complete responses, for idempotent replays and for the stale-if-error fallback. It is bounded in
-//! bytes and in time, and serves a response only to the API key that requested it.
+//! The exact response cache of routes, which also stores the responses for `stale_if_error_s`.
+//!
+//! [`look_up`] runs after authentication, guardrails and routing rules, and before tokens are counted. A hit passes the
+//! caller's request limits and needs no budget. A miss gets a [`CacheSlot`], through which identical requests share its
+//! upstream call. Entries stay in the memory of the edge that received the request.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+mod directives;
+mod key;
+mod lookup;
+mod replay;
+mod reshape;
+mod response;
+mod shared_body;
+mod slot;
+mod store;
 
-use base::{KeyHash, Mono, RequestId};
-use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::Stamp;
 use egress::MemoryBudget;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderName, HeaderValue, Response, StatusCode};
-use http_body_util::BodyExt as _;
+use http::{HeaderName, HeaderValue, Response};
 use runtime::Lock;
-use wire::idempotency::ReplayedResponse;
+use telemetry::metrics::CacheResult;
+use tokio::sync::watch;
+use wire::catalog::Route;
+use wire::edge_query::{CacheCounts, RouteCacheCounts};
 
-use crate::ingress::{BodyEnd, BodySender, ResponseBody, StallMonitor, headers};
+use crate::config::NodeLimits;
+use crate::identity::Caller;
+use crate::ingress::ResponseBody;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::services::Edge;
+pub(crate) use lookup::look_up;
+pub(crate) use replay::{CacheHit, OriginalRequest};
+pub(crate) use response::{CachedResponse, MAX_BODY_BYTES, response_head};
+pub(crate) use slot::CacheSlot;
+use store::{CacheStore, Generations};
 
-/// Largest cached body, in bytes: a stream of about 15,000 events.
-const MAX_BODY_BYTES: usize = 4 * 1024 * 1024;
-/// Total bytes of one cache; the oldest entry is evicted first.
-const MAX_CACHE_BYTES: usize = 128 * 1024 * 1024;
-/// Total bytes of responses that are being copied while they stream, or were fetched from another edge and are being
-/// sent.
-const MAX_COPYING_BYTES: usize = 64 * 1024 * 1024;
-/// Bytes counted per entry in addition to its headers and body.
-const ENTRY_OVERHEAD_BYTES: usize = 512;
+/// RFC 9211.
+const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
-/// Cached responses, keyed by API key and `K`.
+/// Total bytes of the streams in progress that are retained to be stored or shared.
+const MAX_STREAMING_BYTES: usize = 64 * 1024 * 1024;
+
+/// The cache of one edge.
 #[derive(Debug)]
-pub(crate) struct ResponseCache<K> {
-    entries: Lock<CacheEntries<(KeyHash, K)>>,
-    pub(crate) copying: MemoryBudget,
+pub(crate) struct EdgeCache {
+    state: Lock<CacheState>,
+    streaming: MemoryBudget,
 }
 
-/// Cached responses, indexed by key and by age, and their total size in bytes.
 #[derive(Debug)]
-struct CacheEntries<K> {
-    /// Each response with its insertion and expiry times.
-    by_key: BTreeMap<K, (CachedResponse, Mono, Mono)>,
-    by_age: BTreeSet<(Mono, K)>,
-    bytes: usize,
+struct CacheState {
+    store: CacheStore,
+    in_flight: BTreeMap<(key::Digest, reshape::ResponseForm), RequestInFlight>,
 }
 
-impl<K> Default for ResponseCache<K> {
-    fn default() -> Self {
-        let entries = CacheEntries { by_key: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0 };
-        Self { entries: Lock::new(entries), copying: MemoryBudget::new(MAX_COPYING_BYTES) }
+/// The configuration of a request that others may wait for, and its stream once that starts.
+type RequestInFlight = (Stamp, watch::Receiver<Option<slot::StreamHandle>>);
+
+/// The cache's part in one request.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum CacheUse {
+    #[default]
+    Unused,
+    /// `reason` is set on a route with `cache`, and `slot` if the response may be stored.
+    Upstream {
+        reason: Option<Forwarded>,
+        slot: Option<Arc<CacheSlot>>,
+    },
+    Hit(OriginalRequest),
+}
+
+/// The reason why a request went upstream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Forwarded {
+    Miss,
+    Stale,
+    /// The request's directives exclude the stored response.
+    Request,
+    NoStore,
+    /// The request reads or creates stored objects.
+    StoredState,
+    Unsupported,
+}
+
+impl EdgeCache {
+    pub(crate) fn new(limits: &NodeLimits) -> Self {
+        let store = CacheStore::new(limits.cache_bytes, limits.cache_tenant_bytes);
+        Self {
+            state: Lock::new(CacheState { store, in_flight: BTreeMap::new() }),
+            streaming: MemoryBudget::new(MAX_STREAMING_BYTES),
+        }
     }
 }
 
-impl<K: Copy + Ord> ResponseCache<K> {
-    /// Stores a response for at most `lifetime`, replacing any previous one.
-    pub(crate) fn put(&self, key: (KeyHash, K), cached: CachedResponse, now: Mono, lifetime: Duration) {
-        let mut entries = self.entries.lock();
-        entries.remove(&key);
-        entries.bytes += cached.size();
-        entries.by_age.insert((now, key));
-        entries.by_key.insert(key, (cached, now, now + lifetime));
-        while let Some((_, oldest)) =
-            entries.by_age.first().copied().filter(|_| entries.bytes > MAX_CACHE_BYTES)
-        {
-            entries.remove(&oldest);
+/// The route that a call names, if it stores responses.
+pub(crate) fn route_of<'a>(caller: &'a Caller, call: &ParsedCall) -> Option<&'a Route> {
+    let routes = Some(&caller.snapshot().catalog().routes).filter(|routes| !routes.is_empty())?;
+    routes.get(caller.offers().find(call.model())?.name()).filter(|route| stores_responses(route))
+}
+
+fn stores_responses(route: &Route) -> bool {
+    route.policy.cache.is_some() || route.stale_if_error_s.is_some()
+}
+
+/// Frees the entries that have expired or were purged, one tenant at a time.
+pub(crate) fn sweep(edge: &Edge) {
+    let tenants = edge.cache.state.lock().store.tenants();
+    for tenant in tenants {
+        let (mut state, snapshot, now) = (edge.cache.state.lock(), edge.snapshots.load(), edge.host.now());
+        state.store.retain(&tenant, |entry| {
+            now < entry.expires
+                && Generations::of(snapshot.catalog(), &tenant, &entry.route) == Some(entry.generations)
+        });
+        edge.metrics.edge().cache.record_size(state.store.bytes(), 0);
+    }
+}
+
+/// The cache's size and results, for central.
+pub(crate) fn counts(edge: &Edge) -> CacheCounts {
+    let (snapshot, metrics) = (edge.snapshots.load(), &edge.metrics.edge().cache);
+    let cached = snapshot.catalog().routes.values().filter(|route| route.policy.cache.is_some());
+    let routes = cached.map(|Route { name, .. }| RouteCacheCounts {
+        route: name.clone(),
+        hits: metrics.requests(name, CacheResult::Hit) + metrics.requests(name, CacheResult::Collapsed),
+        misses: metrics.requests(name, CacheResult::Miss),
+        bypassed: metrics.requests(name, CacheResult::Bypass),
+        saved: metrics.saved(name),
+    });
+    let (routes, state) = (routes.collect(), edge.cache.state.lock());
+    let (entries, bytes) = (state.store.entries() as u64, state.store.bytes() as u64);
+    CacheCounts { entries, bytes, max_bytes: edge.node_limits.cache_bytes as u64, routes }
+}
+
+impl CacheUse {
+    pub(crate) const fn slot(&self) -> Option<&Arc<CacheSlot>> {
+        if let Self::Upstream { slot, .. } = self { slot.as_ref() } else { None }
+    }
+
+    /// Set for a hit.
+    pub(crate) const fn original(&self) -> Option<&OriginalRequest> {
+        if let Self::Hit(original) = self { Some(original) } else { None }
+    }
+
+    /// Sets `Cache-Status` on an upstream's response, and stores the response as it passes.
+    pub(crate) fn finish(self, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+        let Self::Upstream { reason, slot } = self else { return response };
+        if let Some(reason) = reason {
+            response.headers_mut().append(CACHE_STATUS, reason.status());
+        }
+        match slot {
+            Some(slot) => slot.tee(response),
+            None => response,
+        }
+    }
+}
+
+impl Forwarded {
+    const fn result(self) -> CacheResult {
+        match self {
+            Self::Miss | Self::Stale | Self::Request => CacheResult::Miss,
+            Self::NoStore | Self::StoredState | Self::Unsupported => CacheResult::Bypass,
         }
     }
 
-    /// An unexpired response and its age.
-    pub(crate) fn get(&self, key: (KeyHash, K), now: Mono) -> Option<(CachedResponse, Duration)> {
-        let entries = self.entries.lock();
-        let (answer, since, _) = entries.by_key.get(&key).filter(|(.., until)| now < *until)?;
-        Some((answer.clone(), now.since(*since)))
-    }
-
-    /// Removes expired entries.
-    pub(crate) fn sweep(&self, now: Mono) {
-        let mut entries = self.entries.lock();
-        let expired: Vec<_> =
-            entries.by_key.iter().filter(|(_, (.., until))| now >= *until).map(|(key, _)| *key).collect();
-        expired.iter().for_each(|key| entries.remove(key));
-    }
-
-    /// Passes a response through and gives a copy to `on_complete`, which lives until the body ends. A body that is too
-    /// long, is truncated or exceeds the memory budget is not copied. A stream that ends with an error event is copied;
-    /// the call's receipt shows whether it was complete.
-    pub(crate) fn tee(
-        &self,
-        flows: &StallMonitor,
-        response: Response<ResponseBody>,
-        on_complete: impl Fn(ReplayedResponse) + Send + 'static,
-    ) -> Response<ResponseBody> {
-        let head = head(&response);
-        // Copy the bytes: the originals may count against the memory budget of calls in progress.
-        let on_complete = move |body: &[u8]| {
-            on_complete(ReplayedResponse { body: Bytes::copy_from_slice(body), ..head.clone() });
-        };
-        if let Some(body) = response.body().as_buffered() {
-            if body.len() <= MAX_BODY_BYTES {
-                on_complete(body);
-            }
-            return response;
-        }
-        response.map(|body| {
-            ResponseBody::streaming(flows, |sender| copy(body, sender, self.copying.clone(), on_complete))
+    const fn status(self) -> HeaderValue {
+        HeaderValue::from_static(match self {
+            Self::Miss => "portolan; fwd=miss",
+            Self::Stale => "portolan; fwd=stale",
+            Self::Request => "portolan; fwd=request",
+            Self::NoStore => "portolan; fwd=bypass; detail=no-store",
+            Self::StoredState => "portolan; fwd=bypass; detail=stored-state",
+            Self::Unsupported => "portolan; fwd=bypass; detail=unsupported",
         })
-    }
-}
-
-impl<K: Copy + Ord> CacheEntries<K> {
-    fn remove(&mut self, key: &K) {
-        if let Some((answer, since, _)) = self.by_key.remove(key) {
-            self.by_age.remove(&(since, *key));
-            self.bytes -= answer.size();
-        }
-    }
-}
-
-async fn copy(
-    mut body: ResponseBody,
-    sender: BodySender,
-    memory: MemoryBudget,
-    on_complete: impl Fn(&[u8]),
-) -> BodyEnd {
-    let mut copy = Some(memory.buffer());
-    while let Some(frame) = body.frame().await {
-        let Ok(Ok(chunk)) = frame.map(http_body::Frame::into_data) else { return BodyEnd::Aborted };
-        copy.take_if(|copy| copy.len() + chunk.len() > MAX_BODY_BYTES || copy.push(chunk.clone()).is_err());
-        // Clients disconnect at this event, possibly before the body ends.
-        if let Some(whole) = copy.take_if(|_copy| dialect::openai::ends_with_done(&chunk)) {
-            on_complete(&whole.finish());
-        }
-        sender.send(chunk).await;
-    }
-    if let Some(copy) = copy {
-        on_complete(&copy.finish());
-    }
-    BodyEnd::Complete
-}
-
-/// The status and the headers that describe the body. Rate limit and timing headers would be out of date in a replay.
-fn head(response: &Response<ResponseBody>) -> ReplayedResponse {
-    let header =
-        |name: HeaderName| Some((name.to_string(), response.headers().get(name)?.as_bytes().to_vec()));
-    let headers = [
-        CONTENT_TYPE,
-        CACHE_CONTROL,
-        headers::LOST,
-        headers::FALLBACK,
-        HeaderName::from_static(dialect::kserve::rest::JSON_LENGTH_HEADER),
-    ]
-    .into_iter()
-    .filter_map(header)
-    .collect();
-    ReplayedResponse { status: response.status().as_u16(), headers, body: Bytes::new() }
-}
-
-/// The cached response to an earlier request.
-#[derive(Clone, Debug)]
-pub(crate) struct CachedResponse {
-    /// The request that produced it.
-    pub(crate) request: RequestId,
-    pub(crate) stored: ReplayedResponse,
-}
-
-impl CachedResponse {
-    /// Builds the replay as one buffered body, with `extra_headers` that mark it as such.
-    pub(crate) fn into_response(
-        self,
-        extra_headers: impl IntoIterator<Item = (HeaderName, HeaderValue)>,
-    ) -> Response<ResponseBody> {
-        let ReplayedResponse { status, headers: stored, body } = self.stored;
-        let mut response = Response::new(ResponseBody::buffered(body));
-        *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
-        let headers = response.headers_mut();
-        for (name, value) in stored {
-            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
-                headers.insert(name, value);
-            }
-        }
-        headers.extend(extra_headers);
-        headers.extend(
-            HeaderValue::try_from(self.request.to_string()).map(|of| (headers::ORIGINAL_REQUEST_HEADER, of)),
-        );
-        response
-    }
-
-    fn size(&self) -> usize {
-        let headers: usize = self.stored.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-        ENTRY_OVERHEAD_BYTES + headers + self.stored.body.len()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_is_kept_for_its_api_key_until_it_is_old_replaced_or_pushed_out() {
-        let (answers, minute) = (ResponseCache::default(), Duration::from_secs(60));
-        let answer =
-            ReplayedResponse { status: 200, headers: Vec::new(), body: vec![0; MAX_BODY_BYTES].into() };
-        let put = |key, of| {
-            let replayed = CachedResponse { request: RequestId(of), stored: answer.clone() };
-            answers.put((KeyHash([1; 32]), key), replayed, Mono::ZERO, minute);
-        };
-        let get = |api_key, key, age| {
-            answers
-                .get((KeyHash([api_key; 32]), key), Mono::ZERO + age)
-                .map(|(found, age)| (found.request.0, age))
-        };
-        (0..MAX_CACHE_BYTES / MAX_BODY_BYTES).for_each(|key| put(key, 7));
-        put(2, 8);
-        assert_eq!(get(1, 0, Duration::ZERO), None);
-        assert_eq!([1, 2].map(|key| get(1, key, minute / 2)), [Some((7, minute / 2)), Some((8, minute / 2))]);
-        assert_eq!([get(2, 1, Duration::ZERO), get(1, 1, minute)], [None; 2]);
-        answers.sweep(Mono::ZERO + minute);
-        let entries = answers.entries.lock();
-        assert_eq!((entries.bytes, entries.by_key.len(), entries.by_age.len()), (0, 0, 0));
     }
 }

@@ -3,7 +3,6 @@
 
 mod request;
 
-use std::ops::ControlFlow::Continue;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use wire::frame::FrameKind;
 use super::observe::{RequestDetails, served_by};
 use super::routing::trace::RouteTrace;
 use super::services::Edge;
-use super::{AdmissionGuard, AdmittedCall};
+use super::{AdmissionGuard, Admitted, AdmittedCall};
 use crate::rejection::Rejection;
 use request::ExplainedRequest;
 
@@ -96,7 +95,7 @@ async fn dry_run(
         AdmissionGuard { edge, arrival: &mut arrival, caller: &mut caller, details, decided: true };
     let admitted = guard.admit(body).await;
     drop(guard);
-    let Continue(AdmittedCall { call, mut route, permit }) = admitted? else {
+    let Admitted::Upstream(AdmittedCall { call, mut route, permit }) = admitted? else {
         return Err(Rejection::new(Code::Internal, "A request without an idempotency key was replayed."));
     };
     accounts.extend(permit.hold_amounts.iter().map(|(account, _amount)| *account));

@@ -8,6 +8,7 @@ mod guard;
 mod keys;
 mod remote;
 mod request;
+mod responses;
 mod slots;
 
 use std::sync::Arc;
@@ -23,12 +24,13 @@ use wire::idempotency::{
 };
 use wire::ledger::Outcome;
 
-use crate::pipeline::cache::{CachedResponse, ResponseCache};
+use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::services::Edge;
 pub(crate) use guard::ClaimGuard;
 use keys::RecentKeys;
 pub(crate) use remote::IdempotencyClient;
 pub(crate) use request::{HEADER, fingerprint, key};
+use responses::ResponseCache;
 
 /// Marks a replay, as in Stripe's API.
 pub(crate) const REPLAYED: (HeaderName, HeaderValue) =

@@ -55,7 +55,7 @@ pub(crate) fn record_settled(edge: &Edge, closed: &SettledCall<'_>) {
     };
     let since = |at: Option<Mono>| at.map(|at| micros(at.since(open.arrival.started)));
     edge.recorder.record(CallRecord {
-        replay_of: open.stale.as_ref().map(|stale| stale.cached.request.to_string()),
+        replay_of: open.replay_of(),
         asked: open.requested_model.clone(),
         model: open.attempt.as_ref().map(|(attempt, _)| attempt.candidate.served_name().clone()),
         stream: open.stream,

@@ -520,7 +520,7 @@ fn keep_alive(form: ClientFormat, has_sent_id: bool) -> Bytes {
 }
 
 /// Whether these events end with the end mark of OpenAI's or Anthropic's API.
-fn has_end_mark(events: &[u8]) -> bool {
+pub(crate) fn has_end_mark(events: &[u8]) -> bool {
     let events = events.trim_ascii_end();
     events.ends_with(b"[DONE]") || events.ends_with(br#""message_stop"}"#)
 }

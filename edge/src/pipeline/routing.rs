@@ -28,6 +28,7 @@ pub(crate) mod strategy;
 pub(crate) mod substitutes;
 pub(crate) mod trace;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use base::{Code, ModelName, Name, RegionName, Tokens};
@@ -143,6 +144,34 @@ impl<'a> RoutingContext<'a> {
 /// # Errors
 /// [`RouteError`] if it has no target.
 pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteError> {
+    let offer = &*resolve(context)?;
+    let offer = &*substitutes::add(offer, context);
+    let (with_canaries, rollouts) = rollouts::assign(offer, None, context);
+    match substitutes::route_over(with_canaries.as_ref().unwrap_or(offer), context) {
+        Ok(route) => Ok(CallRoute { rollouts, ..route }),
+        Err(error) => last_resort::route_after(error, offer, context),
+    }
+}
+
+/// The models that may serve a call before its cost is considered; `None` if there is none. Unlike [`route`], this needs
+/// no token count and advances no strategy.
+pub(crate) fn eligible_models(
+    edge: &Edge,
+    arrival: &Arrival,
+    caller: &Caller,
+    call: &ParsedCall,
+) -> Option<Vec<Arc<ModelCandidate>>> {
+    let context = &RoutingContext { edge, arrival, caller, call, trace: &RouteTrace::default(), drawn: 0 };
+    let offer = &*resolve(context).ok()?;
+    let offer = &*substitutes::add(offer, context);
+    let (with_canaries, _rollouts) = rollouts::assign(offer, None, context);
+    Some(
+        filters::eligible(with_canaries.as_ref().unwrap_or(offer), context).ok()?.models().cloned().collect(),
+    )
+}
+
+/// The targets of the requested name, if the key and the route's rules allow the call.
+fn resolve<'a>(context: &RoutingContext<'a>) -> Result<Cow<'a, Arc<ResolvedRoute>>, RouteError> {
     let RoutingContext { caller, call, .. } = *context;
     // The name: exact, dated or wildcard.
     let offer = caller.offers().find(call.model()).ok_or(RouteError::ModelNotFound)?;
@@ -156,17 +185,8 @@ pub(crate) fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteErro
     rules::check(call)?;
     let offer = call.rule_offer().unwrap_or(offer);
 
-    // The wildcard's match, and the tenant's substitutes.
-    let offer = caller.offers().filled(call.model(), offer)?;
-    let offer = &*substitutes::add(&offer, context);
-
-    // The rollout's arm.
-    let (with_canaries, rollouts) = rollouts::assign(offer, None, context);
-
-    match substitutes::route_over(with_canaries.as_ref().unwrap_or(offer), context) {
-        Ok(route) => Ok(CallRoute { rollouts, ..route }),
-        Err(error) => last_resort::route_after(error, offer, context),
-    }
+    // The wildcard's match.
+    Ok(caller.offers().filled(call.model(), offer)?)
 }
 
 /// Filters and orders the models of an `offer` that the client is already known to be allowed.

@@ -18,9 +18,8 @@ use crate::identity;
 use crate::identity::verifier::{SentToken, TokenVerifier};
 use crate::ingress::{ConnectionInfo, StallMonitor};
 use crate::limits::queue::LimitQueue;
-use crate::pipeline::cache::ResponseCache;
+use crate::pipeline::cache::EdgeCache;
 use crate::pipeline::dispatch::Dispatcher;
-use crate::pipeline::fallback;
 use crate::pipeline::idempotency::IdempotencyStore;
 use crate::pipeline::observe::metrics::CallMetrics;
 use crate::pipeline::observe::refusals::RefusalLog;
@@ -59,8 +58,7 @@ pub(crate) struct Edge {
     pub(crate) idempotency: Arc<IdempotencyStore>,
     /// Stored responses of the Responses API, and the ids that providers have given to tenants.
     pub(crate) responses: Arc<ResponseStore>,
-    /// Responses cached for the stale-if-error fallback.
-    pub(crate) stale_cache: ResponseCache<fallback::StaleCacheKey>,
+    pub(crate) cache: EdgeCache,
     pub(crate) uploads: Uploads,
     /// The lists and sessions of MCP servers.
     pub(crate) mcp: super::mcp::servers::McpServers,

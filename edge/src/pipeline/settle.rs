@@ -492,7 +492,8 @@ impl OpenCall {
             bill.actual.retain(|(budget, _)| risk.actual.iter().all(|(paid, _)| paid != budget));
             self.pay_overhead(&risk, tail.outcome, tail.code);
         }
-        let receipt = self.receipt(&bill, tail.outcome, tail.code);
+        let mut receipt = self.receipt(&bill, tail.outcome, tail.code);
+        self.arrival.cache.original().iter().for_each(|hit| hit.record_saving(&self.edge, &mut receipt));
         let Self { permit, overhead, paid, .. } = &mut *self;
         // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
         let used = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
@@ -511,14 +512,13 @@ impl OpenCall {
         CallCharge::of(&self, &bill)
     }
 
-    /// Reports the outcome to the idempotency claim, the stale cache, the overbilling audit and the model scores.
+    /// Reports the outcome to the idempotency claim, the cache, the overbilling audit and the model scores.
     fn notify_observers(&self, receipt: &Receipt) {
         if let Some(claim) = &self.arrival.claim {
             claim.on_settled(receipt, self.sent.chunks > 0);
         }
-        if let Some(slot) = self.arrival.stale_slot.as_ref().filter(|_| receipt.outcome == Outcome::Complete)
-        {
-            slot.mark_complete();
+        if let Some(slot) = self.arrival.cache.slot() {
+            slot.on_settled(self, receipt);
         }
         // A continued stream's usage is not one upstream's report, and its interruption is counted already.
         if self.segments.is_none() {

@@ -29,7 +29,7 @@ pub(crate) async fn admit(
     let (model_limits, _allowance) =
         LimitPermits::acquire(&edge.limit_queue, limit_request.as_slice(), edge.host.now())
             .map_err(|_limited| DropReason::Busy)?;
-    let (hold_amounts, identity) = (route.hold_amounts(), billing_identity(edge, arrival, caller, route));
+    let (hold_amounts, identity) = (route.hold_amounts(), billing_identity(edge, arrival, caller));
     let hold = edge
         .budgets
         .hold(arrival.request, identity, &hold_amounts)

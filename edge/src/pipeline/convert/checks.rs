@@ -22,6 +22,16 @@ enum Stop {
 }
 
 impl ParsedCall {
+    /// The JSON in the client's API, with its outline.
+    pub(crate) fn client_json(&self) -> &dialect::OutlinedJson {
+        self.foreign.as_ref().map_or(&self.json, super::ForeignCall::json)
+    }
+
+    /// Whether the call was parsed into a canonical call that lacks nothing.
+    pub(crate) fn is_fully_parsed(&self) -> bool {
+        self.foreign.as_ref().is_some_and(super::ForeignCall::is_fully_parsed)
+    }
+
     /// The request's fields as JSON, in OpenAI's form.
     pub(crate) fn json(&self) -> &[u8] {
         self.json.body()

@@ -33,7 +33,7 @@ pub(super) struct ForeignCall {
     /// Fields lost in parsing or in the conversion to the OpenAI form.
     openai_losses: Result<LossReport, ConversionError>,
     /// The original body. Its share of the memory budget also covers the OpenAI form, which is about as large.
-    body: Bytes,
+    json: OutlinedJson,
     /// A compaction is only ever passed through. Its canonical form serves to bound its input.
     is_compaction: bool,
 }
@@ -94,8 +94,7 @@ impl ForeignCall {
             (Err(conversion_error), None) => return Err(conversion_error),
         };
         let openai_losses = if is_compaction { Err(no_compaction()) } else { openai_losses };
-        let body = json.into_body();
-        Ok((Self { canonical, native, priced, parse_losses, openai_losses, body, is_compaction }, form))
+        Ok((Self { canonical, native, priced, parse_losses, openai_losses, json, is_compaction }, form))
     }
 
     pub(super) const fn is_compaction(&self) -> bool {
@@ -136,7 +135,16 @@ impl ForeignCall {
 
     /// The client's bytes.
     pub(super) const fn body(&self) -> &Bytes {
-        &self.body
+        self.json.body()
+    }
+
+    pub(super) const fn json(&self) -> &OutlinedJson {
+        &self.json
+    }
+
+    /// Whether the canonical call has all of the request, and only tools that are plain functions.
+    pub(super) fn is_fully_parsed(&self) -> bool {
+        self.parse_losses.is_empty() && self.chat().is_some_and(|call| call.client_tools.is_empty())
     }
 
     /// The client's bytes, or the `filtered` ones, patched for a target of the same API.
@@ -157,7 +165,7 @@ impl ForeignCall {
         let native =
             native.ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
         let cap = bound.wire_cap.map(|cap| cap.0);
-        let body = native.patch(filtered.unwrap_or(&self.body), model.upstream_name(), cap);
+        let body = native.patch(filtered.unwrap_or_else(|| self.body()), model.upstream_name(), cap);
         let body = separate_issuers(&body, super::history::target(api, model), has_several_issuers, losses);
         Ok(native.clean(body, losses))
     }
@@ -179,7 +187,7 @@ impl ForeignCall {
             matches!(call.tool_choice, Some(ToolChoice::Named(_))) || !call.client_tools.is_empty()
         });
         if natively && (is_narrowed || !self.parse_losses.is_empty()) {
-            return self.body.len().saturating_sub(form.media_bytes) as u64;
+            return self.body().len().saturating_sub(form.media_bytes) as u64;
         }
         let signed = |signature: &Option<String>| signature.as_ref().map_or(0, String::len);
         let bytes = |part: &ContentPart| match part {
@@ -193,12 +201,12 @@ impl ForeignCall {
         };
         let reasoning_bytes: usize =
             self.chat().iter().flat_map(|call| &call.turns).flat_map(|turn| &turn.parts).map(bytes).sum();
-        reasoning_bytes.max(if natively { self.body.len().saturating_sub(form.bytes) } else { 0 }) as u64
+        reasoning_bytes.max(if natively { self.body().len().saturating_sub(form.bytes) } else { 0 }) as u64
     }
 
     /// Length of the request body in bytes.
     pub(super) const fn len(&self) -> usize {
-        self.body.len()
+        self.body().len()
     }
 
     /// Fields that an OpenAI target does not receive.

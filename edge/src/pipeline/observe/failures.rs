@@ -33,7 +33,7 @@ pub(crate) fn settled(edge: &Edge, closed: &SettledCall<'_>) {
         outcome: receipt.outcome,
         code: receipt.code.map(public_name),
         budget: open.budget_stop.as_ref().map(|stopped| stopped.budget.clone()),
-        replay_of: open.stale.as_ref().map(|stale| stale.cached.request.to_string()),
+        replay_of: open.replay_of(),
         attempts: open.hop_reports(open.hops.iter()).into_iter().map(Into::into).collect(),
         ..blank(edge, &open.arrival, &open.caller)
     });

@@ -73,7 +73,7 @@ pub(crate) fn settled(edge: &Edge, closed: &SettledCall<'_>) {
         price_from: receipt.price_from,
         estimated: receipt.estimated,
         budget: open.budget_stop.as_ref().map(|stopped| stopped.budget.clone()),
-        replay_of: open.stale.as_ref().map(|stale| stale.cached.request.to_string()),
+        replay_of: open.replay_of(),
         shadow_of: open.shadow.as_ref().and_then(ShadowRole::copied).map(|request| request.to_string()),
         ..blank_timeline(arrival)
     };

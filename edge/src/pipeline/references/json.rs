@@ -27,6 +27,11 @@ impl<'a> Members<'a> {
         self.0.iter().map(|(name, _value)| name.as_str())
     }
 
+    /// The name and the text of each member.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.0.iter().map(|(name, value)| (name.as_str(), &**value))
+    }
+
     /// The text of a member that was read, unless it is null.
     pub(crate) fn get(&self, name: &str) -> Option<&'a [u8]> {
         match self.0.iter().find(|(own, _value)| own == name)? {

@@ -185,11 +185,6 @@ impl CallRoute {
         self.stream
     }
 
-    /// The region that received the call.
-    pub(crate) const fn region(&self) -> &RegionName {
-        &self.region
-    }
-
     /// The next attempt; `None` when nothing is left to try.
     pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
         let Self { plan, steering_context, bounds, demoted, pin, region, gate, .. } = self;

@@ -1,0 +1,139 @@
+//! Cache keys: SHA-256 of everything that decides a response and who may see it.
+
+use dialect::ClientApi;
+use edge_core::plan::{ModelCandidate, ResolvedRoute};
+use ring::digest::{Context, SHA256};
+use serde::Serialize;
+use wire::catalog::Catalog;
+use wire::catalog::policy::cache::CacheScope;
+use wire::idempotency::ShortDigest;
+
+use super::store::Generations;
+use crate::identity::Caller;
+use crate::ingress::CallKind;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::references::json::Members;
+
+pub(super) type Digest = [u8; 32];
+
+/// The request headers that can change a response.
+const HEADERS: [&str; 5] =
+    ["accept-language", "anthropic-beta", "anthropic-version", "openai-beta", "x-portolan-strategy"];
+
+/// The members of a body that do not change the content of its response. The Responses API repeats the others.
+const fn ignored_members(api: ClientApi) -> &'static [&'static str] {
+    match api {
+        ClientApi::Openai => &["stream", "stream_options", "user", "safety_identifier", "prompt_cache_key"],
+        ClientApi::Anthropic => &["stream", "metadata"],
+        ClientApi::Responses => &["stream", "stream_options"],
+        ClientApi::Gemini => &[],
+    }
+}
+
+/// The inputs of a request's key.
+#[derive(Clone, Copy)]
+pub(super) struct KeyInputs<'a> {
+    pub(super) arrival: &'a Arrival,
+    pub(super) caller: &'a Caller,
+    pub(super) call: &'a ParsedCall,
+    pub(super) generations: Generations,
+}
+
+impl KeyInputs<'_> {
+    /// The key on a route with `cache`, for a request that `models` may serve. `None` if the body repeats a member.
+    pub(super) fn exact<'m>(
+        self,
+        scope: CacheScope,
+        models: impl Iterator<Item = &'m ModelCandidate>,
+    ) -> Option<Digest> {
+        let Self { arrival, caller, call, .. } = self;
+        let (mut hasher, target) = (self.begin("exact", models)?, &arrival.target);
+        match (scope, arrival.attribution.named_user()) {
+            (CacheScope::Tenant, _) => hasher.add(b"tenant"),
+            (CacheScope::User, Some(user)) => hasher.add_value(&("user", &caller.principal().app, user))?,
+            (CacheScope::Key, _) | (CacheScope::User, None) => {
+                hasher.add_value(&("key", arrival.key.ok()?))?
+            }
+        }
+        let kind = if target.verb == CallKind::ChatStream { CallKind::Chat } else { target.verb };
+        hasher.add_value(&(
+            target.form.api.as_str(),
+            kind.fingerprint_byte(),
+            &target.model,
+            arrival.overrides.region(),
+        ))?;
+        for name in HEADERS {
+            let values = arrival.headers.get_all(name);
+            hasher.add(&values.iter().count().to_le_bytes());
+            values.iter().for_each(|value| hasher.add(value.as_bytes()));
+        }
+        let (json, ignored) = (call.client_json(), ignored_members(target.form.api));
+        let members = Members::read(json.outline())?;
+        let mut kept: Vec<_> = members.iter().filter(|(name, _value)| !ignored.contains(name)).collect();
+        kept.sort_unstable_by_key(|(name, _value)| *name);
+        for (name, value) in kept {
+            hasher.add(name.as_bytes());
+            hasher.add(json.original(value));
+        }
+        hasher.finish()
+    }
+
+    /// The key of a response that is stored only for `stale_if_error_s`: per API key, path and exact body.
+    pub(super) fn stale(self, fingerprint: ShortDigest, offer: &ResolvedRoute) -> Option<Digest> {
+        let mut hasher = self.begin("stale", offer.candidates().map(AsRef::as_ref))?;
+        hasher.add_value(&(self.arrival.key.ok()?, fingerprint))?;
+        hasher.finish()
+    }
+
+    /// The order of the models is left out, so that reordering a route keeps its entries.
+    fn begin<'m>(self, kind: &str, models: impl Iterator<Item = &'m ModelCandidate>) -> Option<KeyHasher> {
+        let mut names: Vec<_> = models.map(|candidate| &candidate.model.name).collect();
+        names.sort_unstable();
+        let rule =
+            self.call.applied_rule().map(|rule| (&rule.parameters, &rule.replica_tags, rule.min_quality));
+        let rule = rule.filter(|(parameters, tags, quality)| {
+            !parameters.is_empty() || !tags.is_empty() || quality.is_some()
+        });
+        let Generations { tenant, route } = self.generations;
+        let mut hasher = KeyHasher::new();
+        hasher.add_value(&(kind, &self.caller.principal().tenant, tenant, route, names, rule))?;
+        hasher.add(&self.arrival.policy_digest());
+        Some(hasher)
+    }
+}
+
+/// The digest of the settings that decide a model's responses; `None` if the model is not configured. Replicas are left
+/// out, because placement and registration change them.
+pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
+    let (model, mut hasher) = (catalog.models.get(name)?, KeyHasher::new());
+    let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+    hasher.add_value(&(
+        (model.upstream_name(), &model.policy.registry.build_version, &model.policy.lora),
+        (model.dialect, model.output_cap, &model.request, &model.mapping, &model.profile.0),
+        provider.map(|provider| (&provider.base_url, &provider.request, &provider.profile.0)),
+    ))?;
+    hasher.finish()
+}
+
+/// Hashes each part with its length, so that no two lists of parts have the same bytes.
+struct KeyHasher(Context);
+
+impl KeyHasher {
+    fn new() -> Self {
+        Self(Context::new(&SHA256))
+    }
+
+    fn add(&mut self, part: &[u8]) {
+        self.0.update(&part.len().to_le_bytes());
+        self.0.update(part);
+    }
+
+    fn add_value(&mut self, value: &impl Serialize) -> Option<()> {
+        wire::codec::encode(value).ok().map(|bytes| self.add(&bytes))
+    }
+
+    fn finish(self) -> Option<Digest> {
+        self.0.finish().as_ref().try_into().ok()
+    }
+}

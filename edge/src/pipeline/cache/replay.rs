@@ -1,0 +1,180 @@
+//! Serves a cache hit. It is settled like any call, with a receipt that has no cost and states the amount saved.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, ModelName, Mono, NanoUsd, RequestId, Usage};
+use bytes::Bytes;
+use http::header::AGE;
+use http::{HeaderValue, Response};
+use telemetry::metrics::CacheResult;
+use wire::call::CallTail;
+use wire::ledger::{Outcome, Receipt};
+
+use super::slot::{CacheSlot, StreamReader};
+use super::store::{CacheEntry, ResponseOrigin};
+use super::{CACHE_STATUS, CacheUse, CachedResponse};
+use crate::identity::Caller;
+use crate::ingress::{BodyEnd, BodySender, ResponseBody, headers};
+use crate::pipeline::admission::AdmissionPermit;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::observe::debug;
+use crate::pipeline::respond::{disable_buffering, has_end_mark, is_event_stream};
+use crate::pipeline::services::Edge;
+use crate::pipeline::settle::{CallState, CallTimes};
+
+const COLLAPSED: HeaderValue = HeaderValue::from_static("portolan; fwd=miss; collapsed");
+
+/// An admitted request that needs no upstream call of its own.
+#[derive(Debug)]
+pub(crate) struct CacheHit {
+    pub(super) source: HitSource,
+    pub(super) permit: AdmissionPermit,
+    pub(super) route: ModelName,
+}
+
+#[derive(Debug)]
+pub(super) enum HitSource {
+    /// An entry, and its response in the requested form.
+    Stored {
+        response: CachedResponse,
+        entry: Arc<CacheEntry>,
+        age: Duration,
+        ttl: Duration,
+        result: CacheResult,
+    },
+    /// The stream of an identical request in flight.
+    Stream(StreamReader),
+}
+
+/// The earlier request whose response a hit gets.
+#[derive(Clone, Debug)]
+pub(crate) struct OriginalRequest(OriginalState);
+
+#[derive(Clone, Debug)]
+enum OriginalState {
+    Stored(Arc<CacheEntry>),
+    InFlight(Arc<CacheSlot>),
+}
+
+impl CacheHit {
+    pub(crate) fn respond(
+        self,
+        edge: &Arc<Edge>,
+        (mut arrival, caller): (Arrival, Caller),
+        call: &ParsedCall,
+        identified: Option<Mono>,
+    ) -> Response<ResponseBody> {
+        let (Self { source, permit, route }, now) = (self, edge.host.now());
+        let (original, result) = match &source {
+            HitSource::Stored { entry, result, .. } => (OriginalState::Stored(Arc::clone(entry)), *result),
+            HitSource::Stream(reader) => {
+                (OriginalState::InFlight(Arc::clone(&reader.slot)), CacheResult::Collapsed)
+            }
+        };
+        edge.metrics.edge().cache.count(&route, result);
+        arrival.cache = CacheUse::Hit(OriginalRequest(original));
+        arrival.claim.iter().for_each(|claim| claim.on_admitted());
+        let rates = permit.rate_limits.headers(call.form().api, edge.host.wall());
+        let times = CallTimes { identified, admitted: Some(now), ..CallTimes::default() };
+        let mut state = CallState::new(edge, arrival, caller, call, permit, times);
+        state.on_response_started(200, now);
+        let debug_header = debug::header(edge, &state, None);
+        let mut response = match source {
+            HitSource::Stored { response, age, ttl, .. } => {
+                let left = ttl.saturating_sub(age).as_secs();
+                let hit = (result == CacheResult::Hit).then(|| format!("portolan; hit; ttl={left}"));
+                let status = hit.and_then(|hit| hit.try_into().ok()).unwrap_or(COLLAPSED);
+                let body = response.stored.body.clone();
+                let response = response.into_response([(CACHE_STATUS, status), (AGE, age.as_secs().into())]);
+                state.on_chunk_sent(body.len(), now);
+                match settle(&mut state, true).filter(|_comment| is_event_stream(response.headers())) {
+                    Some(cost) => response.map(|_plain| ResponseBody::buffered([body, cost].concat().into())),
+                    None => response,
+                }
+            }
+            HitSource::Stream(reader) => follow(edge, reader, state),
+        };
+        let headers = response.headers_mut();
+        headers.insert(headers::COST, HeaderValue::from_static("0"));
+        headers.extend(rates);
+        headers.extend(debug_header.map(|value| (headers::DEBUG, value)));
+        response
+    }
+}
+
+/// Sends another request's stream from its start.
+fn follow(edge: &Arc<Edge>, reader: StreamReader, state: CallState) -> Response<ResponseBody> {
+    let head = CachedResponse { request: reader.slot.request, stored: reader.head.as_ref().clone() };
+    let mut response = head.into_response([(CACHE_STATUS, COLLAPSED)]);
+    let (has_events, own) = (is_event_stream(response.headers()), Arc::clone(edge));
+    if has_events {
+        disable_buffering(response.headers_mut());
+    }
+    response.map(|_empty| {
+        ResponseBody::streaming(&edge.stall_monitor, |sender| async move {
+            let (end, cost) = relay(&own, reader, state, &sender).await;
+            sender.send(cost.filter(|_cost| has_events).unwrap_or_default()).await;
+            end
+        })
+    })
+}
+
+async fn relay(
+    edge: &Edge,
+    mut reader: StreamReader,
+    mut state: CallState,
+    sender: &BodySender,
+) -> (BodyEnd, Option<Bytes>) {
+    let mut cost = None;
+    loop {
+        let next = reader.next().await;
+        let is_complete = reader.slot.origin.get().is_some();
+        let chunk = match next {
+            Ok(chunk) => reader.slot.terms.form.without_own_comments(chunk),
+            Err(end) => {
+                return (end, cost.or_else(|| settle(&mut state, is_complete && end == BodyEnd::Complete)));
+            }
+        };
+        state.on_chunk_sent(chunk.len(), edge.host.now());
+        // Clients disconnect at the end mark.
+        if is_complete && has_end_mark(&chunk) {
+            cost = settle(&mut state, true);
+        }
+        sender.send(chunk).await;
+    }
+}
+
+/// Returns the comment with the cost, if the client asked for it.
+fn settle(state: &mut CallState, is_complete: bool) -> Option<Bytes> {
+    let (outcome, code) =
+        if is_complete { (Outcome::Complete, None) } else { (Outcome::Cut, Some(Code::UpstreamCut)) };
+    let tail = CallTail::without_usage(outcome, code, false, Vec::new());
+    state.settle(CallTail { usage: Some(Usage::default()), ..tail }).comment()
+}
+
+impl OriginalRequest {
+    pub(crate) fn id(&self) -> RequestId {
+        match &self.0 {
+            OriginalState::Stored(entry) => entry.response.request,
+            OriginalState::InFlight(slot) => slot.request,
+        }
+    }
+
+    /// Marks a receipt as that of a hit, and counts the saving. Only a complete response saves anything.
+    pub(crate) fn record_saving(&self, edge: &Edge, receipt: &mut Receipt) {
+        let (route, origin): (_, Option<&ResponseOrigin>) = match &self.0 {
+            OriginalState::Stored(entry) => (&entry.route, Some(&entry.origin)),
+            OriginalState::InFlight(slot) => (&slot.terms.route, slot.origin.get()),
+        };
+        let saved =
+            origin.filter(|_| receipt.outcome == Outcome::Complete).map_or(NanoUsd(0), |origin| origin.cost);
+        if let Some(origin) = origin {
+            receipt.model = Some(origin.model.clone());
+        }
+        receipt.served_by = Some("cache".to_owned());
+        receipt.routing.saved = Some(saved);
+        edge.metrics.edge().cache.record_saving(route, saved);
+    }
+}

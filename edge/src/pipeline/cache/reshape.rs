@@ -1,0 +1,109 @@
+//! Converts a cached chat response between a stream and a whole response, where that loses nothing.
+
+use bytes::Bytes;
+use dialect::framing::sse;
+use dialect::gemini::ResponseFraming;
+use dialect::{ClientApi, UpstreamApi, estimated};
+use http::header::CONTENT_TYPE;
+use memchr::memmem;
+use wire::catalog::Operation;
+
+use super::CachedResponse;
+use super::store::CacheEntry;
+use crate::pipeline::convert::ParsedCall;
+
+/// A longer response is not converted, because that would take more than about 10 ms.
+const MAX_CONVERTED_BYTES: usize = 1024 * 1024;
+
+/// Parts of the names of members that the canonical response may change or drop.
+const UNCONVERTED_MEMBERS: [&str; 5] =
+    ["ignature\"", "\"encrypted_content", "\"redacted_thinking", "\"citation", "\"grounding"];
+
+/// The starts of the comments with one request's cost and debug output.
+const OWN_COMMENTS: [&[u8]; 2] = [b": x-portolan-", b": portolan "];
+
+/// The form in which a client asks for its response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ResponseForm {
+    Whole,
+    Events {
+        has_usage: bool,
+    },
+    /// Gemini's stream as a JSON array.
+    Array,
+}
+
+impl ResponseForm {
+    pub(super) fn of(call: &ParsedCall) -> Self {
+        let form = call.form();
+        match form.framing {
+            _ if !call.stream() => Self::Whole,
+            ResponseFraming::Array => Self::Array,
+            ResponseFraming::Sse => {
+                Self::Events { has_usage: form.include_usage || form.api != ClientApi::Openai }
+            }
+        }
+    }
+
+    /// Removes the comments that belong to the request which produced these bytes.
+    pub(super) fn without_own_comments(self, bytes: Bytes) -> Bytes {
+        if !matches!(self, Self::Events { .. }) || memmem::find(&bytes, b"portolan").is_none() {
+            return bytes;
+        }
+        let mut events = sse::split_events(&bytes);
+        events.push(bytes.slice(events.iter().map(Bytes::len).sum::<usize>()..));
+        events.retain(|event| !OWN_COMMENTS.iter().any(|start| event.starts_with(start)));
+        events.concat().into()
+    }
+}
+
+/// The entry's response in the form that `call` asks for, if it can have that form.
+pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<CachedResponse> {
+    let (form, mut response) = (ResponseForm::of(call), entry.response.clone());
+    if form == entry.form {
+        return Some(response);
+    }
+    let (api, stored) = (call.form().api, &mut response.stored);
+    if !is_convertible(call, &stored.body) {
+        return None;
+    }
+    let reader = match api {
+        ClientApi::Openai => UpstreamApi::Openai,
+        ClientApi::Anthropic => UpstreamApi::Anthropic,
+        ClientApi::Gemini => UpstreamApi::Gemini,
+        ClientApi::Responses => UpstreamApi::Responses,
+    };
+    let whole = match entry.form {
+        ResponseForm::Whole => stored.body.clone(),
+        ResponseForm::Events { has_usage: false } => estimated::response_with_usage(
+            api,
+            &reader.stream_to_response(&stored.body).ok()?,
+            &entry.origin.usage,
+        )?,
+        ResponseForm::Events { has_usage: true } | ResponseForm::Array => {
+            reader.stream_to_response(&stored.body).ok()?
+        }
+    };
+    let (body, media_type) = match form {
+        ResponseForm::Whole => (whole, "application/json"),
+        ResponseForm::Array => ([b"[", &*whole, b"]"].concat().into(), "application/json"),
+        ResponseForm::Events { has_usage } => {
+            (reader.response_to_stream(&whole, has_usage)?, "text/event-stream")
+        }
+    };
+    stored.body = body;
+    stored.headers.retain(|(name, _value)| name != CONTENT_TYPE.as_str());
+    stored.headers.push((CONTENT_TYPE.to_string(), media_type.into()));
+    Some(response)
+}
+
+/// OpenAI's chunks are merged as JSON. The other APIs go through the canonical response.
+fn is_convertible(call: &ParsedCall, body: &[u8]) -> bool {
+    let is_canonical = || {
+        call.is_fully_parsed()
+            && UNCONVERTED_MEMBERS.iter().all(|name| memmem::find(body, name.as_bytes()).is_none())
+    };
+    call.operation() == Operation::Chat
+        && body.len() <= MAX_CONVERTED_BYTES
+        && (call.form().api == ClientApi::Openai || is_canonical())
+}

@@ -1,0 +1,241 @@
+//! The cache's part in a request that goes upstream: it stores the response, shares it with identical requests while it
+//! streams, and supplies a stale response if every target fails.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use base::{ModelName, RequestId, TenantName};
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use runtime::Lock;
+use tokio::sync::watch;
+use wire::catalog::Catalog;
+use wire::idempotency::ReplayedResponse;
+use wire::ledger::{Outcome, Receipt};
+
+use super::directives::Directives;
+use super::key::{self, Digest};
+use super::reshape::{self, ResponseForm};
+use super::shared_body::{SharedBody, SharedReader};
+use super::store::{CacheEntry, Generations, ResponseOrigin};
+use super::{CachedResponse, MAX_BODY_BYTES, response_head};
+use crate::ingress::{BodyEnd, ResponseBody};
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::guard::CallPolicy;
+use crate::pipeline::respond::has_end_mark;
+use crate::pipeline::routing::CallRoute;
+use crate::pipeline::services::Edge;
+use crate::pipeline::settle::OpenCall;
+
+/// Announces a request's stream to the identical requests that wait. It is dropped when there is nothing more to wait for.
+pub(super) type StreamAnnouncer = watch::Sender<Option<StreamHandle>>;
+
+/// The place and the lifetime of a request's entry.
+#[derive(Debug)]
+pub(super) struct EntryTerms {
+    pub(super) tenant: TenantName,
+    pub(super) route: ModelName,
+    pub(super) generations: Generations,
+    pub(super) key: Digest,
+    pub(super) form: ResponseForm,
+    /// Zero if the response is stored only for `stale_if_error_s`.
+    pub(super) ttl: Duration,
+    pub(super) stale_if_error: Duration,
+    pub(super) directives: Directives,
+}
+
+/// A request's entry in the cache, shared by the call's state and the readers of its response.
+#[derive(Debug)]
+pub(crate) struct CacheSlot {
+    edge: Arc<Edge>,
+    pub(super) terms: EntryTerms,
+    pub(super) request: RequestId,
+    policy: Option<Arc<CallPolicy>>,
+    /// Set once the call is settled as complete.
+    pub(super) origin: OnceLock<ResponseOrigin>,
+    /// Cleared if the response is degraded, and once it is stored.
+    is_storable: AtomicBool,
+    announcer: Lock<Option<StreamAnnouncer>>,
+}
+
+/// A stream in progress, which this handle does not keep alive.
+#[derive(Clone, Debug)]
+pub(super) struct StreamHandle {
+    slot: Weak<CacheSlot>,
+    head: Arc<ReplayedResponse>,
+    body: Weak<SharedBody>,
+}
+
+/// One client's reader of a stream. The first reader that reaches the end stores the response.
+#[derive(Debug)]
+pub(super) struct StreamReader {
+    pub(super) slot: Arc<CacheSlot>,
+    pub(super) head: Arc<ReplayedResponse>,
+    reader: SharedReader,
+}
+
+impl CacheSlot {
+    pub(super) fn new(
+        edge: &Arc<Edge>,
+        arrival: &Arrival,
+        terms: EntryTerms,
+        announcer: Option<StreamAnnouncer>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            edge: Arc::clone(edge),
+            terms,
+            request: arrival.request,
+            policy: arrival.policy.clone(),
+            origin: OnceLock::new(),
+            is_storable: AtomicBool::new(true),
+            announcer: Lock::new(announcer),
+        })
+    }
+
+    /// Excludes the response if admission has made the request cheaper.
+    pub(crate) fn on_admitted(&self, route: &CallRoute) {
+        if route.is_downgraded()
+            || route.is_last_resort()
+            || (route.downgrade.any() && !self.terms.ttl.is_zero())
+        {
+            self.mark_degraded();
+        }
+    }
+
+    /// Excludes the response from the cache and from sharing.
+    pub(crate) fn mark_degraded(&self) {
+        self.is_storable.store(false, Ordering::Relaxed);
+        self.release_waiters();
+    }
+
+    pub(crate) fn on_settled(&self, open: &OpenCall, receipt: &Receipt) {
+        let is_complete = receipt.outcome == Outcome::Complete && receipt.code.is_none();
+        match open.attempt.as_ref().filter(|_| is_complete) {
+            Some((attempt, _bound)) => {
+                let model = attempt.candidate.model.name.clone();
+                let model_version = key::model_version(open.caller.snapshot().catalog(), model.as_str());
+                self.origin.get_or_init(|| ResponseOrigin {
+                    model,
+                    model_version,
+                    usage: receipt.usage,
+                    cost: receipt.cost,
+                });
+            }
+            None => self.mark_degraded(),
+        }
+    }
+
+    /// Passes the response through, and stores it if it completes.
+    pub(super) fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
+        let is_forbidden = !self.terms.ttl.is_zero() && Directives::read(response.headers()).no_store;
+        if response.status() != StatusCode::OK || is_forbidden || !self.is_storable.load(Ordering::Relaxed) {
+            self.release_waiters();
+            return response;
+        }
+        let head = Arc::new(response_head(&response));
+        if let Some(body) = response.body().as_buffered() {
+            // The original may count against the memory budget of calls in progress.
+            self.store(&head, || (body.len() <= MAX_BODY_BYTES).then(|| Bytes::copy_from_slice(body)));
+            return response;
+        }
+        let edge = Arc::clone(&self.edge);
+        response.map(|body| {
+            let reader =
+                SharedReader::first(body, edge.cache.streaming.for_tenant(&self.terms.tenant).buffer());
+            if let Some(announcer) = &*self.announcer.lock() {
+                let (slot, body) = (Arc::downgrade(&self), Arc::downgrade(&reader.body));
+                announcer.send_replace(Some(StreamHandle { slot, head: Arc::clone(&head), body }));
+            }
+            let mut reader = StreamReader { slot: self, head, reader };
+            ResponseBody::streaming(&edge.stall_monitor, |sender| async move {
+                loop {
+                    match reader.next().await {
+                        Ok(chunk) => sender.send(chunk).await,
+                        Err(end) => return end,
+                    }
+                }
+            })
+        })
+    }
+
+    /// The response to serve because every target has failed, and its age.
+    pub(crate) fn stale(&self, call: &ParsedCall, catalog: &Catalog) -> Option<(CachedResponse, Duration)> {
+        let (terms, now) = (&self.terms, self.edge.host.now());
+        let entry = self.edge.cache.state.lock().store.get(&terms.tenant, &terms.key, now)?;
+        let age = now.since(entry.stored);
+        // The route's lifetime may have been shortened since the response was stored.
+        let is_usable =
+            !terms.directives.no_cache && age < terms.stale_if_error && entry.origin.is_current(catalog);
+        Some((is_usable.then(|| reshape::response_for(&entry, call))??, age))
+    }
+
+    /// Stores the response, if its call is settled as complete.
+    fn store(&self, head: &ReplayedResponse, body: impl FnOnce() -> Option<Bytes>) {
+        let Some(origin) = self.origin.get() else { return };
+        if self.is_storable.swap(false, Ordering::Relaxed)
+            && self.policy.as_ref().is_none_or(|policy| policy.is_cacheable())
+            && let Some(body) = body()
+        {
+            let (terms, now) = (&self.terms, self.edge.host.now());
+            let stored = ReplayedResponse { body: terms.form.without_own_comments(body), ..head.clone() };
+            let entry = CacheEntry {
+                response: CachedResponse { request: self.request, stored },
+                form: terms.form,
+                origin: origin.clone(),
+                route: terms.route.clone(),
+                generations: terms.generations,
+                stored: now,
+                expires: now + terms.ttl.max(terms.stale_if_error),
+            };
+            let mut state = self.edge.cache.state.lock();
+            let evicted = state.store.put(&terms.tenant, terms.key, entry);
+            self.edge.metrics.edge().cache.record_size(state.store.bytes(), evicted);
+        }
+        self.release_waiters();
+    }
+
+    fn release_waiters(&self) {
+        let announcer = self.announcer.lock().take();
+        if announcer.is_some() {
+            self.edge.cache.state.lock().in_flight.remove(&(self.terms.key, self.terms.form));
+        }
+    }
+}
+
+impl Drop for CacheSlot {
+    fn drop(&mut self) {
+        self.release_waiters();
+    }
+}
+
+impl ResponseOrigin {
+    /// Whether the model still has the settings with which it responded.
+    pub(super) fn is_current(&self, catalog: &Catalog) -> bool {
+        key::model_version(catalog, self.model.as_str())
+            .is_some_and(|version| self.model_version == Some(version))
+    }
+}
+
+impl StreamHandle {
+    /// A reader from the stream's start, if that is still available.
+    pub(super) fn join(&self) -> Option<StreamReader> {
+        Some(StreamReader {
+            slot: self.slot.upgrade()?,
+            head: Arc::clone(&self.head),
+            reader: SharedReader::join(self.body.upgrade()?)?,
+        })
+    }
+}
+
+impl StreamReader {
+    pub(super) async fn next(&mut self) -> Result<Bytes, BodyEnd> {
+        let next = self.reader.next().await;
+        // Clients disconnect at the end mark, possibly before the body ends.
+        if next.as_ref().map_or_else(|end| *end == BodyEnd::Complete, |chunk| has_end_mark(chunk)) {
+            self.slot.store(&self.head, || self.reader.copy());
+        }
+        next
+    }
+}
