@@ -5,6 +5,7 @@ pub(crate) mod memory;
 pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod server;
+mod spare;
 
 use std::future::poll_fn;
 use std::mem;

@@ -15,11 +15,20 @@ use base::TenantName;
 use bytes::Bytes;
 use runtime::Lock;
 
+use super::spare::{MIN_SPARE_BYTES, SpareBuffers};
+
 /// Bodies up to this size may use the reserve. Most requests are smaller.
 const SMALL_BODY_BYTES: usize = 64 * 1024;
 
 /// The budget divided by this is reserved for small bodies.
 const SMALL_RESERVE_DIVISOR: usize = 8;
+
+/// Spare buffers take at most the budget divided by this, in addition to the budget.
+const SPARE_DIVISOR: usize = 16;
+
+/// A body gets a spare buffer once its announced length divided by this has arrived, so that an announcement alone
+/// reserves nothing.
+const ARRIVED_DIVISOR: usize = 32;
 
 /// A tenant may use at most this multiple of the free budget.
 const TENANT_PER_FREE: usize = 3;
@@ -46,6 +55,7 @@ struct MemoryBudgetState {
     limit: usize,
     held: AtomicUsize,
     tenants: Lock<TenantMemory>,
+    spare: Lock<SpareBuffers>,
 }
 
 /// The bytes of the memory budget that each tenant holds.
@@ -60,7 +70,12 @@ impl MemoryBudget {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        let space = MemoryBudgetState { limit, held: AtomicUsize::new(0), tenants: Lock::default() };
+        let space = MemoryBudgetState {
+            limit,
+            held: AtomicUsize::new(0),
+            tenants: Lock::default(),
+            spare: Lock::default(),
+        };
         Self { inner: Arc::new(space), tenant: None }
     }
 
@@ -203,7 +218,7 @@ impl BodyBuffer {
             self.first = chunk;
             return Ok(());
         }
-        if len > self.joined.capacity() {
+        if len > self.joined.capacity() && !self.move_to_spare(len) {
             // Double the capacity to limit copying. Fall back to the exact size if the budget does not allow that.
             self.reservation
                 .grow_to(len.max(self.announced.min(self.len() * 2)))
@@ -217,28 +232,48 @@ impl BodyBuffer {
         Ok(())
     }
 
+    /// Moves the bytes so far into a spare buffer for the whole announced body, if there is one and it fits the budget.
+    fn move_to_spare(&mut self, len: usize) -> bool {
+        if self.announced < MIN_SPARE_BYTES
+            || !(self.announced / ARRIVED_DIVISOR..=self.announced).contains(&len)
+        {
+            return false;
+        }
+        let spare = self.reservation.budget.inner.spare.lock().take(self.announced);
+        let Some(mut buffer) = spare.filter(|buffer| self.reservation.grow_to(buffer.capacity()).is_ok())
+        else {
+            return false;
+        };
+        buffer.extend_from_slice(&std::mem::take(&mut self.first));
+        buffer.extend_from_slice(&self.joined);
+        self.joined = buffer;
+        true
+    }
+
     /// Returns the body. Its reservation is released when the last clone is dropped.
     #[must_use]
     pub fn finish(self) -> Bytes {
-        let Self { reservation, first, joined, .. } = self;
-        let bytes = if joined.is_empty() { first } else { Bytes::from(joined) };
-        if bytes.is_empty() {
-            bytes
-        } else {
-            Bytes::from_owner(ReservedBytes { bytes, _reservation: reservation })
-        }
+        if self.is_empty() { Bytes::new() } else { Bytes::from_owner(ReservedBytes(self)) }
     }
 }
 
-/// A body together with its reservation.
-struct ReservedBytes {
-    bytes: Bytes,
-    _reservation: MemoryReservation,
-}
+/// A complete body together with its reservation.
+struct ReservedBytes(BodyBuffer);
 
 impl AsRef<[u8]> for ReservedBytes {
     fn as_ref(&self) -> &[u8] {
-        &self.bytes
+        if self.0.joined.is_empty() { &self.0.first } else { &self.0.joined }
+    }
+}
+
+impl Drop for ReservedBytes {
+    fn drop(&mut self) {
+        let BodyBuffer { reservation, joined, announced, .. } = &mut self.0;
+        if joined.len() == *announced && *announced >= MIN_SPARE_BYTES {
+            let budget = &reservation.budget.inner;
+            let excess = budget.spare.lock().put(std::mem::take(joined), budget.limit / SPARE_DIVISOR);
+            drop(excess);
+        }
     }
 }
 
@@ -247,6 +282,22 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1024 * 1024;
+
+    #[test]
+    fn a_large_body_reuses_a_buffer_without_its_bytes_and_the_spares_are_bounded() {
+        let budget = MemoryBudget::new(4 * MIB * SPARE_DIVISOR);
+        let receive = |byte: u8, chunks: usize| {
+            let mut body = budget.buffer();
+            body.announce(chunks * MIB / 8).unwrap();
+            (0..chunks).for_each(|_| body.push(vec![byte; MIB / 8].into()).unwrap());
+            body.finish()
+        };
+        drop([receive(1, 16), receive(2, 16), receive(3, 16)]);
+        assert_eq!(budget.used(), 0);
+        let shorter = [receive(4, 15), receive(4, 15), receive(4, 15)];
+        assert!(shorter.iter().all(|body| *body == vec![4; 15 * MIB / 8]));
+        assert_eq!(budget.used(), (16 + 16 + 15) * MIB / 8);
+    }
 
     #[test]
     fn pieces_come_out_as_one_body_and_its_room_comes_back_with_its_last_clone() {
