@@ -1,6 +1,7 @@
 //! Passes an Anthropic, Gemini or Responses call through to an upstream of the same API. Locates the model and the
 //! output cap so that they can be replaced while every other byte is preserved.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -133,6 +134,9 @@ impl PassthroughRequest {
             .clone()
             .map(|(at, before)| (at, json!(format!("{before}{model}")).to_string().into()));
         let mut edits: Vec<_> = cap.into_iter().chain(model).collect();
+        edits.retain(|(at, text): &(Range<usize>, Cow<'_, str>)| {
+            body.get(at.clone()) != Some(text.as_bytes())
+        });
         edits.sort_by_key(|(at, _text)| at.start);
         apply_edits(body, &edits)
     }

@@ -129,6 +129,15 @@ impl OutlinedJson {
         arguments.filter_map(|string| self.body.get(string.in_body.clone()))
     }
 
+    /// Whether a shortened string may consist of whitespace.
+    pub(crate) fn may_hide_blank(&self) -> bool {
+        self.strings().iter().filter_map(|string| self.body.get(string.in_body.clone())).any(|quoted| {
+            // No escape of whitespace has one of these letters, so they spare most strings the decoding.
+            !quoted.iter().any(|byte| b"eghilmops".contains(byte))
+                && serde_json::from_slice::<String>(quoted).is_ok_and(|text| text.trim().is_empty())
+        })
+    }
+
     fn strings(&self) -> &[ShortenedString] {
         self.outline.as_ref().map_or(&[], |outline| &outline.strings)
     }

@@ -74,7 +74,11 @@ impl ParsedCall {
                     self.has_several_issuers,
                     &mut losses,
                 )?;
-                self.fitted_in_place(body, model, losses)?
+                if filtered.is_none() && self.fits_by_outline(model, bound) {
+                    SerializedCall::new(body, losses)
+                } else {
+                    self.fitted_in_place(body, model, losses)?
+                }
             }
             Some(foreign) if model.dialect == Dialect::Openai && self.operation != Operation::Chat => {
                 SerializedCall::new(self.patched(None, model, bound)?, foreign.losses_for_openai()?)
@@ -117,19 +121,26 @@ impl ParsedCall {
         RequestPatch { model: Some(model.upstream_name()), include_usage, cap: bound.wire_cap, off }
     }
 
-    /// Whether the outline of a long chat completion shows that fitting it to `model` would change nothing.
+    /// Whether the outline of a long chat request shows that fitting it to `model` would change nothing.
     fn fits_by_outline(&self, model: &Model, bound: &CostBound) -> bool {
-        if !self.json.is_shortened()
-            || (self.operation, model.dialect) != (Operation::Chat, Dialect::Openai)
-            || self.has_unreadable_images(model)
-        {
+        let json = self.client_json();
+        if !json.is_shortened() || self.operation != Operation::Chat || self.has_unreadable_images(model) {
             return false;
         }
-        let outline = self.scanned.patch_outline(&self.json, &self.patch_for(model, bound));
+        let outline = match (&self.foreign, model.dialect) {
+            (None, Dialect::Openai) => self.scanned.patch_outline(json, &self.patch_for(model, bound)),
+            (Some(foreign), Dialect::Anthropic) if !self.has_several_issuers => {
+                let (api, mut losses) = (self.form.api, self.form.api.losses());
+                let patched = foreign.patched(api, Some(json.outline()), (model, bound), false, &mut losses);
+                let Ok(outline) = patched else { return false };
+                outline
+            }
+            _other => return false,
+        };
         let is_unchanged =
             |fitted: SerializedCall| fitted.losses.is_empty() && fitted.body.as_bytes() == Some(&outline);
         self.fitted_in_place(outline.clone(), model, self.form.api.losses()).is_ok_and(is_unchanged)
-            && !outline_hides_repair(&self.json, history::target(self.form.api, model))
+            && !outline_hides_repair(json, history::target(self.form.api, model))
     }
 
     /// Fits a chat call that is already in the API of `model`.
@@ -282,22 +293,63 @@ mod tests {
             json!([user, call(valid), user]),
             json!([user, result]),
             json!([user, {"role": "assistant", "content": ""}, user]),
+            json!([user, {"role": "assistant", "content": " \n".repeat(400)}, user]),
             json!([user, {"role": "assistant", "content": text, "reasoning_content": text}, user]),
             json!([{"role": "user", "content": [{"type": "image_url", "image_url": {"url": url}}]}]),
         ]
     }
 
+    /// The same in Anthropic's API.
+    fn anthropic_conversations() -> Vec<Value> {
+        let text = "a \"line\" of text\n".repeat(400);
+        let turn = |role: &str, block: Value| json!({"role": role, "content": [block]});
+        let user =
+            turn("user", json!({"type": "text", "text": text, "cache_control": {"type": "ephemeral"}}));
+        let call = turn(
+            "assistant",
+            json!({"type": "tool_use", "id": "c", "name": "f", "input": {"content": text}}),
+        );
+        let result = turn("user", json!({"type": "tool_result", "tool_use_id": "c", "content": text}));
+        let source = json!({"type": "base64", "media_type": "image/jpeg", "data": format!("iVBORw0KGgo{}", "A".repeat(9_001))});
+        vec![
+            json!([user, call, result]),
+            json!([user, call, user]),
+            json!([user, result]),
+            json!([user, turn("assistant", json!({"type": "text", "text": " \n".repeat(400)})), user]),
+            json!([
+                user,
+                turn("assistant", json!({"type": "thinking", "thinking": text, "signature": ""})),
+                user
+            ]),
+            json!([
+                user,
+                turn("assistant", json!({"type": "redacted_thinking", "data": "A".repeat(900)})),
+                user
+            ]),
+            json!([turn("user", json!({"type": "image", "source": source}))]),
+        ]
+    }
+
     #[test]
     fn a_call_is_sized_and_written_the_same_with_and_without_its_outline() {
-        let target = CallTarget::default();
-        for (index, messages) in conversations().into_iter().enumerate() {
-            let body =
-                Bytes::from(json!({"messages": messages, "model": "alias", "stream": true}).to_string());
+        compare_with_whole(ClientApi::Openai, Dialect::Openai, conversations());
+        compare_with_whole(ClientApi::Anthropic, Dialect::Anthropic, anthropic_conversations());
+    }
+
+    fn compare_with_whole(api: ClientApi, dialect: Dialect, conversations: Vec<Value>) {
+        let mut target = CallTarget::default();
+        target.form.api = api;
+        for (index, messages) in conversations.into_iter().enumerate() {
+            let mut body = json!({"messages": messages, "model": "alias", "stream": true});
+            if api == ClientApi::Anthropic {
+                body["max_tokens"] = 9.into();
+            }
+            let body = Bytes::from(body.to_string());
             let outlined = read(&target, body.clone()).unwrap();
             let whole = read_outlined(&target, OutlinedJson::unshortened(body)).unwrap();
-            assert!(outlined.json.is_shortened());
+            assert!(outlined.client_json().is_shortened());
             assert_eq!(outlined.prefix_hash(), whole.prefix_hash());
-            for model in models() {
+            for model in models().into_iter().map(|model| Model { dialect, ..model }) {
                 assert_eq!(outlined.size(&model), whole.size(&model));
                 let bound =
                     CostBound::of(&whole.size(&model), Operation::Chat, &model, true, WallMs::from_millis(0));

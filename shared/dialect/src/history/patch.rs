@@ -47,12 +47,12 @@ pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -
     if target.adds_cache_marks() { marks::add(&edited, target) } else { edited }
 }
 
-/// Whether [`patch`] may repair tool arguments in a chat completion that its outline does not show. No other edit
+/// Whether [`patch`] may repair tool arguments or remove a blank text that the outline does not show. No other edit
 /// depends on more than the start of a long string.
 #[must_use]
 pub fn outline_hides_repair(json: &OutlinedJson, target: HistoryTarget<'_>) -> bool {
     let is_valid = |quoted| serde_json::from_slice::<String>(quoted).is_ok_and(|text| is_json_object(&text));
-    target.is_repaired() && !json.shortened_arguments().all(is_valid)
+    target.is_repaired() && (json.may_hide_blank() || !json.shortened_arguments().all(is_valid))
 }
 
 impl HistoryTarget<'_> {

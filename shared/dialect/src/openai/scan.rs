@@ -48,7 +48,7 @@ pub(crate) fn parse_body<'a>(
     if body.len() > shape::ALWAYS_SMALL_BYTES && shape::check(body, ShapeCheck::Size).is_err() {
         scan()?;
     }
-    let parsed = str::from_utf8(body).ok().and_then(|text| tree::parse_members(text, &COPIED_MEMBERS));
+    let parsed = as_text(body).and_then(|text| tree::parse_members(text, &COPIED_MEMBERS));
     let Some((members, has_unique_names)) = parsed else {
         scan()?;
         let why = serde_json::from_slice::<Value>(body).err().map(|error| format!(": {error}"));
@@ -71,7 +71,7 @@ pub(crate) fn object_and<'a, const N: usize, const M: usize>(
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],
 ) -> Result<(ScannedFields<'a, N>, ScannedFields<'a, M>), BadRequestError> {
-    let text = std::str::from_utf8(body).map_err(|error| {
+    let text = as_text(body).map_or_else(|| str::from_utf8(body), Ok).map_err(|error| {
         BadRequestError::body(format!(
             "the body is not UTF-8 (byte {}); send JSON as UTF-8",
             error.valid_up_to()
@@ -198,5 +198,16 @@ impl KeyMatcher {
             .enumerate()
             .find(|(_at, field)| field.eq_ignore_ascii_case(folded.as_deref().unwrap_or(key)));
         found.map(|(at, field)| (at, *field == key))
+    }
+}
+
+/// Validates UTF-8. Beyond short texts it uses vector instructions, which the standard library does only for ASCII.
+fn as_text(bytes: &[u8]) -> Option<&str> {
+    if bytes.len() < 1024 {
+        return str::from_utf8(bytes).ok();
+    }
+    match encoding_rs::UTF_8.decode_without_bom_handling_and_without_replacement(bytes)? {
+        std::borrow::Cow::Borrowed(text) => Some(text),
+        std::borrow::Cow::Owned(_copy) => str::from_utf8(bytes).ok(),
     }
 }
