@@ -8,7 +8,7 @@ use serde_json::to_string;
 use wire::edge_query::EdgeQuery;
 use wire::frame::FrameKind;
 
-use crate::pipeline::cache;
+use crate::pipeline::{cache, mcp};
 use crate::pipeline::services::Edge;
 
 pub(super) async fn serve(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
@@ -20,14 +20,14 @@ pub(super) async fn serve(edge: Arc<Edge>, origin: MeshConnection, sender: Frame
     }
 }
 
-async fn respond(edge: &Edge, reader: &RegionName, mut sender: FrameSender, mut receiver: FrameReceiver) -> Result<(), MeshError> {
+async fn respond(edge: &Arc<Edge>, reader: &RegionName, mut sender: FrameSender, mut receiver: FrameReceiver) -> Result<(), MeshError> {
     let json: String = receiver.expect(FrameKind::RPC_REQUEST).await?;
     let reply = match serde_json::from_str(&json) {
         Ok(EdgeQuery::Cache) => to_string(&cache::counts(edge)),
         Ok(EdgeQuery::Guardrails) => to_string(&edge.metrics.edge().guardrails.counts()),
         Ok(EdgeQuery::ContentLog(query)) => to_string(&edge.guards.log.search(&query, reader).await),
         Ok(EdgeQuery::DeleteContentLog(tenant)) => to_string(&edge.guards.log.delete(tenant).await),
-        Ok(EdgeQuery::Mcp(query)) => to_string(&edge.mcp.status(&query)),
+        Ok(EdgeQuery::Mcp(query)) => to_string(&mcp::status::status(edge, query).await),
         Err(unreadable) => Err(unreadable),
     };
     // Without a reply, central lists this edge as unresponsive.
