@@ -160,6 +160,15 @@ impl Caller {
         &self.snapshot.view_of(&self.principal).rules
     }
 
+    /// The configured route that a name, an alias or a dated name leads to.
+    pub(crate) fn route(&self, model: &str) -> Option<&wire::catalog::Route> {
+        let (offers, catalog) = (self.offers(), self.snapshot().catalog());
+        let routes = Some(&catalog.routes).filter(|routes| !routes.is_empty())?;
+        let route = routes.get(offers.find(offers.resolve(model))?.name())?;
+        // A private route may have the name of the model that another tenant calls.
+        catalog.offers_route(route, Some(&self.principal().tenant)).then_some(route)
+    }
+
     pub(crate) fn has_other_tenants(&self) -> bool {
         self.snapshot.catalog().tenants.len() > 1
     }

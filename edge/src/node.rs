@@ -8,6 +8,7 @@ mod credentials;
 mod dns;
 pub(crate) mod peers;
 mod placement;
+mod queries;
 mod sealed_file;
 mod start_gate;
 mod traces;

@@ -202,7 +202,7 @@ impl AdmissionGuard<'_> {
         }
         arrival.has_stored_state = references.has_stored_state();
         arrival.recorder = references.authorize(edge, caller, &call).await?;
-        if let Some(route) = cache::route_of(caller, &call)
+        if let Some(route) = caller.route(call.model()).filter(|route| cache::stores_responses(route))
             && let Some(hit) =
                 Box::pin(cache::look_up(edge, (arrival, caller), (&call, route), details)).await?
         {

@@ -148,6 +148,9 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
         match opening {
+            StreamPurpose::EdgeQuery(_) => {
+                drop(host.spawn("query", super::queries::serve(edge, origin, sender, receiver)))
+            }
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;
                 drop(host.spawn("peer-call", peer_call(edge, origin, (sender, receiver), permit)));
@@ -211,7 +214,6 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Identity(_)
             | StreamPurpose::Registration(_)
             | StreamPurpose::Spend(_)
-            | StreamPurpose::EdgeQuery(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");

@@ -8,10 +8,15 @@ use serde_json::to_string;
 use wire::edge_query::EdgeQuery;
 use wire::frame::FrameKind;
 
-use crate::pipeline::{cache, mcp};
 use crate::pipeline::services::Edge;
+use crate::pipeline::{cache, mcp};
 
-pub(super) async fn serve(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
+pub(super) async fn serve(
+    edge: Arc<Edge>,
+    origin: MeshConnection,
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) {
     if origin.peer().role != Role::Central {
         return tracing::warn!(peer = %origin.peer(), "rejected a query from a node that is not central");
     }
@@ -20,13 +25,18 @@ pub(super) async fn serve(edge: Arc<Edge>, origin: MeshConnection, sender: Frame
     }
 }
 
-async fn respond(edge: &Arc<Edge>, reader: &RegionName, mut sender: FrameSender, mut receiver: FrameReceiver) -> Result<(), MeshError> {
+async fn respond(
+    edge: &Arc<Edge>,
+    reader: &RegionName,
+    mut sender: FrameSender,
+    mut receiver: FrameReceiver,
+) -> Result<(), MeshError> {
     let json: String = receiver.expect(FrameKind::RPC_REQUEST).await?;
     let reply = match serde_json::from_str(&json) {
         Ok(EdgeQuery::Cache) => to_string(&cache::counts(edge)),
         Ok(EdgeQuery::Guardrails) => to_string(&edge.metrics.edge().guardrails.counts()),
         Ok(EdgeQuery::ContentLog(query)) => to_string(&edge.guards.log.search(&query, reader).await),
-        Ok(EdgeQuery::DeleteContentLog(tenant)) => to_string(&edge.guards.log.delete(tenant).await),
+        Ok(EdgeQuery::DeleteContentLog(tenant)) => to_string(&edge.guards.log.delete(&tenant).await),
         Ok(EdgeQuery::Mcp(query)) => to_string(&mcp::status::status(edge, query).await),
         Err(unreadable) => Err(unreadable),
     };

@@ -27,9 +27,7 @@ use wire::catalog::Route;
 use wire::edge_query::{CacheCounts, RouteCacheCounts};
 
 use crate::config::NodeLimits;
-use crate::identity::Caller;
 use crate::ingress::ResponseBody;
-use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::services::Edge;
 pub(crate) use lookup::look_up;
 pub(crate) use replay::{CacheHit, OriginalRequest};
@@ -95,13 +93,7 @@ impl EdgeCache {
     }
 }
 
-/// The route that a call names, if it stores responses.
-pub(crate) fn route_of<'a>(caller: &'a Caller, call: &ParsedCall) -> Option<&'a Route> {
-    let routes = Some(&caller.snapshot().catalog().routes).filter(|routes| !routes.is_empty())?;
-    routes.get(caller.offers().find(call.model())?.name()).filter(|route| stores_responses(route))
-}
-
-fn stores_responses(route: &Route) -> bool {
+pub(crate) fn stores_responses(route: &Route) -> bool {
     route.policy.cache.is_some() || route.stale_if_error_s.is_some()
 }
 

@@ -100,7 +100,7 @@ impl CallPolicy {
         if !may_apply(caller) {
             return None;
         }
-        let route = route_of(caller, model);
+        let route = caller.route(model);
         let guardrails = guardrails_of(caller, route);
         let takes_prompts = arrival.operation == wire::catalog::Operation::Chat;
         let (prompts, texts) = if takes_prompts { prompts_of(caller, route) } else { Default::default() };
@@ -196,14 +196,6 @@ pub(crate) fn may_apply(caller: &Caller) -> bool {
     let (catalog, principal) = (caller.snapshot().catalog(), caller.principal());
     let is_configured = !catalog.guardrails.is_empty() || !catalog.prompts.is_empty();
     (is_configured || principal.tenant_policy.content_log.is_some()) && principal.guard_model.is_none()
-}
-
-/// The configured route that a name, an alias or a dated name leads to.
-fn route_of<'a>(caller: &'a Caller, model: &str) -> Option<&'a Route> {
-    let (offers, catalog) = (caller.offers(), caller.snapshot().catalog());
-    let route = catalog.routes.get(offers.find(offers.resolve(model))?.name())?;
-    // A private route may have the name of the model that another tenant calls.
-    catalog.offers_route(route, Some(&caller.principal().tenant)).then_some(route)
 }
 
 fn guardrails_of(caller: &Caller, route: Option<&Route>) -> Vec<Arc<CompiledGuardrail>> {
