@@ -18,7 +18,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness.cluster import Cluster
@@ -165,22 +165,28 @@ def soak(portolan: Portolan, cores: Cores, options: argparse.Namespace, results:
     return f"{options.soak:g} minutes at half of {capacity:,.0f} requests/s"
 
 
-def measure(options: argparse.Namespace, results: Results) -> dict[str, str]:
-    """Runs everything, and returns the versions of the gateways."""
-    cores = Cores.of_this_machine()
+@contextlib.contextmanager
+def running_portolan(executable: str, cores: Cores) -> Iterator[Portolan]:
+    """Runs the mock and a mesh, and moves them and this process to their cores."""
     os.sched_setaffinity(0, cores.load)
     with contextlib.ExitStack() as stack:
         upstream = stack.enter_context(contextlib.closing(Upstream(cores.mock)))
         with system.running_on(cores.one):
-            mesh = stack.enter_context(Cluster(options.portolan))
+            mesh = stack.enter_context(Cluster(executable))
         listener = mesh.data / "listener"
         ca = mesh.data / "pki/listeners-ca.pem"
         site = Site(mesh.home, upstream, listener / "listener.pem", listener / "listener.key", ca)
         # This includes `up` and its demo servers.
         for pid in system.family(os.getpid())[1:]:
             system.pin(pid, cores.mock if pid == upstream.pid else cores.background)
-        portolan = Portolan(site, mesh, cores)
-        gateways = [*other_gateways(options, site, results), portolan]
+        yield Portolan(site, mesh, cores)
+
+
+def measure(options: argparse.Namespace, results: Results) -> dict[str, str]:
+    """Runs everything, and returns the versions of the gateways."""
+    cores = Cores.of_this_machine()
+    with running_portolan(options.portolan, cores) as portolan:
+        gateways = [*other_gateways(options, portolan.site, results), portolan]
         results.checks.append(check("Keys, rate limits and budgets are enforced", portolan.check_enforcement))
         for name in options.cases:
             run_case(name, gateways, cores, options, results)

@@ -53,10 +53,12 @@ def _stream_text(response: bytes) -> str:
 class Load:
     """Sends `bodies` in turn on each connection, and uses `keys` in turn across all of them."""
 
-    def __init__(self, port: int, path: str, bodies: list[bytes], keys: Sequence[str]) -> None:
+    def __init__(self, port: int, path: str, bodies: list[bytes], keys: Sequence[str], headers: str = "") -> None:
         self.completed = 0
+        self.serials: Iterator[int] = _serials
+        """The numbers that replace `SERIAL`. By default no two conversations have the same."""
         self._port = port
-        head = f"POST {path} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\ncontent-type: application/json\r\n"
+        head = f"POST {path} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\ncontent-type: application/json\r\n{headers}"
         head += "anthropic-version: 2023-06-01\r\n" if path == "/v1/messages" else ""
         self._heads = itertools.cycle([f"{head}authorization: Bearer {key}\r\n".encode() for key in keys])
         halves = [body.split(SERIAL.encode()) for body in bodies]
@@ -82,7 +84,7 @@ class Load:
 
     def _send(self, connection: Connection) -> None:
         if connection.turn == 0:
-            connection.serial = b"%012d" % next(_serials)
+            connection.serial = b"%012d" % next(self.serials)
         before, after = self._turns[connection.turn]
         connection.turn = (connection.turn + 1) % len(self._turns)
         connection.unsent = [next(self._heads), before, connection.serial, after]

@@ -2,11 +2,13 @@
 
 It reads each request to its end, but parses only streaming ones. `POST /control` sets `chunks`, the length of a stream,
 and `digest`, which replaces the answer with the digest of the request. Its response has the number of requests served.
+`POST /mcp` is an MCP server with the tool `run`; only its tool calls are counted.
 """
 
 import gc
 import itertools
 import json
+import re
 import select
 import socket
 import time
@@ -14,7 +16,7 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from .responses import STREAM_END, STREAM_HEAD, Api, Chat, Messages, response
+from .responses import STREAM_END, STREAM_HEAD, Api, Chat, Messages, mcp_response, response
 from .wire import ANSWER, CHUNK_GAP_S, CHUNK_TOKENS, CONTENT_LENGTH, LAST_CHUNK, chunk_text, dechunk, digest
 
 KEPT_BYTES = 4096
@@ -22,6 +24,8 @@ KEPT_BYTES = 4096
 OUTPUT_TOKENS = 150
 BYTES_PER_TOKEN = 5
 CHAT, MESSAGES = Chat(), Messages()
+MCP_METHOD = re.compile(rb"\r\nmcp-method: *(\S+)", re.IGNORECASE)
+MCP_ID = re.compile(rb'"id": *("[^"]*"|\d+)')
 
 
 @dataclass(slots=True)
@@ -34,6 +38,8 @@ class Connection:
     """Bytes that remain of a body that is not kept."""
     length: int = 0
     api: Api = CHAT
+    mcp: tuple[bytes, bytes] | None = None
+    """The method and the id of an MCP request."""
 
 
 class Mock:
@@ -88,6 +94,11 @@ class Mock:
         if start < 4:
             return
         connection.api = MESSAGES if received.startswith(b"POST /v1/messages") else CHAT
+        connection.mcp = None
+        if received.startswith(b"POST /mcp") and (method := MCP_METHOD.search(received, 0, start)):
+            if not (request_id := MCP_ID.search(received, start)):
+                return
+            connection.mcp = (bytes(method[1]), bytes(request_id[1]))
         if declared := CONTENT_LENGTH.search(received, 0, start):
             connection.length = int(declared[1])
             if (missing := start + connection.length - len(received)) > 0:
@@ -112,7 +123,7 @@ class Mock:
             texts = [chunk_text(number) for number in range(wanted.get("chunks", 0))]
             self._deltas = {each: [each.delta(text) for text in texts] for each in (CHAT, MESSAGES)}
             client.sendall(response(self._served))
-        elif self._digest:
+        elif self._digest and not connection.mcp:
             self._served += 1
             client.sendall(api.whole(digest(json.loads(body)), (input_tokens, OUTPUT_TOKENS)))
         elif len(body) <= KEPT_BYTES and b'"stream"' in body and (request := json.loads(body))["stream"]:
@@ -125,6 +136,10 @@ class Mock:
             self._complete(connection, len(body))
 
     def _complete(self, connection: Connection, request_bytes: int) -> None:
+        if connection.mcp:
+            self._served += connection.mcp[0] == b"tools/call"
+            connection.socket.sendall(mcp_response(*connection.mcp))
+            return
         kind = (connection.api, request_bytes)
         if kind not in self._completions:
             self._completions[kind] = connection.api.whole(ANSWER, (request_bytes // BYTES_PER_TOKEN, OUTPUT_TOKENS))

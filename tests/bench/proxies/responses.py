@@ -1,9 +1,11 @@
-"""The mock upstream's responses in OpenAI's chat API and Anthropic's messages API, as bytes ready to send."""
+"""The mock upstream's responses in OpenAI's chat API, Anthropic's messages API and MCP, as bytes ready to send."""
 
 import json
 from typing import Protocol
 
 from harness.cluster import Json
+
+from .wire import ANSWER
 
 STREAM_HEAD = b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
 STREAM_END = b"0\r\n\r\n"
@@ -19,6 +21,22 @@ def response(value: object) -> bytes:
     """A complete response with a JSON body."""
     body = _compact(value)
     return f"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
+
+
+_MCP_RESULTS = {
+    b"server/discover": _compact({"supportedVersions": ["2026-07-28"], "capabilities": {"tools": {}}}).encode(),
+    b"tools/list": _compact({"tools": [{"name": "run", "inputSchema": {"type": "object"}}]}).encode(),
+    # The padding stands for a chat completion's other fields, so that both responses have about the same size.
+    b"tools/call": _compact(
+        {"resultType": "complete", "content": [{"type": "text", "text": ANSWER + " " * 150}]}
+    ).encode(),
+}
+
+
+def mcp_response(method: bytes, request_id: bytes) -> bytes:
+    """The response to an MCP request whose id is this JSON value."""
+    body = b'{"jsonrpc":"2.0","id":%b,"result":%b}' % (request_id, _MCP_RESULTS[method])
+    return b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body)
 
 
 def _http_chunk(text: str) -> bytes:
