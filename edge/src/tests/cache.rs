@@ -154,7 +154,10 @@ fn requests(text: &str, stream: bool) -> [(&'static str, Value, dialect::Upstrea
 
 async fn start(route: &str, behaviour: Behaviour) -> (TestEdge, MockServer) {
     let server = MockServer::start(&Host::real(), behaviour).await;
-    (TestEdge::start(&server.url, |_config, all| *all = catalog(&server, route, "", "")).await, server)
+    let world = TestEdge::start(&server.url, |_config, all| *all = catalog(&server, route, "", "")).await;
+    // Receipts need an incarnation, which central assigns.
+    drop(world.fund(&super::fixtures::budget("unused", base::Unit::NanoUsd)));
+    (world, server)
 }
 
 /// The route `r` to the model `m`, with further fields of each and further objects.
