@@ -119,7 +119,9 @@ class Handler(BaseHTTPRequestHandler):
                 self.send_json("nonsense")
 
     def send_output(self, request: Json, output: Iterator[Json], end: str) -> None:
-        self.server.model_requests.append(request)
+        # The edges' health probes have neither.
+        if "tools" in request or "instructions" in request:
+            self.server.model_requests.append(request)
         if request.get("stream"):
             self.send("text/event-stream", [*(f"data: {json.dumps(event)}\n\n" for event in output), end])
         else:
