@@ -9,3 +9,4 @@ export * from "./ui/form.js";
 export * from "./ui/icon.js";
 export * from "./ui/layout.js";
 export * from "./ui/table.js";
+export * from "./ui/verbatim.js";

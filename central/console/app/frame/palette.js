@@ -18,6 +18,8 @@ const KINDS = [
   { kind: "Budget", list: "budgets", icon: "budgets", link: ({ name }) => href(["budgets", name]) },
   { kind: "Provider", list: "providers", icon: "provider", operators: true, link: ({ name }) => href("models", { tab: "providers", provider: name }) },
   { kind: "Route", list: "routes", icon: "routes", operators: true, link: ({ name }) => href(["routes", name]) },
+  { kind: "Guardrail", list: "guardrails", icon: "guardrails", operators: true, link: ({ name }) => href(["guardrails", name]) },
+  { kind: "Prompt", list: "prompts", icon: "edit", operators: true, link: ({ name }) => href(["guardrails", name], { tab: "prompts" }) },
 ];
 
 /** @param {string} prefix @param {AbortSignal} signal @returns {Promise<Result[]>[]} */

@@ -59,14 +59,14 @@ export function useApi(route, query, { every, keep } = {}) {
 }
 
 /**
- * Loads one page of a list that takes `limit` and `cursor` and returns `next`. `items` names the field with the rows.
- * @param {string | null} route @param {Query} [query] @param {{items?: string, limit?: number, every?: number}} [options] @returns {Paged<any>}
+ * Loads one page of a list that takes `limit` and `cursor` and returns `next`. `items` names the field with the rows, and `cursor` the parameter for `next`.
+ * @param {string | null} route @param {Query} [query] @param {{items?: string, cursor?: string, limit?: number, every?: number}} [options] @returns {Paged<any>}
  */
-export function usePaged(route, query, { items = "items", limit = 50, every } = {}) {
+export function usePaged(route, query, { items = "items", cursor = "cursor", limit = 50, every } = {}) {
   const list = route + queryString(query);
   const [trail, setTrail] = useState({ list, cursors: /** @type {string[]} */ ([]) });
   const cursors = trail.list === list ? trail.cursors : [];
-  const resource = useApi(route, { ...query, limit, cursor: cursors.at(-1) }, { every, keep: true });
+  const resource = useApi(route, { ...query, limit, [cursor]: cursors.at(-1) }, { every, keep: true });
   const next = resource.data?.next;
   return {
     ...resource,

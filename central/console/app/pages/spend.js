@@ -26,6 +26,8 @@ const DIMENSIONS = {
   outcome: "Outcome",
   code: "Error code",
   kind: "Receipt kind",
+  cache: "Response cache",
+  tool: "MCP tool",
   rule: "Rule",
   rollout: "Rollout",
   arm: "Rollout arm",

@@ -26,6 +26,11 @@ export function Notice({ tone, title, actions, children }) {
   </div>`;
 }
 
+/** Names the edges that are missing from a sum or a list. @param {{edges?: string[]}} props */
+export function Unresponsive({ edges = [] }) {
+  return edges.length > 0 && html`<${Notice} tone="warn" title="These results are partial">${edges.join(", ")} did not answer.<//>`;
+}
+
 /** @param {{faults: Api.SettingError[]}} props */
 export function Faults({ faults }) {
   /** @param {Api.SettingError} fault */

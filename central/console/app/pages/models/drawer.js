@@ -4,7 +4,7 @@ import { api, can, command, fmt, go, href, isOperator, objectChange, path, route
 import { Age, Button, ChangeDialog, CopyCommand, Drawer, ErrorNotice, Facts, Field, Input, Loaded, Notice, Section, Table } from "../../ui.js";
 import { LatchDialog, ReturnDialog } from "../regions/orders.js";
 import { ObjectActions } from "./object.js";
-import { CheckStatus, Checks, Health, Load, currentPrice, dollars, sentenceCase } from "./parts.js";
+import { CheckStatus, Checks, Health, Load, currentPrice, dollars, isMcpServer, sentenceCase } from "./parts.js";
 
 /** The rates that are charged per item. All others are per million tokens. @type {Record<string, string>} */
 const PER_ITEM = { image: "per image", second: "per second", call: "per request", web_search: "per search" };
@@ -16,13 +16,14 @@ export function ModelDrawer({ name }) {
   const source = useApi(path`/v1/catalog/models/${name}`);
   const close = () => go("models", route.value.query);
   const chats = can("change_config") && source.data && (source.data.operations ?? ["chat"]).includes("chat");
+  const isServer = !!source.data && isMcpServer(source.data);
   const actions = chats && html`<${Button} small icon="playground" href=${href("playground", { model: name })}>Try it<//>`;
   /** @param {Api.ConfigModel} model */
   const body = (model) =>
     html`${isOperator() && html`<${ModelActions} model=${model} onDeleted=${close} />`}
-      <${Settings} model=${model} /><${Price} model=${model} />
-      ${isOperator() && html`<${Replicas} name=${name} /><${Verification} model=${model} />`}`;
-  return html`<${Drawer} title=${name} subtitle="Model" actions=${actions} onClose=${close}><${Loaded} source=${source} children=${body} /><//>`;
+      <${Settings} model=${model} /><${isServer ? ToolPrices : Price} model=${model} />
+      ${isOperator() && html`<${Replicas} name=${name} />${!isServer && html`<${Verification} model=${model} />`}`}`;
+  return html`<${Drawer} title=${name} subtitle=${isServer ? "MCP server" : "Model"} actions=${actions} onClose=${close}><${Loaded} source=${source} children=${body} /><//>`;
 }
 
 /** @param {{model: Api.ConfigModel, onDeleted: () => void}} props */
@@ -34,8 +35,8 @@ function ModelActions({ model, onDeleted }) {
       command: command("portolan", "set", "model", model.name, "status=active", "verify.required=true"),
     });
   return html`<${ObjectActions} kind="model" object=${model} effect="requests for it will fail" onDeleted=${onDeleted}>
-      ${model.status === "draft" && html`<${Button} small kind="primary" needs="change_config" onClick=${() => setDialog("activate")}>Activate<//>`}
-      ${!Array.isArray(model.price) && html`<${Button} small needs="change_config" onClick=${() => setDialog("price")}>Change price<//>`}
+      ${model.status === "draft" && !isMcpServer(model) && html`<${Button} small kind="primary" needs="change_config" onClick=${() => setDialog("activate")}>Activate<//>`}
+      ${!Array.isArray(model.price) && !isMcpServer(model) && html`<${Button} small needs="change_config" onClick=${() => setDialog("price")}>Change price<//>`}
     <//>
     ${dialog === "activate" && html`<${ChangeDialog} title="Activate ${model.name} once it passes its checks" change=${activate} onClose=${close} />`}
     ${dialog === "price" && html`<${PriceDialog} model=${model} onClose=${close} />`}`;
@@ -73,6 +74,15 @@ function Settings({ model }) {
       tenants && ["Only for", tenants.join(", ")],
     ]}
   />`;
+}
+
+/** @param {{model: Api.ConfigModel}} props */
+function ToolPrices({ model: { name, mcp } }) {
+  const prices = Object.entries(mcp?.prices ?? {}).map(([tool, price]) => [tool, dollars(price)]);
+  const tools = isOperator() && html`<${Button} small icon="mcp" href=${href(["mcp", name])}>Show tools<//>`;
+  return html`<${Section} title="Price" hint="Per call" actions=${tools}>
+    <${Facts} items=${[...prices, [prices.length ? "Other tools" : "Every tool", dollars(mcp?.default_price ?? 0)]]} />
+  <//>`;
 }
 
 /** @param {{model: Api.ConfigModel}} props */

@@ -11,6 +11,9 @@ const CHECK_STATUS = { pass: ["ok", "Passed"], fail: ["bad", "Failed"], inconclu
 /** "cached_input" as "Cached input". @param {string} name */
 export const sentenceCase = (name) => name.charAt(0).toUpperCase() + name.slice(1).replaceAll("_", " ");
 
+/** @param {Api.ConfigModel} model */
+export const isMcpServer = (model) => model.operations?.includes("mcp") ?? false;
+
 /** The price that is in effect now. @param {Api.ConfigModel} model */
 export function currentPrice({ price }) {
   return [price ?? []].flat().findLast(({ from }) => from == null || !(new Date(from).getTime() > Date.now()));

@@ -1,7 +1,8 @@
 // The models that a tenant's members may request, with their prices.
 import { html } from "../../vendor.js";
-import { fmt, useApi, usePaged } from "../../lib.js";
+import { fmt, href, useApi, usePaged } from "../../lib.js";
 import { Badge, Table } from "../../ui.js";
+import { isMcpServer } from "../models/parts.js";
 
 /** @typedef {{from?: string, input?: string | number, cached_input?: string | number, output?: string | number, tiers?: unknown[]}} Price */
 
@@ -26,9 +27,12 @@ function warning({ status, deprecated_at, sunset_at }) {
   return sunset_at ? `Ends ${fmt.date(Date.parse(String(sunset_at)))}` : deprecated_at && "Deprecated";
 }
 
+/** @param {Api.ConfigModel} model */
+const nameOf = (model) => (isMcpServer(model) ? html`<a href=${href(["models", model.name])}>${model.name}</a> <${Badge}>MCP server<//>` : model.name);
+
 /** @type {Column<Api.ConfigModel>[]} */
 const COLUMNS = [
-  { title: "Model", cell: (model) => html`${model.name} ${warning(model) && html`<${Badge} tone="warn">${warning(model)}<//>`}` },
+  { title: "Model", cell: (model) => html`${nameOf(model)} ${warning(model) && html`<${Badge} tone="warn">${warning(model)}<//>`}` },
   { title: "Context", align: "right", wide: true, cell: ({ context }) => fmt.count(context == null ? null : Number(context)) },
   { title: "Input", align: "right", cell: rateCell((price) => price.input) },
   { title: "Cached", align: "right", wide: true, cell: rateCell((price) => price.cached_input ?? price.input) },

@@ -3,6 +3,7 @@ import { html, useEffect, useState } from "../../vendor.js";
 import { can, command, fmt, href, path, useApi } from "../../lib.js";
 import { Age, Badge, Button, CopyButton, CopyCommand, Drawer, Empty, Facts, Loaded, Notice, Section, Status, Table } from "../../ui.js";
 import { amount, figure } from "../budgets/amounts.js";
+import { RequestResults } from "../guardrails/results.js";
 import { Refusal } from "./refusal.js";
 import { Marks, Outcome, micros, pathText } from "./rows.js";
 import { Waterfall } from "./waterfall.js";
@@ -56,13 +57,16 @@ function Cost({ response: { request, timeline, receipts } }) {
   const receipt = receipts.find((one) => /** @type {{kind?: string}} */ (one.values).kind !== "overhead");
   const overhead = receipts.filter((one) => one !== receipt).reduce((sum, one) => sum + BigInt(one.cost), 0n);
   const { price_from, estimated } = timeline ?? receipt ?? {};
+  const hasTokens = request.operation !== "mcp" && request.served_by !== "cache";
   return html`<${Section} title="Cost" hint=${receipt ? `Receipt from ${receipt.edge}` : "Central has no receipt for it yet"}>
     <${Facts}
       items=${[
         ["Cost", html`${fmt.money(request.cost)} ${estimated && html`<${Badge} tone="warn">Estimated<//>`}`],
-        ["Input", `${fmt.plural(request.input, "token")}${request.cached_input > 0 ? `, ${fmt.count(request.cached_input)} of them cached` : ""}`],
-        ["Output", `${fmt.plural(request.output, "token")}${receipt?.reasoning ? `, ${fmt.count(receipt.reasoning)} of them reasoning` : ""}`],
-        ["Price version", price_from == null ? "No price" : price_from > 0 ? `In force since ${fmt.date(price_from)}` : "The initial price"],
+        receipt?.saved != null && ["Cache hit", `Saved ${fmt.money(receipt.saved)}`],
+        receipt?.tool && ["Tool", receipt.tool],
+        hasTokens && ["Input", `${fmt.plural(request.input, "token")}${request.cached_input > 0 ? `, ${fmt.count(request.cached_input)} of them cached` : ""}`],
+        hasTokens && ["Output", `${fmt.plural(request.output, "token")}${receipt?.reasoning ? `, ${fmt.count(receipt.reasoning)} of them reasoning` : ""}`],
+        hasTokens && ["Price version", price_from == null ? "No price" : price_from > 0 ? `In force since ${fmt.date(price_from)}` : "The initial price"],
         overhead > 0 && ["Failed attempts", `Up to ${fmt.money(overhead)} at the provider, not charged to the tenant`],
         timeline?.downgrade?.length && ["Downgraded by a budget", timeline.downgrade.join(", ").replaceAll("_", " ")],
       ]}
@@ -92,6 +96,7 @@ function Details({ request, timeline }) {
         request.scenario && ["Scenario", request.scenario],
         request.requested_model && ["Requested", [request.requested_model, request.operation].filter(Boolean).join(", ")],
         ["Path", `${pathText(request)}, received by ${request.edge}`],
+        timeline?.prompts?.length && ["System prompts", timeline.prompts.join(", ")],
         request.country && ["Client's country", request.country],
         request.status && ["HTTP status", [request.status, request.code].filter(Boolean).join(" ")],
         timeline && ["Size", `${fmt.bytes(timeline.bytes_in)} in, ${fmt.bytes(timeline.bytes_out)} out`],
@@ -118,6 +123,7 @@ function Explanation({ response }) {
       ${message && !refusal && html`<${Notice} tone="warn" title="Error message to the client"><p class="error-text">${message}</p><//>`}
     </div>
     ${refusal && html`<${Refusal} refusal=${refusal} />`}
+    ${!!timeline?.guardrails?.length && html`<${RequestResults} results=${timeline.guardrails} />`}
     ${timeline && html`<${Section} title="Timeline" hint="${micros(request.total_us)} in total"><${Waterfall} timeline=${timeline} request=${request} /><//>`}
     ${logged_attempts.length > 0 && html`<${Section} title="Attempts"><${Table} label="Attempts" columns=${ATTEMPT_COLUMNS} rows=${logged_attempts} /><//>`}
     ${timeline?.decision && html`<${Routing} decision=${timeline.decision} served=${request.outcome === "failed" ? null : request.model} />`}
@@ -125,7 +131,7 @@ function Explanation({ response }) {
     ${!request.marks.includes("refused") && html`<${Cost} response=${response} />`}
     <${Details} request=${request} timeline=${timeline} />
     <div class="row">
-      ${model && can("change_config") && html`<${Button} small icon="playground" href=${href("playground", { model, key })}>Try this model<//>`}
+      ${model && request.operation !== "mcp" && can("change_config") && html`<${Button} small icon="playground" href=${href("playground", { model, key })}>Try this model<//>`}
       <${CopyCommand} command=${command("portolan", "requests", "show", request.request)} />
     </div>`;
 }

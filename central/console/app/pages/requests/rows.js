@@ -43,7 +43,7 @@ export function Marks({ marks }) {
 /** The way from the receiving region to the upstream, such as "eu → us". @param {{region: string, served_by?: string | null, provider?: string | null}} request */
 export function pathText({ region, served_by, provider }) {
   const [kind, place] = served_by?.split(":") ?? [];
-  const target = { peer: place, relay: provider ?? place, direct: provider }[kind];
+  const target = { peer: place, relay: provider ?? place, direct: provider, cache: "cache" }[kind];
   return target ? `${region} → ${target}` : region;
 }
 

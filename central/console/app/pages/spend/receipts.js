@@ -18,17 +18,18 @@ export function Receipts({ query, currency, onClose }) {
   /** @param {Api.ReceiptRow} receipt */
   const outcome = (receipt) => {
     const { outcome, kind } = valuesOf(receipt);
-    return html`<${Outcome} outcome=${outcome} /> ${kind !== "call" && html`<${Badge}>${kind}<//>`}`;
+    return html`<${Outcome} outcome=${outcome} /> ${kind !== "call" && html`<${Badge}>${kind}<//>`} ${receipt.saved != null && html`<${Badge}>cache hit<//>`}`;
   };
   /** @type {(Column<Api.ReceiptRow> | false)[]} */
   const columns = [
     { title: "Time", cell: (receipt) => fmt.dateTime(receipt.at) },
     { title: "Outcome", wide: true, cell: outcome },
-    { title: "Model", cell: (receipt) => valuesOf(receipt).model },
+    { title: "Model", cell: (receipt) => [valuesOf(receipt).model, receipt.tool].filter(Boolean).join("/") },
     !request && { title: "Key", wide: true, cell: (receipt) => valuesOf(receipt).key },
     !request && { title: "Input", align: "right", wide: true, cell: (receipt) => fmt.count(receipt.input) },
     !request && { title: "Cached", align: "right", wide: true, cell: (receipt) => fmt.count(receipt.cached_input) },
     !request && { title: "Output", align: "right", wide: true, cell: (receipt) => fmt.count(receipt.output) },
+    !request && !!receipts.rows?.some(({ saved }) => saved != null) && { title: "Saved", align: "right", wide: true, cell: (receipt) => money(receipt.saved) },
     { title: "Cost", align: "right", cell: (receipt) => html`${receipt.estimated && html`<${Badge}>estimated<//> `}${money(receipt.cost)}` },
   ];
   const empty = receipts.next

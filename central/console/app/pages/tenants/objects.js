@@ -1,4 +1,4 @@
-// Editing of tenants, apps, keys, budgets and role bindings: their owners, their changes and their common fields.
+// Editing of tenants, apps, keys, budgets and other objects: their owners, their changes and their common fields.
 import { html, useId, useState } from "../../vendor.js";
 import { command, download, fmt, loadStyles, objectChange, path, toYaml, useApi, useDebounced, writeJson } from "../../lib.js";
 import { Button, ChangeDialog, Field, Input, Notice, SelectChip } from "../../ui.js";
@@ -6,7 +6,7 @@ import { Button, ChangeDialog, Field, Input, Notice, SelectChip } from "../../ui
 await loadStyles("pages/tenants.css");
 
 /**
- * @typedef {"tenant" | "app" | "key" | "budget" | "role_binding"} Kind
+ * @typedef {"tenant" | "app" | "key" | "budget" | "role_binding" | "route" | "prompt"} Kind
  * @typedef {{name: string | number, tenant?: string | number, owner?: string}} Named
  * @typedef {Record<string, string>} Values
  */
