@@ -5,7 +5,7 @@ import { CopyButton, LoadError, Status } from "../../ui.js";
 import { SpendGaps, moneyIn } from "../spend/report.js";
 
 const HOUR = 3_600_000;
-const MAX_SPEND_ROWS = 100;
+const MAX_SPEND_ROWS = 500;
 export const RANGES = ["6h", "24h", "7d", "30d"];
 
 /** @param {Api.McpToolRow} tool */
