@@ -243,8 +243,13 @@ byMouseAndKeyboard("a tool is reviewed, approved, called at its price and revoke
 
 test("a definition that changes during its review is not approved, and a stopped server shows as down", async (t) => {
   const tools = { get_page: "The first text." };
-  const server = await addServer(t, "changing", tools);
-  const ui = await mesh.open(t, "#/mcp/changing");
+  const server = await serveTools(t, tools);
+  const ui = await mesh.open(t, "#/mcp");
+  await ui.press(button(ui.page, "Add server"));
+  const yaml = dialog(ui).getByLabel("YAML");
+  await ui.type(yaml, (await yaml.inputValue()).replace("wiki", "changing").replace("REGION", regions()[0]).replace("http://HOST:PORT/mcp", server.url));
+  await submit(ui, "Review plan", "Apply");
+  await ui.press(row(ui, "Servers", "changing .* 1 to review").getByRole("link"));
   await ui.press(button(ui.page, "Review"));
   tools.get_page = "The second text.";
   await until(async () => !JSON.stringify(await mesh.api("GET", "/v1/mcp/servers?server=changing&refresh=true")).includes("first text"));
@@ -267,8 +272,8 @@ test("an MCP server is no choice of a chat model", async (t) => {
   await addServer(t, "a-server", { get_page: "Returns a page." });
   const key = await addCaller("chooser", { mcp: { tools: ["a-server/*"] } });
   const check = async (ui) => {
-    await ui.page.locator("option[value=demo-large]").first().waitFor({ state: "attached" });
-    assert.equal(await ui.page.locator("option[value=a-server]").count(), 0, ui.page.url());
+    await ui.page.locator("option", { hasText: "demo-large" }).first().waitFor({ state: "attached" });
+    assert.equal(await ui.page.locator("option", { hasText: "a-server" }).count(), 0, ui.page.url());
   };
   const member = await mesh.open(t, "#/", { link: await memberLink(mesh, "chooser", "admin") });
   await check(member);

@@ -116,7 +116,7 @@ export default function Spend() {
       <span class="grow" /><${TimeRange} fallback=${DEFAULT_RANGE} ranges=${["6h", "24h", "7d", "30d", "90d"]} />
     <//>
     ${report && html`<${SpendGaps} report=${report} /><${SpendStats} report=${report} />`}
-    ${!!report?.rows.length && html`<${SpendChart} report=${report} height=${220} onSelect=${(/** @type {number} */ from, /** @type {number} */ to) => setQuery({ from, to, range: undefined })} />`}
+    ${!!report?.rows.length && !filters.cache && html`<${SpendChart} report=${report} height=${220} onSelect=${(/** @type {number} */ from, /** @type {number} */ to) => setQuery({ from, to, range: undefined })} />`}
     <${Tabs} label="Views" value=${view} options=${VIEWS} onValue=${(/** @type {string} */ view) => setQuery({ view, request: undefined })} />
     ${view === "receipts"
       ? html`<${Receipts} query=${selection} currency=${report?.currency} onClose=${() => setQuery({ request: undefined })} />`

@@ -23,7 +23,7 @@ export function Endpoint({ server }) {
   /** @type {Resource<Api.ConsoleSignIn>} */
   const site = useApi("/v1/console/sign-in");
   const url = `${site.data?.gateway_url?.replace(/\/$/, "") ?? ""}/mcp${server ? `/${server}` : ""}`;
-  return html`<span class="row"><span class="muted">Endpoint</span><code class="clip">${url}</code><${CopyButton} text=${url} label="Copy the endpoint" /></span>`;
+  return html`<span class="spread"><span class="muted">Endpoint</span><code class="clip">${url}</code><${CopyButton} text=${url} label="Copy the endpoint" /></span>`;
 }
 
 /** Columns with the calls and spend of servers or tools in the URL's time range. @param {"model" | "tool"} by @param {string} [server] */

@@ -11,7 +11,7 @@ import { Waterfall } from "./waterfall.js";
 /**
  * The routing decision, as in the header x-portolan-debug.
  * @typedef {{model: string, rank?: number, score?: number, excluded?: {detail: string}, demoted?: string, skipped?: Record<string, string>}} Candidate
- * @typedef {{route?: string, rule?: string, strategy?: string, rollout?: string, arm?: string, steps?: {detail: string}[], candidates?: Candidate[],
+ * @typedef {{route?: string, rule?: string, strategy?: string, rollout?: string, arm?: string, steps?: {step: string, detail: string}[], candidates?: Candidate[],
  *   choices?: {model: string, reason?: {detail: string}, failed?: string}[]}} Decision
  */
 
@@ -39,9 +39,12 @@ function Routing({ decision: { route, rule, strategy, rollout, arm, steps = [], 
     { title: "Reason", width: "50%", cell: (candidate) => html`<span class="requests-wrap muted">${reasons(candidate)}</span>` },
   ];
   const hint = [route && `route ${route}`, rule && `rule ${rule}`, strategy && `strategy ${strategy}`, rollout && `${arm} of rollout ${rollout}`].filter(Boolean).join(" · ");
+  // Guardrails and prompts have their own places in the drawer.
+  const notes = steps.filter(({ step }) => step !== "guardrails" && step !== "prompts");
+  if (!hint && !candidates.length && !notes.length) return null;
   return html`<${Section} title="Routing" hint=${hint}>
     ${candidates.length > 0 && html`<${Table} label="Candidates" columns=${columns} rows=${candidates} />`}
-    ${steps.length > 0 && html`<ul class="requests-notes">${steps.map((step) => html`<li>${step.detail}</li>`)}</ul>`}
+    ${notes.length > 0 && html`<ul class="requests-notes">${notes.map((step) => html`<li>${step.detail}</li>`)}</ul>`}
   <//>`;
 }
 

@@ -9,7 +9,7 @@ import { EdgeSelect, KeyInput, useKey } from "../playground/pickers.js";
  * @typedef {{model: string, rank?: number, score?: number, excluded?: Reason, demoted?: string, skipped?: Record<string, string>}} Candidate
  * @typedef {{budget: string, unit: string, hold: Money, lease: string, detail?: string}} Hold
  * @typedef {{node: string, epoch: number, model?: string, route?: string, rule?: string, rollout?: string, arm?: string,
- *   error?: {status: number, code: string, message: string}, steps?: {detail: string}[], candidates?: Candidate[], budgets?: Hold[],
+ *   error?: {status: number, code: string, message: string}, steps?: {step: string, detail: string}[], candidates?: Candidate[], budgets?: Hold[],
  *   choices?: {region?: string, provider?: string, reason?: Reason}[]}} Explanation
  */
 
@@ -91,7 +91,7 @@ function Answer({ answer }) {
     <ul class="routes-remarks">
       ${rule && html`<li>The rule <strong>${rule}</strong> matched.</li>`}
       ${rollout && html`<li>It is in the ${arm} arm of the rollout <strong>${rollout}</strong>.</li>`}
-      ${steps.map(({ detail }) => html`<li>${detail}</li>`)}
+      ${steps.map(({ step, detail }) => html`<li>${{ guardrails: "Guardrails: ", prompts: "System prompts: " }[step]}${detail}</li>`)}
     </ul>
     <ul class="routes-candidates" aria-label="Candidates">
       ${candidates.toSorted((a, b) => (a.rank ?? 1e9) - (b.rank ?? 1e9)).map(
