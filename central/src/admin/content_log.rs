@@ -60,6 +60,8 @@ async fn read(
         .commit(tenant_event(AuditCategory::Read, "content.read", &query.tenant)?.with_target(&target))
         .await?;
     let mut page = PageMerger { limit: query.limit as usize, ..PageMerger::default() };
+    // One more entry shows whether the page ends with a complete millisecond.
+    let query = ContentLogQuery { limit: MAX_CONTENT_ENTRIES.min(query.limit + 1), ..query };
     let silent = admin.query_edges(&EdgeQuery::ContentLog(query), |node, reply| page.add(node, reply)).await;
     Ok(Json(page.finish(silent)))
 }

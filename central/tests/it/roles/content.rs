@@ -22,7 +22,7 @@ apps: [{tenant: acme, name: web, guardrails: [pii], mcp: {tools: ['tools/a*']}},
 ";
 
 /// The times of the content log's entries at each edge, newest first.
-const LOGGED: [[u64; 4]; 2] = [[90, 80, 70, 10], [85, 80, 30, 20]];
+const LOGGED: [[u64; 5]; 2] = [[90, 80, 70, 10, 5], [85, 80, 30, 20, 15]];
 
 async fn configured() -> TestMesh {
     let world = start().await;
@@ -111,7 +111,8 @@ async fn a_content_log_is_paged_audited_and_kept_in_its_regions() {
         times.extend(column(&page["entries"], "at"));
         until = page["next"].clone();
     }
-    assert_eq!(times, [90, 85, 80, 80, 70, 30, 20, 10]);
+    assert_eq!(times, [90, 85, 80, 80, 70, 30, 20, 15, 10, 5]);
+    assert_eq!(column(&own.get("/v1/content/acme?limit=2&until=31").await["entries"], "at"), [30, 20]);
     assert!(own.get("/v1/audit?action=content").await.to_string().contains("content.read"));
     assert_eq!(own.send(&Method::GET, "/v1/content/globex", &Value::Null).await.0, 404);
     let (status, body) = admin.send(&Method::GET, "/v1/content/globex", &Value::Null).await;
