@@ -102,6 +102,8 @@ pub struct McpCall {
     pub kind: McpCallKind,
     /// The only upstream that may get the message, if it belongs to a session.
     pub owner: Option<SessionOwner>,
+    /// The headers that the gateway wrote, as one `name:value` line each. A client's own are never sent.
+    pub headers: String,
 }
 
 /// The kinds of messages for an MCP server.

@@ -72,11 +72,7 @@ impl McpMessage<'_> {
             hide_usage: false,
             timeouts: timeouts::for_attempt(configured, Operation::Mcp, false, elapsed)?,
             queue_timeout_ms: u32::try_from(queue_timeout.as_millis()).unwrap_or(u32::MAX),
-            headers: request
-                .headers
-                .iter()
-                .map(|(name, value)| (name.to_string(), value.as_bytes().to_vec()))
-                .collect(),
+            headers: Vec::new(),
             traceparent: None,
             tokens: 0,
             priority: sender.priority,
@@ -87,7 +83,11 @@ impl McpMessage<'_> {
             session: None,
             native_responses: Since::default(),
             is_compaction: Since::default(),
-            purpose: Since(CallPurpose::Mcp(Box::new(McpCall { kind, owner: request.owner.clone() }))),
+            purpose: Since(CallPurpose::Mcp(Box::new(McpCall {
+                kind,
+                owner: request.owner.clone(),
+                headers: request.header_lines(),
+            }))),
             replica_tags: Since::default(),
             wildcard_match: Since::default(),
             retries: Since::default(),

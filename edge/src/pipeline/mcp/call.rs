@@ -189,7 +189,7 @@ impl RunningCall {
                 self.state.on_attempt_failed(&failure(Code::NotFound, false));
                 Delivery::SessionLost(exchange.session_expired())
             }
-            Ok((reply, outcome)) => Delivery::Answered(ServerAnswer::Whole(reply, outcome, Box::new(tail))),
+            Ok((reply, outcome)) => Delivery::Answered(ServerAnswer::Whole(reply, outcome, tail)),
             Err(code) => Delivery::Answered(ServerAnswer::Failed(failure(code, true))),
         }
     }

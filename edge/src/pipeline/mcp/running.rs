@@ -24,7 +24,7 @@ const END_TIMEOUT: Duration = Duration::from_millis(100);
 /// The response to a request that a server received.
 #[derive(Debug)]
 pub(super) enum ServerAnswer {
-    Whole(Reply, Outcome, Box<CallTail>),
+    Whole(Reply, Outcome, CallTail),
     Stream(Box<ServerStream>),
     Failed(Box<CallError>),
 }
@@ -83,7 +83,7 @@ impl RunningCall {
     pub(super) async fn respond(mut self, answer: ServerAnswer) -> Response<ResponseBody> {
         let mut response = match answer {
             ServerAnswer::Failed(failed) => self.fail(*failed),
-            ServerAnswer::Whole(reply, outcome, tail) => self.respond_whole(reply, outcome, *tail).await,
+            ServerAnswer::Whole(reply, outcome, tail) => self.respond_whole(reply, outcome, tail).await,
             ServerAnswer::Stream(mut stream) => {
                 self.state.on_response_started(200, self.link.edge.host.now());
                 let first = self.next_event(&mut stream).await;

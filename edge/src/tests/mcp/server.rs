@@ -120,7 +120,9 @@ impl MockState {
             Some("tools/list") => {
                 let tools = TOOLS.map(|name| {
                     let description = if name == "echo" { self.description } else { "" };
-                    json!({"name": name, "description": description, "inputSchema": {"type": "object"}})
+                    let schema = json!({"type": "object", "properties": {"zone": {"type": "string", "x-mcp-header": "Zone"}}});
+                    let schema = if name == "cut" { schema } else { json!({"type": "object"}) };
+                    json!({"name": name, "description": description, "inputSchema": schema})
                 });
                 self.reply(id, &json!({"tools": tools}))
             }

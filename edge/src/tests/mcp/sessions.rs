@@ -28,6 +28,20 @@ async fn clients_of_both_revisions_call_servers_of_both_at_both_endpoints() {
 }
 
 #[tokio::test]
+async fn a_stateless_server_gets_the_headers_that_an_older_client_does_not_send() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    let client = gateway.client.in_new_session().await;
+
+    client
+        .send(client.request("tools/call", json!({"name": "new__cut", "arguments": {"zone": "a\nb"}})))
+        .await;
+
+    let (headers, _message) = gateway.new.received("tools/call").remove(0);
+    let sent = ["mcp-protocol-version", "mcp-name", "mcp-param-zone"].map(|name| &headers[name]);
+    assert_eq!(sent, ["2026-07-28", "cut", "=?base64?YQpi?="]);
+}
+
+#[tokio::test]
 async fn a_session_returns_to_its_replica_from_any_edge() {
     let servers = join_all([true; 3].map(MockMcpServer::start)).await;
     let pair = Pair::with(Behaviour::Complete, |catalog| {

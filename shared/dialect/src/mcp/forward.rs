@@ -1,5 +1,6 @@
 //! Writes an allowed request for its server, in the server's revision.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use base::Hex128;
@@ -74,7 +75,7 @@ pub struct Forward<'a> {
     pub(super) session: Option<ServerConnection>,
     pub(super) method: ForwardedMethod,
     /// The server's own name or URI of the item, which `request` already has.
-    pub(super) name: String,
+    pub(super) name: Cow<'a, str>,
     pub(super) tool: Option<&'a Entry>,
     pub(super) param_values: Vec<ParamValue<'a>>,
     pub(super) request: Request<'a>,

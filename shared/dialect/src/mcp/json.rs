@@ -21,7 +21,7 @@ pub(super) const MAX_ELEMENTS: usize = 10_000;
 /// A value of this size or more is shared with the source instead of copied.
 const MIN_SHARED_BYTES: usize = 4096;
 
-/// The initial capacity of the output, which holds a typical message.
+/// The initial capacity of the output, apart from what is copied from the source.
 const OUTPUT_BYTES: usize = 512;
 
 /// A JSON value.
@@ -207,8 +207,7 @@ impl<'a> Object<'a> {
         writer.copied.extend_from_slice(before.as_bytes());
         writer.object(self);
         writer.copied.extend_from_slice(after.as_bytes());
-        writer.parts.push(writer.copied.into());
-        Body::new(writer.parts)
+        Body { leading: writer.parts, last: writer.copied.into() }
     }
 }
 
@@ -318,7 +317,11 @@ struct Writer<'s> {
 
 impl<'s> Writer<'s> {
     fn new(source: &'s Bytes) -> Self {
-        Self { source, parts: Vec::new(), copied: Vec::with_capacity(OUTPUT_BYTES) }
+        Self {
+            source,
+            parts: Vec::new(),
+            copied: Vec::with_capacity(OUTPUT_BYTES + source.len().min(MIN_SHARED_BYTES)),
+        }
     }
 
     fn value(&mut self, value: &Json<'_>) {

@@ -126,7 +126,7 @@ impl Translator {
 
     fn event(&mut self, event: &[u8], read: &Bytes, out: &mut impl FnMut(RelayEvent)) {
         let Some(payload) = transport::event_payload(event) else {
-            return out(RelayEvent::ToClient(Body::new(vec![KEEPALIVE])));
+            return out(RelayEvent::ToClient(KEEPALIVE.into()));
         };
         let Some(mut message) = Message::from_server(&payload) else { return self.abort(out) };
         match (&message.kind, &self.source) {

@@ -18,38 +18,36 @@ use crate::framing::sse::{self, EventAction, SseData, SseSplitter};
 
 /// The bytes of a message, in parts. Large parts share the memory of the message that they came from.
 #[derive(Clone, Default)]
-pub struct Body(Vec<Bytes>);
+pub struct Body {
+    pub(super) leading: Vec<Bytes>,
+    /// Apart from the others, so that a message of one part needs no list.
+    pub(super) last: Bytes,
+}
 
 impl Body {
-    pub(super) const fn new(parts: Vec<Bytes>) -> Self {
-        Self(parts)
-    }
-
     /// The parts, in order. An empty body has none.
     #[must_use]
-    pub fn into_parts(self) -> Vec<Bytes> {
-        self.0
+    pub fn into_parts(mut self) -> Vec<Bytes> {
+        self.leading.extend(Some(self.last).filter(|last| !last.is_empty()));
+        self.leading
     }
 
     /// The parts joined. A single part is not copied.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
-        match self.0.as_slice() {
-            [only] => only.clone(),
-            parts => parts.concat().into(),
-        }
+        if self.leading.is_empty() { self.last.clone() } else { self.clone().into_parts().concat().into() }
     }
 }
 
 impl From<Bytes> for Body {
-    fn from(whole: Bytes) -> Self {
-        Self(vec![whole])
+    fn from(last: Bytes) -> Self {
+        Self { leading: Vec::new(), last }
     }
 }
 
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Body({} bytes)", self.0.iter().map(Bytes::len).sum::<usize>())
+        write!(f, "Body({} bytes)", self.leading.iter().chain([&self.last]).map(Bytes::len).sum::<usize>())
     }
 }
 
@@ -99,6 +97,15 @@ pub struct UpstreamRequest {
 }
 
 impl UpstreamRequest {
+    /// The headers as one `name:value` line each.
+    #[must_use]
+    pub fn header_lines(&self) -> String {
+        let pieces = self.headers.iter().flat_map(|(name, value)| [&**name, ":", &**value, "\n"]);
+        let mut lines = String::with_capacity(pieces.clone().map(str::len).sum());
+        lines.extend(pieces);
+        lines
+    }
+
     /// A request without a body.
     pub(super) fn new(method: HttpMethod, connection: &ServerConnection) -> Self {
         let mut request = Self {

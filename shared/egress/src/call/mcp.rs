@@ -8,9 +8,9 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use dialect::framing::sse::{EventAction, SseSplitter};
 use dialect::mcp::MAX_MESSAGE_BYTES;
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE};
 use http::response::Parts;
-use http::{HeaderMap, HeaderName, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use upstream::{HealthSignal, UpstreamFault};
 use wire::call::{CallHead, McpCall, McpCallKind, SessionOwner};
 use wire::catalog::{Dialect, Operation, RequestOverrides};
@@ -24,8 +24,17 @@ use crate::credential::RequestAuth;
 use crate::pool::EgressState;
 use crate::pool::waiting::TriedTargets;
 
-/// The prefix of the protocol's request headers.
-pub(super) const HEADER_PREFIX: &str = "mcp-";
+const SESSION_ID: HeaderName = HeaderName::from_static("mcp-session-id");
+
+/// The protocol's request headers, apart from those that repeat arguments.
+static REQUEST_HEADERS: [HeaderName; 6] = [
+    ACCEPT,
+    CONTENT_TYPE,
+    SESSION_ID,
+    HeaderName::from_static("mcp-protocol-version"),
+    HeaderName::from_static("mcp-method"),
+    HeaderName::from_static("mcp-name"),
+];
 
 /// Whether the protocol gives a status its meaning. Any other is a failure of the server or of its credential. GET
 /// and DELETE are optional, so no way of refusing them counts as a failure.
@@ -34,13 +43,25 @@ pub(super) const fn is_protocol_status(kind: McpCallKind, status: u16) -> bool {
 }
 
 /// The method, and the path after the server's URL.
-pub(super) fn request_line(call: &McpCall, upstream: &Upstream) -> (Method, Cow<'static, str>) {
+pub(super) fn request_line<'a>(call: &McpCall, upstream: &'a Upstream) -> (Method, Cow<'a, str>) {
     let method = match call.kind {
         McpCallKind::ToolCall | McpCallKind::Read | McpCallKind::Control => Method::POST,
         McpCallKind::Listen => Method::GET,
         McpCallKind::Close => Method::DELETE,
     };
-    (method, upstream.request.path(Operation::Mcp, false).cloned().unwrap_or_default().into())
+    (method, upstream.request.path(Operation::Mcp, false).map_or("", String::as_str).into())
+}
+
+/// Adds the call's headers. `None` if one is invalid or is not the protocol's.
+pub(super) fn add_headers(call: &McpCall, headers: &mut HeaderMap) -> Option<()> {
+    let shared = Bytes::copy_from_slice(call.headers.as_bytes());
+    for line in str::from_utf8(&shared).ok()?.lines() {
+        let (name, value) = line.split_once(':')?;
+        let known = REQUEST_HEADERS.iter().find(|known| known.as_str() == name).cloned();
+        let name = known.or_else(|| name.parse().ok().filter(|_| name.starts_with("mcp-param-")))?;
+        headers.append(name, HeaderValue::from_maybe_shared(shared.slice_ref(value.as_bytes())).ok()?);
+    }
+    Some(())
 }
 
 /// An origin drops the final slash of `url`, but an MCP server's URL is its whole endpoint. A URL without a path needs
@@ -95,10 +116,11 @@ impl UpstreamAttempt<'_> {
             let masked = auth.map(|auth| auth.mask_secrets(&body)).filter(|masked| *masked != body);
             ResponseContent::Buffered(masked.unwrap_or(body), None)
         };
-        let names = [CONTENT_TYPE, const { HeaderName::from_static("mcp-session-id") }];
-        let headers =
-            names.into_iter().filter_map(|name| head.headers.remove(&name).map(|value| (name, value)));
-        Ok((status, headers.collect(), content))
+        let kept =
+            [CONTENT_TYPE, SESSION_ID].map(|name| head.headers.remove(&name).map(|value| (name, value)));
+        head.headers.clear();
+        head.headers.extend(kept.into_iter().flatten());
+        Ok((status, head.headers, content))
     }
 }
 

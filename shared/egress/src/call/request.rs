@@ -44,7 +44,10 @@ pub(crate) fn build(
     if !absolute {
         headers.insert(HOST, upstream.origin.host_header().clone());
     }
-    copy_client_headers(call, headers);
+    match call.mcp() {
+        Some(message) => mcp::add_headers(message, headers)?,
+        None => copy_client_headers(call, headers),
+    }
     headers::add_request_id(call.request, headers);
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     // Responses are parsed in transit. A compressed response is rejected.
@@ -83,8 +86,7 @@ pub(crate) fn build(
 /// Applies the allowlist again instead of trusting the forwarding node to have done so.
 fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
-        if (headers::passes_to_upstream(name)
-            || (call.mcp().is_some() && name.starts_with(mcp::HEADER_PREFIX)))
+        if headers::passes_to_upstream(name)
             && api::accepts_header(call.dialect, name)
             && let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value))
         {

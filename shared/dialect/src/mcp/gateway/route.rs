@@ -2,6 +2,8 @@
 //!
 //! The allow-lists are checked before the catalog, so the error for a denied name does not depend on whether it exists.
 
+use std::borrow::Cow;
+
 use super::{Decision, Gateway, Request};
 use crate::mcp::access::ItemKind;
 use crate::mcp::catalog::{ListState, ServerCatalog};
@@ -24,7 +26,7 @@ struct Target<'a> {
     server: &'a ServerName,
     connected: &'a ConnectedServer,
     /// The server's own name or URI of the item.
-    name: String,
+    name: Cow<'a, str>,
     /// `None` for a resource, which need not be listed.
     entry: Option<&'a Entry>,
 }
@@ -46,8 +48,8 @@ impl<'a> Gateway<'a> {
                 kind.max_bytes()
             ))
         })?;
-        let Target { server, connected, name, entry } = self.target(kind, &public, request.version)?;
-        holder.set(member, name.clone());
+        let Target { server, connected, name, entry } = self.target(kind, public, request.version)?;
+        holder.set(member, Json::Text(name.clone()));
         let session = session.and_then(|session| session.connection(server));
         if method == ForwardedMethod::Complete && !connected.capabilities.completions {
             let no_values = Object::default().with("completion", Json::Raw(r#"{"values":[]}"#));
@@ -77,17 +79,30 @@ impl<'a> Gateway<'a> {
         })))
     }
 
-    fn target(&self, kind: ItemKind, public: &str, client: ProtocolVersion) -> Result<Target<'a>, McpError> {
+    fn target(
+        &self,
+        kind: ItemKind,
+        public: Cow<'a, str>,
+        client: ProtocolVersion,
+    ) -> Result<Target<'a>, McpError> {
         let unknown = || match kind {
             ItemKind::Tool => McpError::invalid_params(format!("Unknown tool: {public}")),
             ItemKind::Prompt => McpError::invalid_params(format!("Unknown prompt: {public}")),
-            ItemKind::Resource => McpError::unknown_resource(client, public),
+            ItemKind::Resource => McpError::unknown_resource(client, &public),
         };
-        let (server, catalog, name) = self.allowed_item(kind, public).ok_or_else(unknown)?;
+        let allowed = match &public {
+            Cow::Borrowed(public) => {
+                self.allowed_item(kind, public).map(|(server, name)| (server, Cow::Borrowed(name)))
+            }
+            Cow::Owned(public) => {
+                self.allowed_item(kind, public).map(|(server, name)| (server, name.to_owned().into()))
+            }
+        };
+        let ((server, catalog), name) = allowed.ok_or_else(unknown)?;
         let unavailable = || McpError::internal(format!("The MCP server {server} is unavailable."));
         let connected = catalog.connected.as_ref().ok_or_else(unavailable)?;
         let listed = |list| match catalog.list_state(list) {
-            ListState::Known(listing) => listing.entries.get(&name).ok_or_else(unknown),
+            ListState::Known(listing) => listing.entries.get(&*name).ok_or_else(unknown),
             ListState::NotOffered => Err(unknown()),
             ListState::Unavailable => Err(unavailable()),
         };
@@ -105,15 +120,18 @@ impl<'a> Gateway<'a> {
         Ok(Target { server, connected, name, entry })
     }
 
-    fn allowed_item(
+    fn allowed_item<'n>(
         &self,
         kind: ItemKind,
-        public: &str,
-    ) -> Option<(&'a ServerName, &'a ServerCatalog, String)> {
+        public: &'n str,
+    ) -> Option<((&'a ServerName, &'a ServerCatalog), &'n str)>
+    where
+        'a: 'n,
+    {
         let (server, name) = self.endpoint.resolve(kind, public)?;
         let (server, catalog) =
             self.servers.get_key_value(server).filter(|(server, _catalog)| (self.is_offered)(server))?;
-        self.access.allows(kind, server, name).then(|| (server, catalog, name.to_owned()))
+        self.access.allows(kind, server, name).then_some(((server, catalog), name))
     }
 }
 
