@@ -153,7 +153,8 @@ async def clients(mesh: Mesh) -> None:
                 assert client.protocol_version == revision
                 await use_servers(client, f"reference{suffix}", f"sdk{suffix}")
             print(f"PASS {path}: a client of {revision} with servers of both revisions")
-    paths = collections.Counter(receipt["served_by"].split(":")[0] for receipt in receipts(mesh, "agents", "echo", 12))
+    echoes = receipts(mesh, "agents", "echo", 12)
+    paths = collections.Counter(receipt["values"]["served_by"].split(":")[0] for receipt in echoes)
     assert paths == dict.fromkeys(PATHS, 4), paths
     print("PASS receipts name the tool and the path")
 

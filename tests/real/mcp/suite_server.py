@@ -1,6 +1,7 @@
 """A server of revision 2025-11-25 with the tools, prompts and resources that the conformance suite asks for."""
 
 import base64
+import contextlib
 import json
 import queue
 import time
@@ -81,7 +82,8 @@ class SuiteHandler(BaseHTTPRequestHandler):
         pass
 
     def do_GET(self) -> None:
-        self.send_error(405)
+        with contextlib.suppress(ConnectionError):
+            self.send_error(405)
 
     do_DELETE = do_GET
 
