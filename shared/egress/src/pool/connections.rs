@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base::Mono;
 use runtime::{ByteStream, Host};
-use wire::catalog::Transport;
+use wire::catalog::{Dialect, Transport};
 
 use crate::pool::instance::UpstreamInstance;
 use crate::pool::multiplexed::{DialPlan, MultiplexedPool};
@@ -21,6 +21,10 @@ const PREWARM_REFUSED_DELAY: Duration = Duration::from_secs(300);
 
 /// Connect timeout for pre-warming.
 const PREWARM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest idle time after which an HTTP/1.1 connection to an MCP server is reused, unless the server announces its
+/// own. Servers often close after a few seconds without notice, and a tool call that meets the close cannot be sent again.
+const MCP_IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The open connections of an instance that can take a call.
 #[derive(Default)]
@@ -65,12 +69,14 @@ impl UpstreamInstance {
 
     /// Takes a usable connection from the pool. The most recently used goes first, so that surplus ones expire.
     pub(crate) fn reuse(&self, now: Mono, keep_alive: KeepAliveOptions) -> Option<UpstreamConnection> {
+        let http1_idle =
+            if self.spec.dialect == Dialect::Mcp { MCP_IDLE_TIMEOUT } else { keep_alive.idle_timeout };
         let mut pool = self.connections().lock();
         if let Some(stream) = pool.multiplexed.free_stream(now, keep_alive.idle_timeout) {
             return Some(UpstreamConnection::Http2(stream));
         }
         while let Some(mut connection) = pool.idle.pop() {
-            if connection.is_usable(now, keep_alive.idle_timeout) {
+            if connection.is_usable(now, http1_idle) {
                 return Some(UpstreamConnection::Http1(connection));
             }
         }

@@ -1,5 +1,7 @@
 //! Connection pooling: no call is sent on a connection that the peer has closed.
 
+use wire::call::{CallPurpose, McpCall, McpCallKind};
+
 use super::*;
 
 async fn ask_twice(fake: &FakeUpstream, net: &network::MemoryNetwork, pause: Duration) {
@@ -60,6 +62,23 @@ async fn a_request_that_a_provider_may_have_worked_on_is_not_sent_again_unseen()
     assert_eq!((failed.failure.code, failed.tail.reached_upstream), (Code::UpstreamUnreachable, true));
     assert_eq!(fake.requests().len(), 2);
     assert_eq!(read(ask(2).await.unwrap()).await.0, ANSWER, "the provider is not taken out");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tool_call_avoids_a_connection_that_its_server_may_be_closing() {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok("{}")]).await;
+    let (egress, dialect) = (Egress::new(&net.host(), options()), Dialect::Mcp);
+    let mut server = Upstream { dialect, ..upstream("a", &fake) };
+    server.request.paths.insert("mcp".to_owned(), "/mcp".to_owned());
+    egress.install(vec![server]);
+    for (pause_s, connections) in [(0, 1), (1, 1), (2, 2)] {
+        net.host().sleep(Duration::from_secs(pause_s)).await;
+        let message = McpCall { kind: McpCallKind::ToolCall, owner: None, headers: String::new() };
+        let head = CallHead { dialect, purpose: CallPurpose::Mcp(Box::new(message)).into(), ..call(false) };
+        read(egress.serve(head, Bytes::from_static(b"{}").into(), None).await.unwrap()).await;
+        assert_eq!(fake.connections(), connections);
+    }
 }
 
 /// llama.cpp closes a connection after 5 s idle or 100 requests, and announces that in `Keep-Alive`.
