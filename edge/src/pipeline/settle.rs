@@ -583,18 +583,6 @@ impl OpenCall {
         }
     }
 
-    /// The scenario name for receipts.
-    fn scenario(&self) -> Option<Name> {
-        let (edge, requested) = (&self.edge, self.arrival.attribution.scenario.as_ref());
-        edge.scenarios.receipt_name(&self.caller.principal().tenant, requested, edge.host.now())
-    }
-
-    /// The provider, when the last attempt went to one.
-    pub(crate) fn provider(&self) -> Option<Name> {
-        let (attempt, _) = self.attempt.as_ref()?;
-        attempt.candidate.model.provider.clone().filter(|_| attempt.path.is_provider())
-    }
-
     pub(super) fn hold_amounts(&self) -> &[(base::BudgetId, base::Amount)] {
         &self.permit.hold_amounts
     }

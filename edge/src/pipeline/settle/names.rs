@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{ModelName, Mono, TenantName};
+use base::{ModelName, Mono, Name, TenantName};
 use runtime::Lock;
 
 use super::OpenCall;
@@ -32,6 +32,18 @@ impl ModelNameLimiter {
 }
 
 impl OpenCall {
+    /// The scenario name for receipts.
+    pub(super) fn scenario(&self) -> Option<Name> {
+        let (edge, requested) = (&self.edge, self.arrival.attribution.scenario.as_ref());
+        edge.scenarios.receipt_name(&self.caller.principal().tenant, requested, edge.host.now())
+    }
+
+    /// The provider, when the last attempt went to one.
+    pub(crate) fn provider(&self) -> Option<Name> {
+        let (attempt, _) = self.attempt.as_ref()?;
+        attempt.candidate.model.provider.clone().filter(|_| attempt.path.is_provider())
+    }
+
     /// The receipt's `model` and `requested_model`.
     pub(super) fn receipt_names(&self) -> (Option<ModelName>, Option<ModelName>) {
         let candidate = self.attempt.as_ref().map(|(attempt, _bound)| &attempt.candidate);
