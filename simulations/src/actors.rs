@@ -1,6 +1,7 @@
 //! Actors around the mesh: clients, operators, model servers and DNS. Each sees the mesh only from outside and records
 //! its observations in the history.
 
+mod agent;
 mod caller;
 mod concurrent_operators;
 mod dns;
@@ -16,6 +17,7 @@ mod registrant;
 mod rollouts;
 mod webhooks;
 
+pub use agent::{AgentClient, AgentKind};
 pub use caller::{CallerActor, CallerSetup};
 pub use concurrent_operators::ConcurrentOperators;
 pub use dns::EdgeResolver;

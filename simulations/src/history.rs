@@ -1,6 +1,7 @@
 //! The actors' timestamped observations, in order, for the invariants to check. None of them comes from inside a node.
 
 mod adjustments;
+mod agents;
 mod details;
 mod embeddings;
 mod keys;
@@ -16,6 +17,10 @@ use base::Mono;
 use runtime::{HostClock, Lock};
 
 pub use adjustments::{Adjustment, ObjectSettings};
+pub use agents::{
+    AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_ANSWER, BLOCKED_WORD, ObservedPurge, TOOL_PRICE,
+    TOOL_TENANTS, ToolRun,
+};
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use embeddings::{EmbeddingsCall, ServedEmbeddings};
 pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
@@ -55,6 +60,14 @@ pub struct History {
     pub embeddings: Vec<EmbeddingsCall>,
     /// Embeddings requests that model servers answered.
     pub served_embeddings: Vec<ServedEmbeddings>,
+    /// The number of calls that agents have started.
+    pub agent_calls_started: u64,
+    /// The agents' calls that have ended, by their number.
+    pub agent_calls: BTreeMap<u64, AgentCall>,
+    /// Tool calls that MCP servers started.
+    pub tool_runs: Vec<ToolRun>,
+    /// Acknowledged purges of the cache.
+    pub purges: Vec<ObservedPurge>,
     /// Requests that the webhook's receiver got.
     pub webhooks: Vec<ReceivedEvent>,
     /// Faults that struck.
@@ -71,7 +84,7 @@ pub struct History {
     pub keyed: Vec<KeyedRequest>,
     /// What is known of calls beside, by their number.
     pub extras: BTreeMap<u64, CallDetails>,
-    /// The tenant of each budget of the populations.
+    /// The tenant of each budget of the populations and the agents.
     pub tenant_budgets: BTreeMap<String, String>,
     /// When the revocation of the one key that is revoked was acknowledged.
     pub revoked: Option<Mono>,

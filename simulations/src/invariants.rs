@@ -9,6 +9,7 @@ mod baseline;
 mod batched;
 mod billed;
 mod budget;
+mod cached;
 mod canary;
 mod cancelled;
 mod charged;
@@ -23,6 +24,7 @@ mod expect;
 mod features;
 mod fresh;
 mod funded;
+mod guarded;
 mod healed;
 mod held;
 mod idempotent;
@@ -36,9 +38,11 @@ mod notified;
 mod operated;
 mod outcomes;
 mod overrun;
+mod paid;
 mod permitted;
 mod places;
 mod priced;
+mod purged;
 mod receipts;
 mod recorded;
 mod registered;
@@ -52,6 +56,7 @@ mod steered;
 mod terms;
 mod timed;
 mod tokens;
+mod tools;
 mod upstream;
 mod verified;
 mod waited;
@@ -125,6 +130,11 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("permitted", permitted::judge),
     ("timed", timed::judge),
     ("batched", batched::judge),
+    ("tools", tools::judge),
+    ("cached", cached::judge),
+    ("purged", purged::judge),
+    ("guarded", guarded::judge),
+    ("paid", paid::judge),
     ("recorded", recorded::judge),
     ("registered", registered::judge),
     ("minted", minted::judge),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
 use crate::faults::MachineKind;
-use crate::history::{CallOutcome, KeyDecision, ObservedCall, ServedEnd, WriteOutcome};
+use crate::history::{AgentCall, CallOutcome, KeyDecision, ObservedCall, ServedEnd, WriteOutcome};
 use crate::waits::waits;
 
 macro_rules! marks {
@@ -105,6 +105,20 @@ marks! {
     ReplayedElsewhere,
     /// A repeat found its idempotency key used, and no answer.
     IdempotencyKeyUsed,
+    /// Tool calls ran over local, peer and relayed paths.
+    ToolsRanOnEveryPath,
+    /// A tool call was refused because its budget was spent.
+    ToolBudgetExceeded,
+    /// A request got a stored response.
+    CacheHit,
+    /// A request shared the response of an identical one whose client disconnected.
+    CollapsedOntoDisconnected,
+    /// A purge of the cache was acknowledged.
+    CachePurged,
+    /// A guardrail blocked a request.
+    RequestBlocked,
+    /// A guardrail blocked a response.
+    ResponseBlocked,
 }
 
 /// The marks that a run hit.
@@ -116,23 +130,13 @@ pub fn hit(evidence: &Evidence) -> BTreeSet<Mark> {
 fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
     let history = &evidence.history;
     let any_call = |test: fn(&ObservedCall) -> bool| history.calls.iter().any(test);
-    let changes = || leader_changes(evidence);
     match mark {
-        Mark::LeaderChanged => !changes().is_empty(),
-        Mark::LeaderChangedWhileWriting => changes().iter().any(|(before, after)| {
-            history
-                .writes
-                .iter()
-                .any(|write| write.started < *after && write.ended.is_none_or(|ended| ended > *before))
-        }),
+        Mark::LeaderChanged => !leader_changes(evidence).is_empty(),
+        Mark::LeaderChangedWhileWriting => leader_changed_while_writing(evidence),
         Mark::WriteUnknown => {
             history.writes.iter().any(|write| matches!(write.outcome, WriteOutcome::Unknown(_)))
         }
-        Mark::UnknownWriteInForce => history.writes.iter().any(|write| {
-            let is_in_force =
-                evidence.serials.as_ref().is_some_and(|serials| serials.contains(&write.serial));
-            matches!(write.outcome, WriteOutcome::Unknown(_)) && is_in_force
-        }),
+        Mark::UnknownWriteInForce => unknown_write_in_force(evidence),
         Mark::CallerMoved => any_call(|call| !call.skipped.is_empty() && !call.edge.is_empty()),
         Mark::StreamCut => any_call(|call| {
             call.first_byte.is_some() && matches!(call.outcome, CallOutcome::Broken | CallOutcome::Failed)
@@ -144,10 +148,7 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
         Mark::StreamContinued => history.extras.values().any(|extra| extra.marks_read > 0),
         Mark::ShadowCopied => !history.copies.is_empty(),
         Mark::HungUpAtFinish => history.extras.values().any(|extra| extra.left_at_finish),
-        Mark::AnsweredByAnother => history.calls.iter().any(|call| {
-            let tries = history.served.iter().filter(|served| served.call == Some(call.id)).count();
-            call.outcome == CallOutcome::Complete && tries > 1
-        }),
+        Mark::AnsweredByAnother => answered_by_another(evidence),
         Mark::ServerFailed => {
             history.served.iter().any(|served| matches!(served.end, ServedEnd::Reset | ServedEnd::Left))
         }
@@ -180,6 +181,13 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
         Mark::WaitedInVain => any_call(waited_in_vain),
         Mark::QueueFull => any_call(|call| call.code.as_deref() == Some("queue_full")),
         Mark::LeftWhileWaiting => left_while_waiting(evidence),
+        Mark::ToolsRanOnEveryPath => tools_ran_on_every_path(evidence),
+        Mark::ToolBudgetExceeded => history.tool_calls().any(|call| call.error() == Some("budget_exceeded")),
+        Mark::CacheHit => history.cacheable_calls().any(|call| call.has_cache_status("hit")),
+        Mark::CollapsedOntoDisconnected => collapsed_onto_disconnected(evidence),
+        Mark::CachePurged => !history.purges.is_empty(),
+        Mark::RequestBlocked => blocked_calls(evidence).any(AgentCall::has_blocked_word),
+        Mark::ResponseBlocked => blocked_calls(evidence).any(|call| !call.has_blocked_word()),
         Mark::EdgeMoved => edge_moved(evidence),
         Mark::ReplayedElsewhere => replayed_elsewhere(evidence),
         Mark::IdempotencyKeyUsed => any_call(|call| call.code.as_deref() == Some("idempotency_key_used")),
@@ -188,6 +196,52 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
             history.served.iter().any(|served| served.end == ServedEnd::Complete && served.told.is_none())
         }
     }
+}
+
+fn leader_changed_while_writing(evidence: &Evidence) -> bool {
+    let history = &evidence.history;
+    leader_changes(evidence).iter().any(|(before, after)| {
+        history
+            .writes
+            .iter()
+            .any(|write| write.started < *after && write.ended.is_none_or(|ended| ended > *before))
+    })
+}
+
+fn unknown_write_in_force(evidence: &Evidence) -> bool {
+    let history = &evidence.history;
+    history.writes.iter().any(|write| {
+        let is_in_force = evidence.serials.as_ref().is_some_and(|serials| serials.contains(&write.serial));
+        matches!(write.outcome, WriteOutcome::Unknown(_)) && is_in_force
+    })
+}
+
+fn answered_by_another(evidence: &Evidence) -> bool {
+    let history = &evidence.history;
+    history.calls.iter().any(|call| {
+        let tries = history.served.iter().filter(|served| served.call == Some(call.id)).count();
+        call.outcome == CallOutcome::Complete && tries > 1
+    })
+}
+
+fn tools_ran_on_every_path(evidence: &Evidence) -> bool {
+    let paths = evidence.history.tool_runs.iter().filter_map(|run| {
+        let (by, call) = (run.by.as_ref()?, evidence.history.agent_calls.get(&run.call)?);
+        Some((evidence.facts.edges.contains_key(by), *by == call.edge))
+    });
+    paths.collect::<BTreeSet<_>>().len() == 3
+}
+
+fn collapsed_onto_disconnected(evidence: &Evidence) -> bool {
+    let history = &evidence.history;
+    let collapsed = history.cacheable_calls().filter(|call| call.has_cache_status("collapsed"));
+    collapsed
+        .filter_map(|call| history.agent_calls.get(&call.origin()?))
+        .any(|first| first.response.is_none())
+}
+
+fn blocked_calls(evidence: &Evidence) -> impl Iterator<Item = &AgentCall> {
+    evidence.history.cacheable_calls().filter(|call| call.error() == Some("guardrail_blocked"))
 }
 
 /// The times of the observations before and after each change of leader.

@@ -1,6 +1,7 @@
 //! Drives one run: sets up the mesh, lets it settle, injects and heals faults, waits for convergence, serves more
 //! calls, and checks the invariants.
 
+mod agents;
 mod chaos;
 mod finish;
 mod recall;
@@ -265,7 +266,16 @@ fn start_actors(
     };
     let tenants = stage.start_tenants(scenario, &setup, stop);
     let embedders = stage.start_embedders(scenario, stop);
-    schedule.callers.iter().filter_map(start).chain(bound).chain(tenants).chain(embedders).collect()
+    let agents = stage.start_agents(scenario, stop);
+    schedule
+        .callers
+        .iter()
+        .filter_map(start)
+        .chain(bound)
+        .chain(tenants)
+        .chain(embedders)
+        .chain(agents)
+        .collect()
 }
 
 impl RunEnvironment {

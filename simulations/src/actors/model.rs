@@ -3,6 +3,7 @@
 
 mod account;
 mod entry;
+mod mcp;
 mod preamble;
 mod reply;
 
@@ -54,6 +55,8 @@ struct ModelServerInner {
     account: Lock<ProviderAccount>,
     /// Requests until its cache is warm.
     cold: Lock<u64>,
+    /// The number of processes that it has had.
+    starts: Lock<u64>,
     /// Present if the server registers itself.
     registrant: Lock<Option<super::Registrant>>,
 }
@@ -111,6 +114,7 @@ impl ModelServer {
             asked: Lock::default(),
             account: Lock::default(),
             cold: Lock::default(),
+            starts: Lock::default(),
             registrant: Lock::default(),
         }))
     }
@@ -125,6 +129,7 @@ impl ModelServer {
     pub fn start(&self) {
         let Some(host) = self.0.ground.boot(&self.0.spec.name) else { return };
         *self.0.cold.lock() = COLD;
+        *self.0.starts.lock() += 1;
         if let Some(registrant) = self.0.registrant.lock().clone() {
             drop(host.spawn("registrant", registrant.run(host.clone())));
         }
@@ -159,6 +164,9 @@ impl ModelServer {
         by: Option<String>,
     ) -> Result<Response<Body>, ConnectionResetError> {
         let path = request.uri().path().to_owned();
+        if path.starts_with("/mcp/") {
+            return self.answer_mcp(host, request, by).await;
+        }
         let key =
             request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
         // Repeats of one request have one prompt, and name themselves in a header.

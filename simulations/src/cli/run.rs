@@ -131,6 +131,12 @@ impl ReplayArgs {
             for call in &outcome.evidence.history.calls {
                 writeln!(out, "{call:?}")?;
             }
+            for call in outcome.evidence.history.agent_calls.values() {
+                writeln!(out, "{call:?}")?;
+            }
+            for run in &outcome.evidence.history.tool_runs {
+                writeln!(out, "{run:?}")?;
+            }
             for served in &outcome.evidence.history.served {
                 writeln!(out, "{served:?}")?;
             }

@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
+use base::Mono;
 use central::api::LedgerRow;
 
 use super::metered::bound;
+use super::paid::max_cost;
 use super::{Violation, summary};
 use crate::evidence::Evidence;
 use crate::faults::MachineKind;
-use crate::history::{CallOutcome, InjectedFault, ObservedCall};
+use crate::history::{AgentCall, CallOutcome, InjectedFault, ObservedCall};
 
 /// A call's receipt is written this long after its caller has the answer.
 const RECEIPT_WITHIN: Duration = Duration::from_millis(250);
@@ -31,8 +33,13 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let rows = rows.filter(|row| row.crash.0 > 0 && evidence.level(row.budget.as_str()).is_none());
     let wrong = rows.filter_map(|row| {
         let calls = evidence.history.calls.iter().filter(|call| pays(evidence, row, call));
-        let most: u64 =
-            calls.filter_map(|call| kills.iter().find_map(|kill| charge(evidence, call, kill))).sum();
+        let agents = evidence.history.agent_calls.values().filter(|call| call.tenant == row.budget.as_str());
+        let of_agents =
+            agents.filter_map(|call| kills.iter().find_map(|kill| agent_charge(evidence, call, kill)));
+        let most: u64 = calls
+            .filter_map(|call| kills.iter().find_map(|kill| charge(evidence, call, kill)))
+            .chain(of_agents)
+            .sum();
         let what = || format!("crashes cost {}, the calls in flight {most} at most: {row:?}", row.crash.0);
         (row.crash.0 > most).then(|| (None, what()))
     });
@@ -48,20 +55,36 @@ fn pays(evidence: &Evidence, row: &LedgerRow, call: &ObservedCall) -> bool {
 
 /// The most that `kill` may charge for `call`; `None`: the call was not in flight at an edge that it struck.
 fn charge(evidence: &Evidence, call: &ObservedCall, kill: &InjectedFault) -> Option<u64> {
-    let died = if kill.what == "crash" { kill.at } else { kill.healed? };
-    let sent = call.sent.filter(|sent| *sent <= died && kill.machines.contains(&call.edge))?;
     let open_for = if call.outcome == CallOutcome::Complete { RECEIPT_WITHIN } else { SETTLED_WITHIN };
-    // An edge that stood still, or could not hear its caller leave, keeps a call open for longer.
-    let mut hindered =
-        evidence.struck(&call.edge, &["pause", "slow", "partition", "cut_region", "flap", "degrade"]);
-    let is_hindered =
-        hindered.any(|struck| struck.at <= died && struck.healed.is_none_or(|healed| healed >= sent));
-    if !is_hindered && call.ended.is_some_and(|ended| ended + open_for < died) {
-        return None;
-    }
-    let tokens = bound(evidence, evidence.history.extras.get(&call.id)?, died.since(sent));
+    let age =
+        age_at_kill(evidence, &call.edge, (call.sent?, call.ended.map(|ended| ended + open_for)), kill)?;
+    let tokens = bound(evidence, evidence.history.extras.get(&call.id)?, age);
     let models = evidence.facts.dear.keys().chain([&call.model]);
     models.map(|model| evidence.cost(model, tokens)).max()
+}
+
+/// The same for an agent's call.
+fn agent_charge(evidence: &Evidence, call: &AgentCall, kill: &InjectedFault) -> Option<u64> {
+    let open_for = if call.response.is_some() { RECEIPT_WITHIN } else { SETTLED_WITHIN };
+    age_at_kill(evidence, &call.edge, (call.sent, Some(call.ended + open_for)), kill)
+        .map(|_age| max_cost(evidence, call))
+}
+
+/// How long a call had been open when `kill` struck its edge; `None` if it was not open.
+fn age_at_kill(
+    evidence: &Evidence,
+    edge: &str,
+    (sent, settled): (Mono, Option<Mono>),
+    kill: &InjectedFault,
+) -> Option<Duration> {
+    let died = if kill.what == "crash" { kill.at } else { kill.healed? };
+    // An edge that stood still, or could not hear its caller leave, keeps a call open for longer.
+    let mut hindered =
+        evidence.struck(edge, &["pause", "slow", "partition", "cut_region", "flap", "degrade"]);
+    let is_hindered =
+        hindered.any(|struck| struck.at <= died && struck.healed.is_none_or(|healed| healed >= sent));
+    let is_open = sent <= died && (is_hindered || settled.is_none_or(|settled| settled >= died));
+    (is_open && kill.machines.iter().any(|name| name == edge)).then(|| died.since(sent))
 }
 
 #[cfg(test)]
@@ -70,6 +93,16 @@ mod tests {
 
     use super::*;
     use crate::invariants::samples::{of_a_tenant, struck};
+
+    #[test]
+    fn a_kill_costs_only_the_tool_calls_in_flight() {
+        let mut evidence = crate::invariants::samples::agents::tool_calls(3);
+        evidence.history.struck.push(struck("crash", "edge-eu", 1_150));
+        for (calls, violations) in [(1, 0), (2, 1)] {
+            evidence.ledger.as_mut().unwrap().rows[0].crash = Amount(calls * crate::history::TOOL_PRICE);
+            assert_eq!(judge(&evidence).len(), violations);
+        }
+    }
 
     fn crashed(what: &'static str, ms: u64, charge: u64) -> Evidence {
         let mut evidence = of_a_tenant();

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::Mono;
+
 use super::{Violation, violation};
 use crate::evidence::{EdgeRecord, Evidence};
-use crate::history::{CallOutcome, ObservedCall};
+use crate::history::CallOutcome;
 
 /// Records wait at most this long for the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
@@ -27,7 +29,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     for call in &evidence.history.calls {
         let Some(request) = &call.request else { continue };
         match by_request.get(request.as_str()).and_then(|records| records.first()) {
-            None if !may_be_lost(evidence, call) => {
+            None if !may_be_lost(evidence, &call.edge, call.started, call.ended.unwrap_or(call.started)) => {
                 found.push(violation("receipts", call.ended, format!("no record of {call:?}")));
             }
             Some(record) if call.outcome == CallOutcome::Complete && record.outcome != "complete" => {
@@ -42,12 +44,12 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-fn may_be_lost(evidence: &Evidence, call: &ObservedCall) -> bool {
-    let without_sync = evidence.struck(&call.edge, &["power_off", "lose_region", "disk"]);
-    let killed = evidence.struck(&call.edge, &["crash"]);
-    let since = call.ended.unwrap_or(call.started);
-    let mut lost = without_sync.chain(killed.filter(|struck| struck.at < since + WRITTEN_WITHIN));
-    lost.any(|struck| struck.healed.is_none_or(|healed| healed > call.started))
+/// Whether `edge` may have died before it wrote the record of a call.
+pub(super) fn may_be_lost(evidence: &Evidence, edge: &str, started: Mono, ended: Mono) -> bool {
+    let without_sync = evidence.struck(edge, &["power_off", "lose_region", "disk"]);
+    let killed = evidence.struck(edge, &["crash"]);
+    let mut lost = without_sync.chain(killed.filter(|struck| struck.at < ended + WRITTEN_WITHIN));
+    lost.any(|struck| struck.healed.is_none_or(|healed| healed > started))
 }
 
 #[cfg(test)]

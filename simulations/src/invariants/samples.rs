@@ -1,5 +1,7 @@
 //! Evidence of a small, correct run, which tests modify to cause violations.
 
+pub(crate) mod agents;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

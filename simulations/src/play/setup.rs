@@ -124,11 +124,10 @@ impl RunEnvironment {
             operator.apply_when_led(&first, APPS_WITH_TIMEOUTS).await.map_err(PlayError::Apply)?;
         }
         if scenario.load.issuer_every_ms.is_some() {
-            operator
-                .apply_when_led(&first, &crate::actors::callers_issuer())
-                .await
-                .map_err(PlayError::Apply)?;
+            let issuer = crate::actors::callers_issuer();
+            operator.apply_when_led(&first, &issuer).await.map_err(PlayError::Apply)?;
         }
+        stage.configure_agents(scenario, &first).await?;
         if scenario.load.embedders > 0 {
             let model = crate::actors::embeddings_model(topology, &**ground);
             operator.apply_when_led(&first, &model).await.map_err(PlayError::Apply)?;

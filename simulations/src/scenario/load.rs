@@ -14,6 +14,10 @@ pub struct LoadSpec {
     pub callers: CountRange,
     /// Clients per edge of an embeddings model that declares batching.
     pub embedders: u64,
+    /// Clients per edge that call priced MCP tools.
+    pub tool_agents: u64,
+    /// Clients per edge of a route with a cache and guardrails.
+    pub cache_agents: u64,
     /// Between a caller's calls.
     pub pause: DurationRange,
     /// The share of calls streamed.
@@ -82,6 +86,8 @@ impl Default for LoadSpec {
         Self {
             callers: CountRange::exactly(2),
             embedders: 0,
+            tool_agents: 0,
+            cache_agents: 0,
             pause: DurationRange::ms(200, 800),
             streamed: Probability(500_000),
             strict: Probability(500_000),

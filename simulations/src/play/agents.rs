@@ -1,0 +1,42 @@
+//! Configures and starts the agents of a scenario.
+
+use runtime::{StopToken, Task};
+
+use super::{PlayError, RunEnvironment};
+use crate::actors::{AgentClient, AgentKind, KeyOperator};
+use crate::scenario::Scenario;
+
+impl RunEnvironment {
+    /// Applies the agents' objects through the central node `node`.
+    pub(super) async fn configure_agents(&self, scenario: &Scenario, node: &str) -> Result<(), PlayError> {
+        for (kind, _count) in AgentKind::of(&scenario.load) {
+            let catalog = kind.catalog(&scenario.topology, self.field.ground());
+            self.operations.operator.apply_when_led(node, &catalog).await.map_err(PlayError::Apply)?;
+            let budgets = kind.tenants().into_iter().map(|(name, _limit)| (name.to_owned(), name.to_owned()));
+            self.recorder.write(|history| history.tenant_budgets.extend(budgets));
+        }
+        Ok(())
+    }
+
+    /// Starts the agents of each edge, which take their kind's tenants in turn, and the operator who purges the cache.
+    pub(super) fn start_agents(&self, scenario: &Scenario, stop: &StopToken) -> Vec<Task<()>> {
+        if scenario.load.cache_agents > 0 {
+            KeyOperator { operations: self.operations.clone(), edges: Vec::new(), stop: stop.clone() }
+                .start_purging();
+        }
+        let mut tasks = Vec::new();
+        for (kind, count) in AgentKind::of(&scenario.load) {
+            for edge in scenario.topology.edge_spots() {
+                let Some(host) = self.hosts.get(&edge.region) else { continue };
+                for (number, (tenant, _limit)) in (0..count).zip(kind.tenants().into_iter().cycle()) {
+                    let random =
+                        self.field.ground().random(&format!("{kind:?} agent {number} of {}", edge.name));
+                    let (edge, recorder) = (edge.name.clone(), self.recorder.clone());
+                    let agent = AgentClient { host: host.clone(), edge, kind, tenant, random, recorder };
+                    tasks.push(host.spawn("agent", agent.run(stop.clone())));
+                }
+            }
+        }
+        tasks
+    }
+}
