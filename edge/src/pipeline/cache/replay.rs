@@ -89,7 +89,7 @@ impl CacheHit {
                 let body = response.stored.body.clone();
                 let response = response.into_response([(CACHE_STATUS, status), (AGE, age.as_secs().into())]);
                 state.on_chunk_sent(body.len(), now);
-                match settle(&mut state, true).filter(|_comment| is_event_stream(response.headers())) {
+                match settle(&mut state, None).filter(|_comment| is_event_stream(response.headers())) {
                     Some(cost) => response.map(|_plain| ResponseBody::buffered([body, cost].concat().into())),
                     None => response,
                 }
@@ -134,22 +134,23 @@ async fn relay(
         let chunk = match next {
             Ok(chunk) => reader.slot.terms.form.without_own_comments(chunk),
             Err(end) => {
-                return (end, cost.or_else(|| settle(&mut state, is_complete && end == BodyEnd::Complete)));
+                let is_cut = !is_complete || end == BodyEnd::Aborted;
+                let code = is_cut.then(|| reader.slot.failure.get().copied().unwrap_or(Code::UpstreamCut));
+                return (end, cost.or_else(|| settle(&mut state, code)));
             }
         };
         state.on_chunk_sent(chunk.len(), edge.host.now());
         // Clients disconnect at the end mark.
         if is_complete && has_end_mark(&chunk) {
-            cost = settle(&mut state, true);
+            cost = settle(&mut state, None);
         }
         sender.send(chunk).await;
     }
 }
 
 /// Returns the comment with the cost, if the client asked for it.
-fn settle(state: &mut CallState, is_complete: bool) -> Option<Bytes> {
-    let (outcome, code) =
-        if is_complete { (Outcome::Complete, None) } else { (Outcome::Cut, Some(Code::UpstreamCut)) };
+fn settle(state: &mut CallState, code: Option<Code>) -> Option<Bytes> {
+    let outcome = if code.is_some() { Outcome::Cut } else { Outcome::Complete };
     let tail = CallTail::without_usage(outcome, code, false, Vec::new());
     state.settle(CallTail { usage: Some(Usage::default()), ..tail }).comment()
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use base::{ModelName, RequestId, TenantName};
+use base::{Code, ModelName, RequestId, TenantName};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use runtime::Lock;
@@ -55,6 +55,8 @@ pub(crate) struct CacheSlot {
     policy: Option<Arc<CallPolicy>>,
     /// Set once the call is settled as complete.
     pub(super) origin: OnceLock<ResponseOrigin>,
+    /// Set once the call is settled with an error.
+    pub(super) failure: OnceLock<Code>,
     /// Cleared if the response is degraded, and once it is stored.
     is_storable: AtomicBool,
     announcer: Lock<Option<StreamAnnouncer>>,
@@ -89,6 +91,7 @@ impl CacheSlot {
             request: arrival.request,
             policy: arrival.policy.clone(),
             origin: OnceLock::new(),
+            failure: OnceLock::new(),
             is_storable: AtomicBool::new(true),
             announcer: Lock::new(announcer),
         })
@@ -123,7 +126,10 @@ impl CacheSlot {
                     cost: receipt.cost,
                 });
             }
-            None => self.mark_degraded(),
+            None => {
+                self.failure.get_or_init(|| receipt.code.unwrap_or(Code::UpstreamCut));
+                self.mark_degraded();
+            }
         }
     }
 

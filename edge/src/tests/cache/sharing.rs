@@ -75,6 +75,22 @@ async fn a_truncated_stream_fails_for_all_its_clients_and_is_not_stored() {
     assert_eq!(send(&world, STREAM, "cache-control", "only-if-cached").await.status, 504);
 }
 
+#[tokio::test]
+async fn a_blocked_stream_is_blocked_for_all_its_clients_and_is_not_stored() {
+    let rest = [word("bluebird.")].into_iter().chain(LAST.map(str::to_owned)).collect();
+    let (world, server) = start(CACHE, Behaviour::Paused(vec![word("one. ")], rest)).await;
+    let guardrails = "guardrails: [{name: g, rules: [{name: w, words: [bluebird], action: block}]}]";
+    world.install(2, catalog(&server, &format!("{CACHE}, guardrails: [g]"), "", guardrails)).await;
+    let both = [open(&world).await, open(&world).await];
+    server.go_on();
+    for response in both {
+        let text = response.read().await.text();
+        assert!(text.contains("guardrail_blocked") && !text.contains("bluebird"), "{text}");
+    }
+    assert!(world.receipts(2).await.iter().all(|receipt| receipt.code == Some(base::Code::GuardrailBlocked)));
+    assert_eq!(send(&world, STREAM, "cache-control", "only-if-cached").await.status, 504);
+}
+
 /// A stream whose first word has arrived.
 async fn open(world: &TestEdge) -> OpenResponse {
     let caller = world.caller();
