@@ -21,7 +21,7 @@ pub struct ModerationRequest<'a> {
     pub model: &'a str,
     /// The texts; at least one.
     pub texts: &'a [&'a str],
-    /// The categories that count, each from this score on, between 0 and 1. If empty, the model's own flags count.
+    /// The lowest score that counts, between 0 and 1, by category. For other categories, the model's own flags count.
     pub thresholds: &'a BTreeMap<String, f64>,
 }
 
@@ -55,11 +55,11 @@ impl ModerationRequest<'_> {
         let RawResponse { results } = parse(body)?;
         check_count(self.texts.len(), results.len())?;
         let violations = |result: RawResult| {
-            if self.thresholds.is_empty() {
-                result.flagged_categories()
-            } else {
-                result.reaching(self.thresholds)
-            }
+            let mut names = result.reaching(self.thresholds)?;
+            names.extend(
+                result.flagged_categories()?.into_iter().filter(|name| !self.thresholds.contains_key(name)),
+            );
+            Ok(names)
         };
         results.into_iter().map(violations).collect()
     }

@@ -87,7 +87,12 @@ fn moderation_follows_the_models_flags_or_the_thresholds() {
         {"flagged": true, "categories": {"hate": false, "self-harm/intent": true}, "category_scores": {"hate": 0.1}},
     ]}));
     assert_eq!(moderate(&[], &body), Ok(json!([[], ["self-harm/intent"]])));
-    assert_eq!(moderate(&[("hate", 0.3)], &body), Ok(json!([["hate"], []])));
+    assert_eq!(moderate(&[("hate", 0.3)], &body), Ok(json!([["hate"], ["self-harm/intent"]])));
+    let lenient = json!({"flagged": true, "categories": {"hate": true}, "category_scores": {"hate": 0.6}});
+    assert_eq!(
+        moderate(&[("hate", 0.9)], &bytes(&json!({"results": [lenient, lenient]}))),
+        Ok(json!([[], []]))
+    );
     assert_eq!(moderate(&[("illicit", 0.3)], &body), Err(ResponseError::MissingScore));
     let bare = br#"{"results": [{"flagged": true}, {"flagged": false}]}"#;
     assert_eq!(moderate(&[], bare), Ok(json!([["unspecified"], []])));

@@ -120,7 +120,7 @@ pub enum GuardApi {
     /// A moderation model, group or route of the mesh.
     Moderation {
         model: ModelName,
-        /// The lowest score that blocks, by category. If empty, the model's own flags count.
+        /// The lowest score that blocks, by category. For other categories, the model's own flags count.
         thresholds_per_mille: BTreeMap<String, u16>,
     },
 }
