@@ -4,6 +4,7 @@ mod compare;
 mod content;
 pub mod credentials;
 pub mod edit;
+mod guards;
 mod holds;
 mod liveness;
 mod mistakes;
@@ -233,6 +234,7 @@ fn steps(
             step.warnings.extend(rule_warnings.of(object, next));
             step.warnings.extend(liveness::warnings(object, next));
             step.warnings.extend(content::warnings(object, next));
+            step.warnings.extend(guards::warnings(object, next, regions));
             step
         }
         Change::Remove(id) => {

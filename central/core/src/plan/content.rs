@@ -77,7 +77,9 @@ fn rewritten_version(old: &Prompt, new: &Prompt) -> Option<CatalogProblem> {
 /// The warnings for a new or changed object.
 pub(super) fn warnings(object: &CatalogObject, next: &Catalog) -> Vec<String> {
     let (tenant, policy) = match object {
-        CatalogObject::Model(model) => return unapproved_server(model).into_iter().collect(),
+        CatalogObject::Model(model) => {
+            return unapproved_server(model).or_else(|| unused_prices(model)).into_iter().collect();
+        }
         CatalogObject::Route(route) => {
             let tenants =
                 || next.tenants.values().filter(|tenant| next.offers_route(route, Some(&tenant.name)));
@@ -142,6 +144,16 @@ fn unapproved_server(model: &Model) -> Option<String> {
     let server = model.policy.mcp.as_deref()?;
     (server.approval == McpApproval::Pinned && server.approved_digests().next().is_none())
         .then(|| format!("no tool is approved yet; review them with `portolan mcp tools {}`", model.name))
+}
+
+/// A misspelt name would leave its tool at the default price.
+fn unused_prices(model: &Model) -> Option<String> {
+    let server = model.policy.mcp.as_deref().filter(|server| server.approval == McpApproval::Pinned)?;
+    let is_unapproved =
+        |name: &&String| !server.approved.contains_key(*name) && !server.api_approved.contains_key(*name);
+    let mut names = server.prices.keys().filter(is_unapproved).map(String::as_str).peekable();
+    names.peek()?;
+    Some(format!("`mcp.prices` names the unapproved {}; check the spelling", list_names("tool", names)))
 }
 
 /// Warns if a tenant's content log loses a region.

@@ -164,6 +164,19 @@ fn a_plan_warns_about_settings_that_would_refuse_requests() {
     for (text, expected) in [
         ("tenants: [{name: t, residency: [us]}]", "guardrail harm is outside a residency of tenant t"),
         ("tenants: [{name: acme}]", "edges in eu delete its content log"),
+        (
+            "guardrails: [{name: g, external: {api: moderation, model: moderator}}]",
+            "moderator has no `price`",
+        ),
+        (
+            "guardrails: [{name: g, external: {api: moderation, model: moderator, thresholds: {violance: 1}}}]",
+            "names violance",
+        ),
+        (
+            "guardrails: [{name: g, external: {api: litellm, provider: guard}}]",
+            "region eu cannot call guardrail g",
+        ),
+        ("tenants: [{name: t, content_log: {regions: [europe]}}]", "europe, where no edge runs"),
         ("tenants: [{name: t, mcp: {tools: [gitlab/a]}}]", "unknown server gitlab"),
         ("apps: [{tenant: globex, name: a, mcp: {tools: [github/a]}}]", "tenant globex has no `mcp`"),
         (
