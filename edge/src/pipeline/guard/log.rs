@@ -7,12 +7,13 @@ mod collect;
 mod search;
 mod segments;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{RegionName, TenantName};
+use base::{Mono, RegionName, TenantName};
 use egress::{BodyBuffer, MemoryBudget};
 use runtime::{Host, StopToken};
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use wire::catalog::policy::content_log::ContentLog;
 use wire::edge_query::{ContentEntry, ContentReply};
 
-use crate::snapshot::SnapshotStore;
+use crate::snapshot::{ConfigSnapshot, SnapshotStore};
 pub(super) use collect::LoggedCall;
 use collect::PendingEntry;
 use segments::{Segment, SegmentStore};
@@ -32,6 +33,8 @@ const MAX_BATCH: usize = 128;
 const CONCURRENT_SEARCHES: usize = 2;
 /// The interval between deletions of expired segments.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// A log outlives its tenant's `content_log` by this long, so that a file which omits the field can be rolled back.
+const GRACE_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The handle of the content log.
 #[derive(Debug)]
@@ -66,6 +69,8 @@ struct LogWriter {
     snapshots: SnapshotStore,
     metrics: GuardrailMetrics,
     store: SegmentStore,
+    /// The settings of each log, and the time at which they were last in force.
+    last_settings: BTreeMap<TenantName, (Arc<ContentLog>, Mono)>,
     is_failing: bool,
 }
 
@@ -85,6 +90,7 @@ impl ContentLogger {
             snapshots: snapshots.clone(),
             metrics: metrics.clone(),
             store,
+            last_settings: BTreeMap::new(),
             is_failing: false,
         };
         drop(host.spawn("content-log", writer.run(queue, stop.clone())));
@@ -171,6 +177,7 @@ impl LogWriter {
             let Some(settings) = settings_of(&self.snapshots, tenant) else { continue };
             let own: Vec<_> = own.iter().map(|(_tenant, line)| line.as_slice()).collect();
             let written = self.store.append(tenant, &settings, &own, self.host.wall()).await;
+            self.last_settings.insert(tenant.clone(), (settings, self.host.now()));
             if written.is_ok() {
                 failed -= own.len();
                 self.metrics.count_log_entries("written", own.len());
@@ -185,8 +192,17 @@ impl LogWriter {
         if self.snapshots.age(self.host.now()) == Duration::MAX {
             return;
         }
+        let (now, snapshot) = (self.host.now(), self.snapshots.load());
+        self.last_settings.retain(|tenant, (_settings, seen)| {
+            let is_omitted =
+                snapshot.catalog().tenants.get(tenant).is_some_and(|one| one.policy.content_log.is_none());
+            is_omitted && now.since(*seen) < GRACE_PERIOD
+        });
         for tenant in self.store.tenants() {
-            let settings = settings_of(&self.snapshots, &tenant);
+            if let Some(current) = settings_in(&snapshot, self.snapshots.home(), &tenant) {
+                self.last_settings.insert(tenant.clone(), (current, now));
+            }
+            let settings = self.last_settings.get(&tenant).map(|(settings, _seen)| Arc::clone(settings));
             if let Err(error) = self.store.trim(&tenant, settings.as_deref(), self.host.wall()).await {
                 self.report(Err(error));
             }
@@ -205,6 +221,10 @@ impl LogWriter {
 
 /// A tenant's current settings, if its log may be kept in this region.
 fn settings_of(snapshots: &SnapshotStore, tenant: &TenantName) -> Option<Arc<ContentLog>> {
-    let settings = snapshots.load().catalog().tenants.get(tenant)?.policy.content_log.clone()?;
-    settings.regions.contains(snapshots.home()).then_some(settings)
+    settings_in(&snapshots.load(), snapshots.home(), tenant)
+}
+
+fn settings_in(snapshot: &ConfigSnapshot, home: &RegionName, tenant: &TenantName) -> Option<Arc<ContentLog>> {
+    let settings = snapshot.catalog().tenants.get(tenant)?.policy.content_log.clone()?;
+    settings.regions.contains(home).then_some(settings)
 }

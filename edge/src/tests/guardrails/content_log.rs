@@ -77,6 +77,20 @@ async fn an_edge_outside_the_logs_regions_writes_nothing_and_deletes_what_it_has
 }
 
 #[tokio::test]
+async fn a_log_survives_a_file_that_omits_its_setting() {
+    let setup = GuardedEdge::start(LOGGED).await;
+    setup.apply(&LOGGED.replace("acme", "other")).await;
+    setup.chat("kept").await;
+    setup.world.caller().with_key("sk-other").chat(chat("m", "swept", false).to_string()).await;
+    until(async || (on_disk(&setup).await.lines().count() == 2).then_some(())).await;
+    setup.apply("tenants: [{name: acme}, {name: other, content_log: {regions: [there]}}]").await;
+    until(async || (!on_disk(&setup).await.contains("swept")).then_some(())).await;
+    assert_eq!(search(&setup, &query(), "here").await.entries, []);
+    setup.apply(LOGGED).await;
+    assert_eq!(search(&setup, &query(), "here").await.entries.len(), 1);
+}
+
+#[tokio::test]
 async fn a_log_that_cannot_be_written_fails_no_call() {
     let setup = GuardedEdge::start(LOGGED).await;
     let in_the_way = setup.world.dir.path().join("data/content");
