@@ -72,7 +72,8 @@ impl Rejection {
     }
 
     /// Marks the error of a call that was billed, so that clients and batches do not repeat it on their own.
-    pub(crate) fn without_retry(mut self) -> Self {
+    pub(crate) fn without_retry(mut self, cost: Option<HeaderValue>) -> Self {
+        self.headers.get_or_insert_default().extend(cost.map(|cost| (headers::COST, cost)));
         self.headers.get_or_insert_default().insert(SHOULD_RETRY, HeaderValue::from_static("false"));
         self
     }

@@ -202,7 +202,11 @@ fn receipts_table(receipts: &[ReceiptRow]) -> out::Table {
         let values =
             [Dimension::Kind, Dimension::Model, Dimension::Provider, Dimension::Outcome, Dimension::Code];
         let estimated = if receipt.estimated { " (estimated)" } else { "" };
-        let cost = format!("{}{estimated}", amount(Unit::NanoUsd, receipt.cost.0.into()));
+        let saved = receipt
+            .saved
+            .map(|saved| format!(" (cache hit, saved {})", amount(Unit::NanoUsd, saved.0.into())))
+            .unwrap_or_default();
+        let cost = format!("{}{estimated}{saved}", amount(Unit::NanoUsd, receipt.cost.0.into()));
         let sums = [receipt.input.0.to_string(), receipt.output.0.to_string(), cost];
         table.row(values.into_iter().map(|dimension| value(receipt, dimension)).chain(sums).collect());
     }

@@ -93,8 +93,8 @@ impl ResponseGuard {
                 state.on_response_started(rejection.status(), self.policy.edge.host.now());
                 state.set_upstream_request_id(&started.headers);
                 state.count_buffered(&body.unwrap_or_default(), &tail);
-                state.settle(mark_cut(tail, rejection.code()));
-                Err(rejection.without_retry())
+                let charge = state.settle(mark_cut(tail, rejection.code()));
+                Err(rejection.without_retry(charge.header()))
             }
         }
     }

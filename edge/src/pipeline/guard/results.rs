@@ -147,7 +147,7 @@ pub(super) fn unavailable(
 ) -> Rejection {
     let (name, stage) = (guardrail.name(), stage.as_str());
     let message = format!(
-        "The guardrail {name} could not check the {stage}: {why}. Retry, and tell your operator if it persists."
+        "The guardrail {name} could not check the {stage}: {why}. Tell your operator if it persists."
     );
     Rejection::new(Code::GuardrailUnavailable, message)
 }

@@ -161,9 +161,9 @@ impl FilterField {
             Self::ServedBy => {
                 let is_valid = match value.split_once(':') {
                     Some((kind, place)) => matches!(kind, "peer" | "relay") && !place.is_empty(),
-                    None => matches!(value, "local" | "direct" | "peer" | "relay"),
+                    None => matches!(value, "local" | "direct" | "cache" | "peer" | "relay"),
                 };
-                (as_given(is_valid), "local, direct, peer, peer:REGION, relay or relay:NODE")
+                (as_given(is_valid), "local, direct, cache, peer, peer:REGION, relay or relay:NODE")
             }
             Self::UserHash => {
                 let is_valid = value.len() == 16 && value.bytes().all(|digit| digit.is_ascii_hexdigit());
