@@ -233,14 +233,13 @@ impl BoundEdge {
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
         let options = control_options(&config, bound, &metrics, drain);
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
-        let body_memory = serving.bodies.clone();
+        let (body_memory, steering) = (serving.bodies.clone(), metrics.steering.clone());
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
         let (links, token_counter) = (mesh::PeerLinks::new(endpoint.clone()), TokenCounter::new());
         let link =
             ControlClient::open(&host, links.clone(), options, &snapshots, &budgets, &token_counter).await;
         let (view, calls) = (LinkView::default(), WaitGroup::new());
         let remote = IdempotencyClient::new(&host, &links, &snapshots, &budgets);
-        let steering = metrics.steering.clone();
         let responses = ResponseStore::start(&host, &config, &snapshots, &metrics, background.clone());
         let edge = Arc::new(Edge {
             host: host.clone(),
@@ -287,9 +286,8 @@ impl BoundEdge {
         start_watchers(&edge, credentials, &config, view, acme, background).await;
         let serving = PeerServer::new(&edge, &objects, &calls);
         drop(host.spawn("peers", peers::serve(host.clone(), endpoint.clone(), serving.clone())));
-        let (leaving, leave) = StopHandle::new();
+        let [(leaving, leave), (closing, close)] = [StopHandle::new(), StopHandle::new()];
         let control = host.spawn("link", link.run(leave));
-        let (closing, close) = StopHandle::new();
         let budget_writer = host.spawn("budget-writer", writer.run(close));
         let listening = host.spawn("listeners", listen(listeners, gate, serving, drain.clone()));
         Ok(RunningEdge {

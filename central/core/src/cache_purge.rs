@@ -53,7 +53,7 @@ impl PurgeScope {
                 }
             }
             Self::Route(name) if routes.get(name).is_some_and(has_cache) => {
-                set_route(catalog, name, generation)
+                set_route(catalog, name, generation);
             }
             Self::Tenant(name) if catalog.tenants.contains_key(name) => set_tenant(catalog, name, generation),
             Self::Route(_) => {

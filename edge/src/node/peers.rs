@@ -149,7 +149,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
         let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
         match opening {
             StreamPurpose::EdgeQuery(_) => {
-                drop(host.spawn("query", super::queries::serve(edge, origin, sender, receiver)))
+                drop(host.spawn("query", super::queries::serve(edge, origin, sender, receiver)));
             }
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.draining).await;

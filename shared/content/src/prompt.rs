@@ -137,10 +137,10 @@ impl Insertion<'_> {
         match non_null(parts) {
             Some(parts) if parts.kind() == JsonKind::Array => self.prepend(parts, &part),
             Some(one) if one.kind() == JsonKind::Object => {
-                self.edits.replace(one.span(), &format!("[{part},{}]", one.raw()))
+                self.edits.replace(one.span(), &format!("[{part},{}]", one.raw()));
             }
             None if instruction.kind() == JsonKind::Object => {
-                self.set(instruction, "parts", parts, &format!("[{part}]"))
+                self.set(instruction, "parts", parts, &format!("[{part}]"));
             }
             Some(_) | None => {
                 return Err(PromptError { field: FIELD, reason: "must be an object with `parts`" });

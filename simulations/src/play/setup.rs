@@ -128,17 +128,13 @@ impl RunEnvironment {
             operator.apply_when_led(&first, &issuer).await.map_err(PlayError::Apply)?;
         }
         stage.configure_agents(scenario, &first).await?;
-        if scenario.load.embedders > 0 {
-            let model = crate::actors::embeddings_model(topology, &**ground);
-            operator.apply_when_led(&first, &model).await.map_err(PlayError::Apply)?;
-        }
-        if scenario.load.rivals > 0 {
-            let shared = operator.apply_when_led(&first, &stage.rivals.first()).await;
-            shared.map_err(PlayError::Apply)?;
-        }
-        if scenario.load.adjust_every.is_some() {
-            let bound = operator.apply_when_led(&first, &stage.steward.first()).await;
-            bound.map_err(PlayError::Apply)?;
+        let optional = [
+            (scenario.load.embedders > 0).then(|| crate::actors::embeddings_model(topology, &**ground)),
+            (scenario.load.rivals > 0).then(|| stage.rivals.first()),
+            scenario.load.adjust_every.is_some().then(|| stage.steward.first()),
+        ];
+        for text in optional.into_iter().flatten() {
+            operator.apply_when_led(&first, &text).await.map_err(PlayError::Apply)?;
         }
         for crowd in &scenario.crowd {
             let applied = operator.apply_when_led(&first, &crowd.catalog()).await;

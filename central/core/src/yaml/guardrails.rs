@@ -52,7 +52,7 @@ fn kind(fields: &mut FieldReader<'_, '_>) -> Option<GuardrailKind> {
         (true, Some(guard)) => return Some(GuardrailKind::External(Arc::new(guard))),
         (true, None) => fields.missing("rules", "is required without `external`; add at least one rule"),
         (false, Some(_)) => {
-            fields.invalid("external", "and `rules` exclude each other; define two guardrails")
+            fields.invalid("external", "and `rules` exclude each other; define two guardrails");
         }
     }
     None

@@ -3,12 +3,13 @@
 use central_core::access::{self, Reach, WiderAccess};
 use central_core::catalog::{self, IndexedCatalog};
 use central_core::objects::{self, ObjectKind, PageQuery};
+use central_core::plan::{PlanContext, resolve};
 use central_core::yaml;
 use serde_json::json;
 use wire::catalog::guardrail::{GuardStreaming, OnGuardError};
 use wire::catalog::{Catalog, Change, ObjectId, Operation};
 
-use crate::files::{applied, faults, resolved};
+use crate::files::{applied, faults, read, resolved, source};
 
 pub(crate) const MESH: &str = include_str!("../files/content.yaml");
 
@@ -184,7 +185,9 @@ fn a_plan_warns_about_settings_that_would_refuse_requests() {
             "no tool is approved",
         ),
     ] {
-        let plan = resolved(&mesh(), text, false).plan.to_string();
+        let context = PlanContext { regions: ["eu".parse().unwrap()].into(), ..PlanContext::default() };
+        let plan =
+            resolve(&mesh(), read(&mesh(), &[source(text)]).unwrap(), false, &context).plan.to_string();
         assert!(plan.contains(expected), "{plan}");
     }
 }

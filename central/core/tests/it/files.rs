@@ -20,11 +20,11 @@ fn hash(secret: &[u8]) -> KeyHash {
     KeyHash(out)
 }
 
-fn source(text: &str) -> SourceFile {
+pub(super) fn source(text: &str) -> SourceFile {
     SourceFile { name: "mesh.yaml".into(), text: text.into() }
 }
 
-fn read(current: &Catalog, sources: &[SourceFile]) -> Result<ParsedConfig, Vec<SettingError>> {
+pub(super) fn read(current: &Catalog, sources: &[SourceFile]) -> Result<ParsedConfig, Vec<SettingError>> {
     let revoked: BTreeSet<_> = current.keys.values().filter(|key| key.revoked).map(|key| key.hash).collect();
     yaml::read(sources, current, &revoked, &hash)
 }

@@ -34,6 +34,7 @@ struct SnapshotRecord {
 
 /// A full configuration, or the changes since the previous record.
 #[derive(Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "one exists at a time, while it is read or written")]
 enum RecordBody {
     Whole(Catalog),
     Changes(Vec<Change>),

@@ -28,7 +28,7 @@ impl Directives {
                     "no-cache" => read.no_cache = true,
                     "only-if-cached" => read.only_if_cached = true,
                     "max-age" => {
-                        read.max_age = read.max_age.into_iter().chain([time.unwrap_or_default()]).min()
+                        read.max_age = read.max_age.into_iter().chain([time.unwrap_or_default()]).min();
                     }
                     "min-fresh" => read.min_fresh = read.min_fresh.max(time.unwrap_or(Duration::MAX)),
                     _unknown => {}

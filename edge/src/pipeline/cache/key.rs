@@ -53,7 +53,7 @@ impl KeyInputs<'_> {
             (CacheScope::Tenant, _) => hasher.add(b"tenant"),
             (CacheScope::User, Some(user)) => hasher.add_value(&("user", &caller.principal().app, user))?,
             (CacheScope::Key, _) | (CacheScope::User, None) => {
-                hasher.add_value(&("key", arrival.key.ok()?))?
+                hasher.add_value(&("key", arrival.key.ok()?))?;
             }
         }
         let kind = if target.verb == CallKind::ChatStream { CallKind::Chat } else { target.verb };

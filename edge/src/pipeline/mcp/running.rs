@@ -23,6 +23,7 @@ const END_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The response to a request that a server received.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the largest variant is the usual one")]
 pub(super) enum ServerAnswer {
     Whole(Reply, Outcome, CallTail),
     Stream(Box<ServerStream>),

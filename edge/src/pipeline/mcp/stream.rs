@@ -32,7 +32,7 @@ impl ServerStream {
             let read = self.body.next().await;
             let on_event = |event| match event {
                 RelayEvent::ToClient(event) => {
-                    self.pending.extend(Some(event.to_bytes()).filter(|event| !event.starts_with(b":")))
+                    self.pending.extend(Some(event.to_bytes()).filter(|event| !event.starts_with(b":")));
                 }
                 RelayEvent::ToServer(request) => drop(link.notify(request)),
                 RelayEvent::ListChanged(_kind) => link.edge.mcp.request_refresh(&link.server),

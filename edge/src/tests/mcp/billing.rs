@@ -63,7 +63,7 @@ async fn a_call_that_reached_no_server_is_free_and_may_go_to_another() {
     let _central = gateway.world.fund(&budget());
     gateway
         .reconfigure(|catalog| {
-            catalog.models.get_mut("new").unwrap().replicas[0].url = "http://127.0.0.1:1".to_owned()
+            catalog.models.get_mut("new").unwrap().replicas[0].url = "http://127.0.0.1:1".to_owned();
         })
         .await;
 

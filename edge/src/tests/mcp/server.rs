@@ -103,6 +103,7 @@ async fn serve(state: Arc<Lock<MockState>>, request: Request<Incoming>) -> io::R
 }
 
 impl MockState {
+    #[expect(clippy::unwrap_in_result, reason = "an error stands for a broken connection")]
     fn answer(&mut self, headers: &HeaderMap, message: Value) -> io::Result<MockResponse> {
         let (id, capabilities) = (&message["id"], json!({"tools": {}}));
         Ok(match message["method"].as_str() {
@@ -135,6 +136,7 @@ impl MockState {
         })
     }
 
+    #[expect(clippy::unwrap_in_result, reason = "an error stands for a broken connection")]
     fn run_tool(&mut self, headers: &HeaderMap, id: Value, params: &Value) -> io::Result<MockResponse> {
         let content = |text: &Value| json!({"content": [{"type": "text", "text": text}]});
         Ok(match params["name"].as_str().unwrap() {

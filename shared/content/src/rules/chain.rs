@@ -62,7 +62,8 @@ impl ScanChain {
             }
             mem::swap(&mut self.pending, &mut self.spare);
             self.is_masked |= found.has_masked();
-            result = result.and(tally.record(index, &found, self.is_repeat));
+            let recorded = tally.record(index, &found, self.is_repeat);
+            result = result.and(recorded);
         }
         let repeated = common_prefix_len(&self.already_sent, &self.pending);
         let new = self.pending.get(repeated..).unwrap_or_default();

@@ -60,12 +60,12 @@ impl FrameReader {
                     if result.is_ok() { EventAction::Drop } else { EventAction::Stop }
                 };
                 let split = splitter.push(bytes, inspect, drop);
-                result.and(split.map_err(|error| ContentError::TooLarge { limit: error.limit }))
+                result.and_then(|()| split.map_err(|error| ContentError::TooLarge { limit: error.limit }))
             }
             Self::Array(splitter) => {
                 let split = splitter
                     .push(bytes, |element| result = result.and_then(|()| take(Frame::Event(element))));
-                result.and(split.map_err(array_error))?;
+                result.and_then(|()| split.map_err(array_error))?;
                 if splitter.close().is_ok() {
                     take(Frame::End)
                 } else if bytes.iter().all(|byte| *byte == b'\n') {

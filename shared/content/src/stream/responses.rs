@@ -15,7 +15,7 @@ pub(super) fn read(root: Value<'_>, event: &mut EventEdit<'_, impl DeltaEditor>)
         ("response.audio" | "response.output_audio", _step) => event.texts.skip(delta),
         ("speech.audio", _step) => event.texts.skip(root.field("audio")?),
         (subject, "delta") => {
-            event.delta(field_of(subject).of(group, index), delta, || template(root, &name))?
+            event.delta(field_of(subject).of(group, index), delta, || template(root, &name))?;
         }
         ("response.output_item", "done") => {
             event.close(|key| key.group == group)?;

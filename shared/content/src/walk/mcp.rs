@@ -15,7 +15,7 @@ impl<E: TextEditor> Walker<'_, E> {
                 "jsonrpc" | "id" | "method" => {}
                 // A request's target has been authorized, and headers repeat it, so it must not change.
                 "params" if !is_from_server => {
-                    self.mcp_value(value, &["name", "uri", "ref", "cursor", "_meta"], scope)?
+                    self.mcp_value(value, &["name", "uri", "ref", "cursor", "_meta"], scope)?;
                 }
                 _other => self.mcp_value(value, &[], scope)?,
             }
@@ -45,7 +45,7 @@ impl<E: TextEditor> Walker<'_, E> {
                     false,
                 ) => self.member(Handling::Setting, member, scope)?,
                 ("blob", true) if is_text => {
-                    self.member(Handling::File(FileEncoding::TextBase64), member, scope)?
+                    self.member(Handling::File(FileEncoding::TextBase64), member, scope)?;
                 }
                 ("blob" | "requestState" | "progressToken" | "requestId" | "nextCursor", true) => {}
                 ("data", true) if is_media => {}

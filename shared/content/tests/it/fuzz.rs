@@ -21,7 +21,7 @@ fn valid_json_is_read_and_stays_valid_without_its_values() {
                 assert!(texts.iter().all(|text| !text.text.contains(&format!("<{MAIL}>"))));
             }
             Err(error) => {
-                assert!(error != ContentError::Uninspectable("it is not valid JSON") || !is_json(input))
+                assert!(error != ContentError::Uninspectable("it is not valid JSON") || !is_json(input));
             }
         }
     });

@@ -160,10 +160,10 @@ fn endpoint(fields: &mut FieldReader<'_, '_>) -> Option<GuardEndpoint> {
         (None, Some(url), region) => return Some(GuardEndpoint::Url { url, region }),
         (Some(provider), None, None) => return Some(GuardEndpoint::Provider(provider)),
         (None, None, _) => {
-            fields.missing("url", "is required, or `provider` for a guard that needs a credential")
+            fields.missing("url", "is required, or `provider` for a guard that needs a credential");
         }
         (Some(_), _, _) => {
-            fields.invalid("provider", "has its own URL and region; leave out `url` and `region`")
+            fields.invalid("provider", "has its own URL and region; leave out `url` and `region`");
         }
     }
     None
@@ -190,7 +190,7 @@ fn streaming(fields: &mut FieldReader<'_, '_>) -> Option<GuardStreaming> {
     match (fields.or("stream", variant, StreamingName::Whole)?, chars?, overlap?) {
         (StreamingName::Whole, None, None) => return Some(GuardStreaming::Whole),
         (StreamingName::Whole, _, _) => {
-            fields.missing("stream", "must be `window` with `window_chars` or `overlap_chars`")
+            fields.missing("stream", "must be `window` with `window_chars` or `overlap_chars`");
         }
         (StreamingName::Window, chars, overlap) => {
             let chars = chars.unwrap_or(DEFAULT_WINDOW_CHARS);
