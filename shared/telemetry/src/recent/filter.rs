@@ -163,7 +163,7 @@ impl FilterField {
                     Some((kind, place)) => matches!(kind, "peer" | "relay") && !place.is_empty(),
                     None => matches!(value, "local" | "direct" | "cache" | "peer" | "relay"),
                 };
-                (as_given(is_valid), "local, direct, cache, peer, peer:REGION, relay or relay:NODE")
+                (as_given(is_valid), "local, direct, peer, peer:REGION, relay, relay:NODE or cache")
             }
             Self::UserHash => {
                 let is_valid = value.len() == 16 && value.bytes().all(|digit| digit.is_ascii_hexdigit());
