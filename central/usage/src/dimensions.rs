@@ -180,7 +180,7 @@ pub struct Dimensions {
     pub(crate) outcome: Outcome,
     pub(crate) code: Option<Code>,
     pub(crate) requested_model: Since<2, Option<ModelName>>,
-    /// Its `saved` only marks a cache hit; the amount is zero here.
+    /// `routing.saved` only marks a cache hit; the amount is zero here.
     pub(crate) routing: Since<2, ReceiptRouting>,
 }
 

@@ -22,7 +22,7 @@ const MAX_BILLING_LINE_BYTES: usize = 512;
 pub struct PromptError {
     /// The field of the request.
     pub field: &'static str,
-    /// What is wrong with the field.
+    /// The reason why the field prevents the insertion.
     pub reason: &'static str,
 }
 

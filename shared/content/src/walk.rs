@@ -33,7 +33,7 @@ pub(crate) struct Walker<'a, E> {
     pub(crate) buffer: &'a mut String,
 }
 
-/// What a value inherits from those around it.
+/// The context that a JSON value inherits from its parents.
 #[derive(Clone, Copy)]
 struct Scope {
     traits: TextTraits,

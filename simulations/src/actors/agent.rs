@@ -33,7 +33,7 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(3);
 /// A client of one edge. It disconnects early from a fifth of its calls, and never retries.
 #[derive(Debug)]
 pub struct AgentClient {
-    /// Its machine.
+    /// The client's machine.
     pub host: Host,
     /// The edge's name.
     pub edge: String,

@@ -11,15 +11,15 @@ use crate::access::{Reach, mcp_servers_of};
 /// A setting that an object has itself, not by inheritance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UsesFilter {
-    /// Its `guardrails` has this name.
+    /// The object's `guardrails` has this name.
     Guardrail(Name),
-    /// Its `prompts` has any version of this prompt.
+    /// The object's `prompts` has any version of this prompt.
     Prompt(Name),
-    /// Its `mcp` has a pattern for this server, or for every server.
+    /// The object's `mcp` has a pattern for this server, or for every server.
     Mcp(Name),
-    /// It is a route with a cache.
+    /// The object is a route with a cache.
     Cache,
-    /// It is a tenant with a content log.
+    /// The object is a tenant with a content log.
     ContentLog,
 }
 

@@ -13,7 +13,7 @@ const BAD_DOCUMENT: ContentError =
 /// `%PDF-` in base64. A PDF can be valid UTF-8, and an edit would break its offsets.
 const PDF_START: &str = "JVBERi";
 
-/// What a string holds unless it is a data URL.
+/// The encoding of a file's string, unless that is a data URL.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FileEncoding {
     /// The address of a file. It may hold credentials that the provider needs.

@@ -31,7 +31,7 @@ impl AgentKind {
         all.into_iter().filter(|(_kind, count)| *count > 0).collect()
     }
 
-    /// Its tenants, each with the limit of the strict budget of the same name, in nano-dollars.
+    /// The workload's tenants, each with the limit of the strict budget of the same name, in nano-dollars.
     #[must_use]
     pub fn tenants(self) -> Vec<(&'static str, u64)> {
         match self {
@@ -40,7 +40,7 @@ impl AgentKind {
         }
     }
 
-    /// Its objects in the form that `apply` reads.
+    /// The workload's objects in the form that `apply` reads.
     #[must_use]
     pub fn catalog(self, topology: &Topology, ground: &dyn Backend) -> String {
         let each =
