@@ -15,7 +15,8 @@ from servers import Json, Servers
 VALUES = 'Grüße 😀 "4111 1111 1111 1111"\nDE89 3704 0044 0532 0130 00, +49 30 901820 or ada@example.com'
 MASKED_VALUES = 'Grüße 😀 "[CARD]"\n[IBAN], [PHONE] or [EMAIL]'
 # Presidio counts code points, which differ here from both bytes and UTF-16 units.
-NAMES = "The café 😀 is open all day, and my name is John Smith. Please write to ada@example.com when you are ready."
+# Windows depend on timing, so spaCy must find no other name in any part of this text.
+NAMES = "It costs 5 € 😀 for the day, and my name is John Smith. Please write to ada@example.com when you are ready."
 MASKED_NAMES = NAMES.replace("John Smith", "[PERSON]").replace("ada@example.com", "[EMAIL_ADDRESS]")
 PROMPT = "Follow the house rules."
 
