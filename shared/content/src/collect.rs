@@ -153,6 +153,10 @@ impl DeltaEditor for TextStore {
         }
         Ok(false)
     }
+
+    fn holds_tails(&self) -> bool {
+        false
+    }
 }
 
 impl TextSizes {

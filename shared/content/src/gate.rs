@@ -62,7 +62,7 @@ impl StreamGate {
     pub fn new(format: ClientFormat, mode: GateMode, max_bytes: usize) -> Self {
         let buffer = EventBuffer {
             recorder: EventRewriter::new(format),
-            texts: RecordedTexts::default(),
+            texts: RecordedTexts::new(mode),
             events: Vec::new(),
             event_bytes: 0,
             max_bytes,
@@ -72,7 +72,7 @@ impl StreamGate {
             mode,
             reader: FrameReader::new(format),
             buffer,
-            approved: ApprovedTexts::default(),
+            approved: ApprovedTexts::new(mode),
             output: EventRewriter::new(format),
             holdback_chars: 0,
             is_finished: false,

@@ -70,6 +70,11 @@ pub(crate) trait DeltaEditor: TextEditor {
 
     /// Appends what was held back to `out`, and returns whether any part of the text was changed.
     fn close(&mut self, text: Self::Open, out: &mut String) -> Result<bool>;
+
+    /// Whether a text can have a tail that only [`Self::close`] releases.
+    fn holds_tails(&self) -> bool {
+        true
+    }
 }
 
 impl TextKind {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
+use super::GateMode;
 use super::window::releasable;
 use crate::error::Result;
 use crate::listing::{Replacements, TextList};
@@ -24,6 +25,7 @@ pub(super) struct RecordedTexts {
     /// The most characters of one text that the last check left unreleased.
     held_chars: usize,
     open_json_texts: usize,
+    has_windows: bool,
 }
 
 struct StreamedText {
@@ -44,6 +46,7 @@ pub(super) struct ApprovedTexts {
     opened: usize,
     /// The replacements of those of [`RecordedTexts::complete`] that changed.
     changed: BTreeMap<(String, bool), String>,
+    has_windows: bool,
 }
 
 #[derive(Default)]
@@ -56,6 +59,10 @@ struct ApprovedText {
 }
 
 impl RecordedTexts {
+    pub(super) fn new(mode: GateMode) -> Self {
+        Self { has_windows: mode != GateMode::Whole, ..Self::default() }
+    }
+
     /// A window grows with the text that is checked again, so that the total stays linear.
     pub(super) fn fills_window(&self, chars: usize) -> bool {
         self.open_json_texts == 0 && self.new_chars >= chars.max(self.held_chars / 4).max(1)
@@ -152,6 +159,16 @@ impl DeltaEditor for RecordedTexts {
         }
         Ok(false)
     }
+
+    fn holds_tails(&self) -> bool {
+        self.has_windows
+    }
+}
+
+impl ApprovedTexts {
+    pub(super) fn new(mode: GateMode) -> Self {
+        Self { has_windows: mode != GateMode::Whole, ..Self::default() }
+    }
 }
 
 impl TextEditor for ApprovedTexts {
@@ -185,6 +202,10 @@ impl DeltaEditor for ApprovedTexts {
         let mut text = self.streamed.remove(&number).unwrap_or_default();
         text.send(usize::MAX, out);
         Ok(text.is_changed)
+    }
+
+    fn holds_tails(&self) -> bool {
+        self.has_windows
     }
 }
 

@@ -166,6 +166,10 @@ impl<E: DeltaEditor> Choice<'_, '_, E> {
     }
 
     fn interrupt(&mut self, kind: TextKind) -> Result<()> {
+        // Without a tail to flush, a text stays open, so that it is inspected whole if it continues.
+        if !self.event.editor.holds_tails() {
+            return Ok(());
+        }
         self.event.interrupt(|key| key.group == self.group && key.field.kind() == kind)
     }
 

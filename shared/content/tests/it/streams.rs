@@ -3,14 +3,14 @@
 use base::Code;
 use bytes::Bytes;
 use content::limits::MAX_OPEN_TEXTS;
-use content::{ContentError, StreamFilter};
+use content::{ContentError, GateMode, StreamFilter, TextCollector};
 use dialect::ClientApi::{Anthropic, Gemini, Openai, Responses};
 use dialect::{ClientApi, MAX_EVENT};
 use guardrails::Action::{Block, Mask, Observe};
 use serde_json::{Value, json};
 
 use crate::samples::{FORMATS, Part, builtins, client_events, pieces, sse};
-use crate::{Filtered, MAIL, assemble, bytes, filter, match_count, part_texts, payloads};
+use crate::{Filtered, MAIL, assemble, bytes, filter, gate, match_count, part_texts, payloads};
 
 #[test]
 fn the_streams_of_the_dialects_fixtures_keep_their_meaning() {
@@ -99,6 +99,20 @@ fn a_value_that_a_tool_call_interrupts_is_still_found() {
             .map(|delta| chunk(0, &delta));
         assert_eq!(strings(&mask(Openai, &events), "/choices/0/delta/content").concat(), expected);
     }
+}
+
+#[test]
+fn a_guard_of_whole_streams_and_the_log_see_an_interrupted_text_joined() {
+    let call = json!({"tool_calls": [{"index": 0, "id": "c", "function": {"name": "f", "arguments": "{}"}}]});
+    let deltas = [json!({"content": "to ada@"}), call, json!({"content": "example.com"})];
+    let events = [&deltas.map(|delta| chunk(0, &delta))[..], &[event("[DONE]")]].concat();
+    let output =
+        gate(sse(Openai), GateMode::Whole, &events, |text: &str| text.replace(MAIL, "[EMAIL]")).unwrap();
+    assert!(!output.contains("ada") && !output.contains("example"), "{output}");
+
+    let mut collector = TextCollector::new(1_000);
+    events.iter().for_each(|event| collector.add_events(sse(Openai), event));
+    assert_eq!(collector.finish(&[builtins(Mask)]).texts[0].text, "to [EMAIL]");
 }
 
 #[test]
