@@ -148,9 +148,14 @@ impl GuardCheck<'_> {
         tracing::debug!(guardrail = %self.guardrail.name(), %error, "an external guard gave no verdict");
         self.policy.record_error(check, error.reason());
         match error {
-            _any if !self.guardrail.is_enforced() || self.guard.on_error == OnGuardError::Allow => Ok(()),
-            // A retry would not help, and the client can act on the budget's own error.
-            GuardError::Model(rejection) if rejection.code() == Code::BudgetExceeded => Err(*rejection),
+            _any if !self.guardrail.is_enforced() => Ok(()),
+            // The guard has not failed, and `on_error: allow` would exempt every request under this budget.
+            GuardError::Model(rejection)
+                if matches!(rejection.code(), Code::BudgetExceeded | Code::UnboundedCost) =>
+            {
+                Err(*rejection)
+            }
+            _any if self.guard.on_error == OnGuardError::Allow => Ok(()),
             error => Err(results::unavailable(check, error)),
         }
     }

@@ -169,6 +169,7 @@ async fn a_moderation_model_is_billed_to_the_client_outside_its_limits_lists_and
     setup.guard.does_in_turn(&[verdict(false), verdict(true)]);
     let response = setup.chat("hi").await;
     assert_blocked(&response);
+    assert!(response.headers["x-portolan-cost"].to_str().unwrap().parse::<f64>().unwrap() > 0.0);
     assert_eq!(
         setup.guard.asked().iter().map(|call| call["input"][0].clone()).collect::<Vec<_>>(),
         ["hi", "hello"]
@@ -184,6 +185,18 @@ async fn a_moderation_model_is_billed_to_the_client_outside_its_limits_lists_and
     assert_eq!(record["guardrails"][1]["rules"], json!({"hate": 1}));
     assert_eq!(record["trace"], setup.world.records(3).await[0]["trace"]);
     assert_eq!(setup.post("/v1/moderations", &json!({"model": "judge", "input": "hi"})).await.status, 404);
+}
+
+#[tokio::test]
+async fn a_budget_that_refuses_the_moderation_call_fails_closed_whatever_on_error_says() {
+    let setup =
+        guarding("request", "api: moderation, model: judge, timeout_ms: 30000, on_error: allow").await;
+    let judge = "name: judge, operations: [moderations], replicas: [{name: a, region: here, url: 'GUARD'}]";
+    setup.apply(&format!("models: [{{{judge}}}]")).await;
+    let response = setup.chat("hi").await;
+    assert_eq!(response.status, 400);
+    assert_eq!(response.error().1, "unbounded_cost");
+    assert!(setup.model.asked().is_empty());
 }
 
 #[tokio::test]
