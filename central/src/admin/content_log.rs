@@ -160,9 +160,11 @@ impl PageMerger {
         let cut_at_edge = reply.entries.last().filter(|_oldest| reply.more).map(|oldest| oldest.at);
         page.entries.extend(reply.entries);
         page.entries.sort_by_key(|entry| Reverse(entry.at));
-        self.incomplete =
-            self.incomplete.max(cut_at_edge).max(page.entries.get(self.limit).map(|entry| entry.at));
-        page.entries.truncate(self.limit);
+        // The next page could not continue the newest millisecond.
+        let newest = page.entries.chunk_by(|one, next| one.at == next.at).next().map_or(0, <[_]>::len);
+        let kept = self.limit.max(newest);
+        self.incomplete = self.incomplete.max(cut_at_edge).max(page.entries.get(kept).map(|entry| entry.at));
+        page.entries.truncate(kept);
     }
 
     /// Leaves an incomplete millisecond to the next page, unless this page has no other.
@@ -175,5 +177,39 @@ impl PageMerger {
         }
         self.page.unresponsive.extend(silent);
         self.page
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn pages_of_any_size_have_every_entry_once() {
+        let logs: [&[u64]; 2] = [&[9, 9, 9, 7, 5], &[9, 8, 5, 5]];
+        for limit in 1..=10 {
+            let (mut until, mut seen) = (Some(u64::MAX), Vec::new());
+            while let Some(end) = until {
+                let mut merger = PageMerger { limit, ..PageMerger::default() };
+                for log in logs {
+                    merger.add(edge(), reply(log.iter().filter(|at| **at < end)));
+                }
+                let page = merger.finish(Vec::new());
+                seen.extend(page.entries.iter().map(|entry| entry.at.as_millis()));
+                until = page.next.map(WallMs::as_millis);
+            }
+            assert_eq!(seen, [9, 9, 9, 9, 8, 7, 5, 5, 5], "limit {limit}");
+        }
+    }
+
+    fn edge() -> NodeAddr {
+        from_value(json!({"name": "n", "role": "edge", "region": "eu", "mesh": "127.0.0.1:1"})).unwrap()
+    }
+
+    fn reply<'a>(times: impl Iterator<Item = &'a u64>) -> ContentReply {
+        let entry = |at| json!({"request": "r", "at": at, "node": "n", "key": "k", "model": "m", "input": [], "output": [], "truncated": false});
+        ContentReply { entries: from_value(times.map(entry).collect()).unwrap(), ..ContentReply::default() }
     }
 }

@@ -78,9 +78,12 @@ impl LogSearch {
             if !is_match {
                 continue;
             }
+            // Pages are addressed by time, so the next one could not continue the newest millisecond.
+            let is_full = self.reply.entries.len() >= limit
+                && self.reply.entries.first().is_none_or(|newest| entry.at < newest.at);
             if self.reader.as_ref().is_none_or(|reader| !regions.contains(reader)) {
                 self.reply.withheld += 1;
-            } else if self.reply.entries.len() >= limit || self.bytes >= MAX_REPLY_BYTES {
+            } else if is_full || self.bytes >= MAX_REPLY_BYTES {
                 self.reply.more = true;
                 break;
             } else {
@@ -89,5 +92,29 @@ impl LogSearch {
             }
         }
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_has_all_entries_of_its_newest_millisecond() {
+        let line = |at: u64| {
+            format!(
+                r#"{{"regions":["eu"],"entry":{{"request":"r","at":{at},"node":"n","key":"k","model":"m","input":[],"output":[],"truncated":false}}}}"#
+            )
+        };
+        let tenant = "acme".parse().unwrap();
+        let search = LogSearch {
+            query: ContentLogQuery { tenant, request: None, key: None, since: None, until: None, limit: 2 },
+            since: WallMs::default(),
+            reader: "eu".parse().ok(),
+            reply: ContentReply::default(),
+            bytes: 0,
+        };
+        let reply = search.scan([4, 5, 5, 5].map(line).join("\n").as_bytes()).reply;
+        assert_eq!((reply.entries.len(), reply.more), (3, true));
     }
 }
