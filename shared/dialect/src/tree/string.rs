@@ -2,6 +2,11 @@
 
 use memchr::memchr;
 
+use crate::outline::strings::validated_len;
+
+/// In a shorter text, such as a stream event, the end of a string is found by searching for quotes.
+const MIN_VALIDATED_BYTES: usize = 4_096;
+
 /// A word with the lowest bit of each byte set.
 const ONES: u64 = u64::from_le_bytes([1; 8]);
 
@@ -61,6 +66,12 @@ pub(super) fn long_plain_len(bytes: &[u8]) -> usize {
 
 /// Returns the bytes after the string whose opening quote precedes `text`; empty if it does not end.
 pub(crate) fn after_string(text: &[u8]) -> &[u8] {
+    // The search below starts again at each escaped quote, of which a prompt with code has many.
+    if text.len() >= MIN_VALIDATED_BYTES
+        && let Some(len) = validated_len(text)
+    {
+        return text.get(len + 1..).unwrap_or_default();
+    }
     let mut rest = text;
     while let Some((before, [_quote, after @ ..])) = memchr(b'"', rest).map(|at| rest.split_at(at)) {
         if before.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 0 {
@@ -148,6 +159,15 @@ mod tests {
                     "!".repeat(after)
                 ));
             }
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_long_string_is_found_whether_or_not_it_is_valid() {
+        for piece in [r#"a\"b\\"#, r#"\x\""#, "\n"] {
+            let text = piece.repeat(MIN_VALIDATED_BYTES);
+            assert_eq!(after_string(format!(r#"{text}",1"#).as_bytes()), b",1");
+            assert_eq!(after_string(text.as_bytes()), b"");
         }
     }
 
