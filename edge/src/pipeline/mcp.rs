@@ -88,8 +88,11 @@ pub(crate) async fn handle(
         Ok(read) => read,
         Err(refusal) => return request.refuse(refusal),
     };
+    edge.dispatcher.pool_sync().wait().await;
+    let startup_left = edge.mcp.startup_time_left(edge.host.now());
     let (servers, session_keys) = (edge.mcp.catalogs(), edge.mcp.session_keys());
-    let gateway = Gateway {
+    let fetched;
+    let mut gateway = Gateway {
         endpoint,
         servers: &servers,
         is_offered: &|server| is_offered(&caller, server),
@@ -98,6 +101,14 @@ pub(crate) async fn handle(
         session_keys: &session_keys,
         now: request.arrival.at,
     };
+    if let Some(left) = startup_left {
+        let needed = ClientMessage::read(&headers, &body)
+            .map(|message| gateway.needed_servers(message))
+            .unwrap_or_default();
+        let _fetched_or_late = Box::pin(edge.host.timeout(left, edge.mcp.wait_for_lists(needed))).await;
+        fetched = edge.mcp.catalogs();
+        gateway.servers = &fetched;
+    }
     match request.decide(gateway, method, &headers, &body) {
         Ok((decision, is_request)) => request.execute(decision, is_request, &body).await,
         Err(refusal) => request.refuse(refusal),

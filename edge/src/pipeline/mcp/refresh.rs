@@ -26,6 +26,10 @@ const MIN_PAUSE: Duration = Duration::from_millis(250);
 /// The longest pause after a failure.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(8);
 
+/// For this long after an edge gets its first servers, requests wait for their lists. A client would keep an incomplete
+/// list for its whole session.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+
 /// The fetching tasks, each with the model that it was last told of. Dropping this ends them.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogRefreshers(BTreeMap<ServerName, (Model, AbortOnDrop<()>)>);
@@ -43,6 +47,9 @@ impl CatalogRefreshers {
         let servers: BTreeMap<ServerName, _> = servers
             .filter_map(|routes| Some((routes.server().model.name.as_str().parse().ok()?, routes)))
             .collect();
+        if self.0.is_empty() && !servers.is_empty() {
+            *edge.mcp.startup_deadline.lock() = Some(edge.host.now() + STARTUP_WAIT);
+        }
         edge.mcp.update(|catalogs| {
             catalogs.retain(|name, _catalog| servers.contains_key(name));
             for (name, routes) in &servers {
@@ -192,5 +199,8 @@ impl CatalogRefresher {
             error,
             succeeded_at,
         });
+        if edge.mcp.is_warm() {
+            *edge.mcp.startup_deadline.lock() = None;
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! An edge's knowledge of the MCP servers. Requests read it without waiting.
+//! An edge's knowledge of the MCP servers. After the edge's start, requests read it without waiting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{Mono, WallMs};
@@ -25,6 +26,8 @@ pub(super) type Catalogs = BTreeMap<ServerName, ServerCatalog>;
 pub(crate) struct McpServers {
     catalogs: ArcSwap<Catalogs>,
     pub(super) states: Lock<BTreeMap<ServerName, Arc<ServerState>>>,
+    /// The time until which requests wait for lists that the edge has never had.
+    pub(super) startup_deadline: Lock<Option<Mono>>,
     session_keys: ArcSwap<SessionKeys>,
     /// Counts open event streams, with a share for each tenant.
     pub(super) listening: MemoryBudget,
@@ -58,6 +61,7 @@ impl Default for McpServers {
         Self {
             catalogs: ArcSwap::default(),
             states: Lock::default(),
+            startup_deadline: Lock::default(),
             session_keys: ArcSwap::default(),
             listening: MemoryBudget::new(MAX_LISTENING),
             background: MemoryBudget::new(MAX_BACKGROUND_MESSAGES),
@@ -77,6 +81,21 @@ impl McpServers {
     /// Whether every server's lists have been fetched.
     pub(crate) fn is_warm(&self) -> bool {
         self.states.lock().values().all(|state| state.last_fetch.borrow().is_up)
+    }
+
+    /// How long a request may still wait for a server's first lists.
+    pub(super) fn startup_time_left(&self, now: Mono) -> Option<Duration> {
+        self.startup_deadline.lock().filter(|deadline| now < *deadline).map(|deadline| deadline.since(now))
+    }
+
+    /// Waits until a fetch from each of `servers` has succeeded.
+    pub(super) async fn wait_for_lists(&self, servers: Vec<&ServerName>) {
+        for server in servers {
+            let Some(mut reports) = self.state(server).map(|state| state.last_fetch.subscribe()) else {
+                continue;
+            };
+            drop(reports.wait_for(|report| report.succeeded_at.is_some()).await);
+        }
     }
 
     pub(super) fn session_keys(&self) -> Arc<SessionKeys> {

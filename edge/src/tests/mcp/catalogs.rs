@@ -61,3 +61,14 @@ async fn without_servers_there_is_no_endpoint_and_no_gauge() {
     assert_eq!(client.send(client.tool_call("new__echo", "")).await.error(), (404, "not_found".to_owned()));
     assert!(!client.send(client.http.get("/metrics")).await.text().contains("portolan_mcp_server_up{"));
 }
+
+#[tokio::test]
+async fn lists_and_calls_wait_for_an_edges_first_fetch() {
+    let gateway = TestGateway::start(|catalog| catalog.models.clear()).await;
+    gateway.new.state.lock().failures = 1;
+
+    gateway.reconfigure(|catalog| add_server(catalog, "new", &gateway.new)).await;
+
+    let (tools, called) = tokio::join!(gateway.client.tools(), gateway.client.call("new__echo"));
+    assert_eq!((tools.len(), text(&called)), (server::TOOLS.len(), "hi"));
+}

@@ -38,6 +38,8 @@ pub(super) struct MockState {
     /// The description of `echo`.
     pub(super) description: &'static str,
     pub(super) hangs: bool,
+    /// The number of coming requests whose connection breaks.
+    pub(super) failures: usize,
     /// The messages that were accepted.
     received: Vec<(HeaderMap, Value)>,
     /// Takes the client's answer to `ask`.
@@ -88,6 +90,10 @@ async fn serve(state: Arc<Lock<MockState>>, request: Request<Incoming>) -> io::R
     }
     let session = head.headers.get("mcp-session-id").map(|id| id.to_str().unwrap());
     let mut state = state.lock();
+    if state.failures > 0 {
+        state.failures -= 1;
+        return Err(io::ErrorKind::ConnectionReset.into());
+    }
     match session {
         Some(id) if !state.sessions.contains(id) => return Ok(empty(404)),
         Some(id) if head.method == Method::DELETE => _ = state.sessions.remove(id),

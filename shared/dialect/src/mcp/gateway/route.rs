@@ -7,11 +7,13 @@ use std::borrow::Cow;
 use super::{Decision, Gateway, Request};
 use crate::mcp::access::ItemKind;
 use crate::mcp::catalog::{ListState, ServerCatalog};
+use crate::mcp::client::ClientMessage;
 use crate::mcp::error::McpError;
 use crate::mcp::forward::{Forward, ForwardedMethod};
 use crate::mcp::handshake::ConnectedServer;
 use crate::mcp::headers::RequestHeaders;
 use crate::mcp::json::{Json, Object};
+use crate::mcp::jsonrpc::{Message, MessageKind};
 use crate::mcp::listing::{Entry, ListKind};
 use crate::mcp::names::ServerName;
 use crate::mcp::param_headers::ParamValue;
@@ -32,6 +34,23 @@ struct Target<'a> {
 }
 
 impl<'a> Gateway<'a> {
+    /// The servers whose lists the answer to `message` depends on.
+    #[must_use]
+    pub fn needed_servers(&self, message: ClientMessage<'_>) -> Vec<&'a ServerName> {
+        let Message { kind, mut members } = message.message;
+        let MessageKind::Request { method, .. } = kind else { return Vec::new() };
+        if method == "initialize" || ListKind::ALL.into_iter().any(|kind| kind.method() == method) {
+            return self.visible_servers().map(|(server, _catalog)| server).collect();
+        }
+        let mut params = members.take_object("params").unwrap_or_default();
+        let target = ForwardedMethod::parse(&method).and_then(|method| {
+            let (kind, holder) = named_item(method, &mut params).ok()?;
+            let public = holder.text(naming_member(kind))?;
+            self.allowed_item(kind, &public).map(|((server, _catalog), _name)| server)
+        });
+        target.into_iter().collect()
+    }
+
     pub(super) fn route(
         &self,
         headers: &RequestHeaders<'_>,
@@ -40,7 +59,7 @@ impl<'a> Gateway<'a> {
         session: Option<&ClientSession>,
     ) -> Result<Decision<'a>, McpError> {
         let (kind, holder) = named_item(method, &mut request.params)?;
-        let member = if kind == ItemKind::Resource { "uri" } else { "name" };
+        let member = naming_member(kind);
         let public = holder.text(member).filter(|name| name.len() <= kind.max_bytes() + MAX_PREFIX_BYTES);
         let public = public.ok_or_else(|| {
             McpError::invalid_params(format!(
@@ -133,6 +152,10 @@ impl<'a> Gateway<'a> {
             self.servers.get_key_value(server).filter(|(server, _catalog)| (self.is_offered)(server))?;
         self.access.allows(kind, server, name).then_some(((server, catalog), name))
     }
+}
+
+fn naming_member(kind: ItemKind) -> &'static str {
+    if kind == ItemKind::Resource { "uri" } else { "name" }
 }
 
 /// The kind of item that a request names, and the object that has its `name` or `uri`.
