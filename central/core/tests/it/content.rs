@@ -184,6 +184,10 @@ fn a_plan_warns_about_settings_that_would_refuse_requests() {
             "models: [{name: s, dialect: mcp, replicas: [{name: r, region: eu, url: 'http://s'}]}]",
             "no tool is approved",
         ),
+        (
+            "models: [{name: s, dialect: mcp, mcp: {prices: {serch: 1}, approved: {search: abababababababababababababababababababababababababababababababab}}, replicas: [{name: r, region: eu, url: 'http://s'}]}]",
+            "unapproved tool serch",
+        ),
     ] {
         let context = PlanContext { regions: ["eu".parse().unwrap()].into(), ..PlanContext::default() };
         let plan =
