@@ -12,7 +12,7 @@ use super::CachedResponse;
 use super::store::CacheEntry;
 use crate::pipeline::convert::ParsedCall;
 
-/// A longer response is not converted, because that would take more than about 10 ms.
+/// A longer response is not converted, because that would delay the other requests on its thread.
 const MAX_CONVERTED_BYTES: usize = 1024 * 1024;
 
 /// Parts of the names of members that the canonical response may change or drop.
