@@ -342,3 +342,23 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} drops trace spans or request records'
           runbook: docs/runbook.md#portolantelemetrydropped
+
+  - name: portolan.content
+    rules:
+      - alert: PortolanGuardrailFailing
+        # Content that cannot be inspected is left out, so that a client cannot raise the alert with it.
+        expr: |
+          sum by (guardrail) (rate(portolan_guardrail_errors_total{reason!~"uninspectable|signed_reasoning|too_large"}[5m]))
+            / sum by (guardrail) (rate(portolan_guardrail_checks_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Guardrail {{ $labels.guardrail }} gives no verdict in {{ $value | humanizePercentage }} of its checks'
+          runbook: docs/runbook.md#portolanguardrailfailing
+      - alert: PortolanMcpServerDown
+        expr: min by (server) (portolan_mcp_server_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'An edge cannot fetch the lists of MCP server {{ $labels.server }}'
+          runbook: docs/runbook.md#portolanmcpserverdown

@@ -12,6 +12,7 @@ group_eval_order:
   - portolan.predictions
   - portolan.certificates
   - portolan.nodes
+  - portolan.content
 tests:
   - name: clients' errors and a few failures of an idle model raise nothing
     interval: 1m
@@ -514,3 +515,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="PortolanReceiptExportFailing"}', value: 1}
           - {labels: '{alertname="PortolanWebhookBacklog", webhook="chat"}', value: 1}
+
+  - name: a guard and an MCP server fail
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_guardrail_checks_total{guardrail="names"}', values: 0+100x30}
+      - {series: 'portolan_guardrail_errors_total{guardrail="names", reason="timeout"}', values: 0+10x30}
+      - {series: 'portolan_guardrail_checks_total{guardrail="pii"}', values: 0+100x30}
+      - {series: 'portolan_guardrail_errors_total{guardrail="pii", reason="timeout"}', values: 0+1x30}
+      - {series: 'portolan_guardrail_errors_total{guardrail="pii", reason="uninspectable"}', values: 0+50x30}
+      - {series: 'portolan_mcp_server_up{server="wiki", instance="e1"}', values: 0x30}
+      - {series: 'portolan_mcp_server_up{server="wiki", instance="e2"}', values: 1x30}
+      - {series: 'portolan_mcp_server_up{server="search", instance="e1"}', values: 1x12 0x3 1x15}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanGuardrailFailing", guardrail="names"}', value: 1}
+          - {labels: '{alertname="PortolanMcpServerDown", server="wiki"}', value: 1}
