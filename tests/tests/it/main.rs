@@ -2,6 +2,7 @@
 
 mod backup;
 mod budget;
+mod cache;
 mod changes;
 mod compat;
 mod configuration;
