@@ -65,6 +65,10 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::AbortNotPublished => &["rollout-aborted-after-promotion"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],
         Mutant::BatchBilledWhole | Mutant::BatchResultsReversed => &["batched-embeddings"],
+        Mutant::CacheKeyLacksTenant | Mutant::PurgeIgnored | Mutant::ResponseUnguarded => {
+            &["cache-and-guardrails"]
+        }
+        Mutant::ToolCallRetried | Mutant::FailedToolCallFree => &["mcp-tools"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]

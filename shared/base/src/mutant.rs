@@ -145,6 +145,16 @@ mutants! {
     FailedWebhookSkipped,
     /// Only the leader's memory holds which events were delivered.
     WebhookProgressNotCommitted,
+    /// A cache key leaves out the tenant.
+    CacheKeyLacksTenant,
+    /// An edge serves cached responses after their purge.
+    PurgeIgnored,
+    /// A response is sent without the checks of its guardrails.
+    ResponseUnguarded,
+    /// A tool call that reached a server is retried.
+    ToolCallRetried,
+    /// A tool call that reached a server is charged only if its result arrives.
+    FailedToolCallFree,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

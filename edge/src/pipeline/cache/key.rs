@@ -97,7 +97,8 @@ impl KeyInputs<'_> {
         });
         let Generations { tenant, route } = self.generations;
         let mut hasher = KeyHasher::new();
-        hasher.add_value(&(kind, &self.caller.principal().tenant, tenant, route, names, rule))?;
+        let owner = (!base::mutant!(CacheKeyLacksTenant)).then_some(&self.caller.principal().tenant);
+        hasher.add_value(&(kind, owner, tenant, route, names, rule))?;
         hasher.add(&self.arrival.policy_digest());
         Some(hasher)
     }

@@ -24,6 +24,9 @@ impl Generations {
     /// `None` if the tenant or the route is gone, or the route stores no responses.
     pub(super) fn of(catalog: &Catalog, tenant: &TenantName, route: &ModelName) -> Option<Self> {
         let route = catalog.routes.get(route).filter(|route| super::stores_responses(route))?;
+        if base::mutant!(PurgeIgnored) {
+            return Some(Self::default());
+        }
         Some(Self {
             tenant: catalog.tenants.get(tenant)?.policy.cache_generation,
             route: route.policy.cache.as_ref().map_or(0, |cache| cache.generation),

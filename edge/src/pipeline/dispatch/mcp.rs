@@ -33,6 +33,7 @@ impl Dispatcher {
         }
         self.retry_budget.lock().deposit();
         let (started, body) = (self.host.now(), message.request.body.to_bytes());
+        let runs_once = message.kind == McpCallKind::ToolCall && !base::mutant!(ToolCallRetried);
         let (mut tries, mut full) = (RetryState::default(), None);
         let (mut planned, mut queue_timeout) = self.next(route).ok_or_else(no_target)?;
         loop {
@@ -43,9 +44,7 @@ impl Dispatcher {
             let failed = match self.attempt_mcp(&planned.attempt, outbound, route, state.as_deref_mut()).await
             {
                 Ok(response) => return Ok((response, planned.attempt.path)),
-                Err(failed) if message.kind == McpCallKind::ToolCall && failed.tail.reached_upstream => {
-                    return Err(failed);
-                }
+                Err(failed) if runs_once && failed.tail.reached_upstream => return Err(failed),
                 Err(failed) => failed,
             };
             state.iter_mut().for_each(|state| state.on_attempt_failed(&failed));

@@ -39,7 +39,7 @@ impl ResponseGuard {
         let guard = Self { policy, form: arrival.target.form, operation };
         let is_needed =
             guard.policy.at(GuardrailStage::Response).next().is_some() || guard.hidden_prompt().is_some();
-        (is_needed && has_text(operation)).then_some(guard)
+        (is_needed && has_text(operation) && !base::mutant!(ResponseUnguarded)).then_some(guard)
     }
 
     /// The prompt that the response would repeat.

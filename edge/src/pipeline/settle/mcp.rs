@@ -24,6 +24,7 @@ impl CallState {
 
 impl CallBill {
     pub(super) fn of_mcp(open: &OpenCall, tail: &CallTail) -> Self {
-        Self::of_usage(open, Usage::default(), false, tail.reached_upstream)
+        let is_waived = base::mutant!(FailedToolCallFree) && tail.code.is_some();
+        Self::of_usage(open, Usage::default(), false, tail.reached_upstream && !is_waived)
     }
 }
