@@ -39,7 +39,7 @@ fn read_part(
         part.fields(["text", "thought", "thoughtSignature", "thought_signature"])?;
     let Some(text) = text else {
         refuse_partial_arguments(part)?;
-        return event.close(|key| key.group == group);
+        return event.interrupt(|key| key.group == group);
     };
     let is_thought = thought.is_some_and(Value::is_true);
     if text.has_text() {

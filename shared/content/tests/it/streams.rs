@@ -102,6 +102,15 @@ fn a_value_that_a_tool_call_interrupts_is_still_found() {
 }
 
 #[test]
+fn a_value_that_a_function_call_of_gemini_interrupts_is_still_found() {
+    let parts =
+        [json!({"text": "to ada@"}), json!({"functionCall": {"name": "f"}}), json!({"text": "example.com"})];
+    let events = parts.map(|part| event(json!({"candidates": [{"content": {"parts": [part]}}]})));
+    let texts = strings(&mask(Gemini, &events), "/candidates/0/content/parts/0/text");
+    assert_eq!(texts.concat(), "to ada@[EMAIL]");
+}
+
+#[test]
 fn a_guard_of_whole_streams_and_the_log_see_an_interrupted_text_joined() {
     let call = json!({"tool_calls": [{"index": 0, "id": "c", "function": {"name": "f", "arguments": "{}"}}]});
     let deltas = [json!({"content": "to ada@"}), call, json!({"content": "example.com"})];
