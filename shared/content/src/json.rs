@@ -2,6 +2,7 @@
 //! and reuses one allocation for all events of a stream.
 
 mod edits;
+mod escapes;
 mod parse;
 
 use std::borrow::Cow;
@@ -10,6 +11,7 @@ use std::ops::Range;
 
 use crate::error::{ContentError, Result};
 pub(crate) use edits::{Edits, quoted};
+pub(crate) use escapes::without_optional_escapes;
 pub(crate) use parse::JsonIndex;
 
 /// A key or value. The nodes of a container's contents follow its own.

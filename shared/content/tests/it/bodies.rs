@@ -218,6 +218,26 @@ fn check(kind: BodyKind, template: &str) {
     assert_eq!(mask(kind, &template), Ok(None));
 }
 
+#[test]
+fn escapes_hide_no_value_in_a_tool_result_that_is_a_string() {
+    for (result, expected) in [
+        (r#"{"to": "ada\u0040example.com"}"#, r#"{"to": "[EMAIL]"}"#),
+        (r#"["\u0022\u002B44 20 7946 0958\u0022 \ud83d\ude00 \\u0040"]"#, r#"["\"[PHONE]\" 😀 \\u0040"]"#),
+        (r#"[cut off] "ada\u0040example.com \u00"#, r#"[cut off] "[EMAIL] \u00"#),
+        (r#"{"aws_secret_access_key": "wJalrXUtnFEMI\/K7MDENG\/bPxRfiCYEXAMPLEKEY"}"#, r#"{"[SECRET]"}"#),
+    ] {
+        for template in [
+            r#"{"messages":[{"role":"tool","content":$}]}"#,
+            r#"{"messages":[{"content":[{"type":"tool_result","content":[{"type":"text","text":$}]}]}]}"#,
+            r#"{"input":[{"type":"function_call_output","output":$}]}"#,
+        ] {
+            let body = |text: &str| template.replace('$', &serde_json::to_string(text).unwrap());
+            assert_eq!(mask(REQUEST, &body(result)), Ok(Some(body(expected))));
+            assert_eq!(mask(REQUEST, &body(r#"{"name": "M\u00fcller"}"#)), Ok(None));
+        }
+    }
+}
+
 fn mask(kind: BodyKind, body: &str) -> Result<Option<String>, ContentError> {
     let masked = RuleScanner::new(vec![builtins(Mask)]).scan_body(kind, &bytes(body))?;
     Ok(masked.map(|masked| String::from_utf8_lossy(&masked).into_owned()))
