@@ -20,6 +20,10 @@ pub(crate) use token::AccessTokenError;
 /// Shorter secrets are not masked in upstream responses, because they would match almost any text.
 const MIN_SECRET_LEN: usize = 8;
 
+/// The characters of Base64 that some JSON encoders escape, each also as it appears in JSON within a JSON string.
+const JSON_ESCAPES: [(char, [&str; 2]); 3] =
+    [('/', [r"\/", r"\\\/"]), ('+', [r"\u002B", r"\\u002B"]), ('=', [r"\u003d", r"\\u003d"])];
+
 /// A secret and its authentication scheme. Clones share the cached access token.
 #[derive(Clone)]
 pub struct Credential(Arc<CredentialInner>);
@@ -157,13 +161,31 @@ impl RequestAuth {
         }
     }
 
-    /// Yields each secret in raw, URL-encoded and JSON slash-escaped form.
+    /// Yields each secret in raw, URL-encoded and JSON-escaped form.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = String> {
         let shown = self.token.as_deref().unwrap_or(&self.credential.0.secret);
         let parts = shown.split(':').filter(move |part| *part != shown).chain([shown]);
         parts.filter(|part| part.len() >= MIN_SECRET_LEN).flat_map(|part| {
-            let others = [signing::percent_encode(part), part.replace('/', "\\/")];
-            others.into_iter().filter(move |other| other != part).chain([part.to_owned()])
+            let escapes = JSON_ESCAPES.into_iter().filter(move |(plain, _forms)| part.contains(*plain));
+            let escaped = escapes.flat_map(move |(plain, forms)| forms.map(|form| part.replace(plain, form)));
+            let encoded = Some(signing::percent_encode(part)).filter(|encoded| encoded != part);
+            escaped.chain(encoded).chain([part.to_owned()])
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_masked_as_json_encoders_write_it() {
+        let auth = RequestAuth { credential: Credential::new(Auth::Bearer, "abcd+efgh/ijkl="), token: None };
+        for echoed in [r"abcd\u002Befgh/ijkl=", r"abcd+efgh/ijkl\u003d", r"abcd+efgh\/ijkl="] {
+            let nested = echoed.replace('\\', r"\\").replace(r"\\/", r"\\\/");
+            for text in [echoed, &nested] {
+                assert_eq!(auth.mask_secrets(text.as_bytes()), "*".repeat(text.len()));
+            }
+        }
     }
 }
