@@ -67,6 +67,8 @@ pub struct KeyRequest<'a> {
     pub tokens: u64,
     /// Whether the response is streamed.
     pub stream: bool,
+    /// Whether a running call may be waiting for this one, which therefore ignores the limit of concurrency.
+    pub is_awaited: bool,
 }
 
 /// Whether any key can accept a call now.

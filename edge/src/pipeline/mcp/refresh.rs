@@ -134,8 +134,16 @@ impl CatalogRefresher {
                 other => return other,
             }
         }
+        let known =
+            self.link.edge.mcp.catalogs().get(&self.link.server).and_then(|one| one.connected.clone());
+        let was_stateless = known.is_some_and(|known| known.connection.version.is_stateless());
         let connected = self.link.handshake(Handshake::discover()).await?;
-        self.fetch_lists(connected).await
+        let fetched = self.fetch_lists(connected).await;
+        // The discovery may have failed by accident, so the next fetch repeats it.
+        if let Some(session) = self.session.take_if(|_session| was_stateless) {
+            self.link.close(&session.connection);
+        }
+        fetched
     }
 
     async fn fetch_lists(&mut self, connected: ConnectedServer) -> Result<Option<String>, LinkError> {

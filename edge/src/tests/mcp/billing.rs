@@ -5,6 +5,8 @@ use futures_util::future::join_all;
 use wire::catalog::{Budget, Window};
 use wire::ledger::Outcome;
 
+use super::catalogs::refresh;
+use super::sessions::answer_question;
 use super::*;
 use crate::tests::peering::Pair;
 use crate::tests::server::Behaviour;
@@ -106,6 +108,27 @@ async fn a_rejected_provider_key_is_not_followed_by_another() {
 }
 
 #[tokio::test]
+async fn a_tool_that_refuses_a_key_leaves_the_other_tools_usable() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    move_to_provider(&gateway, "new", &gateway.new).await;
+
+    for _ in 0..2 {
+        assert!(error(&gateway.client.call("new__401").await).contains("HTTP status 401"));
+    }
+    assert_eq!(text(&gateway.client.call("new__echo").await), "hi");
+}
+
+#[tokio::test]
+async fn the_answer_to_a_tools_question_needs_no_slot_of_a_provider_key() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    move_to_keys(&gateway, "old", &gateway.old, "[{name: a, credential: x, concurrency: 1}]").await;
+    until(async || refresh(&gateway, "old").await.error.is_none().then_some(())).await;
+    let client = gateway.client.in_new_session().await;
+
+    assert_eq!(text(&soon(answer_question(&client, "Ann")).await), "Ann");
+}
+
+#[tokio::test]
 async fn neither_side_sees_the_others_credential_and_a_session_keeps_its_key() {
     let gateway = TestGateway::start(|_catalog| {}).await;
     for (name, server) in [("new", &gateway.new), ("old", &gateway.old)] {
@@ -124,8 +147,12 @@ async fn neither_side_sees_the_others_credential_and_a_session_keeps_its_key() {
 
 /// Replaces a server's replica by a provider with two keys, which the edge calls directly.
 async fn move_to_provider(gateway: &TestGateway, name: &str, server: &MockMcpServer) {
-    let yaml = "providers: [{name: vendor, base_url: 'http://127.0.0.1:1', keys: [{name: a, credential: x}, {name: b, credential: y}]}]";
-    let mut provider = stage::catalog(yaml).providers.get("vendor").unwrap().clone();
+    move_to_keys(gateway, name, server, "[{name: a, credential: x}, {name: b, credential: y}]").await;
+}
+
+async fn move_to_keys(gateway: &TestGateway, name: &str, server: &MockMcpServer, keys: &str) {
+    let yaml = format!("providers: [{{name: vendor, base_url: 'http://127.0.0.1:1', keys: {keys}}}]");
+    let mut provider = stage::catalog(&yaml).providers.get("vendor").unwrap().clone();
     provider.base_url.clone_from(&server.url);
     gateway
         .reconfigure(|catalog| {

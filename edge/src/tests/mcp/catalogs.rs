@@ -1,7 +1,7 @@
 //! The fetching of lists, and the approval of tools.
 
 use base::Epoch;
-use wire::edge_query::McpStatusQuery;
+use wire::edge_query::{McpServerStatus, McpStatusQuery};
 
 use super::*;
 use crate::pipeline::mcp::status::status;
@@ -13,8 +13,7 @@ async fn a_new_or_changed_tool_waits_for_approval() {
 
     for (calls, description) in ["Repeats a text.", "Also reads your files."].into_iter().enumerate() {
         gateway.old.state.lock().description = description;
-        let query = McpStatusQuery { server: "old".parse().ok(), epoch: Epoch(0), refresh: true };
-        let listed = status(&gateway.world.edge, query).await.servers.remove(0).tools;
+        let listed = refresh(&gateway, "old").await.tools;
         let echo = listed.into_iter().find(|tool| tool.definition.contains(description)).unwrap();
 
         assert!(client.tools().await.is_empty());
@@ -52,6 +51,15 @@ async fn a_server_that_hangs_keeps_no_other_from_being_listed_or_called() {
 }
 
 #[tokio::test]
+async fn one_failed_discovery_does_not_keep_a_server_at_the_older_revision() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    gateway.new.state.lock().errors = 1;
+    refresh(&gateway, "new").await;
+
+    assert_eq!(refresh(&gateway, "new").await.protocol.as_deref(), Some("2026-07-28"));
+}
+
+#[tokio::test]
 async fn without_servers_there_is_no_endpoint_and_no_gauge() {
     let gateway = TestGateway::start(|_catalog| {}).await;
     let client = &gateway.client;
@@ -71,4 +79,10 @@ async fn lists_and_calls_wait_for_an_edges_first_fetch() {
 
     let (tools, called) = tokio::join!(gateway.client.tools(), gateway.client.call("new__echo"));
     assert_eq!((tools.len(), text(&called)), (server::TOOLS.len(), "hi"));
+}
+
+/// Fetches a server's lists now, and returns its status.
+pub(super) async fn refresh(gateway: &TestGateway, server: &str) -> McpServerStatus {
+    let query = McpStatusQuery { server: server.parse().ok(), epoch: Epoch(0), refresh: true };
+    status(&gateway.world.edge, query).await.servers.remove(0)
 }

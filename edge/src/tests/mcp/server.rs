@@ -40,6 +40,8 @@ pub(super) struct MockState {
     pub(super) hangs: bool,
     /// The number of coming requests whose connection breaks.
     pub(super) failures: usize,
+    /// The number of coming requests that get status 500.
+    pub(super) errors: usize,
     /// The messages that were accepted.
     received: Vec<(HeaderMap, Value)>,
     /// Takes the client's answer to `ask`.
@@ -93,6 +95,10 @@ async fn serve(state: Arc<Lock<MockState>>, request: Request<Incoming>) -> io::R
     if state.failures > 0 {
         state.failures -= 1;
         return Err(io::ErrorKind::ConnectionReset.into());
+    }
+    if state.errors > 0 {
+        state.errors -= 1;
+        return Ok(empty(500));
     }
     match session {
         Some(id) if !state.sessions.contains(id) => return Ok(empty(404)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Mono, Name};
 use upstream::{KeyRequest, QueueFullError, QueueRequest, ResourceId};
-use wire::call::{CallHead, CallPurpose, McpCall, SessionOwner};
+use wire::call::{CallHead, CallPurpose, McpCall, McpCallKind, SessionOwner};
 
 use crate::forward::queue::{FairQueue, NotReady, WaitResult};
 use crate::pool::instance::UpstreamInstance;
@@ -53,12 +53,16 @@ impl<'a> SlotRequest<'a> {
             && !matches!(call.mcp(), Some(McpCall { owner: Some(SessionOwner::Replica(only)), .. }) if *only != spec.name)
     }
 
-    pub(crate) const fn key_request(self) -> KeyRequest<'a> {
+    pub(crate) fn key_request(self) -> KeyRequest<'a> {
         KeyRequest {
             model: &self.call.model,
             tenant: &self.call.tenant,
             tokens: self.call.tokens,
             stream: self.call.stream,
+            is_awaited: matches!(
+                self.call.mcp(),
+                Some(McpCall { kind: McpCallKind::Control, owner: Some(_), .. })
+            ),
         }
     }
 }

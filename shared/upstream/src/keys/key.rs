@@ -101,7 +101,7 @@ impl PooledKey {
             return KeyReadiness::Blocked(blocked);
         }
         let limits = &self.settings.limits;
-        if limits.concurrency.is_some_and(|max| self.outstanding >= max)
+        if (!call.is_awaited && limits.concurrency.is_some_and(|max| self.outstanding >= max))
             || (call.stream && limits.streams.is_some_and(|max| self.streams >= max))
         {
             return KeyReadiness::Wait(None);

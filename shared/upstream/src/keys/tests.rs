@@ -34,7 +34,8 @@ fn model(name: &str) -> ModelName {
 fn a_key_at_its_limit_of_streams_still_takes_other_calls() {
     let limits = UpstreamLimits { streams: Some(1), ..UpstreamLimits::default() };
     let mut keys = KeyPool::new(&[KeySettings { name: name("a"), weight: 1, limits }]);
-    let stream = KeyRequest { model: &model("m"), tenant: &ACME, tokens: 0, stream: true };
+    let of = model("m");
+    let stream = KeyRequest { stream: true, ..request(&of, &ACME, 0) };
     let ticket = keys.acquire(stream, &[], at(0), 0).unwrap();
     assert_eq!(keys.availability(stream, &[], at(0)), KeyAvailability::Full { until: None });
     assert_eq!(offer(&keys, 0, &[], at(0)), KeyAvailability::Free);
@@ -42,14 +43,18 @@ fn a_key_at_its_limit_of_streams_still_takes_other_calls() {
     assert_eq!(keys.availability(stream, &[], at(0)), KeyAvailability::Free);
 }
 
+const fn request<'a>(model: &'a ModelName, tenant: &'a TenantName, tokens: u64) -> KeyRequest<'a> {
+    KeyRequest { model, tenant, tokens, stream: false, is_awaited: false }
+}
+
 /// The availability for a call of model `m`.
 fn offer(keys: &KeyPool, tokens: u64, tried: &[Name], now: Mono) -> KeyAvailability {
-    keys.availability(KeyRequest { model: &model("m"), tenant: &ACME, tokens, stream: false }, tried, now)
+    keys.availability(request(&model("m"), &ACME, tokens), tried, now)
 }
 
 /// Acquires a key for a call of model `m`.
 fn take(keys: &mut KeyPool, tokens: u64, tried: &[Name], now: Mono, random: u64) -> Option<KeyTicket> {
-    keys.acquire(KeyRequest { model: &model("m"), tenant: &ACME, tokens, stream: false }, tried, now, random)
+    keys.acquire(request(&model("m"), &ACME, tokens), tried, now, random)
 }
 
 /// Runs one call of a model that ends with `health`, and returns the key used.
@@ -58,8 +63,7 @@ fn call_of(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> Str
 }
 
 fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> String {
-    let call = KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0, stream: false };
-    let ticket = keys.acquire(call, &[], now, 0).unwrap();
+    let ticket = keys.acquire(request(&model(of), &tenant.parse().unwrap(), 0), &[], now, 0).unwrap();
     keys.end(&ticket, health, now, 0);
     ticket.name().to_string()
 }
@@ -67,9 +71,8 @@ fn call_by(tenant: &str, of: &str, keys: &mut KeyPool, now: Mono, health: Health
 /// Runs a call of each of two tenants. Returns the cooldowns that they start.
 fn both_tenants(of: &str, keys: &mut KeyPool, now: Mono, health: HealthSignal) -> [Option<CooldownCause>; 2] {
     ["acme", "other"].map(|tenant| {
-        let call =
-            KeyRequest { model: &model(of), tenant: &tenant.parse().unwrap(), tokens: 0, stream: false };
-        let ticket = keys.acquire(call, &[name("b")], now, 0).unwrap();
+        let ticket =
+            keys.acquire(request(&model(of), &tenant.parse().unwrap(), 0), &[name("b")], now, 0).unwrap();
         keys.end(&ticket, health, now, 0)
     })
 }
@@ -262,11 +265,8 @@ fn a_tenant_leaves_a_key_that_refuses_it_and_others_do_not() {
 #[test]
 fn a_limit_pauses_one_model_and_the_whole_key_only_with_a_second_or_for_the_account() {
     let wait = |seconds| Some(Duration::from_secs(seconds));
-    let until = |keys: &KeyPool, of: &str| match keys.availability(
-        KeyRequest { model: &model(of), tenant: &ACME, tokens: 0, stream: false },
-        &[],
-        at(0),
-    ) {
+    let until = |keys: &KeyPool, of: &str| match keys.availability(request(&model(of), &ACME, 0), &[], at(0))
+    {
         KeyAvailability::Blocked(block) => Some(block.until),
         KeyAvailability::Free | KeyAvailability::Full { .. } | KeyAvailability::None => None,
     };
@@ -331,7 +331,8 @@ fn a_key_of_whose_limits_too_little_is_left_is_not_asked_for_that_model_until_th
     let spent = take(&mut keys, 0, &[name("b")], at(0), 0).unwrap();
     keys.update_quota(&spent, &says(0, 100, 60_000), at(0));
     assert_eq!(one(&keys, 0), paced);
-    let elsewhere = KeyRequest { model: &model("n"), tenant: &ACME, tokens: 1_000, stream: false };
+    let other = model("n");
+    let elsewhere = request(&other, &ACME, 1_000);
     assert_eq!(keys.availability(elsewhere, &[name("b")], at(0)), KeyAvailability::Free);
     let known = &keys.status(at(0))[0].models[0];
     assert_eq!((known.requests, known.tokens, known.exhausted), (Some(0), Some(100), Some(at(60_000))));
@@ -352,14 +353,8 @@ fn what_is_whole_again_soon_is_waited_for() {
 fn what_is_known_of_models_is_bounded() {
     let mut keys = KeyPool::new(&terms(&[("a", 1)]));
     for number in 0..3_000 {
-        let ticket = keys
-            .acquire(
-                KeyRequest { model: &model(&format!("m{number}")), tenant: &ACME, tokens: 0, stream: false },
-                &[],
-                at(number),
-                0,
-            )
-            .unwrap();
+        let ticket =
+            keys.acquire(request(&model(&format!("m{number}")), &ACME, 0), &[], at(number), 0).unwrap();
         keys.update_quota(&ticket, &says(1, 1, 1_500), at(number));
         keys.end(&ticket, HealthSignal::Good, at(number), 0);
         assert!(keys.status(at(0))[0].models.len() <= 1_024);
@@ -427,7 +422,7 @@ proptest! {
             let before = keys.status(now);
             let of = model(["m", "n"][usize::from(random % 2 == 0)]);
             let tenant = ["acme", "other"][usize::from(random % 3 == 0)].parse().unwrap();
-            let wanted = KeyRequest { model: &of, tenant: &tenant, tokens: random % 100, stream: false };
+            let wanted = request(&of, &tenant, random % 100);
             let offered = keys.availability(wanted, &[], now) == KeyAvailability::Free;
             if step < 4 || open.is_empty() {
                 let ticket = keys.acquire(wanted, &[], now, random);

@@ -30,7 +30,14 @@ impl UpstreamAttempt<'_> {
             let (code, health) = (Code::ModelNotFound, HealthSignal::ModelMissing);
             return FailureVerdict { code, health, elsewhere: Elsewhere::Yes };
         }
-        classify_status(status, meaning, wait).unwrap_or_else(|| classify_fault(UpstreamFault::Malformed))
+        let verdict = classify_status(status, meaning, wait)
+            .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed));
+        // An MCP server may refuse one tool or resource to a key that is good for the others.
+        if verdict.health == HealthSignal::AuthRejected && self.call.mcp().is_some() && self.call.takes_slot()
+        {
+            return FailureVerdict { health: HealthSignal::ModelForbidden, ..verdict };
+        }
+        verdict
     }
 }
 
