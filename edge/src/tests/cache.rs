@@ -72,6 +72,21 @@ async fn an_expired_response_is_served_only_when_every_target_fails() {
 }
 
 #[tokio::test]
+async fn a_response_that_the_client_excludes_does_not_replace_an_error() {
+    for (route, is_served) in
+        [("cache: {ttl_s: 600}, stale_if_error_s: 900", false), ("stale_if_error_s: 900", true)]
+    {
+        let (world, server) = start(route, Behaviour::Complete).await;
+        world.caller().chat(CHAT).await;
+        server.does(OOPS);
+        for directive in ["max-age=0", "min-fresh=700"] {
+            let response = send(&world, CHAT, "cache-control", directive).await;
+            assert_eq!(response.status == 200, is_served, "{route}: {directive}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_hit_obeys_the_keys_models_and_request_limits() {
     let (world, server) = start(CACHE, Behaviour::Complete).await;
     world.caller().chat(CHAT).await;

@@ -44,6 +44,15 @@ impl Directives {
             && self.max_age.is_none_or(|most| age < most)
             && age.saturating_add(self.min_fresh) < ttl
     }
+
+    /// Whether it accepts such a response instead of an error, even if that has expired. A `ttl` of zero stands for a
+    /// route without `cache`, where only `no-cache` counts.
+    pub(super) fn accepts_on_error(self, age: Duration, ttl: Duration) -> bool {
+        if ttl.is_zero() {
+            return !self.no_cache;
+        }
+        self.accepts(age, if self.min_fresh.is_zero() { Duration::MAX } else { ttl })
+    }
 }
 
 #[cfg(test)]

@@ -172,8 +172,9 @@ impl CacheSlot {
         let entry = self.edge.cache.state.lock().store.get(&terms.tenant, &terms.key, now)?;
         let age = now.since(entry.stored);
         // The route's lifetime may have been shortened since the response was stored.
-        let is_usable =
-            !terms.directives.no_cache && age < terms.stale_if_error && entry.origin.is_current(catalog);
+        let is_usable = terms.directives.accepts_on_error(age, terms.ttl)
+            && age < terms.stale_if_error
+            && entry.origin.is_current(catalog);
         Some((is_usable.then(|| reshape::response_for(&entry, call))??, age))
     }
 
