@@ -277,7 +277,7 @@ fn history_warning(old: &CatalogObject, new: &CatalogObject) -> Option<String> {
             })
         }
         (CatalogObject::Model(old), CatalogObject::Model(new)) => warnings::repricing_warning(old, new),
-        (CatalogObject::Tenant(old), CatalogObject::Tenant(new)) => deleted_log(old, new),
+        (CatalogObject::Tenant(old), CatalogObject::Tenant(new)) => deleted_log(old, Some(new)),
         (_old, _new) => None,
     }
 }

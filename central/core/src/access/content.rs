@@ -11,11 +11,14 @@ pub(super) fn drops_guardrail(before: PolicyChain<'_>, after: PolicyChain<'_>) -
     names.any(|name| !after.into_iter().flatten().any(|policy| policy.guardrails.contains(name)))
 }
 
-/// Whether some list that restricts a caller `before` a change has none within it `after` the change.
+/// Whether a change allows a caller more of MCP. Without any list a caller may use nothing.
 pub(super) fn widens_mcp(before: PolicyChain<'_>, after: PolicyChain<'_>) -> bool {
-    // Without any list a caller may use nothing.
-    lists(after).next().is_some()
-        && lists(before).any(|outer| !lists(after).any(|inner| is_within(inner, outer)))
+    lists(after).next().is_some() && drops_mcp_list(before, after)
+}
+
+/// Whether some list that restricts a caller `before` a change has none within it `after` the change.
+pub(super) fn drops_mcp_list(before: PolicyChain<'_>, after: PolicyChain<'_>) -> bool {
+    lists(before).any(|outer| !lists(after).any(|inner| is_within(inner, outer)))
 }
 
 /// Whether a server offers a tool `after` a change that was not approved `before` it.

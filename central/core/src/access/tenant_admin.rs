@@ -116,7 +116,7 @@ impl<'a> FieldRules<'a> {
                 "move it to an app that lacks one of its guardrails",
             ));
         }
-        if content::widens_mcp(before, after) {
+        if content::drops_mcp_list(before, after) {
             return Err(Denial::needs_mesh_admin(&new.id(), "widen its `mcp`"));
         }
         Ok(())

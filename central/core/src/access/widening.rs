@@ -37,7 +37,7 @@ impl WiderAccess {
         }
         let mut wider = Self::compare(current, &latest, next);
         // The deletion of a content log cannot be undone.
-        for (now, then) in current.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
+        for (now, then) in current.tenants.diff(&next.tenants).filter_map(|one| Some((one.old?, one.new))) {
             let loss = crate::plan::deleted_log(now, then);
             wider
                 .to_confirm
@@ -63,6 +63,7 @@ impl WiderAccess {
         let mut wider = Self::default();
         wider.add_offers(latest, next);
         wider.add_upstream_names(current, next);
+        wider.add_removed_routes(current, next);
         for (now, then) in latest.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
             wider.add_tenant(now, then);
         }
@@ -104,6 +105,17 @@ impl WiderAccess {
             self.confirm_if(is_wider, "tenants", &ObjectId::Route(now.name.clone()));
             let drops_one = now.policy.guardrails.iter().any(|name| !then.policy.guardrails.contains(name));
             self.confirm_if(drops_one, "guardrails", &ObjectId::Route(now.name.clone()));
+        }
+    }
+
+    /// Adds the removed routes with guardrails whose names clients can still call.
+    fn add_removed_routes(&mut self, current: &Catalog, next: &Catalog) {
+        let removed = current.routes.diff(&next.routes).filter(|one| one.new.is_none());
+        for route in removed.filter_map(|one| one.old).filter(|route| !route.policy.guardrails.is_empty()) {
+            let is_callable = next.models.keys().any(|model| model.covers(route.name.as_str()))
+                || next.groups.contains_key(&route.name)
+                || next.routes.values().any(|other| other.aliases.contains(&route.name));
+            self.confirm_if(is_callable, "guardrails", &ObjectId::Route(route.name.clone()));
         }
     }
 

@@ -156,10 +156,15 @@ fn unused_prices(model: &Model) -> Option<String> {
     Some(format!("`mcp.prices` names the unapproved {}; check the spelling", list_names("tool", names)))
 }
 
-/// Warns if a tenant's content log loses a region.
-pub(crate) fn deleted_log(old: &Tenant, new: &Tenant) -> Option<String> {
-    let kept = new.policy.content_log.as_ref().map_or(&[][..], |log| &log.regions);
-    let lost = old.policy.content_log.as_ref()?.regions.iter().filter(|region| !kept.contains(region));
+/// Warns if a tenant's content log loses entries. `new` is `None` for a removed tenant.
+pub(crate) fn deleted_log(old: &Tenant, new: Option<&Tenant>) -> Option<String> {
+    let log = old.policy.content_log.as_ref()?;
+    let kept = new.and_then(|new| new.policy.content_log.as_ref());
+    let lost = log.regions.iter().filter(|region| kept.is_none_or(|kept| !kept.regions.contains(region)));
     let lost: Vec<&str> = lost.map(base::RegionName::as_str).collect();
-    (!lost.is_empty()).then(|| format!("edges in {} delete its content log", lost.join(", ")))
+    if !lost.is_empty() {
+        return Some(format!("edges in {} delete its content log", lost.join(", ")));
+    }
+    kept.is_some_and(|kept| kept.retention_s < log.retention_s || kept.max_bytes < log.max_bytes)
+        .then(|| "edges delete the oldest entries of its content log".to_owned())
 }

@@ -152,5 +152,9 @@ async fn a_tenant_admin_narrows_tools_but_drops_no_guardrail() {
     assert_eq!(own.post("/v1/plan", files(&guard.replace("other", "upstream"))).await.0, 403);
     let (_status, body) = admin.send(&Method::DELETE, "/v1/catalog/guardrails/pii", &Value::Null).await;
     assert!(body.contains("is used by app acme/web"), "{body}");
+
+    // The app's list would bind it again once the tenant gets one.
+    assert_eq!(admin.post("/v1/set", edit("tenant", "acme", "mcp=null")).await.0, 200);
+    assert_eq!(own.post("/v1/set", edit("app", "web", "mcp=null")).await.0, 403);
     world.stop().await;
 }

@@ -96,11 +96,34 @@ fn an_approval_lasts_until_it_is_revoked_or_the_file_decides_anew() {
 fn a_rollback_that_deletes_a_content_log_needs_a_confirmation() {
     let mut log = started();
     apply(&mut log, &MESH.replace("globex", "globex, content_log: {regions: [us]}"));
+    assert_eq!(to_confirm(&log), ["unlogged requests of tenant globex (edges in us delete its content log)"]);
+}
+
+#[test]
+fn a_rollback_that_shortens_a_log_or_removes_its_tenant_needs_a_confirmation() {
+    for (from, to) in [
+        ("redact: [pii]", "redact: [pii], retention_s: 7776000"),
+        ("{name: globex}", "{name: globex}\n  - {name: initech, content_log: {regions: [eu]}}"),
+    ] {
+        let mut log = started();
+        assert_eq!(apply(&mut log, &MESH.replace(from, to)), CommandReply::Changed(Epoch(2)));
+        assert!(to_confirm(&log).concat().contains("content log"), "{to}");
+    }
+}
+
+#[test]
+fn a_rollback_that_removes_the_guarded_route_of_a_model_needs_a_confirmation() {
+    for (name, expected) in [("m", "`guardrails` of route m"), ("other", "")] {
+        let mut log = started();
+        let route = format!("routes:\n  - {{name: {name}, targets: [m], guardrails: [pii]}}\n");
+        assert_eq!(apply(&mut log, &MESH.replace("routes:\n", &route)), CommandReply::Changed(Epoch(2)));
+        assert_eq!(to_confirm(&log).concat(), expected);
+    }
+}
+
+/// The settings that a rollback to the first epoch must confirm.
+fn to_confirm(log: &Log) -> Vec<String> {
     let (current, history) = (log.state.catalog(), log.state.history());
-    let wider = central_core::access::WiderAccess::of_rollback(
-        current,
-        &history.content(current, Epoch(1)).unwrap(),
-        history,
-    );
-    assert_eq!(wider.to_confirm, ["unlogged requests of tenant globex (edges in us delete its content log)"]);
+    let first = history.content(current, Epoch(1)).unwrap();
+    central_core::access::WiderAccess::of_rollback(current, &first, history).to_confirm
 }
