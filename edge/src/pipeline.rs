@@ -9,8 +9,8 @@
 //! | [`upload`] | Reads the body within its size and time limits. |
 //! | [`references`] | Expands references to responses in the [`store`], checks provider ids, and later stores the response. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
-//! | [`guard`] | Applies guardrails and system prompts to the request, and later guardrails to the response. |
 //! | [`idempotency`] | Claims the `Idempotency-Key`, or replays the first response. |
+//! | [`guard`] | Applies guardrails and system prompts to the request, and later guardrails to the response. |
 //! | [`cache`] | Serves a stored response, or that of an identical request in flight. |
 //! | [`routing`] | Resolves the model name to targets and bounds the cost of each. |
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
@@ -183,7 +183,7 @@ impl AdmissionGuard<'_> {
         let host = &edge.host;
         arrival.share = arrival.connection.count_call(caller)?;
         arrival.overrides = Overrides::read(&arrival.headers, caller, &arrival.route_trace)?;
-        let (mut call, references) = {
+        let received = {
             let api = arrival.target.form.api;
             let reading = pin!(body::read_call(edge, arrival, caller, body, details));
             shares::read_under_limits(edge, caller, api, reading).await?
@@ -200,6 +200,8 @@ impl AdmissionGuard<'_> {
                 ClaimOutcome::Repeat(replayed) => return Ok(Admitted::Repeat(replayed)),
             }
         }
+        // A guard's time is not part of the upload, and a replay does not pay for a guard again.
+        let (mut call, references) = body::prepare_call(edge, arrival, caller, received, details).await?;
         arrival.has_stored_state = references.has_stored_state();
         arrival.recorder = references.authorize(edge, caller, &call).await?;
         if let Some(route) = caller.route(call.model()).filter(|route| cache::stores_responses(route))

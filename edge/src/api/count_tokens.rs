@@ -57,7 +57,8 @@ async fn count(
         details.limit = denied.limit();
         denied.into_rejection(host.now(), host.wall(), api)
     })?;
-    let (mut call, _references) = body::read_call(edge, arrival, caller, body, details).await?;
+    let received = body::read_call(edge, arrival, caller, body, details).await?;
+    let (mut call, _references) = body::prepare_call(edge, arrival, caller, received, details).await?;
     let offer = call.offer(caller).cloned().ok_or(RouteError::ModelNotFound)?;
     if !caller.principal().may_use_model(call.model()) {
         return Err(RouteError::Forbidden.into());

@@ -43,8 +43,10 @@ impl ConnectionInfo {
     /// `overloaded` when the tenant has its share of either.
     pub(crate) fn count_call(&self, caller: &Caller) -> Result<Option<BodyBuffer>, Rejection> {
         self.count_connection(caller)?;
+        // A guard's call runs within the share of the call that it checks.
+        let is_for_guard = caller.principal().guard_model.is_some();
         let calls = self.share.as_ref().and_then(|share| share.shares.calls.as_ref());
-        let calls = calls.filter(|_| caller.has_other_tenants());
+        let calls = calls.filter(|_| caller.has_other_tenants() && !is_for_guard);
         let taken = calls.map(|calls| calls.for_tenant(&caller.principal().tenant).reserve(1));
         taken.transpose().map_err(|_full| over_share("calls in progress"))
     }

@@ -22,16 +22,24 @@ use crate::pipeline::upload::{MultipartForm, end_user, json_text};
 use crate::pipeline::{guard, idempotency};
 use crate::rejection::Rejection;
 
-/// Reads the complete request body within its limits, parses it, and applies its guardrails, prompts and rule.
+/// A parsed request that has not passed its guardrails yet.
+pub(crate) struct ReceivedCall {
+    call: ParsedCall,
+    references: References,
+    /// The bytes that identify the request's content.
+    content: Bytes,
+}
+
+/// Reads the complete request body within its limits, and parses it.
 pub(crate) async fn read_call(
     edge: &Arc<Edge>,
     arrival: &mut Arrival,
     caller: &identity::Caller,
     body: RequestBody,
     details: &mut RequestDetails,
-) -> Result<(ParsedCall, References), Rejection> {
+) -> Result<ReceivedCall, Rejection> {
     let (target, headers) = (&arrival.target, &arrival.headers);
-    let ((mut call, mut references), content) = if target.verb == CallKind::MappedInfer {
+    let ((call, references), content) = if target.verb == CallKind::MappedInfer {
         let upload = Box::pin(InferUpload::read(edge, arrival, caller, body)).await?;
         details.bytes_in = upload.size;
         details.body_user = upload.fields.get("user").and_then(|name| user_hash(name.as_str()?.as_bytes()));
@@ -64,6 +72,21 @@ pub(crate) async fn read_call(
         }
         (references::read_call(edge, arrival, caller, &json).await?, json.into_body())
     };
+    if arrival.idempotency_key.is_some() {
+        details.fingerprint = Some(idempotency::fingerprint(&arrival.target, &content));
+        (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
+    }
+    Ok(ReceivedCall { call, references, content })
+}
+
+/// Applies a request's guardrails, prompts and rule.
+pub(crate) async fn prepare_call(
+    edge: &Arc<Edge>,
+    arrival: &mut Arrival,
+    caller: &identity::Caller,
+    ReceivedCall { mut call, mut references, content }: ReceivedCall,
+    details: &mut RequestDetails,
+) -> Result<(ParsedCall, References), Rejection> {
     if guard::may_apply(caller) {
         Box::pin(guard::request::apply(edge, arrival, caller, (&mut call, &mut references), details)).await?;
     }
@@ -72,8 +95,9 @@ pub(crate) async fn read_call(
     details.rule = call.rule().cloned();
     call.resolve(caller.offers(), arrival.native_responses)?;
     let is_cached = caller.offers().find(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
-    details.fingerprint = (is_cached || arrival.idempotency_key.is_some())
-        .then(|| idempotency::fingerprint(&arrival.target, &content));
+    if is_cached {
+        details.fingerprint.get_or_insert_with(|| idempotency::fingerprint(&arrival.target, &content));
+    }
     (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
     Ok((call, references))
 }

@@ -11,6 +11,7 @@ use wire::ledger::Outcome;
 
 use super::*;
 use crate::tests::server::{LAST, word};
+use crate::tests::stage::with;
 
 const LITELLM: &str = "api: litellm, url: 'GUARD', timeout_ms: 30000";
 
@@ -273,6 +274,44 @@ async fn a_guard_can_hold_back_more_than_the_overlap() {
     setup.model.does(Behaviour::Hang(&["first of all there is a zeb"]));
     let start = setup.open(CHAT, &chat("m", "hi", true)).await.until("first").await;
     assert_eq!(streamed_text(&start), "first of all there is a ");
+}
+
+#[tokio::test]
+async fn a_tenant_at_its_share_of_calls_still_has_its_responses_moderated() {
+    let yaml =
+        tenant_guardrail("stages: [response], external: {api: moderation, model: judge, timeout_ms: 30000}");
+    let setup = GuardedEdge::with(&yaml, |config| config.node_limits.limits.concurrency = Some(16)).await;
+    setup.apply("tenants: [{name: neighbour}]").await;
+    setup.guard.does(reply(&json!({"results": [{"flagged": false}]})));
+    setup.model.does(Behaviour::Hang(&["one"]));
+    let mut streams = Vec::new();
+    // The share is twelve calls.
+    while streams.len() < 11 {
+        streams.push(setup.open(CHAT, &chat("m", "hi", true)).await);
+    }
+    setup.model.does(Behaviour::Complete);
+    assert_eq!(setup.chat("hi").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_request_that_a_slow_guard_refuses_uses_up_the_rate_limit() {
+    let setup = guarding("request", &LITELLM.replace("30000", "1300")).await;
+    setup.apply("apps: [{tenant: acme, name: web, limits: {requests_per_min: 1}}]").await;
+    setup.guard.does(Behaviour::Silent);
+    assert_eq!(setup.chat("hi").await.status, 503);
+    assert_eq!((setup.chat("hi").await.status.as_u16(), setup.guard.asked().len()), (429, 1));
+}
+
+#[tokio::test]
+async fn an_idempotent_retry_is_replayed_without_another_check() {
+    let setup = guarding("request", "api: moderation, model: judge, timeout_ms: 30000").await;
+    setup.apply("tenants: [{name: acme, guardrails: [g], idempotency_fallback: local}]").await;
+    setup.guard.does(reply(&json!({"results": [{"flagged": false}]})));
+    let caller = setup.world.caller();
+    let request = with(caller.post(CHAT, chat("m", "hi", false).to_string()), "idempotency-key", "one");
+    assert_eq!(caller.over(Transport::Plain1, request.clone()).await.status, 200);
+    assert_eq!(caller.over(Transport::Plain1, request).await.headers["idempotent-replayed"], "true");
+    assert_eq!(setup.guard.asked().len(), 1);
 }
 
 async fn guarding(stages: &str, external: &str) -> GuardedEdge {
