@@ -198,6 +198,11 @@ pub(crate) fn may_apply(caller: &Caller) -> bool {
     (is_configured || principal.tenant_policy.content_log.is_some()) && principal.guard_model.is_none()
 }
 
+/// Whether a call of `caller` to `model` has an enforced guardrail.
+pub(crate) fn is_enforced_for(caller: &Caller, model: &str) -> bool {
+    may_apply(caller) && guardrails_of(caller, caller.route(model)).iter().any(|one| one.is_enforced())
+}
+
 fn guardrails_of(caller: &Caller, route: Option<&Route>) -> Vec<Arc<CompiledGuardrail>> {
     let (snapshot, principal) = (caller.snapshot(), caller.principal());
     let app = snapshot.catalog().apps.get(&(principal.tenant.clone(), principal.app.clone()));

@@ -121,7 +121,13 @@ impl RealtimeRelay {
             }
             if let Some(open) = self.state.view() {
                 let key = edge.token_verifier.confirm(open.arrival.key, open.arrival.token.as_ref());
-                edge.identify_client(key, &open.arrival.connection)?;
+                if super::guard::is_enforced_for(
+                    &edge.identify_client(key, &open.arrival.connection)?,
+                    self.call.model(),
+                ) {
+                    let why = "A guardrail now applies to this key, and it cannot check a realtime session.";
+                    return Err(Rejection::new(Code::GuardrailBlocked, why));
+                }
             }
         }
         Err(Rejection::new(

@@ -147,7 +147,7 @@ pub(super) async fn connect(stage: &TwoEdgeSetup, path: &str) -> UpgradedSocket 
     websocket::socket(hyper::upgrade::on(response).await.unwrap(), Role::Client, 1 << 20).await
 }
 
-async fn accept(stage: &TwoEdgeSetup) -> UpgradedSocket {
+pub(super) async fn accept(stage: &TwoEdgeSetup) -> UpgradedSocket {
     let asked = stage.asked().await;
     assert!(!format!("{:?}", asked.request).contains("sk-test"));
     let accept = websocket::accept_key(asked.request.headers()["sec-websocket-key"].as_bytes());

@@ -2,6 +2,8 @@
 //! different fields from it than the edge did. Files pass unchanged, except that audio is converted to the model's
 //! declared format.
 
+use std::collections::BTreeSet;
+
 use base::Tokens;
 use bytes::Bytes;
 use dialect::canon::ConversionError;
@@ -19,6 +21,9 @@ use crate::pipeline::upload::{FormPart, MultipartForm};
 use crate::rejection::Rejection;
 
 const AUDIO_FIELD: &str = "file";
+
+/// Separates a repeated field's name from its position. No name has it.
+const REPEAT_SEPARATOR: char = '\n';
 
 /// Samples of each channel that are converted at once.
 const FRAMES_PER_CHUNK: usize = 4 * 1024;
@@ -64,18 +69,28 @@ impl UploadedFiles {
             }
             _text => json!(text),
         };
-        self.form
-            .parts
-            .iter()
-            .filter_map(|part| Some((&part.head.name, value(&part.head.name, part.text.as_ref()?))))
-            .collect()
+        let parts = self.field_keys().into_iter().zip(&self.form.parts);
+        parts.filter_map(|(key, part)| Some((key, value(&part.head.name, part.text.as_ref()?)))).collect()
+    }
+
+    /// The key of each part in [`Self::fields`]. A repeated name is the key of its last text, and earlier texts get keys
+    /// of their own, so that guardrails see them.
+    fn field_keys(&self) -> Vec<String> {
+        let mut names = BTreeSet::new();
+        let key = |(position, FormPart { head, text, .. }): (usize, &FormPart)| {
+            let is_last = text.is_none() || names.insert(head.name.clone());
+            if is_last { head.name.clone() } else { format!("{}{REPEAT_SEPARATOR}{position}", head.name) }
+        };
+        let mut keys: Vec<_> = self.form.parts.iter().enumerate().rev().map(key).collect();
+        keys.reverse();
+        keys
     }
 
     /// Takes the texts that differ in an edited copy of [`Self::fields`].
     pub(super) fn replace_fields(&mut self, edited: &[u8]) {
         let (before, after) = (self.fields(), serde_json::from_slice::<Value>(edited).unwrap_or_default());
-        for FormPart { head, text, .. } in self.form.parts.iter_mut().filter(|part| part.text.is_some()) {
-            if let Some(new) = after.get(&head.name).filter(|new| before.get(&head.name) != Some(new)) {
+        for (key, FormPart { text, .. }) in self.field_keys().into_iter().zip(&mut self.form.parts) {
+            if let Some(new) = after.get(&key).filter(|new| text.is_some() && before.get(&key) != Some(new)) {
                 *text = Some(new.as_str().unwrap_or_default().to_owned());
             }
         }
@@ -116,6 +131,7 @@ impl UploadedFiles {
     fn mapped(&self, model: &Model, mapping: &Mapping) -> Result<SerializedCall, ParseError> {
         let (mut fields, mut losses) = (self.fields(), ClientApi::Openai.losses());
         if let Some(members) = fields.as_object_mut() {
+            members.retain(|key, _value| !key.contains(REPEAT_SEPARATOR));
             members.extend([
                 ("model".to_owned(), json!(model.upstream_name())),
                 ("audio".to_owned(), json!(self.form.boundary)),

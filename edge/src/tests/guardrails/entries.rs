@@ -192,6 +192,58 @@ async fn the_prompt_of_a_form_and_its_transcript_are_masked() {
 }
 
 #[tokio::test]
+async fn a_deferred_line_of_a_batch_pays_for_its_moderation_once() {
+    let stage = two_edges(FREE, |_config| {}).await;
+    let judge = MockServer::start(&stage.here.host, reply(&json!({"results": [{"flagged": false}]}))).await;
+    let down = MockServer::start(&stage.here.host, Behaviour::Fail(500, "")).await;
+    let yaml = format!(
+        "models: [{{name: judge, operations: [moderations], {FREE}, replicas: [{{name: a, region: here, url: '{}'}}]}}]
+guardrails:
+- {{name: g, external: {{api: moderation, model: judge, timeout_ms: 30000}}}}
+- {{name: h, external: {{api: litellm, url: '{}'}}}}
+tenants: [{{name: acme, guardrails: [g, h]}}]",
+        judge.url, down.url
+    );
+    for world in [&stage.here, &stage.there] {
+        apply(world, &yaml).await;
+    }
+    stored::submit(&stage, &stored::line("a", "m")).await;
+    until(async || (down.asked().len() >= 2).then_some(())).await;
+    assert_eq!(judge.asked().len(), 1);
+}
+
+#[tokio::test]
+async fn each_value_of_a_repeated_form_field_is_masked() {
+    let stage = two_edges(&format!("{FREE}, operations: [transcriptions]"), |_config| {}).await;
+    for [first, last] in [[MAIL, "hello"], ["hello", MAIL]] {
+        let form = stage.form(
+            "/v1/audio/transcriptions",
+            &[
+                ("model", b"m"),
+                ("keywords[]", first.as_bytes()),
+                ("keywords[]", last.as_bytes()),
+                ("file; filename=a.ogg", b"sound"),
+            ],
+        );
+        let (_response, sent) = stage.exchange(form, JSON, json!({"text": "ok"}).to_string()).await;
+        let sent = String::from_utf8_lossy(sent.body());
+        assert!(sent.contains("hello"), "{sent}");
+        assert_masked(&sent);
+    }
+}
+
+#[tokio::test]
+async fn a_new_guardrail_ends_an_open_session_before_its_next_event_is_sent() {
+    let model = format!("{FREE}, operations: [realtime], context: 100");
+    let stage = TwoEdgeSetup::with(&model, "http", 1 << 40, |_config| {}).await;
+    let (mut client, _server) =
+        tokio::join!(sockets::connect(&stage, "/v1/realtime?model=m"), sockets::accept(&stage));
+    apply(&stage.here, &tenant_guardrail(RULES)).await;
+    sockets::say(&mut client, json!({"type": "response.create"})).await;
+    assert_eq!(sockets::hear(&mut client).await["error"]["code"], "guardrail_blocked");
+}
+
+#[tokio::test]
 async fn sessions_and_tensors_are_refused_even_by_a_guardrail_of_responses() {
     let setup = GuardedEdge::guarding(&format!("stages: [response], {RULES}")).await;
     let caller = setup.world.caller();

@@ -1,5 +1,5 @@
 //! A cache of Presidio's responses, which hold offsets and entity types. A conversation repeats its earlier messages
-//! with every turn, and each text takes one call.
+//! with every turn, and each text takes one call. It also has the scores of moderation models for the lines of batches.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderValue};
 use runtime::BoxFuture;
 use wire::catalog::Operation;
 
-use super::{GuardCheck, GuardError, Verdict, in_parallel, score};
+use super::{GuardCheck, GuardError, Verdict, analyses, in_parallel, score};
 use crate::ingress::{CallKind, CallTarget, RequestBody};
 use crate::limits::LimitPermits;
 use crate::pipeline::arrival::{self, Arrival};
@@ -46,12 +46,24 @@ impl GuardCheck<'_> {
         model: &ModelName,
         call: ModerationRequest<'_>,
     ) -> Result<Vec<BTreeSet<String>>, GuardError> {
+        let (edge, tenant) = (&self.policy.edge, &self.policy.caller.principal().tenant);
+        let (request, now) = (Bytes::from(call.body()), edge.host.now());
+        // A batch repeats a deferred line until its window ends, and would pay for each check.
+        let key = (self.policy.origin.connection.http == "batch")
+            .then(|| analyses::key(self.guardrail, tenant, &String::from_utf8_lossy(&request)));
+        if let Some(known) = key.and_then(|key| edge.guards.analyses.get(&key, now)) {
+            return Ok(call.parse_response(&known)?);
+        }
         let _slot = self.guardrail.slots.acquire().await;
-        let response = self.call_model(model, call.body().into()).await;
+        let response = self.call_model(model, request).await;
         let body = response.map_err(|rejection| GuardError::Model(Box::new(rejection)))?.into_body();
-        let memory = self.policy.edge.body_memory.for_tenant(&self.policy.caller.principal().tenant);
-        Ok(call
-            .parse_response(&body.read_to_end(&memory).await.map_err(|_aborted| GuardError::Unreachable)?)?)
+        let memory = edge.body_memory.for_tenant(tenant);
+        let body = body.read_to_end(&memory).await.map_err(|_aborted| GuardError::Unreachable)?;
+        let categories = call.parse_response(&body)?;
+        if let Some(key) = key {
+            edge.guards.analyses.insert(key, &body, now);
+        }
+        Ok(categories)
     }
 
     /// The future is boxed because its type would contain itself.
