@@ -4,11 +4,12 @@ use super::quoted;
 
 const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 
-/// `text` with only the escape sequences that JSON requires. `None` if it does not start like JSON, or has no others.
-/// The text need not be valid: agents cut long results off.
+/// `text` with only the escape sequences that JSON requires. `None` if it has no others, or does not look like JSON:
+/// source code should keep its escapes. The text need not be valid, since agents label results and cut them off.
 pub(crate) fn without_optional_escapes(text: &str) -> Option<String> {
-    let has = |escape: &[u8]| memchr::memmem::find(text.as_bytes(), escape).is_some();
-    if !text.trim_start().starts_with(['{', '[']) || !(has(br"\u") || has(br"\/")) {
+    let has = |part: &[u8]| memchr::memmem::find(text.as_bytes(), part).is_some();
+    let is_json = || text.trim_start().starts_with(['{', '[', '"']) || has(br#"{""#);
+    if !((has(br"\u") || has(br"\/")) && is_json()) {
         return None;
     }
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
