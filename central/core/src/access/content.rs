@@ -1,5 +1,7 @@
 //! Compares the guardrails, MCP allow-lists and approved tools of two versions of an object.
 
+use base::Name;
+use wire::catalog::guardrail::{Guardrail, GuardrailMode, OnGuardError};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::mcp::{McpAccess, McpApproval, McpServer};
 
@@ -9,6 +11,27 @@ use super::widening::PolicyChain;
 pub(super) fn drops_guardrail(before: PolicyChain<'_>, after: PolicyChain<'_>) -> bool {
     let mut names = before.into_iter().flatten().flat_map(|policy| &policy.guardrails);
     names.any(|name| !after.into_iter().flatten().any(|policy| policy.guardrails.contains(name)))
+}
+
+/// The fields by which a guardrail that is enforced `before` a change stops less `after` it. Rules are not compared.
+pub(super) fn weakened_fields(
+    before: &Guardrail,
+    after: &Guardrail,
+) -> impl Iterator<Item = &'static str> + use<> {
+    let fails_open =
+        |one: &Guardrail| one.external().is_some_and(|guard| guard.on_error == OnGuardError::Allow);
+    let is_enforced = before.mode == GuardrailMode::Enforce;
+    let fields = [
+        ("mode", after.mode == GuardrailMode::Observe),
+        ("stages", (before.request && !after.request) || (before.response && !after.response)),
+        ("on_error", fails_open(after) && !fails_open(before)),
+    ];
+    fields.into_iter().filter_map(move |(field, is_weaker)| (is_enforced && is_weaker).then_some(field))
+}
+
+/// Whether a content log loses a redaction. An empty list stands for the built-in detectors.
+pub(super) fn redacts_less(before: &[Name], after: &[Name]) -> bool {
+    before.iter().any(|name| !after.contains(name)) || (before.is_empty() && !after.is_empty())
 }
 
 /// Whether a change allows a caller more of MCP. Without any list a caller may use nothing.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{AddressRange, ModelName, wildcard};
+use base::{AddressRange, ModelName, Only, wildcard};
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::policy::audience::Audience;
 use wire::catalog::policy::overrides::Override;
@@ -64,6 +64,11 @@ impl WiderAccess {
         wider.add_offers(latest, next);
         wider.add_upstream_names(current, next);
         wider.add_removed_routes(current, next);
+        for (now, then) in latest.guardrails.diff(&next.guardrails).filter_map(|one| one.old.zip(one.new)) {
+            for field in content::weakened_fields(now, then) {
+                wider.confirm_if(true, field, &ObjectId::Guardrail(Only(now.name.clone())));
+            }
+        }
         for (now, then) in latest.tenants.diff(&next.tenants).filter_map(|one| one.old.zip(one.new)) {
             wider.add_tenant(now, then);
         }
@@ -166,6 +171,9 @@ impl WiderAccess {
             "content_log",
             id,
         );
+        let logs = now.policy.content_log.as_ref().zip(then.policy.content_log.as_ref());
+        let redacts_less = logs.is_some_and(|(now, then)| content::redacts_less(&now.redact, &then.redact));
+        self.confirm_if(redacts_less, "content_log.redact", id);
         let has_more_grants = then.storage.grants.iter().any(|grant| !now.storage.grants.contains(grant));
         self.confirm_if(has_more_grants, "provider_ids", id);
         let (now, then) = (&now.steering, &then.steering);

@@ -121,6 +121,25 @@ fn a_rollback_that_removes_the_guarded_route_of_a_model_needs_a_confirmation() {
     }
 }
 
+#[test]
+fn a_rollback_that_weakens_a_guardrail_or_a_redaction_needs_a_confirmation() {
+    for (from, to, expected) in [
+        ("mode: observe", "mode: enforce", "`mode` of guardrail names"),
+        (
+            "stages: [response]\n    mode: observe",
+            "mode: enforce",
+            "`mode` of guardrail names`stages` of guardrail names",
+        ),
+        ("stages: [response]", "stages: [request, response]", ""),
+        ("on_error: allow", "on_error: block", "`on_error` of guardrail vendor"),
+        (", redact: [pii]", "", "`content_log.redact` of tenant acme"),
+    ] {
+        let mut log = started();
+        assert_eq!(apply(&mut log, &MESH.replace(from, to)), CommandReply::Changed(Epoch(2)));
+        assert_eq!(to_confirm(&log).concat(), expected);
+    }
+}
+
 /// The settings that a rollback to the first epoch must confirm.
 fn to_confirm(log: &Log) -> Vec<String> {
     let (current, history) = (log.state.catalog(), log.state.history());
