@@ -89,6 +89,10 @@ async fn approve(admin: &AdminClient, options: &ApproveArgs) -> CliResult {
     if options.all && !chosen.is_empty() && will_ask(options.confirm.yes) {
         chosen.iter().for_each(|tool| out::stderr_line(describe(tool)));
         confirm(&format!("Approve these tools of {server}?"), options.confirm.yes)?;
+    } else {
+        chosen
+            .iter()
+            .for_each(|tool| out::stderr_line(format_args!("approving {}", escape_controls(&tool.name))));
     }
     let approve = chosen.into_iter().map(|tool| (tool.name.clone(), tool.digest.clone())).collect();
     let request = ToolApprovalsRequest { approve, revoke: Vec::new() };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::Mono;
 use dialect::mcp::{ListKind, ServerCatalog, ServerName};
 use futures_util::future::join_all;
 use wire::edge_query::{McpServerStatus, McpStatus, McpStatusQuery, McpToolStatus};
@@ -22,8 +23,8 @@ pub(crate) async fn status(edge: &Edge, query: McpStatusQuery) -> McpStatus {
         }
         edge.dispatcher.pool_sync().wait().await;
         let catalogs = edge.mcp.catalogs();
-        let wanted = catalogs.keys().filter(|name| query.refresh && is_wanted(name));
-        let fetches: Vec<_> = wanted.map(|name| refresh(edge, name)).collect();
+        let wanted = catalogs.keys().filter(|name| is_wanted(name));
+        let fetches: Vec<_> = wanted.map(|name| wait_for_fetch(edge, name, query.refresh)).collect();
         join_all(fetches).await;
     };
     let _current_or_late = edge.host.timeout(MAX_WAIT, current).await;
@@ -33,12 +34,15 @@ pub(crate) async fn status(edge: &Edge, query: McpStatusQuery) -> McpStatus {
     McpStatus { servers: servers.collect() }
 }
 
-/// Waits for a fetch that starts from now on.
-async fn refresh(edge: &Edge, server: &ServerName) {
+/// Waits for the server's first fetch, or with `refresh` for one that starts from now on.
+async fn wait_for_fetch(edge: &Edge, server: &ServerName, refresh: bool) {
     let Some(state) = edge.mcp.state(server) else { return };
-    let (now, mut reports) = (edge.host.now(), state.last_fetch.subscribe());
-    state.refresh.notify_one();
-    drop(reports.wait_for(|report| report.started >= Some(now)).await);
+    let (mut since, mut reports) = (Mono::ZERO, state.last_fetch.subscribe());
+    if refresh {
+        since = edge.host.now();
+        state.refresh.notify_one();
+    }
+    drop(reports.wait_for(|report| report.started >= Some(since)).await);
 }
 
 fn describe(

@@ -60,6 +60,15 @@ async fn one_failed_discovery_does_not_keep_a_server_at_the_older_revision() {
 }
 
 #[tokio::test]
+async fn the_status_of_a_new_server_waits_for_its_first_lists() {
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    gateway.reconfigure(|catalog| add_server(catalog, "later", &gateway.old)).await;
+
+    let query = McpStatusQuery { server: "later".parse().ok(), epoch: Epoch(0), refresh: false };
+    assert_eq!(status(&gateway.world.edge, query).await.servers[0].tools.len(), server::TOOLS.len());
+}
+
+#[tokio::test]
 async fn without_servers_there_is_no_endpoint_and_no_gauge() {
     let gateway = TestGateway::start(|_catalog| {}).await;
     let client = &gateway.client;
