@@ -2,7 +2,9 @@
 
 use base::Name;
 use central::api::{RequestResponse, RequestsResponse, WithheldRequests};
+use settings::escape_controls;
 use telemetry::recent::{RequestRow, RequestTimeline};
+use telemetry::record::GuardrailRecord;
 
 use super::status::amount;
 use super::usage::QueryString;
@@ -106,6 +108,7 @@ fn print_request(found: &RequestResponse) {
             let [held, charged] = [hold.held, hold.charged].map(|value| amount(hold.unit, value.0.into()));
             out::line(format_args!("budget {}: held {held}, charged {charged}", hold.budget));
         }
+        timeline.guardrails.iter().for_each(|one| out::line(guardrail_text(one)));
         timeline.downgrade.iter().for_each(|kind| out::line(format_args!("downgrade: {kind}")));
         timeline.lost.iter().for_each(|field| out::line(format_args!("lost in translation: {field}")));
     } else if !found.logged_attempts.is_empty() {
@@ -119,6 +122,12 @@ fn print_request(found: &RequestResponse) {
         (None, Some(message)) => out::line(format_args!("\n{message}")),
         (None, None) => {}
     }
+}
+
+fn guardrail_text(record: &GuardrailRecord) -> String {
+    let counts = record.rules.iter().map(|(rule, count)| format!(", {}: {count}", escape_controls(rule)));
+    let details: String = counts.chain(record.error.iter().map(|error| format!(", {error}"))).collect();
+    format!("guardrail {} ({}): {}{details}", record.name, record.stage.as_str(), record.result.as_str())
 }
 
 /// Empty for a request that was rejected before its first stage ended.
@@ -178,5 +187,15 @@ mod tests {
         assert_eq!(stages_text(&row, &RequestTimeline::default()), "");
         let identified = RequestTimeline { identified_us: Some(100), ..RequestTimeline::default() };
         assert!(stages_text(&row, &identified).contains("identity"));
+    }
+
+    #[test]
+    fn a_guardrails_line_has_its_result_and_counts() {
+        let json =
+            r#"{"name": "pii", "stage": "request", "result": "masked", "rules": {"mail": 2}, "error": null}"#;
+        assert_eq!(
+            guardrail_text(&serde_json::from_str(json).unwrap()),
+            "guardrail pii (request): masked, mail: 2"
+        );
     }
 }
