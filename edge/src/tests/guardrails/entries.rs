@@ -233,7 +233,7 @@ async fn each_value_of_a_repeated_form_field_is_masked() {
 }
 
 #[tokio::test]
-async fn a_new_guardrail_ends_an_open_session_before_its_next_event_is_sent() {
+async fn a_new_guardrail_ends_an_open_session() {
     let model = format!("{FREE}, operations: [realtime], context: 100");
     let stage = TwoEdgeSetup::with(&model, "http", 1 << 40, |_config| {}).await;
     let (mut client, _server) =
