@@ -1,7 +1,6 @@
 //! The response cache in a mesh of real processes, through the command line.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
-#![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
 use serde_json::{Value, json};
 use tests::client::TestResponse;
