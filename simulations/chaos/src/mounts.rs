@@ -54,8 +54,10 @@ impl SmallDisk {
 
     /// Takes away what filled it.
     pub fn empty(&self) {
-        // It may not have been filled.
-        drop(std::fs::remove_file(self.at.join(BALLAST)));
+        let ballast = self.at.join(BALLAST);
+        // A child process has the file open between its fork and its exec, so removal alone may free no space.
+        drop(std::fs::File::create(&ballast));
+        drop(std::fs::remove_file(ballast));
     }
 }
 

@@ -102,8 +102,9 @@ fn a_small_disk_is_full_when_it_is_filled_and_has_room_again_when_emptied() {
     };
     disk.fill();
     assert!(std::fs::write(at.join("more"), [0; 8192]).is_err());
+    let inherited = std::fs::File::open(at.join("ballast")).unwrap();
     disk.empty();
     std::fs::write(at.join("more"), [0; 8192]).unwrap();
-    drop(disk);
+    drop((inherited, disk));
     assert!(!at.join("more").exists(), "it is unmounted");
 }
