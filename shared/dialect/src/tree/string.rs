@@ -1,5 +1,7 @@
 //! Scans and writes JSON strings several bytes at a time.
 
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, u8x64};
 use memchr::memchr;
 
 use crate::outline::strings::validated_len;
@@ -12,6 +14,9 @@ const ONES: u64 = u64::from_le_bytes([1; 8]);
 
 /// The size of the vector registers that every supported processor has.
 const BLOCK_BYTES: usize = 16;
+
+/// The bytes of a long string that are searched at a time, with one bit for each.
+const WIDE_BLOCK_BYTES: usize = 64;
 
 /// Whether a byte cannot stand for itself in a string. Without branches, a loop over it compiles to vector instructions.
 const fn is_special(byte: u8) -> bool {
@@ -108,7 +113,12 @@ pub fn write_string(text: &str, out: &mut Vec<u8>) {
 }
 
 #[inline(never)]
-fn write_escaped(mut rest: &[u8], out: &mut Vec<u8>) {
+fn write_escaped(text: &[u8], out: &mut Vec<u8>) {
+    let mut rest = if text.len() < WIDE_BLOCK_BYTES {
+        text
+    } else {
+        dispatch!(Level::new(), simd => write_blocks(simd, text, out))
+    };
     loop {
         let (plain, tail) = rest.split_at(long_plain_len(rest));
         out.extend_from_slice(plain);
@@ -118,6 +128,28 @@ fn write_escaped(mut rest: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Writes the whole blocks of `text`, and returns the rest. Every function that takes a vector must be inlined into this
+/// one, or it is compiled without the instructions of `simd`.
+#[inline(always)]
+fn write_blocks<'a, S: Simd>(simd: S, text: &'a [u8], out: &mut Vec<u8>) -> &'a [u8] {
+    let ((blocks, tail), mut copied) = (text.as_chunks::<WIDE_BLOCK_BYTES>(), 0);
+    for (index, block) in blocks.iter().enumerate() {
+        let bytes = u8x64::simd_from(simd, *block);
+        let mut special = ((bytes ^ 2).simd_le(b' ') | bytes.simd_eq(b'\\')).to_bitmask();
+        while special != 0 {
+            let at = index * WIDE_BLOCK_BYTES + special.trailing_zeros() as usize;
+            if let Some([plain @ .., byte]) = text.get(copied..=at) {
+                out.extend_from_slice(plain);
+                write_escape(*byte, out);
+            }
+            (copied, special) = (at + 1, special & (special - 1));
+        }
+    }
+    out.extend_from_slice(text.get(copied..text.len() - tail.len()).unwrap_or_default());
+    tail
+}
+
+#[inline(always)]
 fn write_escape(byte: u8, out: &mut Vec<u8>) {
     let letter = match byte {
         b'"' | b'\\' => byte,
@@ -146,6 +178,17 @@ mod tests {
                 let text = format!("{}{letter}{}{letter}", filler.repeat(offset), filler.repeat(9));
                 assert_written_as_by_serde_json(&text);
             }
+        }
+    }
+
+    #[test]
+    fn escapes_are_found_at_every_offset_of_a_long_string() {
+        for (offset, letters) in
+            (0..=3 * WIDE_BLOCK_BYTES).flat_map(|at| ["\"\\", "\n\0", "é"].map(|one| (at, one)))
+        {
+            let (before, after) = ("#".repeat(offset), " ".repeat(3 * WIDE_BLOCK_BYTES - offset));
+            assert_written_as_by_serde_json(&format!("{before}{letters}{after}"));
+            assert_written_as_by_serde_json(&letters.repeat(offset));
         }
     }
 
