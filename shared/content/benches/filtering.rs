@@ -1,7 +1,8 @@
 //! Benchmarks the five built-in detectors, all masking, on an agent's request and on streams in each client API. It
 //! fails if a request is scanned at less than 200 MB/s, or if a stream event takes more than 3 µs on average.
 //!
-//! Each figure is the median of several rounds, in CPU time of the thread.
+//! The cases take turns for many rounds, timed in CPU time of the thread. The median is judged. Other work on the
+//! same physical core can slow every case for seconds at a time, so the fastest round is printed beside it.
 
 #![expect(
     clippy::unwrap_used,
@@ -26,7 +27,7 @@ use wire::catalog::Operation;
 
 const MIN_MEGABYTES_PER_S: f64 = 200.0;
 const MAX_EVENT_US: f64 = 3.0;
-const ROUNDS: usize = 31;
+const ROUNDS: usize = if cfg!(debug_assertions) { 1 } else { 801 };
 const REQUEST_BYTES: usize = 100_000;
 const STREAM_CHARS: usize = 4_000;
 
@@ -42,32 +43,53 @@ const CODE: &str = concat!(
     include_str!("../../../edge/src/pipeline/respond.rs"),
 );
 
+struct Case {
+    name: String,
+    work: Work,
+    run: Box<dyn Fn()>,
+    times: Vec<Duration>,
+}
+
+/// What one round of a case scans.
+#[derive(Clone, Copy)]
+enum Work {
+    Bytes(usize),
+    Events(usize),
+}
+
 fn main() {
-    let mut meets_targets = true;
+    let mut cases = Vec::new();
     for api in ClientApi::ALL {
         for (label, value) in [("no match", ""), ("a match in each tool result", " ada@example.com")] {
-            meets_targets &= request_rate(api, label, value) >= MIN_MEGABYTES_PER_S;
+            cases.push(request(api, label, value));
         }
     }
     let start = |text: &str| text.chars().take(STREAM_CHARS).collect::<String>();
     let prose = pieces(&start(PROSE), &[EVENT_CHARS]);
     let arguments = pieces(&json!({"path": "lib.rs", "content": start(CODE)}).to_string(), &[EVENT_CHARS]);
     for format in FORMATS {
-        meets_targets &= event_time(format, "text", Part::Text(prose.clone())) <= MAX_EVENT_US;
-        meets_targets &= event_time(format, "reasoning", Part::Reasoning(prose.clone(), "")) <= MAX_EVENT_US;
+        cases.push(stream(format, "text", Part::Text(prose.clone())));
+        cases.push(stream(format, "reasoning", Part::Reasoning(prose.clone(), "")));
         // Gemini sends a call in one event.
         if format.api != ClientApi::Gemini {
-            meets_targets &=
-                event_time(format, "tool arguments", Part::Call(arguments.clone())) <= MAX_EVENT_US;
+            cases.push(stream(format, "tool arguments", Part::Call(arguments.clone())));
         }
     }
+    for _round in 0..ROUNDS {
+        for case in &mut cases {
+            let started = cpu_time();
+            (case.run)();
+            case.times.push(cpu_time() - started);
+        }
+    }
+    let missed = cases.into_iter().map(report).filter(|meets_target| !meets_target).count();
     assert!(
-        meets_targets || cfg!(debug_assertions),
-        "the targets are {MIN_MEGABYTES_PER_S} MB/s and {MAX_EVENT_US} µs"
+        missed == 0 || cfg!(debug_assertions),
+        "{missed} cases miss the targets of {MIN_MEGABYTES_PER_S} MB/s and {MAX_EVENT_US} µs"
     );
 }
 
-fn request_rate(api: ClientApi, label: &str, value: &str) -> f64 {
+fn request(api: ClientApi, label: &str, value: &str) -> Case {
     let (prose, code) = (pieces(PROSE, &[300]), pieces(CODE, &[2_000]));
     let turns = prose.iter().cycle().zip(code.iter().cycle());
     let turns = turns
@@ -76,21 +98,20 @@ fn request_rate(api: ClientApi, label: &str, value: &str) -> f64 {
     let mut bodies =
         (1..).map(|count| agent_request(api, &system, &turns.clone().take(count).collect::<Vec<_>>()));
     let body = bodies.find(|body| body.len() >= REQUEST_BYTES).unwrap();
-    let set = builtins(Action::Mask);
-    let seconds = median_seconds(|| {
+    let (set, work) = (builtins(Action::Mask), Work::Bytes(body.len()));
+    let run = move || {
         black_box(
             RuleScanner::new(vec![set.clone()]).scan_body(BodyKind::Request(Operation::Chat), &body).unwrap(),
         );
-    });
-    let rate = body.len() as f64 / 1e6 / seconds;
-    println!("request {}, {label} ({} kB): {rate:.0} MB/s", api.as_str(), body.len() / 1_000);
-    rate
+    };
+    Case { name: format!("request {}, {label}", api.as_str()), work, run: Box::new(run), times: Vec::new() }
 }
 
 /// Each event arrives alone and gets a new buffer, as in the edge.
-fn event_time(format: ClientFormat, label: &str, part: Part) -> f64 {
+fn stream(format: ClientFormat, label: &str, part: Part) -> Case {
     let (events, set) = (client_events(format, &[part]), builtins(Action::Mask));
-    let seconds = median_seconds(|| {
+    let work = Work::Events(events.len());
+    let run = move || {
         let mut filter = StreamFilter::new(format, vec![set.clone()]);
         for event in &events {
             let mut out = Vec::new();
@@ -98,20 +119,27 @@ fn event_time(format: ClientFormat, label: &str, part: Part) -> f64 {
             black_box(Bytes::from(out));
         }
         filter.finish(&mut Vec::new()).unwrap();
-    });
-    let us = seconds * 1e6 / events.len() as f64;
-    println!("stream {} ({:?}), {label}: {us:.2} µs per event", format.api.as_str(), format.framing);
-    us
+    };
+    let name = format!("stream {} ({:?}), {label}", format.api.as_str(), format.framing);
+    Case { name, work, run: Box::new(run), times: Vec::new() }
 }
 
-fn median_seconds(run: impl Fn()) -> f64 {
-    let mut times = [(); ROUNDS].map(|()| {
-        let started = cpu_time();
-        run();
-        cpu_time() - started
-    });
+/// Prints the figures of a case, and returns whether it meets its target.
+fn report(Case { name, work, mut times, .. }: Case) -> bool {
     times.sort_unstable();
-    times.get(ROUNDS / 2).unwrap().as_secs_f64()
+    let micros = [0, ROUNDS / 2].map(|rank| times.get(rank).unwrap().as_secs_f64() * 1e6);
+    match work {
+        Work::Bytes(bytes) => {
+            let [fastest, median] = micros.map(|micros| bytes as f64 / micros);
+            println!("{name} ({} kB): {median:.0} MB/s, at best {fastest:.0}", bytes / 1_000);
+            median >= MIN_MEGABYTES_PER_S
+        }
+        Work::Events(events) => {
+            let [fastest, median] = micros.map(|micros| micros / events as f64);
+            println!("{name}: {median:.2} µs per event, at best {fastest:.2}");
+            median <= MAX_EVENT_US
+        }
+    }
 }
 
 fn cpu_time() -> Duration {

@@ -42,6 +42,12 @@ pub(crate) struct Value<'a> {
     descendants: &'a [Node],
 }
 
+/// The remaining members of an object.
+pub(crate) struct Members<'a> {
+    source: &'a str,
+    rest: &'a [Node],
+}
+
 impl<'a> Value<'a> {
     pub(crate) const fn kind(self) -> JsonKind {
         self.node.kind
@@ -57,14 +63,10 @@ impl<'a> Value<'a> {
     }
 
     /// The decoded string. It is empty for any other value.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn text(self) -> Cow<'a, str> {
-        if !self.node.has_escape {
-            return Cow::Borrowed(self.between_quotes());
-        }
-        let mut decoded = String::new();
-        self.decode(&mut decoded);
-        Cow::Owned(decoded)
+        let written = self.between_quotes();
+        if self.node.has_escape { Cow::Owned(unescaped(written)) } else { Cow::Borrowed(written) }
     }
 
     /// As [`Self::text`], with a buffer to reuse.
@@ -84,7 +86,7 @@ impl<'a> Value<'a> {
 
     /// Whether this is a string other than the empty one.
     pub(crate) fn has_text(self) -> bool {
-        !self.between_quotes().is_empty()
+        self.kind() == JsonKind::String && self.node.end - self.node.start > 2
     }
 
     pub(crate) fn is_true(self) -> bool {
@@ -103,18 +105,21 @@ impl<'a> Value<'a> {
     }
 
     /// The members of an object, with decoded keys. Any other value has none.
-    pub(crate) fn members(self) -> impl Iterator<Item = (Cow<'a, str>, Self)> {
-        let descendants = if self.kind() == JsonKind::Object { self.descendants } else { &[] };
-        let mut children = Self { descendants, ..self }.children();
-        iter::from_fn(move || Some((children.next()?.text(), children.next()?)))
+    #[inline(always)]
+    pub(crate) fn members(self) -> Members<'a> {
+        Members {
+            source: self.source,
+            rest: if self.kind() == JsonKind::Object { self.descendants } else { &[] },
+        }
     }
 
     /// The members with these names, unless they are null. A repeated one is refused, since parsers differ on which counts.
-    #[inline]
+    /// It is inlined so that the names are compared as constants.
+    #[inline(always)]
     pub(crate) fn fields<const N: usize>(self, names: [&str; N]) -> Result<[Option<Self>; N]> {
-        let mut found = [None; N];
-        for (key, value) in self.members() {
-            if let Some((slot, _name)) = found.iter_mut().zip(&names).find(|(_slot, name)| **name == key)
+        let (mut found, mut members) = ([None; N], self.members());
+        while let Some((key, value)) = members.next_pair() {
+            if let Some(slot) = key.position_in(names).and_then(|position| found.get_mut(position))
                 && value.kind() != JsonKind::Null
                 && slot.replace(value).is_some()
             {
@@ -124,11 +129,22 @@ impl<'a> Value<'a> {
         Ok(found)
     }
 
+    #[inline(always)]
     pub(crate) fn field(self, name: &str) -> Result<Option<Self>> {
         self.fields([name]).map(|[found]| found)
     }
 
-    #[inline]
+    /// The index of this key among `names`.
+    #[inline(always)]
+    fn position_in<const N: usize>(self, names: [&str; N]) -> Option<usize> {
+        if self.node.has_escape {
+            return escaped_position(self.between_quotes(), &names);
+        }
+        let written = self.source.as_bytes().get(self.span().start + 1..self.span().end - 1)?;
+        names.iter().position(|name| name.as_bytes() == written)
+    }
+
+    #[inline(always)]
     fn between_quotes(self) -> &'a str {
         let Range { start, end } = self.span();
         if self.kind() == JsonKind::String {
@@ -139,7 +155,40 @@ impl<'a> Value<'a> {
     }
 }
 
+impl<'a> Members<'a> {
+    #[inline(always)]
+    fn next_pair(&mut self) -> Option<(Value<'a>, Value<'a>)> {
+        let ([key, node], after) = self.rest.split_first_chunk()?;
+        let (source, (descendants, rest)) = (self.source, after.split_at_checked(node.descendants as usize)?);
+        self.rest = rest;
+        Some((Value { source, node: key, descendants: &[] }, Value { source, node, descendants }))
+    }
+}
+
+impl<'a> Iterator for Members<'a> {
+    type Item = (Cow<'a, str>, Value<'a>);
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_pair().map(|(key, value)| (key.text(), value))
+    }
+}
+
+#[inline(never)]
+fn unescaped(written: &str) -> String {
+    let mut decoded = String::with_capacity(written.len());
+    guardrails::unescape_json(written, &mut decoded);
+    decoded
+}
+
+#[cold]
+fn escaped_position(written: &str, names: &[&str]) -> Option<usize> {
+    let key = unescaped(written);
+    names.iter().position(|name| *name == key)
+}
+
 /// The string of an optional member, or else the empty string.
+#[inline]
 pub(crate) fn text_of(value: Option<Value<'_>>) -> Cow<'_, str> {
     value.map(Value::text).unwrap_or_default()
 }
@@ -155,6 +204,7 @@ pub(crate) fn items_of(value: Option<Value<'_>>) -> impl Iterator<Item = Value<'
 }
 
 /// A member of an optional object.
+#[inline(always)]
 pub(crate) fn field_of<'a>(object: Option<Value<'a>>, name: &str) -> Result<Option<Value<'a>>> {
     object.map_or(Ok(None), |object| object.field(name))
 }

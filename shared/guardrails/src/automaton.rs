@@ -76,8 +76,9 @@ impl Automaton {
         Progress::Finished
     }
 
-    /// The bytes that a match can have before it and at its first offsets.
-    pub(crate) fn prefix(&self) -> Prefix {
+    /// The bytes that a match can have before it and at its first offsets. A match counts only if `selects` accepts its
+    /// first byte.
+    pub(crate) fn prefix(&self, selects: impl Fn(u8) -> bool) -> Prefix {
         let mut prefix = Prefix::default();
         let mut states: BTreeSet<_> = self.start_state(None).into_iter().collect();
         for byte in 0..=u8::MAX {
@@ -89,7 +90,7 @@ impl Automaton {
         for offset in 0..PREFIX_BYTES {
             let mut next = BTreeSet::new();
             for (state, byte) in states.iter().flat_map(|state| (0..=u8::MAX).map(|byte| (*state, byte))) {
-                if let Some(state) = self.step(state, byte) {
+                if let Some(state) = self.step(state, byte).filter(|_| offset > 0 || selects(byte)) {
                     prefix.allow(offset, byte);
                     next.insert(state);
                 }

@@ -19,7 +19,7 @@ use crate::pattern;
 use crate::prefilter::Prefix;
 use crate::spec::Builtin;
 
-pub(crate) use email::MAX_LOCAL_PART_BYTES;
+pub(crate) use email::{MAX_LOCAL_PART_BYTES, local_part_len};
 
 /// The spaces and hyphens between groups of digits, as parts of a character class. Models also write no-break spaces,
 /// non-breaking hyphens and en dashes there.
@@ -31,6 +31,9 @@ const MAX_NUMBER_BYTES: usize = 128;
 
 /// The memory of a built-in detector's DFA. A process has one copy of each.
 const MAX_BUILTIN_DFA_BYTES: usize = 4 << 20;
+
+/// Secrets start in many ways, so their prefixes are split by the first byte into this many.
+const SECRET_PREFIXES: u8 = 4;
 
 #[derive(Clone, Copy)]
 struct Definition {
@@ -46,7 +49,7 @@ pub(crate) struct BuiltinMatcher {
     definition: Definition,
     automaton: Automaton,
     start: Option<StateID>,
-    prefix: Prefix,
+    prefixes: Vec<Prefix>,
 }
 
 type Compiled = Result<Arc<BuiltinMatcher>, SpecError>;
@@ -63,7 +66,8 @@ impl BuiltinMatcher {
             Builtin::Iban => (iban, iban::DEFINITION),
             Builtin::Secret => (secret, secret::DEFINITION),
         };
-        compiled.get_or_init(|| Self::compile(definition)).clone()
+        let prefixes = if builtin == Builtin::Secret { SECRET_PREFIXES } else { 1 };
+        compiled.get_or_init(|| Self::compile(definition, prefixes)).clone()
     }
 
     pub(crate) fn start_state(&self, text: &[u8], start: usize) -> Option<StateID> {
@@ -81,16 +85,21 @@ impl BuiltinMatcher {
         progress
     }
 
-    pub(crate) const fn prefix(&self) -> Prefix {
-        self.prefix
+    pub(crate) fn prefixes(&self) -> &[Prefix] {
+        &self.prefixes
     }
 
-    fn compile(definition: Definition) -> Compiled {
+    fn compile(definition: Definition, prefix_count: u8) -> Compiled {
         let hir = pattern::parse(&(definition.pattern)())?;
         let automaton = Automaton::build(&hir, definition.max_bytes, MAX_BUILTIN_DFA_BYTES)?;
-        let mut prefix = automaton.prefix();
-        prefix.retain_before(|last| (0..=u8::MAX).any(|earlier| (definition.may_follow)(&[earlier, last])));
-        Ok(Arc::new(Self { definition, start: automaton.start_state(None), automaton, prefix }))
+        let prefix = |part| {
+            let mut prefix = automaton.prefix(|first| first % prefix_count == part);
+            prefix
+                .retain_before(|last| (0..=u8::MAX).any(|earlier| (definition.may_follow)(&[earlier, last])));
+            prefix
+        };
+        let prefixes = (0..prefix_count).map(prefix).collect();
+        Ok(Arc::new(Self { definition, start: automaton.start_state(None), automaton, prefixes }))
     }
 }
 

@@ -7,8 +7,8 @@
 //! scanned as one text, in which escape sequences are still decoded.
 
 mod escape;
-mod precheck;
 mod scalar;
+mod whole;
 
 use std::borrow::Cow;
 use std::{fmt, mem};
@@ -47,12 +47,12 @@ enum Mode {
 }
 
 impl RuleSet {
-    /// Scans a whole JSON text, as a [`JsonStream`] does. The text need not be valid. Unless a rule matches, valid
-    /// JSON is read in place, and only strings with escape sequences are decoded into a buffer.
+    /// Scans a whole JSON text, as a [`JsonStream`] does. The text need not be valid. Valid JSON is read in
+    /// place unless it is blocked or a number matches, and only strings with escape sequences are decoded into a buffer.
     #[must_use]
     pub fn scan_json<'a>(&self, json: &'a str) -> ScannedText<'a> {
-        if precheck::has_no_match(self, json) {
-            return ScannedText { text: Cow::Borrowed(json), findings: Findings::default() };
+        if let Some(scanned) = whole::scan(self, json) {
+            return scanned;
         }
         let (mut stream, mut out) = (JsonStream::new(self), String::with_capacity(json.len()));
         let _status = stream.push(json, &mut out);

@@ -67,11 +67,11 @@ impl Matcher {
         }
     }
 
-    pub(crate) fn prefix(&self) -> Prefix {
+    pub(crate) fn prefixes(&self) -> Vec<Prefix> {
         match self {
-            Self::Builtin(builtin) => builtin.prefix(),
-            Self::Words(trie) => trie.prefix(),
-            Self::Pattern(automaton) => automaton.prefix(),
+            Self::Builtin(builtin) => builtin.prefixes().to_vec(),
+            Self::Words(trie) => vec![trie.prefix()],
+            Self::Pattern(automaton) => vec![automaton.prefix(|_first| true)],
         }
     }
 }

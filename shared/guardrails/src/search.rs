@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
-use crate::builtin::MAX_LOCAL_PART_BYTES;
+use crate::builtin::{MAX_LOCAL_PART_BYTES, local_part_len};
 use crate::limits::MAX_RULES;
 use crate::matcher::{Attempt, Input, Progress};
 use crate::prefilter::RuleMask;
@@ -103,7 +103,7 @@ impl Search {
         self.matches.clear();
     }
 
-    /// Every word could begin an e-mail address, so those rules try only the starts shortly before an `@` or before
+    /// Every word could begin an e-mail address, so those rules try only the starts in the word before an `@` or before
     /// text that has yet to arrive.
     fn search(&mut self, set: &RuleSet, input: Input<'_>, starts: Range<usize>, rules: RuleMask) {
         self.try_starts(set, input, starts.clone(), rules & !set.email_rules());
@@ -118,8 +118,8 @@ impl Search {
         let mut from = starts.start;
         for sign in signs.chain((!input.is_complete).then_some(text.len())) {
             let to = sign.min(starts.end);
-            rules =
-                self.try_starts(set, input, from.max(sign.saturating_sub(MAX_LOCAL_PART_BYTES))..to, rules);
+            let first = sign - local_part_len(text.get(from..sign).unwrap_or_default());
+            rules = self.try_starts(set, input, first..to, rules);
             from = to;
         }
     }

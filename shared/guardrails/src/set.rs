@@ -73,10 +73,11 @@ impl RuleSet {
         let mask_of = |is_member: fn(&RuleSpec) -> bool| {
             specs.iter().rev().fold(0, |mask, spec| mask << 1 | RuleMask::from(is_member(spec)))
         };
+        let email_rules = mask_of(|spec| spec.detector == Detector::Builtin(Builtin::Email));
         Ok(Self(Arc::new(CompiledSet {
-            prefilter: Prefilter::new(rules.iter().map(|rule| rule.matcher.prefix())),
+            prefilter: Prefilter::new(rules.iter().map(|rule| rule.matcher.prefixes()), email_rules),
             all_rules: mask_of(|_| true),
-            email_rules: mask_of(|spec| spec.detector == Detector::Builtin(Builtin::Email)),
+            email_rules,
             rules,
         })))
     }
@@ -95,7 +96,12 @@ impl RuleSet {
         scanner.scan(self, Input { text, is_complete: true }, |output| match (output, &mut result) {
             (Output::Keep(range), Cow::Borrowed(kept)) => *kept = text.get(..range.end).unwrap_or_default(),
             (Output::Keep(range), Cow::Owned(masked)) => masked.push_str(text.get(range).unwrap_or_default()),
-            (Output::Replace(replacement), result) => result.to_mut().push_str(replacement),
+            (Output::Replace(replacement), Cow::Borrowed(kept)) => {
+                let mut masked = String::with_capacity(text.len() + replacement.len());
+                masked.extend([*kept, replacement]);
+                result = Cow::Owned(masked);
+            }
+            (Output::Replace(replacement), Cow::Owned(masked)) => masked.push_str(replacement),
         });
         ScannedText { text: result, findings: scanner.findings }
     }

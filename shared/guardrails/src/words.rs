@@ -4,6 +4,7 @@
 //! emphasis and identifiers in snake case do not hide one.
 
 use regex_automata::util::primitives::StateID;
+use unicode_normalization::UnicodeNormalization;
 
 use crate::error::SpecError;
 use crate::limits::{MAX_WORD_CHARS, MAX_WORD_GAP_CHARS};
@@ -32,7 +33,10 @@ impl WordTrie {
             if !(1..=MAX_WORD_CHARS).contains(&word.chars().count()) {
                 return Err(SpecError::BadWord { index });
             }
-            trie.insert(&word).ok_or(SpecError::TooManyWords)?;
+            // Texts are not normalized, so the trie has each usual spelling of an accented letter.
+            for spelling in [word.nfc().collect(), word.nfd().collect(), word] {
+                trie.insert(&spelling).ok_or(SpecError::TooManyWords)?;
+            }
         }
         Ok(trie)
     }
@@ -45,7 +49,7 @@ impl WordTrie {
 
     pub(crate) fn advance(&self, attempt: &mut Attempt, input: Input<'_>) -> Progress {
         for next in input.text.get(attempt.position..).unwrap_or_default().chars() {
-            if self.last(attempt.state).is_some_and(|last| !is_word_char(last) || !is_word_char(next)) {
+            if self.last(attempt.state).is_some_and(|last| may_end_between(last, next)) {
                 attempt.end = Some(attempt.position);
             }
             attempt.spaces = if next.is_whitespace() { attempt.spaces + 1 } else { 0 };
@@ -137,6 +141,11 @@ fn fold_case(original: char) -> impl Iterator<Item = char> {
         other => other,
     };
     plain.to_lowercase().flat_map(char::to_uppercase).flat_map(char::to_lowercase)
+}
+
+/// Whether a match may end here. The final consonant of a decomposed Hangul syllable belongs to the letters before it.
+fn may_end_between(last: char, next: char) -> bool {
+    !(is_word_char(last) && is_word_char(next)) && !matches!(next, '\u{11A8}'..='\u{11FF}')
 }
 
 /// Whether `c` is a letter, digit or combining accent of a script that puts spaces around words. Hangul is not one,

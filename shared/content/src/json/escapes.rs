@@ -9,7 +9,7 @@ const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 pub(crate) fn without_optional_escapes(text: &str) -> Option<String> {
     let has = |part: &[u8]| memchr::memmem::find(text.as_bytes(), part).is_some();
     let is_json = || text.trim_start().starts_with(['{', '[', '"']) || has(br#"{""#);
-    if !((has(br"\u") || has(br"\/")) && is_json()) {
+    if !(memchr::memchr(b'\\', text.as_bytes()).is_some() && (has(br"\u") || has(br"\/")) && is_json()) {
         return None;
     }
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);

@@ -30,6 +30,12 @@ fn pattern() -> String {
     format!(r"[{LETTERS}][{LETTERS}._%+\-]{{0,{rest}}}@(?:[{LETTERS}][{LETTERS}\-]*\.)+(?:{top_level})")
 }
 
+/// The number of bytes at the end of `text` that could belong to a local part.
+pub(crate) fn local_part_len(text: &[u8]) -> usize {
+    let may_be_local = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'%' | b'+' | b'-' | 0x80..);
+    text.iter().rev().take(MAX_LOCAL_PART_BYTES).take_while(may_be_local).count()
+}
+
 fn may_follow(before: &[u8]) -> bool {
     !before.last().is_some_and(u8::is_ascii_alphanumeric) || ends_with_escape(before)
 }

@@ -3,6 +3,12 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, u8x64};
+
+/// The bytes that are searched for escape sequences at a time.
+const BLOCK_BYTES: usize = 64;
+
 /// The bytes of `\uXXXX`.
 const UNIT_BYTES: usize = 6;
 const HIGH_SURROGATES: RangeInclusive<u16> = 0xD800..=0xDBFF;
@@ -56,26 +62,55 @@ impl EscapeLog {
 /// Decodes the JSON string whose opening quote precedes `raw`, and appends it to `out`. Returns the text after the
 /// closing quote, which is empty if there is none. An unpaired surrogate becomes U+FFFD.
 pub fn unescape_json<'a>(raw: &'a str, out: &mut String) -> &'a str {
+    dispatch!(Level::new(), simd => unescape(simd, raw, out))
+}
+
+/// Every function that takes a vector must be inlined into this one, or it is compiled without the instructions of `simd`.
+#[inline(always)]
+fn unescape<'a, S: Simd>(simd: S, raw: &'a str, out: &mut String) -> &'a str {
+    let (blocks, tail) = raw.as_bytes().as_chunks::<BLOCK_BYTES>();
+    let mut last = [0; BLOCK_BYTES];
+    last.get_mut(..tail.len()).unwrap_or_default().copy_from_slice(tail);
     let mut copied = 0;
-    for at in memchr::memchr2_iter(b'\\', b'"', raw.as_bytes()) {
-        // The second byte of an escape sequence lies before `copied`.
-        let (Some(plain), Some(rest)) = (raw.get(copied..at), raw.get(at..)) else { continue };
-        out.push_str(plain);
-        if let Some(rest) = rest.strip_prefix('"') {
-            return rest;
+    for (index, block) in blocks.iter().chain([&last]).enumerate() {
+        let bytes = u8x64::simd_from(simd, *block);
+        let mut special = (bytes.simd_eq(b'\\') | bytes.simd_eq(b'"')).to_bitmask();
+        while special != 0 {
+            let at = index * BLOCK_BYTES + special.trailing_zeros() as usize;
+            special &= special - 1;
+            // The second byte of an escape sequence lies before `copied`.
+            let (Some(plain), Some(rest)) = (raw.get(copied..at), raw.get(at..)) else { continue };
+            out.push_str(plain);
+            if let Some(rest) = rest.strip_prefix('"') {
+                return rest;
+            }
+            let Some((decoded, sequence, _rest)) = decode(rest, true) else { return "" };
+            out.push(decoded);
+            copied = at + sequence.len();
         }
-        let Some((decoded, sequence, _rest)) = decode(rest, true) else { return "" };
-        out.push(decoded);
-        copied = at + sequence.len();
     }
     out.push_str(raw.get(copied..).unwrap_or_default());
     ""
+}
+
+/// The bytes at the start of `raw` that decode to `decoded_len` bytes, which must end at a character.
+pub(super) fn encoded_len(raw: &str, decoded_len: usize) -> usize {
+    // The length is final once no escape sequence starts before it.
+    let (mut len, mut read) = (decoded_len, 0);
+    while let Some(plain) = raw.as_bytes().get(read..len).and_then(|head| memchr::memchr(b'\\', head))
+        && let Some((decoded, sequence, _rest)) = raw.get(read + plain..).and_then(|rest| decode(rest, true))
+    {
+        len += sequence.len() - decoded.len_utf8();
+        read += plain + sequence.len();
+    }
+    len
 }
 
 /// Decodes the escape sequence that `raw` begins with, and returns the character, the sequence and the rest. Returns
 /// `None` if `raw` is empty, or if more text follows and could change the result.
 ///
 /// The backslash of an invalid sequence stands for itself, and an unpaired surrogate for U+FFFD.
+#[inline(always)]
 pub(super) fn decode(raw: &str, is_last: bool) -> Option<(char, &str, &str)> {
     let (decoded, len) = match raw.as_bytes() {
         [] => return None,

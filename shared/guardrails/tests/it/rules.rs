@@ -29,6 +29,24 @@ fn words_match_whole_and_in_any_case() {
 }
 
 #[test]
+fn words_match_with_composed_or_decomposed_letters() {
+    let set = compile(&[words("w", &["café", "Zu\u{308}rich", "비밀", "나"], Mask)]);
+    let spellings = [
+        "café",
+        "CAFE\u{301}",
+        "Zürich",
+        "zu\u{308}rich",
+        "비밀",
+        "\u{1107}\u{1175}\u{1106}\u{1175}\u{11AF}",
+    ];
+    for spelling in spellings {
+        assert_eq!(set.scan(&format!("({spelling})")).text, "(<w>)", "{spelling}");
+    }
+    let others = "cafe cafe\u{301}s \u{1102}\u{1161}\u{11AF}";
+    assert_eq!(set.scan(others).text, others);
+}
+
+#[test]
 fn patterns_take_the_longest_match_with_ascii_classes() {
     let cases = [
         (r"ab|abcd", "abcd abc", "<p> <p>c"),
