@@ -29,6 +29,7 @@ use wire::edge_query::{CacheCounts, RouteCacheCounts};
 use crate::config::NodeLimits;
 use crate::ingress::ResponseBody;
 use crate::pipeline::services::Edge;
+pub(crate) use key::request_digest;
 pub(crate) use lookup::look_up;
 pub(crate) use replay::{CacheHit, OriginalRequest};
 pub(crate) use response::{CachedResponse, MAX_BODY_BYTES, response_head};

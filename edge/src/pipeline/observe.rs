@@ -109,8 +109,10 @@ pub(crate) struct RequestDetails {
     pub(crate) requested_model: Option<ModelName>,
     pub(crate) stream: bool,
     pub(crate) bytes_in: u64,
-    /// Hash of the path and body, if the call has an idempotency key or its route caches responses.
+    /// Hash of the path and body, if the call has an idempotency key.
     pub(crate) fingerprint: Option<ShortDigest>,
+    /// The cache's hash of the path and body, if the call's route has `stale_if_error_s`.
+    pub(crate) stale_digest: Option<ShortDigest>,
     /// The routing rule that applies.
     pub(crate) rule: Option<Name>,
     /// The budget that refused the call.

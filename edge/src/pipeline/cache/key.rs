@@ -1,8 +1,8 @@
-//! Cache keys: SHA-256 of everything that decides a response and who may see it.
+//! Cache keys: the BLAKE3 hash of everything that decides a response and who may see it. Without processor
+//! instructions for it, SHA-256 of a large prompt would cost more than forwarding the prompt.
 
 use dialect::ClientApi;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
-use ring::digest::{Context, SHA256};
 use serde::Serialize;
 use wire::catalog::Catalog;
 use wire::catalog::policy::cache::CacheScope;
@@ -10,7 +10,7 @@ use wire::idempotency::ShortDigest;
 
 use super::store::Generations;
 use crate::identity::Caller;
-use crate::ingress::CallKind;
+use crate::ingress::{CallKind, CallTarget};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::references::json::Members;
@@ -76,14 +76,14 @@ impl KeyInputs<'_> {
             hasher.add(name.as_bytes());
             hasher.add(json.original(value));
         }
-        hasher.finish()
+        Some(hasher.finish())
     }
 
     /// The key of a response that is stored only for `stale_if_error_s`: per API key, path and exact body.
-    pub(super) fn stale(self, fingerprint: ShortDigest, offer: &ResolvedRoute) -> Option<Digest> {
+    pub(super) fn stale(self, request: ShortDigest, offer: &ResolvedRoute) -> Option<Digest> {
         let mut hasher = self.begin("stale", offer.candidates().map(AsRef::as_ref))?;
-        hasher.add_value(&(self.arrival.key.ok()?, fingerprint))?;
-        hasher.finish()
+        hasher.add_value(&(self.arrival.key.ok()?, request))?;
+        Some(hasher.finish())
     }
 
     /// The order of the models is left out, so that reordering a route keeps its entries.
@@ -104,6 +104,15 @@ impl KeyInputs<'_> {
     }
 }
 
+/// The digest of a request's parsed path and exact body, for [`KeyInputs::stale`].
+pub(crate) fn request_digest(target: &CallTarget, body: &[u8]) -> Option<ShortDigest> {
+    let mut hasher = KeyHasher::new();
+    hasher.add(&[target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()]);
+    hasher.add(target.model.as_bytes());
+    hasher.add(body);
+    hasher.finish().first_chunk().copied().map(ShortDigest)
+}
+
 /// The digest of the settings that decide a model's responses; `None` if the model is not configured. Replicas are left
 /// out, because placement and registration change them.
 pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
@@ -114,15 +123,15 @@ pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
         (model.dialect, model.output_cap, &model.request, &model.mapping, &model.profile.0),
         provider.map(|provider| (&provider.base_url, &provider.request, &provider.profile.0)),
     ))?;
-    hasher.finish()
+    Some(hasher.finish())
 }
 
 /// Hashes each part with its length, so that no two lists of parts have the same bytes.
-struct KeyHasher(Context);
+struct KeyHasher(blake3::Hasher);
 
 impl KeyHasher {
     fn new() -> Self {
-        Self(Context::new(&SHA256))
+        Self(blake3::Hasher::new())
     }
 
     fn add(&mut self, part: &[u8]) {
@@ -134,7 +143,7 @@ impl KeyHasher {
         wire::codec::encode(value).ok().map(|bytes| self.add(&bytes))
     }
 
-    fn finish(self) -> Option<Digest> {
-        self.0.finish().as_ref().try_into().ok()
+    fn finish(&self) -> Digest {
+        self.0.finalize().into()
     }
 }

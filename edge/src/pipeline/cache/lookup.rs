@@ -105,7 +105,7 @@ fn is_upload(arrival: &Arrival) -> bool {
 
 fn stale_key(inputs: KeyInputs<'_>, details: &RequestDetails) -> Option<Digest> {
     let extended = routing::substitutes::extended_offer(inputs.caller, inputs.call);
-    inputs.stale(details.fingerprint?, extended.as_ref().or_else(|| inputs.call.offer(inputs.caller))?)
+    inputs.stale(details.stale_digest?, extended.as_ref().or_else(|| inputs.call.offer(inputs.caller))?)
 }
 
 struct Lookup<'a> {

@@ -19,7 +19,7 @@ use crate::pipeline::routing::rules;
 use crate::pipeline::services::Edge;
 use crate::pipeline::upload::infer::InferUpload;
 use crate::pipeline::upload::{MultipartForm, end_user, json_text};
-use crate::pipeline::{guard, idempotency};
+use crate::pipeline::{cache, guard, idempotency};
 use crate::rejection::Rejection;
 
 /// A parsed request that has not passed its guardrails yet.
@@ -96,7 +96,7 @@ pub(crate) async fn prepare_call(
     call.resolve(caller.offers(), arrival.native_responses)?;
     let is_cached = caller.offers().find(call.model()).is_some_and(|offer| offer.stale_if_error().is_some());
     if is_cached {
-        details.fingerprint.get_or_insert_with(|| idempotency::fingerprint(&arrival.target, &content));
+        details.stale_digest = cache::request_digest(&arrival.target, &content);
     }
     (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
     Ok((call, references))
