@@ -4,7 +4,7 @@
 //! capacity above what was placed, and reports for unconfigured pools or classes are dropped. None of this state is
 //! replicated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{Mono, Name};
@@ -35,6 +35,8 @@ const SLOWDOWN_THRESHOLD: u32 = 2_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub struct MeshLayout {
+    /// The pools that have a class.
+    pub pools: BTreeSet<PoolId>,
     /// Each class's pool and allowed sites.
     pub classes: BTreeMap<ClassId, (PoolId, SiteSet)>,
     /// Nominal capacity by pool and site.
@@ -108,7 +110,7 @@ impl MeshMonitor {
         report: EdgeReport,
         now: Mono,
     ) {
-        if !layout.classes.values().any(|(of, _)| *of == pool) {
+        if !layout.pools.contains(&pool) {
             return;
         }
         let observation = self.edges.entry(pool).or_default().entry(edge.clone()).or_default();

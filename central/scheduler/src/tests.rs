@@ -212,6 +212,7 @@ fn layout() -> MeshLayout {
         surcharge: Duration::ZERO,
     };
     MeshLayout {
+        pools: [POOL].into(),
         classes: [(CLASS, (POOL, SiteSet::ALL))].into(),
         capacities: (0..4).map(|index| ((POOL, site(index)), offer)).collect(),
         rtts: rtts(),

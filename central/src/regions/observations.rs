@@ -157,6 +157,7 @@ impl MeshObservations {
         for (residency, class) in ids.classes(pool) {
             let regions = ids.regions().filter(|(region, _)| residency.allows(*region)).map(|(_, site)| site);
             let provider = provider.filter(|(_, region, _)| residency.allows(*region)).map(|(site, ..)| site);
+            self.layout.pools.insert(pool);
             self.layout.classes.insert(class, (pool, regions.chain(provider).collect()));
         }
     }

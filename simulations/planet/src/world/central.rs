@@ -68,6 +68,7 @@ impl PlanetCentral {
         let now = planet.setup.span().start;
         Self {
             layout: MeshLayout {
+                pools: [POOL].into(),
                 classes: [(ClassId(0), (POOL, SiteSet::ALL)), (ClassId(1), (POOL, GROUP))].into(),
                 capacities: planet.regions().map(|region| ((POOL, site(region)), offer(region))).collect(),
                 rtts: round_trips(planet.inputs, planet.replicas.len()),
