@@ -1,7 +1,7 @@
 //! The plan of a configuration change: a diff by object and field, with warnings.
 
 mod compare;
-mod content;
+pub(crate) mod content;
 pub mod credentials;
 pub mod edit;
 mod guards;

@@ -1,4 +1,5 @@
-//! The parts of the configuration that a rollback keeps, so that it gives back no access that was withdrawn.
+//! The parts of the configuration that a rollback keeps, so that it gives back no access that was withdrawn and no
+//! number that was used.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use crate::EpochHistory;
 use crate::catalog::{CatalogProblem, IndexedCatalog};
 
 /// Gives `old`, the content of an earlier epoch, the current issuers, role bindings, trust in client certificates,
-/// cache generations and tool approvals, and the newest secret of each key. A key whose name has passed to another
-/// tenant comes back revoked. Returns the keys whose secrets were replaced.
+/// cache generations and tool approvals, the newest version of each prompt that it has, and the newest secret of each
+/// key. A key whose name has passed to another tenant comes back revoked. Returns the keys whose secrets were replaced.
 pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
     for change in old.changes_to(current) {
         if matches!(change.id(), ObjectId::Issuer(_) | ObjectId::RoleBinding(_)) {
@@ -20,6 +21,7 @@ pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHisto
     }
     crate::cache_purge::carry_over(old, current);
     crate::tool_approvals::carry_over(old, current);
+    crate::plan::content::keep_newest_versions(old, current);
     for tenant in current.tenants.values() {
         let trust = &tenant.policy.certificates;
         if old.tenants.get(&tenant.name).is_some_and(|old| old.policy.certificates != *trust)

@@ -50,8 +50,8 @@ fn compile_errors(guardrail: &Guardrail) -> Vec<CatalogProblem> {
     RuleSet::compile(&specs).err().into_iter().flatten().map(locate).collect()
 }
 
-/// Keeps the newest version of each prompt that an older file lacks, because it tells which numbers have been used.
-pub(super) fn keep_newest_versions(next: &mut Catalog, current: &Catalog) {
+/// Keeps the newest version of each prompt that an older file or epoch lacks, because it tells which numbers have been used.
+pub(crate) fn keep_newest_versions(next: &mut Catalog, current: &Catalog) {
     let prompts = next.prompts.0.clone();
     for (old, new) in current.prompts.0.diff(&prompts).filter_map(|prompt| prompt.old.zip(prompt.new)) {
         if let Some((newest, text)) = old.versions.last_key_value()

@@ -137,6 +137,16 @@ fn a_published_version_of_a_prompt_keeps_its_text() {
 }
 
 #[test]
+fn a_rollback_keeps_the_newest_version_of_a_prompt() {
+    let mut restored = mesh();
+    let before = restored.prompts.get("house").unwrap().current;
+    let current = applied(&restored, "prompts: [{name: house, versions: {11: New.}}]");
+    central_core::access::keep_withdrawn(&mut restored, &current, &Default::default());
+    let prompt = restored.prompts.get("house").unwrap();
+    assert_eq!((prompt.current, prompt.versions.get(&11).map(|text| &**text)), (before, Some("New.")));
+}
+
+#[test]
 fn an_mcp_server_is_no_target_and_has_no_settings_of_a_model() {
     assert_refused(
         "…",
