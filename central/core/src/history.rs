@@ -26,6 +26,7 @@ const MAX_RETAINED_BYTES: usize = 256 * 1024 * 1024;
 
 /// Memory of one change apart from its strings and lists. A constant, so that all builds retain the same epochs.
 const CHANGE_BYTES: usize = 384;
+const _: () = assert!(size_of::<Change>() <= CHANGE_BYTES, "box the largest variant of `CatalogObject`");
 
 /// The record of one configuration epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +89,7 @@ impl EpochRecord {
         let configured = |change: &Change| {
             let Change::Put(CatalogObject::Model(model)) = change else { return None };
             let replicas = model.replicas.iter().filter(|one| !one.is_placed() && !one.is_registered());
-            Some(Model { replicas: replicas.cloned().collect(), ..model.clone() })
+            Some(Model { replicas: replicas.cloned().collect(), ..Model::clone(model) })
         };
         let is_same = |(new, old)| {
             configured(new).is_some_and(|new| Some(new) == configured(old))
@@ -105,7 +106,7 @@ impl From<EpochRecord> for RetainedEpoch {
         let changes = record.forward.len().saturating_add(record.back.len());
         let bytes = wire::codec::decoded_size(&record).saturating_add(changes.saturating_mul(CHANGE_BYTES));
         let providers = record.back.iter().filter_map(|change| match change {
-            Change::Put(CatalogObject::Provider(provider)) => Some(provider.clone()),
+            Change::Put(CatalogObject::Provider(provider)) => Some(Provider::clone(provider)),
             Change::Put(_) | Change::Remove(_) | Change::SetOwner(_) => None,
         });
         let (providers, is_automatic) = (providers.collect(), record.is_automatic());

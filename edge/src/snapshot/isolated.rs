@@ -42,7 +42,7 @@ impl ConfigSnapshot {
         let model = restrict(model, upstreams, &mut catalog);
         own_caller()
             .into_iter()
-            .chain([CatalogObject::Model(model)])
+            .chain([CatalogObject::from(model)])
             .for_each(|one| catalog.apply(Change::Put(one)));
         self.private_store(catalog, Arc::clone(&self.model_limiters), home, now)
     }

@@ -385,14 +385,16 @@ pub struct Route {
 }
 
 /// Any configured object. New variants go at the end.
+///
+/// A change of many keys is held as one of these per key, so the large kinds are boxed. Boxing does not change the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "self-explanatory names")]
 pub enum CatalogObject {
     Tenant(Tenant),
     App(App),
     Key(Key),
-    Provider(Provider),
-    Model(Model),
+    Provider(Box<Provider>),
+    Model(Box<Model>),
     Group(ModelGroup),
     Route(Route),
     Budget(Budget),
@@ -441,6 +443,18 @@ impl CatalogObject {
             Self::Guardrail(guardrail) => ObjectId::Guardrail(Only(guardrail.name.clone())),
             Self::Prompt(prompt) => ObjectId::Prompt(Only(prompt.name.clone())),
         }
+    }
+}
+
+impl From<Provider> for CatalogObject {
+    fn from(provider: Provider) -> Self {
+        Self::Provider(Box::new(provider))
+    }
+}
+
+impl From<Model> for CatalogObject {
+    fn from(model: Model) -> Self {
+        Self::Model(Box::new(model))
     }
 }
 
@@ -522,8 +536,10 @@ impl Catalog {
             CatalogObject::Tenant(tenant) => drop(self.tenants.insert(tenant.name.clone(), tenant)),
             CatalogObject::App(app) => drop(self.apps.insert((app.tenant.clone(), app.name.clone()), app)),
             CatalogObject::Key(key) => drop(self.keys.insert(key.name.clone(), key)),
-            CatalogObject::Provider(provider) => drop(self.providers.insert(provider.name.clone(), provider)),
-            CatalogObject::Model(model) => drop(self.models.insert(model.name.clone(), model)),
+            CatalogObject::Provider(provider) => {
+                drop(self.providers.insert(provider.name.clone(), *provider));
+            }
+            CatalogObject::Model(model) => drop(self.models.insert(model.name.clone(), *model)),
             CatalogObject::Group(group) => drop(self.groups.insert(group.name.clone(), group)),
             CatalogObject::Route(route) => drop(self.routes.insert(route.name.clone(), route)),
             CatalogObject::Budget(budget) => drop(self.budgets.insert(budget.name.clone(), budget)),
@@ -562,8 +578,8 @@ impl Catalog {
         let tenants = self.tenants.values().cloned().map(CatalogObject::Tenant);
         let apps = self.apps.values().cloned().map(CatalogObject::App);
         let keys = self.keys.values().cloned().map(CatalogObject::Key);
-        let providers = self.providers.values().cloned().map(CatalogObject::Provider);
-        let models = self.models.values().cloned().map(CatalogObject::Model);
+        let providers = self.providers.values().cloned().map(CatalogObject::from);
+        let models = self.models.values().cloned().map(CatalogObject::from);
         let groups = self.groups.values().cloned().map(CatalogObject::Group);
         let routes = self.routes.values().cloned().map(CatalogObject::Route);
         let budgets = self.budgets.values().cloned().map(CatalogObject::Budget);

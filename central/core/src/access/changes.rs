@@ -207,10 +207,9 @@ impl ChangeAuthority {
 
 /// Whether the change is of a budget, or only of a model's price.
 fn is_financial(id: &ObjectId, old: Option<&CatalogObject>, new: Option<&CatalogObject>) -> bool {
-    let (Some(CatalogObject::Model(old)), Some(new @ CatalogObject::Model(Model { price, .. }))) = (old, new)
-    else {
+    let (Some(CatalogObject::Model(old)), Some(new @ CatalogObject::Model(model))) = (old, new) else {
         return matches!(id, ObjectId::Budget(_));
     };
-    let repriced = CatalogObject::Model(Model { price: price.clone(), ..old.clone() });
-    old.price != *price && export_object(&repriced) == export_object(new)
+    let repriced = CatalogObject::from(Model { price: model.price.clone(), ..Model::clone(old) });
+    old.price != model.price && export_object(&repriced) == export_object(new)
 }

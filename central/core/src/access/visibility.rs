@@ -156,9 +156,7 @@ pub fn shown(reach: &Reach, catalog: &Catalog, object: CatalogObject) -> Option<
             .any(|id| is_visible_id(reach, catalog, id))
     };
     Some(match object {
-        CatalogObject::Model(model) => {
-            CatalogObject::Model(public_model(public_server(reach, catalog, &model), model))
-        }
+        CatalogObject::Model(model) => public_model(public_server(reach, catalog, &model), *model).into(),
         CatalogObject::Group(ModelGroup { name, mut models, .. }) => {
             models.retain(is_known);
             CatalogObject::Group(ModelGroup { name, models, scoring: None, policy: Since::default() })

@@ -3,9 +3,7 @@
 
 use base::{NanoUsd, Rates};
 use settings::decimal;
-use wire::catalog::{
-    Catalog, CatalogObject, Dialect, Model, ObjectId, Operation, Provider, RequestOverrides,
-};
+use wire::catalog::{Catalog, CatalogObject, Dialect, Model, ObjectId, Operation, RequestOverrides};
 
 use crate::catalog::CatalogProblem;
 
@@ -56,7 +54,7 @@ pub(super) fn warnings(object: &CatalogObject) -> Vec<String> {
 pub(super) fn problems(current: &Catalog, next: &Catalog) -> Vec<CatalogProblem> {
     let providers = current.providers.diff(&next.providers).filter_map(|provider| provider.new.cloned());
     let models = current.models.diff(&next.models).filter_map(|model| model.new.cloned());
-    let changed = providers.map(CatalogObject::Provider).chain(models.map(CatalogObject::Model));
+    let changed = providers.map(CatalogObject::from).chain(models.map(CatalogObject::from));
     let mistakes = changed.flat_map(|object| url_mistakes(&object));
     mistakes.filter_map(|(problem, is_certain)| is_certain.then_some(problem)).collect()
 }
@@ -116,8 +114,8 @@ fn url_mistakes(object: &CatalogObject) -> Vec<(CatalogProblem, bool)> {
     };
     match object {
         // The URL of an MCP server is its whole endpoint.
-        CatalogObject::Provider(Provider { dialect: Dialect::Mcp, .. })
-        | CatalogObject::Model(Model { dialect: Dialect::Mcp, .. }) => Vec::new(),
+        CatalogObject::Provider(provider) if provider.dialect == Dialect::Mcp => Vec::new(),
+        CatalogObject::Model(model) if model.dialect == Dialect::Mcp => Vec::new(),
         CatalogObject::Provider(provider) => {
             // Its models may set paths of their own, for which a version is a valid root.
             let is_version = provider.base_url.trim_end_matches('/').ends_with("/v1beta");

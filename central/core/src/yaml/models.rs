@@ -61,7 +61,7 @@ pub(super) fn provider(
             Some(plain(CredentialId::of_provider(provider.clone(), key?), secret))
         }),
     );
-    Some(CatalogObject::Provider(Provider {
+    Some(CatalogObject::from(Provider {
         name: provider,
         dialect: dialect?,
         base_url: base_url?,
@@ -143,7 +143,7 @@ pub(super) fn model(
     let policy =
         policy.zip(verification).map(|(policy, verification)| ModelPolicy { verification, ..policy });
     let policy = policy.zip(super::lora::read(fields)).map(|(policy, lora)| ModelPolicy { lora, ..policy });
-    Some(CatalogObject::Model(Model {
+    Some(CatalogObject::from(Model {
         name: name?,
         upstream_model: upstream_model?,
         dialect: dialect?,

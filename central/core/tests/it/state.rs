@@ -307,7 +307,7 @@ fn a_credential_lives_as_long_as_an_epoch_mentions_its_provider() {
     assert!(matches!(stray.reply, CommandReply::Refused(CommandRejection::Invalid(_))));
     log.apply(Command::ChangeCatalog(CatalogChange {
         base: Epoch(0),
-        changes: vec![Change::Put(CatalogObject::Provider(provider))],
+        changes: vec![Change::Put(CatalogObject::from(provider))],
         credentials: vec![(of.clone(), sealed)],
         by: "ops".into(),
         note: String::new(),
@@ -374,7 +374,7 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
         extra_limits: base::Since::default(),
     };
     let provider = |keys: &[&str]| {
-        Change::Put(CatalogObject::Provider(Provider {
+        Change::Put(CatalogObject::from(Provider {
             name: name.clone(),
             dialect: Dialect::Openai,
             auth: Auth::Dialect,

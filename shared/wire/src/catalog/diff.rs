@@ -26,8 +26,8 @@ impl Catalog {
         changes.add(&self.tenants, &new.tenants, CatalogObject::Tenant);
         changes.add(&self.apps, &new.apps, CatalogObject::App);
         changes.add(&self.keys, &new.keys, CatalogObject::Key);
-        changes.add(&self.providers, &new.providers, CatalogObject::Provider);
-        changes.add(&self.models, &new.models, CatalogObject::Model);
+        changes.add(&self.providers, &new.providers, CatalogObject::from);
+        changes.add(&self.models, &new.models, CatalogObject::from);
         changes.add(&self.groups, &new.groups, CatalogObject::Group);
         changes.add(&self.routes, &new.routes, CatalogObject::Route);
         changes.add(&self.budgets, &new.budgets, CatalogObject::Budget);
@@ -36,11 +36,12 @@ impl Catalog {
         changes.add(&self.regions.0, &new.regions.0, |region| CatalogObject::Region(Only(region)));
         changes.add(&self.guardrails.0, &new.guardrails.0, |one| CatalogObject::Guardrail(Only(one)));
         changes.add(&self.prompts.0, &new.prompts.0, |one| CatalogObject::Prompt(Only(one)));
-        let Changes { mut removals, mut puts } = changes;
-        removals.reserve_exact(puts.len());
-        removals.append(&mut puts);
-        removals.extend(self.owner_changes_to(new));
-        removals
+        let Changes { removals, puts } = changes;
+        let owners = self.owner_changes_to(new);
+        // The result may be retained, so it has no spare capacity.
+        let mut all = Vec::with_capacity(removals.len() + puts.len() + owners.len());
+        all.extend(removals.into_iter().map(Change::Remove).chain(puts).chain(owners));
+        all
     }
 
     /// A copy of one object.
@@ -52,8 +53,8 @@ impl Catalog {
                 self.apps.get(&(tenant.clone(), name.clone())).cloned().map(CatalogObject::App)
             }
             ObjectId::Key(name) => self.keys.get(name).cloned().map(CatalogObject::Key),
-            ObjectId::Provider(name) => self.providers.get(name).cloned().map(CatalogObject::Provider),
-            ObjectId::Model(name) => self.models.get(name).cloned().map(CatalogObject::Model),
+            ObjectId::Provider(name) => self.providers.get(name).cloned().map(CatalogObject::from),
+            ObjectId::Model(name) => self.models.get(name).cloned().map(CatalogObject::from),
             ObjectId::Group(name) => self.groups.get(name).cloned().map(CatalogObject::Group),
             ObjectId::Route(name) => self.routes.get(name).cloned().map(CatalogObject::Route),
             ObjectId::Budget(name) => self.budgets.get(name).cloned().map(CatalogObject::Budget),
@@ -97,7 +98,7 @@ impl Catalog {
 /// The removals and puts collected while two configurations are compared.
 #[derive(Default)]
 struct Changes {
-    removals: Vec<Change>,
+    removals: Vec<ObjectId>,
     puts: Vec<Change>,
 }
 
@@ -111,7 +112,7 @@ impl Changes {
         for difference in old.diff(new) {
             match (difference.old, difference.new) {
                 (_old, Some(new)) => self.puts.push(Change::Put(object(new.clone()))),
-                (Some(old), None) => self.removals.push(Change::Remove(object(old.clone()).id())),
+                (Some(old), None) => self.removals.push(object(old.clone()).id()),
                 (None, None) => {}
             }
         }

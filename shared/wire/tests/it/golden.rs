@@ -667,8 +667,8 @@ fn all_objects() -> Vec<CatalogObject> {
             policy: base::Since::default(),
             lifecycle: base::Since::default(),
         }),
-        CatalogObject::Provider(provider()),
-        CatalogObject::Model(model()),
+        CatalogObject::from(provider()),
+        CatalogObject::from(model()),
         CatalogObject::Group(group()),
         CatalogObject::Route(Route {
             name: "r".parse().unwrap(),
