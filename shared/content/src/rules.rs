@@ -61,7 +61,11 @@ impl TextEditor for RuleScanner {
         let mut masked: Option<String> = None;
         for (index, set) in self.sets.iter().enumerate() {
             let input = masked.as_deref().unwrap_or(text);
-            let scanned = if traits.is_json { set.scan_json(input) } else { set.scan(input) };
+            let scanned = match traits {
+                TextTraits { is_json: true, .. } => set.scan_json(input),
+                TextTraits { has_escapes: true, .. } => set.scan_escaped(input),
+                _plain => set.scan(input),
+            };
             self.tally.record(index, &scanned.findings, traits.is_repeat)?;
             if scanned.findings.has_masked() {
                 masked = Some(scanned.text.into_owned());

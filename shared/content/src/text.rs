@@ -42,6 +42,8 @@ pub(crate) struct TextTraits {
     pub(crate) kind: TextKind,
     /// Whether the text is meant to be JSON. If it is valid, an edit must keep it so.
     pub(crate) is_json: bool,
+    /// Whether the text is one text to the model, but has JSON's escape sequences.
+    pub(crate) has_escapes: bool,
     /// Whether the body or stream normally has the same text in another place too.
     pub(crate) is_repeat: bool,
 }
@@ -96,7 +98,7 @@ impl TextKind {
 
 impl TextTraits {
     pub(crate) const fn plain(kind: TextKind) -> Self {
-        Self { kind, is_json: false, is_repeat: false }
+        Self { kind, is_json: false, has_escapes: false, is_repeat: false }
     }
 }
 

@@ -4,12 +4,16 @@ use super::quoted;
 
 const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 
-/// `text` with only the escape sequences that JSON requires. `None` if it has no others, or does not look like JSON:
-/// source code should keep its escapes. The text need not be valid, since agents label results and cut them off.
+/// Whether `text` has a backslash and looks like JSON; source code should keep its escapes. The text need not be valid,
+/// since agents label results and cut them off.
+pub(crate) fn has_json_escapes(text: &str) -> bool {
+    memchr::memchr(b'\\', text.as_bytes()).is_some()
+        && (text.trim_start().starts_with(['{', '[', '"']) || contains(text, r#"{""#))
+}
+
+/// `text` with only the escape sequences that JSON requires. `None` if it has no others.
 pub(crate) fn without_optional_escapes(text: &str) -> Option<String> {
-    let has = |part: &[u8]| memchr::memmem::find(text.as_bytes(), part).is_some();
-    let is_json = || text.trim_start().starts_with(['{', '[', '"']) || has(br#"{""#);
-    if !(memchr::memchr(b'\\', text.as_bytes()).is_some() && (has(br"\u") || has(br"\/")) && is_json()) {
+    if !contains(text, r"\u") && !contains(text, r"\/") {
         return None;
     }
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
@@ -43,4 +47,8 @@ fn rewrite_escape<'a>(text: &'a str, out: &mut String) -> &'a str {
     };
     out.push_str(written);
     text.get(len..).unwrap_or_default()
+}
+
+fn contains(text: &str, part: &str) -> bool {
+    memchr::memmem::find(text.as_bytes(), part.as_bytes()).is_some()
 }

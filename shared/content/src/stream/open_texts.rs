@@ -247,6 +247,7 @@ impl<E: DeltaEditor> EventEdit<'_, E> {
         let traits = TextTraits {
             kind: key.field.kind(),
             is_json: key.field == Field::Arguments,
+            has_escapes: false,
             is_repeat: self.is_repeat,
         };
         let state = self.editor.open(traits, texts.interrupted.remove(&key).unwrap_or_default());

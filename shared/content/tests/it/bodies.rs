@@ -227,6 +227,9 @@ fn escapes_hide_no_value_in_a_tool_result_that_is_a_string() {
         (r#"Result: {"to": "ada\u0040example.com"}"#, r#"Result: {"to": "[EMAIL]"}"#),
         (r#"print('\u00e9', 'ada@example.com')"#, r#"print('\u00e9', '[EMAIL]')"#),
         (r#"[cut off] "ada\u0040example.com \u00"#, r#"[cut off] "[EMAIL] \u00"#),
+        (r#"{"v":"a\u00004111111111111111 \f415-555-0132"}"#, r#"{"v":"a\u0000[CARD] \f[PHONE]"}"#),
+        (r#"{"v":"\u001bada@example.com \bada@example.com"}"#, r#"{"v":"\u001b[EMAIL] \b[EMAIL]"}"#),
+        (r#"{"v":"one\\nada@example.com"}"#, r#"{"v":"one\\n[EMAIL]"}"#),
         (r#"{"aws_secret_access_key": "wJalrXUtnFEMI\/K7MDENG\/bPxRfiCYEXAMPLEKEY"}"#, r#"{"[SECRET]"}"#),
     ] {
         for template in [

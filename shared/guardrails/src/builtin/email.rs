@@ -10,9 +10,9 @@ const MAX_DOMAIN_BYTES: usize = 255;
 /// The `@` is at most this far from the start of an address.
 pub(crate) const MAX_LOCAL_PART_BYTES: usize = 2 * MAX_LOCAL_PART_CHARS;
 
-/// Digits and the Latin, Greek and Cyrillic letters of at most two bytes. Scripts without spaces are left out, since
-/// the sentence before an address would count as part of it.
-const LETTERS: &str = r"0-9A-Za-z\u{C0}-\u{D6}\u{D8}-\u{F6}\u{F8}-\u{24F}\u{386}-\u{52F}";
+/// Digits, combining accents, and the Latin, Greek and Cyrillic letters of at most two bytes. Scripts without spaces are
+/// left out, since the sentence before an address would count as part of it.
+const LETTERS: &str = r"0-9A-Za-z\u{C0}-\u{D6}\u{D8}-\u{F6}\u{F8}-\u{24F}\u{300}-\u{36F}\u{386}-\u{52F}";
 
 /// Endings of file names and systemd units, as in `icon@2x.png` and `getty@tty1.service`. None is a top-level domain.
 const FILE_EXTENSIONS: [&str; 28] = [

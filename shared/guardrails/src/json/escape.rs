@@ -62,19 +62,28 @@ impl EscapeLog {
 /// Decodes the JSON string whose opening quote precedes `raw`, and appends it to `out`. Returns the text after the
 /// closing quote, which is empty if there is none. An unpaired surrogate becomes U+FFFD.
 pub fn unescape_json<'a>(raw: &'a str, out: &mut String) -> &'a str {
-    dispatch!(Level::new(), simd => unescape(simd, raw, out))
+    dispatch!(Level::new(), simd => unescape(simd, raw, b'"', out))
 }
 
+/// Decodes the escape sequences of `raw`, in which a quote ends nothing.
+pub(super) fn unescape_all(raw: &str) -> String {
+    let mut out = String::with_capacity(raw.len());
+    dispatch!(Level::new(), simd => unescape(simd, raw, b'\\', &mut out));
+    out
+}
+
+/// `closing` is a quote, or a backslash if nothing ends the text.
+///
 /// Every function that takes a vector must be inlined into this one, or it is compiled without the instructions of `simd`.
 #[inline(always)]
-fn unescape<'a, S: Simd>(simd: S, raw: &'a str, out: &mut String) -> &'a str {
+fn unescape<'a, S: Simd>(simd: S, raw: &'a str, closing: u8, out: &mut String) -> &'a str {
     let (blocks, tail) = raw.as_bytes().as_chunks::<BLOCK_BYTES>();
     let mut last = [0; BLOCK_BYTES];
     last.get_mut(..tail.len()).unwrap_or_default().copy_from_slice(tail);
     let mut copied = 0;
     for (index, block) in blocks.iter().chain([&last]).enumerate() {
         let bytes = u8x64::simd_from(simd, *block);
-        let mut special = (bytes.simd_eq(b'\\') | bytes.simd_eq(b'"')).to_bitmask();
+        let mut special = (bytes.simd_eq(b'\\') | bytes.simd_eq(closing)).to_bitmask();
         while special != 0 {
             let at = index * BLOCK_BYTES + special.trailing_zeros() as usize;
             special &= special - 1;

@@ -73,6 +73,26 @@ proptest! {
     }
 
     #[test]
+    fn an_escaped_text_is_scanned_as_its_decoded_form_whole_and_in_pieces(
+        (_specs, set) in rule_sets(),
+        value in json_scalar(),
+        lengths in piece_lengths(),
+    ) {
+        let raw = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&value);
+        let decode = |raw: &str| serde_json::from_str::<String>(&format!("\"{raw}\"")).unwrap();
+        let (whole, decoded) = (set.scan_escaped(raw), decode(raw));
+        let expected = set.scan(&decoded);
+        prop_assert_eq!((decode(&whole.text), &whole.findings), (expected.text.into_owned(), &expected.findings));
+
+        let (mut stream, mut out) = (guardrails::JsonStream::escaped(&set), String::new());
+        for piece in split(&value, &lengths) {
+            let _status = stream.push(piece, &mut out);
+        }
+        let (findings, whole) = (stream.finish(&mut out), set.scan_escaped(&value));
+        prop_assert_eq!((out, findings), (whole.text.into_owned(), whole.findings));
+    }
+
+    #[test]
     fn json_is_scanned_as_the_reference_scans_its_decoded_values(
         (specs, set) in rule_sets(),
         values in vec(json_scalar(), 1..6),

@@ -1,10 +1,11 @@
 //! Made-up values that the built-in detectors find. Secrets are assembled here so that scanners do not flag the source.
 
-pub(crate) const EMAILS: [&str; 7] = [
+pub(crate) const EMAILS: [&str; 8] = [
     "alice@example.com",
     "Bob.Smith+news@mail.example.co.uk",
     "a_b%c-d@my-host.example.org",
     "josé.müller@bücher.example",
+    "rene\u{301}e.jose\u{301}@mu\u{308}nchen.example",
     "иван@пример.рф",
     "12345@163.example",
     "x@example.xn--p1ai",
