@@ -21,7 +21,7 @@ pub struct CachePurge {
 /// The responses that a purge covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PurgeScope {
-    /// Those of every route that has a cache.
+    /// Those of every route.
     All,
     /// Those of one route, for every tenant.
     Route(ModelName),
@@ -51,11 +51,19 @@ impl PurgeScope {
                 for route in routes.values().filter(|route| has_cache(route)) {
                     set_route(catalog, &route.name, generation);
                 }
+                if routes.values().any(has_only_stale_entries) {
+                    catalog.tenants.clone().keys().for_each(|name| set_tenant(catalog, name, generation));
+                }
             }
             Self::Route(name) if routes.get(name).is_some_and(has_cache) => {
                 set_route(catalog, name, generation);
             }
             Self::Tenant(name) if catalog.tenants.contains_key(name) => set_tenant(catalog, name, generation),
+            Self::Route(name) if routes.get(name).is_some_and(has_only_stale_entries) => {
+                return Err(format!(
+                    "{self} has `stale_if_error_s` and no `cache`; purge a tenant or every route"
+                ));
+            }
             Self::Route(_) => {
                 return Err(format!("no {self} with a `cache`; `portolan get routes` lists the routes"));
             }
@@ -98,6 +106,11 @@ const fn next_generation(catalog: &Catalog) -> u64 {
 
 fn has_cache(route: &Route) -> bool {
     route.policy.cache.is_some()
+}
+
+/// Such a route has no generation, so only those of the tenants invalidate its entries.
+fn has_only_stale_entries(route: &Route) -> bool {
+    route.stale_if_error_s.is_some() && !has_cache(route)
 }
 
 fn set_route(catalog: &mut Catalog, name: &ModelName, generation: u64) {

@@ -26,7 +26,7 @@ pub struct CacheEdgeRow {
     pub max_bytes: u64,
 }
 
-/// Request body of `POST /v1/cache/purge`. Without a field, it purges every route that has a cache.
+/// Request body of `POST /v1/cache/purge`. Without a field, it purges every route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PurgeCacheRequest {

@@ -15,7 +15,7 @@ pub(crate) enum CacheCommand {
         after_help = "Examples:\n  portolan cache purge --route chat\n  portolan cache purge --tenant acme"
     )]
     Purge {
-        /// Only this route [default: every route that has a cache]
+        /// Only this route [default: every route]
         #[arg(long)]
         route: Option<ModelName>,
         /// Only this tenant; its responses are purged on every route, even with --route

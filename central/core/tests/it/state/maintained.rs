@@ -64,6 +64,21 @@ fn neither_a_file_nor_a_rollback_nor_a_new_object_of_the_same_name_lowers_a_gene
 }
 
 #[test]
+fn a_purge_of_every_route_covers_one_that_only_has_stale_if_error() {
+    let mut log = started();
+    purge(&mut log, PurgeScope::All);
+    assert_eq!(generations(&log), (2, 0));
+    let route = "routes: [{name: stale, targets: [m], stale_if_error_s: 60}]";
+    log.change(crate::files::resolved(log.state.catalog(), route, false).changes);
+    purge(&mut log, PurgeScope::All);
+    assert_eq!(generations(&log), (4, 4));
+    assert!(log.state.history().is_unedited_since(Epoch(3)));
+    let error =
+        PurgeScope::Route("stale".parse().unwrap()).apply(&mut log.state.catalog().clone()).unwrap_err();
+    assert!(error.contains("purge a tenant or every route"), "{error}");
+}
+
+#[test]
 fn purges_push_no_epoch_of_an_operator_out_of_the_history() {
     let mut log = started();
     apply(&mut log, &MESH.replace("ttl_s: 300", "ttl_s: 9"));
