@@ -32,7 +32,7 @@ mod presets;
 mod prices;
 mod principals;
 mod profile;
-mod prompts;
+pub(crate) mod prompts;
 mod regions;
 mod registry;
 mod replicas;

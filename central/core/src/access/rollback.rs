@@ -11,7 +11,7 @@ use crate::EpochHistory;
 use crate::catalog::{CatalogProblem, IndexedCatalog};
 
 /// Gives `old`, the content of an earlier epoch, the current issuers, role bindings, trust in client certificates,
-/// cache generations and tool approvals, the newest version of each prompt that it has, and the newest secret of each
+/// cache generations and tool approvals, the later versions of each prompt that it has, and the newest secret of each
 /// key. A key whose name has passed to another tenant comes back revoked. Returns the keys whose secrets were replaced.
 pub fn keep_withdrawn(old: &mut Catalog, current: &Catalog, history: &EpochHistory) -> Vec<Name> {
     for change in old.changes_to(current) {

@@ -13,6 +13,7 @@ use wire::catalog::{Catalog, CatalogObject, Dialect, Guardrail, Model, ObjectId,
 
 use super::warnings::list_names;
 use crate::catalog::{CatalogProblem, guard_reach};
+use crate::yaml::prompts::is_within_limits;
 
 /// Every edge compiles the guardrails of the whole mesh.
 const MAX_GUARDRAILS: usize = 4_096;
@@ -50,15 +51,20 @@ fn compile_errors(guardrail: &Guardrail) -> Vec<CatalogProblem> {
     RuleSet::compile(&specs).err().into_iter().flatten().map(locate).collect()
 }
 
-/// Keeps the newest version of each prompt that an older file or epoch lacks, because it tells which numbers have been used.
+/// Keeps the later versions of each prompt that an older file or epoch lacks, newest first and within a prompt's limits.
+/// The newest is always kept, because it tells which numbers have been used.
 pub(crate) fn keep_newest_versions(next: &mut Catalog, current: &Catalog) {
     let prompts = next.prompts.0.clone();
     for (old, new) in current.prompts.0.diff(&prompts).filter_map(|prompt| prompt.old.zip(prompt.new)) {
-        if let Some((newest, text)) = old.versions.last_key_value()
-            && new.versions.keys().all(|number| number < newest)
-            && let Some(prompt) = next.prompts.get_mut(&new.name)
-        {
-            prompt.versions.insert(*newest, Arc::clone(text));
+        let is_later = |number: &u32| new.versions.keys().all(|given| given < number);
+        let later = old.versions.iter().rev().take_while(|(number, _text)| is_later(number));
+        for (index, (number, text)) in later.enumerate() {
+            let Some(prompt) = next.prompts.get_mut(&new.name) else { break };
+            prompt.versions.insert(*number, Arc::clone(text));
+            if index > 0 && !is_within_limits(&prompt.versions) {
+                prompt.versions.remove(number);
+                break;
+            }
         }
     }
 }

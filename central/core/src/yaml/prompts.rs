@@ -30,9 +30,7 @@ pub(super) fn read(
         fields.missing("versions", "needs at least one version, such as {1: \"Answer briefly.\"}");
         return None;
     };
-    if versions.len() > MAX_VERSIONS
-        || versions.values().map(|text| text.len()).sum::<usize>() > MAX_PROMPT_BYTES
-    {
+    if !is_within_limits(&versions) {
         let message = format!(
             "may have {MAX_VERSIONS} versions and {MAX_PROMPT_BYTES} bytes in all; remove old versions"
         );
@@ -41,10 +39,19 @@ pub(super) fn read(
     }
     let current = current?.unwrap_or(newest);
     if !versions.contains_key(&current) {
-        fields.invalid("current", format!("there is no version {current}; the newest is {newest}"));
+        fields.invalid(
+            "current",
+            format!("there is no version {current} in `versions`; the newest there is {newest}"),
+        );
         return None;
     }
     Some(CatalogObject::Prompt(Only(Prompt { name: name?, current, versions })))
+}
+
+/// Whether a file may have these versions of a prompt.
+pub(crate) fn is_within_limits(versions: &BTreeMap<u32, Arc<str>>) -> bool {
+    versions.len() <= MAX_VERSIONS
+        && versions.values().map(|text| text.len()).sum::<usize>() <= MAX_PROMPT_BYTES
 }
 
 /// Accepts one spelling of each number, so that no two keys of a mapping mean the same version.

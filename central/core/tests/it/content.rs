@@ -137,13 +137,25 @@ fn a_published_version_of_a_prompt_keeps_its_text() {
 }
 
 #[test]
-fn a_rollback_keeps_the_newest_version_of_a_prompt() {
-    let mut restored = mesh();
-    let before = restored.prompts.get("house").unwrap().current;
-    let current = applied(&restored, "prompts: [{name: house, versions: {11: New.}}]");
-    central_core::access::keep_withdrawn(&mut restored, &current, &Default::default());
-    let prompt = restored.prompts.get("house").unwrap();
-    assert_eq!((prompt.current, prompt.versions.get(&11).map(|text| &**text)), (before, Some("New.")));
+fn an_older_file_keeps_the_later_versions_of_a_prompt() {
+    let numbers =
+        |catalog: &Catalog| Vec::from_iter(catalog.prompts.get("p").unwrap().versions.keys().copied());
+    let (older, newer) =
+        ("prompts: [{name: p, versions: {1: A}}]", "prompts: [{name: p, versions: {1: A, 2: B, 3: C}}]");
+    let reverted = applied(&applied(&mesh(), newer), older);
+    assert_eq!(numbers(&reverted), [1, 2, 3]);
+    assert_eq!(applied(&reverted, newer).prompts.get("p").unwrap().current, 3);
+}
+
+#[test]
+fn a_rollback_keeps_the_later_versions_of_a_prompt_within_its_limits() {
+    let large = "x".repeat(300_000);
+    let mut restored = applied(&mesh(), &format!("prompts: [{{name: p, versions: {{1: {large}}}}}]"));
+    let current =
+        applied(&restored, &format!("prompts: [{{name: p, versions: {{2: {large}, 3: C, 4: D}}}}]"));
+    access::keep_withdrawn(&mut restored, &current, &Default::default());
+    let prompt = restored.prompts.get("p").unwrap();
+    assert_eq!((prompt.current, Vec::from_iter(prompt.versions.keys().copied())), (1, vec![1, 3, 4]));
 }
 
 #[test]
