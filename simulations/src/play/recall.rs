@@ -57,14 +57,17 @@ impl RunEnvironment {
         last
     }
 
-    /// Sets the limit of every budget to its smallest unit; `None` when no central node took the change.
+    /// Sets the limit of every budget and provider to its smallest unit; `None` when no central node took the change.
     async fn lower_limits(&self) -> Option<()> {
         let operator = &self.operations.operator;
         for node in &self.centrals() {
             let Ok(catalog) = operator.catalog(node).await else { continue };
             let budgets = catalog.catalog.get("budgets").and_then(Value::as_array)?;
             let budgets: Value = budgets.iter().cloned().map(lowered).collect();
-            if operator.apply(node, &json!({"budgets": budgets}).to_string()).await.is_ok() {
+            let providers = catalog.catalog.get("providers").and_then(Value::as_array).into_iter().flatten();
+            let providers: Value = providers.cloned().filter_map(with_lowered_rate).collect();
+            let file = json!({"budgets": budgets, "providers": providers});
+            if operator.apply(node, &file.to_string()).await.is_ok() {
                 return Some(());
             }
         }
@@ -78,4 +81,10 @@ fn lowered(mut budget: Value) -> Value {
         *limit = if is_money { json!("0.000000001") } else { json!(1) };
     }
     budget
+}
+
+/// A provider's limit is a budget too, but the export lists it with the provider. `None` if it has no limit.
+fn with_lowered_rate(mut provider: Value) -> Option<Value> {
+    *provider.pointer_mut("/limits/requests_per_min")? = json!(1);
+    Some(provider)
 }
