@@ -145,7 +145,8 @@ fn fold_case(original: char) -> impl Iterator<Item = char> {
 
 /// Whether a match may end here. The final consonant of a decomposed Hangul syllable belongs to the letters before it.
 fn may_end_between(last: char, next: char) -> bool {
-    !(is_word_char(last) && is_word_char(next)) && !matches!(next, '\u{11A8}'..='\u{11FF}')
+    let is_final_consonant = matches!(next, '\u{11A8}'..='\u{11FF}');
+    !(is_final_consonant || (is_word_char(last) && is_word_char(next)))
 }
 
 /// Whether `c` is a letter, digit or combining accent of a script that puts spaces around words. Hangul is not one,
