@@ -50,7 +50,7 @@ struct Case {
     times: Vec<Duration>,
 }
 
-/// What one round of a case scans.
+/// The amount of input in one round of a case.
 #[derive(Clone, Copy)]
 enum Work {
     Bytes(usize),
