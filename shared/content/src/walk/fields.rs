@@ -302,7 +302,9 @@ pub(crate) fn repeats_reasoning(message: Value<'_>, key: &str) -> Result<bool> {
 
 /// Whether a string has only the characters of names, ids and base64.
 pub(super) fn is_identifier(value: Value<'_>) -> bool {
-    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b'.' | b':' | b'/' | b'+' | b'=' | b'|');
+    let is_allowed = |byte: u8| {
+        byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.' | b':' | b'/' | b'+' | b'=' | b'|')
+    };
     value.text().bytes().all(is_allowed)
 }
 
