@@ -92,16 +92,35 @@ impl TextCollector {
         let mut scanner = RuleScanner::new(redact.to_vec());
         let mut collected = CollectedTexts { texts: Vec::new(), is_truncated: self.store.is_truncated };
         for entry in self.store.entries {
-            let (mut chain, mut text) = (scanner.open(entry.traits, String::new()), String::new());
-            let is_whole = scanner.push(&mut chain, &entry.text, &mut text).is_ok()
-                && entry.is_complete
-                && scanner.close(chain, &mut text).is_ok();
+            let (text, is_whole) = if entry.traits.has_escapes {
+                entry.redact_escaped(redact)
+            } else {
+                entry.redact(&mut scanner)
+            };
             collected.is_truncated |= !is_whole;
             if !text.is_empty() {
                 collected.texts.push(Text { kind: entry.traits.kind, text });
             }
         }
         collected
+    }
+}
+
+impl Entry {
+    /// Returns the redacted text, and whether it is whole.
+    fn redact(&self, scanner: &mut RuleScanner) -> (String, bool) {
+        let (mut chain, mut text) = (scanner.open(self.traits, String::new()), String::new());
+        let is_whole = scanner.push(&mut chain, &self.text, &mut text).is_ok()
+            && self.is_complete
+            && scanner.close(chain, &mut text).is_ok();
+        (text, is_whole)
+    }
+
+    fn redact_escaped(&self, sets: &[RuleSet]) -> (String, bool) {
+        sets.iter().fold((self.text.clone(), self.is_complete), |(text, is_whole), set| {
+            let scanned = set.scan_escaped(&text, is_whole);
+            (scanned.text.into_owned(), is_whole && scanned.findings.blocked_by().is_none())
+        })
     }
 }
 

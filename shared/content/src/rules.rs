@@ -63,7 +63,7 @@ impl TextEditor for RuleScanner {
             let input = masked.as_deref().unwrap_or(text);
             let scanned = match traits {
                 TextTraits { is_json: true, .. } => set.scan_json(input),
-                TextTraits { has_escapes: true, .. } => set.scan_escaped(input),
+                TextTraits { has_escapes: true, .. } => set.scan_escaped(input, true),
                 _plain => set.scan(input),
             };
             self.tally.record(index, &scanned.findings, traits.is_repeat)?;

@@ -42,7 +42,7 @@ pub(crate) struct TextTraits {
     pub(crate) kind: TextKind,
     /// Whether the text is meant to be JSON. If it is valid, an edit must keep it so.
     pub(crate) is_json: bool,
-    /// Whether the text is one text to the model, but has JSON's escape sequences.
+    /// Whether the text is one text to the model, but may have JSON's escape sequences.
     pub(crate) has_escapes: bool,
     /// Whether the body or stream normally has the same text in another place too.
     pub(crate) is_repeat: bool,

@@ -7,6 +7,7 @@
 //! scanned as one text, in which escape sequences are still decoded.
 
 mod escape;
+mod escaped;
 mod scalar;
 mod whole;
 
@@ -60,13 +61,6 @@ impl RuleSet {
         let unchanged = json.get(..out.len()).filter(|_| !findings.has_masked());
         ScannedText { text: unchanged.map_or(Cow::Owned(out), Cow::Borrowed), findings }
     }
-
-    /// Scans a text that has JSON's escape sequences as one text, as [`JsonStream::escaped`] does. Unlike with
-    /// [`Self::scan_json`], a match can span a key and its value.
-    #[must_use]
-    pub fn scan_escaped<'a>(&self, text: &'a str) -> ScannedText<'a> {
-        whole::scan_escaped(self, text)
-    }
 }
 
 impl JsonStream {
@@ -80,12 +74,6 @@ impl JsonStream {
             partial_escape: String::new(),
             scalar: String::new(),
         }
-    }
-
-    /// Begins a text whose escape sequences are decoded, and which is not split into strings and numbers.
-    #[must_use]
-    pub fn escaped(set: &RuleSet) -> Self {
-        Self { mode: Mode::Invalid, ..Self::new(set) }
     }
 
     /// Takes the next piece, and appends to `out` what can be released.

@@ -21,7 +21,7 @@ pub enum Detector {
     /// A well-known kind of value.
     Builtin(Builtin),
     /// Whole words and phrases, in any case. In scripts that do not separate words, such as Chinese, an entry matches
-    /// anywhere. Text is not normalized, so a composed letter differs from its decomposed form.
+    /// anywhere. Accents may be composed or decomposed.
     Words(Vec<String>),
     /// A regular expression of bounded length, in the syntax of the `regex` crate. `\d`, `\w` and `\b` are ASCII only,
     /// as in RE2. The longest match is taken, even with a lazy quantifier.

@@ -31,7 +31,7 @@ impl DeltaEditor for RuleScanner {
 
     fn open(&mut self, traits: TextTraits, flushed: String) -> ScanChain {
         ScanChain {
-            stages: self.sets.iter().map(|set| Stage::new(set, traits)).collect(),
+            stages: self.sets.iter().map(|set| Stage::new(set, traits.is_json)).collect(),
             is_repeat: traits.is_repeat,
             is_masked: false,
             pending: flushed.clone(),
@@ -75,12 +75,8 @@ impl ScanChain {
 }
 
 impl Stage {
-    fn new(set: &RuleSet, traits: TextTraits) -> Self {
-        match traits {
-            TextTraits { is_json: true, .. } => Self::Json(JsonStream::new(set)),
-            TextTraits { has_escapes: true, .. } => Self::Json(JsonStream::escaped(set)),
-            _plain => Self::Text(TextStream::new(set)),
-        }
+    fn new(set: &RuleSet, is_json: bool) -> Self {
+        if is_json { Self::Json(JsonStream::new(set)) } else { Self::Text(TextStream::new(set)) }
     }
 
     /// Returns the new findings, which also show a block.

@@ -4,6 +4,7 @@
 
 mod bodies;
 mod collector;
+mod escapes;
 mod external;
 mod fuzz;
 mod prompts;

@@ -1,8 +1,8 @@
-//! Scans a whole text with escape sequences, and copies only what surrounds its masked values.
+//! Scans a whole JSON text, and copies only what surrounds its masked values.
 
 use std::borrow::Cow;
 
-use super::escape::{encoded_len, unescape_all, unescape_json};
+use super::escape::{encoded_len, unescape_json};
 use super::scalar::{LITERALS, is_number_char};
 use crate::limits::MAX_JSON_NUMBER_BYTES;
 use crate::matcher::Input;
@@ -49,20 +49,6 @@ pub(super) fn scan<'a>(set: &RuleSet, json: &'a str) -> Option<ScannedText<'a>> 
         writer.write(Output::Keep(text.len()..text.len()));
     }
     Some(ScannedText { text: writer.finish(), findings: scanner.findings })
-}
-
-/// Scans `raw` as one text in which the escape sequences are decoded.
-pub(super) fn scan_escaped<'a>(set: &RuleSet, raw: &'a str) -> ScannedText<'a> {
-    let (mut scanner, mut writer) = (Scanner::default(), MaskWriter { json: raw, ..MaskWriter::default() });
-    let text = unescape_all(raw);
-    writer.begin_string(0);
-    scanner.scan(set, Input { text: &text, is_complete: true }, |output| writer.write(output));
-    let end = scanner.settled();
-    writer.write(Output::Keep(end..end));
-    if scanner.is_blocked() {
-        writer.json = raw.get(..writer.seek(end)).unwrap_or_default();
-    }
-    ScannedText { text: writer.finish(), findings: scanner.findings }
 }
 
 impl<'a> MaskWriter<'a> {

@@ -73,23 +73,20 @@ proptest! {
     }
 
     #[test]
-    fn an_escaped_text_is_scanned_as_its_decoded_form_whole_and_in_pieces(
-        (_specs, set) in rule_sets(),
-        value in json_scalar(),
-        lengths in piece_lengths(),
-    ) {
-        let raw = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(&value);
-        let decode = |raw: &str| serde_json::from_str::<String>(&format!("\"{raw}\"")).unwrap();
-        let (whole, decoded) = (set.scan_escaped(raw), decode(raw));
+    fn an_escaped_text_is_scanned_as_its_decoded_form((_specs, set) in rule_sets(), value in json_scalar()) {
+        let decode = |json: &str| match json.strip_prefix('"') {
+            Some(_string) => format!("\"{}\"", serde_json::from_str::<String>(json).unwrap()),
+            None => json.to_owned(),
+        };
+        let (scanned, decoded) = (set.scan_escaped(&value, true), decode(&value));
         let expected = set.scan(&decoded);
-        prop_assert_eq!((decode(&whole.text), &whole.findings), (expected.text.into_owned(), &expected.findings));
-
-        let (mut stream, mut out) = (guardrails::JsonStream::escaped(&set), String::new());
-        for piece in split(&value, &lengths) {
-            let _status = stream.push(piece, &mut out);
+        // The quotes may be masked or cut off, so the pieces between them are decoded.
+        let (mut text, mut rest) = (String::new(), format!("{}.", scanned.text));
+        while !rest.is_empty() {
+            rest = guardrails::unescape_json(&rest, &mut text).to_owned();
+            text.extend((!rest.is_empty()).then_some('"'));
         }
-        let (findings, whole) = (stream.finish(&mut out), set.scan_escaped(&value));
-        prop_assert_eq!((out, findings), (whole.text.into_owned(), whole.findings));
+        prop_assert_eq!((text, scanned.findings), (format!("{}.", expected.text), expected.findings));
     }
 
     #[test]
