@@ -61,10 +61,28 @@ pub(crate) fn keep_newest_versions(next: &mut Catalog, current: &Catalog) {
         for (index, (number, text)) in later.enumerate() {
             let Some(prompt) = next.prompts.get_mut(&new.name) else { break };
             prompt.versions.insert(*number, Arc::clone(text));
-            if index > 0 && !is_within_limits(&prompt.versions) {
-                prompt.versions.remove(number);
+            if !is_within_limits(&prompt.versions) {
+                if index == 0 {
+                    drop_unused_versions(next, new);
+                } else {
+                    prompt.versions.remove(number);
+                }
                 break;
             }
+        }
+    }
+}
+
+/// Removes the oldest versions of `restored` that nothing uses, until the prompt is within its limits.
+fn drop_unused_versions(next: &mut Catalog, restored: &Prompt) {
+    let of_tenants = next.tenants.values().flat_map(|tenant| &tenant.policy.prompts);
+    let references = of_tenants.chain(next.routes.values().flat_map(|route| &route.policy.prompts));
+    let pinned = references.filter(|one| one.name == restored.name).filter_map(|one| one.version);
+    let used: BTreeSet<u32> = pinned.chain([restored.current]).collect();
+    let Some(prompt) = next.prompts.get_mut(&restored.name) else { return };
+    for number in restored.versions.keys().filter(|number| !used.contains(number)) {
+        if !is_within_limits(&prompt.versions) {
+            prompt.versions.remove(number);
         }
     }
 }

@@ -159,6 +159,24 @@ fn a_rollback_keeps_the_later_versions_of_a_prompt_within_its_limits() {
 }
 
 #[test]
+fn a_rollback_of_a_full_prompt_drops_its_oldest_unused_version() {
+    let file = |last: u32| {
+        let versions: String = (1..64).chain([last]).map(|number| format!("{number}: A, ")).collect();
+        format!(
+            "prompts: [{{name: p, current: 1, versions: {{{versions}}}}}]
+tenants: [{{name: t, prompts: [p@2]}}]
+models: [{{name: m, replicas: [{{name: a, region: eu, url: 'http://h:1'}}]}}]
+routes: [{{name: r, targets: [m], prompts: [p@3]}}]"
+        )
+    };
+    let mut restored = applied(&mesh(), &file(64));
+    let current = applied(&restored, &file(65));
+    access::keep_withdrawn(&mut restored, &current, &Default::default());
+    let numbers = Vec::from_iter(restored.prompts.get("p").unwrap().versions.keys().copied());
+    assert_eq!(numbers, Vec::from_iter((1..=3).chain(5..=65)));
+}
+
+#[test]
 fn an_mcp_server_is_no_target_and_has_no_settings_of_a_model() {
     assert_refused(
         "…",
