@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 
-use crate::framing::sse::read_event;
+use crate::framing::sse::data_lines;
 
 /// An Anthropic stream event, reduced to the fields that can hold generated text.
 #[derive(Deserialize)]
@@ -31,7 +31,7 @@ struct GeneratedFields<'a> {
 /// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
 /// events are skipped.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
-    for line in read_event(events).data.lines() {
+    for line in data_lines(events) {
         let Ok(Payload { content_block, delta }) = serde_json::from_slice(line) else { continue };
         for fields in [content_block, delta].into_iter().flatten() {
             let GeneratedFields { text, thinking, name, partial_json } = fields;

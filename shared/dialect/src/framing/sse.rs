@@ -4,9 +4,11 @@
 //! as zero-copy slices, and adjacent ones as a single slice. Text is not decoded, so a character is never split.
 
 use std::mem;
+use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
 use memchr::memchr2;
+use memchr::memmem::Finder;
 
 /// The action to take on an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,12 +176,8 @@ impl<'a> SseData<'a> {
 /// Reads an event.
 #[must_use]
 pub fn read_event(event: &[u8]) -> SseEvent<'_> {
-    let mut rest = event.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(event);
     let mut found = SseEvent { kind: None, data: SseData::Absent };
-    while !rest.is_empty() {
-        let end = memchr2(b'\n', b'\r', rest).unwrap_or(rest.len());
-        let line = rest.get(..end).unwrap_or_default();
-        rest = rest.get(end + 1..).unwrap_or_default();
+    for line in lines_of(event) {
         if let Some(value) = value_of(line, b"data") {
             found.data = match found.data {
                 SseData::Absent => SseData::One(value),
@@ -194,6 +192,21 @@ pub fn read_event(event: &[u8]) -> SseEvent<'_> {
         }
     }
     found
+}
+
+/// The values of all `data` fields of `events`, in order.
+pub(crate) fn data_lines(events: &[u8]) -> impl Iterator<Item = &[u8]> {
+    lines_of(events).filter_map(|line| value_of(line, b"data"))
+}
+
+fn lines_of(events: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = events.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(events);
+    std::iter::from_fn(move || {
+        rest.first()?;
+        let (line, after) = rest.split_at(memchr2(b'\n', b'\r', rest).unwrap_or(rest.len()));
+        rest = after.get(1..).unwrap_or_default();
+        Some(line)
+    })
 }
 
 /// Returns the value of `line` if it is the field `name`, without one leading space.
@@ -215,7 +228,8 @@ pub fn ends_event(bytes: &[u8]) -> bool {
 /// Whether one of these events has an `id` field.
 #[must_use]
 pub fn has_id(events: &[u8]) -> bool {
-    events.starts_with(b"id:") || memchr::memmem::find(events, b"\nid:").is_some()
+    static ID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\nid:"));
+    events.starts_with(b"id:") || ID.find(events).is_some()
 }
 
 /// Returns a comment without its blank line, and anything else unchanged. Once a stream has had an event with an id,

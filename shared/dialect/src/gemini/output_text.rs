@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::framing::sse::read_event;
+use crate::framing::sse::data_lines;
 
 /// A Gemini stream event, reduced to the fields that can hold generated text.
 #[derive(Deserialize)]
@@ -49,7 +49,7 @@ struct Call<'a> {
 /// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
 /// events are skipped.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
-    for line in read_event(events).data.lines() {
+    for line in data_lines(events) {
         let Ok(Response { candidates }) = serde_json::from_slice(line) else { continue };
         for part in candidates.into_iter().filter_map(|one| one.content).flat_map(|content| content.parts) {
             let (name, args) = part.call.map_or((None, None), |call| (call.name, call.args));

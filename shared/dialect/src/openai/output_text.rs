@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::Deserialize;
 
-use crate::framing::sse::read_event;
+use crate::framing::sse::data_lines;
 
 /// A streamed completion chunk, reduced to the fields that can hold generated text.
 #[derive(Deserialize)]
@@ -57,7 +57,7 @@ struct Function<'a> {
 /// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
 /// events are skipped.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
-    for line in read_event(events).data.lines() {
+    for line in data_lines(events) {
         let Ok(Chunk { choices }) = serde_json::from_slice(line) else { continue };
         choices
             .iter()

@@ -10,7 +10,7 @@ use super::read::{self, ResponsesStreamReader};
 use crate::adapter::embedded_error;
 use crate::adapter::json::{self, items, text};
 use crate::canon::{ChatEvent, ChatResponse, EventBuilder, ResponseAssembler};
-use crate::framing::sse::{payloads, read_event};
+use crate::framing::sse::{data_lines, payloads, read_event};
 use crate::openai::responses::response::merge_objects;
 use crate::openai::responses::writer::sequence::EventSequencer;
 use crate::openai::{BadResponseError, StreamReadError};
@@ -93,7 +93,7 @@ pub(crate) fn is_final_event(event: &[u8]) -> bool {
 
 /// Passes each generated text in complete `events` to `take`. Audio is not text.
 pub(crate) fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
-    for line in read_event(events).data.lines() {
+    for line in data_lines(events) {
         if let Ok(EventHead { r#type, delta }) = serde_json::from_slice(line)
             && !delta.is_empty()
             && r#type != "response.audio.delta"
