@@ -1,7 +1,7 @@
 //! Serves one TCP connection: TLS or cleartext, then HTTP/1.1 or HTTP/2.
 
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{ByteStream, Elapsed, Host, Lock, StopToken};
+use runtime::{ByteStream, Elapsed, Host, Lock, StopToken, WakeFilter};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
@@ -197,9 +197,10 @@ where
         .max_buf_size(HTTP1_BUFFER.max(headers))
         .max_header_size(headers);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
+    let mut wakes = WakeFilter::default();
     tokio::select! {
         biased;
-        ended = connection.as_mut() => ended?,
+        ended = poll_fn(|cx| wakes.poll(cx, |cx| connection.as_mut().poll(cx))) => ended?,
         () = stop.requested() => {
             connection.as_mut().graceful_shutdown();
             connection.as_mut().await?;

@@ -270,15 +270,16 @@ struct ResponseRelay {
 }
 
 impl ResponseRelay {
+    /// The relay is boxed, because each future that takes it by value would hold two more copies.
     fn new(
         start: Bytes,
         body: UpstreamBody,
         translator: Option<Box<TranslatedStream>>,
         mut state: CallState,
         now: Mono,
-    ) -> Self {
+    ) -> Box<Self> {
         let (form, closing) = (form(&state), ClosingEvents::of(&state));
-        Self {
+        Box::new(Self {
             form,
             start,
             body,
@@ -290,10 +291,10 @@ impl ResponseRelay {
             last_activity: now,
             has_sent_id: false,
             idle_timer: None,
-        }
+        })
     }
 
-    async fn relay_events(mut self, edge: &Edge, sender: &BodySender) -> BodyEnd {
+    async fn relay_events(mut self: Box<Self>, edge: &Edge, sender: &BodySender) -> BodyEnd {
         let (mut ahead, mut end_mark) = (None, Bytes::new());
         loop {
             let last_activity = self.last_activity;
@@ -345,7 +346,7 @@ impl ResponseRelay {
     }
 
     /// Settles a stream whose upstream has ended, and sends the withheld `end_mark` and the closing events.
-    async fn end_stream(mut self, edge: &Edge, sender: &BodySender, end_mark: Bytes) -> BodyEnd {
+    async fn end_stream(mut self: Box<Self>, edge: &Edge, sender: &BodySender, end_mark: Bytes) -> BodyEnd {
         let mut tail = self.body.tail();
         let mut rest = Bytes::new();
         if tail.outcome == Outcome::Complete {
@@ -447,7 +448,7 @@ impl ResponseRelay {
 
     /// Ends a stream whose events cannot be translated, and cancels the upstream request.
     async fn abort_untranslatable(
-        mut self,
+        mut self: Box<Self>,
         edge: &Edge,
         sender: &BodySender,
         TranslationError { partial_output }: TranslationError,
@@ -458,7 +459,7 @@ impl ResponseRelay {
 
     /// Ends a stream with `code`. The upstream request is cancelled before the client reads the last events.
     async fn stop(
-        mut self,
+        mut self: Box<Self>,
         edge: &Edge,
         sender: &BodySender,
         [events, last]: [Bytes; 2],
@@ -498,7 +499,7 @@ impl ResponseRelay {
         }
     }
 
-    async fn relay_bytes(mut self, edge: &Edge, sender: &BodySender) -> BodyEnd {
+    async fn relay_bytes(mut self: Box<Self>, edge: &Edge, sender: &BodySender) -> BodyEnd {
         self.state.on_chunk_sent(self.start.len(), edge.host.now());
         sender.send(std::mem::take(&mut self.start)).await;
         while let Some(chunk) = self.body.next().await {

@@ -23,6 +23,8 @@ pub(crate) struct HostCalls {
     pub(crate) writes: AtomicU64,
     /// Work given to the compute pool.
     pub(crate) computes: AtomicU64,
+    /// Polls of the tasks that serve client connections.
+    pub(crate) polls: AtomicU64,
     /// Syncs of files.
     pub(crate) syncs: AtomicU64,
 }
@@ -52,8 +54,16 @@ impl<T> Counting<T> {
 }
 
 impl TaskSpawner for Counting<Arc<dyn TaskSpawner>> {
-    fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle {
-        self.inner.spawn(name, task)
+    fn spawn(&self, name: &'static str, mut task: BoxFuture<'static, ()>) -> AbortHandle {
+        if name != "connection" {
+            return self.inner.spawn(name, task);
+        }
+        let calls = Arc::clone(&self.calls);
+        let counted = std::future::poll_fn(move |context| {
+            calls.polls.fetch_add(1, Ordering::Relaxed);
+            task.as_mut().poll(context)
+        });
+        self.inner.spawn(name, Box::pin(counted))
     }
 
     fn compute(&self, work: Box<dyn FnOnce() + Send>) {

@@ -24,10 +24,10 @@ use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
 // Upper limits. A failure prints the measured cost. Lower them when the cost falls.
-const SMALL_REQUEST: Cost = Cost { allocations: 163, bytes: 69_000, writes: 4, computes: 0 };
-const LARGE_REQUEST: Cost = Cost { allocations: 175, bytes: 420_000, writes: 4, computes: 0 };
-const CHUNK: Cost = Cost { allocations: 5, bytes: 1_000, writes: 1, computes: 0 };
-const BYTES_PER_OPEN_STREAM: i64 = 64_000;
+const SMALL_REQUEST: Cost = Cost { allocations: 140, bytes: 65_000, writes: 4, computes: 0, polls: 2 };
+const LARGE_REQUEST: Cost = Cost { allocations: 167, bytes: 420_000, writes: 4, computes: 0, polls: 3 };
+const CHUNK: Cost = Cost { allocations: 4, bytes: 1_000, writes: 1, computes: 0, polls: 1 };
+const BYTES_PER_OPEN_STREAM: i64 = 62_000;
 
 const REPETITIONS: usize = 60;
 
@@ -38,6 +38,8 @@ struct Cost {
     bytes: u64,
     writes: u64,
     computes: u64,
+    /// Polls of the connection's task.
+    polls: u64,
 }
 
 impl Cost {
@@ -48,6 +50,7 @@ impl Cost {
             bytes: of(|cost| cost.bytes),
             writes: of(|cost| cost.writes),
             computes: of(|cost| cost.computes),
+            polls: of(|cost| cost.polls),
         }
     }
 
@@ -55,7 +58,8 @@ impl Cost {
         let is_within = self.allocations <= limit.allocations
             && self.bytes <= limit.bytes
             && (1..=limit.writes).contains(&self.writes)
-            && self.computes <= limit.computes;
+            && self.computes <= limit.computes
+            && (1..=limit.polls).contains(&self.polls);
         assert!(is_within, "measured {self:?}; the limit is {limit:?}");
     }
 }
@@ -107,8 +111,10 @@ impl MeasuredEdge {
 
     /// Runs a client's step. Returns its result, its cost to the edge, and the growth of the edge's heap.
     fn measure<T: Send + 'static>(&self, step: impl Future<Output = T> + Send + 'static) -> (T, Cost, i64) {
-        let counters =
-            || [&self.calls.writes, &self.calls.computes].map(|count| count.load(Ordering::Relaxed));
+        let counters = || {
+            [&self.calls.writes, &self.calls.computes, &self.calls.polls]
+                .map(|count| count.load(Ordering::Relaxed))
+        };
         let before = counters();
         let entered = self.outside.enter();
         let running = self.outside_host.spawn("client", step);
@@ -116,8 +122,8 @@ impl MeasuredEdge {
         let mut result = None;
         let heap = allocation_counter::measure(|| result = Some(self.edge_thread.block_on(running).unwrap()));
         let after = counters();
-        let (writes, computes) = (after[0] - before[0], after[1] - before[1]);
-        let cost = Cost { allocations: heap.count_total, bytes: heap.bytes_total, writes, computes };
+        let [writes, computes, polls] = std::array::from_fn(|index| after[index] - before[index]);
+        let cost = Cost { allocations: heap.count_total, bytes: heap.bytes_total, writes, computes, polls };
         (result.unwrap(), cost, heap.bytes_current)
     }
 

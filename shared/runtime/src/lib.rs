@@ -17,6 +17,7 @@ mod quic;
 mod real;
 mod stop;
 mod text;
+mod wake;
 mod work;
 
 pub use disk::{Disk, DiskFile, DiskLock, OpenMode, write_atomic};
@@ -30,4 +31,5 @@ pub use program::run_program;
 pub use quic::QuicRuntime;
 pub use stop::{StopHandle, StopToken};
 pub use text::{DecodeError, DecodedText, TextPosition, decode_text, read_text};
+pub use wake::WakeFilter;
 pub use work::Timed;

@@ -14,7 +14,7 @@ use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1};
 use hyper_util::rt::TokioIo;
-use runtime::{ByteStream, Host};
+use runtime::{ByteStream, Host, WakeFilter};
 use upstream::UpstreamFault;
 
 use crate::payload::OutgoingBody;
@@ -41,6 +41,7 @@ pub(crate) struct Http1Connection {
     sender: http1::SendRequest<OutgoingBody>,
     /// `None` once the connection has closed.
     driver: Option<Driver>,
+    wakes: WakeFilter,
     calls: u32,
     keep_alive: KeepAliveHint,
     idle_since: Mono,
@@ -79,6 +80,7 @@ impl UpstreamConnection {
         Ok(Self::Http1(Box::new(Http1Connection {
             sender,
             driver: Some(driver),
+            wakes: WakeFilter::default(),
             calls: 0,
             keep_alive,
             idle_since: Mono::ZERO,
@@ -120,16 +122,10 @@ impl UpstreamConnection {
         body: &mut Incoming,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        // Poll the body first to signal demand to the driver, then again for the data that the driver read.
-        if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) {
-            return Poll::Ready(frame);
-        }
+        let mut poll_body = |cx: &mut Context<'_>| Pin::new(&mut *body).poll_frame(cx);
         match self {
-            Self::Http2(_) => Poll::Pending,
-            Self::Http1(conn) => {
-                conn.drive(cx);
-                Pin::new(body).poll_frame(cx)
-            }
+            Self::Http2(_) => poll_body(cx),
+            Self::Http1(conn) => conn.drive(cx, poll_body),
         }
     }
 
@@ -163,22 +159,28 @@ impl Http1Connection {
     }
 
     async fn send(&mut self, request: Request<OutgoingBody>) -> Result<Response<Incoming>, SendError> {
-        let Self { sender, driver, .. } = self;
-        let mut response = pin!(sender.try_send_request(request));
-        let sent = poll_fn(|cx| {
-            poll_driver(driver, cx);
-            response.as_mut().poll(cx)
-        });
+        self.wakes.reset();
+        let mut response = pin!(self.sender.try_send_request(request));
+        let sent = poll_fn(|cx| self.drive(cx, |cx| response.as_mut().poll(cx)));
         sent.await.map_err(|error| classify_send_error(&error))
     }
 
-    fn drive(&mut self, cx: &mut Context<'_>) {
-        poll_driver(&mut self.driver, cx);
+    /// Drives the connection until `output`, the response or its body, is ready.
+    fn drive<T>(&mut self, cx: &Context<'_>, mut output: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+        self.wakes.poll(cx, |cx| {
+            // Output that is already there must be taken first, or the driver has no room for more.
+            if let Poll::Ready(ready) = output(cx) {
+                return Poll::Ready(ready);
+            }
+            poll_driver(&mut self.driver, cx);
+            output(cx)
+        })
     }
 
     /// Polls the socket. An idle connection is readable only if the peer closed it.
     fn is_alive(&mut self) -> bool {
-        self.drive(&mut Context::from_waker(Waker::noop()));
+        self.wakes.reset();
+        poll_driver(&mut self.driver, &mut Context::from_waker(Waker::noop()));
         self.driver.is_some() && self.sender.is_ready()
     }
 }
