@@ -21,9 +21,12 @@ const WINDOW: u64 = 128;
 /// Fixed-point scale of the decayed sums, so that small counts decay too.
 const SCALE: u64 = 1_024;
 
-/// A report counts as at most this multiple of its estimate. This limits the effect of one tenant's unusual requests on
-/// the charges of others.
+/// A report counts as within this factor of its estimate. This limits the effect of one tenant's unusual requests on the
+/// charges of others.
 const MAX_FACTOR: u64 = 3;
+
+/// A report of more estimated tokens has the weight of this many, so that one long prompt does not outweigh all others.
+const MAX_WEIGHT_TOKENS: u64 = 8_192;
 
 /// The ratios of reported to estimated usage for one model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,12 +48,12 @@ struct Ratio {
 impl Calibration {
     /// Records the reported input of a request whose input was `estimated`.
     pub fn observe_input(&mut self, estimated: Tokens, reported: Tokens) {
-        self.input.add(clamped(reported, estimated), estimated.0);
+        self.input.add_tokens(reported, estimated);
     }
 
     /// Records the reported output of a response whose text was `estimated`.
     pub fn observe_output(&mut self, estimated: Tokens, reported: Tokens) {
-        self.output.add(clamped(reported, estimated), estimated.0);
+        self.output.add_tokens(reported, estimated);
     }
 
     /// Records how long a complete response of `output` tokens took.
@@ -79,6 +82,12 @@ impl Calibration {
 }
 
 impl Ratio {
+    fn add_tokens(&mut self, Tokens(reported): Tokens, Tokens(estimated): Tokens) {
+        let weight = estimated.min(MAX_WEIGHT_TOKENS);
+        let Some(weighted) = reported.saturating_mul(weight).checked_div(estimated) else { return };
+        self.add(weighted.clamp(weight.div_ceil(MAX_FACTOR), weight * MAX_FACTOR), weight);
+    }
+
     fn add(&mut self, reported: u64, basis: u64) {
         if basis == 0 {
             return;
@@ -94,10 +103,6 @@ impl Ratio {
         let scaled = (u128::from(value) * u128::from(self.reported) + basis / 2).checked_div(basis)?;
         Some(Tokens(u64::try_from(scaled).unwrap_or(u64::MAX)))
     }
-}
-
-fn clamped(reported: Tokens, estimated: Tokens) -> u64 {
-    reported.0.min(estimated.0.saturating_mul(MAX_FACTOR))
 }
 
 fn micros(elapsed: Duration) -> u64 {
@@ -123,6 +128,17 @@ mod tests {
         assert_eq!(calibration.input(Tokens(200)), Tokens(260));
         assert_eq!(calibration.output(Tokens(30)), Tokens(15));
         assert_eq!(calibration.output_after(2 * SECOND), Tokens(60));
+    }
+
+    #[test]
+    fn truncated_prompts_lower_an_estimate_by_a_bounded_factor_and_one_has_little_effect() {
+        let mut calibration = Calibration::default();
+        (0..100).for_each(|_report| calibration.observe_input(Tokens(3_000), Tokens(3_000)));
+        calibration.observe_input(Tokens(2_000_000), Tokens(10));
+        let estimate = calibration.input(Tokens(3_000)).0;
+        assert!((2_900..3_000).contains(&estimate), "{estimate}");
+        (0..2_000).for_each(|_report| calibration.observe_input(Tokens(3_000), Tokens(10)));
+        assert_eq!(calibration.input(Tokens(3_000)), Tokens(3_000 / MAX_FACTOR));
     }
 
     #[test]
