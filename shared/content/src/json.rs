@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use crate::error::{ContentError, Result};
 pub(crate) use edits::{Edits, quoted};
-pub(crate) use escapes::{has_json_escapes, without_optional_escapes};
+pub(crate) use escapes::{has_json_escapes, with_original_escapes, without_optional_escapes};
 pub(crate) use parse::JsonIndex;
 
 /// A key or value. The nodes of a container's contents follow its own.

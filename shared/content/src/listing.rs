@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::error::{ContentError, Result};
-use crate::json::{Edits, JsonIndex, JsonKind, Value};
+use crate::json::{Edits, JsonIndex, JsonKind, Value, with_original_escapes, without_optional_escapes};
 use crate::text::{Text, TextEditor, TextKind, TextTraits};
 use crate::walk::{BodyKind, edit_body};
 
@@ -113,7 +113,10 @@ fn edit_listed<'a>(
         edit_leaves(root, &mut edits, edit);
         return edits.apply(text.as_bytes()).map(|json| String::from_utf8_lossy(&json).into_owned());
     }
-    edit(text).map(str::to_owned)
+    match traits.has_escapes.then(|| without_optional_escapes(text)).flatten() {
+        Some(listed) => edit(&listed).map(|changed| with_original_escapes(text, changed)),
+        None => edit(text).map(str::to_owned),
+    }
 }
 
 /// Keys of only letters and underscores are parameter names, and are left out.

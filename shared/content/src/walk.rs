@@ -9,9 +9,7 @@ use dialect::history::edit_bundled_reasoning;
 use wire::catalog::Operation;
 
 use crate::error::{ContentError, Result};
-use crate::json::{
-    Edits, JsonIndex, JsonKind, Value, has_json_escapes, items_of, text_of, without_optional_escapes,
-};
+use crate::json::{Edits, JsonIndex, JsonKind, Value, has_json_escapes, items_of, text_of};
 use crate::text::{TextEditor, TextKind, TextTraits, signs_text};
 use document::TextDocument;
 pub(crate) use fields::repeats_reasoning;
@@ -171,8 +169,7 @@ impl<E: TextEditor> Walker<'_, E> {
         // A tool's result is often JSON in a string.
         let is_result = scope.traits.kind == TextKind::ToolResult && !scope.traits.is_json;
         let traits = TextTraits { has_escapes: is_result && has_json_escapes(text), ..scope.traits };
-        let unescaped = traits.has_escapes.then(|| without_optional_escapes(text)).flatten();
-        if let Some(edited) = self.editor.edit(unescaped.as_deref().unwrap_or(text), traits)? {
+        if let Some(edited) = self.editor.edit(text, traits)? {
             if scope.is_signed {
                 return Err(ContentError::SignedReasoning);
             }

@@ -1,6 +1,7 @@
-//! Removes the optional escape sequences of JSON text, which would hide values from a scan of plain text.
+//! Removes the optional escape sequences of JSON text, which would hide values from an external guard.
 
 use super::quoted;
+use crate::text::common_prefix_len;
 
 const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 
@@ -24,6 +25,41 @@ pub(crate) fn without_optional_escapes(text: &str) -> Option<String> {
     }
     out.push_str(rest);
     Some(out)
+}
+
+/// Takes an edit of [`without_optional_escapes`] of `original`, and restores the spelling before the first and after the
+/// last change of each line. If the number of lines differs, the text counts as one line.
+pub(crate) fn with_original_escapes(original: &str, changed: &str) -> String {
+    let (old, new) = (original.split_inclusive('\n'), changed.split_inclusive('\n'));
+    if old.clone().count() == new.clone().count() {
+        old.zip(new).flat_map(|(old, new)| restore_ends(old, new)).collect()
+    } else {
+        restore_ends(original, changed).concat()
+    }
+}
+
+fn restore_ends<'a>(original: &'a str, changed: &'a str) -> [&'a str; 3] {
+    let Some(listed) = without_optional_escapes(original) else { return ["", changed, ""] };
+    let head = common_prefix_len(&listed, changed);
+    let ends = listed.bytes().skip(head).rev().zip(changed.bytes().skip(head).rev());
+    let tail = ends.take_while(|(old, new)| old == new).count();
+    // `start` is the last boundary within the common start, in `original` and in `listed`.
+    let (mut rest, mut written, mut start) = (original, String::new(), (0, 0));
+    while written.len() < listed.len() - tail
+        && let Some(next) = rest.chars().next()
+    {
+        rest = if next == '\\' {
+            rewrite_escape(rest, &mut written)
+        } else {
+            written.push(next);
+            rest.get(next.len_utf8()..).unwrap_or_default()
+        };
+        if written.len() <= head {
+            start = (original.len() - rest.len(), written.len());
+        }
+    }
+    let middle = changed.get(start.1..changed.len() + written.len() - listed.len());
+    original.get(..start.0).zip(middle).map_or(["", changed, ""], |(head, middle)| [head, middle, rest])
 }
 
 /// Appends the escape sequence that `text` starts with to `out`, and returns the rest. Consecutive `\u` sequences are
@@ -51,4 +87,22 @@ fn rewrite_escape<'a>(text: &'a str, out: &mut String) -> &'a str {
 
 fn contains(text: &str, part: &str) -> bool {
     memchr::memmem::find(text.as_bytes(), part.as_bytes()).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const TEXT: &str = r"(a|é|©|/|\n|\\n|\\/|\\\\|\\u0061|\\u00e9|\\ud83d\\ude00){0,6}";
+
+    proptest! {
+        #[test]
+        fn restored_escapes_never_undo_a_change(head in TEXT, old in TEXT, new in TEXT, tail in TEXT) {
+            let listed = |text: String| without_optional_escapes(&text).unwrap_or(text);
+            let changed = listed(format!("{head}{new}{tail}"));
+            prop_assert_eq!(listed(with_original_escapes(&format!("{head}{old}{tail}"), &changed)), changed);
+        }
+    }
 }

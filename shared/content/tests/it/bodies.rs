@@ -222,7 +222,10 @@ fn check(kind: BodyKind, template: &str) {
 fn escapes_hide_no_value_in_a_tool_result_that_is_a_string() {
     for (result, expected) in [
         (r#"{"to": "ada\u0040example.com"}"#, r#"{"to": "[EMAIL]"}"#),
-        (r#"["\u0022\u002B44 20 7946 0958\u0022 \ud83d\ude00 \\u0040"]"#, r#"["\"[PHONE]\" 😀 \\u0040"]"#),
+        (
+            r#"["\u0022\u002B44 20 7946 0958\u0022 \ud83d\ude00 \\u0040"]"#,
+            r#"["\u0022[PHONE]\u0022 \ud83d\ude00 \\u0040"]"#,
+        ),
         (r#""to ada\u0040example.com""#, r#""to [EMAIL]""#),
         (r#"Result: {"to": "ada\u0040example.com"}"#, r#"Result: {"to": "[EMAIL]"}"#),
         (r#"print('\u00e9', 'ada@example.com')"#, r#"print('\u00e9', '[EMAIL]')"#),

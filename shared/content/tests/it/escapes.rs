@@ -45,6 +45,22 @@ fn a_value_is_masked_or_blocked_however_the_backslashes_are_meant() {
 }
 
 #[test]
+fn a_mask_of_a_rule_or_a_guard_leaves_other_escapes_as_they_are() {
+    for template in [
+        r"[INFO] C:\Users\u1234567\a $",
+        concat!(r#"x={"a":1}; re=/a\/b/; $ s="\u0027é""#, "\n", r"\u00e9", "\n", r"\/ $ \/"),
+    ] {
+        let [body, masked] =
+            [r"ann\u0040example.com", "[EMAIL]"].map(|value| request(&template.replace('$', value)));
+        let listed = content::list_texts(REQUEST, &body).unwrap();
+        let changed = [listed[0].text.replace("ann@example.com", "[EMAIL]")];
+        let by_guard = content::replace_texts(REQUEST, &body, &listed, &changed);
+        let by_rule = RuleScanner::new(vec![rules(Mask)]).scan_body(REQUEST, &body);
+        assert_eq!([by_rule, by_guard], [Ok(Some(masked.clone())), Ok(Some(masked))]);
+    }
+}
+
+#[test]
 fn each_value_counts_once() {
     for (result, _masked, count) in CASES {
         let mut scanner = RuleScanner::new(vec![rules(Observe)]);
