@@ -3,7 +3,7 @@
 
 tests/bench/features.py target/release/portolan [--quick]
 
-Every request has a key with limits and a strict budget. The script starts its own mesh and takes about three minutes.
+Every request has a key with limits and a strict budget. The script starts its own mesh and takes about five minutes.
 It exits with 1 unless a hit costs less than a proxied request and a tool call no more, or if a check fails.
 """
 
@@ -217,13 +217,14 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("portolan", help="a release build")
     parser.add_argument("--quick", action="store_true", help="3 rounds of 0.5 s")
-    parser.add_argument("--rounds", type=count(99), metavar="N", help="measurements per case (default: 7)")
-    parser.add_argument("--seconds", type=positive, help="length of a measurement (default: 2)")
+    parser.add_argument("--rounds", type=count(99), metavar="N", help="measurements per case (default: 41)")
+    parser.add_argument("--seconds", type=positive, help="length of a measurement (default: 0.3)")
     options = parser.parse_args()
     if not (os.path.isfile(options.portolan) and os.access(options.portolan, os.X_OK)):
         parser.error(f"{options.portolan} is not an executable; build it with `cargo build --release`")
-    options.rounds = options.rounds or (3 if options.quick else 7)
-    options.seconds = options.seconds or (0.5 if options.quick else 2)
+    # A machine's speed drifts within seconds, so many short rounds give more precise ratios than a few long ones.
+    options.rounds = options.rounds or (3 if options.quick else 41)
+    options.seconds = options.seconds or (0.5 if options.quick else 0.3)
     return options
 
 
