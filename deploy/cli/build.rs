@@ -1,6 +1,7 @@
-//! Has the linker fold identical functions in optimized builds, if it can. LLD, gold and mold can; GNU ld cannot.
+//! Has the linker of an optimized build fold identical functions, and place those in use together (`layout.ld`). LLD can
+//! do both; each flag is left out if the linker refuses it.
 //!
-//! The flag is not in `.cargo/config.toml` because `cargo install --git` does not read that file.
+//! The flags are not in `.cargo/config.toml` because `cargo install --git` does not read that file.
 
 #![expect(clippy::disallowed_methods, reason = "a build script gets its input from the environment")]
 
@@ -12,8 +13,17 @@ const FOLD: &str = "-Wl,--icf=all";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    if env::var("PROFILE").is_ok_and(|profile| profile == "release") && links_with(FOLD) == Some(true) {
-        println!("cargo::rustc-link-arg-bins={FOLD}");
+    println!("cargo::rerun-if-changed=layout.ld");
+    if !env::var("PROFILE").is_ok_and(|profile| profile == "release") || links_with(FOLD) != Some(true) {
+        return;
+    }
+    println!("cargo::rustc-link-arg-bins={FOLD}");
+    // A PGO build orders its functions by its own profile.
+    let has_profile = env::var("CARGO_ENCODED_RUSTFLAGS")
+        .is_ok_and(|flags| flags.contains("profile-use") || flags.contains("profile-generate"));
+    let layout = format!("-T{}/layout.ld", env::var("CARGO_MANIFEST_DIR").unwrap_or_default());
+    if !has_profile && links_with(&layout) == Some(true) {
+        println!("cargo::rustc-link-arg-bins={layout}");
     }
 }
 
