@@ -134,6 +134,23 @@ fn damaged_json_is_scanned_alike_in_pieces_and_stays_valid_if_it_was() {
 }
 
 #[test]
+fn a_value_is_masked_at_each_level_of_escaping_and_no_prefix_reveals_it() {
+    let set = builtins(Action::Mask);
+    let mut text = r#"{"to": "\ud83d\ude00 ann\u0040example.com", "name": "M\u00fcller"}"#.to_owned();
+    let mut expected = r#"{"to": "\ud83d\ude00 [EMAIL]", "name": "M\u00fcller"}"#.to_owned();
+    for level in 1..=3 {
+        let scanned = set.scan_escaped(&text, true);
+        assert_eq!(scanned.text, expected, "level {level}");
+        assert_eq!(by_name(&scanned.findings), tally(vec!["email"]), "level {level}");
+        for end in 0..=text.len() {
+            let released = set.scan_escaped(&text[..end], false).text;
+            assert!(expected.starts_with(&*released), "{} gave {released}", &text[..end]);
+        }
+        [text, expected] = [text, expected].map(|inner| serde_json::json!({ "result": inner }).to_string());
+    }
+}
+
+#[test]
 fn a_damaged_pattern_is_refused_or_scans_alike_in_pieces() {
     let sources = [r"\bEMP-\d{2,6}\b", r"(?i)(?:a|é[\w.]{1,3})$", r"(?x) [^\D1] \B . # note"];
     let text = "EMP-123 Éa. 2a\n";
