@@ -236,7 +236,12 @@ test_new_addresses() {
     kubectl -n us delete secret portolan-join-token >/dev/null
     # Edges first, so that they can settle with central. The paused kubelet starts no pod until all have stopped.
     touch paused
-    for component in edge central; do kubectl delete pods -A -l "app.kubernetes.io/component=$component" >/dev/null; done
+    for component in edge central; do
+        # kubectl's own wait may never end if the StatefulSet reuses a pod's name at once.
+        kubectl delete pods -A -l "app.kubernetes.io/component=$component" --wait=false >/dev/null
+        await "all $component pods stop" has 'all(.items[]; .spec.nodeName == null)' \
+            "api/v1/pods?labelSelector=app.kubernetes.io/component%3D$component"
+    done
     rm paused
     await "all pods restart on new addresses" have_moved
     await "central accepts a change" apply 'output_cap: 512, replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
