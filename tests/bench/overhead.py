@@ -3,7 +3,8 @@
 
 tests/bench/overhead.py target/release/portolan [CASE...]
 
-It installs the other programs and starts its own mesh. It exits with 1 if a target is missed or a check fails.
+It installs the other programs, except Envoy, and starts its own mesh.
+It exits with 1 if a target is missed or a check fails.
 """
 
 import argparse
@@ -34,6 +35,8 @@ from proxies.workloads import text
 OTHERS = ("nginx", "envoy", "litellm")
 FAILURES = (MeasurementError, OSError, http.client.HTTPException, subprocess.TimeoutExpired, ValueError, LookupError)
 """What a gateway can cause by a wrong response or by none. It voids one measurement, and the run continues."""
+QUIET_PERCENT = 5
+"""The most CPU that other programs may use without a warning."""
 
 
 def positive(value: str) -> float:
@@ -72,7 +75,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--against", metavar="NAMES", help=f"the other gateways, or `none` (default: {','.join(OTHERS)})")
     add("--soak", type=positive, metavar="MINUTES", help="load Portolan at half its capacity; by default no cases")
     add("--json", type=Path, metavar="FILE", help="also write all samples, rows and verdicts to this file")
-    add("--plot", type=Path, metavar="FILE", help="also draw the rows that have a target, as SVG")
+    add("--plot", type=Path, metavar="FILE", help="also draw the targets that compare gateways, as SVG")
     add("--profile", type=Path, metavar="DIR", help="save Portolan's profiles as DIR/CASE.data; needs perf")
     options = parser.parse_intermixed_args()
     if options.train:
@@ -86,8 +89,15 @@ def parse_arguments() -> argparse.Namespace:
     for option, path in (("--json", options.json), ("--plot", options.plot)):
         if path and not path.parent.is_dir():
             parser.error(f"{option}: the directory {path.parent} does not exist")
+        if path and (path.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK)):
+            parser.error(f"{option}: cannot write {path}; name a writable file")
     if options.profile and not shutil.which("perf"):
         parser.error("--profile needs perf (Debian's linux-perf)")
+    if options.profile:
+        try:
+            options.profile.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            parser.error(f"--profile: cannot create the directory {options.profile}: {error.strerror}")
     chosen = options.cases or ([] if options.soak else ["targets"] if options.quick else CASES)
     options.cases = [name for name in CASES if any(name in GROUPS.get(each, (each,)) for each in chosen)]
     options.rounds = options.rounds or (1 if options.quick else 3)
@@ -143,9 +153,8 @@ def run_case(name: str, gateways: list[Gateway], cores: Cores, options: argparse
                 progress(f"{name}, {gateway.name}: failed: {error}")
             else:
                 samples[gateway.name].append(sample)
-                progress(
-                    f"{name}, {gateway.name}: {sample['cpu_us']:,.1f} µs of CPU each, {sample['per_s']:,.0f} a second"
-                )
+                rate = f"{sample['per_s']:,.0f} {'chunks' if case.load is Trial.streams else 'requests'}/s"
+                progress(f"{name}, {gateway.name}: {rate}, {sample['cpu_us']:,.1f} µs of CPU each")
 
 
 def check(title: str, evidence: Callable[[], str]) -> Verdict:
@@ -199,16 +208,19 @@ def measure(options: argparse.Namespace, results: Results) -> dict[str, str]:
 def main() -> None:
     """Measures and reports."""
     options, results, machine = parse_arguments(), Results(), system.Machine()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     # A collection would delay requests, so it runs between measurements.
     gc.disable()
-    if options.profile:
-        options.profile.mkdir(parents=True, exist_ok=True)
     try:
         versions = measure(options, results)
     except MeasurementError as error:
         raise SystemExit(f"error: {error}") from None
+    except KeyboardInterrupt:
+        versions = {}
+        results.checks.append(Verdict("The run is complete", False, "interrupted, so rounds and checks are missing"))
     facts, verdicts = machine.facts(), results.verdicts([] if options.train else TARGET_ROWS)
     method = f"Medians of {options.rounds} rounds of {options.seconds:g} s; ± is half their range."
     if options.rounds == 1:
@@ -216,6 +228,8 @@ def main() -> None:
     context = "\n".join([method, *(f"{name.replace('_', ' ')}: {value}" for name, value in (facts | versions).items())])
     tables = [results.table(TARGET_ROWS), results.table(OTHER_ROWS), results.soak_table()]
     print(*filter(None, tables), context, "\n".join(map(str, verdicts)), sep="\n\n")
+    if not options.train and (busy := facts["other_programs_cpu_percent"]) > QUIET_PERCENT:
+        progress(f"warning: other programs used {busy} % of the CPU; repeat the run on a quiet machine")
     if options.json:
         run = {"machine": facts, "versions": versions}
         run |= {name: getattr(options, name) for name in ("rounds", "seconds", "streams")}
@@ -223,7 +237,10 @@ def main() -> None:
         measured = {"samples": results.samples, "failures": results.failures, "soak": results.soak}
         options.json.write_text(json.dumps(run | judged | measured, indent=1) + "\n")
     if options.plot:
-        options.plot.write_text(plot.svg(results.rows(TARGET_ROWS)))
+        if image := plot.svg(results.rows(TARGET_ROWS)):
+            options.plot.write_text(image)
+        else:
+            progress("warning: no plot was written; it needs a case such as 1kb, measured against nginx or Envoy")
     sys.exit(any(verdict.met is False for verdict in verdicts))
 
 

@@ -75,11 +75,13 @@ class Cluster:
         up = self._spawn([self.binary, "up", "--port", "0", "--data", str(self.data), *self._options], log)
         try:
             wait_for("the mesh to start", lambda: "Ctrl-C" in log.read_text() or up.poll() is not None, 120)
+            if up.poll() is not None:
+                raise SystemExit(f"error: `{self.binary} up` exited with status {up.returncode}; see {log}")
             for node in json.loads((self.data / "mesh.json").read_text())["nodes"]:
                 facts = {field: node[field] for field in ("name", "role", "pid", "config", "log")}
                 self.nodes[node["name"]] = Node(**facts, url=node.get("plain"))
-        except OSError:
-            up.terminate()
+        except BaseException as error:
+            self.__exit__(type(error), error, None)
             raise
         return self
 
@@ -93,7 +95,9 @@ class Cluster:
                 process.wait(30)
             except subprocess.TimeoutExpired:
                 process.kill()
-        if error is None:
+        if error is None or isinstance(error, KeyboardInterrupt):
+            # If a signal killed `up`, its nodes may still be writing.
+            wait_for("the nodes to exit", lambda: not any(node.is_running() for node in self.nodes.values()))
             shutil.rmtree(self.home)
         else:
             print(f"logs are kept in {self.home}")

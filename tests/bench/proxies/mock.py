@@ -10,6 +10,7 @@ import itertools
 import json
 import re
 import select
+import signal
 import socket
 import time
 from collections import deque
@@ -158,6 +159,7 @@ class Mock:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     gc.disable()
     mock = Mock()
     print(mock.listener.getsockname()[1], flush=True)

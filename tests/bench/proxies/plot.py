@@ -26,9 +26,11 @@ def _panel(row: Json) -> Iterator[str]:
         yield f'<text x="{high + 6:.0f}" y="11">{number(figure["median"])}</text></g>'
 
 
-def svg(rows: list[Json]) -> str:
-    """Those of `rows` that compare gateways. A bar is the median of the rounds, and a line is their range."""
+def svg(rows: list[Json]) -> str | None:
+    """Those of `rows` that compare gateways, if any. A bar is the median of the rounds, and a line is their range."""
     drawn = [row for row in rows if sum(bool(row["gateways"].get(name)) for name in COLOURS) > 1]
+    if not drawn:
+        return None
     width, height = COLUMNS * PANEL_WIDTH + MARGIN, -(-len(drawn) // COLUMNS) * PANEL_HEIGHT + MARGIN
     size = f'viewBox="0 0 {width} {height}" width="{width}" height="{height}"'
     lines = [

@@ -89,7 +89,7 @@ class Results:
                     name: _summary(self._values(row.case, name, row.figure)) for name in self.samples[row.case]
                 },
                 "ratio": _summary(self._ratios(row)),
-                "ratio_to": f"its {row.base_case}" if row.base_case else row.base,
+                "ratio_to": f"the case {row.base_case}" if row.base_case else row.base,
                 "limit": row.limit,
             }
             for row in rows
@@ -131,7 +131,7 @@ class Results:
                 close = ", within the noise" if min(ratios) <= row.limit < max(ratios) else ""
                 yield Verdict(title, statistics.median(ratios) <= row.limit, _cell(_summary(ratios), " ×") + close)
             else:
-                yield Verdict(title, None, f"it needs figures of both Portolan and {base}")
+                yield Verdict(title, None, f"it needs one run that measures both this case and {base}")
 
     def _own_ratio(self, case: str, base_case: str, figure: str) -> float | None:
         ratios = self._ratios(Row("", case, figure, base="Portolan", base_case=base_case))

@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
+from harness.cluster import Json
+
 PEERS = Path(__file__).resolve().parents[2] / "real/peers"
 REAL_HOME = Path(os.environ.get("REAL_HOME", Path.home() / ".cache/portolan/peers"))
 SEARCH_PATH = os.environ.get("PATH", os.defpath) + ":/usr/sbin"
@@ -141,7 +143,7 @@ class Machine:
         usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
         return sum(usage.ru_utime + usage.ru_stime for usage in usages)
 
-    def facts(self) -> dict[str, object]:
+    def facts(self) -> Json:
         """Call this after all child processes have ended, because their CPU time is known only then."""
         model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
         others = (self._busy_s() - self._busy) - (self._own_s() - self._own)
