@@ -1,4 +1,4 @@
-"""Tests how the overhead benchmark handles bad arguments and signals. PORTOLAN names the executable."""
+"""Tests how the overhead benchmark handles bad arguments, signals and log rotation. PORTOLAN names the executable."""
 
 import json
 import os
@@ -10,6 +10,7 @@ from pathlib import Path
 
 from harness.cluster import wait_for
 from proxies import system
+from proxies.portolan import count_in_records
 
 SCRIPT = str(Path(__file__).with_name("overhead.py"))
 PORTOLAN = os.environ["PORTOLAN"]
@@ -50,6 +51,12 @@ class Overhead(unittest.TestCase):
         """No empty image is written."""
         self.assertIn("no plot", self._run(PORTOLAN, *SHORT, "--plot", self.output / "plot.svg").stderr)
         self.assertEqual(list(self.output.iterdir()), [])
+
+    def test_a_deleted_record_file(self) -> None:
+        """A dangling link stands for a file that is listed, and deleted before it is opened."""
+        (self.output / "calls-0.jsonl").symlink_to("deleted")
+        (self.output / "calls-1.jsonl").write_text("record\n")
+        self.assertEqual(count_in_records(self.output, {}, b"record"), 1)
 
     def test_signals(self) -> None:
         """The samples so far are saved, and no process or temporary file is left."""

@@ -1,10 +1,12 @@
 """Portolan as a column of the table, and the evidence that its key, limits, budget, records and metrics are on."""
 
+import contextlib
 import json
 import re
 import signal
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from urllib.parse import urlparse
 
 from harness import catalog
@@ -32,6 +34,17 @@ def _keys(numbers: Sequence[int], limits: Json = LIMITS, usd: float = BUDGET_USD
         "keys": [{**key, "tenant": TENANT, "app": "app"} for key in keys],
         "budgets": [{"name": key["name"], "key": key["name"], **budget} for key in keys],
     }
+
+
+def count_in_records(directory: Path, offsets: dict[str, int], text: bytes) -> int:
+    """Occurrences of `text` in an edge's record files, after the offset for each file name."""
+    count = 0
+    for path in directory.glob("calls-*.jsonl"):
+        # The edge deletes its oldest file when it starts a new one.
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+            file.seek(offsets.get(path.name, 0))
+            count += file.read().count(text)
+    return count
 
 
 class Portolan(Gateway):
@@ -129,12 +142,7 @@ class Portolan(Gateway):
 
     def _new_records(self, text: bytes) -> int:
         """Occurrences of `text` in the records written since `start`."""
-        count = 0
-        for path in self._records.glob("calls-*.jsonl"):
-            with path.open("rb") as file:
-                file.seek(self._old_records.get(path.name, 0))
-                count += file.read().count(text)
-        return count
+        return count_in_records(self._records, self._old_records, text)
 
     def check_requests(self, count: int) -> None:
         self._served += count
