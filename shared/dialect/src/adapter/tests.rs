@@ -28,6 +28,29 @@ fn a_stream_is_the_same_split_at_every_byte() {
 }
 
 #[test]
+fn half_a_character_near_the_stop_reason_fails_the_same_for_every_split() {
+    let cases: [(&[u8], bool); 4] = [
+        (b"{\"t\":\"a\xC3\",\"why\":2}\n{\"t\":\"b\"}\n", false),
+        (b"{\"t\":\"a\xC3\",\"why\":2}\n{\"t\":\"\xB6\"}\n", false),
+        (b"{\"t\":\"a\\ud83c\"}\n{\"why\":2}\n{\"in\":7,\"out\":3}\n", false),
+        (b"{\"t\":\"a\",\"why\":2}\n{\"t\":\"\xC3\"}\n", true),
+    ];
+    let adapter = mapped(|_stream| ());
+    for (stream, has_stop_reason) in cases {
+        let whole = transcoded(&adapter, &[stream], true);
+        assert_eq!(whole.1, Some(StreamReadError::Malformed));
+        assert_eq!(
+            UpstreamApi::Openai.has_stop_reason(&whole.0.clone().into()),
+            has_stop_reason,
+            "{whole:?}"
+        );
+        for at in 0..stream.len() {
+            assert_eq!(transcoded(&adapter, &[&stream[..at], &stream[at..]], true), whole, "{at}");
+        }
+    }
+}
+
+#[test]
 fn a_stream_cut_at_any_byte_says_all_or_does_not_say_that_it_is_whole() {
     for (adapter, stream) in streams() {
         let all = answer(&adapter, &stream).choices;

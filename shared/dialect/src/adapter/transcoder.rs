@@ -145,10 +145,11 @@ impl StreamTranscoder {
             }
             let closed = !matches!(&self.frames, FrameSplitter::Array(array) if array.close().is_err());
             if let (AdapterReader::Mapped(reader), true, None) = (&self.reader, closed, &self.fault) {
+                let first_new = self.builder.events.len();
                 reader.on_body_end(&mut self.builder);
+                self.fault = check_characters(&self.joiner, &mut self.builder, first_new).err();
             }
         }
-        self.check_characters();
         if self.fault.is_none() {
             self.builder.end();
         }
@@ -180,26 +181,18 @@ impl StreamTranscoder {
         }
         let framed = frames.push(read, |message| {
             if fault.is_none() && !builder.is_ended() {
+                let first_new = builder.events.len();
                 let is_json = matches!(message.payload.trim_ascii_start(), [b'{' | b'[' | b'"', ..]);
                 let joined = if is_json { joiner.join(message.payload) } else { Ok(None) };
                 let read = joined.map_err(|_broken| StreamReadError::Malformed).and_then(|joined| {
                     let payload = joined.as_deref().unwrap_or(message.payload);
                     reader.read(&EventStreamMessage { payload, ..message }, builder, has_progress)
                 });
-                *fault = read.err();
+                *fault = read.and(check_characters(joiner, builder, first_new)).err();
             }
         });
         if !framed && !builder.is_ended() {
             fault.get_or_insert(StreamReadError::Malformed);
-        }
-        self.check_characters();
-    }
-
-    /// Fails a response that stopped in the middle of a character, before its stop reason is written.
-    fn check_characters(&mut self) {
-        if self.builder.is_stopped() && self.joiner.is_incomplete_at(&[]) {
-            self.builder.events.retain(|event| !matches!(event, ChatEvent::Stop { .. } | ChatEvent::End));
-            self.fault.get_or_insert(StreamReadError::Malformed);
         }
     }
 
@@ -225,6 +218,21 @@ impl StreamTranscoder {
         }
         out.into()
     }
+}
+
+/// Fails a response that stopped in the middle of a character, and removes its stop reason and end from the events at
+/// `first_new` and later. Earlier events stay: with other read boundaries, they would have been sent already.
+fn check_characters(
+    joiner: &CharacterJoiner,
+    builder: &mut EventBuilder,
+    first_new: usize,
+) -> Result<(), StreamReadError> {
+    if !(builder.is_stopped() && joiner.is_incomplete_at(&[])) {
+        return Ok(());
+    }
+    let is_final = |event: &mut ChatEvent| matches!(event, ChatEvent::Stop { .. } | ChatEvent::End);
+    builder.events.extract_if(first_new.., is_final).for_each(drop);
+    Err(StreamReadError::Malformed)
 }
 
 impl FrameSplitter {
