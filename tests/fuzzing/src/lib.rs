@@ -6,7 +6,7 @@
 use std::fmt;
 
 use proptest::collection::vec;
-use proptest::prelude::{Strategy, any};
+use proptest::prelude::{Arbitrary, Strategy, any};
 use proptest::sample::Index;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::{Config, TestRunner};
@@ -77,6 +77,18 @@ pub fn check(samples: &[impl AsRef<[u8]>], property: impl Fn(&[u8])) {
 /// As [`check`], with invalid UTF-8 replaced.
 pub fn check_text(samples: &[impl AsRef<[u8]>], property: impl Fn(&str)) {
     check(samples, |input| property(&String::from_utf8_lossy(input)));
+}
+
+/// Runs `property` on generated values, for a test that derives its input from them.
+///
+/// # Panics
+/// If `property` does. The message has the smallest failing value that was found.
+pub fn check_values<T: Arbitrary>(property: impl Fn(&T)) {
+    let outcome = runner().run(&any::<T>(), |value| {
+        property(&value);
+        Ok(())
+    });
+    assert!(outcome.is_ok(), "{outcome:?}");
 }
 
 /// Returns `count` generated inputs, for an async test. A failing one is not shrunk.

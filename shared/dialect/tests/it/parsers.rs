@@ -1,5 +1,4 @@
-//! Tests of framings, media and tensors, with fuzz harnesses that replay `corpus.txt` and then mutate it. `cargo test`
-//! runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` overrides that.
+//! Tests of framings, media and tensors, with fuzz harnesses that replay `corpus.txt` and then mutate it.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field should fail the test")]
@@ -141,7 +140,7 @@ fn every_bit_of_a_number_survives_json_and_none_is_clipped() {
     ] {
         assert_eq!(by_rest(&tensor(datatype, &format!("\"data\":[{word}]")).into(), None), None);
     }
-    bolero::check!().with_type().for_each(|bits: &[u8; 8]| {
+    fuzzing::check_values(|bits: &[u8; 8]| {
         for datatype in &Datatype::ALL[1..13] {
             let width = datatype.width().unwrap();
             let json = tensor(datatype.as_str(), &format!(r#""parameters":{{"binary_data_size":{width}}}"#));
@@ -238,10 +237,10 @@ fn events_that_are_only_skimmed_count_all_the_same() {
 }
 
 /// A case is a corpus input with byte runs replaced by others from the same input, or by a random byte.
-fn fuzz(harness: impl Fn(&Bytes) + std::panic::RefUnwindSafe) {
+fn fuzz(harness: impl Fn(&Bytes)) {
     let corpus = corpus();
     corpus.iter().for_each(&harness);
-    bolero::check!().with_type().for_each(|(which, edits): &(u8, [(u8, u8, u8); 2])| {
+    fuzzing::check_values(|(which, edits): &(u8, [(u8, u8, u8); 2])| {
         let mut input = corpus[usize::from(*which) % corpus.len()].to_vec();
         for (kind, at, with) in edits {
             let run = |at: &u8, len| {

@@ -1,7 +1,5 @@
 //! Fuzzes every framing and reader of this package. A case edits a well-formed sample, because random bytes are almost
-//! never JSON. `cargo test` runs each harness for a second; `BOLERO_RANDOM_TEST_TIME_MS` overrides that.
-
-use bolero::check;
+//! never JSON.
 
 use super::*;
 use crate::{ClientApi, ClientFormat, StreamTranslator, UpstreamStreamMeter, UrlParams};
@@ -12,6 +10,8 @@ type Case = (u8, u16, [(u8, u16, u16); 3]);
 const VALUES: [&str; 10] =
     ["null", "-1", "1e308", "18446744073709551615", "4294967295", "\"\"", "[]", "{}", "[{}]", "true"];
 
+const CHARACTER_HALVES: [&[u8]; 4] = [b"\xC3", b"\xB6", br"\ud83c", br"\udf1e"];
+
 #[test]
 fn damaged_calls_are_refused_or_written_as_json() {
     let (place, mut losses) = (UrlParams { model: "m", stream: true }, ClientApi::Anthropic.losses());
@@ -20,7 +20,7 @@ fn damaged_calls_are_refused_or_written_as_json() {
     let bodies = UpstreamApi::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap());
     let samples: Vec<_> = ClientApi::ALL.into_iter().zip(bodies).collect();
     let adapters = [ApiAdapter::Responses, ApiAdapter::Bedrock, mapped(|_stream| ())];
-    check!().with_type().for_each(|case: &Case| {
+    fuzzing::check_values(|case: &Case| {
         let (api, body) = damaged(&samples, case);
         drop(openai::scan_chat(&body.clone().into()));
         let Ok(call) = api.read_call(place, &body, &mut api.losses()) else { return };
@@ -34,7 +34,7 @@ fn damaged_calls_are_refused_or_written_as_json() {
 fn damaged_answers_are_refused_or_told_as_json() {
     let whole = answer(&ApiAdapter::Bedrock, &converse());
     let samples = ClientApi::ALL.map(|api| (api, api.write_response(&whole, &stamp())));
-    check!().with_type().for_each(|case: &Case| {
+    fuzzing::check_values(|case: &Case| {
         let (_api, body) = damaged(&samples, case);
         drop(ApiAdapter::Responses.to_chat_completion(&body, &STAMP));
         for target in UpstreamApi::ALL {
@@ -60,7 +60,7 @@ fn damaged_streams_are_told_in_whole_events() {
     let sample =
         |(target, api)| (target, translator(UpstreamApi::Openai, api).push(&chunks).unwrap().to_vec());
     let samples: Vec<_> = UpstreamApi::ALL.into_iter().zip(ClientApi::ALL).map(sample).collect();
-    check!().with_type().for_each(|case: &Case| {
+    fuzzing::check_values(|case: &Case| {
         let (target, stream) = damaged(&samples, case);
         let (stream, mut meter) = (Bytes::from(stream), UpstreamStreamMeter::new(*target, true));
         crate::framing::sse::SseSplitter::new(1 << 20)
@@ -79,11 +79,13 @@ fn damaged_streams_are_told_in_whole_events() {
 #[test]
 fn damaged_adapted_streams_do_not_depend_on_their_reads_and_never_end_well_after_a_fault() {
     let samples = streams();
-    check!().with_type().for_each(|case: &Case| {
+    fuzzing::check_values(|case: &Case| {
         let (adapter, stream) = damaged(&samples, case);
         let (first, rest) = stream.split_at(usize::from(case.1) % (stream.len() + 1));
         let whole = transcoded(adapter, &[&stream], true);
         assert_eq!(transcoded(adapter, &[first, rest], true), whole);
+        let pieces: Vec<_> = stream.split_inclusive(|byte| b"\n}".contains(byte)).collect();
+        assert_eq!(transcoded(adapter, &pieces, true), whole);
         assert!(whole.1.is_none() || !whole.0.ends_with("[DONE]\n\n"));
     });
 }
@@ -93,7 +95,7 @@ fn damage_under_good_checksums_is_no_answer() {
     let headers =
         [((), b"\x01a\x00\x01b\x09sixteen bytes...\x0b:event-type\x07\0\x11contentBlockDelta".to_vec())];
     let payloads = [((), br#"{"contentBlockIndex":0,"delta":{"reasoningContent":{"text":"hm"}}}"#.to_vec())];
-    check!().with_type().for_each(|(one, other): &(Case, Case)| {
+    fuzzing::check_values(|(one, other): &(Case, Case)| {
         let message = aws_message(&damaged(&headers, one).1, &damaged(&payloads, other).1);
         assert!(!transcoded(&ApiAdapter::Bedrock, &[&message], true).0.contains("[DONE]"));
     });
@@ -117,6 +119,10 @@ fn damaged<'a, T>(samples: &'a [(T, Vec<u8>)], (which, _split, edits): &Case) ->
                 let mut values = serde_json::Deserializer::from_slice(&bytes[start..]).into_iter::<Value>();
                 drop(values.next());
                 (start..start + values.byte_offset(), VALUES[other % VALUES.len()].into())
+            }
+            6 => {
+                let quote = after(at, b'"').saturating_sub(1);
+                (quote..quote, CHARACTER_HALVES[other % CHARACTER_HALVES.len()].into())
             }
             _spared => continue,
         };
