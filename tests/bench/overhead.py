@@ -132,29 +132,36 @@ def other_gateways(options: argparse.Namespace, site: Site, results: Results) ->
     return gateways
 
 
+def schedule(cases: list[str], rounds: int) -> list[str]:
+    """Each round has every case, so that a change in the machine's speed affects both sides of a ratio.
+
+    A case that adds keys runs after all rounds of the others, because its keys stay in the mesh.
+    """
+    return sorted(cases * rounds, key=lambda name: CASES[name].keys)
+
+
 def run_case(name: str, gateways: list[Gateway], cores: Cores, options: argparse.Namespace, results: Results) -> None:
-    """The gateways take turns in each round, so that a change in the machine's speed affects all of them."""
+    """Measures each gateway once."""
     case = CASES[name]
     workload, chosen = case.workload(), [gateway for gateway in gateways if gateway.name in case.gateways]
-    samples = results.samples[name] = {gateway.name: [] for gateway in chosen}
-    for _ in range(options.rounds):
-        for gateway in chosen:
-            if gateway.name in results.failures.get(name, {}):
-                continue
-            trial = Trial(gateway, workload, case.model, case.connections, case.keys, options.seconds, options.streams)
-            if isinstance(gateway, Portolan):
-                gateway.model, trial.profile = case.model, options.profile and options.profile / f"{name}.data"
-            gc.collect()
-            try:
-                sample = trial.run(cores.two if case.two_cores else cores.one, case.load)
-            except FAILURES as error:
-                results.failures.setdefault(name, {})[gateway.name] = f"{type(error).__name__}: {error}"
-                samples[gateway.name].clear()
-                progress(f"{name}, {gateway.name}: failed: {error}")
-            else:
-                samples[gateway.name].append(sample)
-                rate = f"{sample['per_s']:,.0f} {'chunks' if case.load is Trial.streams else 'requests'}/s"
-                progress(f"{name}, {gateway.name}: {rate}, {sample['cpu_us']:,.1f} µs of CPU each")
+    samples = results.samples.setdefault(name, {gateway.name: [] for gateway in chosen})
+    for gateway in chosen:
+        if gateway.name in results.failures.get(name, {}):
+            continue
+        trial = Trial(gateway, workload, case.model, case.connections, case.keys, options.seconds, options.streams)
+        if isinstance(gateway, Portolan):
+            gateway.model, trial.profile = case.model, options.profile and options.profile / f"{name}.data"
+        gc.collect()
+        try:
+            sample = trial.run(cores.two if case.two_cores else cores.one, case.load)
+        except FAILURES as error:
+            results.failures.setdefault(name, {})[gateway.name] = f"{type(error).__name__}: {error}"
+            samples[gateway.name].clear()
+            progress(f"{name}, {gateway.name}: failed: {error}")
+        else:
+            samples[gateway.name].append(sample)
+            rate = f"{sample['per_s']:,.0f} {'chunks' if case.load is Trial.streams else 'requests'}/s"
+            progress(f"{name}, {gateway.name}: {rate}, {sample['cpu_us']:,.1f} µs of CPU each")
 
 
 def check(title: str, evidence: Callable[[], str]) -> Verdict:
@@ -197,7 +204,7 @@ def measure(options: argparse.Namespace, results: Results) -> dict[str, str]:
     with running_portolan(options.portolan, cores) as portolan:
         gateways = [*other_gateways(options, portolan.site, results), portolan]
         results.checks.append(check("Keys, rate limits and budgets are enforced", portolan.check_enforcement))
-        for name in options.cases:
+        for name in schedule(options.cases, options.rounds):
             run_case(name, gateways, cores, options, results)
         if options.soak:
             results.checks.append(check("Soak: no request fails", lambda: soak(portolan, cores, options, results)))

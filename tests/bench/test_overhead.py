@@ -1,4 +1,4 @@
-"""Tests how the overhead benchmark handles bad arguments, signals and log rotation. PORTOLAN names the executable."""
+"""Tests the overhead benchmark's order, argument errors, signals and log rotation. PORTOLAN names the executable."""
 
 import json
 import os
@@ -51,6 +51,12 @@ class Overhead(unittest.TestCase):
         """No empty image is written."""
         self.assertIn("no plot", self._run(PORTOLAN, *SHORT, "--plot", self.output / "plot.svg").stderr)
         self.assertEqual(list(self.output.iterdir()), [])
+
+    def test_cases_take_turns(self) -> None:
+        """Both sides of a ratio between cases are measured in the same round."""
+        done = self._run(PORTOLAN, *SHORT, "peer", "--rounds", "2")
+        cases = [line.split(",")[0] for line in done.stderr.splitlines() if "µs of CPU each" in line]
+        self.assertEqual(cases, ["1kb", "peer", "1kb", "peer"])
 
     def test_a_deleted_record_file(self) -> None:
         """A dangling link stands for a file that is listed, and deleted before it is opened."""

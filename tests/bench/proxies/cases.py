@@ -34,6 +34,7 @@ CASES = {
     "peer": Case("1 KB through a peer, all nodes", gateways=("Portolan",), model="peer"),
     "relay": Case("1 KB through central, all nodes", gateways=("Portolan",), model="relay"),
     "h2load": Case("1 KB, sent by h2load", load=Trial.h2load_http1),
+    "two-cores": Case("1 KB, two cores", two_cores=True),
     "100kb": Case("100 KB of text", lambda: text(100 * KB), gateways=ALL, connections=8),
     "1mb": Case("1 MB of text", lambda: text(MB), connections=8),
     "10mb": Case("10 MB of text", lambda: text(10 * MB), connections=8),
@@ -53,8 +54,6 @@ CASES = {
     "streams-messages": Case("streams, messages API", _messages(KB), Trial.streams, ALL, model="messages"),
     "http2": Case("1 KB, TLS and HTTP/2", load=Trial.h2load_http2),
     "http3": Case("1 KB, HTTP/3", load=Trial.http3, gateways=("Envoy", "Portolan")),
-    "two-cores": Case("1 KB, two cores", two_cores=True),
-    # Last, because its keys stay in the mesh.
     "keys": Case("1 KB, 10,000 keys", gateways=("nginx", "Portolan"), keys=10_000),
 }
 LINEAR_SERIES = {"text": ("100kb", "1mb", "10mb"), "base64": ("100kb-base64", "1mb-base64", "10mb-base64")}
