@@ -188,7 +188,8 @@ impl StreamTranscoder {
                     let payload = joined.as_deref().unwrap_or(message.payload);
                     reader.read(&EventStreamMessage { payload, ..message }, builder, has_progress)
                 });
-                *fault = read.and(check_characters(joiner, builder, first_new)).err();
+                let checked = check_characters(joiner, builder, first_new);
+                *fault = read.and(checked).err();
             }
         });
         if !framed && !builder.is_ended() {
