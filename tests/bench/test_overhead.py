@@ -1,4 +1,4 @@
-"""Tests the overhead benchmark's order, argument errors, signals and log rotation. PORTOLAN names the executable."""
+"""Tests the overhead benchmark's order, verdicts, errors, signals and log rotation. PORTOLAN names the executable."""
 
 import json
 import os
@@ -11,6 +11,7 @@ from pathlib import Path
 from harness.cluster import wait_for
 from proxies import system
 from proxies.portolan import count_in_records
+from proxies.report import SOAK_LIMITS, Results
 
 SCRIPT = str(Path(__file__).with_name("overhead.py"))
 PORTOLAN = os.environ["PORTOLAN"]
@@ -57,6 +58,14 @@ class Overhead(unittest.TestCase):
         done = self._run(PORTOLAN, *SHORT, "peer", "--rounds", "2")
         cases = [line.split(",")[0] for line in done.stderr.splitlines() if "µs of CPU each" in line]
         self.assertEqual(cases, ["1kb", "peer", "1kb", "peer"])
+
+    def test_an_overloaded_soak(self) -> None:
+        """It fails even if its last quarter is no worse than its second."""
+        steady = dict.fromkeys([*SOAK_LIMITS, "p50_ms"], 1.0)
+        overloaded = steady | {"p50_ms": 705.0, "p99_ms": 3954.0}
+        for second, met in ((steady, True), (overloaded, False)):
+            verdicts = Results(soak=[steady, second, steady, steady]).verdicts([])
+            self.assertEqual(all(verdict.met for verdict in verdicts), met)
 
     def test_a_deleted_record_file(self) -> None:
         """A dangling link stands for a file that is listed, and deleted before it is opened."""

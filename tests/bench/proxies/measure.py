@@ -248,6 +248,8 @@ class Trial:
         central = [node.pid for node in self.gateway.mesh.with_role("central")]
         per_window = max(2, int(rate * seconds / SOAK_WINDOWS))
         windows: list[Sample] = []
+        parts = {"edge": edge, "central": central, "load": [os.getpid(), self.gateway.site.upstream.pid]}
+        used = {part: sum(map(system.cpu_s, pids)) for part, pids in parts.items()}
 
         def record(latency: float) -> None:
             latencies.append(latency)
@@ -256,6 +258,9 @@ class Trial:
                 for role, pids in (("edge", edge), ("central", central)):
                     window[f"{role}_mib"] = max(system.status([pid], "VmRSS") for pid in pids) / 1024
                     window[f"{role}_threads"] = max(system.status([pid], "Threads") for pid in pids)
+                for part, pids in parts.items():
+                    before, used[part] = used[part], sum(map(system.cpu_s, pids))
+                    window[f"{part}_cpu_us"] = (used[part] - before) * 1e6 / per_window
                 windows.append(window)
 
         with self._load(2 * self.connections) as load:

@@ -16,6 +16,8 @@ CONFIRMATION_LIMIT = 1.25
 """The factor by which h2load's figure may differ from that of the benchmark's own load generator."""
 SOAK_LIMITS = {"edge_mib": 1.1, "central_mib": 1.1, "edge_threads": 1.25, "central_threads": 1.25, "p99_ms": 1.5}
 """The most that a figure may grow from the second quarter of a soak to the last, as a multiple."""
+SOAK_P50_LIMIT_MS = 20
+"""A window with a higher median has a standing queue, so its p99 is no basis for a comparison."""
 
 
 @dataclass(frozen=True)
@@ -153,8 +155,13 @@ class Results:
                 yield Verdict(title, met, ", then ".join("unknown" if s is None else f"{s:.1f} ×" for s in steps))
 
     def _flatness(self) -> Iterator[Verdict]:
+        if not self.soak:
+            return
+        worst = max(window["p50_ms"] for window in self.soak)
+        title = f"Soak: p50_ms ≤ {SOAK_P50_LIMIT_MS} in every window"
+        yield Verdict(title, worst <= SOAK_P50_LIMIT_MS, f"at most {number(worst)}")
         quarter = len(self.soak) // 4
-        for figure, limit in SOAK_LIMITS.items() if self.soak else ():
+        for figure, limit in SOAK_LIMITS.items():
             values = [window[figure] for window in self.soak]
             early, late = statistics.median(values[quarter : 2 * quarter]), statistics.median(values[-quarter:])
             detail = f"{number(early)} in the second quarter, {number(late)} in the last"
