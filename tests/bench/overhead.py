@@ -177,8 +177,9 @@ def soak(portolan: Portolan, cores: Cores, options: argparse.Namespace, results:
     progress(f"soak: {options.soak:g} minutes")
     portolan.model = "local"
     trial = Trial(portolan, text(KB), portolan.model, CASES["1kb"].connections, 1, options.seconds)
-    capacity = trial.run(cores.one, lambda each: results.soak.extend(each.soak(options.soak * 60)))["per_s"]
-    return f"{options.soak:g} minutes at half of {capacity:,.0f} requests/s"
+    sample = trial.run(cores.one, lambda each: results.soak.extend(each.soak(options.soak * 60)))
+    capacity = f"{sample['per_s']:,.0f} requests/s ({sample['served_per_s']:,.0f} without the wait for receipts)"
+    return f"{options.soak:g} minutes at half of {capacity}"
 
 
 @contextlib.contextmanager

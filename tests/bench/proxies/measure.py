@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness import catalog
+from harness.cluster import wait_for
 
 from . import system, wire, workloads
 from .gateways import BENCH, Gateway, fetch
@@ -240,11 +241,22 @@ class Trial:
 
         self._with_tool(send)
 
+    def _capacity(self, gateway: Portolan, seconds: float) -> float:
+        """Requests served and billed per second. An edge alone can be faster, until its receipt spool is full."""
+        self._verify()
+        with self._load(self.connections) as load:
+            began = time.monotonic()
+            load.closed_loop(seconds)
+            self.sample["served_per_s"] = load.completed / (time.monotonic() - began)
+        wait_for("all receipts to reach central", lambda: gateway.unbilled(self._requests) == 0, 120 + seconds, 0.2)
+        self.sample["per_s"] = load.completed / (time.monotonic() - began)
+        return self.sample["per_s"]
+
     def soak(self, seconds: float) -> list[Sample]:
         """Finds Portolan's capacity, and then sends half of it without a pause. Returns a sample of each window."""
         assert isinstance(self.gateway, Portolan)
-        self.closed_loop()
-        rate, latencies, edge = self.sample["per_s"] / 2, array("d"), self.gateway.pids()
+        rate = self._capacity(self.gateway, max(self.seconds, seconds / SOAK_WINDOWS)) / 2
+        latencies, edge = array("d"), self.gateway.pids()
         central = [node.pid for node in self.gateway.mesh.with_role("central")]
         per_window = max(2, int(rate * seconds / SOAK_WINDOWS))
         windows: list[Sample] = []

@@ -165,12 +165,19 @@ class Portolan(Gateway):
         require(statuses[1:] == [429, 402, 401], f"expected 429, 402 and 401, but got {statuses[1:]}")
         return "429 over a rate limit, 402 over a strict budget, 401 for an unknown key"
 
+    def _usage(self) -> list[Json]:
+        return [row for row in self.mesh.query("usage") if row["tenant"] == TENANT]
+
+    def unbilled(self, count: int) -> int:
+        """Requests whose receipts have not reached central, when `count` were sent since `start`."""
+        return self._served + count - sum(int(row["calls"]) for row in self._usage())
+
     def check_ledger(self) -> str:
         """Every request must have a receipt, and the first key's strict budget must have paid for that key's."""
         require(self._unchecked_starts == 0, "a measurement failed, so the number of requests is unknown")
         deadline = time.monotonic() + 120
         while True:
-            rows = [row for row in self.mesh.query("usage") if row["tenant"] == TENANT]
+            rows = self._usage()
             calls, cost = sum(row["calls"] for row in rows), sum(row["cost"] for row in rows if row["key"] == "key-0")
             budget = next(each for each in self.mesh.query("budgets")["budgets"] if each["budget"] == "key-0")
             if (calls == self._served and budget["spent"] == cost) or time.monotonic() > deadline:
