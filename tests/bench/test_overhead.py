@@ -59,6 +59,12 @@ class Overhead(unittest.TestCase):
         cases = [line.split(",")[0] for line in done.stderr.splitlines() if "µs of CPU each" in line]
         self.assertEqual(cases, ["1kb", "peer", "1kb", "peer"])
 
+    def test_a_short_soak(self) -> None:
+        """The requests that measure the capacity are counted too. Three seconds are too few to judge growth."""
+        report = self._run(PORTOLAN, "--soak", "0.05", "--seconds", "0.5").stdout
+        self.assertIn("PASS Soak: no request fails", report)
+        self.assertIn("PASS Every request is billed", report)
+
     def test_an_overloaded_soak(self) -> None:
         """It fails even if its last quarter is no worse than its second."""
         steady = dict.fromkeys([*SOAK_LIMITS, "p50_ms"], 1.0)
