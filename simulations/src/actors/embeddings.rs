@@ -57,9 +57,12 @@ pub(super) async fn embed(host: &Host, recorder: &HistoryRecorder, body: &[u8]) 
         })
         .collect();
     let tokens = texts.iter().map(|text| text.split(' ').count() as u64).sum();
-    let mut calls: Vec<u64> = vectors.iter().map(|[call, _position]| *call).collect();
+    let mut calls: Vec<u64> = texts.iter().filter_map(|text| text.split(' ').next()?.parse().ok()).collect();
     calls.dedup();
-    recorder.write(|history| history.served_embeddings.push(ServedEmbeddings { calls, tokens }));
+    // An edge's health check has no call number, and no client pays for it.
+    if !calls.is_empty() {
+        recorder.write(|history| history.served_embeddings.push(ServedEmbeddings { calls, tokens }));
+    }
     let data: Value =
         vectors.iter().enumerate().map(|(at, vector)| json!({"index": at, "embedding": vector})).collect();
     (
