@@ -92,10 +92,12 @@ impl TextCollector {
         let mut scanner = RuleScanner::new(redact.to_vec());
         let mut collected = CollectedTexts { texts: Vec::new(), is_truncated: self.store.is_truncated };
         for entry in self.store.entries {
-            let (text, is_whole) = if entry.traits.has_escapes {
-                entry.redact_escaped(redact)
-            } else {
-                entry.redact(&mut scanner)
+            let (text, is_whole) = match entry.traits {
+                TextTraits { has_escapes: true, is_json: true, .. } => {
+                    entry.redact_nested(redact, &mut scanner)
+                }
+                TextTraits { has_escapes: true, .. } => entry.redact_escaped(redact),
+                _plain => entry.redact(&mut scanner),
             };
             collected.is_truncated |= !is_whole;
             if !text.is_empty() {
@@ -114,6 +116,18 @@ impl Entry {
             && self.is_complete
             && scanner.close(chain, &mut text).is_ok();
         (text, is_whole)
+    }
+
+    /// Only whole JSON can be split into its strings. A text that is cut off or blocked is scanned both as an escaped text
+    /// and as JSON.
+    fn redact_nested(&self, sets: &[RuleSet], scanner: &mut RuleScanner) -> (String, bool) {
+        if self.is_complete
+            && let Ok(masked) = scanner.edit(&self.text, self.traits)
+        {
+            return (masked.unwrap_or_else(|| self.text.clone()), true);
+        }
+        let (text, is_complete) = self.redact_escaped(sets);
+        Self { text, traits: self.traits, is_complete }.redact(scanner)
     }
 
     fn redact_escaped(&self, sets: &[RuleSet]) -> (String, bool) {

@@ -4,6 +4,7 @@
 mod edits;
 mod escapes;
 mod parse;
+mod unique_keys;
 
 use std::borrow::Cow;
 use std::iter;
@@ -11,8 +12,9 @@ use std::ops::Range;
 
 use crate::error::{ContentError, Result};
 pub(crate) use edits::{Edits, quoted};
-pub(crate) use escapes::{has_json_escapes, with_original_escapes, without_optional_escapes};
+pub(crate) use escapes::{looks_like_json, with_original_escapes, without_optional_escapes};
 pub(crate) use parse::JsonIndex;
+pub(crate) use unique_keys::{UniqueKeys, with_unique_keys, with_unique_keys_if_json};
 
 /// A key or value. The nodes of a container's contents follow its own.
 #[derive(Clone, Copy)]

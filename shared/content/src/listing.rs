@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::error::{ContentError, Result};
-use crate::json::{Edits, JsonIndex, JsonKind, Value, with_original_escapes, without_optional_escapes};
+use crate::json::{
+    Edits, JsonIndex, JsonKind, Value, looks_like_json, with_original_escapes, with_unique_keys_if_json,
+    without_optional_escapes,
+};
 use crate::text::{Text, TextEditor, TextKind, TextTraits};
 use crate::walk::{BodyKind, edit_body};
 
@@ -84,6 +87,7 @@ impl<'a> Replacements<'a> {
 
     pub(crate) fn apply(&self, text: &str, traits: TextTraits) -> Option<String> {
         edit_listed(text, traits, &mut |text| self.0.get(text).copied())
+            .map(|changed| traits.finish_masked(changed))
     }
 }
 
@@ -110,24 +114,38 @@ fn edit_listed<'a>(
     if traits.is_json
         && let Ok(root) = index.parse(text.as_bytes())
     {
-        edit_leaves(root, &mut edits, edit);
-        return edits.apply(text.as_bytes()).map(|json| String::from_utf8_lossy(&json).into_owned());
+        edit_leaves(root, &mut edits, &mut |leaf| {
+            if traits.has_escapes && looks_like_json(leaf) {
+                edit_text(leaf, true, edit).map(with_unique_keys_if_json)
+            } else {
+                edit_text(leaf, false, edit)
+            }
+        });
+        return edits.apply_to_text(text);
     }
-    match traits.has_escapes.then(|| without_optional_escapes(text)).flatten() {
+    edit_text(text, traits.has_escapes, edit)
+}
+
+fn edit_text<'a>(
+    text: &str,
+    has_escapes: bool,
+    edit: &mut impl FnMut(&str) -> Option<&'a str>,
+) -> Option<String> {
+    match has_escapes.then(|| without_optional_escapes(text)).flatten() {
         Some(listed) => edit(&listed).map(|changed| with_original_escapes(text, changed)),
         None => edit(text).map(str::to_owned),
     }
 }
 
 /// Keys of only letters and underscores are parameter names, and are left out.
-fn edit_leaves<'a>(value: Value<'_>, edits: &mut Edits, edit: &mut impl FnMut(&str) -> Option<&'a str>) {
+fn edit_leaves(value: Value<'_>, edits: &mut Edits, edit: &mut impl FnMut(&str) -> Option<String>) {
     let edited = match value.kind() {
         JsonKind::String => edit(&value.text()),
         JsonKind::Number if value.raw().len() >= MIN_NUMBER_BYTES => edit(value.raw()),
         JsonKind::Null | JsonKind::Bool | JsonKind::Number | JsonKind::Array | JsonKind::Object => None,
     };
     if let Some(edited) = edited {
-        edits.replace_with_string(value.span(), edited);
+        edits.replace_with_string(value.span(), &edited);
     }
     for (position, child) in value.children().enumerate() {
         let is_key = value.kind() == JsonKind::Object && position % 2 == 0;

@@ -2,6 +2,7 @@
 
 mod chain;
 mod filter;
+mod nested;
 
 use bytes::Bytes;
 use guardrails::{Action, Findings, RuleSet};
@@ -62,6 +63,7 @@ impl TextEditor for RuleScanner {
         for (index, set) in self.sets.iter().enumerate() {
             let input = masked.as_deref().unwrap_or(text);
             let scanned = match traits {
+                TextTraits { is_json: true, has_escapes: true, .. } => nested::scan(set, input),
                 TextTraits { is_json: true, .. } => set.scan_json(input),
                 TextTraits { has_escapes: true, .. } => set.scan_escaped(input, true),
                 _plain => set.scan(input),
@@ -71,7 +73,7 @@ impl TextEditor for RuleScanner {
                 masked = Some(scanned.text.into_owned());
             }
         }
-        Ok(masked)
+        Ok(masked.map(|masked| traits.finish_masked(masked)))
     }
 
     fn drops_tokens(&self) -> bool {

@@ -5,6 +5,7 @@ use std::fmt;
 use dialect::canon::signature;
 
 use crate::error::Result;
+use crate::json::{with_unique_keys, with_unique_keys_if_json};
 
 /// A decoded text of a request or response. `Debug` shows only its kind and length.
 #[derive(Clone, PartialEq, Eq)]
@@ -42,7 +43,8 @@ pub(crate) struct TextTraits {
     pub(crate) kind: TextKind,
     /// Whether the text is meant to be JSON. If it is valid, an edit must keep it so.
     pub(crate) is_json: bool,
-    /// Whether the text is one text to the model, but may have JSON's escape sequences.
+    /// Whether the text is one text to the model, but may be JSON and have its escape sequences. With `is_json`, this
+    /// applies to its strings.
     pub(crate) has_escapes: bool,
     /// Whether the body or stream normally has the same text in another place too.
     pub(crate) is_repeat: bool,
@@ -99,6 +101,15 @@ impl TextKind {
 impl TextTraits {
     pub(crate) const fn plain(kind: TextKind) -> Self {
         Self { kind, is_json: false, has_escapes: false, is_repeat: false }
+    }
+
+    /// Completes a masked text: if it is JSON, no two keys of an object may have become equal.
+    pub(crate) fn finish_masked(self, masked: String) -> String {
+        match self {
+            Self { is_json: true, .. } => with_unique_keys(&masked),
+            Self { has_escapes: true, .. } => with_unique_keys_if_json(masked),
+            _plain => masked,
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use dialect::history::edit_bundled_reasoning;
 use wire::catalog::Operation;
 
 use crate::error::{ContentError, Result};
-use crate::json::{Edits, JsonIndex, JsonKind, Value, has_json_escapes, items_of, text_of};
+use crate::json::{Edits, JsonIndex, JsonKind, Value, items_of, looks_like_json, text_of};
 use crate::text::{TextEditor, TextKind, TextTraits, signs_text};
 use document::TextDocument;
 pub(crate) use fields::repeats_reasoning;
@@ -167,8 +167,8 @@ impl<E: TextEditor> Walker<'_, E> {
         }
         let text = value.decode(self.buffer);
         // A tool's result is often JSON in a string.
-        let is_result = scope.traits.kind == TextKind::ToolResult && !scope.traits.is_json;
-        let traits = TextTraits { has_escapes: is_result && has_json_escapes(text), ..scope.traits };
+        let is_result = scope.traits.kind == TextKind::ToolResult;
+        let traits = TextTraits { has_escapes: is_result && looks_like_json(text), ..scope.traits };
         if let Some(edited) = self.editor.edit(text, traits)? {
             if scope.is_signed {
                 return Err(ContentError::SignedReasoning);
@@ -183,6 +183,7 @@ impl<E: TextEditor> Walker<'_, E> {
         if value.kind() == JsonKind::String {
             return self.string(value, scope);
         }
+        scope.traits.has_escapes = scope.traits.kind == TextKind::ToolResult;
         if value.children().next().is_some()
             && let Some(edited) = self.editor.edit(value.raw(), scope.traits)?
         {

@@ -54,6 +54,15 @@ impl Edits {
         })
     }
 
+    /// As [`Self::apply`], for a text.
+    pub(crate) fn apply_to_text(self, source: &str) -> Option<String> {
+        let edited = Vec::from(self.apply(source.as_bytes())?);
+        Some(
+            String::from_utf8(edited)
+                .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
+        )
+    }
+
     fn add(&mut self, span: Range<usize>, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.replacements.len();
         write(&mut self.replacements);

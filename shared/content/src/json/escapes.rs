@@ -5,11 +5,12 @@ use crate::text::common_prefix_len;
 
 const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
 
-/// Whether `text` has a backslash and looks like JSON; source code should keep its escapes. The text need not be valid,
-/// since agents label results and cut them off.
-pub(crate) fn has_json_escapes(text: &str) -> bool {
-    memchr::memchr(b'\\', text.as_bytes()).is_some()
-        && (text.trim_start().starts_with(['{', '[', '"']) || contains(text, r#"{""#))
+/// Whether `text` looks like JSON or has its `\u` escapes; source code should keep its other escapes. The text need not be
+/// valid, since agents label results and cut them off. Without a backslash, only an object or array reads differently as JSON.
+pub(crate) fn looks_like_json(text: &str) -> bool {
+    let start = text.trim_start();
+    let is_quoted = || start.starts_with('"') || contains(text, r#"{""#) || contains(text, r"\u");
+    start.starts_with(['{', '[']) || (memchr::memchr(b'\\', text.as_bytes()).is_some() && is_quoted())
 }
 
 /// `text` with only the escape sequences that JSON requires. `None` if it has no others.

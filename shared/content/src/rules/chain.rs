@@ -6,11 +6,14 @@ use guardrails::{Findings, JsonStream, RuleSet, TextStream};
 
 use super::{RuleScanner, Tally};
 use crate::error::Result;
+use crate::json::UniqueKeys;
 use crate::text::{DeltaEditor, TextTraits, common_prefix_len};
 
 /// The state of one text in each rule set.
 pub(crate) struct ScanChain {
     stages: Vec<Stage>,
+    /// `None` unless the text is JSON.
+    keys: Option<UniqueKeys>,
     is_repeat: bool,
     is_masked: bool,
     /// The input of the next stage.
@@ -32,6 +35,7 @@ impl DeltaEditor for RuleScanner {
     fn open(&mut self, traits: TextTraits, flushed: String) -> ScanChain {
         ScanChain {
             stages: self.sets.iter().map(|set| Stage::new(set, traits.is_json)).collect(),
+            keys: traits.is_json.then(UniqueKeys::default),
             is_repeat: traits.is_repeat,
             is_masked: false,
             pending: flushed.clone(),
@@ -68,7 +72,10 @@ impl ScanChain {
         let repeated = common_prefix_len(&self.already_sent, &self.pending);
         let new = self.pending.get(repeated..).unwrap_or_default();
         self.already_sent.drain(..if new.is_empty() { repeated } else { self.already_sent.len() });
-        out.push_str(new);
+        match &mut self.keys {
+            Some(keys) => keys.push(new, self.is_masked, out),
+            None => out.push_str(new),
+        }
         self.pending.clear();
         result
     }

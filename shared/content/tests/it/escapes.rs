@@ -1,11 +1,13 @@
 //! Tool results whose backslashes may or may not be JSON's escape sequences.
 
 use bytes::Bytes;
-use content::{ContentError, RuleScanner, TextCollector};
+use content::{BodyKind, ContentError, RuleScanner, TextCollector};
 use guardrails::Action::{self, Block, Mask, Observe};
 use guardrails::{Builtin, Detector, RuleSet, RuleSpec};
 use serde_json::json;
+use wire::catalog::Operation;
 
+use crate::samples::builtins;
 use crate::{REQUEST, bytes};
 
 /// A tool result, its masked form, and the number of its values.
@@ -82,4 +84,76 @@ fn no_limit_of_the_log_keeps_the_start_of_a_value() {
             assert!(limit < result.len() || kept == masked, "{kept}");
         }
     }
+}
+
+#[test]
+fn a_result_of_json_keeps_its_structure_when_numbers_and_keys_are_masked() {
+    for (result, masked) in [
+        (r#"{"card": 4111111111111111, "a": "\n"}"#, r#"{"card": "[CARD]", "a": "\n"}"#),
+        (r#"{"card": 4111111111111111}"#, r#"{"card": "[CARD]"}"#),
+        (r#"["\\", 4111111111111111,378282246310005]"#, r#"["\\", "[CARD]","[CARD]"]"#),
+        (r#"["\" 4111111111111111", 4111111111111111]"#, r#"["\" [CARD]", "[CARD]"]"#),
+        ("[4111111111111111,true]", r#"["[CARD]",true]"#),
+        ("\n {\"c\":4111111111111111}", "\n {\"c\":\"[CARD]\"}"),
+        ("{\"c\":4111111111111111}\n{\"c\":378282246310005}\n", "{\"c\":\"[CARD]\"}\n{\"c\":\"[CARD]\"}\n"),
+        (r#"{"ann@example.com": 1, "bob@example.com": 2}"#, r#"{"[EMAIL]": 1, "[EMAIL] 2": 2}"#),
+        (r#"{f("a", "b", "b", "ann@example.com")}"#, r#"{f("a", "b", "b", "[EMAIL]")}"#),
+        (r#"Result: ["ann\u0040example.com"]"#, r#"Result: ["[EMAIL]"]"#),
+        ("[info] paid with 4111111111111111", "[info] paid with [CARD]"),
+    ] {
+        let scanned = RuleScanner::new(vec![builtins(Mask)]).scan_body(REQUEST, &request(result));
+        assert_eq!(scanned, Ok(Some(request(masked))));
+        for ((kind, body), (_kind, masked)) in structured(result).into_iter().zip(structured(masked)) {
+            assert_eq!(RuleScanner::new(vec![builtins(Mask)]).scan_body(kind, &body), Ok(Some(masked)));
+        }
+    }
+}
+
+#[test]
+fn a_string_in_a_structured_result_is_masked_as_a_result_of_that_string_is() {
+    for (result, masked, count) in CASES {
+        for ((kind, body), (_kind, masked)) in structured(result).into_iter().zip(structured(masked)) {
+            let mut scanner = RuleScanner::new(vec![rules(Mask)]);
+            assert_eq!(scanner.scan_body(kind, &body), Ok(Some(masked)));
+            assert_eq!(scanner.findings()[0].iter().map(|found| found.count).sum::<u64>(), count, "{result}");
+            assert_eq!(
+                RuleScanner::new(vec![rules(Block)]).scan_body(kind, &body),
+                Err(ContentError::Blocked)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_guard_and_the_log_see_through_the_escapes_of_json_in_a_structured_result() {
+    let [result, masked] =
+        [r"jos\u00e9.a\u0040example.com", "[EMAIL]"].map(|to| format!(r#"{{"to": "{to}"}}"#));
+    let logged = json!({"id": 7, "output": masked}).to_string();
+    for ((kind, body), (_kind, masked)) in structured(&result).into_iter().zip(structured(&masked)) {
+        let listed = content::list_texts(kind, &body).unwrap();
+        let changed: Vec<_> =
+            listed.iter().map(|one| one.text.replace("josé.a@example.com", "[EMAIL]")).collect();
+        assert_eq!(content::replace_texts(kind, &body, &listed, &changed), Ok(Some(masked)));
+        for limit in 0..=body.len() {
+            let mut collector = TextCollector::new(limit);
+            collector.add_body(kind, &body);
+            let kept: String =
+                collector.finish(&[rules(Mask)]).texts.into_iter().map(|text| text.text).collect();
+            assert!(logged.starts_with(&kept), "{kept}");
+            assert!(limit < body.len() || kept == logged, "{kept}");
+        }
+    }
+}
+
+/// A Gemini request and an MCP response whose structured result has the string `output`.
+fn structured(output: &str) -> [(BodyKind, Bytes); 2] {
+    let result = json!({"id": 7, "output": output});
+    [
+        (
+            REQUEST,
+            json!({"contents": [{"parts": [{"functionResponse": {"name": "f", "response": result}}]}]}),
+        ),
+        (BodyKind::Response(Operation::Mcp), json!({"result": {"structuredContent": result}})),
+    ]
+    .map(|(kind, body)| (kind, bytes(body.to_string())))
 }

@@ -92,6 +92,36 @@ proptest! {
 }
 
 #[test]
+fn keys_that_masks_make_equal_are_numbered_within_their_object() {
+    let template = r#"{"$1": {"$2": "\\", "a\"": "$3"}, "$4": [{"$5": 1}, "$6", "$7"], "$8": 3}"#;
+    let fill = |value: &dyn Fn(usize) -> String| {
+        (1..=8).fold(template.to_owned(), |text, n| text.replace(&format!("${n}"), &value(n)))
+    };
+    let arguments = fill(&|n| format!("user{n}@example.com"));
+    let suffix = |n| match n {
+        4 => " 2",
+        8 => " 3",
+        _first => "",
+    };
+    let expected = [json(fill(&|n| format!("[EMAIL]{}", suffix(n)))).to_string()];
+    let sets = [builtins(Mask)];
+    for (format, length) in FORMATS.into_iter().flat_map(|format| [1, 7, 999].map(|length| (format, length)))
+    {
+        let events = client_events(format, &[Part::Call(pieces(&arguments, &[length]))]);
+        let by_rule = filter(format, &sets, &events).output;
+        let by_guard =
+            gate(format, GateMode::Whole, &events, |text| sets[0].scan(text).text.into_owned()).unwrap();
+        for output in [by_rule, by_guard] {
+            assert_eq!(part_texts(&assemble(format, &output)), expected, "{format:?}");
+            check_responses_stream(format, &output);
+        }
+        let whole = bytes(format.api.write_response(&assemble(format, &joined(&events)), &defaults()));
+        let masked = RuleScanner::new(sets.to_vec()).scan_body(RESPONSE, &whole).unwrap().unwrap();
+        assert_eq!(part_texts(&upstream(format.api).read_response(&masked).unwrap()), expected, "{format:?}");
+    }
+}
+
+#[test]
 fn a_short_text_is_masked_in_each_of_its_splits() {
     let (text, sets) = ("é a@b.cd", [builtins(Mask)]);
     for cuts in 0..1_u32 << (text.chars().count() - 1) {

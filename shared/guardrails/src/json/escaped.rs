@@ -3,6 +3,8 @@
 //! `C:\falcon` has a word as it is written and a form feed once decoded, and JSON inside JSON is escaped twice. Each
 //! plausible form of the text is searched, and the matches are applied together, so no rule sees another's mask.
 
+mod masked;
+
 use std::borrow::Cow;
 
 use memchr::memmem;
@@ -16,6 +18,7 @@ use crate::scanner::{BATCH_BYTES, floor_boundary};
 use crate::search::{Match, Search};
 use crate::set::{RuleSet, ScannedText};
 use crate::spec::Action;
+use masked::MaskedText;
 
 /// The text as written, and decoded up to three times.
 const MAX_FORMS: usize = 4;
@@ -36,16 +39,18 @@ struct FormSearch<'a> {
 
 impl RuleSet {
     /// Scans `text` with its escape sequences decoded and, unless it is valid JSON, as it is written. Unlike with
-    /// [`Self::scan_json`], a match can span a key and its value. An incomplete text loses the tail that could begin a match.
+    /// [`Self::scan_json`], a match can span a key and its value. In valid JSON a masked number becomes a string. An
+    /// incomplete text loses the tail that could begin a match.
     #[must_use]
     pub fn scan_escaped<'a>(&self, text: &'a str, is_complete: bool) -> ScannedText<'a> {
         let text = if is_complete { text } else { without_partial_escape(text) };
-        let (forms, is_json) = (forms_of(text), serde_json::from_str::<IgnoredAny>(text).is_ok());
-        let mut searches: Vec<_> = (usize::from(is_json)..forms.len())
+        let forms = forms_of(text);
+        let skips_written = forms.len() > 1 && serde_json::from_str::<IgnoredAny>(text).is_ok();
+        let mut searches: Vec<_> = (usize::from(skips_written)..forms.len())
             .filter_map(|last| Some(FormSearch::new(self, forms.get(..=last)?, is_complete)))
             .collect();
-        let (mut findings, mut masked) = (Findings::default(), String::new());
-        let (mut settled, mut end, mut rule_ends) = (0, 0, [0; MAX_RULES]);
+        let (mut findings, mut masked) = (Findings::default(), MaskedText::new(text));
+        let (mut end, mut rule_ends) = (0, [0; MAX_RULES]);
         while let Some(first) = searches.iter_mut().min_by_key(|search| (search.offsets[0], search.next)) {
             end = first.offsets[0];
             let Some(found) = first.next else { break };
@@ -59,19 +64,12 @@ impl RuleSet {
             *rule_end = found.end.max(*rule_end);
             match found.action {
                 Action::Block => break,
-                Action::Mask => {
-                    if let Some(kept) = text.get(settled..found.start) {
-                        masked.extend([kept, &rule.replacement]);
-                    }
-                    settled = settled.max(found.end);
-                }
+                Action::Mask => masked.mask(found.start..found.end, &rule.replacement),
                 Action::Observe => {}
             }
             first.advance(self);
         }
-        let rest = text.get(settled..end).unwrap_or_default();
-        let text = if findings.has_masked() { Cow::Owned(masked + rest) } else { Cow::Borrowed(rest) };
-        ScannedText { text, findings }
+        ScannedText { text: masked.finish(end), findings }
     }
 }
 
@@ -117,7 +115,8 @@ fn forms_of(text: &str) -> Vec<Cow<'_, str>> {
     let has = |text: &str, parts: &[&str]| {
         parts.iter().any(|part| memmem::find(text.as_bytes(), part.as_bytes()).is_some())
     };
-    let mut forms = vec![Cow::Borrowed(text), Cow::Owned(unescape_all(text))];
+    let mut forms = vec![Cow::Borrowed(text)];
+    forms.extend(has(text, &[r"\"]).then(|| Cow::Owned(unescape_all(text))));
     while forms.len() < MAX_FORMS
         && let [.., outer, inner] = forms.as_slice()
         && has(inner, &[r"\"])

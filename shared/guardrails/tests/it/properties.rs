@@ -80,13 +80,22 @@ proptest! {
         };
         let (scanned, decoded) = (set.scan_escaped(&value, true), decode(&value));
         let expected = set.scan(&decoded);
+        let written = if value.starts_with('"') { &scanned.text } else { scanned.text.trim_matches('"') };
         // The quotes may be masked or cut off, so the pieces between them are decoded.
-        let (mut text, mut rest) = (String::new(), format!("{}.", scanned.text));
+        let (mut text, mut rest) = (String::new(), format!("{written}."));
         while !rest.is_empty() {
             rest = guardrails::unescape_json(&rest, &mut text).to_owned();
             text.extend((!rest.is_empty()).then_some('"'));
         }
         prop_assert_eq!((text, scanned.findings), (format!("{}.", expected.text), expected.findings));
+    }
+
+    #[test]
+    fn an_escaped_number_is_masked_as_a_number_of_json_is((_specs, set) in rule_sets(), value in json_scalar()) {
+        let expected = set.scan_json(&value);
+        if value.parse::<f64>().is_ok() && expected.findings.blocked_by().is_none() {
+            prop_assert_eq!(set.scan_escaped(&value, true), expected);
+        }
     }
 
     #[test]

@@ -1,0 +1,108 @@
+//! Numbers the keys of a JSON object that masks have made equal: `[EMAIL]`, `[EMAIL] 2`. A parser would keep only one of
+//! their values, and a provider may refuse the object.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use super::JsonIndex;
+use crate::limits::MAX_DEPTH;
+
+/// The parameters of the 64-bit FNV-1a hash.
+const FNV_OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01B3;
+
+/// Follows the objects of a JSON text that arrives in pieces. It holds nothing back.
+#[derive(Default)]
+pub(crate) struct UniqueKeys {
+    /// The open containers up to [`MAX_DEPTH`]. An object has the number of its keys with each hash, and an array has `None`.
+    open: Vec<Option<BTreeMap<u64, u32>>>,
+    depth: usize,
+    place: Place,
+    is_escaped: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Place {
+    #[default]
+    Outside,
+    BeforeKey,
+    /// In a key, with the hash of its bytes so far.
+    Key(u64),
+    String,
+}
+
+impl UniqueKeys {
+    /// Appends `piece` to `out`. Repeated keys are numbered only if `is_masked`, so other texts keep their bytes.
+    pub(crate) fn push(&mut self, piece: &str, is_masked: bool, out: &mut String) {
+        let (bytes, mut at, mut copied) = (piece.as_bytes(), 0, 0);
+        loop {
+            if matches!(self.place, Place::String) && !self.is_escaped {
+                let rest = bytes.get(at..).unwrap_or_default();
+                at += memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+            }
+            let Some(byte) = bytes.get(at) else { break };
+            if let Some(number) = self.read(*byte).filter(|number| is_masked && *number > 1) {
+                out.extend([piece.get(copied..at).unwrap_or_default(), &format!(" {number}")]);
+                copied = at;
+            }
+            at += 1;
+        }
+        out.push_str(piece.get(copied..).unwrap_or_default());
+    }
+
+    /// If `byte` ends a key, returns how often its object has had that key.
+    fn read(&mut self, byte: u8) -> Option<u32> {
+        let is_escaped = mem::take(&mut self.is_escaped);
+        self.is_escaped = byte == b'\\' && !is_escaped;
+        self.place = match (self.place, byte == b'"' && !is_escaped) {
+            (Place::Key(hash), true) => {
+                self.place = Place::Outside;
+                let count = self.object()?.entry(hash).or_default();
+                *count = count.saturating_add(1);
+                return Some(*count);
+            }
+            (Place::Key(hash), false) => Place::Key((hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)),
+            (Place::BeforeKey, true) => Place::Key(FNV_OFFSET),
+            (Place::Outside, true) | (Place::String, false) => Place::String,
+            (Place::String, true) => Place::Outside,
+            (Place::Outside | Place::BeforeKey, false) => self.after_structure(byte),
+        };
+        None
+    }
+
+    fn after_structure(&mut self, byte: u8) -> Place {
+        match byte {
+            b'{' | b'[' => {
+                self.depth += 1;
+                self.open.extend((self.depth <= MAX_DEPTH).then(|| (byte == b'{').then(BTreeMap::new)));
+            }
+            b'}' | b']' => {
+                self.depth = self.depth.saturating_sub(1);
+                self.open.truncate(self.depth);
+                return Place::Outside;
+            }
+            b',' => {}
+            _other => return self.place,
+        }
+        if self.object().is_some() { Place::BeforeKey } else { Place::Outside }
+    }
+
+    /// The keys of the innermost container, if that is an object.
+    fn object(&mut self) -> Option<&mut BTreeMap<u64, u32>> {
+        self.open.get_mut(self.depth.checked_sub(1)?)?.as_mut()
+    }
+}
+
+/// Numbers the repeated keys of a masked text that is meant to be JSON.
+pub(crate) fn with_unique_keys(masked: &str) -> String {
+    let mut out = String::with_capacity(masked.len());
+    UniqueKeys::default().push(masked, true, &mut out);
+    out
+}
+
+/// As [`with_unique_keys`], if the text is valid JSON or JSON Lines. Source code keeps its strings.
+pub(crate) fn with_unique_keys_if_json(masked: String) -> String {
+    let mut index = JsonIndex::default();
+    let mut is_json = |text: &str| text.trim().is_empty() || index.parse(text.as_bytes()).is_ok();
+    if is_json(&masked) || masked.lines().all(is_json) { with_unique_keys(&masked) } else { masked }
+}

@@ -1,0 +1,48 @@
+//! Scans a structured tool result whose strings may be JSON themselves, such as `{"output": "{\"to\": …}"}`.
+
+use guardrails::{Findings, RuleSet, ScannedText};
+
+use crate::json::{Edits, JsonIndex, JsonKind, Value, looks_like_json, with_unique_keys_if_json};
+
+struct NestedScan<'a> {
+    set: &'a RuleSet,
+    findings: Findings,
+    edits: Edits,
+    buffer: String,
+}
+
+/// As [`RuleSet::scan_json`], but scans a string that may be JSON as it would a result of only that string. A blocked
+/// text is not cut off.
+pub(super) fn scan<'a>(set: &RuleSet, json: &'a str) -> ScannedText<'a> {
+    let mut index = JsonIndex::default();
+    let Ok(root) = index.parse(json.as_bytes()) else { return set.scan_json(json) };
+    let mut scan =
+        NestedScan { set, findings: Findings::default(), edits: Edits::default(), buffer: String::new() };
+    scan.value(root);
+    let text = scan.edits.apply_to_text(json).map_or(json.into(), Into::into);
+    ScannedText { text, findings: scan.findings }
+}
+
+impl NestedScan<'_> {
+    fn value(&mut self, value: Value<'_>) {
+        if self.findings.blocked_by().is_some() {
+            return;
+        }
+        let text = match value.kind() {
+            JsonKind::Null | JsonKind::Bool => return,
+            JsonKind::Array | JsonKind::Object => {
+                return value.children().for_each(|child| self.value(child));
+            }
+            JsonKind::Number => value.raw(),
+            JsonKind::String => value.decode(&mut self.buffer),
+        };
+        let is_json = looks_like_json(text);
+        let scanned = if is_json { self.set.scan_escaped(text, true) } else { self.set.scan(text) };
+        if scanned.findings.has_masked() {
+            let masked = scanned.text.into_owned();
+            let masked = if is_json { with_unique_keys_if_json(masked) } else { masked };
+            self.edits.replace_with_string(value.span(), &masked);
+        }
+        self.findings.merge(&scanned.findings);
+    }
+}
