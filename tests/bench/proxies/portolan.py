@@ -170,6 +170,7 @@ class Portolan(Gateway):
 
     def unbilled(self, count: int) -> int:
         """Requests whose receipts have not reached central, when `count` were sent since `start`."""
+        require(self._unchecked_starts == 1, "an earlier measurement failed, so the number of requests is unknown")
         return self._served + count - sum(int(row["calls"]) for row in self._usage())
 
     def check_ledger(self) -> str:
