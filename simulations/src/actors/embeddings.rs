@@ -49,26 +49,33 @@ pub(super) async fn embed(host: &Host, recorder: &HistoryRecorder, body: &[u8]) 
         let error = json!({"message": format!("cannot embed {input}"), "type": "invalid_request_error"});
         return (StatusCode::BAD_REQUEST, json!({"error": error}));
     }
-    let vectors: Vec<[u64; 2]> = texts
-        .iter()
-        .map(|text| {
-            let mut numbers = text.split(' ').map(|word| word.parse().unwrap_or(0));
-            [(); 2].map(|()| numbers.next().unwrap_or(0))
-        })
-        .collect();
+    let vectors: Vec<_> = texts.iter().map(|text| vector_of(text)).collect();
     let tokens = texts.iter().map(|text| text.split(' ').count() as u64).sum();
-    let mut calls: Vec<u64> = texts.iter().filter_map(|text| text.split(' ').next()?.parse().ok()).collect();
-    calls.dedup();
-    // An edge's health check has no call number, and no client pays for it.
-    if !calls.is_empty() {
+    if let Some(calls) = calls_of(&vectors) {
         recorder.write(|history| history.served_embeddings.push(ServedEmbeddings { calls, tokens }));
     }
-    let data: Value =
-        vectors.iter().enumerate().map(|(at, vector)| json!({"index": at, "embedding": vector})).collect();
+    let data: Value = vectors
+        .iter()
+        .enumerate()
+        .map(|(at, vector)| json!({"index": at, "embedding": vector.unwrap_or_default()}))
+        .collect();
     (
         StatusCode::OK,
         json!({"object": "list", "data": data, "usage": {"prompt_tokens": tokens, "total_tokens": tokens}}),
     )
+}
+
+/// The call's number and the position that a client's text starts with.
+fn vector_of(text: &str) -> Option<[u64; 2]> {
+    let mut numbers = text.split(' ').map(|word| word.parse().ok());
+    Some([numbers.next()??, numbers.next()??])
+}
+
+/// The calls in a request. `None` for an edge's health check, which no client pays for.
+fn calls_of(vectors: &[Option<[u64; 2]>]) -> Option<Vec<u64>> {
+    let mut calls: Vec<u64> = vectors.iter().flatten().map(|[call, _position]| *call).collect();
+    calls.dedup();
+    (!calls.is_empty()).then_some(calls)
 }
 
 /// A client that calls one edge. A twentieth of its calls are invalid, and it leaves a tenth early.
@@ -131,5 +138,17 @@ impl EmbeddingsClient {
             .ok()?;
         let response = exchange(&self.host, stream, request, patience).await.ok()?;
         Some((response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_each_of_its_calls_once_and_a_health_check_has_none() {
+        let calls = |texts: &[&str]| calls_of(&texts.iter().map(|text| vector_of(text)).collect::<Vec<_>>());
+        assert_eq!(calls(&["7 0 word", "7 1 word", "9 0 word word"]), Some(vec![7, 9]));
+        assert_eq!(calls(&["ping"]), None);
     }
 }
