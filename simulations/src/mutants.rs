@@ -54,6 +54,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::CachedTokenNeverExpires | Mutant::IssuerChangeIgnored => &["client-tokens"],
         Mutant::ChargedKeyFreed => &["repeated-calls"],
         Mutant::UsageNotAwaited => &["tenants-close-early"],
+        Mutant::CalibrationUnbounded => &["tenants-prompts-truncated"],
         Mutant::GrantNotAwaited => &["tenants-each-leader"],
         Mutant::NoStandingCredit => &["tenants-without-central"],
         Mutant::StandingNotRenewed => &["tenants-restart-then-outage"],

@@ -85,7 +85,8 @@ impl Ratio {
     fn add_tokens(&mut self, Tokens(reported): Tokens, Tokens(estimated): Tokens) {
         let weight = estimated.min(MAX_WEIGHT_TOKENS);
         let Some(weighted) = reported.saturating_mul(weight).checked_div(estimated) else { return };
-        self.add(weighted.clamp(weight.div_ceil(MAX_FACTOR), weight * MAX_FACTOR), weight);
+        let least = if base::mutant!(CalibrationUnbounded) { 0 } else { weight.div_ceil(MAX_FACTOR) };
+        self.add(weighted.clamp(least, weight * MAX_FACTOR), weight);
     }
 
     fn add(&mut self, reported: u64, basis: u64) {

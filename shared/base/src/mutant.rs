@@ -155,6 +155,8 @@ mutants! {
     ToolCallRetried,
     /// A tool call that reached a server is charged only if its result arrives.
     FailedToolCallFree,
+    /// Usage reports can lower the estimates of a model without limit.
+    CalibrationUnbounded,
 }
 
 /// Whether a mutant is planted: `if base::mutant!(LostSync) { … }`.

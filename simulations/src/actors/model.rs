@@ -100,6 +100,8 @@ enum UsageReporting {
     True,
     None,
     Lie(u64),
+    /// At most this many input tokens.
+    Truncated(u64),
 }
 
 impl ModelServer {
@@ -305,7 +307,7 @@ impl ResponsePlan {
         } else if does.lying_usage.draw(random) {
             UsageReporting::Lie(random.draw())
         } else {
-            UsageReporting::True
+            does.truncates_input.map_or(UsageReporting::True, UsageReporting::Truncated)
         };
         let ends_after = does.ends_after.map(|after| after.draw(random));
         Self { first_token, between, refusal, stops, usage, ends_after }

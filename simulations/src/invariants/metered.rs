@@ -19,6 +19,8 @@ const TOKENS_PER_SECOND: u128 = 2_000;
 const FIRST_TOKEN_BYTES: u64 = 40;
 /// The bytes of text in each further token.
 const TOKEN_BYTES: u64 = 5;
+/// The most by which usage reports may lower an estimate.
+const CALIBRATION_FACTOR: u64 = 3;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history;
@@ -85,8 +87,11 @@ fn wrong_estimate(
         most_output = bytes.unwrap_or(most_output);
     }
     let price = evidence.cost(record.paid.model.as_deref().unwrap_or_default(), (input, output));
+    let read = whole().map(|served| served.input).min().filter(|_| call.outcome == CallOutcome::Complete);
     if input > most_input || output > most_output {
         Some("an estimate is above its bound")
+    } else if read.is_some_and(|read| input < read / CALIBRATION_FACTOR) {
+        Some("an estimate is below a third of the prompt")
     } else {
         (record.cost != price).then_some("an estimate does not cost what its tokens do")
     }
@@ -134,6 +139,15 @@ mod tests {
             let mut evidence = charged(true, tokens);
             evidence.history.calls[0].outcome = CallOutcome::HungUp;
             assert_eq!(finding(&evidence).contains("above its bound"), is_above, "{tokens:?}");
+        }
+    }
+
+    #[test]
+    fn an_estimate_below_a_third_of_an_answered_prompt_is_found() {
+        for (input, is_below) in [(30, false), (29, true)] {
+            let mut evidence = charged(true, (input, 2));
+            (evidence.history.served[0].input, evidence.history.served[0].told) = (90, None);
+            assert_eq!(finding(&evidence).contains("below a third"), is_below, "{input}");
         }
     }
 

@@ -198,6 +198,8 @@ pub struct ServerBehaviour {
     pub no_usage: Probability,
     /// It tells a usage that is not true, but below any bound.
     pub lying_usage: Probability,
+    /// It truncates prompts: its usage reports have at most this many input tokens.
+    pub truncates_input: Option<u64>,
     /// The delay from a stream's finish reason to its usage and `[DONE]`, and again to the end of its body; absent: all
     /// are one write.
     pub ends_after: Option<DurationRange>,
@@ -228,6 +230,7 @@ impl Default for ServerBehaviour {
             false_start: Probability(0),
             no_usage: Probability(0),
             lying_usage: Probability(0),
+            truncates_input: None,
             ends_after: None,
             forbids_tools: false,
             takes_copies: false,

@@ -96,6 +96,7 @@ impl ChatReply {
         match self.usage {
             UsageReporting::True => Some((self.ask.input, self.tokens)),
             UsageReporting::None => None,
+            UsageReporting::Truncated(most) => Some((self.ask.input.min(most), self.tokens)),
             UsageReporting::Lie(drawn) => {
                 Some((drawn % (self.ask.input + 1), (drawn >> 32) % self.ask.most.min(64) + 1))
             }
