@@ -135,6 +135,7 @@ async fn every_api_replays_a_stream_as_a_whole_response_and_the_reverse() {
             let other = caller.over(Transport::Plain1, caller.post(other_path, other_body.to_string())).await;
             assert_eq!(status(&other), "hit", "{other_path}");
             assert_eq!(other.headers["content-type"] == stage::JSON, first_streams);
+            assert!(!other.text().contains("estimated"), "{}", other.text());
             let whole = if first_streams { other.body } else { api.stream_to_response(&other.body).unwrap() };
             let response = api.read_response(&whole).unwrap();
             let parts = &response.choices[0].parts;

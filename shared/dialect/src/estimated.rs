@@ -92,6 +92,14 @@ pub fn response_with_usage(api: ClientApi, body: &[u8], usage: &Usage) -> Option
     with_field(body, name, usage_object(api, usage).to_string().as_bytes()).map(Bytes::from)
 }
 
+/// As [`response_with_usage`] in OpenAI's API, for a `usage` that the upstream reported. It is not marked as an estimate.
+#[must_use]
+pub fn chat_response_with_reported_usage(body: &[u8], usage: &Usage) -> Option<Bytes> {
+    let mut object = usage_object(ClientApi::Openai, usage);
+    object.as_object_mut()?.remove("estimated");
+    with_field(body, "usage", object.to_string().as_bytes()).map(Bytes::from)
+}
+
 /// The closing `events` of a stream with `usage`; `None` when they have no place for it. `earlier` are the events before
 /// them, from which a new chunk takes the stream's id.
 #[must_use]

@@ -75,11 +75,14 @@ pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<Cach
     };
     let whole = match entry.form {
         ResponseForm::Whole => stored.body.clone(),
-        ResponseForm::Events { has_usage: false } => estimated::response_with_usage(
-            api,
-            &reader.stream_to_response(&stored.body).ok()?,
-            &entry.origin.usage,
-        )?,
+        ResponseForm::Events { has_usage: false } => {
+            let (whole, usage) = (reader.stream_to_response(&stored.body).ok()?, &entry.origin.usage);
+            if entry.origin.is_estimated {
+                estimated::response_with_usage(api, &whole, usage)?
+            } else {
+                estimated::chat_response_with_reported_usage(&whole, usage)?
+            }
+        }
         ResponseForm::Events { has_usage: true } | ResponseForm::Array => {
             reader.stream_to_response(&stored.body).ok()?
         }

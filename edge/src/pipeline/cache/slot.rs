@@ -123,6 +123,7 @@ impl CacheSlot {
                     model,
                     model_version,
                     usage: receipt.usage,
+                    is_estimated: receipt.estimated,
                     cost: receipt.cost,
                 });
             }

@@ -41,6 +41,7 @@ pub(super) struct ResponseOrigin {
     pub(super) model: ModelName,
     pub(super) model_version: Option<Digest>,
     pub(super) usage: Usage,
+    pub(super) is_estimated: bool,
     pub(super) cost: NanoUsd,
 }
 
@@ -216,6 +217,7 @@ mod tests {
                 model: name.clone(),
                 model_version: None,
                 usage: Usage::default(),
+                is_estimated: false,
                 cost: NanoUsd(1),
             },
             route: name,
