@@ -27,6 +27,8 @@ use crate::rejection::Rejection;
 /// The retry delay when the real one is unknown, as after a concurrency limit.
 pub(super) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
+const SMALLER_REQUEST: &str = "a smaller `max_tokens` or a shorter prompt";
+
 /// The error that ends a truncated stream. A finish reason is never invented.
 pub(crate) fn truncated(code: Code) -> Rejection {
     Rejection::new(code, cut_message(code))
@@ -331,7 +333,17 @@ impl AdmissionError {
         match self {
             Self::Limit(limited) => limit_rejection(&limited, now)
                 .rate_limit_headers(limited.rate_limits.headers(api, wall).collect()),
-            Self::Budget(refusal, short) => budget_rejection(&refusal, short.as_ref(), wall),
+            Self::Budget(refusal, short) => {
+                budget_rejection(&refusal, short.as_ref(), wall, Some(SMALLER_REQUEST))
+            }
+        }
+    }
+
+    /// As [`Self::into_rejection`] for an MCP request, whose price does not depend on its size.
+    pub(crate) fn into_mcp_rejection(self, now: Mono, wall: WallMs) -> Rejection {
+        match self {
+            Self::Limit(_) => self.into_rejection(now, wall, ClientApi::Openai),
+            Self::Budget(refusal, short) => budget_rejection(&refusal, short.as_ref(), wall, None),
         }
     }
 }
@@ -384,11 +396,17 @@ pub(crate) fn limit_rejection(limited: &LimitRefusal, now: Mono) -> Rejection {
     }
 }
 
-fn budget_rejection(refusal: &BudgetError, short: Option<&(Arc<Budget>, Amount)>, wall: WallMs) -> Rejection {
+/// `cheaper` is what the client can send to need less of a budget.
+fn budget_rejection(
+    refusal: &BudgetError,
+    short: Option<&(Arc<Budget>, Amount)>,
+    wall: WallMs,
+    cheaper: Option<&str>,
+) -> Rejection {
     let name = short.map_or("of this request", |(budget, _most)| budget.name.as_str());
     match refusal {
         BudgetError::Exceeded { limit, spent, .. } => {
-            exhausted_rejection(exceeded_message(short, *limit, *spent, wall), short, wall)
+            exhausted_rejection(exceeded_message(short, *limit, *spent, wall, cheaper), short, wall)
         }
         BudgetError::ThresholdReached { limit, spent, feature, .. } => {
             exhausted_rejection(threshold_message(name, short, *limit, *spent, *feature, wall), short, wall)
@@ -403,7 +421,8 @@ fn budget_rejection(refusal: &BudgetError, short: Option<&(Arc<Budget>, Amount)>
         BudgetError::Busy { .. } => Rejection::new(
             Code::RateLimited,
             format!(
-                "The budget {name} is not exhausted, but requests in progress or other nodes hold what is left of it. Nothing was spent; retry, or use a smaller `max_tokens`."
+                "The budget {name} is not exhausted, but requests in progress or other nodes hold what is left of it. Nothing was spent; retry{}.",
+ cheaper.map_or("", |_hint| ", or use a smaller `max_tokens`")
             ),
         )
         .retry_after(DEFAULT_RETRY_AFTER),
@@ -507,6 +526,7 @@ fn exceeded_message(
     limit: Amount,
     spent: Amount,
     wall: WallMs,
+    cheaper: Option<&str>,
 ) -> String {
     let Some((budget, most)) = short else { return "A budget of this request is exhausted.".to_owned() };
     let (name, left) = (&budget.name, limit.saturating_sub(spent));
@@ -538,14 +558,12 @@ fn exceeded_message(
         return format!("The budget {name} ({limit} {span}) is exhausted: {spent} are spent. {reset}");
     }
     let most_shown = show(*most);
-    let hint = "a smaller `max_tokens` or a shorter prompt";
-    let smaller = match budget.unit {
-        Unit::Requests => String::new(),
-        Unit::Tokens | Unit::InputTokens | Unit::OutputTokens | Unit::NanoUsd => format!(", or with {hint}"),
-    };
+    let cheaper = cheaper.filter(|_hint| budget.unit != Unit::Requests);
+    let [send, smaller] =
+        cheaper.map(|hint| [format!(" Send {hint}."), format!(", or with {hint}")]).unwrap_or_default();
     if left < *most {
         return format!(
-            "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left. Send {hint}. {reset}",
+            "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent and {} are left.{send} {reset}",
             show(left)
         );
     }

@@ -208,7 +208,7 @@ impl McpRequest<'_> {
 
     fn denial(&mut self, denied: AdmissionError) -> RefusalError {
         (self.details.budget, self.details.limit) = (denied.budget(), denied.limit());
-        denied.into_rejection(self.edge.host.now(), self.edge.host.wall(), ClientApi::Openai).into()
+        denied.into_mcp_rejection(self.edge.host.now(), self.edge.host.wall()).into()
     }
 
     /// Records and answers a request that was not admitted.

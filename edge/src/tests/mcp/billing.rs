@@ -21,6 +21,7 @@ async fn a_budget_for_ten_calls_runs_ten_and_each_receipt_names_the_tool() {
     let refused =
         answers.iter().filter(|one| one["id"] == 1 && one["error"]["data"]["code"] == "budget_exceeded");
     assert_eq!((gateway.old.calls(), refused.count()), (10, 30));
+    assert!(answers.iter().all(|one| !one.to_string().contains("max_tokens")), "{answers:?}");
     for receipt in gateway.world.receipts(10).await {
         assert_eq!((receipt.model.unwrap().as_str(), receipt.routing.tool.as_deref()), ("old", Some("echo")));
         assert_eq!(
@@ -174,5 +175,5 @@ fn add_budget(catalog: &mut Catalog) {
 }
 
 fn budget() -> Budget {
-    Budget { window: Window::Total, ..fixtures::budget("tools", Unit::NanoUsd) }
+    Budget { window: Window::Total, limit: Amount(1_050), ..fixtures::budget("tools", Unit::NanoUsd) }
 }
