@@ -73,7 +73,8 @@ impl TextEditor for RuleScanner {
                 masked = Some(scanned.text.into_owned());
             }
         }
-        Ok(masked.map(|masked| traits.finish_masked(masked)))
+        let has_unique_keys = traits.is_json && traits.has_escapes;
+        Ok(masked.map(|masked| if has_unique_keys { masked } else { traits.finish_masked(masked) }))
     }
 
     fn drops_tokens(&self) -> bool {

@@ -14,7 +14,7 @@ const FNV_PRIME: u64 = 0x0100_0000_01B3;
 /// Follows the objects of a JSON text that arrives in pieces. It holds nothing back.
 #[derive(Default)]
 pub(crate) struct UniqueKeys {
-    /// The open containers up to [`MAX_DEPTH`]. An object has the number of its keys with each hash, and an array has `None`.
+    /// The open containers up to [`MAX_DEPTH`]. An object has the last number of each key by its hash, and an array has `None`.
     open: Vec<Option<BTreeMap<u64, u32>>>,
     depth: usize,
     place: Place,
@@ -37,11 +37,10 @@ impl UniqueKeys {
         let (bytes, mut at, mut copied) = (piece.as_bytes(), 0, 0);
         loop {
             if matches!(self.place, Place::String) && !self.is_escaped {
-                let rest = bytes.get(at..).unwrap_or_default();
-                at += memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+                at += self.skip_to_quote(bytes.get(at..).unwrap_or_default());
             }
             let Some(byte) = bytes.get(at) else { break };
-            if let Some(number) = self.read(*byte).filter(|number| is_masked && *number > 1) {
+            if let Some(number) = self.read(*byte).and_then(|key| self.add_key(key, is_masked)) {
                 out.extend([piece.get(copied..at).unwrap_or_default(), &format!(" {number}")]);
                 copied = at;
             }
@@ -50,18 +49,37 @@ impl UniqueKeys {
         out.push_str(piece.get(copied..).unwrap_or_default());
     }
 
-    /// If `byte` ends a key, returns how often its object has had that key.
-    fn read(&mut self, byte: u8) -> Option<u32> {
+    /// The bytes of a string before its next quote, escaped or not. A search for each backslash would be slow in source code.
+    fn skip_to_quote(&mut self, rest: &[u8]) -> usize {
+        let len = memchr::memchr(b'"', rest).unwrap_or(rest.len());
+        self.is_escaped = rest.iter().take(len).rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
+        len
+    }
+
+    /// Adds a key to its object, and returns the number that makes it unique if it needs one.
+    fn add_key(&mut self, key: u64, is_masked: bool) -> Option<u32> {
+        let keys = self.object()?;
+        let last = *keys.entry(key).and_modify(|count| *count = count.saturating_add(1)).or_insert(1);
+        if last == 1 || !is_masked {
+            return None;
+        }
+        let numbered = |number| (number, format!(" {number}").bytes().fold(key, hashed));
+        let (number, unique) =
+            (last..u32::MAX).map(numbered).find(|(_number, key)| !keys.contains_key(key))?;
+        keys.extend([(key, number), (unique, 1)]);
+        Some(number)
+    }
+
+    /// If `byte` ends a key, returns the key's hash.
+    fn read(&mut self, byte: u8) -> Option<u64> {
         let is_escaped = mem::take(&mut self.is_escaped);
         self.is_escaped = byte == b'\\' && !is_escaped;
         self.place = match (self.place, byte == b'"' && !is_escaped) {
             (Place::Key(hash), true) => {
                 self.place = Place::Outside;
-                let count = self.object()?.entry(hash).or_default();
-                *count = count.saturating_add(1);
-                return Some(*count);
+                return Some(hash);
             }
-            (Place::Key(hash), false) => Place::Key((hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)),
+            (Place::Key(hash), false) => Place::Key(hashed(hash, byte)),
             (Place::BeforeKey, true) => Place::Key(FNV_OFFSET),
             (Place::Outside, true) | (Place::String, false) => Place::String,
             (Place::String, true) => Place::Outside,
@@ -105,4 +123,8 @@ pub(crate) fn with_unique_keys_if_json(masked: String) -> String {
     let mut index = JsonIndex::default();
     let mut is_json = |text: &str| text.trim().is_empty() || index.parse(text.as_bytes()).is_ok();
     if is_json(&masked) || masked.lines().all(is_json) { with_unique_keys(&masked) } else { masked }
+}
+
+fn hashed(hash: u64, byte: u8) -> u64 {
+    (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)
 }

@@ -2,36 +2,46 @@
 
 use guardrails::{Findings, RuleSet, ScannedText};
 
-use crate::json::{Edits, JsonIndex, JsonKind, Value, looks_like_json, with_unique_keys_if_json};
+use crate::json::{
+    Edits, JsonIndex, JsonKind, Value, looks_like_json, with_unique_keys, with_unique_keys_if_json,
+};
 
 struct NestedScan<'a> {
     set: &'a RuleSet,
     findings: Findings,
     edits: Edits,
     buffer: String,
+    has_masked_key: bool,
 }
 
-/// As [`RuleSet::scan_json`], but scans a string that may be JSON as it would a result of only that string. A blocked
-/// text is not cut off.
+/// As [`RuleSet::scan_json`], but scans a string that may be JSON as it would a result of only that string. Keys stay
+/// unique, and a blocked text is not cut off.
 pub(super) fn scan<'a>(set: &RuleSet, json: &'a str) -> ScannedText<'a> {
     let mut index = JsonIndex::default();
     let Ok(root) = index.parse(json.as_bytes()) else { return set.scan_json(json) };
-    let mut scan =
-        NestedScan { set, findings: Findings::default(), edits: Edits::default(), buffer: String::new() };
-    scan.value(root);
-    let text = scan.edits.apply_to_text(json).map_or(json.into(), Into::into);
+    let (findings, edits, buffer) = Default::default();
+    let mut scan = NestedScan { set, findings, edits, buffer, has_masked_key: false };
+    scan.value(root, false);
+    let text = match scan.edits.apply_to_text(json) {
+        Some(masked) if scan.has_masked_key => with_unique_keys(&masked).into(),
+        Some(masked) => masked.into(),
+        None => json.into(),
+    };
     ScannedText { text, findings: scan.findings }
 }
 
 impl NestedScan<'_> {
-    fn value(&mut self, value: Value<'_>) {
+    fn value(&mut self, value: Value<'_>, is_key: bool) {
         if self.findings.blocked_by().is_some() {
             return;
         }
         let text = match value.kind() {
             JsonKind::Null | JsonKind::Bool => return,
-            JsonKind::Array | JsonKind::Object => {
-                return value.children().for_each(|child| self.value(child));
+            kind @ (JsonKind::Array | JsonKind::Object) => {
+                for (position, child) in value.children().enumerate() {
+                    self.value(child, kind == JsonKind::Object && position % 2 == 0);
+                }
+                return;
             }
             JsonKind::Number => value.raw(),
             JsonKind::String => value.decode(&mut self.buffer),
@@ -39,6 +49,7 @@ impl NestedScan<'_> {
         let is_json = looks_like_json(text);
         let scanned = if is_json { self.set.scan_escaped(text, true) } else { self.set.scan(text) };
         if scanned.findings.has_masked() {
+            self.has_masked_key |= is_key;
             let masked = scanned.text.into_owned();
             let masked = if is_json { with_unique_keys_if_json(masked) } else { masked };
             self.edits.replace_with_string(value.span(), &masked);

@@ -8,7 +8,7 @@ use serde_json::json;
 use wire::catalog::Operation;
 
 use crate::samples::builtins;
-use crate::{REQUEST, bytes};
+use crate::{MAIL, REQUEST, bytes};
 
 /// A tool result, its masked form, and the number of its values.
 const CASES: [(&str, &str, u64); 8] = [
@@ -143,6 +143,16 @@ fn a_guard_and_the_log_see_through_the_escapes_of_json_in_a_structured_result() 
             assert!(limit < body.len() || kept == logged, "{kept}");
         }
     }
+}
+
+#[test]
+fn a_masked_key_of_a_structured_result_takes_a_number_that_no_other_key_has() {
+    let body = |last: &str| {
+        bytes(format!(r#"{{"result":{{"structuredContent":{{"[EMAIL]":1,"[EMAIL] 2":2,"{last}":3}}}}}}"#))
+    };
+    let masked =
+        RuleScanner::new(vec![builtins(Mask)]).scan_body(BodyKind::Response(Operation::Mcp), &body(MAIL));
+    assert_eq!(masked, Ok(Some(body("[EMAIL] 3"))));
 }
 
 /// A Gemini request and an MCP response whose structured result has the string `output`.
