@@ -8,6 +8,7 @@ use bytes::Bytes;
 use guardrails::{Action, Findings, RuleSet};
 
 use crate::error::{ContentError, Result};
+use crate::json::{Edits, Value};
 use crate::text::{TextEditor, TextTraits};
 use crate::walk::{BodyKind, edit_body};
 pub use filter::StreamFilter;
@@ -75,6 +76,16 @@ impl TextEditor for RuleScanner {
         }
         let has_unique_keys = traits.is_json && traits.has_escapes;
         Ok(masked.map(|masked| if has_unique_keys { masked } else { traits.finish_masked(masked) }))
+    }
+
+    /// Saves indexing a structured result again, unless there are several sets or a key is masked.
+    fn edit_in_place(&mut self, value: Value<'_>, traits: TextTraits, edits: &mut Edits) -> Result<bool> {
+        let ([set], true) = (self.sets.as_slice(), traits.has_escapes) else { return Ok(false) };
+        let (findings, has_masked_key) = nested::scan_value(set, value, edits);
+        if !has_masked_key {
+            self.tally.record(0, &findings, traits.is_repeat)?;
+        }
+        Ok(!has_masked_key)
     }
 
     fn drops_tokens(&self) -> bool {

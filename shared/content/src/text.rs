@@ -5,7 +5,7 @@ use std::fmt;
 use dialect::canon::signature;
 
 use crate::error::Result;
-use crate::json::{with_unique_keys, with_unique_keys_if_json};
+use crate::json::{Edits, Value, with_unique_keys, with_unique_keys_if_json};
 
 /// A decoded text of a request or response. `Debug` shows only its kind and length.
 #[derive(Clone, PartialEq, Eq)]
@@ -54,6 +54,12 @@ pub(crate) struct TextTraits {
 pub(crate) trait TextEditor {
     /// Returns the replacement of `text`, or `None` to keep it.
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>>;
+
+    /// Edits an object or array in place, and returns whether it did. If not, [`Self::edit`] gets its text, and a
+    /// replacement of that overrides any `edits` inside it.
+    fn edit_in_place(&mut self, _value: Value<'_>, _traits: TextTraits, _edits: &mut Edits) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Whether log probabilities and token ids are removed, because they would reveal the original text.
     fn drops_tokens(&self) -> bool {

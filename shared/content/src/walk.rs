@@ -185,6 +185,7 @@ impl<E: TextEditor> Walker<'_, E> {
         }
         scope.traits.has_escapes = scope.traits.kind == TextKind::ToolResult;
         if value.children().next().is_some()
+            && !self.editor.edit_in_place(value, scope.traits, self.edits)?
             && let Some(edited) = self.editor.edit(value.raw(), scope.traits)?
         {
             self.edits.replace(value.span(), &edited);

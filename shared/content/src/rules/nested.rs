@@ -9,7 +9,7 @@ use crate::json::{
 struct NestedScan<'a> {
     set: &'a RuleSet,
     findings: Findings,
-    edits: Edits,
+    edits: &'a mut Edits,
     buffer: String,
     has_masked_key: bool,
 }
@@ -19,15 +19,27 @@ struct NestedScan<'a> {
 pub(super) fn scan<'a>(set: &RuleSet, json: &'a str) -> ScannedText<'a> {
     let mut index = JsonIndex::default();
     let Ok(root) = index.parse(json.as_bytes()) else { return set.scan_json(json) };
-    let (findings, edits, buffer) = Default::default();
-    let mut scan = NestedScan { set, findings, edits, buffer, has_masked_key: false };
-    scan.value(root, false);
-    let text = match scan.edits.apply_to_text(json) {
-        Some(masked) if scan.has_masked_key => with_unique_keys(&masked).into(),
+    let mut edits = Edits::default();
+    let (findings, has_masked_key) = scan_value(set, root, &mut edits);
+    let text = match edits.apply_to_text(json) {
+        Some(masked) if has_masked_key => with_unique_keys(&masked).into(),
         Some(masked) => masked.into(),
         None => json.into(),
     };
-    ScannedText { text, findings: scan.findings }
+    ScannedText { text, findings }
+}
+
+/// Adds the masks of an indexed result to `edits`. Also returns whether a key was masked, which may now equal another.
+pub(super) fn scan_value(set: &RuleSet, value: Value<'_>, edits: &mut Edits) -> (Findings, bool) {
+    let mut scan = NestedScan {
+        set,
+        findings: Findings::default(),
+        edits,
+        buffer: String::new(),
+        has_masked_key: false,
+    };
+    scan.value(value, false);
+    (scan.findings, scan.has_masked_key)
 }
 
 impl NestedScan<'_> {

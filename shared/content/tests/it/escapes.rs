@@ -114,6 +114,8 @@ fn a_string_in_a_structured_result_is_masked_as_a_result_of_that_string_is() {
     for (result, masked, count) in CASES {
         for ((kind, body), (_kind, masked)) in structured(result).into_iter().zip(structured(masked)) {
             let mut scanner = RuleScanner::new(vec![rules(Mask)]);
+            let mut chain = RuleScanner::new(vec![builtins(Observe), rules(Mask)]);
+            assert_eq!(chain.scan_body(kind, &body), Ok(Some(masked.clone())));
             assert_eq!(scanner.scan_body(kind, &body), Ok(Some(masked)));
             assert_eq!(scanner.findings()[0].iter().map(|found| found.count).sum::<u64>(), count, "{result}");
             assert_eq!(
