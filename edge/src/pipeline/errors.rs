@@ -422,7 +422,7 @@ fn budget_rejection(
             Code::RateLimited,
             format!(
                 "The budget {name} is not exhausted, but requests in progress or other nodes hold what is left of it. Nothing was spent; retry{}.",
- cheaper.map_or("", |_hint| ", or use a smaller `max_tokens`")
+                cheaper.map_or("", |_hint| ", or use a smaller `max_tokens`")
             ),
         )
         .retry_after(DEFAULT_RETRY_AFTER),

@@ -96,7 +96,7 @@ pub fn response_with_usage(api: ClientApi, body: &[u8], usage: &Usage) -> Option
 #[must_use]
 pub fn chat_response_with_reported_usage(body: &[u8], usage: &Usage) -> Option<Bytes> {
     let mut object = usage_object(ClientApi::Openai, usage);
-    object.as_object_mut()?.remove("estimated");
+    object.as_object_mut()?.shift_remove("estimated");
     with_field(body, "usage", object.to_string().as_bytes()).map(Bytes::from)
 }
 
