@@ -16,6 +16,10 @@ use runtime::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::AbortHandle;
 
+/// The tasks that carry requests. The others work by timers or in batches, so their allocations per request depend on the
+/// machine's speed, and are hidden from `allocation_counter`.
+const REQUEST_TASKS: [&str; 4] = ["accept", "connection", "egress-dial", "uplink"];
+
 /// The calls that a host has made.
 #[derive(Debug, Default)]
 pub(crate) struct HostCalls {
@@ -55,6 +59,14 @@ impl<T> Counting<T> {
 
 impl TaskSpawner for Counting<Arc<dyn TaskSpawner>> {
     fn spawn(&self, name: &'static str, mut task: BoxFuture<'static, ()>) -> AbortHandle {
+        if !REQUEST_TASKS.contains(&name) {
+            let hidden = std::future::poll_fn(move |context| {
+                let mut result = Poll::Pending;
+                allocation_counter::opt_out(|| result = task.as_mut().poll(context));
+                result
+            });
+            return self.inner.spawn(name, Box::pin(hidden));
+        }
         if name != "connection" {
             return self.inner.spawn(name, task);
         }

@@ -1,8 +1,8 @@
 //! Guards the cost of a request and of a stream chunk with counts that do not depend on timing.
 //!
 //! The edge runs alone on the test's thread, whose allocations are counted; clients and the model server have another
-//! thread. A key, a rate limit, a strict budget, records and metrics are on. A figure is the lower quartile of many
-//! repetitions, which leaves out the periodic background work.
+//! thread. A key, a rate limit, a strict budget, records and metrics are on. Allocations of background tasks are not
+//! counted. A figure is the lower quartile of many repetitions, which leaves out occasional work.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,8 +24,8 @@ use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
 // Upper limits. A failure prints the measured cost. Lower them when the cost falls.
-const SMALL_REQUEST: Cost = Cost { allocations: 140, bytes: 65_000, writes: 4, computes: 0, polls: 2 };
-const LARGE_REQUEST: Cost = Cost { allocations: 167, bytes: 420_000, writes: 4, computes: 0, polls: 3 };
+const SMALL_REQUEST: Cost = Cost { allocations: 131, bytes: 62_000, writes: 4, computes: 0, polls: 2 };
+const LARGE_REQUEST: Cost = Cost { allocations: 140, bytes: 410_000, writes: 4, computes: 0, polls: 3 };
 const CHUNK: Cost = Cost { allocations: 4, bytes: 1_000, writes: 1, computes: 0, polls: 1 };
 const BYTES_PER_OPEN_STREAM: i64 = 62_000;
 
