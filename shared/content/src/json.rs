@@ -14,7 +14,9 @@ use crate::error::{ContentError, Result};
 pub(crate) use edits::{Edits, quoted};
 pub(crate) use escapes::{looks_like_json, with_original_escapes, without_optional_escapes};
 pub(crate) use parse::JsonIndex;
-pub(crate) use unique_keys::{UniqueKeys, with_unique_keys, with_unique_keys_if_json};
+pub(crate) use unique_keys::{
+    StreamedKeys, with_unique_keys, with_unique_keys_after_change, with_unique_keys_if_json,
+};
 
 /// A key or value. The nodes of a container's contents follow its own.
 #[derive(Clone, Copy)]

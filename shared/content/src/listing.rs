@@ -87,7 +87,7 @@ impl<'a> Replacements<'a> {
 
     pub(crate) fn apply(&self, text: &str, traits: TextTraits) -> Option<String> {
         edit_listed(text, traits, &mut |text| self.0.get(text).copied())
-            .map(|changed| traits.finish_masked(changed))
+            .map(|changed| traits.finish_masked(text, changed))
     }
 }
 

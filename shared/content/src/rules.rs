@@ -75,7 +75,7 @@ impl TextEditor for RuleScanner {
             }
         }
         let has_unique_keys = traits.is_json && traits.has_escapes;
-        Ok(masked.map(|masked| if has_unique_keys { masked } else { traits.finish_masked(masked) }))
+        Ok(masked.map(|masked| if has_unique_keys { masked } else { traits.finish_masked(text, masked) }))
     }
 
     /// Saves indexing a structured result again, unless there are several sets or a key is masked.

@@ -5,7 +5,7 @@ use std::fmt;
 use dialect::canon::signature;
 
 use crate::error::Result;
-use crate::json::{Edits, Value, with_unique_keys, with_unique_keys_if_json};
+use crate::json::{Edits, Value, with_unique_keys_after_change, with_unique_keys_if_json};
 
 /// A decoded text of a request or response. `Debug` shows only its kind and length.
 #[derive(Clone, PartialEq, Eq)]
@@ -110,9 +110,9 @@ impl TextTraits {
     }
 
     /// Completes a masked text: if it is JSON, no two keys of an object may have become equal.
-    pub(crate) fn finish_masked(self, masked: String) -> String {
+    pub(crate) fn finish_masked(self, original: &str, masked: String) -> String {
         match self {
-            Self { is_json: true, .. } => with_unique_keys(&masked),
+            Self { is_json: true, .. } => with_unique_keys_after_change(original, &masked),
             Self { has_escapes: true, .. } => with_unique_keys_if_json(masked),
             _plain => masked,
         }

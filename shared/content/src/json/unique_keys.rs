@@ -5,18 +5,30 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::JsonIndex;
-use crate::limits::MAX_DEPTH;
+use crate::error::{ContentError, Result};
+use crate::limits::{MAX_DEPTH, MAX_STREAMED_KEYS};
+use crate::text::common_prefix_len;
 
 /// The parameters of the 64-bit FNV-1a hash.
 const FNV_OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01B3;
 
-/// Follows the objects of a JSON text that arrives in pieces. It holds nothing back.
+/// Numbers the keys of a JSON text that arrives in pieces, as [`with_unique_keys_after_change`] does. It holds nothing back.
 #[derive(Default)]
-pub(crate) struct UniqueKeys {
+pub(crate) struct StreamedKeys {
+    keys: UniqueKeys,
+    /// The original text that has not been compared with the masked one. Unused once they differ.
+    unmatched: String,
+    is_changed: bool,
+}
+
+/// Follows the objects of a JSON text.
+#[derive(Default)]
+struct UniqueKeys {
     /// The open containers up to [`MAX_DEPTH`]. An object has the last number of each key by its hash, and an array has `None`.
     open: Vec<Option<BTreeMap<u64, u32>>>,
     depth: usize,
+    key_count: usize,
     place: Place,
     is_escaped: bool,
 }
@@ -31,9 +43,37 @@ enum Place {
     String,
 }
 
+impl StreamedKeys {
+    /// Takes the next piece of the text before masking, and appends `masked`, the next piece after masking, to `out`.
+    pub(crate) fn push(&mut self, original: &str, masked: &str, out: &mut String) -> Result<()> {
+        let mut unchanged = 0;
+        if !self.is_changed {
+            self.unmatched.push_str(original);
+            unchanged = common_prefix_len(&self.unmatched, masked);
+            self.unmatched.drain(..unchanged);
+            self.is_changed = unchanged < masked.len();
+        }
+        self.keys.push_changed(masked, unchanged, out);
+        if self.keys.key_count > MAX_STREAMED_KEYS {
+            return Err(ContentError::Uninspectable("a streamed tool call has more than 65,536 keys"));
+        }
+        Ok(())
+    }
+}
+
 impl UniqueKeys {
-    /// Appends `piece` to `out`. Repeated keys are numbered only if `is_masked`, so other texts keep their bytes.
-    pub(crate) fn push(&mut self, piece: &str, is_masked: bool, out: &mut String) {
+    /// Appends `piece` to `out`, and numbers the repeated keys that end after its first `unchanged` bytes.
+    fn push_changed(&mut self, piece: &str, unchanged: usize, out: &mut String) {
+        let (before, after) = piece.split_at_checked(unchanged).unwrap_or(("", piece));
+        for (part, is_masked) in [(before, false), (after, true)] {
+            if !part.is_empty() {
+                self.push(part, is_masked, out);
+            }
+        }
+    }
+
+    /// Appends `piece` to `out`. Repeated keys are numbered only if `is_masked`.
+    fn push(&mut self, piece: &str, is_masked: bool, out: &mut String) {
         let (bytes, mut at, mut copied) = (piece.as_bytes(), 0, 0);
         loop {
             if matches!(self.place, Place::String) && !self.is_escaped {
@@ -58,6 +98,7 @@ impl UniqueKeys {
 
     /// Adds a key to its object, and returns the number that makes it unique if it needs one.
     fn add_key(&mut self, key: u64, is_masked: bool) -> Option<u32> {
+        self.key_count += 1;
         let keys = self.object()?;
         let last = *keys.entry(key).and_modify(|count| *count = count.saturating_add(1)).or_insert(1);
         if last == 1 || !is_masked {
@@ -113,8 +154,13 @@ impl UniqueKeys {
 
 /// Numbers the repeated keys of a masked text that is meant to be JSON.
 pub(crate) fn with_unique_keys(masked: &str) -> String {
+    with_unique_keys_after_change("", masked)
+}
+
+/// As [`with_unique_keys`], but keeps the start that `masked` shares with `original`, which a stream would have sent.
+pub(crate) fn with_unique_keys_after_change(original: &str, masked: &str) -> String {
     let mut out = String::with_capacity(masked.len());
-    UniqueKeys::default().push(masked, true, &mut out);
+    UniqueKeys::default().push_changed(masked, common_prefix_len(original, masked), &mut out);
     out
 }
 

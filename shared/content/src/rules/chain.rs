@@ -2,18 +2,18 @@
 
 use std::mem;
 
-use guardrails::{Findings, JsonStream, RuleSet, TextStream};
+use guardrails::{Action, Findings, JsonStream, RuleSet, TextStream};
 
 use super::{RuleScanner, Tally};
 use crate::error::Result;
-use crate::json::UniqueKeys;
+use crate::json::StreamedKeys;
 use crate::text::{DeltaEditor, TextTraits, common_prefix_len};
 
 /// The state of one text in each rule set.
 pub(crate) struct ScanChain {
     stages: Vec<Stage>,
-    /// `None` unless the text is JSON.
-    keys: Option<UniqueKeys>,
+    /// `None` unless the text is JSON and a rule masks.
+    keys: Option<StreamedKeys>,
     is_repeat: bool,
     is_masked: bool,
     /// The input of the next stage.
@@ -35,7 +35,8 @@ impl DeltaEditor for RuleScanner {
     fn open(&mut self, traits: TextTraits, flushed: String) -> ScanChain {
         ScanChain {
             stages: self.sets.iter().map(|set| Stage::new(set, traits.is_json)).collect(),
-            keys: traits.is_json.then(UniqueKeys::default),
+            keys: (traits.is_json && self.sets.iter().any(|set| set.has_action(Action::Mask)))
+                .then(StreamedKeys::default),
             is_repeat: traits.is_repeat,
             is_masked: false,
             pending: flushed.clone(),
@@ -45,18 +46,18 @@ impl DeltaEditor for RuleScanner {
     }
 
     fn push(&mut self, text: &mut ScanChain, piece: &str, out: &mut String) -> Result<()> {
-        text.pending.push_str(piece);
-        text.advance(false, &mut self.tally, out)
+        text.advance(piece, false, &mut self.tally, out)
     }
 
     fn close(&mut self, mut text: ScanChain, out: &mut String) -> Result<bool> {
-        text.advance(true, &mut self.tally, out).map(|()| text.is_masked)
+        text.advance("", true, &mut self.tally, out).map(|()| text.is_masked)
     }
 }
 
 impl ScanChain {
     /// After a block, the text before the match still passes through the later stages, which keep their tails.
-    fn advance(&mut self, is_last: bool, tally: &mut Tally, out: &mut String) -> Result<()> {
+    fn advance(&mut self, piece: &str, is_last: bool, tally: &mut Tally, out: &mut String) -> Result<()> {
+        self.pending.push_str(piece);
         let mut result = Ok(());
         for (index, stage) in self.stages.iter_mut().enumerate() {
             self.spare.clear();
@@ -73,7 +74,7 @@ impl ScanChain {
         let new = self.pending.get(repeated..).unwrap_or_default();
         self.already_sent.drain(..if new.is_empty() { repeated } else { self.already_sent.len() });
         match &mut self.keys {
-            Some(keys) => keys.push(new, self.is_masked, out),
+            Some(keys) => result = result.and(keys.push(piece, new, out)),
             None => out.push_str(new),
         }
         self.pending.clear();

@@ -1,16 +1,17 @@
 //! However a stream is split into deltas and reads, its result is that of the whole text.
 
 use content::{ContentError, GateMode, RuleScanner};
+use dialect::ClientApi;
 use guardrails::Action::{Block, Mask, Observe};
 use guardrails::{Detector, RuleSet, RuleSpec};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::samples::{FORMATS, Part, builtins, client_events, defaults, pieces};
+use crate::samples::{FORMATS, Part, builtins, client_events, defaults, pieces, sse};
 use crate::{
     MAIL, RESPONSE, assemble, bytes, check_responses_stream, filter, gate, joined, json, match_count,
-    part_texts, upstream,
+    part_texts, payloads, upstream,
 };
 
 const FRAGMENTS: [&str; 14] = [
@@ -119,6 +120,28 @@ fn keys_that_masks_make_equal_are_numbered_within_their_object() {
         let masked = RuleScanner::new(sets.to_vec()).scan_body(RESPONSE, &whole).unwrap().unwrap();
         assert_eq!(part_texts(&upstream(format.api).read_response(&masked).unwrap()), expected, "{format:?}");
     }
+}
+
+#[test]
+fn keys_that_a_call_repeats_are_numbered_alike_in_every_split() {
+    let arguments = format!(r#"{{"a":1,"a":2,"to":"{MAIL}","b":3,"b":4}}"#);
+    let expected = r#"{"a":1,"a":2,"to":"[EMAIL]","b":3,"b 2":4}"#;
+    let sets = [builtins(Mask)];
+    let format = sse(ClientApi::Openai);
+    for length in 1..=arguments.len() {
+        let events = client_events(format, &[Part::Call(pieces(&arguments, &[length]))]);
+        let streamed: String = payloads(format, &filter(format, &sets, &events).output)
+            .iter()
+            .filter_map(|event| event.pointer("/choices/0/delta/tool_calls/0/function/arguments")?.as_str())
+            .collect();
+        assert_eq!(streamed, expected, "pieces of {length}");
+    }
+    let response = |arguments: &str| {
+        let message = serde_json::json!({"tool_calls": [{"function": {"arguments": arguments}}]});
+        bytes(serde_json::json!({"choices": [{"message": message}]}).to_string())
+    };
+    let whole = RuleScanner::new(sets.to_vec()).scan_body(RESPONSE, &response(&arguments));
+    assert_eq!(whole, Ok(Some(response(expected))));
 }
 
 #[test]

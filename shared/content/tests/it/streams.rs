@@ -2,7 +2,7 @@
 
 use base::Code;
 use bytes::Bytes;
-use content::limits::MAX_OPEN_TEXTS;
+use content::limits::{MAX_OPEN_TEXTS, MAX_STREAMED_KEYS};
 use content::{ContentError, GateMode, StreamFilter, TextCollector};
 use dialect::ClientApi::{Anthropic, Gemini, Openai, Responses};
 use dialect::{ClientApi, MAX_EVENT};
@@ -184,7 +184,10 @@ fn log_probabilities_do_not_reveal_held_text() {
 #[test]
 fn an_unreadable_stream_fails_unless_it_is_only_observed() {
     let many = (0..=MAX_OPEN_TEXTS).flat_map(|index| chunk(index, &json!({"content": "a"}))).collect();
+    let keys: String = (0..=MAX_STREAMED_KEYS).map(|key| format!(r#""{key}":0,"#)).collect();
+    let call = json!({"tool_calls": [{"index": 0, "function": {"arguments": format!("{{{keys}")}}]});
     let cases = [
+        (Openai, chunk(0, &call), "65,536 keys"),
         (Openai, event(MAIL), "not valid JSON"),
         (Openai, bytes(format!("{{\"text\":\"{MAIL}\"}}")), "server-sent events"),
         (Openai, event(r#"{"choices":[{"delta":{"content":"ada@","content":"x"}}]}"#), "repeats a key"),
