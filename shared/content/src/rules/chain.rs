@@ -74,7 +74,10 @@ impl ScanChain {
         let new = self.pending.get(repeated..).unwrap_or_default();
         self.already_sent.drain(..if new.is_empty() { repeated } else { self.already_sent.len() });
         match &mut self.keys {
-            Some(keys) => result = result.and(keys.push(piece, new, out)),
+            Some(keys) => {
+                let numbered = keys.push(piece, new, out);
+                result = result.and(numbered);
+            }
             None => out.push_str(new),
         }
         self.pending.clear();
