@@ -27,6 +27,8 @@ pub(crate) struct HostCalls {
     pub(crate) writes: AtomicU64,
     /// Work given to the compute pool.
     pub(crate) computes: AtomicU64,
+    /// Tasks started. A task that each request starts shows here even if its allocations are hidden.
+    pub(crate) spawns: AtomicU64,
     /// Polls of the tasks that serve client connections.
     pub(crate) polls: AtomicU64,
     /// Syncs of files.
@@ -59,6 +61,7 @@ impl<T> Counting<T> {
 
 impl TaskSpawner for Counting<Arc<dyn TaskSpawner>> {
     fn spawn(&self, name: &'static str, mut task: BoxFuture<'static, ()>) -> AbortHandle {
+        self.calls.spawns.fetch_add(1, Ordering::Relaxed);
         if !REQUEST_TASKS.contains(&name) {
             let hidden = std::future::poll_fn(move |context| {
                 let mut result = Poll::Pending;

@@ -24,9 +24,11 @@ use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
 // Upper limits. A failure prints the measured cost. Lower them when the cost falls.
-const SMALL_REQUEST: Cost = Cost { allocations: 131, bytes: 62_000, writes: 4, computes: 0, polls: 2 };
-const LARGE_REQUEST: Cost = Cost { allocations: 140, bytes: 410_000, writes: 4, computes: 0, polls: 3 };
-const CHUNK: Cost = Cost { allocations: 4, bytes: 1_000, writes: 1, computes: 0, polls: 1 };
+const SMALL_REQUEST: Cost =
+    Cost { allocations: 131, bytes: 62_000, writes: 4, computes: 0, spawns: 0, polls: 2 };
+const LARGE_REQUEST: Cost =
+    Cost { allocations: 140, bytes: 410_000, writes: 4, computes: 0, spawns: 0, polls: 3 };
+const CHUNK: Cost = Cost { allocations: 4, bytes: 1_000, writes: 1, computes: 0, spawns: 0, polls: 1 };
 const BYTES_PER_OPEN_STREAM: i64 = 62_000;
 
 const REPETITIONS: usize = 60;
@@ -38,6 +40,7 @@ struct Cost {
     bytes: u64,
     writes: u64,
     computes: u64,
+    spawns: u64,
     /// Polls of the connection's task.
     polls: u64,
 }
@@ -50,6 +53,7 @@ impl Cost {
             bytes: of(|cost| cost.bytes),
             writes: of(|cost| cost.writes),
             computes: of(|cost| cost.computes),
+            spawns: of(|cost| cost.spawns),
             polls: of(|cost| cost.polls),
         }
     }
@@ -59,6 +63,7 @@ impl Cost {
             && self.bytes <= limit.bytes
             && (1..=limit.writes).contains(&self.writes)
             && self.computes <= limit.computes
+            && self.spawns <= limit.spawns
             && (1..=limit.polls).contains(&self.polls);
         assert!(is_within, "measured {self:?}; the limit is {limit:?}");
     }
@@ -112,7 +117,7 @@ impl MeasuredEdge {
     /// Runs a client's step. Returns its result, its cost to the edge, and the growth of the edge's heap.
     fn measure<T: Send + 'static>(&self, step: impl Future<Output = T> + Send + 'static) -> (T, Cost, i64) {
         let counters = || {
-            [&self.calls.writes, &self.calls.computes, &self.calls.polls]
+            [&self.calls.writes, &self.calls.computes, &self.calls.spawns, &self.calls.polls]
                 .map(|count| count.load(Ordering::Relaxed))
         };
         let before = counters();
@@ -122,8 +127,9 @@ impl MeasuredEdge {
         let mut result = None;
         let heap = allocation_counter::measure(|| result = Some(self.edge_thread.block_on(running).unwrap()));
         let after = counters();
-        let [writes, computes, polls] = std::array::from_fn(|index| after[index] - before[index]);
-        let cost = Cost { allocations: heap.count_total, bytes: heap.bytes_total, writes, computes, polls };
+        let [writes, computes, spawns, polls] = std::array::from_fn(|index| after[index] - before[index]);
+        let cost =
+            Cost { allocations: heap.count_total, bytes: heap.bytes_total, writes, computes, spawns, polls };
         (result.unwrap(), cost, heap.bytes_current)
     }
 
