@@ -10,7 +10,7 @@ pub const MAX_VALUES: usize = 4 << 20;
 /// The texts of one stream that have begun and not ended: eight for each of 128 choices.
 pub const MAX_OPEN_TEXTS: usize = 1_024;
 
-/// The keys in the arguments of one streamed tool call. That many take more tokens than any model's output cap.
+/// The keys in the arguments of one streamed tool call, counted over all its objects.
 pub const MAX_STREAMED_KEYS: usize = 65_536;
 
 /// The bytes of an id, a model name or an event type that an added event repeats.
