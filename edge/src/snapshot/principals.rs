@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName, WallMs};
+use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantId, TenantName, WallMs};
 use edge_core::limits::Limiter;
 use runtime::Lock;
 use wire::catalog::policy::CallerPolicy;
@@ -21,6 +21,8 @@ pub type SharedLimiter = Arc<Lock<Limiter>>;
 #[derive(Clone, Debug)]
 pub struct Principal {
     pub tenant: TenantName,
+    /// The owner of whatever outlives its calls.
+    pub tenant_id: TenantId,
     pub app: Name,
     /// The key's name.
     pub key: Name,
@@ -67,6 +69,7 @@ impl Principal {
         let unlimited = || Arc::new(Lock::new(Limiter::new(Limits::default())));
         Self {
             tenant: TenantName::mesh(),
+            tenant_id: TenantName::mesh().into(),
             app: Name::mesh(),
             key: Name::mesh(),
             revoked: false,
@@ -97,6 +100,7 @@ impl Principal {
     pub(crate) fn for_guard(&self, model: &ModelName) -> Self {
         Self {
             tenant: self.tenant.clone(),
+            tenant_id: self.tenant_id.clone(),
             app: self.app.clone(),
             key: self.key.clone(),
             weight: self.weight,
@@ -281,6 +285,7 @@ impl PrincipalIndex {
         let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()))?;
         Some(Principal {
             tenant: key.tenant.clone(),
+            tenant_id: tenant.id(),
             app: key.app.clone(),
             key: key.name.clone(),
             revoked: key.revoked,

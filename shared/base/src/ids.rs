@@ -132,7 +132,7 @@ name!(
     Name, 63, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(
-    /// A tenant's name; it is its identifier everywhere.
+    /// A tenant's name. After the tenant's deletion, another may take it.
     TenantName, 63, "^[A-Za-z0-9._-]+$", "ASCII letters, digits, '-', '_' and '.'", PLAIN
 );
 name!(

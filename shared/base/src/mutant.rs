@@ -55,6 +55,10 @@ mutants! {
     ReturnTooEarly,
     /// An edge's new incarnation is not written to its journal.
     NewLifeNotNoted,
+    /// An edge keeps the content of a deleted tenant.
+    DeletedTenantKept,
+    /// An edge erases the content of a tenant that a restored backup lacks.
+    LostTenantErased,
     /// An unused hold is never released.
     HoldLeaked,
     /// Receipts are deleted as soon as they are sent.

@@ -72,6 +72,7 @@ section! {
     /// Logs its redacted prompts and completions. Default: off.
     content_log: nested(ContentLog, content_log::read);
     cache_generation: computed(Some(0));
+    generation: computed(Some(0));
 }
 
 /// The tenant that `{name: NAME}` defines.

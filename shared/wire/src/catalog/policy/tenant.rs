@@ -1,6 +1,9 @@
-//! The routing settings of a tenant.
+//! The identity and the routing settings of a tenant.
 
+use base::TenantId;
 use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Catalog, Tenant};
 
 /// The routing settings of a tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,4 +28,36 @@ pub struct TenantPolicy {
     pub content_log: Option<std::sync::Arc<super::content_log::ContentLog>>,
     /// A part of its cache keys, which a purge raises. Central maintains it; files do not contain it.
     pub cache_generation: u64,
+    /// See [`TenantId::generation`]. Central assigns it; files do not contain it.
+    #[serde(default)]
+    pub generation: base::Since<3, u64>,
+}
+
+impl Tenant {
+    /// The id that owns everything stored for the tenant.
+    #[must_use]
+    pub fn id(&self) -> TenantId {
+        TenantId { name: self.name.clone(), generation: self.policy.generation.0 }
+    }
+}
+
+impl Catalog {
+    /// The tenant with this id, and not another of its name.
+    #[must_use]
+    pub fn tenant(&self, id: &TenantId) -> Option<&Tenant> {
+        self.tenants.get(&id.name).filter(|tenant| tenant.policy.generation.0 == id.generation)
+    }
+
+    /// Whether the tenant exists. The mesh, which pays for its own calls, always does.
+    #[must_use]
+    pub fn has_tenant(&self, id: &TenantId) -> bool {
+        self.tenant(id).is_some() || id.name == base::TenantName::mesh()
+    }
+
+    /// The tenants that `other` lacks. The cost is proportional to the tenants that differ.
+    #[must_use]
+    pub fn tenants_missing_in(&self, other: &Self) -> Vec<TenantId> {
+        let changed = self.tenants.diff(&other.tenants).filter_map(|tenant| tenant.old);
+        changed.map(Tenant::id).filter(|id| !other.has_tenant(id)).collect()
+    }
 }
