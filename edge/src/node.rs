@@ -201,6 +201,7 @@ impl BoundEdge {
             tracer,
             trace_sampler,
             rng: Rng::new(&host),
+            masking_keys: Default::default(),
             body_memory: serving.bodies.clone(),
             stall_monitor: StallMonitor::default(),
             lame_duck: AtomicBool::new(false),
@@ -379,6 +380,7 @@ async fn apply_snapshots(
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
+            edge.node.masking_keys.install(credentials.mcp_secrets());
             edge.guardrails.credentials.store(Arc::clone(&credentials));
             egress.install(upstreams::replicas(catalog, &edge.node.region, latches, &credentials));
             adapters.install((&edge.host, &egress), catalog, &edge.node.region, &credentials);

@@ -220,7 +220,9 @@ impl OptionalStages {
         }
         result = result.map(|response| self.cache.finish(response));
         if let Some(policy) = self.policy {
-            policy.log_response(&mut result).boxed().await;
+            Arc::clone(&policy).log_response(&mut result).boxed().await;
+            // The cache and the log keep placeholders. A replay passes no guardrail, so its claim keeps the values.
+            result = policy.restore_response(result).boxed().await;
         }
         match self.claim {
             Some(claim) => claim.finish(result).boxed().await,

@@ -46,6 +46,7 @@ fn zero_counts(catalog: &Catalog) -> BTreeMap<(Name, String), GuardrailCounts> {
         guardrail,
         stage,
         passed: 0,
+        unread: 0,
         observed: 0,
         masked: 0,
         blocked: 0,
@@ -57,6 +58,7 @@ fn zero_counts(catalog: &Catalog) -> BTreeMap<(Name, String), GuardrailCounts> {
 
 fn add(sum: &mut GuardrailCounts, more: GuardrailCounts) {
     sum.passed = sum.passed.saturating_add(more.passed);
+    sum.unread = sum.unread.saturating_add(more.unread);
     sum.observed = sum.observed.saturating_add(more.observed);
     sum.masked = sum.masked.saturating_add(more.masked);
     sum.blocked = sum.blocked.saturating_add(more.blocked);

@@ -1,5 +1,7 @@
 //! What every stage may use: the node's name and limits, its clock, configuration, memory and metrics.
 
+pub(crate) mod masking_keys;
+
 use std::sync::atomic::AtomicBool;
 
 use base::{Name, RegionName};
@@ -13,6 +15,7 @@ use crate::ingress::StallMonitor;
 use crate::rng::Rng;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
+use masking_keys::MaskingKeys;
 
 /// The parts of an edge that belong to no stage. Holds no per-call state.
 #[derive(Debug)]
@@ -27,6 +30,7 @@ pub(crate) struct NodeContext {
     pub(crate) tracer: Tracer,
     pub(crate) trace_sampler: TraceSampler,
     pub(crate) rng: Rng,
+    pub(crate) masking_keys: MaskingKeys,
     /// Memory budget for request bodies.
     pub(crate) body_memory: MemoryBudget,
     pub(crate) stall_monitor: StallMonitor,

@@ -196,7 +196,7 @@ impl Dispatcher {
                     return Ok(started);
                 }
                 Err(mut failed) => {
-                    quotes::remove(&mut failed.notes, call.json());
+                    quotes::remove(&mut failed.notes, call);
                     failed
                 }
             };
@@ -276,7 +276,7 @@ impl Dispatcher {
         };
         let mut started = match sent {
             Ok(mut reply) => {
-                quotes::remove(&mut reply.notes, call.json());
+                quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
                 state.set_provider_key(reply.provider_key.take());
                 first_byte::read_start(

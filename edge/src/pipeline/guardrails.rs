@@ -8,6 +8,7 @@
 //! | [`response`], [`stream`] | Check a response in the client's API, before it is settled or stored. |
 //! | [`check`] | Runs the rules and then the external guards over one body. |
 //! | [`external`] | Calls external guards. |
+//! | [`reversible`] | Gives masked values placeholders, and restores them in the response. |
 //! | [`results`] | Records results, and turns them into errors for clients. |
 //! | [`log`] | Keeps redacted texts on disk. |
 
@@ -17,11 +18,13 @@ pub(crate) mod log;
 mod request;
 pub(crate) mod response;
 mod results;
+mod reversible;
 pub(crate) mod stream;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use base::{KeyHash, RequestId};
@@ -42,7 +45,7 @@ use crate::pipeline::context::NodeContext;
 use crate::pipeline::request::PolicyReport;
 use crate::rejection::HandlerResult;
 use crate::snapshot::guardrails::CompiledGuardrail;
-use external::AnalysisCache;
+use external::VerdictCache;
 use log::{ContentLogger, LoggedCall};
 
 /// A longer model name is cut before it is logged or sent to a guard.
@@ -63,7 +66,7 @@ pub(crate) struct Guardrails {
     /// The credentials of the providers that external guards refer to.
     pub(crate) credentials: ArcSwap<CredentialSet>,
     pub(crate) log: ContentLogger,
-    analyses: AnalysisCache,
+    pub(crate) verdicts: VerdictCache,
 }
 
 /// The guardrails, prompts and content log of one call. Dropping it emits the metrics and the log entry.
@@ -80,6 +83,10 @@ pub(crate) struct CallPolicy {
     prompt_text: Option<Arc<str>>,
     results: Lock<Vec<GuardrailRecord>>,
     logged: Lock<Option<LoggedCall>>,
+    /// Set once the request has passed, if it has reversibly masked values.
+    placeholders: OnceLock<Arc<guardrails::Placeholders>>,
+    /// The number of stored items that precede the request's own `input`.
+    stored_items: OnceLock<usize>,
 }
 
 /// The facts of a call that its guards and its log entry need.
@@ -91,6 +98,10 @@ struct CheckedRequest {
     attribution: Attribution,
     trace: TraceContext,
     is_dry_run: bool,
+    operation: wire::catalog::Operation,
+    form: dialect::ClientFormat,
+    /// The headers that external guards may see.
+    headers: BTreeMap<String, String>,
 }
 
 impl Guardrails {
@@ -108,7 +119,7 @@ impl Guardrails {
             providers: providers.clone(),
             credentials: ArcSwap::default(),
             log: ContentLogger::start(host, data.join("content"), snapshots, &metrics.guardrails, stop),
-            analyses: AnalysisCache::default(),
+            verdicts: VerdictCache::default(),
         }
     }
 }
@@ -143,6 +154,9 @@ impl CallPolicy {
             attribution: arrival.attribution.clone(),
             trace: arrival.trace,
             is_dry_run: arrival.is_dry_run(),
+            operation: arrival.operation,
+            form: arrival.target.form,
+            headers: external::shown_headers(&guardrails, &arrival.headers),
         };
         Some(Arc::new(Self {
             services: Arc::clone(services),
@@ -154,6 +168,8 @@ impl CallPolicy {
             prompt_text: texts.into_iter().reduce(|all, next| format!("{all}\n\n{next}").into()),
             results: Lock::default(),
             logged: Lock::default(),
+            placeholders: OnceLock::new(),
+            stored_items: OnceLock::new(),
         }))
     }
 
@@ -260,6 +276,7 @@ pub(crate) fn policy_digest(policy: Option<&CallPolicy>) -> [u8; 32] {
     let mut hash = Context::new(&SHA256);
     hash.update(&(policy.guardrails.len() as u64).to_be_bytes());
     policy.guardrails.iter().for_each(|guardrail| hash.update(guardrail.digest.as_ref()));
+    hash.update(&policy.placeholders.get().map(|one| one.key_digest()).unwrap_or_default());
     hash.update(policy.prompt_text.as_deref().unwrap_or_default().as_bytes());
     hash.finish().as_ref().first_chunk().copied().unwrap_or_default()
 }

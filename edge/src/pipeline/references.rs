@@ -108,6 +108,16 @@ impl References {
         Some(caller)
     }
 
+    /// The number of stored items that precede the request's own.
+    pub(crate) fn history_len(&self) -> usize {
+        self.expansion.as_ref().map_or(0, |one| expand::history(&one.chain).len())
+    }
+
+    /// Has the turn stored with the values of `placeholders`, and so encrypted.
+    pub(crate) fn set_placeholders(&mut self, placeholders: Option<&Arc<guardrails::Placeholders>>) {
+        self.expansion.iter_mut().for_each(|one| one.placeholders = placeholders.cloned());
+    }
+
     /// Takes the items to store from an `edited` copy of the expanded body.
     pub(crate) fn replace_input(&mut self, edited: &Bytes) -> Result<(), Rejection> {
         self.expansion.as_mut().map_or(Ok(()), |one| one.replace_input(edited).ok_or_else(expand::malformed))

@@ -7,6 +7,7 @@ mod disk;
 pub(crate) mod lookup;
 mod quota;
 pub(crate) mod remote;
+pub(crate) mod sealed;
 mod table;
 
 use std::sync::Arc;

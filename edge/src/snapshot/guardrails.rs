@@ -7,7 +7,7 @@ use egress::FetchPool;
 use guardrails::{Action, RuleSet, RuleSpec};
 use ring::digest::{self, Digest, SHA256};
 use tokio::sync::Semaphore;
-use wire::catalog::guardrail::GuardrailMode;
+use wire::catalog::guardrail::{GuardrailMode, GuardrailOptions};
 use wire::catalog::{Catalog, Guardrail};
 
 /// All guardrails by name. Cheap to clone.
@@ -67,6 +67,16 @@ impl CompiledGuardrail {
 
     pub(crate) fn is_enforced(&self) -> bool {
         self.definition.mode == GuardrailMode::Enforce
+    }
+
+    /// The options that take effect, which in the mode `observe` are none that change or refuse a call.
+    pub(crate) fn options(&self) -> GuardrailOptions {
+        let options = self.definition.options.0;
+        if self.is_enforced() {
+            options
+        } else {
+            GuardrailOptions { rechecks_history: options.rechecks_history, ..Default::default() }
+        }
     }
 
     pub(crate) fn is_external(&self) -> bool {

@@ -1,9 +1,11 @@
 //! Guardrails, system prompts and the content log. This file has the setup that their tests share.
 
 mod content_log;
+mod conversations;
 mod entries;
 mod external;
 mod prompts;
+mod reversible;
 mod rules;
 
 use std::collections::BTreeSet;

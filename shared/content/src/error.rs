@@ -8,9 +8,9 @@ pub enum ContentError {
     /// A rule with the action `block` matched.
     #[error("a guardrail blocked the content")]
     Blocked,
-    /// A change would invalidate the provider's signature of the reasoning.
-    #[error("signed reasoning holds a value that must be masked, and cannot be changed")]
-    SignedReasoning,
+    /// A part is not text, and a guardrail refuses such parts.
+    #[error("it has an image, a recording or a file that the guardrail cannot read")]
+    Unread,
     /// The texts cannot be read, for this reason.
     #[error("guardrails cannot inspect the content: {0}")]
     Uninspectable(&'static str),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dialect::ClientFormat;
 
 use crate::error::{ContentError, Result};
-use crate::listing::Replacements;
+use crate::listing::{Listing, Replacements};
 use crate::stream::{EventRewriter, Frame, FrameReader};
 use crate::text::Text;
 use texts::{ApprovedTexts, RecordedTexts};
@@ -113,6 +113,12 @@ impl StreamGate {
     /// The texts that have not been released, in the form of [`list_texts`](crate::list_texts).
     #[must_use]
     pub fn texts(&self) -> Vec<Text> {
+        self.listing().texts
+    }
+
+    /// [`Self::texts`] with the calls and media that have not been released.
+    #[must_use]
+    pub fn listing(&self) -> Listing {
         self.buffer.texts.list()
     }
 
@@ -125,7 +131,7 @@ impl StreamGate {
     /// only in a whole stream without changes.
     ///
     /// # Errors
-    /// [`ContentError`] if signed reasoning would change, or `changed` has the wrong length. `out` must still be sent.
+    /// [`ContentError`] if `changed` has the wrong length. `out` must still be sent.
     pub fn release(&mut self, changed: Option<&[String]>, out: &mut Vec<u8>) -> Result<()> {
         self.status?;
         self.status = self.write_approved(changed, out);
@@ -172,7 +178,7 @@ impl EventBuffer {
             }
             Frame::End => {}
         }
-        if self.event_bytes + self.texts.retained_bytes > self.max_bytes {
+        if self.event_bytes + self.texts.retained_bytes + self.texts.calls.bytes > self.max_bytes {
             return Err(ContentError::TooLarge { limit: self.max_bytes });
         }
         Ok(())

@@ -3,12 +3,13 @@
 //! | Purpose | Whole bodies | Streams |
 //! |---|---|---|
 //! | Built-in rules | [`RuleScanner`] | [`StreamFilter`] |
-//! | External guards | [`list_texts`], [`replace_texts`] | [`StreamGate`] |
+//! | External guards | [`Listing`], [`replace_texts`] | [`StreamGate`] |
+//! | Reversible masks | [`mask_known_values`], [`restore_body`] | [`StreamRestorer`] |
 //! | Content log | [`TextCollector`] | [`TextCollector`] |
 //! | System prompts | [`insert_system_prompt`], [`hide_system_prompt`] | [`StreamFilter::hiding_prompt`] |
 //!
 //! Every string is a text unless its field is known to hold something else, so a new kind of part is inspected too.
-//! Images, audio, PDFs and encrypted reasoning are not inspected. An edit replaces one JSON value and keeps all other
+//! Images, audio and PDFs are reported as unread. An edit replaces one JSON value and keeps all other
 //! bytes. It depends only on that value, so the requests of a conversation keep their common prefix.
 
 mod collect;
@@ -18,6 +19,7 @@ mod gate;
 pub mod limits;
 mod listing;
 mod prompt;
+mod restore;
 mod rules;
 mod stream;
 mod text;
@@ -27,8 +29,9 @@ mod walk;
 pub use collect::{CollectedTexts, TextCollector};
 pub use error::ContentError;
 pub use gate::{GateMode, StreamGate};
-pub use listing::{list_texts, replace_texts};
+pub use listing::{ListedCall, ListedImage, Listing, Origin, list_texts, replace_texts};
 pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt};
-pub use rules::{RuleScanner, StreamFilter};
-pub use text::{Text, TextKind};
+pub use restore::{StreamRestorer, mask_known_values, restore_body};
+pub use rules::{RuleScanner, ScanOptions, StreamFilter};
+pub use text::{BLOCKED_NOTICE, Place, Text, TextKind};
 pub use walk::{BodyKind, has_response_text};

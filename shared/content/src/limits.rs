@@ -9,3 +9,6 @@ pub const MAX_STREAMED_KEYS: usize = 65_536;
 
 /// The bytes of an id, a model name or an event type that an added event repeats.
 pub const MAX_HEADER_VALUE_BYTES: usize = 4_096;
+
+/// The bytes of the values that are restored in one response.
+pub const MAX_RESTORED_BYTES: usize = 64 << 20;

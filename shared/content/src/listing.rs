@@ -3,7 +3,12 @@
 //! Each distinct text is listed once, and a change applies wherever that text occurs. JSON is listed as its decoded
 //! strings, so that escapes hide nothing and no change can make it invalid.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod calls;
+mod tools;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use json::Edits;
@@ -11,39 +16,72 @@ use json::index::{JsonIndex, JsonKind, Value};
 
 use crate::error::{ContentError, Result};
 use crate::escapes::{looks_like_json, with_original_escapes, without_optional_escapes};
-use crate::text::{Text, TextEditor, TextKind, TextTraits};
+use crate::text::{Place, Text, TextEditor, TextKind, TextTraits};
 use crate::unique_keys::with_unique_keys_if_json;
-use crate::walk::{BodyKind, edit_body};
+use crate::walk::{BodyKind, edit_body, has_identifier_form};
+pub use calls::ListedCall;
+pub(crate) use calls::StreamedCalls;
 
 /// A shorter JSON number is not listed. This is the length of a local phone number.
 const MIN_NUMBER_BYTES: usize = 7;
 
-/// Distinct texts, in the order of their first occurrences.
+/// What external guards can check of a body, or of a part of a stream. `Debug` shows none of it.
 #[derive(Default)]
-pub(crate) struct TextList {
-    pub(crate) texts: Vec<Text>,
-    seen: BTreeSet<String>,
+pub struct Listing {
+    /// The distinct texts that are not blank, in the order of their first occurrences.
+    pub texts: Vec<Text>,
+    /// The origin of each of `texts`.
+    pub origins: Vec<Origin>,
+    /// The calls of tools. The strings of their arguments are in `texts` too.
+    pub calls: Vec<ListedCall>,
+    /// The images.
+    pub images: Vec<ListedImage>,
+    /// The places of the other parts that are not text.
+    pub unread: Vec<Place>,
+    /// The request's tools, as chat completions define them.
+    pub tools: Vec<serde_json::Value>,
+    positions: BTreeMap<String, usize>,
+    current: Origin,
+}
+
+/// The place of a text: that of its first occurrence outside the history, or else of its first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The message or field.
+    pub place: Place,
+    /// Whether the text is a tool's result, or precedes the newest part of a conversation.
+    pub is_history: bool,
+    /// For a tool's result, the id of its call.
+    pub call_id: Arc<str>,
+}
+
+/// An image of a request or response.
+#[derive(Clone)]
+#[expect(missing_debug_implementations, reason = "it holds a part of a prompt")]
+pub struct ListedImage {
+    /// The message or field.
+    pub place: Place,
+    /// An address or a data URL.
+    pub url: String,
 }
 
 /// The texts that a guard changed, and their replacements.
 #[derive(Default)]
 pub(crate) struct Replacements<'a>(BTreeMap<&'a str, &'a str>);
 
-/// Lists the distinct texts of a body, without blank ones and tool definitions.
+/// Lists the distinct texts of a body, as [`Listing::texts`] has them.
 ///
 /// # Errors
 /// [`ContentError::Uninspectable`].
 pub fn list_texts(kind: BodyKind, body: &Bytes) -> Result<Vec<Text>> {
-    let mut list = TextList::default();
-    edit_body(kind, body, &mut list)?;
-    Ok(list.texts)
+    Listing::of(kind, body).map(|listing| listing.texts)
 }
 
 /// Replaces each of the `listed` texts of a body by the same entry of `changed`, and removes log probabilities. Returns
 /// `None` if no text differs.
 ///
 /// # Errors
-/// [`ContentError`] if signed reasoning would change, or the lists differ in length.
+/// [`ContentError`] if the lists differ in length.
 pub fn replace_texts(
     kind: BodyKind,
     body: &Bytes,
@@ -54,21 +92,89 @@ pub fn replace_texts(
     if replacements.is_empty() { Ok(None) } else { edit_body(kind, body, &mut replacements) }
 }
 
-impl TextList {
+impl Listing {
+    /// Lists the content of a body.
+    ///
+    /// # Errors
+    /// [`ContentError::Uninspectable`].
+    pub fn of(kind: BodyKind, body: &[u8]) -> Result<Self> {
+        let mut listing = Self::default();
+        edit_body(kind, body, &mut listing)?;
+        if matches!(kind, BodyKind::Request(_)) {
+            listing.tools = tools::definitions(body);
+        }
+        listing.positions.clear();
+        Ok(listing)
+    }
+
+    /// Replaces each text by the same entry of `changed`, also in calls and tools, for the next guard.
+    pub fn replace(&mut self, changed: Vec<String>) {
+        let replacements = Replacements::new(&self.texts, &changed).unwrap_or_default();
+        let traits = TextTraits { is_json: true, ..TextTraits::plain(TextKind::ToolArguments) };
+        for call in &mut self.calls {
+            if let Some(changed) = replacements.apply(&call.arguments, traits) {
+                call.arguments = changed;
+            }
+        }
+        for tool in &mut self.tools {
+            if let Some(changed) = replacements.apply(&tool.to_string(), traits) {
+                *tool = changed.parse().unwrap_or_default();
+            }
+        }
+        self.texts.iter_mut().zip(changed).for_each(|(listed, text)| listed.text = text);
+    }
+
     pub(crate) fn add(&mut self, text: &str, traits: TextTraits) {
+        let origin = Origin { is_history: traits.is_history, ..self.current.clone() };
         edit_listed(text, traits, &mut |text| {
-            if !text.trim().is_empty() && self.seen.insert(text.to_owned()) {
+            let known = self
+                .positions
+                .get(text)
+                .and_then(|at| self.texts.get_mut(*at).zip(self.origins.get_mut(*at)));
+            if let Some((listed, earlier)) = known {
+                if (earlier.is_history && !origin.is_history) || listed.kind == TextKind::ToolDefinition {
+                    (listed.kind, *earlier) = (traits.kind, Origin { is_history: false, ..origin.clone() });
+                }
+            } else if !text.trim().is_empty() {
+                self.positions.insert(text.to_owned(), self.texts.len());
                 self.texts.push(Text { kind: traits.kind, text: text.to_owned() });
+                self.origins.push(origin.clone());
             }
             None
         });
     }
 }
 
-impl TextEditor for TextList {
+impl TextEditor for Listing {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
         self.add(text, traits);
         Ok(None)
+    }
+
+    fn enter(&mut self, place: Place) {
+        self.current.place = place;
+    }
+
+    fn visit(&mut self, object: Value<'_>) {
+        self.calls.extend(ListedCall::read(object, self.current.place));
+        if let Some(id) = calls::answered_id(object) {
+            self.current.call_id = id.into();
+        }
+    }
+
+    fn unread(&mut self, image_url: &dyn Fn() -> Option<String>) -> Result<()> {
+        let place = self.current.place;
+        match image_url() {
+            Some(url) => self.images.push(ListedImage { place, url }),
+            None => self.unread.push(place),
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listing").field("texts", &self.texts.len()).finish_non_exhaustive()
     }
 }
 
@@ -86,7 +192,7 @@ impl<'a> Replacements<'a> {
     }
 
     pub(crate) fn apply(&self, text: &str, traits: TextTraits) -> Option<String> {
-        edit_listed(text, traits, &mut |text| self.0.get(text).copied())
+        edit_listed(text, traits, &mut |text| self.0.get(text).map(|new| (*new).to_owned()))
             .map(|changed| traits.finish_masked(text, changed))
     }
 }
@@ -102,12 +208,13 @@ impl TextEditor for Replacements<'_> {
 }
 
 /// Passes the parts of `text` that a guard sees to `edit`, and returns the new text if one changed.
-fn edit_listed<'a>(
+pub(crate) fn edit_listed(
     text: &str,
     traits: TextTraits,
-    edit: &mut impl FnMut(&str) -> Option<&'a str>,
+    edit: &mut impl FnMut(&str) -> Option<String>,
 ) -> Option<String> {
-    if traits.kind == TextKind::ToolDefinition {
+    // Keywords and session ids among the settings are for rules only.
+    if traits.kind == TextKind::ToolDefinition && (has_identifier_form(text) || text.starts_with('{')) {
         return None;
     }
     let (mut index, mut edits) = (JsonIndex::default(), Edits::default());
@@ -126,14 +233,10 @@ fn edit_listed<'a>(
     edit_text(text, traits.has_escapes, edit)
 }
 
-fn edit_text<'a>(
-    text: &str,
-    has_escapes: bool,
-    edit: &mut impl FnMut(&str) -> Option<&'a str>,
-) -> Option<String> {
+fn edit_text(text: &str, has_escapes: bool, edit: &mut impl FnMut(&str) -> Option<String>) -> Option<String> {
     match has_escapes.then(|| without_optional_escapes(text)).flatten() {
-        Some(listed) => edit(&listed).map(|changed| with_original_escapes(text, changed)),
-        None => edit(text).map(str::to_owned),
+        Some(listed) => edit(&listed).map(|changed| with_original_escapes(text, &changed)),
+        None => edit(text),
     }
 }
 
@@ -144,8 +247,13 @@ fn edit_leaves(value: Value<'_>, edits: &mut Edits, edit: &mut impl FnMut(&str) 
         JsonKind::Number if value.raw().len() >= MIN_NUMBER_BYTES => edit(value.raw()),
         JsonKind::Null | JsonKind::Bool | JsonKind::Number | JsonKind::Array | JsonKind::Object => None,
     };
-    if let Some(edited) = edited {
-        edits.replace_with_string(value.span(), &edited);
+    let is_integer = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);
+    match edited {
+        Some(edited) if value.kind() == JsonKind::Number && is_integer(&edited) => {
+            edits.replace(value.span(), &edited)
+        }
+        Some(edited) => edits.replace_with_string(value.span(), &edited),
+        None => {}
     }
     for (position, child) in value.children().enumerate() {
         let is_key = value.kind() == JsonKind::Object && position % 2 == 0;

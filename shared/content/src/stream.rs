@@ -6,6 +6,7 @@
 mod anthropic;
 mod chat;
 mod gemini;
+mod joiner;
 mod open_texts;
 mod reader;
 mod responses;
@@ -23,6 +24,7 @@ use crate::error::{ContentError, Result};
 use crate::prompt::hide_in_response;
 use crate::text::DeltaEditor;
 use crate::walk::{Walker, require_object};
+use joiner::{JoinedRepeats, ValueJoiner};
 use open_texts::{EventEdit, OpenTexts};
 pub(crate) use reader::{Frame, FrameReader};
 use writer::EventWriter;
@@ -33,6 +35,7 @@ pub(crate) struct EventRewriter<E: DeltaEditor> {
     format: ClientFormat,
     texts: OpenTexts<E::Open>,
     writer: EventWriter,
+    joiner: ValueJoiner,
     index: JsonIndex,
     edits: Edits,
     has_ended: bool,
@@ -45,6 +48,7 @@ impl<E: DeltaEditor> EventRewriter<E> {
             format,
             texts: OpenTexts::new(),
             writer: EventWriter::new(format),
+            joiner: ValueJoiner::default(),
             index: JsonIndex::default(),
             edits: Edits::default(),
             has_ended: false,
@@ -53,6 +57,18 @@ impl<E: DeltaEditor> EventRewriter<E> {
 
     /// Appends the events that stand for `frame` to `out`. After an error, they hold the text that precedes its cause.
     pub(crate) fn rewrite(&mut self, frame: Frame<'_>, editor: &mut E, out: &mut Vec<u8>) -> Result<()> {
+        if matches!(frame, Frame::End) {
+            self.joiner.end();
+        } else {
+            self.write(frame, editor, out)?;
+        }
+        while let Some(event) = self.joiner.next_released(editor, &mut self.texts.moved) {
+            self.write(Frame::Event(&event), editor, out)?;
+        }
+        if matches!(frame, Frame::End) { self.write(frame, editor, out) } else { Ok(()) }
+    }
+
+    fn write(&mut self, frame: Frame<'_>, editor: &mut E, out: &mut Vec<u8>) -> Result<()> {
         if self.has_ended {
             return Ok(());
         }
@@ -86,7 +102,12 @@ impl<E: DeltaEditor> EventRewriter<E> {
     fn sse_event(&mut self, event: &[u8], editor: &mut E, out: &mut Vec<u8>) -> Result<()> {
         let fields = read_event(event);
         match fields.data {
-            SseData::One(data) if data.trim_ascii() == b"[DONE]" => self.flush(editor, out)?,
+            SseData::One(data) if data.trim_ascii() == b"[DONE]" => {
+                if self.joiner.delays_end(event) {
+                    return Ok(());
+                }
+                self.flush(editor, out)?;
+            }
             SseData::One(data) if !data.trim_ascii().is_empty() => {
                 let start = data.as_ptr().addr() - event.as_ptr().addr();
                 let (before, after) = (event.get(..start), event.get(start + data.len()..));
@@ -121,6 +142,10 @@ impl<E: DeltaEditor> EventRewriter<E> {
         out: &mut Vec<u8>,
     ) -> Result<()> {
         let root = require_object(self.index.parse(json)?)?;
+        if editor.joins_values() && self.joiner.delays(self.format.api, root, [before, json, after])? {
+            return Ok(());
+        }
+        editor.visit_event(root);
         let mut event = EventEdit { texts: &mut self.texts, editor, is_repeat: false };
         match self.format.api {
             ClientApi::Openai => chat::read(root, &mut event)?,
@@ -130,7 +155,8 @@ impl<E: DeltaEditor> EventRewriter<E> {
         }
         let is_repeat = event.is_repeat;
         let (handled, buffer) = self.texts.write_deltas(&mut self.edits);
-        Walker { editor, edits: &mut self.edits, handled, buffer }.response(root, is_repeat)?;
+        let editor = &mut JoinedRepeats { editor, joiner: &self.joiner };
+        Walker { editor, edits: &mut self.edits, handled, buffer, changes: 0 }.response(root, is_repeat)?;
         self.writer.add_events(self.texts.take_tails(), out);
         if self.format.api == ClientApi::Responses {
             let [number, response] = root.fields(["sequence_number", "response"])?;

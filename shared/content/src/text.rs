@@ -9,6 +9,18 @@ use json::index::Value;
 use crate::error::Result;
 use crate::unique_keys::{with_unique_keys_after_change, with_unique_keys_if_json};
 
+/// Replaces a blocked text in a conversation's history.
+pub const BLOCKED_NOTICE: &str = "[This content was withheld by a guardrail.]";
+
+/// The top-level field of a request that holds a text, and the position in its list. Displayed as `messages[2]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// Empty in a response, and for an unknown field, whose name may be sensitive.
+    pub field: &'static str,
+    /// `None` unless the field is a list.
+    pub index: Option<usize>,
+}
+
 /// A decoded text of a request or response. `Debug` shows only its kind and length.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Text {
@@ -33,7 +45,7 @@ pub enum TextKind {
     ToolArguments,
     /// The result of a tool call.
     ToolResult,
-    /// Prose in a tool definition, a schema or another setting. Only built-in rules see it.
+    /// Prose in a tool definition, a schema or another setting. It is not logged.
     ToolDefinition,
     /// An error message, or the value of an unknown request field.
     Other,
@@ -50,6 +62,8 @@ pub(crate) struct TextTraits {
     pub(crate) has_escapes: bool,
     /// Whether the body or stream normally has the same text in another place too.
     pub(crate) is_repeat: bool,
+    /// Whether the text is a tool's result or precedes the newest part of a conversation. An agent resends such texts.
+    pub(crate) is_history: bool,
 }
 
 /// Reads or changes whole texts.
@@ -61,6 +75,17 @@ pub(crate) trait TextEditor {
     /// replacement of that overrides any `edits` inside it.
     fn edit_in_place(&mut self, _value: Value<'_>, _traits: TextTraits, _edits: &mut Edits) -> Result<bool> {
         Ok(false)
+    }
+
+    /// Announces the place of the texts that follow.
+    fn enter(&mut self, _place: Place) {}
+
+    /// Shows an object before its texts: a message, a part or a call.
+    fn visit(&mut self, _object: Value<'_>) {}
+
+    /// Reports a part that is not text. `image_url` gives its URL if it is an image.
+    fn unread(&mut self, _image_url: &dyn Fn() -> Option<String>) -> Result<()> {
+        Ok(())
     }
 
     /// Whether log probabilities and token ids are removed, because they would reveal the original text.
@@ -82,6 +107,19 @@ pub(crate) trait DeltaEditor: TextEditor {
 
     /// Appends what was held back to `out`, and returns whether any part of the text was changed.
     fn close(&mut self, text: Self::Open, out: &mut String) -> Result<bool>;
+
+    /// Whether a value that another part interrupts is joined first, as [`Self::end_of_value_at`] decides.
+    fn joins_values(&self) -> bool {
+        false
+    }
+
+    /// The end of the value that spans the offset `at`, or else `at`. `None` if more text could change that.
+    fn end_of_value_at(&self, _text: &str, at: usize, _is_complete: bool) -> Option<usize> {
+        Some(at)
+    }
+
+    /// Shows an event before its texts.
+    fn visit_event(&mut self, _event: Value<'_>) {}
 
     /// Whether a text can have a tail that only [`Self::close`] releases.
     fn holds_tails(&self) -> bool {
@@ -108,7 +146,7 @@ impl TextKind {
 
 impl TextTraits {
     pub(crate) const fn plain(kind: TextKind) -> Self {
-        Self { kind, is_json: false, has_escapes: false, is_repeat: false }
+        Self { kind, is_json: false, has_escapes: false, is_repeat: false, is_history: false }
     }
 
     /// Completes a masked text: if it is JSON, no two keys of an object may have become equal.
@@ -121,17 +159,31 @@ impl TextTraits {
     }
 }
 
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.field)?;
+        self.index.map_or(Ok(()), |index| write!(f, "[{index}]"))
+    }
+}
+
 impl fmt::Debug for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Text").field("kind", &self.kind).field("bytes", &self.text.len()).finish()
     }
 }
 
-/// Whether a provider checks the reasoning text against this signature. Those of OpenAI and Gemini hold encrypted
-/// reasoning, of which the text is only a summary. An empty one only names its issuer.
-pub(crate) fn signs_text(tagged: &str) -> bool {
+/// What remains of a signature whose reasoning has changed: the name of its issuer. The provider would refuse the whole
+/// request for the mismatch, whereas unsigned reasoning is left out of it. `None` if the signature does not cover the
+/// text: those of OpenAI and Gemini hold encrypted reasoning, of which the text is only a summary.
+pub(crate) fn voided_signature(tagged: &str) -> Option<&str> {
     let (family, value) = signature::untag(tagged);
-    !value.is_empty() && !matches!(family, Some(signature::OPENAI | signature::GEMINI))
+    let signs_text = !value.is_empty() && !matches!(family, Some(signature::OPENAI | signature::GEMINI));
+    tagged.strip_suffix(value).filter(|_issuer| signs_text)
+}
+
+/// Whether a text begins as a JSON object or array does. `None` if it is blank so far.
+pub(crate) fn starts_as_json(text: &str) -> Option<bool> {
+    text.trim_start().chars().next().map(|first| matches!(first, '{' | '['))
 }
 
 /// The bytes of the characters with which both texts begin.

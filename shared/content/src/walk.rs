@@ -3,6 +3,7 @@
 mod document;
 mod fields;
 mod mcp;
+mod settings;
 
 use bytes::Bytes;
 use dialect::history::edit_bundled_reasoning;
@@ -12,10 +13,10 @@ use wire::catalog::Operation;
 
 use crate::error::{ContentError, Result};
 use crate::escapes::looks_like_json;
-use crate::text::{TextEditor, TextKind, TextTraits, signs_text};
-use document::TextDocument;
-pub(crate) use fields::repeats_reasoning;
+use crate::text::{Place, TextEditor, TextKind, TextTraits, starts_as_json, voided_signature};
+use document::{FileEncoding, TextDocument};
 use fields::{Handling, Part, is_identifier};
+pub(crate) use fields::{has_identifier_form, repeats_reasoning};
 
 /// The direction and operation of a whole body. An MCP body is one JSON-RPC message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,13 +34,17 @@ pub(crate) struct Walker<'a, E> {
     /// The sorted offsets of the strings that the caller has dealt with.
     pub(crate) handled: &'a [usize],
     pub(crate) buffer: &'a mut String,
+    /// The number of strings that have changed.
+    pub(crate) changes: usize,
 }
 
 /// The context that a JSON value inherits from its parents.
 #[derive(Clone, Copy)]
 struct Scope {
     traits: TextTraits,
-    is_signed: bool,
+    /// In a conversation, the offset of its newest part.
+    newest: Option<usize>,
+    is_in_image: bool,
     /// Whether `url` and `data` hold a file.
     is_media: bool,
 }
@@ -69,7 +74,11 @@ pub(crate) fn edit_body(kind: BodyKind, body: &[u8], editor: &mut impl TextEdito
     {
         return Ok(editor.edit(text, TextTraits::plain(TextKind::Assistant))?.map(Bytes::from));
     }
-    let mut walker = Walker { editor, edits: &mut edits, handled: &[], buffer: &mut String::new() };
+    let mut walker =
+        Walker { editor, edits: &mut edits, handled: &[], buffer: &mut String::new(), changes: 0 };
+    if !is_response && (operation.takes_audio() || operation == Operation::ImageEdits) {
+        walker.editor.unread(&|| None)?;
+    }
     match kind {
         _either if operation == Operation::Mcp => walker.mcp_message(root?, is_response)?,
         BodyKind::Request(_) => walker.request(root?)?,
@@ -89,14 +98,31 @@ impl<E: TextEditor> Walker<'_, E> {
     /// Visits a response or a stream event.
     pub(crate) fn response(&mut self, root: Value<'_>, is_repeat: bool) -> Result<()> {
         let scope = Scope::of(TextKind::Assistant).repeated(is_repeat);
-        root.members()
-            .try_for_each(|(key, value)| self.member(fields::of_response(&key, value, root)?, value, scope))
+        root.members().try_for_each(|(key, value)| match fields::of_response(&key, value, root)? {
+            Handling::Unread => self.unread(root, &key, value, scope),
+            handling => self.member(handling, value, scope),
+        })
     }
 
     fn request(&mut self, root: Value<'_>) -> Result<()> {
-        let scope = Scope::of(TextKind::User);
-        root.members()
-            .try_for_each(|(key, value)| self.member(fields::of_request(&key, value)?, value, scope))
+        for (key, value) in root.members() {
+            let (handling, mut scope) = (fields::of_request(&key, value)?, Scope::of(TextKind::User));
+            let field =
+                fields::CONVERSATIONS.into_iter().chain(fields::NAMED_FIELDS).find(|name| *name == key);
+            if fields::CONVERSATIONS.contains(&&*key) {
+                scope.newest = newest_part(value).map(|part| part.span().start);
+            }
+            if let Some(field) = field.filter(|_name| value.kind() == JsonKind::Array) {
+                for (index, item) in value.children().enumerate() {
+                    self.editor.enter(Place { field, index: Some(index) });
+                    self.member(handling, item, scope)?;
+                }
+            } else {
+                self.editor.enter(Place { field: field.unwrap_or_default(), index: None });
+                self.member(handling, value, scope)?;
+            }
+        }
+        Ok(())
     }
 
     /// Segments and words repeat the text in pieces, which can split a value. They are emptied if the text changes.
@@ -126,17 +152,12 @@ impl<E: TextEditor> Walker<'_, E> {
             Handling::Json(kind) => self.json(value, scope.with_kind(kind)),
             Handling::PartsOrJson => self.parts_or_json(value, scope),
             Handling::Setting => self.setting(value, scope.with_kind(TextKind::ToolDefinition)),
-            Handling::Id if !is_identifier(value) => self.bundle(value, Some(scope)),
-            Handling::Id | Handling::Signature => self.bundle(value, None),
-            Handling::File(encoding) => {
-                let written = value.text();
-                if let Some(document) = TextDocument::decode(&written, encoding)?
-                    && let Some(edited) = self.editor.edit(&document.text, scope.traits)?
-                {
-                    self.edits.replace_with_string(value.span(), &document.encode(&edited));
-                }
-                Ok(())
-            }
+            Handling::Values => self.values(value, scope.with_kind(TextKind::ToolDefinition)),
+            Handling::Unread => self.editor.unread(&|| None),
+            Handling::Id if !is_identifier(value) => self.bundle(value, Some(scope), scope.newest.is_some()),
+            Handling::Id | Handling::Signature => self.bundle(value, None, scope.newest.is_some()),
+            Handling::File(encoding) if self.text_file(value, encoding, scope)? => Ok(()),
+            Handling::File(_not_text) => self.editor.unread(&|| None),
             Handling::Tokens => {
                 if self.editor.drops_tokens() {
                     self.empty(value);
@@ -159,8 +180,37 @@ impl<E: TextEditor> Walker<'_, E> {
 
     fn object(&mut self, object: Value<'_>, scope: Scope) -> Result<()> {
         let part = Part::read(object, scope.traits.kind, scope.is_media)?;
-        let scope = Scope { is_signed: scope.is_signed || part.is_signed()?, ..scope.with_kind(part.kind) };
-        object.members().try_for_each(|(key, value)| self.member(part.handling(&key, value)?, value, scope))
+        let scope = Scope { is_in_image: scope.is_in_image || part.is_image(), ..scope.with_kind(part.kind) };
+        let (signature, changes) = (part.signature()?, self.changes);
+        self.editor.visit(object);
+        for (key, value) in object.members() {
+            match part.handling(&key, value)? {
+                Handling::File(encoding) if self.text_file(value, encoding, scope)? => {}
+                Handling::File(_) | Handling::Unread => {
+                    self.editor.unread(&|| part.image_url(&key, value, scope.is_in_image))?;
+                }
+                handling => self.member(handling, value, scope)?,
+            }
+        }
+        if let Some((signature, voided)) = signature.filter(|_signature| self.changes > changes) {
+            self.edits.replace_with_string(signature.span(), &voided);
+        }
+        Ok(())
+    }
+
+    /// Reports the member `key` of `object` as media.
+    fn unread(&mut self, object: Value<'_>, key: &str, value: Value<'_>, scope: Scope) -> Result<()> {
+        self.editor.unread(&|| Part::read(object, scope.traits.kind, true).ok()?.image_url(key, value, false))
+    }
+
+    /// Visits a file if it is text, and returns whether it is.
+    fn text_file(&mut self, value: Value<'_>, encoding: FileEncoding, scope: Scope) -> Result<bool> {
+        let written = value.text();
+        let Some(document) = TextDocument::decode(&written, encoding)? else { return Ok(false) };
+        if let Some(edited) = self.editor.edit(&document.text, scope.traits_of(value, &document.text))? {
+            self.edits.replace_with_string(value.span(), &document.encode(&edited));
+        }
+        Ok(true)
     }
 
     fn string(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
@@ -168,13 +218,8 @@ impl<E: TextEditor> Walker<'_, E> {
             return Ok(());
         }
         let text = value.decode(self.buffer);
-        // A tool's result is often JSON in a string.
-        let is_result = scope.traits.kind == TextKind::ToolResult;
-        let traits = TextTraits { has_escapes: is_result && looks_like_json(text), ..scope.traits };
-        if let Some(edited) = self.editor.edit(text, traits)? {
-            if scope.is_signed {
-                return Err(ContentError::SignedReasoning);
-            }
+        if let Some(edited) = self.editor.edit(text, scope.traits_of(value, text))? {
+            self.changes += 1;
             self.edits.replace_with_string(value.span(), &edited);
         }
         Ok(())
@@ -185,6 +230,7 @@ impl<E: TextEditor> Walker<'_, E> {
         if value.kind() == JsonKind::String {
             return self.string(value, scope);
         }
+        scope.traits.is_history = scope.is_history(value);
         scope.traits.has_escapes = scope.traits.kind == TextKind::ToolResult;
         if value.children().next().is_some()
             && !self.editor.edit_in_place(value, scope.traits, self.edits)?
@@ -205,33 +251,16 @@ impl<E: TextEditor> Walker<'_, E> {
         }
     }
 
-    fn setting(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
-        if value.kind() == JsonKind::String {
-            return if is_identifier(value) { Ok(()) } else { self.string(value, scope) };
-        }
-        items_of(Some(value)).try_for_each(|item| self.setting(item, scope))?;
-        let mut is_mcp = None;
-        for (key, member) in value.members() {
-            let mut is_mcp = || {
-                *is_mcp.get_or_insert_with(|| value.field("type").is_ok_and(|name| text_of(name) == "mcp"))
-            };
-            match &*key {
-                // The provider needs these to reach a remote MCP server, and the model does not see them.
-                "authorization" | "headers" | "server_url" if is_mcp() => {}
-                "description" if member.has_text() => self.string(member, scope)?,
-                _other => self.setting(member, scope)?,
-            }
-        }
-        Ok(())
-    }
-
     /// The gateway packs reasoning into ids and signatures in base64, from where it returns to the model. With
     /// `as_text`, the string itself is a text too.
-    fn bundle(&mut self, value: Value<'_>, as_text: Option<Scope>) -> Result<()> {
-        let traits = Scope::of(TextKind::Reasoning).repeated(true).traits;
-        let edit = |text: &str, signature: &str| match self.editor.edit(text, traits)? {
-            Some(_edited) if signs_text(signature) => Err(ContentError::SignedReasoning),
-            edited => Ok(edited),
+    fn bundle(&mut self, value: Value<'_>, as_text: Option<Scope>, is_history: bool) -> Result<()> {
+        let traits = TextTraits { is_history, ..Scope::of(TextKind::Reasoning).repeated(true).traits };
+        let edit = |text: &str, signature: &mut String| -> Result<_> {
+            let edited = self.editor.edit(text, traits)?;
+            if let Some(voided) = voided_signature(signature).filter(|_voided| edited.is_some()) {
+                signature.truncate(voided.len());
+            }
+            Ok(edited)
         };
         let carrier = value.decode(self.buffer);
         let mut edited = edit_bundled_reasoning(carrier, edit)?;
@@ -253,7 +282,25 @@ impl<E: TextEditor> Walker<'_, E> {
 
 impl Scope {
     const fn of(kind: TextKind) -> Self {
-        Self { traits: TextTraits::plain(kind), is_signed: false, is_media: false }
+        Self { traits: TextTraits::plain(kind), newest: None, is_in_image: false, is_media: false }
+    }
+
+    fn traits_of(self, value: Value<'_>, text: &str) -> TextTraits {
+        let has_escapes = match self.traits.kind {
+            // A tool's result is often JSON in a string.
+            TextKind::ToolResult => looks_like_json(text),
+            TextKind::User | TextKind::System => !self.traits.is_json && starts_as_json(text) == Some(true),
+            _other => false,
+        };
+        TextTraits { has_escapes, is_history: self.is_history(value), ..self.traits }
+    }
+
+    fn is_history(self, value: Value<'_>) -> bool {
+        self.newest.is_some_and(|newest| match self.traits.kind {
+            TextKind::System | TextKind::ToolDefinition => false,
+            TextKind::ToolResult => true,
+            _other => value.span().start < newest,
+        })
     }
 
     const fn with_kind(mut self, kind: TextKind) -> Self {
@@ -265,4 +312,17 @@ impl Scope {
         self.traits.is_repeat = is_repeat;
         self
     }
+}
+
+/// The last part of the last message that is not an instruction. An agent adds its user's next words to the message
+/// that was refused, so the earlier parts of that message are history too. `None` for a list of plain inputs.
+fn newest_part(conversation: Value<'_>) -> Option<Value<'_>> {
+    let is_turn = |item: &Value<'_>| {
+        item.kind() == JsonKind::Object
+            && item.field("role").is_ok_and(|role| !matches!(&*text_of(role), "system" | "developer"))
+    };
+    let message = items_of(Some(conversation)).filter(is_turn).last()?;
+    let [content, parts] = message.fields(["content", "parts"]).ok()?;
+    let has_text = |part: &Value<'_>| part.field("text").is_ok_and(|text| text.is_some());
+    Some(items_of(content.or(parts)).filter(has_text).last().unwrap_or(message))
 }

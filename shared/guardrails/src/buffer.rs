@@ -37,6 +37,10 @@ impl ScanBuffer {
         Self { set: set.clone(), scanner: Scanner::default(), text: String::new(), removed: 0 }
     }
 
+    pub(crate) const fn set(&self) -> &RuleSet {
+        &self.set
+    }
+
     /// Adds text without scanning it.
     pub(crate) fn append(&mut self, text: &str) {
         self.text.push_str(text);

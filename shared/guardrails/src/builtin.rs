@@ -43,6 +43,8 @@ struct Definition {
     may_follow: fn(&[u8]) -> bool,
     /// The length of the value at the start of the pattern's longest match, if there is a value.
     validate: fn(&str) -> Option<usize>,
+    /// The bytes at the start of a match that are only its context, such as the name that a key is assigned to.
+    context_len: fn(&str) -> usize,
 }
 
 pub(crate) struct BuiltinMatcher {
@@ -72,7 +74,8 @@ impl BuiltinMatcher {
 
     pub(crate) fn start_state(&self, text: &[u8], start: usize) -> Option<StateID> {
         let is_inside_escape = ends_with_escape(text.get(..=start)?);
-        let may_start = !is_inside_escape && (self.definition.may_follow)(text.get(..start)?);
+        let may_start = text.get(start) == Some(&secret::URL_START)
+            || (!is_inside_escape && (self.definition.may_follow)(text.get(..start)?));
         self.start.filter(|_| may_start)
     }
 
@@ -81,6 +84,7 @@ impl BuiltinMatcher {
         if progress == Progress::Finished {
             let matched = attempt.end.and_then(|end| input.text.get(attempt.start..end));
             attempt.end = matched.and_then(self.definition.validate).map(|len| attempt.start + len);
+            attempt.start += matched.map_or(0, self.definition.context_len);
         }
         progress
     }
@@ -94,8 +98,11 @@ impl BuiltinMatcher {
         let automaton = Automaton::build(&hir, definition.max_bytes, MAX_BUILTIN_DFA_BYTES)?;
         let prefix = |part| {
             let mut prefix = automaton.prefix(|first| first % prefix_count == part);
-            prefix
-                .retain_before(|last| (0..=u8::MAX).any(|earlier| (definition.may_follow)(&[earlier, last])));
+            if prefix_count == 1 || secret::URL_START % prefix_count != part {
+                prefix.retain_before(|last| {
+                    (0..=u8::MAX).any(|earlier| (definition.may_follow)(&[earlier, last]))
+                });
+            }
             prefix
         };
         let prefixes = (0..prefix_count).map(prefix).collect();

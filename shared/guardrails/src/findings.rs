@@ -43,6 +43,11 @@ impl Findings {
         self.iter().any(|finding| finding.action == Action::Mask)
     }
 
+    /// Counts a block as a mask, because the blocked text was replaced.
+    pub fn count_block_as_mask(&mut self) {
+        self.0.iter_mut().for_each(|finding| finding.action = finding.action.max(Action::Mask));
+    }
+
     /// Adds the findings of another text.
     pub fn merge(&mut self, other: &Self) {
         other.iter().for_each(|finding| self.add(&finding.rule, finding.action, finding.count));

@@ -20,6 +20,7 @@ use crate::limits::MAX_JSON_NUMBER_BYTES;
 use crate::set::{RuleSet, ScannedText};
 use crate::stream::StreamStatus;
 use escape::EscapeLog;
+pub(crate) use escaped::masked::MaskedText;
 use scalar::LongNumber;
 
 /// Scans one JSON text piece by piece, with the result of [`RuleSet::scan_json`].

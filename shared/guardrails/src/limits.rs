@@ -44,3 +44,6 @@ pub const MAX_MATCH_BYTES: usize = 16 << 10;
 /// The bytes of a JSON number, with the whitespace after it, that a stream holds back so that it can become a string
 /// if it is masked. A longer number is cut off at its first masked value instead.
 pub const MAX_JSON_NUMBER_BYTES: usize = 256;
+
+/// The distinct values of one request that get placeholders.
+pub const MAX_PLACEHOLDERS: usize = 100_000;

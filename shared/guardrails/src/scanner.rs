@@ -34,7 +34,7 @@ impl Scanner {
         while !self.is_blocked {
             let until = floor_boundary(input.text, self.search.searched() + BATCH_BYTES);
             self.search.advance(set, input, until);
-            self.apply_matches(set, &mut emit);
+            self.apply_matches(set, input.text, &mut emit);
             if until == input.text.len() {
                 break;
             }
@@ -70,7 +70,7 @@ impl Scanner {
         self.search.reset();
     }
 
-    fn apply_matches(&mut self, set: &RuleSet, emit: &mut impl FnMut(Output<'_>)) {
+    fn apply_matches(&mut self, set: &RuleSet, text: &str, emit: &mut impl FnMut(Output<'_>)) {
         let decided = self.search.decided();
         while let Some(Match { start, action, rule, end }) = self.search.pop_before(decided) {
             let Some(rule) = set.rule(rule) else { continue };
@@ -82,9 +82,14 @@ impl Scanner {
                     return;
                 }
                 Action::Mask => {
-                    if start >= self.settled {
-                        self.keep_until(start, emit);
-                        emit(Output::Replace(&rule.replacement));
+                    self.keep_until(start, emit);
+                    match (set.placeholders(), text.get(self.settled..end)) {
+                        // The part beyond an overlapping match needs a placeholder too, or it would be lost.
+                        (Some(source), Some(value)) if !value.is_empty() => {
+                            emit(Output::Replace(&source(&rule.replacement, value)));
+                        }
+                        (None, _value) if start == self.settled => emit(Output::Replace(&rule.replacement)),
+                        _covered => {}
                     }
                     self.settled = self.settled.max(end);
                 }

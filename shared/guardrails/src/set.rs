@@ -12,8 +12,10 @@ use crate::limits::{
 };
 use crate::matcher::{Input, Matcher};
 use crate::pattern;
+use crate::placeholders::{NUMBER_LABEL, PlaceholderSource};
 use crate::prefilter::{Prefilter, RuleMask};
 use crate::scanner::{Output, Scanner};
+use crate::search::Search;
 use crate::spec::{Action, Builtin, Detector, RuleSpec};
 use crate::words::WordTrie;
 
@@ -21,7 +23,12 @@ const DEFAULT_REPLACEMENT: &str = "[REDACTED]";
 
 /// Compiled rules. The set is immutable, and its clones share it.
 #[derive(Clone)]
-pub struct RuleSet(Arc<CompiledSet>);
+pub struct RuleSet {
+    compiled: Arc<CompiledSet>,
+    /// The rules that apply.
+    active: RuleMask,
+    placeholders: Option<PlaceholderSource>,
+}
 
 /// The result of scanning a whole text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +42,8 @@ pub struct ScannedText<'a> {
 struct CompiledSet {
     rules: Vec<Rule>,
     prefilter: Prefilter,
-    all_rules: RuleMask,
+    /// The rules that block or mask, and can match the name of a JSON member with its value.
+    member_rules: RuleMask,
     email_rules: RuleMask,
 }
 
@@ -74,18 +82,50 @@ impl RuleSet {
             specs.iter().rev().fold(0, |mask, spec| mask << 1 | RuleMask::from(is_member(spec)))
         };
         let email_rules = mask_of(|spec| spec.detector == Detector::Builtin(Builtin::Email));
-        Ok(Self(Arc::new(CompiledSet {
+        let compiled = Arc::new(CompiledSet {
             prefilter: Prefilter::new(rules.iter().map(|rule| rule.matcher.prefixes()), email_rules),
-            all_rules: mask_of(|_| true),
+            member_rules: mask_of(can_match_member),
             email_rules,
             rules,
-        })))
+        });
+        Ok(Self { compiled, active: mask_of(|_| true), placeholders: None })
+    }
+
+    /// The set with masks from `source`, which gets each rule's replacement as the label.
+    #[must_use]
+    pub fn reversible(self, source: PlaceholderSource) -> Self {
+        Self { placeholders: Some(source), ..self }
+    }
+
+    /// The rules with matches that [`Self::scan_json`] misses, because they span a member's name and its value.
+    #[must_use]
+    pub fn member_rules(&self) -> Option<Self> {
+        let active = self.compiled.member_rules;
+        (active != 0).then(|| Self { active, ..self.clone() })
+    }
+
+    /// The number that stands for a JSON number with a masked value, if the set is reversible.
+    #[must_use]
+    pub fn number_placeholder(&self, number: &str) -> Option<String> {
+        self.placeholders.as_ref().map(|source| source(NUMBER_LABEL, number))
+    }
+
+    /// The end of the blocked or masked values that span the offset `at`, or else `at`. `None` if more text could
+    /// change that.
+    #[must_use]
+    pub fn end_of_value_at(&self, text: &str, at: usize, is_complete: bool) -> Option<usize> {
+        let mut search = Search::default();
+        search.advance(self, Input { text, is_complete }, at);
+        let is_decided = search.decided() >= at;
+        let enforced = std::iter::from_fn(|| search.pop_before(usize::MAX))
+            .filter(|found| found.action != Action::Observe);
+        is_decided.then(|| enforced.map(|found| found.end).fold(at, usize::max))
     }
 
     /// Whether some rule has this action.
     #[must_use]
     pub fn has_action(&self, action: Action) -> bool {
-        self.0.rules.iter().any(|rule| rule.action == action)
+        self.compiled.rules.iter().any(|rule| rule.action == action)
     }
 
     /// Scans a whole text. It allocates nothing unless a rule matches.
@@ -107,26 +147,41 @@ impl RuleSet {
     }
 
     pub(crate) fn rule(&self, index: usize) -> Option<&Rule> {
-        self.0.rules.get(index)
+        self.compiled.rules.get(index)
+    }
+
+    pub(crate) const fn placeholders(&self) -> Option<&PlaceholderSource> {
+        self.placeholders.as_ref()
     }
 
     pub(crate) fn prefilter(&self) -> &Prefilter {
-        &self.0.prefilter
+        &self.compiled.prefilter
     }
 
-    pub(crate) fn all_rules(&self) -> RuleMask {
-        self.0.all_rules
+    pub(crate) const fn all_rules(&self) -> RuleMask {
+        self.active
     }
 
     pub(crate) fn email_rules(&self) -> RuleMask {
-        self.0.email_rules
+        self.compiled.email_rules
     }
 }
 
 impl fmt::Debug for RuleSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.0.rules.iter().map(|rule| (&rule.name, rule.action))).finish()
+        f.debug_map().entries(self.compiled.rules.iter().map(|rule| (&rule.name, rule.action))).finish()
     }
+}
+
+fn can_match_member(spec: &RuleSpec) -> bool {
+    let can_span = match &spec.detector {
+        Detector::Builtin(builtin) => *builtin == Builtin::Secret,
+        Detector::Pattern(source) => {
+            ["\"", ".{", r"\W", r"\D", "[^"].iter().any(|part| source.contains(part))
+        }
+        Detector::Words(_) => false,
+    };
+    can_span && spec.action != Action::Observe
 }
 
 fn compile_rule(spec: &RuleSpec, earlier: &[RuleSpec], totals: &mut Totals) -> Result<Rule, SpecError> {

@@ -24,7 +24,7 @@ pub enum UpstreamId {
     Provider(Name),
     /// A replica of a model.
     Replica(ModelName, Name),
-    /// No upstream: the secrets with which edges seal MCP session ids. See [`CredentialSet::mcp_secrets`].
+    /// No upstream: the secrets with which edges seal MCP session ids and derive masking keys. See [`CredentialSet::mcp_secrets`].
     McpSessions,
 }
 
@@ -70,7 +70,7 @@ impl CredentialSet {
         merged
     }
 
-    /// The key material for MCP session ids, newest first. Every region has the same.
+    /// The key material for MCP session ids and reversible masks, newest first. Every region has the same.
     pub fn mcp_secrets(&self) -> impl Iterator<Item = &str> {
         let issued = self.upstreams.get(&UpstreamId::McpSessions).into_iter();
         issued.flat_map(|issued| issued.keys.values()).filter_map(|key| key.secret.as_deref())

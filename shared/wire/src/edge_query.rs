@@ -58,6 +58,9 @@ pub struct GuardrailCounts {
     /// `request` or `response`.
     pub stage: String,
     pub passed: u64,
+    /// Nothing matched, but some content could not be read.
+    #[serde(default)]
+    pub unread: u64,
     pub observed: u64,
     pub masked: u64,
     pub blocked: u64,

@@ -2,7 +2,7 @@
 //!
 //! A [`StoreRequest`] is answered with an encoded [`StoreReply`] in data frames.
 
-use base::{ModelName, TenantName, WallMs};
+use base::{ModelName, Since, TenantName, WallMs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,8 @@ pub struct StoredTurn {
     pub response: Bytes,
     /// The model whose upstream has stored the response too.
     pub held_by: Option<ModelName>,
+    /// `input` and `response` encrypted, if they hold reversibly masked values. Those fields are then stored empty.
+    pub sealed: Since<3, Option<Bytes>>,
 }
 
 /// An edge's request to another, on behalf of a tenant that it has authenticated.

@@ -2,11 +2,12 @@
 
 import json
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import permutations
 from pathlib import Path
 
 import checks
+import masking
 import tasks
 from clients import CLIENTS
 from imitations.server import serving
@@ -25,9 +26,10 @@ class Cell:
 
     client: str
     targets: tuple[str, ...]
+    is_masked: bool = False
 
     def __str__(self) -> str:
-        return f"{self.client}/{'+'.join(self.targets) or 'direct'}"
+        return f"{self.client}/{'+'.join(self.targets) or 'direct'}{'/masked' if self.is_masked else ''}"
 
 
 def run_direct(cell: Cell, directory: Path) -> list[str]:
@@ -45,7 +47,10 @@ def run_direct(cell: Cell, directory: Path) -> list[str]:
 
 def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[str]:
     client, targets = CLIENTS[cell.client], [TARGETS[name] for name in cell.targets]
-    script = tasks.script_for(directory / "work", client.reader)
+    editing = masking.script_for(directory / "work", cell.client) if cell.is_masked else None
+    script = editing or tasks.script_for(directory / "work", client.reader)
+    if editing:
+        client = replace(client, command=[*client.command, *client.edit_options], prompt=masking.PROMPT)
     services = [target.imitation(target.model()["upstream_model"], script) for target in targets]
     if len(services) > 1:
         services[0].turn_limit = TURNS_BEFORE_FAILOVER
@@ -57,19 +62,23 @@ def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[st
             provider, model = target.configuration(f"{name}-{number}", url, service.credential)
             providers.append(provider)
             models.append(model)
-        mesh.add_route(route, providers, models, edge)
+        mesh.add_route(route, providers, models, edge, is_masked=cell.is_masked)
         result = client.run(directory, edge, mesh.key, route)
     save_requests(directory, services)
 
     faults = list(checks.completion(result, script, services))
     if faults:
         return faults
+    if editing:
+        faults += editing.faults(services)
     if len(services[0].turns) < TURNS_BEFORE_FAILOVER:
         faults.append("the route left its first target too early")
     for name, target, service in zip(cell.targets, targets, services, strict=True):
         must_reason = service is services[0] or not target.has_thinking_budget
         must_return = (cell.client, name) not in LOSES_REASONING
-        faults += checks.reasoning(service, must_reason=must_reason, must_return=must_return)
+        # Reasoning with an address does not return to the model.
+        last_turn = masking.INVENTING_TURN if editing else None
+        faults += checks.reasoning(service, must_reason=must_reason, must_return=must_return, last_turn=last_turn)
         faults += [*checks.caching(client, service), *checks.paths(target, service)]
     for issuer, other in permutations(services, 2):
         faults += checks.isolation(issuer, other)

@@ -23,10 +23,12 @@ def completion(result: subprocess.CompletedProcess[str], script: Script, service
         yield f"the model took {turns} turns for {len(script.steps)} tool calls and an answer"
 
 
-def reasoning(service: Service, *, must_reason: bool, must_return: bool = True) -> Iterator[str]:
+def reasoning(
+    service: Service, *, must_reason: bool, must_return: bool = True, last_turn: int | None = None
+) -> Iterator[str]:
     """The model reasoned in every turn, and each request returned all of its earlier reasoning."""
     issued: set[str] = set()
-    for number, turn in enumerate(service.turns, 1):
+    for number, turn in enumerate(service.turns[:last_turn], 1):
         if must_reason and not turn.usage.reasoning:
             yield f"request {number} to {type(service).__name__} had reasoning off"
         if must_return and (missing := issued - turn.returned_signatures):

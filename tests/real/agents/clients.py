@@ -39,6 +39,9 @@ class Client:
     environment: dict[str, str] = field(default_factory=dict)
     settings: Json = field(default_factory=dict)
     marks_cache: bool = False
+    # These let the client change files.
+    edit_options: tuple[str, ...] = ()
+    prompt: str = tasks.PROMPT
 
     def run(self, directory: Path, url: str, key: str, model: str) -> subprocess.CompletedProcess[str]:
         """Runs in `directory`/work with the settings of the client's page, and a new home directory."""
@@ -61,7 +64,7 @@ class Client:
             elif block.text not in Path(self.command[1]).read_text():
                 raise ValueError(f"the code under {self.heading} is not that of {self.command[1]}")
         command = [model if argument == pages.MODEL else argument for argument in self.command]
-        return run_bounded([*command, tasks.PROMPT], directory, environment)
+        return run_bounded([*command, self.prompt], directory, environment)
 
 
 def run_bounded(command: list[str], directory: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
@@ -96,8 +99,8 @@ def codex(reader: tasks.Reader, model_prefix: str, native_model: str) -> Client:
 def claude_code(model_prefix: str, native_model: str) -> Client:
     command = [str(NODE / "node_modules/@anthropic-ai/claude-code-linux-x64/claude"), "--print"]
     quiet = dict.fromkeys(["CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC", "DISABLE_TELEMETRY", "DISABLE_AUTOUPDATER"], "1")
-    native = (Anthropic, native_model)
-    return Client("Claude Code", command, tasks.file_tool("Read"), native, model_prefix, quiet, marks_cache=True)
+    native, reader, edits = (Anthropic, native_model), tasks.file_tool("Read"), ("--permission-mode", "acceptEdits")
+    return Client("Claude Code", command, reader, native, model_prefix, quiet, marks_cache=True, edit_options=edits)
 
 
 def sdk(heading: str, *command: str | Path) -> Client:

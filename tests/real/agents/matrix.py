@@ -29,6 +29,13 @@ FAILOVERS = [
     ("anthropic-budget", "vertex"),
     ("azure", "anthropic-budget"),
 ]
+# These edit a file of e-mail addresses under reversible masking, each at its own provider and at another.
+MASKED = {
+    "claude-code": ("anthropic-budget", "openai-chat"),
+    "claude-code-opus": ("anthropic", "bedrock"),
+    "codex": ("openai-responses", "anthropic-budget"),
+    "codex-patch": ("openai-responses", "gemini"),
+}
 
 
 def default_cells() -> list[Cell]:
@@ -37,6 +44,7 @@ def default_cells() -> list[Cell]:
         failovers = [FAILOVERS[(2 * index + offset) % len(FAILOVERS)] for offset in range(2)]
         routes: list[tuple[str, ...]] = [(), *((target,) for target in TARGETS), *failovers]
         cells += [Cell(client, route) for route in routes]
+        cells += [Cell(client, (target,), is_masked=True) for target in MASKED.get(client, ())]
     return cells
 
 
@@ -51,7 +59,7 @@ def cells_of(pattern: str) -> list[Cell]:
 
 
 def report(mesh: Mesh | None, cell: Cell, number: int, root: Path, deadline: float) -> bool:
-    began, directory = time.monotonic(), root / str(cell)
+    began, directory = time.monotonic(), root / str(cell).replace("/masked", "-masked")
     (directory / "work").mkdir(parents=True)
     try:
         if began > deadline:

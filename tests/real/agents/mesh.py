@@ -53,9 +53,13 @@ class Mesh:
         self._apply({"guardrails": [guardrail], "prompts": [prompt]})
         self._route |= {"guardrails": ["pii"], "prompts": ["house"]}
 
-    def add_route(self, name: str, providers: list[Json], models: list[Json], edge: str) -> None:
-        """Returns when the edge serves the route."""
+    def add_route(self, name: str, providers: list[Json], models: list[Json], edge: str, *, is_masked: bool) -> None:
+        """Returns when the edge serves the route. With `is_masked`, that has the first guardrail of the guide."""
         route = self._route | {"name": name, "targets": [model["name"] for model in models]}
+        if is_masked:
+            guardrail = pages.mesh_configuration("guardrails.md", "Mask personal data and secrets")["guardrails"][0]
+            self._apply({"guardrails": [guardrail | {"name": "reversible"}]})
+            route["guardrails"] = ["reversible"]
         self._apply({"providers": providers, "models": models, "routes": [route]})
         wait_until(lambda: self._is_listed(edge, name), f"the route {name}")
 

@@ -24,6 +24,7 @@ pub(super) fn weakened_fields(
     let fields = [
         ("mode", after.mode == GuardrailMode::Observe),
         ("stages", (before.request && !after.request) || (before.response && !after.response)),
+        ("on_unread", before.options.blocks_unread && !after.options.blocks_unread),
         ("on_error", fails_open(after) && !fails_open(before)),
     ];
     fields.into_iter().filter_map(move |(field, is_weaker)| (is_enforced && is_weaker).then_some(field))

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use base::Only;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use settings::{FieldReader, text, word};
-use wire::catalog::guardrail::{GuardAction, GuardrailKind, GuardrailMode, GuardrailRule, RuleDetector};
+use settings::{FieldReader, flag, text, word};
+use wire::catalog::guardrail::{
+    GuardAction, GuardApi, GuardrailKind, GuardrailMode, GuardrailOptions, GuardrailRule, OnGuardError,
+    RuleDetector,
+};
 use wire::catalog::{CatalogObject, Guardrail};
 
 use super::ReadContext;
 use super::shape::Shape::{Defined, List, NonEmptyList, Object, OneOf, Required};
-use super::shape::{Field, Shape, TEXT, TEXTS};
+use super::shape::{BOOLEAN, Field, Shape, TEXT, TEXTS};
 use super::values::variant;
 
 /// The most guardrails of one route, tenant, app or key.
@@ -26,10 +29,17 @@ enum Stage {
     Response,
 }
 
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum BlockedHistory {
+    Refuse,
+    Replace,
+}
+
 pub(super) const FIELDS: &[Field] = fields! {
     /// Unique in the mesh. Default: required.
     "name": TEXT;
-    /// What is checked. Default: both.
+    /// What is checked. Default: both; with `reversible`, `[request]`.
     "stages": NonEmptyList(&OneOf(&["request", "response"]));
     /// `observe` only counts. Default: `enforce`.
     "mode": OneOf(&["enforce", "observe"]);
@@ -37,6 +47,15 @@ pub(super) const FIELDS: &[Field] = fields! {
     "rules": List(&RULE);
     /// A guard outside the edge, in place of `rules`.
     "external": external::SHAPE;
+    /// Masks each value of a request with a placeholder of its own, and restores it in the response. For `rules` and
+    /// `presidio`. Default: `false`.
+    "reversible": BOOLEAN;
+    /// `replace` sends the model a notice in place of a blocked tool result or earlier message. Default: `refuse`.
+    "blocked_history": OneOf(&["refuse", "replace"]);
+    /// The handling of content that the guardrail cannot read, such as a PDF. Default: `allow`.
+    "on_unread": OneOf(&["allow", "block"]);
+    /// Sends an external guard the whole conversation with each turn, and reuses no verdict. Default: `false`.
+    "recheck_history": BOOLEAN;
 };
 
 const RULE: Shape = Defined(
@@ -65,10 +84,17 @@ pub(super) fn read(
     let (name, stages) = (fields.required("name", word), fields.list("stages", variant::<Stage>));
     let mode = fields.or("mode", variant, GuardrailMode::default());
     let kind = kind(fields);
-    let stages = stages?.unwrap_or_else(|| vec![Stage::Request, Stage::Response]);
+    let options = options(fields, kind.as_ref())?;
+    // A mask of the response cannot be restored, and would change what an agent writes.
+    let stages = stages?.unwrap_or_else(|| {
+        if options.reversible { vec![Stage::Request] } else { vec![Stage::Request, Stage::Response] }
+    });
     if stages.is_empty() {
         fields.invalid("stages", "must list `request`, `response` or both; leave it out for both");
         return None;
+    }
+    if (options.reversible || options.replaces_blocked_history) && !stages.contains(&Stage::Request) {
+        fields.invalid("stages", "must list `request` for `reversible` and `blocked_history`; add it");
     }
     Some(CatalogObject::Guardrail(Only(Guardrail {
         name: name?,
@@ -76,7 +102,34 @@ pub(super) fn read(
         response: stages.contains(&Stage::Response),
         mode: mode?,
         kind: kind?,
+        options: options.into(),
     })))
+}
+
+fn options(fields: &mut FieldReader<'_, '_>, kind: Option<&GuardrailKind>) -> Option<GuardrailOptions> {
+    let (reversible, rechecks) =
+        (fields.or("reversible", flag, false), fields.or("recheck_history", flag, false));
+    let history = fields.or("blocked_history", variant, BlockedHistory::Refuse);
+    let options = GuardrailOptions {
+        blocks_unread: fields.or("on_unread", variant, OnGuardError::Allow)? == OnGuardError::Block,
+        reversible: reversible?,
+        replaces_blocked_history: history? == BlockedHistory::Replace,
+        rechecks_history: rechecks?,
+    };
+    let Some(kind) = kind else { return Some(options) };
+    let masks = match kind {
+        GuardrailKind::Rules(rules) => rules.iter().any(|rule| rule.action == GuardAction::Mask),
+        GuardrailKind::External(guard) => {
+            matches!(guard.api, GuardApi::Presidio { action: GuardAction::Mask, .. })
+        }
+    };
+    if options.reversible && !masks {
+        fields.invalid("reversible", "needs a rule or a `presidio` guard with `action: mask`; leave it out");
+    }
+    if options.rechecks_history && matches!(kind, GuardrailKind::Rules(_)) {
+        fields.invalid("recheck_history", "applies only with `external`; leave it out");
+    }
+    Some(options)
 }
 
 fn kind(fields: &mut FieldReader<'_, '_>) -> Option<GuardrailKind> {
@@ -124,6 +177,10 @@ pub(super) fn to_json(guardrail: &Guardrail) -> Value {
         "mode": guardrail.mode,
         "rules": (!rules.is_empty()).then_some(rules),
         "external": guardrail.external().map(external::to_json),
+        "reversible": guardrail.options.reversible.then_some(true),
+        "blocked_history": guardrail.options.replaces_blocked_history.then_some("replace"),
+        "on_unread": guardrail.options.blocks_unread.then_some("block"),
+        "recheck_history": guardrail.options.rechecks_history.then_some(true),
     })
 }
 

@@ -15,10 +15,11 @@ pub(crate) fn run(report: &ReportArgs) -> CliResult {
         if report.json {
             return print_json(&response);
         }
-        let heading = ["guardrail", "stage", "passed", "observed", "masked", "blocked", "errors", "matches"];
+        let heading =
+            ["guardrail", "stage", "passed", "observed", "masked", "blocked", "errors", "unread", "matches"];
         let mut table = Table::new(&heading).text_columns(2);
         for row in response.results {
-            let counts = [row.passed, row.observed, row.masked, row.blocked, row.errors]
+            let counts = [row.passed, row.observed, row.masked, row.blocked, row.errors, row.unread]
                 .map(|count| count.to_string());
             let matches: Vec<_> = row.rules.iter().map(|(rule, count)| format!("{rule}={count}")).collect();
             table.row(

@@ -62,7 +62,7 @@ impl UploadedFiles {
         self.form.size().try_into().unwrap_or(usize::MAX)
     }
 
-    /// The text fields as a JSON object.
+    /// The text fields and the names of the files, without their extensions, as a JSON object.
     pub(super) fn fields(&self) -> Value {
         let value = |name: &str, text: &str| match name {
             "stream" | "n" | "temperature" => {
@@ -71,7 +71,11 @@ impl UploadedFiles {
             _text => json!(text),
         };
         let parts = self.field_keys().into_iter().zip(&self.form.parts);
-        parts.filter_map(|(key, part)| Some((key, value(&part.head.name, part.text.as_ref()?)))).collect()
+        let field = |part: &FormPart| match &part.text {
+            Some(text) => Some(value(&part.head.name, text)),
+            None => Some(json!(split_extension(part.head.filename.as_ref()?).0)),
+        };
+        parts.filter_map(|(key, part)| Some((key, field(part)?))).collect()
     }
 
     /// The key of each part in [`Self::fields`]. A repeated name is the key of its last text, and earlier texts get keys
@@ -79,7 +83,10 @@ impl UploadedFiles {
     fn field_keys(&self) -> Vec<String> {
         let mut names = BTreeSet::new();
         let key = |(position, FormPart { head, text, .. }): (usize, &FormPart)| {
-            let is_last = text.is_none() || names.insert(head.name.clone());
+            if text.is_none() {
+                return format!("filename{REPEAT_SEPARATOR}{position}");
+            }
+            let is_last = names.insert(head.name.clone());
             if is_last { head.name.clone() } else { format!("{}{REPEAT_SEPARATOR}{position}", head.name) }
         };
         let mut keys: Vec<_> = self.form.parts.iter().enumerate().rev().map(key).collect();
@@ -90,9 +97,13 @@ impl UploadedFiles {
     /// Takes the texts that differ in an edited copy of [`Self::fields`].
     pub(super) fn replace_fields(&mut self, edited: &[u8]) {
         let (before, after) = (self.fields(), serde_json::from_slice::<Value>(edited).unwrap_or_default());
-        for (key, FormPart { text, .. }) in self.field_keys().into_iter().zip(&mut self.form.parts) {
-            if let Some(new) = after.get(&key).filter(|new| text.is_some() && before.get(&key) != Some(new)) {
-                *text = Some(new.as_str().unwrap_or_default().to_owned());
+        for (key, FormPart { head, text, .. }) in self.field_keys().into_iter().zip(&mut self.form.parts) {
+            let Some(new) = after.get(&key).filter(|new| before.get(&key) != Some(new)) else { continue };
+            let new = new.as_str().unwrap_or_default();
+            if let Some(text) = text {
+                new.clone_into(text);
+            } else if let Some(name) = &mut head.filename {
+                *name = new.replace(['"', '\\', '\r', '\n'], "_") + split_extension(name).1;
             }
         }
     }
@@ -204,6 +215,14 @@ pub(super) fn token_bounds(facts: &InputSize, model: &Model) -> MediaTokenBounds
         audio: sounds,
         file: model.file_tokens,
     }
+}
+
+/// Splits off the extension by which servers choose a decoder, so that a mask leaves it.
+fn split_extension(name: &str) -> (&str, &str) {
+    const EXTENSIONS: &str = "aac flac gif jpeg jpg m4a mp3 mp4 mpeg mpga oga ogg opus png wav webm webp";
+    let is_known =
+        |(_stem, last): &(&str, &str)| EXTENSIONS.split(' ').any(|known| known.eq_ignore_ascii_case(last));
+    name.split_at(name.rsplit_once('.').filter(is_known).map_or(name.len(), |(stem, _last)| stem.len()))
 }
 
 fn text(text: &str) -> Payload {

@@ -5,25 +5,35 @@ use std::collections::BTreeSet;
 
 use wire::call::AttemptNote;
 
+use crate::pipeline::convert::ParsedCall;
+
 /// A run of this many bytes that a message shares with a string of the request counts as a quote. Shorter runs are
 /// common in unrelated English.
 const RUN_BYTES: usize = size_of::<u128>();
 /// A prompt shorter than a run is removed where it appears whole, if it has at least this many bytes.
 const MIN_PROMPT_BYTES: usize = 8;
 /// Names of the fields that hold prompts.
-const PROMPT_FIELDS: [&str; 4] = ["content", "text", "input", "prompt"];
+const PROMPT_FIELDS: [&str; 7] = ["content", "text", "input", "prompt", "query", "documents", "user"];
+/// Each short value takes a search of the request.
+const MAX_SHORT_VALUES: usize = 16;
 const REPLACEMENT: &str = "[request text]";
 /// Selects one of the 16,384 slots of the filter.
 const FILTER_MASK: u128 = (1 << 14) - 1;
 
-/// Removes from each note the text that it shares with the string values in the JSON `body`.
-pub(super) fn remove(notes: &mut [AttemptNote], body: &[u8]) {
+/// Removes from each note the text that it shares with the strings of `call`.
+pub(super) fn remove(notes: &mut [AttemptNote], call: &ParsedCall) {
     for note in notes.iter_mut().filter(|note| note.message.len() >= MIN_PROMPT_BYTES) {
-        note.message = without_quotes(&note.message, body);
+        let tensors = serde_json::json!({"input": call.tensor_texts().map(Vec::from_iter)}).to_string();
+        // The client's own body has the parts that cannot be converted.
+        let unconverted = Some(call.client_body().as_ref()).filter(|own| !std::ptr::eq(*own, call.json()));
+        for body in [call.json(), tensors.as_bytes()].into_iter().chain(unconverted) {
+            note.message = without_quotes(&note.message, body);
+        }
     }
 }
 
 fn without_quotes(message: &str, body: &[u8]) -> String {
+    let short_values = short_values(message);
     let mut unmatched: BTreeSet<u128> = runs(message.bytes()).collect();
     // Most runs of a long prompt are ruled out by this filter, without a lookup in the set.
     let filter_slot = |run: u128| {
@@ -41,6 +51,9 @@ fn without_quotes(message: &str, body: &[u8]) -> String {
             || PROMPT_FIELDS.iter().any(|name| field.get(1..field.len() - 1) == Some(name.as_bytes()));
         if (MIN_PROMPT_BYTES..RUN_BYTES).contains(&value.len()) && is_prompt() {
             message.match_indices(value.as_str()).for_each(|(at, found)| mark(at, found.len()));
+        }
+        for short in short_values.iter().filter(|short| value.contains(**short)) {
+            message.match_indices(short).for_each(|(at, found)| mark(at, found.len()));
         }
         // Messages are on one line.
         let bytes = value.bytes().map(|byte| if byte.is_ascii_whitespace() { b' ' } else { byte });
@@ -62,6 +75,18 @@ fn without_quotes(message: &str, body: &[u8]) -> String {
         in_quote = is_quoted;
     }
     cleaned
+}
+
+/// The words of a message that are shorter than a run and may be an address, a phone number or an account.
+fn short_values(message: &str) -> Vec<&str> {
+    let words = message
+        .split(|c: char| !c.is_alphanumeric() && !"@.+-_".contains(c))
+        .map(|word| word.trim_matches('.'));
+    let is_value = |word: &&str| {
+        let is_number = word.len() >= MIN_PROMPT_BYTES && !word.contains(char::is_alphabetic);
+        word.len() < RUN_BYTES && (is_number || word.trim_matches('@').contains('@'))
+    };
+    words.filter(is_value).take(MAX_SHORT_VALUES).collect()
 }
 
 /// Every window of [`RUN_BYTES`], in order.
@@ -114,6 +139,11 @@ mod tests {
         ] {
             assert_eq!(without_quotes(message, body), expected);
         }
+        let contact = br#"{"content": "write to al@b.org or call 415-555-0132 today"}"#;
+        assert_eq!(
+            without_quotes("found al@b.org, 415-555-0132.", contact),
+            "found [request text], [request text]."
+        );
         let plain = "a-model-with-a-long-name takes no max_completion_tokens after an assistant turn";
         assert_eq!(without_quotes(plain, body), plain);
         assert_eq!(without_quotes(plain, b"\"unterminated \\"), plain);

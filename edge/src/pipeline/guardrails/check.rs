@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use content::{BodyKind, RuleScanner};
+use content::{BodyKind, Listing, RuleScanner, ScanOptions};
 use guardrails::RuleSet;
 use telemetry::record::GuardrailStage;
 
+use super::reversible::Masking;
 use super::{CallPolicy, results};
 use crate::pipeline::upload::body::hold_copy;
 use crate::rejection::Rejection;
@@ -22,13 +23,18 @@ impl CallPolicy {
     /// [`Rejection`] if a guardrail blocks the body, or fails closed.
     pub(crate) async fn check_body(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
         self.require_compiled()?;
-        let masked = self.scan_body(kind, body).await?;
+        let masking = self.begin_masking(kind).await?;
+        let scanned = self.scan_body(kind, body, masking.as_ref()).await?;
+        let mut masked = self.mask_known(masking.as_ref(), kind, scanned).await?;
         let guards = self.external(stage_of(kind));
-        if guards.is_empty() {
-            return Ok(masked);
+        if !guards.is_empty() {
+            let submitting =
+                self.submit_body(&guards, kind, masked.as_ref().unwrap_or(body), masking.as_ref());
+            let rewritten = Box::pin(submitting).await?;
+            masked = self.mask_known(masking.as_ref(), kind, rewritten).await?.or(masked);
         }
-        let rewritten = Box::pin(self.submit_body(&guards, kind, masked.as_ref().unwrap_or(body))).await?;
-        Ok(rewritten.or(masked))
+        self.end_masking(masking);
+        Ok(masked)
     }
 
     /// Runs CPU-bound `work` on `size` bytes.
@@ -60,12 +66,20 @@ impl CallPolicy {
         Ok(())
     }
 
-    async fn scan_body(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+    async fn scan_body(
+        &self,
+        kind: BodyKind,
+        body: &Bytes,
+        masking: Option<&Masking>,
+    ) -> Result<Option<Bytes>, Rejection> {
         let guardrails = self.built_in(stage_of(kind));
         if guardrails.is_empty() {
             return Ok(None);
         }
-        let (mut scanner, body) = (RuleScanner::new(rule_sets(&guardrails)), body.clone());
+        let (mut scanner, body) = (
+            RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails)),
+            body.clone(),
+        );
         let (scanned, scanner) =
             self.compute(body.len(), move || (scanner.scan_body(kind, &body), scanner)).await?;
         self.record_scan((&guardrails, stage_of(kind)), &scanner, scanned.as_ref().err().copied())?;
@@ -77,14 +91,16 @@ impl CallPolicy {
         guards: &[Arc<CompiledGuardrail>],
         kind: BodyKind,
         body: &Bytes,
+        masking: Option<&Masking>,
     ) -> Result<Option<Bytes>, Rejection> {
         let (checks, size, body) = ((guards, stage_of(kind)), body.len(), body.clone());
-        let (texts, body) = match self.compute(size, move || (content::list_texts(kind, &body), body)).await?
-        {
-            (Ok(texts), body) => (texts, body),
+        let (listing, body) = match self.compute(size, move || (Listing::of(kind, &body), body)).await? {
+            (Ok(listing), body) => (listing, body),
             (Err(error), _body) => return self.record_content_error(checks, error).map(|()| None),
         };
-        let Some(changed) = self.ask_guards(checks, &texts).await?.changed else { return Ok(None) };
+        let Some((texts, changed)) = self.ask_guards(checks, listing, masking).await?.changed else {
+            return Ok(None);
+        };
         match self.compute(size, move || content::replace_texts(kind, &body, &texts, &changed)).await? {
             Ok(rewritten) => rewritten.map(|rewritten| self.hold(rewritten)).transpose(),
             Err(error) => self.record_content_error(checks, error).map(|()| None),
@@ -92,8 +108,21 @@ impl CallPolicy {
     }
 }
 
-pub(super) fn rule_sets(guardrails: &[Arc<CompiledGuardrail>]) -> Vec<RuleSet> {
-    guardrails.iter().filter_map(|guardrail| guardrail.rules.clone()).collect()
+pub(super) fn rule_sets(guardrails: &[Arc<CompiledGuardrail>], masking: Option<&Masking>) -> Vec<RuleSet> {
+    let set = |guardrail: &Arc<CompiledGuardrail>| {
+        let source = masking.and_then(|masking| masking.source(guardrail));
+        Some(source.into_iter().fold(guardrail.rules.clone()?, RuleSet::reversible))
+    };
+    guardrails.iter().filter_map(set).collect()
+}
+
+pub(super) fn scan_options(guardrails: &[Arc<CompiledGuardrail>]) -> ScanOptions {
+    let replacing =
+        guardrails.iter().enumerate().filter(|(_index, one)| one.options().replaces_blocked_history);
+    ScanOptions {
+        refuses_unread: guardrails.iter().any(|one| one.options().blocks_unread),
+        replacing_history: replacing.map(|(index, _guardrail)| index).collect(),
+    }
 }
 
 const fn stage_of(kind: BodyKind) -> GuardrailStage {

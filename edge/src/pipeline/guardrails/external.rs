@@ -1,29 +1,36 @@
 //! Asks external guards about texts, each within its timeout, and applies their modes and `on_error`.
 
-mod analyses;
 mod endpoint;
+mod litellm;
 mod moderation;
+mod presidio;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Code;
-use content::Text;
+use content::{BLOCKED_NOTICE, Listing, Place, Text};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use guardrails::external::presidio::{self, Analysis, AnalyzeRequest};
-use guardrails::external::{ResponseError, litellm};
+use guardrails::external::ResponseError;
+use guardrails::external::presidio::AnalyzeRequest;
 use runtime::Elapsed;
 use telemetry::record::{GuardrailResult, GuardrailStage};
-use wire::catalog::guardrail::{ExternalGuard, GuardAction, GuardApi, OnGuardError};
+use wire::catalog::guardrail::{ExternalGuard, GuardApi, OnGuardError};
 
+use super::reversible::Masking;
 use super::{CallPolicy, results};
 use crate::rejection::Rejection;
 use crate::snapshot::guardrails::CompiledGuardrail;
-pub(super) use analyses::AnalysisCache;
+pub(super) use litellm::shown_headers;
+pub(super) use verdicts::VerdictCache;
 
 /// The most calls that one check has in progress, where its texts need several.
 const PARALLEL_CALLS: usize = 8;
+
+/// A check is repeated after notices have replaced the texts known to be blocked, and again for newly blocked ones.
+const MAX_REPEATS: usize = 2;
 
 /// The reason why a guard gave no verdict. Clients see the message.
 #[derive(Debug, thiserror::Error)]
@@ -51,9 +58,16 @@ enum GuardError {
 /// A guard's decision about some texts.
 #[derive(Default)]
 struct Verdict {
-    is_blocked: bool,
-    /// Replaces the texts, one for one.
-    rewritten: Option<Vec<String>>,
+    /// The positions of the blocked texts.
+    blocked: Vec<usize>,
+    /// The place of other blocked content; the default if that is unknown.
+    blocked_at: Option<Place>,
+    /// The texts that were blocked together, by a guard that does not say which is the cause.
+    suspects: Vec<usize>,
+    /// Replacements by the position of their text.
+    rewritten: BTreeMap<usize, String>,
+    /// The places of the images that the guard did not read.
+    unread: Vec<Place>,
     /// Matches by entity type or category.
     matches: BTreeMap<String, u64>,
     holdback_chars: usize,
@@ -61,8 +75,8 @@ struct Verdict {
 
 /// The result of guards that let texts pass.
 pub(super) struct Approval {
-    /// Replaces the texts, one for one.
-    pub(super) changed: Option<Vec<String>>,
+    /// The listed texts and their replacements, one for one.
+    pub(super) changed: Option<(Vec<Text>, Vec<String>)>,
     /// The characters at the end of a streamed text that a guard wants to see again.
     pub(super) holdback_chars: usize,
 }
@@ -73,6 +87,7 @@ struct GuardCheck<'a> {
     guardrail: &'a CompiledGuardrail,
     guard: &'a ExternalGuard,
     stage: GuardrailStage,
+    masking: Option<&'a Masking>,
 }
 
 impl CallPolicy {
@@ -83,66 +98,118 @@ impl CallPolicy {
     pub(super) async fn ask_guards(
         &self,
         (guards, stage): (&[Arc<CompiledGuardrail>], GuardrailStage),
-        texts: &[Text],
+        mut listing: Listing,
+        masking: Option<&Masking>,
     ) -> Result<Approval, Rejection> {
-        let (mut changed, mut holdback_chars) = (None::<Vec<String>>, 0);
+        let (mut listed, mut holdback_chars) = (None, 0);
         for guardrail in guards {
             let Some(guard) = guardrail.definition.external() else { continue };
-            let current: Vec<&str> = match &changed {
-                Some(changed) => changed.iter().map(String::as_str).collect(),
-                None => texts.iter().map(|one| one.text.as_str()).collect(),
-            };
-            let check = GuardCheck { policy: self, guardrail, guard, stage };
-            match check.run(&current).await {
-                Ok(verdict) => {
-                    holdback_chars = verdict.holdback_chars.max(holdback_chars);
-                    changed = check.apply(verdict)?.or(changed);
+            let check = GuardCheck { policy: self, guardrail, guard, stage, masking };
+            for repeats in 0..=MAX_REPEATS {
+                let mut verdict = match check.run(&listing).await {
+                    Ok(verdict) => verdict,
+                    Err(error) => {
+                        check.fail(error)?;
+                        break;
+                    }
+                };
+                holdback_chars = verdict.holdback_chars.max(holdback_chars);
+                // The block of a whole request says nothing about its other content.
+                let is_partial = repeats < MAX_REPEATS
+                    && check.replace_blocked_history(&mut verdict, &listing)
+                    && matches!(guard.api, GuardApi::Litellm { .. });
+                if let Some(changed) = check.apply(verdict, &listing)? {
+                    listed.get_or_insert_with(|| listing.texts.clone());
+                    listing.replace(changed);
                 }
-                Err(error) => check.fail(error)?,
+                if !is_partial {
+                    break;
+                }
             }
         }
+        let changed = listed.map(|listed| (listed, listing.texts.into_iter().map(|one| one.text).collect()));
         Ok(Approval { changed, holdback_chars })
     }
 }
 
 impl GuardCheck<'_> {
-    async fn run(&self, texts: &[&str]) -> Result<Verdict, GuardError> {
-        if texts.is_empty() {
+    async fn run(&self, listing: &Listing) -> Result<Verdict, GuardError> {
+        let Listing { texts, calls, images, tools, .. } = listing;
+        let is_empty = texts.is_empty() && calls.is_empty() && images.is_empty() && tools.is_empty();
+        if is_empty || (self.guardrail.options().blocks_unread && !listing.unread.is_empty()) {
             return Ok(Verdict::default());
         }
-        let services = &self.policy.services;
-        // The texts, the guard's request and its response.
-        let size = texts.iter().map(|text| text.len()).sum::<usize>().saturating_mul(3);
-        let memory = services.node.body_memory.for_tenant(&self.policy.caller.principal().tenant);
-        let _held = memory.reserve(size).map_err(|_full| GuardError::Overloaded)?;
-        let (started, timeout) =
-            (services.node.host.now(), Duration::from_millis(self.guard.timeout_ms.into()));
-        let verdict = services.node.host.timeout(timeout, Box::pin(self.ask(texts))).await;
-        services
+        let node = &self.policy.services.node;
+        // The content, the guard's request and its response.
+        let sizes = texts.iter().map(|one| one.text.len()).chain(images.iter().map(|one| one.url.len()));
+        let memory = node.body_memory.for_tenant(&self.policy.caller.principal().tenant);
+        let _held =
+            memory.reserve(sizes.sum::<usize>().saturating_mul(3)).map_err(|_full| GuardError::Overloaded)?;
+        let started = node.host.now();
+        let mut verdict = self.in_time(Box::pin(self.ask(listing))).await;
+        if let Ok(verdict) = &mut verdict {
+            Box::pin(self.find_blocked(verdict, listing)).await;
+        }
+        node.metrics.guardrails.observe_duration(self.guardrail.name(), node.host.now().since(started));
+        verdict
+    }
+
+    async fn in_time<T>(
+        &self,
+        asking: runtime::BoxFuture<'_, Result<T, GuardError>>,
+    ) -> Result<T, GuardError> {
+        let timeout = Duration::from_millis(self.guard.timeout_ms.into());
+        self.policy
+            .services
             .node
-            .metrics
-            .guardrails
-            .observe_duration(self.guardrail.name(), services.node.host.now().since(started));
-        verdict.map_err(|Elapsed| GuardError::Timeout)?
+            .host
+            .timeout(timeout, asking)
+            .await
+            .map_err(|Elapsed| GuardError::Timeout)?
+    }
+
+    /// Turns the blocks of history into notices, if the guardrail says so. Returns whether there were any.
+    fn replace_blocked_history(&self, verdict: &mut Verdict, listing: &Listing) -> bool {
+        let (replaces, before) = (self.guardrail.options().replaces_blocked_history, verdict.blocked.len());
+        let is_replaced =
+            |at: &mut usize| replaces && listing.origins.get(*at).is_some_and(|origin| origin.is_history);
+        verdict
+            .rewritten
+            .extend(verdict.blocked.extract_if(.., is_replaced).map(|at| (at, BLOCKED_NOTICE.to_owned())));
+        verdict.blocked.len() < before
     }
 
     /// Records a verdict, and returns the texts that replace the checked ones.
-    fn apply(
-        &self,
-        Verdict { is_blocked, rewritten, matches, .. }: Verdict,
-    ) -> Result<Option<Vec<String>>, Rejection> {
+    fn apply(&self, verdict: Verdict, listing: &Listing) -> Result<Option<Vec<String>>, Rejection> {
+        let Verdict { blocked, blocked_at, mut rewritten, mut unread, matches, .. } = verdict;
         let (check, is_enforced) = ((self.guardrail, self.stage), self.guardrail.is_enforced());
-        let result = match (is_blocked, &rewritten) {
-            (true, _) if is_enforced => GuardrailResult::Blocked,
-            (false, Some(_)) if is_enforced => GuardrailResult::Masked,
-            (false, None) if matches.is_empty() => GuardrailResult::Passed,
+        let blocked_at = blocked
+            .iter()
+            .min()
+            .and_then(|at| listing.origins.get(*at))
+            .map(|origin| origin.place)
+            .or(blocked_at);
+        let result = match (blocked_at, rewritten.is_empty()) {
+            (Some(_), _) if is_enforced => GuardrailResult::Blocked,
+            (None, false) if is_enforced => GuardrailResult::Masked,
+            (None, true) if matches.is_empty() => GuardrailResult::Passed,
             _counted => GuardrailResult::Observed,
         };
         self.policy.record(check, result, matches.iter().map(|(name, count)| (name.as_str(), *count)));
-        if result == GuardrailResult::Blocked {
-            return Err(results::blocked(check, matches.keys().next().map(String::as_str)));
+        if let Some(place) = blocked_at.filter(|_place| is_enforced) {
+            return Err(self.policy.blocked(check, matches.keys().next().map(String::as_str), place));
         }
-        Ok(rewritten.filter(|_texts| is_enforced))
+        unread.extend(&listing.unread);
+        self.policy.record_unread(check, unread.len() as u64);
+        if let Some(place) = unread.first().filter(|_place| self.guardrail.options().blocks_unread) {
+            return Err(self.policy.refuse_unread(check, *place));
+        }
+        let changed = listing
+            .texts
+            .iter()
+            .enumerate()
+            .map(|(at, one)| rewritten.remove(&at).unwrap_or_else(|| one.text.clone()));
+        Ok((result == GuardrailResult::Masked).then(|| changed.collect()))
     }
 
     fn fail(&self, error: GuardError) -> Result<(), Rejection> {
@@ -162,87 +229,22 @@ impl GuardCheck<'_> {
         }
     }
 
-    async fn ask(&self, texts: &[&str]) -> Result<Verdict, GuardError> {
+    async fn ask(&self, listing: &Listing) -> Result<Verdict, GuardError> {
         match &self.guard.api {
-            GuardApi::Litellm { parameters } => self.ask_litellm(texts, parameters).await,
+            GuardApi::Litellm { .. } => self.ask_litellm(listing).await,
             GuardApi::Presidio { language, entities, threshold_per_mille, action } => {
                 let score_threshold = threshold_per_mille.map(score);
-                let calls =
-                    texts.iter().map(|text| AnalyzeRequest { text, language, entities, score_threshold });
-                self.ask_presidio(calls.collect(), *action).await
+                self.ask_presidio(
+                    listing,
+                    AnalyzeRequest { text: "", language, entities, score_threshold },
+                    *action,
+                )
+                .await
             }
             GuardApi::Moderation { model, thresholds_per_mille } => {
-                self.ask_model(texts, model, thresholds_per_mille).await
+                self.ask_model(listing, model, thresholds_per_mille).await
             }
         }
-    }
-
-    async fn ask_litellm(&self, texts: &[&str], parameters: &str) -> Result<Verdict, GuardError> {
-        let (origin, principal) = (&self.policy.origin, self.policy.caller.principal());
-        let (call_id, trace_id) = (origin.request.to_string(), base::Hex128(origin.trace.trace).to_string());
-        let user = origin.attribution.named_user().map(|user| user.to_string());
-        let parameters = serde_json::from_str(parameters).ok();
-        let request = litellm::GuardRequest {
-            input_type: match self.stage {
-                GuardrailStage::Request => litellm::InputType::Request,
-                GuardrailStage::Response => litellm::InputType::Response,
-            },
-            texts,
-            model: Some(&origin.model),
-            call_id: Some(&call_id),
-            trace_id: Some(&trace_id),
-            key_name: Some(principal.key.as_str()),
-            tenant: Some(principal.tenant.as_str()),
-            end_user: user.as_deref(),
-            parameters: parameters.as_ref(),
-            ..litellm::GuardRequest::default()
-        };
-        let response = self.post(litellm::PATH, request.body().into()).await?;
-        let response = request.parse_response(&response)?;
-        let passed = Verdict {
-            holdback_chars: response.holdback_chars.into_iter().max().unwrap_or(0),
-            ..Verdict::default()
-        };
-        Ok(match response.verdict {
-            litellm::Verdict::Pass => passed,
-            // The reason may quote the texts, and the messages of refusals are logged.
-            litellm::Verdict::Block(_reason) => Verdict { is_blocked: true, ..passed },
-            litellm::Verdict::Rewrite(texts) => Verdict { rewritten: Some(texts), ..passed },
-        })
-    }
-
-    async fn ask_presidio(
-        &self,
-        calls: Vec<AnalyzeRequest<'_>>,
-        action: GuardAction,
-    ) -> Result<Verdict, GuardError> {
-        let analyses = in_parallel(calls, |call| self.analyze(call)).await?;
-        let mut verdict = Verdict::default();
-        for span in analyses.iter().flat_map(Analysis::spans) {
-            *verdict.matches.entry(span.entity_type.clone()).or_default() += 1;
-        }
-        if !verdict.matches.is_empty() {
-            verdict.is_blocked = action == GuardAction::Block;
-            verdict.rewritten = (action == GuardAction::Mask)
-                .then(|| analyses.iter().map(|one| one.masked().into_owned()).collect());
-        }
-        Ok(verdict)
-    }
-
-    async fn analyze<'t>(&self, call: AnalyzeRequest<'t>) -> Result<Analysis<'t>, GuardError> {
-        // An earlier guard may have emptied the text, which Presidio would refuse.
-        if call.text.is_empty() {
-            return Ok(call.parse_response(b"[]")?);
-        }
-        let (cache, now) = (&self.policy.services.analyses, self.policy.services.node.host.now());
-        let key = analyses::key(self.guardrail, &self.policy.caller.principal().tenant, call.text);
-        if let Some(response) = cache.get(&key, now) {
-            return Ok(call.parse_response(&response)?);
-        }
-        let response = self.post(presidio::PATH, call.body().into()).await?;
-        let analysis = call.parse_response(&response)?;
-        cache.insert(key, &response, now);
-        Ok(analysis)
     }
 }
 

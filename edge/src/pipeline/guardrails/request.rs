@@ -70,7 +70,9 @@ async fn apply(
     {
         return Err(admission.refuse(request, denied));
     }
+    policy.stored_items.get_or_init(|| references.history_len());
     let checked = policy.check_request(arrival.operation, call.client_body()).await;
+    references.set_placeholders(policy.placeholders.get());
     if is_counted {
         if checked.is_err() {
             // A refused request counts towards the rate limits, or a client could keep the guards busy for free.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::Code;
-use content::{ContentError, RuleScanner};
+use content::{ContentError, Place, RuleScanner};
 use telemetry::record::{GuardrailRecord, GuardrailResult, GuardrailStage};
 
 use super::CallPolicy;
@@ -12,6 +12,11 @@ use crate::snapshot::guardrails::CompiledGuardrail;
 
 /// The most rule names in one result. An external guard chooses its own.
 const MAX_RULE_NAMES: usize = 128;
+
+/// Counts the unread parts among a record's matches.
+const UNREAD: &str = "_unread";
+/// A central node of an earlier level cannot read a record with the result `unread`.
+const UNREAD_LEVEL: u16 = 3;
 
 impl CallPolicy {
     /// Whether the response may be served again: every enforcing guardrail gave a verdict, and none blocked.
@@ -42,6 +47,18 @@ impl CallPolicy {
         self.update(check, GuardrailResult::Error, |record| record.error = Some(reason.to_owned()));
     }
 
+    /// Records that a check left `parts` unread.
+    pub(super) fn record_unread(&self, check: (&CompiledGuardrail, GuardrailStage), parts: u64) {
+        if parts > 0 {
+            let is_known = self.services.node.host.formats().in_force() >= UNREAD_LEVEL;
+            self.record(
+                check,
+                if is_known { GuardrailResult::Unread } else { GuardrailResult::Observed },
+                [(UNREAD, parts)],
+            );
+        }
+    }
+
     /// Records the findings of a scanner with the rules of `guardrails`, and the `error` that ended its scan.
     ///
     /// # Errors
@@ -60,11 +77,17 @@ impl CallPolicy {
                 None => GuardrailResult::Observed,
             };
             self.record((guardrail, stage), result, findings.iter().map(|one| (&*one.rule, one.count)));
+            self.record_unread((guardrail, stage), scanner.unread_parts());
         }
         let Some(error) = error else { return Ok(()) };
+        if error == ContentError::Unread
+            && let Some(guardrail) = guardrails.iter().find(|one| one.options().blocks_unread)
+        {
+            return Err(self.refuse_unread((guardrail, stage), scanner.place()));
+        }
         match scanner.blocked_by().and_then(|(set, rule)| Some((guardrails.get(set)?, rule))) {
             Some((guardrail, rule)) if matches!(error, ContentError::Blocked) => {
-                Err(blocked((guardrail, stage), Some(rule)))
+                Err(self.blocked((guardrail, stage), Some(rule), scanner.place()))
             }
             _no_block => self.record_content_error((guardrails, stage), error),
         }
@@ -80,15 +103,11 @@ impl CallPolicy {
         error: ContentError,
     ) -> Result<(), Rejection> {
         let reason = match error {
-            ContentError::SignedReasoning => "signed_reasoning",
             ContentError::TooLarge { .. } => "too_large",
-            ContentError::Blocked | ContentError::Uninspectable(_) => "uninspectable",
+            ContentError::Blocked | ContentError::Unread | ContentError::Uninspectable(_) => "uninspectable",
         };
-        let masking =
-            matches!(error, ContentError::SignedReasoning).then(|| self.first_masking(guardrails, stage));
-        let concerned = masking.flatten().map_or(guardrails, std::slice::from_ref);
-        concerned.iter().for_each(|guardrail| self.record_error((guardrail, stage), reason));
-        let Some(enforced) = concerned.iter().find(|guardrail| guardrail.is_enforced()) else {
+        guardrails.iter().for_each(|guardrail| self.record_error((guardrail, stage), reason));
+        let Some(enforced) = guardrails.iter().find(|guardrail| guardrail.is_enforced()) else {
             return Ok(());
         };
         self.record((enforced, stage), GuardrailResult::Blocked, []);
@@ -97,15 +116,43 @@ impl CallPolicy {
         Err(Rejection::new(Code::GuardrailBlocked, message))
     }
 
-    fn first_masking<'a>(
+    /// Records a block for a part that the guardrail cannot read, and returns its error.
+    pub(super) fn refuse_unread(
         &self,
-        guardrails: &'a [Arc<CompiledGuardrail>],
-        stage: GuardrailStage,
-    ) -> Option<&'a Arc<CompiledGuardrail>> {
-        let results = self.results.lock();
-        let mut masked =
-            results.iter().filter(|one| one.stage == stage && one.result == GuardrailResult::Masked);
-        masked.find_map(|one| guardrails.iter().find(|guardrail| *guardrail.name() == one.name))
+        check: (&CompiledGuardrail, GuardrailStage),
+        place: Place,
+    ) -> Rejection {
+        self.record(check, GuardrailResult::Blocked, []);
+        self.blocked(check, Some("an image, a recording or a file that it cannot read"), place)
+    }
+
+    /// The error for content at `place` that a guardrail blocked.
+    pub(super) fn blocked(
+        &self,
+        (guardrail, stage): (&CompiledGuardrail, GuardrailStage),
+        rule: Option<&str>,
+        mut place: Place,
+    ) -> Rejection {
+        let rule = rule.map(|rule| format!(" ({rule})")).unwrap_or_default();
+        let cause = format!("The guardrail {} blocked the {}{rule}.", guardrail.name(), stage.as_str());
+        let refuse = |remedy: &str| Rejection::new(Code::GuardrailBlocked, format!("{cause}{remedy}"));
+        if let Place { field: "input", index: Some(index) } = place {
+            place.index = index.checked_sub(self.stored_items.get().copied().unwrap_or_default());
+            if place.index.is_none() {
+                return refuse(" That content is in a stored turn; continue from an earlier response.")
+                    .with_param("previous_response_id");
+            }
+        }
+        match stage {
+            GuardrailStage::Response => refuse(""),
+            GuardrailStage::Request if place.field.is_empty() => {
+                refuse(" Remove that content and send it again.")
+            }
+            GuardrailStage::Request => {
+                refuse(&format!(" Remove that content from {place} and send it again."))
+                    .with_param(place.to_string())
+            }
+        }
     }
 
     fn update(
@@ -123,21 +170,6 @@ impl CallPolicy {
         change(&mut record);
         results.push(record);
     }
-}
-
-/// The error for a text that a guardrail blocked.
-pub(super) fn blocked(
-    (guardrail, stage): (&CompiledGuardrail, GuardrailStage),
-    rule: Option<&str>,
-) -> Rejection {
-    let (name, rule) = (guardrail.name(), rule.map(|rule| format!(" ({rule})")).unwrap_or_default());
-    let message = match stage {
-        GuardrailStage::Request => {
-            format!("The guardrail {name} blocked the request{rule}. Remove that content and send it again.")
-        }
-        GuardrailStage::Response => format!("The guardrail {name} blocked the response{rule}."),
-    };
-    Rejection::new(Code::GuardrailBlocked, message)
 }
 
 /// The error for a text that a guardrail failed to check.

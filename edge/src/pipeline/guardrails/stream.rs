@@ -12,7 +12,7 @@ use egress::BodyBuffer;
 use telemetry::record::GuardrailStage::Response;
 use wire::catalog::guardrail::GuardStreaming;
 
-use super::check::{MAX_INLINE_BYTES, rule_sets};
+use super::check::{MAX_INLINE_BYTES, rule_sets, scan_options};
 use super::external::Approval;
 use super::response::ResponseGuard;
 use super::{CallPolicy, results};
@@ -60,9 +60,10 @@ impl StreamGuard {
     pub(crate) fn new(guard: &ResponseGuard) -> Self {
         let (guardrails, prompt, form) = (guard.policy.built_in(Response), guard.hidden_prompt(), guard.form);
         let rules = (!guardrails.is_empty() || prompt.is_some()).then(|| {
-            let filter = prompt
-                .into_iter()
-                .fold(StreamFilter::new(form, rule_sets(&guardrails)), StreamFilter::hiding_prompt);
+            let filter = prompt.into_iter().fold(
+                StreamFilter::new(form, rule_sets(&guardrails, None)).with_options(scan_options(&guardrails)),
+                StreamFilter::hiding_prompt,
+            );
             RuleStage { guardrails, filter: Some(Box::new(filter)), is_recorded: false }
         });
         let (enforcing, observing): (Vec<_>, _) =
@@ -212,11 +213,11 @@ impl ExternalStage {
         if !gate.is_due() {
             return Ok((output.into(), None));
         }
-        let texts = compute_with(policy, &mut self.gate, self.held, |gate| gate.texts()).await?;
-        let Approval { changed, holdback_chars } = policy.ask_guards(checks, &texts).await?;
+        let listing = compute_with(policy, &mut self.gate, self.held, |gate| gate.listing()).await?;
+        let Approval { changed, holdback_chars } = policy.ask_guards(checks, listing, None).await?;
         let release = move |gate: &mut StreamGate| {
             gate.hold_back(holdback_chars);
-            (gate.release(changed.as_deref(), &mut output), output)
+            (gate.release(changed.as_ref().map(|(_listed, changed)| changed.as_slice()), &mut output), output)
         };
         let (released, output) = compute_with(policy, &mut self.gate, self.held, release).await?;
         (self.held, self.memory) = (0, None);

@@ -19,9 +19,11 @@ impl MessageGuard {
         self.check(BodyKind::Request(Operation::Mcp), message).await
     }
 
-    /// Checks a server's message.
+    /// Checks a server's message, and restores the request's values in it.
     pub(super) async fn check_output(&self, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
-        self.check(BodyKind::Response(Operation::Mcp), message).await
+        let checked = self.check(BodyKind::Response(Operation::Mcp), message).await?;
+        let Some(policy) = self.0.as_ref().filter(|_policy| !message.is_empty()) else { return Ok(checked) };
+        Ok(policy.restore_body(checked.as_ref().unwrap_or(message)).await?.or(checked))
     }
 
     /// Checks an event that the gateway wrote, whose message is on its last line. Returns the event to send.

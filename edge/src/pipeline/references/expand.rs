@@ -77,6 +77,8 @@ pub(super) struct Expansion {
     pub(super) input: Vec<Bytes>,
     /// The regions that all stored items must stay in.
     pub(super) residency: Residency,
+    /// The request's reversibly masked values.
+    pub(super) placeholders: Option<Arc<guardrails::Placeholders>>,
     pub(super) losses: Vec<(String, &'static str)>,
     /// The model whose upstream has the previous response, a bound on the tokens stored there, and the body to send it.
     pub(super) unexpanded: Option<(ModelName, Tokens, Bytes)>,
@@ -124,6 +126,7 @@ impl<'a> Request<'a> {
             has_references: items.iter().any(|item| item.is_bare),
             chain,
             input: Vec::with_capacity(items.len()),
+            placeholders: None,
             losses: Vec::new(),
             unexpanded: None,
         };

@@ -21,7 +21,7 @@ use crate::ingress::event_stream::is_event_stream;
 use crate::ingress::observer::BodyObserver;
 use crate::ingress::{ResponseBody, headers};
 use crate::pipeline::settle::CallHook;
-use crate::pipeline::store::ResponseStore;
+use crate::pipeline::store::{ResponseStore, sealed};
 
 /// The events that carry the final response object.
 const FINAL_EVENTS: [&str; 3] = ["response.completed", "response.incomplete", "response.failed"];
@@ -160,6 +160,12 @@ impl ResponseRecorder {
             let held_by = self.holder(echoed.is_some()).filter(|_model| is_at_provider);
             turn(expansion, ids.first(), response, held_by)
         });
+        let turn = turn.and_then(|turn| match &expansion.placeholders {
+            Some(placeholders) => {
+                sealed::seal(&self.store.node, &self.caller.principal().tenant_id, turn, placeholders)
+            }
+            None => Some(turn),
+        });
         if turn.is_some() && self.store(ids.clone(), turn) {
             return patched;
         }
@@ -240,5 +246,5 @@ fn turn(
         (expansion.previous(), Vec::new())
     };
     let input = history.iter().chain(&expansion.input).map(|item| Bytes::copy_from_slice(item)).collect();
-    StoredTurn { previous: previous.cloned(), input, response, held_by }
+    StoredTurn { previous: previous.cloned(), input, response, held_by, sealed: None.into() }
 }

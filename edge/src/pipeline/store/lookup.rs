@@ -171,9 +171,19 @@ impl<'a> Lookup<'a> {
     fn local(&mut self, id: &str) -> Option<&Arc<StoreRecord>> {
         if !self.found.contains_key(id) {
             let record = self.store.get(&self.caller.principal().tenant, id)?;
-            self.found.insert(id.to_owned(), record);
+            self.add(record);
         }
         self.found.get(id)
+    }
+
+    fn add(&mut self, record: Arc<StoreRecord>) {
+        let Some(record) = super::sealed::open(&self.store.node, &self.caller.principal().tenant_id, record)
+        else {
+            return;
+        };
+        for id in &record.ids {
+            self.found.entry(id.clone()).or_insert_with(|| Arc::clone(&record));
+        }
     }
 
     /// Asks the other edges until all `wanted` ids are found or every edge has replied.
@@ -187,7 +197,7 @@ impl<'a> Lookup<'a> {
                 let is_new = record.ids.first().is_some_and(|id| self.local(id).is_none());
                 if is_new && record.tenant == *tenant {
                     let record = Arc::new(record);
-                    self.found.extend(record.ids.iter().map(|id| (id.clone(), Arc::clone(&record))));
+                    self.add(Arc::clone(&record));
                     store.metrics.count("fetched");
                     store.insert(record);
                 }

@@ -38,7 +38,8 @@ pub(super) struct RecordTable {
 /// The bytes that a record counts against the limits.
 pub(super) fn size(record: &StoreRecord) -> usize {
     let ids: usize = record.ids.iter().map(|id| 2 * id.len() + ITEM_OVERHEAD_BYTES).sum();
-    let items = record.turn.iter().flat_map(|turn| turn.input.iter().chain([&turn.response]));
+    let items =
+        record.turn.iter().flat_map(|turn| turn.input.iter().chain([&turn.response]).chain(&turn.sealed.0));
     RECORD_OVERHEAD_BYTES + ids + items.map(|item| item.len() + ITEM_OVERHEAD_BYTES).sum::<usize>()
 }
 
@@ -242,7 +243,13 @@ mod tests {
             residency: Residency::default(),
             created: WallMs::from_millis(number.into()),
             ids: vec![number.to_string()],
-            turn: Some(StoredTurn { previous, input: Vec::new(), response: "{}".into(), held_by: None }),
+            turn: Some(StoredTurn {
+                previous,
+                input: Vec::new(),
+                response: "{}".into(),
+                held_by: None,
+                sealed: None.into(),
+            }),
         })
     }
 

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
+use json::index::Value;
+
 use super::GateMode;
 use super::window::releasable;
 use crate::error::Result;
-use crate::listing::{Replacements, TextList};
-use crate::text::{DeltaEditor, Text, TextEditor, TextKind, TextTraits, truncated};
+use crate::listing::{Listing, Replacements, StreamedCalls};
+use crate::text::{DeltaEditor, TextEditor, TextTraits, truncated};
 
 /// The texts that wait for a check.
 #[derive(Default)]
@@ -22,6 +24,9 @@ pub(super) struct RecordedTexts {
     /// Every complete text so far, and whether it is JSON.
     complete: BTreeSet<(String, bool)>,
     new_chars: usize,
+    pub(super) calls: StreamedCalls,
+    /// The images and unread parts since the last check.
+    media: Listing,
     /// The most characters of one text that the last check left unreleased.
     held_chars: usize,
     open_json_texts: usize,
@@ -68,11 +73,13 @@ impl RecordedTexts {
         self.open_json_texts == 0 && self.new_chars >= chars.max(self.held_chars / 4).max(1)
     }
 
-    pub(super) fn list(&self) -> Vec<Text> {
-        let mut list = TextList::default();
+    pub(super) fn list(&self) -> Listing {
+        let mut list = Listing::default();
+        (list.calls, list.images, list.unread) =
+            (self.calls.unchecked(), self.media.images.clone(), self.media.unread.clone());
         self.streamed.values().for_each(|text| list.add(text.pending(), text.traits));
         self.whole.iter().for_each(|(text, traits)| list.add(text, *traits));
-        list.texts
+        list
     }
 
     /// Moves the checked texts to `approved`, except for the overlap of those that go on.
@@ -105,6 +112,8 @@ impl RecordedTexts {
             !text.is_complete
         });
         self.new_chars = 0;
+        self.calls.mark_checked();
+        self.media = Listing::default();
         self.held_chars =
             self.streamed.values().map(|text| text.pending().chars().count()).max().unwrap_or_default();
     }
@@ -118,13 +127,16 @@ impl StreamedText {
 
 impl TextEditor for RecordedTexts {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
-        if traits.kind != TextKind::ToolDefinition && self.complete.insert((text.to_owned(), traits.is_json))
-        {
+        if self.complete.insert((text.to_owned(), traits.is_json)) {
             self.retained_bytes += text.len() + size_of::<String>();
             self.new_chars += text.chars().count();
             self.whole.push((text.to_owned(), traits));
         }
         Ok(None)
+    }
+
+    fn unread(&mut self, image_url: &dyn Fn() -> Option<String>) -> Result<()> {
+        self.media.unread(image_url)
     }
 }
 
@@ -158,6 +170,10 @@ impl DeltaEditor for RecordedTexts {
             self.complete.insert((text.original.clone(), text.traits.is_json));
         }
         Ok(false)
+    }
+
+    fn visit_event(&mut self, event: Value<'_>) {
+        self.calls.read(event);
     }
 
     fn holds_tails(&self) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dialect::ClientFormat;
 use guardrails::{Action, RuleSet};
 
-use super::RuleScanner;
+use super::{RuleScanner, ScanOptions};
 use crate::error::Result;
 use crate::stream::{EventRewriter, FrameReader};
 
@@ -37,6 +37,14 @@ impl StreamFilter {
             is_read_only: !enforces,
             status: Ok(()),
         }
+    }
+
+    /// Replaces the default options.
+    #[must_use]
+    pub fn with_options(mut self, options: ScanOptions) -> Self {
+        self.is_read_only &= !options.refuses_unread;
+        self.scanner.options = options;
+        self
     }
 
     /// Also removes an inserted system prompt from the events, as [`hide_system_prompt`](crate::hide_system_prompt) does.
@@ -85,10 +93,11 @@ impl StreamFilter {
     }
 
     /// In a read-only stream, replaces the output from `start` on by the input.
-    fn conclude(&self, input: &[u8], start: usize, out: &mut Vec<u8>) -> Result<()> {
+    fn conclude(&mut self, input: &[u8], start: usize, out: &mut Vec<u8>) -> Result<()> {
         if !self.is_read_only {
             return self.status;
         }
+        self.scanner.unread_parts = self.scanner.unread_parts.max(self.status.is_err().into());
         out.truncate(start);
         out.extend_from_slice(input);
         Ok(())

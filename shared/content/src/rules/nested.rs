@@ -50,9 +50,14 @@ impl NestedScan<'_> {
         }
         let text = match value.kind() {
             JsonKind::Null | JsonKind::Bool => return,
-            kind @ (JsonKind::Array | JsonKind::Object) => {
-                for (position, child) in value.children().enumerate() {
-                    self.value(child, kind == JsonKind::Object && position % 2 == 0);
+            JsonKind::Array => return value.children().for_each(|item| self.value(item, false)),
+            JsonKind::Object => {
+                let mut children = value.children();
+                while let Some((key, member)) = children.next().zip(children.next()) {
+                    self.value(key, true);
+                    if !self.named_secret(key, member) {
+                        self.value(member, false);
+                    }
                 }
                 return;
             }
@@ -65,8 +70,32 @@ impl NestedScan<'_> {
             self.has_masked_key |= is_key;
             let masked = scanned.text.into_owned();
             let masked = if is_json { with_unique_keys_if_json(masked) } else { masked };
-            self.edits.replace_with_string(value.span(), &masked);
+            match (value.kind() == JsonKind::Number).then(|| self.set.number_placeholder(text)).flatten() {
+                Some(number) => self.edits.replace(value.span(), &number),
+                None => self.edits.replace_with_string(value.span(), &masked),
+            }
         }
         self.findings.merge(&scanned.findings);
+    }
+
+    /// Some secrets are known only by their names, such as `SecretAccessKey`. Returns whether the member had a match.
+    fn named_secret(&mut self, key: Value<'_>, value: Value<'_>) -> bool {
+        let name = key.text();
+        if !value.has_text()
+            || !["Key", "_key", "KEY", "Token", "_token", "TOKEN"].iter().any(|end| name.ends_with(end))
+        {
+            return false;
+        }
+        let assignment = format!("{name}: {}", value.text());
+        let scanned = self.set.scan(&assignment);
+        let masked = scanned.text.strip_prefix(&*name).and_then(|rest| rest.strip_prefix(": "));
+        let Some(masked) =
+            masked.filter(|_masked| scanned.text != assignment && !looks_like_json(&value.text()))
+        else {
+            return false;
+        };
+        self.edits.replace_with_string(value.span(), masked);
+        self.findings.merge(&scanned.findings);
+        true
     }
 }

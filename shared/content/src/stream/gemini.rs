@@ -40,7 +40,9 @@ fn read_part(
         part.fields(["text", "thought", "thoughtSignature", "thought_signature"])?;
     let Some(text) = text else {
         refuse_partial_arguments(part)?;
-        return event.interrupt(|key| key.group == group);
+        // Without a tail to flush, the answer stays open, so that it is inspected whole if it continues.
+        let holds_tails = event.editor.holds_tails();
+        return event.interrupt(|key| key.group == group && (holds_tails || key.field != Field::Text));
     };
     let is_thought = thought.is_some_and(Value::is_true);
     if text.has_text() {

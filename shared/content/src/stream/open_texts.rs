@@ -10,7 +10,7 @@ use json::index::Value;
 use super::template::{DeltaTemplate, Tail};
 use crate::error::{ContentError, Result};
 use crate::limits::MAX_OPEN_TEXTS;
-use crate::text::{DeltaEditor, TextKind, TextTraits, signs_text};
+use crate::text::{DeltaEditor, TextKind, TextTraits, voided_signature};
 
 /// Identifies a text of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +44,12 @@ pub(super) struct OpenTexts<T> {
     pub(super) starts_block: bool,
     /// Whether the stream failed in the middle of a text.
     pub(super) has_discarded: bool,
+    /// The rest of a value that the current event interrupts, which is added to the answer before that ends.
+    pub(super) moved: String,
+    /// The bytes of the coming deltas of the answer that have been moved.
+    skipped: usize,
+    /// The event's signatures of changed reasoning, and their replacements.
+    voided: Vec<(Range<usize>, String)>,
     open: Vec<OpenText<T>>,
     /// The flushed tails of texts that may continue.
     interrupted: BTreeMap<TextKey, String>,
@@ -101,6 +107,9 @@ impl<T> OpenTexts<T> {
             last_group: None,
             starts_block: false,
             has_discarded: false,
+            moved: String::new(),
+            skipped: 0,
+            voided: Vec::new(),
             open: Vec::new(),
             interrupted: BTreeMap::new(),
             changed_reasoning: BTreeSet::new(),
@@ -143,6 +152,7 @@ impl<T> OpenTexts<T> {
                 self.released.get(delta.released.clone()).unwrap_or_default(),
             );
         }
+        self.voided.drain(..).for_each(|(span, voided)| edits.replace_with_string(span, &voided));
         self.handled.sort_unstable();
         (&self.handled, &mut self.buffer)
     }
@@ -204,10 +214,12 @@ impl<E: DeltaEditor> EventEdit<'_, E> {
         if self.texts.keys().all(|open| open != key) {
             self.open(key, template()?)?;
         }
-        let OpenTexts { open, deltas, released, handled, buffer, .. } = &mut *self.texts;
+        let OpenTexts { open, deltas, released, handled, buffer, skipped, .. } = &mut *self.texts;
         let Some(text) = open.iter_mut().find(|text| text.key == key) else { return Ok(()) };
         let (piece, start) = (value.decode(buffer), released.len());
-        let result = self.editor.push(&mut text.state, piece, released);
+        let moved = if key.field == Field::Text { piece.len().min(*skipped) } else { 0 };
+        *skipped -= moved;
+        let result = self.editor.push(&mut text.state, piece.get(moved..).unwrap_or(piece), released);
         let is_changed = released.get(start..) != Some(piece);
         deltas.push(Delta {
             key,
@@ -226,17 +238,19 @@ impl<E: DeltaEditor> EventEdit<'_, E> {
     }
 
     /// Ends the selected texts because another begins, in an API that has no event for that. If one continues after all,
-    /// a value that spans the interruption is still found, though its start has been sent.
+    /// a value that spans the interruption and was not joined is still found, though its start has been sent.
     pub(super) fn interrupt(&mut self, selects: impl Fn(TextKey) -> bool) -> Result<()> {
         self.flush(selects, true)
     }
 
-    /// Ends a group's reasoning at its signature, and fails if that covers changed text.
+    /// Ends a group's reasoning at its signature, and voids that if it covers changed text.
     pub(super) fn sign(&mut self, group: u64, signature: Option<Value<'_>>) -> Result<()> {
         let Some(signature) = signature.filter(|signature| signature.has_text()) else { return Ok(()) };
         self.close(|key| key.group == group && key.field.kind() == TextKind::Reasoning)?;
-        if self.texts.changed_reasoning.remove(&group) && signs_text(&signature.text()) {
-            return Err(ContentError::SignedReasoning);
+        if self.texts.changed_reasoning.remove(&group)
+            && let Some(voided) = voided_signature(&signature.text())
+        {
+            self.texts.voided.push((signature.span(), voided.to_owned()));
         }
         Ok(())
     }
@@ -247,10 +261,9 @@ impl<E: DeltaEditor> EventEdit<'_, E> {
             return Err(ContentError::Uninspectable("the stream has more than 1,024 unfinished texts"));
         }
         let traits = TextTraits {
-            kind: key.field.kind(),
             is_json: key.field == Field::Arguments,
-            has_escapes: false,
             is_repeat: self.is_repeat,
+            ..TextTraits::plain(key.field.kind())
         };
         let state = self.editor.open(traits, texts.interrupted.remove(&key).unwrap_or_default());
         texts.open.push(OpenText { key, state, template });
@@ -260,14 +273,19 @@ impl<E: DeltaEditor> EventEdit<'_, E> {
 
     fn flush(&mut self, selects: impl Fn(TextKey) -> bool, may_continue: bool) -> Result<()> {
         while let Some(position) = self.texts.open.iter().position(|text| selects(text.key)) {
-            let OpenText { key, state, template } = self.texts.open.remove(position);
+            let OpenText { key, mut state, template } = self.texts.open.remove(position);
             let mut tail = String::new();
+            let is_joined = key.field == Field::Text && !self.texts.moved.is_empty();
+            if is_joined {
+                self.texts.skipped = self.texts.moved.len();
+                self.editor.push(&mut state, &mem::take(&mut self.texts.moved), &mut tail)?;
+            }
             let is_changed = self.editor.close(state, &mut tail);
             self.texts.place_tail(key, template, &tail);
             if is_changed? && key.field.kind() == TextKind::Reasoning {
                 self.texts.changed_reasoning.insert(key.group);
             }
-            if may_continue && !tail.is_empty() {
+            if may_continue && !is_joined && !tail.is_empty() {
                 self.texts.interrupted.insert(key, tail);
             }
         }

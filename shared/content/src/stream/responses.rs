@@ -13,7 +13,10 @@ pub(super) fn read(root: Value<'_>, event: &mut EventEdit<'_, impl DeltaEditor>)
         root.fields(["type", "delta", "output_index", "content_index", "summary_index", "command_index"])?;
     let (name, group, index) = (text_of(name), number_of(item), number_of(content.or(summary).or(command)));
     match name.rsplit_once('.').unwrap_or(("", &name)) {
-        ("response.audio" | "response.output_audio", _step) => event.texts.skip(delta),
+        ("response.audio" | "response.output_audio", _step) => {
+            event.texts.skip(delta);
+            event.editor.unread(&|| None)?;
+        }
         ("speech.audio", _step) => event.texts.skip(root.field("audio")?),
         (subject, "delta") => {
             event.delta(field_of(subject).of(group, index), delta, || template(root, &name))?;

@@ -7,10 +7,31 @@ use json::index::{JsonKind, Value, items_of, text_of};
 
 use super::document::{FileEncoding, is_text_type};
 use crate::error::{ContentError, Result};
-use crate::text::{TextKind, signs_text};
+use crate::text::{TextKind, voided_signature};
 
 const TOKEN_PROMPT: ContentError =
     ContentError::Uninspectable("the prompt is given as token ids or embeddings; send it as text");
+
+/// The fields that hold a conversation.
+pub(super) const CONVERSATIONS: [&str; 3] = ["messages", "input", "contents"];
+
+/// The other fields that errors name.
+pub(super) const NAMED_FIELDS: [&str; 14] = [
+    "system",
+    "instructions",
+    "systemInstruction",
+    "system_instruction",
+    "tools",
+    "functions",
+    "response_format",
+    "prompt",
+    "query",
+    "documents",
+    "user",
+    "safety_identifier",
+    "prompt_cache_key",
+    "metadata",
+];
 
 /// How the value of a field is inspected.
 #[derive(Clone, Copy)]
@@ -32,6 +53,10 @@ pub(super) enum Handling {
     PartsOrJson,
     /// Names and keywords, among which only descriptions and other prose are texts.
     Setting,
+    /// Values among settings, such as those of an `enum`. Every string and number is a text.
+    Values,
+    /// Media in base64, or the id of a file at a provider.
+    Unread,
     /// An id, which is also a text unless it is an identifier.
     Id,
     Signature,
@@ -67,9 +92,12 @@ pub(super) fn of_request(key: &str, value: Value<'_>) -> Result<Handling> {
         }
         "requests" | "generateContentRequest" | "generate_content_request" => Handling::Requests,
         "chat_template_kwargs" => Handling::Json(TextKind::Other),
-        // These identify or authenticate the caller, and the model does not see them.
-        "model" | "user" | "safety_identifier" | "prompt_cache_key" | "metadata" | "client_metadata"
-        | "labels" | "mcp_servers" => Handling::Skip,
+        // The provider needs these as they are, and the model does not see them.
+        "model" | "labels" | "mcp_servers" => Handling::Skip,
+        "user" | "safety_identifier" | "prompt_cache_key" | "metadata" | "client_metadata" | "stop"
+        | "stop_sequences" => Handling::Values,
+        // The name of a form's file.
+        _name if key.starts_with("filename\n") => Handling::Values,
         "text" if value.kind() == JsonKind::Object => Handling::Setting,
         "tools"
         | "functions"
@@ -92,8 +120,6 @@ pub(super) fn of_request(key: &str, value: Value<'_>) -> Result<Handling> {
         | "include"
         | "modalities"
         | "audio"
-        | "stop"
-        | "stop_sequences"
         | "truncation"
         | "context_management"
         | "cache_control"
@@ -170,14 +196,34 @@ impl<'a> Part<'a> {
         Self { kind, object, type_name, is_media, data_handling: OnceCell::new() }
     }
 
-    /// Whether the part is reasoning whose text a signature covers.
-    pub(super) fn is_signed(&self) -> Result<bool> {
+    /// The signature that covers the part's text, and its replacement for a changed text.
+    pub(super) fn signature(&self) -> Result<Option<(Value<'a>, String)>> {
         if self.kind != TextKind::Reasoning {
-            return Ok(false);
+            return Ok(None);
         }
-        let [signature, encrypted] = self.object.fields(["signature", "encrypted_content"])?.map(text_of);
+        let fields = self.object.fields(["signature", "encrypted_content"])?;
         // A Responses client gets another API's signature in `encrypted_content`, after this tag.
-        Ok(signs_text(&signature) || encrypted.strip_prefix("signed:").is_some_and(signs_text))
+        Ok(fields.into_iter().zip(["", "signed:"]).find_map(|(value, tag)| {
+            Some((value?, [tag, voided_signature(value?.text().strip_prefix(tag)?)?].concat()))
+        }))
+    }
+
+    /// The URL of the image in the member `key`, if it holds one.
+    pub(super) fn image_url(&self, key: &str, value: Value<'_>, is_in_image: bool) -> Option<String> {
+        let media_types = self.object.fields(["media_type", "mimeType", "mime_type"]).ok()?;
+        let (media_type, text) = (text_of(media_types.into_iter().flatten().next()), value.text());
+        let is_image = is_in_image || media_type.starts_with("image/") || text.starts_with("data:image/");
+        match key {
+            "b64_json" | "partial_image_b64" | "result" => Some(format!("data:image/png;base64,{text}")),
+            "data" | "blob" => is_image
+                .then(|| format!("data:{media_type};base64,{}", text.replace('-', "+").replace('_', "/"))),
+            "file_id" => None,
+            _url => (is_image || key == "image_url").then(|| text.into_owned()),
+        }
+    }
+
+    pub(super) fn is_image(&self) -> bool {
+        self.type_name.contains("image")
     }
 
     pub(super) fn handling(&self, key: &str, value: Value<'_>) -> Result<Handling> {
@@ -204,9 +250,16 @@ impl<'a> Part<'a> {
     fn of_string(&self, key: &str, value: Value<'_>) -> Handling {
         match key {
             "signature" | "thoughtSignature" | "thought_signature" => Handling::Signature,
-            "encrypted_content" | "encrypted_index" | "encrypted_stdout" | "b64_json"
-            | "partial_image_b64" => Handling::Skip,
-            "result" if self.type_name == "image_generation_call" => Handling::Skip,
+            "encrypted_content" | "encrypted_index" | "encrypted_stdout" => Handling::Skip,
+            "b64_json" | "partial_image_b64" => Handling::Unread,
+            "result" if self.type_name == "image_generation_call" => Handling::Unread,
+            "file_id" if self.kind != TextKind::Assistant && is_identifier(value) => Handling::Unread,
+            "name"
+                if is_identifier(value)
+                    && self.object.field("role").is_ok_and(|role| text_of(role) == "user") =>
+            {
+                Handling::Values
+            }
             "file_data" => Handling::File(FileEncoding::UnknownBase64),
             "image_url" | "file_url" | "audio_url" | "video_url" | "fileUri" | "file_uri" => {
                 Handling::File(FileEncoding::Url)
@@ -282,7 +335,7 @@ impl<'a> Part<'a> {
             "redacted_thinking" | "reasoning.encrypted" => Handling::Skip,
             "" | "base64" | "image" | "audio" if is_file => {
                 let is_text = media_types.any(|name| is_text_type(&name.text()));
-                if is_text { Handling::File(FileEncoding::TextBase64) } else { Handling::Skip }
+                if is_text { Handling::File(FileEncoding::TextBase64) } else { Handling::Unread }
             }
             _other => Handling::Content,
         })
@@ -303,10 +356,14 @@ pub(crate) fn repeats_reasoning(message: Value<'_>, key: &str) -> Result<bool> {
 
 /// Whether a string has only the characters of names, ids and base64.
 pub(super) fn is_identifier(value: Value<'_>) -> bool {
+    has_identifier_form(&value.text())
+}
+
+pub(crate) fn has_identifier_form(text: &str) -> bool {
     let is_allowed = |byte: u8| {
         byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.' | b':' | b'/' | b'+' | b'=' | b'|')
     };
-    value.text().bytes().all(is_allowed)
+    text.bytes().all(is_allowed)
 }
 
 fn has_numbers(value: Value<'_>) -> bool {

@@ -11,6 +11,7 @@ use crate::text::{TextEditor, TextKind};
 impl<E: TextEditor> Walker<'_, E> {
     pub(super) fn mcp_message(&mut self, root: Value<'_>, is_from_server: bool) -> Result<()> {
         let scope = Scope::of(if is_from_server { TextKind::ToolResult } else { TextKind::ToolArguments });
+        self.editor.visit(root);
         for (key, value) in root.members() {
             match &*key {
                 "jsonrpc" | "id" | "method" => {}
@@ -48,8 +49,9 @@ impl<E: TextEditor> Walker<'_, E> {
                 ("blob", true) if is_text => {
                     self.member(Handling::File(FileEncoding::TextBase64), member, scope)?;
                 }
-                ("blob" | "requestState" | "progressToken" | "requestId" | "nextCursor", true) => {}
-                ("data", true) if is_media => {}
+                ("blob", true) => self.unread(value, &key, member, scope)?,
+                ("requestState" | "progressToken" | "requestId" | "nextCursor", true) => {}
+                ("data", true) if is_media => self.unread(value, &key, member, scope)?,
                 (
                     "type" | "role" | "method" | "level" | "mimeType" | "resultType" | "cacheScope"
                     | "action" | "mode" | "stopReason" | "id" | "toolUseId" | "elicitationId",

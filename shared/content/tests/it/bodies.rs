@@ -36,8 +36,36 @@ pub(crate) const REQUESTS: [&str; 17] = [
 #[test]
 fn every_text_of_a_request_is_masked_and_all_other_bytes_are_kept() {
     for template in REQUESTS {
-        check(REQUEST, template);
+        // The frozen outputs need the samples as they are.
+        check(REQUEST, &template.replace(r#""user" : "%""#, r#""user" : "$""#));
     }
+}
+
+#[test]
+fn values_among_settings_are_masked_though_they_look_like_identifiers() {
+    for template in [
+        r#"{"tools":[{"name":"%","input_schema":{"properties":{"to":{"enum":["$"],"default":"$"},"default":{"type":"%"}}}}]}"#,
+        r#"{"response_format":{"json_schema":{"schema":{"const":"$","title":"$","examples":[{"to":"$"}]}}}}"#,
+        r#"{"user":"$","safety_identifier":"$","prompt_cache_key":"$","metadata":{"user_id":"$"},"stop":["$"]}"#,
+        r#"{"messages":[{"role":"user","name":"$"}],"filename\n1":"$"}"#,
+    ] {
+        let template = template.replace('%', "+14155550132");
+        assert_eq!(
+            mask(REQUEST, &template.replace('$', "+14155550132")),
+            Ok(Some(template.replace('$', "[PHONE]")))
+        );
+    }
+    assert_eq!(
+        mask(REQUEST, r#"{"tools":[{"enum":[4111111111111111,2]}]}"#).unwrap().unwrap(),
+        r#"{"tools":[{"enum":["[CARD]",2]}]}"#
+    );
+}
+
+#[test]
+fn a_secret_is_known_by_its_name_in_a_structured_result() {
+    let body =
+        |key: &str| format!(r#"{{"contents":[{{"response":{{"SecretAccessKey":"{key}","Key":"a"}}}}]}}"#);
+    assert_eq!(mask(REQUEST, &body(&"aB3dE6gH9j".repeat(4))), Ok(Some(body("[SECRET]"))));
 }
 
 #[test]
@@ -142,7 +170,7 @@ fn text_files_in_base64_are_masked_and_other_files_are_not() {
 }
 
 #[test]
-fn signed_reasoning_is_refused_instead_of_masked() {
+fn masked_reasoning_loses_the_signature_that_covers_it() {
     let bundle = |text: &str, signature: &str| {
         URL_SAFE_NO_PAD.encode(format!(r#"portolan:{{"r":[["{text}","{signature}"]]}}"#))
     };
@@ -155,8 +183,12 @@ fn signed_reasoning_is_refused_instead_of_masked() {
         ]
         .map(|part| format!(r#"{{"messages":[{part}]}}"#))
     };
-    for body in ["EqQB", "by:anthropic:EqQB"].into_iter().flat_map(|signature| parts(MAIL, signature)) {
-        assert_eq!(mask(REQUEST, &body), Err(ContentError::SignedReasoning), "{body}");
+    for (signature, voided) in [("EqQB", ""), ("by:anthropic:EqQB", "by:anthropic:")] {
+        assert_eq!(
+            parts(MAIL, signature).map(|body| mask(REQUEST, &body).unwrap().unwrap()),
+            parts("[EMAIL]", voided)
+        );
+        assert!(parts("clean", signature).iter().all(|body| mask(REQUEST, body) == Ok(None)));
     }
     for unbound in ["", "by:deepseek:", "by:gemini:EqQB"] {
         assert_eq!(
@@ -234,7 +266,10 @@ fn escapes_hide_no_value_in_a_tool_result_that_is_a_string() {
         (r#"{"v":"a\u00004111111111111111 \f415-555-0132"}"#, r#"{"v":"a\u0000[CARD] \f[PHONE]"}"#),
         (r#"{"v":"\u001bada@example.com \bada@example.com"}"#, r#"{"v":"\u001b[EMAIL] \b[EMAIL]"}"#),
         (r#"{"v":"one\\nada@example.com"}"#, r#"{"v":"one\\n[EMAIL]"}"#),
-        (r#"{"aws_secret_access_key": "wJalrXUtnFEMI\/K7MDENG\/bPxRfiCYEXAMPLEKEY"}"#, r#"{"[SECRET]"}"#),
+        (
+            r#"{"aws_secret_access_key": "wJalrXUtnFEMI\/K7MDENG\/bPxRfiCYEXAMPLEKEY"}"#,
+            r#"{"aws_secret_access_key": "[SECRET]"}"#,
+        ),
     ] {
         for template in [
             r#"{"messages":[{"role":"tool","content":$}]}"#,

@@ -1,12 +1,12 @@
 //! The texts that external guards see, and their changes.
 
 use base::Code;
-use content::TextKind::{Assistant, System, ToolArguments, ToolResult, User};
-use content::{ContentError, GateMode, StreamGate, list_texts, replace_texts};
+use content::TextKind::{Assistant, System, ToolArguments, ToolDefinition, ToolResult, User};
+use content::{ContentError, GateMode, Listing, StreamGate, list_texts, replace_texts};
 use dialect::ClientApi;
 
-use crate::samples::{FORMATS, Part, agent_request, client_events, pieces, sse};
-use crate::{REQUEST, assemble, bytes, check_responses_stream, gate, part_texts};
+use crate::samples::{FORMATS, Part, agent_request, client_events, defaults, pieces, sse};
+use crate::{REQUEST, RESPONSE, assemble, bytes, check_responses_stream, gate, joined, part_texts};
 
 #[test]
 fn a_request_lists_each_text_once_and_takes_any_replacement() {
@@ -26,7 +26,11 @@ fn a_request_lists_each_text_once_and_takes_any_replacement() {
             (ToolArguments, "mail Ada"),
             (ToolResult, "sent Ada"),
         ];
-        assert_eq!(listed.iter().map(|text| (text.kind, text.text.as_str())).collect::<Vec<_>>(), expected);
+        let (of_tools, of_messages): (Vec<_>, Vec<_>) = listed
+            .iter()
+            .map(|text| (text.kind, text.text.as_str()))
+            .partition(|(kind, _text)| *kind == ToolDefinition);
+        assert_eq!((of_messages, of_tools.len()), (expected.to_vec(), 2));
 
         let replace = |name| {
             let changed: Vec<_> = listed.iter().map(|text| text.text.replace("Ada", name)).collect();
@@ -89,13 +93,12 @@ fn a_window_is_released_without_its_overlap_which_is_checked_again() {
 }
 
 #[test]
-fn a_guard_cannot_change_signed_reasoning() {
+fn reasoning_that_a_guard_changes_loses_its_signature() {
     for format in [ClientApi::Openai, ClientApi::Anthropic, ClientApi::Responses].map(sse) {
         let events = client_events(format, &[Part::Reasoning(pieces("ask Ada", &[2]), "EqQB")]);
-        assert_eq!(
-            gate(format, GateMode::Whole, &events, str::to_uppercase),
-            Err(ContentError::SignedReasoning)
-        );
+        let output = gate(format, GateMode::Whole, &events, str::to_uppercase).unwrap();
+        assert_eq!(part_texts(&assemble(format, &output)), ["ASK ADA"]);
+        assert!(!output.contains("EqQB"), "{output}");
     }
 }
 
@@ -109,4 +112,47 @@ fn a_gate_refuses_a_stream_above_its_limit() {
             Err(ContentError::TooLarge { limit: 1 << 20 })
         );
     }
+}
+
+#[test]
+fn a_request_lists_its_tools_and_calls_in_one_form() {
+    for api in ClientApi::ALL {
+        let listing =
+            Listing::of(REQUEST, &agent_request(api, "s", &[["Hi", "ls", "done"].map(str::to_owned)]))
+                .unwrap();
+        assert_eq!(calls(&listing), [r#"run0 {"command":"ls"}"#], "{api:?}");
+        let function = &listing.tools[11]["function"];
+        assert_eq!([&function["name"], &function["parameters"]["required"][0]], ["run11", "command"]);
+    }
+    let remote =
+        Listing::of(REQUEST, br#"{"tools":[{"type":"mcp","server_label":"x","authorization":"t"}]}"#)
+            .unwrap();
+    assert_eq!(remote.tools, [serde_json::json!({"type": "mcp", "server_label": "x"})]);
+    let mcp = br#"{"method":"tools/call","params":{"name":"drop","arguments":{}}}"#;
+    assert_eq!(
+        calls(&Listing::of(content::BodyKind::Request(wire::catalog::Operation::Mcp), mcp).unwrap()),
+        ["drop {}"]
+    );
+}
+
+#[test]
+fn a_response_lists_its_calls_whole_or_streamed() {
+    let parts = [
+        Part::Text(pieces("so", &[1])),
+        Part::Call(pieces(r#"{"a":"b"}"#, &[2])),
+        Part::Call(pieces("{}", &[1])),
+    ];
+    for format in FORMATS {
+        let stream = joined(&client_events(format, &parts));
+        let mut gate = StreamGate::new(format, GateMode::Whole, 1 << 20);
+        gate.push(&bytes(&stream), &mut Vec::new()).unwrap();
+        let whole = bytes(format.api.write_response(&assemble(format, &stream), &defaults()));
+        for listing in [gate.listing(), Listing::of(RESPONSE, &whole).unwrap()] {
+            assert_eq!(calls(&listing), [r#"run {"a":"b"}"#, "run {}"], "{format:?}");
+        }
+    }
+}
+
+fn calls(listing: &Listing) -> Vec<String> {
+    listing.calls.iter().map(|call| format!("{} {}", call.name, call.arguments)).collect()
 }

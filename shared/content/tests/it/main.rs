@@ -4,12 +4,14 @@
 
 mod bodies;
 mod collector;
+mod conversations;
 mod escapes;
 mod external;
 mod frozen;
 mod fuzz;
 mod prompts;
 mod properties;
+mod reversible;
 mod samples;
 mod streams;
 

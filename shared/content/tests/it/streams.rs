@@ -3,7 +3,7 @@
 use base::Code;
 use bytes::Bytes;
 use content::limits::{MAX_OPEN_TEXTS, MAX_STREAMED_KEYS};
-use content::{ContentError, GateMode, StreamFilter, TextCollector};
+use content::{GateMode, StreamFilter, TextCollector};
 use dialect::ClientApi;
 use dialect::ClientApi::{Anthropic, Gemini, Openai, Responses};
 use guardrails::Action::{Block, Mask, Observe};
@@ -93,9 +93,9 @@ fn interleaved_choices_and_tool_calls_are_held_back_separately() {
 }
 
 #[test]
-fn a_value_that_a_tool_call_interrupts_is_still_found() {
+fn a_value_that_a_tool_call_interrupts_is_masked_whole() {
     let call = json!({"tool_calls": [{"index": 0, "id": "c", "function": {"name": "f", "arguments": "{}"}}]});
-    for (rest, expected) in [("example.com", "to ada@[EMAIL]"), (" home", "to ada@ home")] {
+    for (rest, expected) in [("example.com", "to [EMAIL]"), (" home", "to ada@ home")] {
         let events = [json!({"content": "to ada@"}), call.clone(), json!({"content": rest})]
             .map(|delta| chunk(0, &delta));
         assert_eq!(strings(&mask(Openai, &events), "/choices/0/delta/content").concat(), expected);
@@ -103,12 +103,12 @@ fn a_value_that_a_tool_call_interrupts_is_still_found() {
 }
 
 #[test]
-fn a_value_that_a_function_call_of_gemini_interrupts_is_still_found() {
+fn a_value_that_a_function_call_of_gemini_interrupts_is_masked_whole() {
     let parts =
         [json!({"text": "to ada@"}), json!({"functionCall": {"name": "f"}}), json!({"text": "example.com"})];
     let events = parts.map(|part| event(json!({"candidates": [{"content": {"parts": [part]}}]})));
     let texts = strings(&mask(Gemini, &events), "/candidates/0/content/parts/0/text");
-    assert_eq!(texts.concat(), "to ada@[EMAIL]");
+    assert_eq!(texts.concat(), "to [EMAIL]");
 }
 
 #[test]
@@ -126,12 +126,12 @@ fn a_guard_of_whole_streams_and_the_log_see_an_interrupted_text_joined() {
 }
 
 #[test]
-fn masked_reasoning_ends_the_stream_before_its_signature() {
+fn masked_reasoning_loses_its_signature() {
     for api in [Openai, Anthropic, Responses] {
         let run = |text| mask(api, &client_events(sse(api), &[Part::Reasoning(pieces(text, &[3]), "EqQB")]));
-        let (refused, clean) = (run(MAIL), run("no address"));
-        assert_eq!((refused.result, clean.result), (Err(ContentError::SignedReasoning), Ok(())), "{api:?}");
-        assert!(!refused.output.contains("EqQB") && !refused.output.contains("ada@"), "{}", refused.output);
+        let (masked, clean) = (run(MAIL), run("no address"));
+        assert_eq!((masked.result, clean.result), (Ok(()), Ok(())), "{api:?}");
+        assert!(!masked.output.contains("EqQB") && !masked.output.contains("ada@"), "{}", masked.output);
         assert!(clean.output.contains("EqQB"));
         assert_eq!(part_texts(&assemble(sse(api), &clean.output)), ["no address"]);
     }

@@ -73,13 +73,13 @@ pub(super) fn split_id(id: &str) -> Option<(&str, &str)> {
 }
 
 /// Passes the text and signature of each reasoning part that a tool call id or a signature carries to `edit`, which may
-/// return another text. Returns the new id or signature if a text changed.
+/// return another text and then change the signature. Returns the new id or signature if a text changed.
 ///
 /// # Errors
 /// The first error of `edit`.
 pub fn edit_bundled_reasoning<E>(
     carrier: &str,
-    mut edit: impl FnMut(&str, &str) -> Result<Option<String>, E>,
+    mut edit: impl FnMut(&str, &mut String) -> Result<Option<String>, E>,
 ) -> Result<Option<String>, E> {
     let (own_id, encoded) = split_id(carrier).unwrap_or(("", carrier));
     let Some(mut bundle) = ReasoningBundle::read(encoded) else { return Ok(None) };

@@ -4,8 +4,13 @@ use super::{
     Definition, HYPHENS, MAX_NUMBER_BYTES, SPACES, digits, group_ends, leading_number, may_precede_number,
 };
 
-pub(super) const DEFINITION: Definition =
-    Definition { pattern, max_bytes: MAX_NUMBER_BYTES, may_follow: may_precede_number, validate };
+pub(super) const DEFINITION: Definition = Definition {
+    pattern,
+    max_bytes: MAX_NUMBER_BYTES,
+    may_follow: may_precede_number,
+    validate,
+    context_len: |_value| 0,
+};
 
 fn pattern() -> String {
     let gap = format!("[{SPACES}{HYPHENS}]");

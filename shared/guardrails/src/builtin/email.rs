@@ -1,5 +1,8 @@
 //! Detects e-mail addresses, and leaves out what only looks like one in source code and logs.
 
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
 use super::Definition;
 use crate::matcher::ends_with_escape;
 
@@ -21,8 +24,24 @@ const FILE_EXTENSIONS: [&str; 28] = [
     "yml",
 ];
 
-pub(super) const DEFINITION: Definition =
-    Definition { pattern, max_bytes: MAX_LOCAL_PART_BYTES + 1 + MAX_DOMAIN_BYTES, may_follow, validate };
+/// The top-level domains of more than three letters in the DNS root zone of February 2023, and those of private networks.
+static LONG_DOMAINS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+    let private =
+        "corp example home internal intra intranet invalid local localdomain localhost mail private test";
+    [include_str!("top_level_domains.txt"), private].into_iter().flat_map(str::split_whitespace).collect()
+});
+
+/// Members of arrays and tensors that could pass for top-level domains.
+const ARRAY_MEMBERS: [&str; 11] =
+    ["abs", "cos", "data", "dot", "exp", "inv", "max", "min", "pow", "sin", "sum"];
+
+pub(super) const DEFINITION: Definition = Definition {
+    pattern,
+    max_bytes: MAX_LOCAL_PART_BYTES + 1 + MAX_DOMAIN_BYTES,
+    may_follow,
+    validate,
+    context_len: |_value| 0,
+};
 
 fn pattern() -> String {
     let rest = MAX_LOCAL_PART_CHARS - 1;
@@ -47,7 +66,7 @@ fn validate(text: &str) -> Option<usize> {
     // A package and its version, such as `react@19.0.0-rc.development`.
     let is_version = first.trim_start_matches('v').bytes().all(|byte| byte.is_ascii_digit())
         && rest.starts_with(|c: char| c.is_ascii_digit());
-    if is_ssh_remote || is_version {
+    if is_ssh_remote || is_version || is_matrix_product(local_part, first, rest) {
         return None;
     }
     let (stem, last) = text.rsplit_once('.')?;
@@ -57,4 +76,25 @@ fn validate(text: &str) -> Option<usize> {
     // A file may be named after an address, as `ann@example.com.json` is.
     let has_domain = rest.contains('.') && first.starts_with(char::is_alphabetic);
     has_domain.then_some(stem.len())
+}
+
+/// Whether `left@object.members` is Python's matrix product, as `x@w.weight` is. A mistyped or private domain must still
+/// count, so one label that could end a domain suffices, and so does a local part like `ann.lee`.
+fn is_matrix_product(left: &str, object: &str, members: &str) -> bool {
+    let may_end_domain = |label: &str| {
+        let label = label.to_ascii_lowercase();
+        let is_plausible = (2..=3).contains(&label.len())
+            || !label.is_ascii()
+            || ["com", "org", "net", "edu", "gov", "xn--"].iter().any(|start| label.starts_with(start))
+            || LONG_DOMAINS.contains(label.as_str());
+        is_plausible && !ARRAY_MEMBERS.contains(&label.as_str())
+    };
+    let is_full_name = left
+        .split_once('.')
+        .is_some_and(|(first, last)| first != "self" && first.len() > 1 && last.len() > 1);
+    !is_full_name
+        && !members
+            .split('.')
+            .skip(usize::from(object == "self" && members.contains('.')))
+            .any(may_end_domain)
 }

@@ -27,8 +27,13 @@ const COUNTRIES: [(usize, &str); 18] = [
 /// The fewest digits of an IBAN. Words that follow a country code and two digits have fewer.
 const MIN_DIGITS: usize = 8;
 
-pub(super) const DEFINITION: Definition =
-    Definition { pattern, max_bytes: MAX_NUMBER_BYTES, may_follow: may_precede_number, validate };
+pub(super) const DEFINITION: Definition = Definition {
+    pattern,
+    max_bytes: MAX_NUMBER_BYTES,
+    may_follow: may_precede_number,
+    validate,
+    context_len: |_value| 0,
+};
 
 fn pattern() -> String {
     let countries = COUNTRIES.map(|(_, codes)| codes.replace(' ', "|")).join("|");

@@ -12,8 +12,13 @@ use super::{
 const MIN_DIGITS: usize = 9;
 const MAX_DIGITS: usize = 15;
 
-pub(super) const DEFINITION: Definition =
-    Definition { pattern, max_bytes: MAX_NUMBER_BYTES, may_follow: may_precede_number, validate };
+pub(super) const DEFINITION: Definition = Definition {
+    pattern,
+    max_bytes: MAX_NUMBER_BYTES,
+    may_follow: may_precede_number,
+    validate,
+    context_len: |_value| 0,
+};
 
 fn pattern() -> String {
     let (gap, hyphen) = (format!("[{SPACES}{HYPHENS}]"), format!("[{HYPHENS}]"));
@@ -22,20 +27,24 @@ fn pattern() -> String {
         format!(r"\+[1-9](?:(?:{gap}|\.|{gap}?\(|\){gap}?)?\d){{8,16}}"),
         // North American.
         format!(r"(?:1{gap}?)?\([1-9]\d\d\){gap}?\d{{3}}{gap}\d{{4}}"),
-        format!(r"(?:1{gap})?[1-9]\d\d{hyphen}\d{{3}}{hyphen}\d{{4}}"),
+        format!(r"(?:(?:00)?1{gap})?[1-9]\d\d{hyphen}\d{{3}}{hyphen}\d{{4}}"),
         r"(?:1\.)?[2-9]\d\d\.\d{3}\.\d{4}".to_owned(),
         // With the trunk prefix 0.
         format!(r"(?:\(0[1-9]\d{{0,3}}\){gap}?|0[1-9]\d{{1,3}}{gap})[1-9]\d{{2,3}}{gap}?\d{{3,4}}"),
         r"0[1-9](?:\.\d\d){4}".to_owned(),
     ];
-    format!(r"(?:{})\b", forms.join("|"))
+    format!(r"(?:{})(?:(?:[xX]|ext\.?)\d{{1,6}})?\b", forms.join("|"))
 }
 
 fn validate(text: &str) -> Option<usize> {
-    if text.starts_with('+') {
-        return validate_international(text);
-    }
-    (10..=11).contains(&digits(text).count()).then_some(text.len())
+    let number = text.split(char::is_alphabetic).next()?;
+    let end = if number.starts_with('+') {
+        validate_international(number)?
+    } else {
+        (10..=11).contains(&digits(number.trim_start_matches("00")).count()).then_some(number.len())?
+    };
+    // An extension belongs to the number.
+    Some(if end == number.len() { text.len() } else { end })
 }
 
 /// Another number may follow after a space, so the match is cut to the last group that the country's lengths allow.

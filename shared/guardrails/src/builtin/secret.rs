@@ -7,7 +7,7 @@ use crate::matcher::ends_with_escape;
 
 /// `may_follow` refuses every character that these patterns repeat without bound. No attempt therefore begins inside
 /// such a run, and few attempts read the same byte.
-const TOKENS: [&str; 28] = [
+const TOKENS: [&str; 27] = [
     // OpenAI, Anthropic, OpenRouter, DeepSeek, LiteLLM and Portolan's API keys.
     r"sk-[\w-]{20,}",
     r"portolan-(?:admin|join|replica)-[0-9a-f]{32,}",
@@ -18,9 +18,8 @@ const TOKENS: [&str; 28] = [
     r"pplx-[[:alnum:]]{40,}",
     r"nvapi-[\w-]{48,}",
     r"r8_[[:alnum:]]{37,}",
-    // AWS. A secret access key has no prefix, so the match includes the name that it is assigned to.
+    // AWS.
     r"(?:AKIA|ASIA)[0-9A-Z]{16}\b",
-    r#"(?:aws_secret_access_key|AWS_SECRET_ACCESS_KEY)[ "']{0,3}[=:][ "']{0,3}[[:alnum:]/+]{40}"#,
     // Google.
     r"AIza[\w-]{35,}",
     r"ya29\.(?:c\.)?[\w-]{32,}",
@@ -47,6 +46,20 @@ const TOKENS: [&str; 28] = [
     r"eyJ[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]{16,}",
 ];
 
+/// Keys of AWS and Azure that have no prefix: the names that they are assigned to, and their forms.
+const NAMED_KEYS: [(&str, &str); 3] = [
+    (
+        "aws_secret_access_key|AWS_SECRET_ACCESS_KEY|secret_access_key|SECRET_ACCESS_KEY|SecretAccessKey|secretAccessKey",
+        "[[:alnum:]/+]{40}",
+    ),
+    ("aws_session_token|AWS_SESSION_TOKEN|SessionToken|sessionToken", "[[:alnum:]/+]{100,}={0,2}"),
+    ("AccountKey|SharedAccessKey", "[[:alnum:]/+]{42,}={1,2}"),
+];
+
+/// A password in a URL. Its match begins after the scheme, so any byte may precede [`URL_START`].
+const URL_PASSWORD: &str = r"://[\w.~%+-]*:[\w.~%!$&*+=^#-]{4,}@";
+pub(super) const URL_START: u8 = b':';
+
 /// A token whose last `TAIL_BYTES` have fewer than `MIN_DISTINCT_BYTES` values is not a secret, but a sample such as `sk-xxxx…`.
 /// Random hexadecimal digits fail this test about four times in ten million.
 const TAIL_BYTES: usize = 16;
@@ -56,10 +69,11 @@ const MIN_DISTINCT_BYTES: u32 = 5;
 const MIN_RUN_BYTES: usize = 20;
 
 pub(super) const DEFINITION: Definition =
-    Definition { pattern, max_bytes: MAX_MATCH_BYTES, may_follow, validate };
+    Definition { pattern, max_bytes: MAX_MATCH_BYTES, may_follow, validate, context_len };
 
 fn pattern() -> String {
-    format!("{}|{}", TOKENS.join("|"), private_key_pattern())
+    let named = NAMED_KEYS.map(|(names, key)| format!(r#"(?:{names})[ "'\\]{{0,3}}[=:][ "'\\]{{0,3}}{key}"#));
+    format!("{}|{}|{URL_PASSWORD}|{}", TOKENS.join("|"), named.join("|"), private_key_pattern())
 }
 
 /// A header alone is common in source code and is not a match. The footer is optional, since a key may be cut off.
@@ -86,10 +100,29 @@ fn may_follow(before: &[u8]) -> bool {
     }
 }
 
+fn context_len(text: &str) -> usize {
+    let is_named =
+        NAMED_KEYS.iter().flat_map(|(names, _key)| names.split('|')).any(|name| text.starts_with(name));
+    let assignment = text.strip_prefix("://").or_else(|| is_named.then_some(text));
+    let Some((_name, value)) = assignment.and_then(|both| both.split_once([':', '='])) else { return 0 };
+    text.len() - value.trim_start_matches([' ', '"', '\'', '\\']).len()
+}
+
 fn validate(text: &str) -> Option<usize> {
+    if let Some(login) = text.strip_prefix("://") {
+        let (user, password) = login.strip_suffix('@')?.split_once(':')?;
+        return (password != user && !is_sample_password(password)).then_some(text.len() - 1);
+    }
     let tail = text.bytes().rev().take(TAIL_BYTES).fold(0_u128, |seen, byte| seen | 1 << (byte & 0x7F));
     let is_random = tail.count_ones() >= MIN_DISTINCT_BYTES && !text.strip_prefix("sk-").is_some_and(is_name);
     (is_random || text.starts_with('-')).then_some(text.len())
+}
+
+/// Whether `text` is a variable or reads like `my-password`, as in documentation.
+fn is_sample_password(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    let is_worded = ["pass", "pwd", "secret", "token", "xxx", "***"].iter().any(|word| lower.contains(word));
+    (is_worded || text.starts_with(['$', '%'])) && !text.contains(|c: char| c.is_ascii_digit())
 }
 
 /// Whether `text` reads like `your-api-key-goes-here`.

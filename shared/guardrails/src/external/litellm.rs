@@ -2,10 +2,10 @@
 //!
 //! The parser is stricter than LiteLLM's, which lets a text pass if the action is missing or unknown.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use super::{ResponseError, check_count, parse};
@@ -30,8 +30,14 @@ pub struct GuardRequest<'a> {
     pub texts: &'a [&'a str],
     /// Images as URLs or in base64. They can only be blocked.
     pub images: &'a [&'a str],
-    /// Tool calls. They can only be blocked; arguments that the guard may rewrite belong in `texts` too.
+    /// Tool calls. The guard may rewrite those strings of their arguments that are in `texts` too.
     pub tool_calls: &'a [ToolCall<'a>],
+    /// The definitions of the offered tools, as in chat completions. They can only be blocked.
+    pub tools: &'a [Value],
+    /// The texts, images and calls as messages of chat completions.
+    pub messages: &'a [Value],
+    /// Headers of the client's request, without credentials.
+    pub headers: Option<&'a BTreeMap<String, String>>,
     /// The model that the client asked for.
     pub model: Option<&'a str>,
     /// The id of the model call.
@@ -97,8 +103,18 @@ struct RawResponse {
     blocked_reason: Option<String>,
     texts: Option<Vec<String>>,
     images: Option<Vec<String>>,
-    structured_messages: Option<Vec<IgnoredAny>>,
+    structured_messages: Option<Vec<Value>>,
+    tool_calls: Option<Vec<Value>>,
+    tools: Option<Vec<Value>>,
     stream_holdback_chars: Option<Vec<usize>>,
+}
+
+impl ToolCall<'_> {
+    /// The call as chat completions write it.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        json!({"id": self.id, "type": "function", "function": {"name": self.name, "arguments": self.arguments}})
+    }
 }
 
 impl GuardRequest<'_> {
@@ -112,8 +128,7 @@ impl GuardRequest<'_> {
         ];
         let caller: Map<_, _> =
             caller.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.into()))).collect();
-        let tool_call = |ToolCall { id, name, arguments }: &ToolCall<'_>| json!({"id": id, "type": "function", "function": {"name": name, "arguments": arguments}});
-        let tool_calls: Vec<_> = self.tool_calls.iter().map(tool_call).collect();
+        let tool_calls: Vec<_> = self.tool_calls.iter().map(ToolCall::to_json).collect();
         let body = json!({
             "input_type": match self.input_type {
                 InputType::Request => "request",
@@ -125,8 +140,9 @@ impl GuardRequest<'_> {
             "texts": self.texts,
             "images": (!self.images.is_empty()).then_some(self.images),
             "tool_calls": (!tool_calls.is_empty()).then_some(tool_calls),
-            "tools": null,
-            "structured_messages": null,
+            "tools": (!self.tools.is_empty()).then_some(self.tools),
+            "structured_messages": (!self.messages.is_empty()).then_some(self.messages),
+            "request_headers": self.headers,
             "request_data": caller,
             "additional_provider_specific_params": self.parameters.cloned().unwrap_or_default(),
         });
@@ -155,20 +171,65 @@ impl GuardRequest<'_> {
             _ => return Err(ResponseError::UnknownAction),
         };
         let changes_images = non_empty(raw.images).is_some_and(|images| images != self.images);
-        if changes_images || non_empty(raw.structured_messages).is_some() {
+        if changes_images {
             return Err(ResponseError::UnsupportedChange);
         }
         let holdback_chars = non_empty(raw.stream_holdback_chars).unwrap_or(no_holdback);
         check_count(self.texts.len(), holdback_chars.len())?;
-        let verdict = match non_empty(raw.texts) {
-            None if has_intervened => return Err(ResponseError::UnsupportedChange),
-            None => Verdict::Pass,
-            Some(texts) => {
-                check_count(self.texts.len(), texts.len())?;
-                if texts == self.texts { Verdict::Pass } else { Verdict::Rewrite(texts) }
-            }
-        };
+        if let Some(texts) = raw.texts.as_ref().filter(|texts| !texts.is_empty()) {
+            check_count(self.texts.len(), texts.len())?;
+        }
+        let returned = [
+            non_empty(raw.texts).map(|texts| (json!(self.texts), Value::from(texts))),
+            non_empty(raw.structured_messages).map(|messages| (json!(self.messages), messages.into())),
+            non_empty(raw.tool_calls)
+                .map(|calls| (self.tool_calls.iter().map(ToolCall::to_json).collect(), calls.into())),
+            non_empty(raw.tools).map(|tools| (json!(self.tools), tools.into())),
+        ];
+        if has_intervened && returned.iter().all(Option::is_none) {
+            return Err(ResponseError::UnsupportedChange);
+        }
+        let mut changes = self.texts.iter().map(|text| ((*text).to_owned(), None)).collect();
+        for (sent, returned) in returned.iter().flatten() {
+            find_changes(sent, returned, &mut changes).ok_or(ResponseError::UnsupportedChange)?;
+        }
+        let changed =
+            |text: &&str| changes.get(*text).cloned().flatten().unwrap_or_else(|| (*text).to_owned());
+        let texts: Vec<_> = self.texts.iter().map(changed).collect();
+        let verdict = if texts == self.texts { Verdict::Pass } else { Verdict::Rewrite(texts) };
         Ok(GuardResponse { verdict, holdback_chars })
+    }
+}
+
+/// Records the replacement of each key of `changes` that differs in `returned`. `None` if anything else differs, apart
+/// from members that the guard added and the `id` and `type` that it may leave out of a call.
+fn find_changes(
+    sent: &Value,
+    returned: &Value,
+    changes: &mut BTreeMap<String, Option<String>>,
+) -> Option<()> {
+    match (sent, returned) {
+        _equal if sent == returned => Some(()),
+        (Value::Array(sent), Value::Array(returned)) if sent.len() == returned.len() => {
+            sent.iter().zip(returned).try_for_each(|(sent, returned)| find_changes(sent, returned, changes))
+        }
+        (Value::Object(members), Value::Object(returned)) => {
+            members.iter().try_for_each(|(key, sent)| match returned.get(key) {
+                None if sent.is_null() || (key != "function" && members.contains_key("function")) => Some(()),
+                returned => find_changes(sent, returned?, changes),
+            })
+        }
+        (Value::String(sent), Value::String(returned)) => match changes.get_mut(sent) {
+            Some(change) => {
+                *change = Some(returned.clone());
+                Some(())
+            }
+            None => find_changes(&sent.parse().ok()?, &returned.parse().ok()?, changes),
+        },
+        (Value::Number(sent), Value::String(_)) if changes.contains_key(&sent.to_string()) => {
+            find_changes(&sent.to_string().into(), returned, changes)
+        }
+        _other => None,
     }
 }
 

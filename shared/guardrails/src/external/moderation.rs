@@ -47,6 +47,13 @@ impl ModerationRequest<'_> {
         json!({"model": self.model, "input": self.texts}).to_string().into_bytes()
     }
 
+    /// The JSON body that has the image at the URL in `texts` checked. A call takes one image.
+    #[must_use]
+    pub fn image_body(&self) -> Vec<u8> {
+        let image = json!({"type": "image_url", "image_url": {"url": self.texts.first()}});
+        json!({"model": self.model, "input": [image]}).to_string().into_bytes()
+    }
+
     /// Parses the model's response into the violated categories of each text. A text with none passes.
     ///
     /// # Errors

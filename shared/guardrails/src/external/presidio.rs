@@ -10,6 +10,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{ResponseError, check_label, check_score, parse};
+use crate::json::MaskedText;
+use crate::placeholders::{PlaceholderSource, Placeholders};
 
 /// The path below the analyzer's base URL.
 pub const PATH: &str = "/analyze";
@@ -104,22 +106,71 @@ impl<'a> Analysis<'a> {
         &self.spans
     }
 
+    /// Drops the parts of entities that are placeholders, which the analyzer may take for names.
+    pub fn skip_placeholders(&mut self, placeholders: &Placeholders) {
+        let (text, mut places) = (self.text, Vec::<Range<usize>>::new());
+        while !self.spans.is_empty()
+            && let Some((place, _value)) = placeholders.find(text, places.last().map_or(0, |last| last.end))
+        {
+            places.push(place);
+        }
+        for span in std::mem::take(&mut self.spans) {
+            let Range { mut start, end } = span.bytes;
+            let later = places.iter().skip(places.partition_point(|place| place.end <= start));
+            for place in later.take_while(|place| place.start < end).chain([&(end..end)]) {
+                if text.get(start..place.start).is_some_and(|part| !part.trim().is_empty()) {
+                    self.spans.push(EntitySpan { bytes: start..place.start, ..span.clone() });
+                }
+                start = place.end;
+            }
+        }
+        self.spans.sort_by_key(|span| span.bytes.start);
+    }
+
     /// The text with each entity replaced by its type in brackets. Overlapping entities become one replacement, named
-    /// after the first.
+    /// after the first. Valid JSON stays valid.
     #[must_use]
     pub fn masked(&self) -> Cow<'a, str> {
-        if self.spans.is_empty() {
-            return Cow::Borrowed(self.text);
-        }
-        let (mut masked, mut settled) = (String::new(), 0);
-        for EntitySpan { entity_type, bytes, .. } in &self.spans {
-            if let Some(before) = self.text.get(settled..bytes.start) {
-                masked.extend([before, "[", entity_type, "]"]);
-            }
-            settled = settled.max(bytes.end);
-        }
-        Cow::Owned(masked + self.text.get(settled..).unwrap_or_default())
+        self.masked_with(None)
     }
+
+    /// As [`Self::masked`], but reversibly if there are `placeholders`.
+    #[must_use]
+    pub fn masked_with(&self, placeholders: Option<PlaceholderSource>) -> Cow<'a, str> {
+        let mut masked = MaskedText::new(self.text, placeholders);
+        let is_json =
+            !self.spans.is_empty() && self.text.trim_start().starts_with(['{', '[']) && masked.is_json();
+        let scalars =
+            if is_json { scalar_contents(self.text) } else { std::iter::once(0..self.text.len()).collect() };
+        for EntitySpan { entity_type, bytes, .. } in &self.spans {
+            let later = scalars.iter().skip(scalars.partition_point(|scalar| scalar.end <= bytes.start));
+            for scalar in later.take_while(|scalar| scalar.start < bytes.end) {
+                masked.mask(
+                    scalar.start.max(bytes.start)..scalar.end.min(bytes.end),
+                    &format!("[{entity_type}]"),
+                );
+            }
+        }
+        masked.finish(self.text.len())
+    }
+}
+
+/// The parts of valid JSON that a mask may replace: all but its punctuation and escape sequences.
+fn scalar_contents(json: &str) -> Vec<Range<usize>> {
+    let (mut parts, mut is_in_string, mut escape_end) = (Vec::<Range<usize>>::new(), false, 0);
+    for (at, byte) in json.bytes().enumerate() {
+        match byte {
+            _escaped if at < escape_end => {}
+            b'\\' => escape_end = at + if json.as_bytes().get(at + 1) == Some(&b'u') { 6 } else { 2 },
+            b'"' => is_in_string = !is_in_string,
+            _structural if !is_in_string && b"{}[],: \t\r\n".contains(&byte) => {}
+            _content => match parts.last_mut().filter(|last| last.end == at) {
+                Some(last) => last.end += 1,
+                None => parts.push(at..at + 1),
+            },
+        }
+    }
+    parts
 }
 
 /// Maps those of `code_points` that lie within `text` to byte offsets, in one pass over it.

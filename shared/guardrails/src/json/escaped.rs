@@ -3,7 +3,7 @@
 //! `C:\falcon` has a word as it is written and a form feed once decoded, and JSON inside JSON is escaped twice. Each
 //! plausible form of the text is searched, and the matches are applied together, so no rule sees another's mask.
 
-mod masked;
+pub(super) mod masked;
 
 use std::borrow::Cow;
 
@@ -49,7 +49,8 @@ impl RuleSet {
         let mut searches: Vec<_> = (usize::from(skips_written)..forms.len())
             .filter_map(|last| Some(FormSearch::new(self, forms.get(..=last)?, is_complete)))
             .collect();
-        let (mut findings, mut masked) = (Findings::default(), MaskedText::new(text));
+        let (mut findings, mut masked) =
+            (Findings::default(), MaskedText::new(text, self.placeholders().cloned()));
         let (mut end, mut rule_ends) = (0, [0; MAX_RULES]);
         while let Some(first) = searches.iter_mut().min_by_key(|search| (search.offsets[0], search.next)) {
             end = first.offsets[0];

@@ -57,7 +57,9 @@ pub(super) fn scan(scalar: &str, buffer: &mut ScanBuffer, out: &mut String) {
         is_masked |= matches!(released, Released::Replacement(_));
         out.push_str(released.as_str());
     });
-    if is_masked {
+    if is_masked && let Some(number) = buffer.set().number_placeholder(token) {
+        out.replace_range(start.., &number);
+    } else if is_masked {
         out.insert(start, '"');
         out.push('"');
     }

@@ -51,6 +51,8 @@ fn source_code_logs_and_ids_are_left_alone() {
         "react@19.0.0 @types/node@22.1.0 pkg@1.0.0-rc.dev actions/checkout@v4 image@sha256:abc",
         "git@github.com:org/repo.git icon@2x.png logo@3x.min.webp getty@tty1.service root@localhost",
         r#"x = a @ b.T; "import os\n@pytest.mark.slow"; +@app.route"#,
+        "y = x@w.weight + q@k.transpose(1, 2) + h@self.fc.bias + a@b.sum(0) + self.x@w.data",
+        "postgres://user:password@localhost redis://:$REDIS_AUTH@cache amqp://guest:guest@mq http://localhost:8080/@me",
         "task-management-system-for-large-teams sk-your-api-key-goes-here sk-YOUR_API_KEY_GOES_HERE",
         "4111111111111112 1111111111111117 DE88370400440532013000 DE8937040044053201300 XX89370400440532013000",
     ];
@@ -59,6 +61,23 @@ fn source_code_logs_and_ids_are_left_alone() {
     }
     let placeholder = format!("ghp_{}", "x".repeat(36));
     assert_eq!(set.scan(&placeholder).text, placeholder);
+}
+
+#[test]
+fn a_secret_that_is_known_by_its_context_is_masked_without_that() {
+    let set = builtins(Action::Mask);
+    for (template, secret) in [
+        ("aws_secret_access_key = $\n", filler(40)),
+        (r#"{"SecretAccessKey": "$"}"#, filler(40)),
+        (r#"{\"SessionToken\": \"$\"}"#, filler(120)),
+        ("AccountName=a;AccountKey=$;", filler(86) + "=="),
+        ("postgres://app:$@localhost/shop", filler(10)),
+        ("redis://:$@10.0.0.1:6379", "p%40ss!w0rd".to_owned()),
+    ] {
+        for pieces in splits(&template.replace('$', &secret)) {
+            assert_eq!(stream_text(&set, &pieces).0, template.replace('$', "[SECRET]"), "{pieces:?}");
+        }
+    }
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn a_litellm_request_has_the_fields_of_that_api() {
     };
     let expected = json!({
         "input_type": "response", "litellm_call_id": "r1", "litellm_trace_id": null, "model": "chat",
-        "texts": TEXTS, "images": null, "tools": null, "structured_messages": null,
+        "texts": TEXTS, "images": null, "tools": null, "structured_messages": null, "request_headers": null,
         "tool_calls": [{"id": "c1", "type": "function", "function": {"name": "send", "arguments": "{}"}}],
         "request_data": {"user_api_key_team_id": "acme"},
         "additional_provider_specific_params": {"level": 2},
@@ -59,6 +59,48 @@ fn a_litellm_guard_passes_blocks_or_rewrites() {
     }
     let holding = bytes(&json!({"action": "NONE", "stream_holdback_chars": [0, 3]}));
     assert_eq!(guard_request().parse_response(&holding).unwrap().holdback_chars, [0, 3]);
+}
+
+#[test]
+fn a_litellm_guard_may_change_a_text_in_a_message_or_a_call_but_nothing_else() {
+    let message = |text: &str| json!({"role": "user", "content": text});
+    let call = |name: &str, text: &str| json!([{"function": {"name": name, "arguments": json!({"a": text}).to_string()}}]);
+    let request = GuardRequest {
+        messages: &[message("Hello")],
+        tool_calls: &[ToolCall { id: "c1", name: "send", arguments: r#"{"a": "Hello"}"# }],
+        tools: &[json!({"type": "web_search"})],
+        ..guard_request()
+    };
+    let rewritten = Ok(Verdict::Rewrite(vec!["Hi".to_owned(), TEXTS[1].to_owned()]));
+    for (field, value, verdict) in [
+        ("structured_messages", json!([message("Hello")]), Ok(Verdict::Pass)),
+        ("structured_messages", json!([message("Hi")]), rewritten.clone()),
+        ("tool_calls", call("send", "Hi"), rewritten),
+        ("tool_calls", call("other", "Hello"), Err(ResponseError::UnsupportedChange)),
+        ("tools", json!([{"type": "other"}]), Err(ResponseError::UnsupportedChange)),
+    ] {
+        let response =
+            request.parse_response(&bytes(&json!({"action": "GUARDRAIL_INTERVENED", field: value})));
+        assert_eq!(response.map(|response| response.verdict), verdict, "{value}");
+    }
+}
+
+#[test]
+fn presidios_masks_keep_json_valid_and_placeholders_whole() {
+    let mut placeholders = guardrails::Placeholders::new([1; 32]);
+    let placeholder = placeholders.add("[EMAIL]", "zoe@example.com");
+    for (text, start, end, masked) in [
+        (r#"{"n": 4111, "m": 1}"#, 6, 10, r#"{"n": "[X]", "m": 1}"#),
+        (r#"["Ann", "Lee\nJr"]"#, 2, 13, r#"["[X]", "[X]\nJr"]"#),
+        ("4111", 0, 4, "[X]"),
+        ("Zoe,$", 0, 9, "[X]$"),
+    ] {
+        let text = text.replace('$', &placeholder);
+        let spans = bytes(&json!([{"entity_type": "X", "start": start, "end": end, "score": 1}]));
+        let mut analysis = AnalyzeRequest { text: &text, ..ANALYZED }.parse_response(&spans).unwrap();
+        analysis.skip_placeholders(&placeholders);
+        assert_eq!(analysis.masked(), masked.replace('$', &placeholder));
+    }
 }
 
 #[test]

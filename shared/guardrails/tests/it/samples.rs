@@ -1,6 +1,9 @@
 //! Made-up values that the built-in detectors find. Secrets are assembled here so that scanners do not flag the source.
 
-pub(crate) const EMAILS: [&str; 8] = [
+pub(crate) const EMAILS: [&str; 11] = [
+    "al@shop.technology",
+    "al@acme.internal",
+    "ann.lee@acme.headoffice",
     "alice@example.com",
     "Bob.Smith+news@mail.example.co.uk",
     "a_b%c-d@my-host.example.org",
@@ -11,7 +14,10 @@ pub(crate) const EMAILS: [&str; 8] = [
     "x@example.xn--p1ai",
 ];
 
-pub(crate) const PHONES: [&str; 14] = [
+pub(crate) const PHONES: [&str; 17] = [
+    "+1-415-555-0132x12",
+    "(415)555-0132x4711",
+    "001-415-555-0132",
     "+14155550132",
     "+1 (415) 555-0132",
     "+1.415.555.0132",
@@ -72,7 +78,6 @@ pub(crate) fn tokens() -> Vec<String> {
         ("pplx-", 48),
         ("nvapi-", 64),
         ("r8_", 37),
-        ("aws_secret_access_key = ", 40),
         ("AIza", 35),
         ("ya29.", 120),
         ("GOCSPX-", 28),

@@ -21,7 +21,7 @@ metrics! {
     pub struct GuardrailMetrics {
         checks: Counter[guardrail, stage, result] = "portolan_guardrail_checks",
             "Requests and responses that a guardrail checked, by guardrail, stage and result (passed, \
-             observed, masked, blocked, error)";
+             unread, observed, masked, blocked, error)";
         matches: Counter[guardrail, stage, rule] = "portolan_guardrail_matches",
             "Matches of a rule, entity type or category, by guardrail, stage and rule";
         errors: Counter[guardrail, reason] = "portolan_guardrail_errors",
@@ -90,6 +90,7 @@ impl GuardrailMetrics {
                 guardrail: name.clone(),
                 stage: stage.as_str().to_owned(),
                 passed: of(GuardrailResult::Passed),
+                unread: of(GuardrailResult::Unread),
                 observed: of(GuardrailResult::Observed),
                 masked: of(GuardrailResult::Masked),
                 blocked: of(GuardrailResult::Blocked),

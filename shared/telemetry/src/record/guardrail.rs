@@ -11,7 +11,7 @@ pub struct GuardrailRecord {
     pub name: Name,
     pub stage: GuardrailStage,
     pub result: GuardrailResult,
-    /// Matches by rule, entity type or category.
+    /// Matches by rule, entity type or category. `_unread` counts the parts that could not be read.
     pub rules: BTreeMap<String, u64>,
     /// The reason why a check gave no verdict, such as `timeout`.
     pub error: Option<String>,
@@ -29,8 +29,10 @@ pub enum GuardrailStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GuardrailResult {
-    /// Nothing matched.
+    /// Everything was read, and nothing matched.
     Passed,
+    /// Nothing matched, but some content could not be read.
+    Unread,
     /// Matches were only counted.
     Observed,
     /// Text was replaced.
@@ -58,6 +60,7 @@ impl GuardrailResult {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Passed => "passed",
+            Self::Unread => "unread",
             Self::Observed => "observed",
             Self::Masked => "masked",
             Self::Error => "error",

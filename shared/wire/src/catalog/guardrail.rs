@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{ModelName, Name, RegionName};
+use base::{ModelName, Name, RegionName, Since};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
@@ -18,6 +18,20 @@ pub struct Guardrail {
     pub response: bool,
     pub mode: GuardrailMode,
     pub kind: GuardrailKind,
+    pub options: Since<3, GuardrailOptions>,
+}
+
+/// How a guardrail treats conversations and attachments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardrailOptions {
+    /// Whether a request's masked values become placeholders, which are restored in its response.
+    pub reversible: bool,
+    /// Whether content that the guardrail cannot read, such as a PDF, is refused.
+    pub blocks_unread: bool,
+    /// Whether a blocked tool result or earlier message is replaced by a notice.
+    pub replaces_blocked_history: bool,
+    /// Whether an external guard is asked again about texts that it has checked.
+    pub rechecks_history: bool,
 }
 
 /// Whether a guardrail's results take effect.

@@ -75,6 +75,7 @@ fn stored_responses() {
         input: vec!["1".into()],
         response: "2".into(),
         held_by: Some("m".parse().unwrap()),
+        sealed: None.into(),
     };
     let record = StoreRecord {
         tenant: "t".parse().unwrap(),

@@ -59,6 +59,10 @@ class Script:
     steps: list[Step]
     answer: str
 
+    def afterthought(self, _number: int) -> str:
+        """What the model adds to its reasoning in that turn."""
+        return ""
+
     def next_call(self, conversation: Conversation) -> ToolCall | None:
         """Checks the outputs of the earlier steps, and returns the next call or None after the last."""
         done = len(conversation.tool_outputs)

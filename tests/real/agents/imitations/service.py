@@ -154,6 +154,7 @@ class Service(ABC):
         call = self.script.next_call(conversation)
         turn_id, number = secrets.token_hex(12), len(conversation.tool_outputs) + 1
         reasoning = f'Thought {turn_id}: step {number} is "next" → go on.\n\n' if conversation.is_reasoning else ""
+        reasoning += self.script.afterthought(number) if reasoning else ""
         signature = base64.b64encode(secrets.token_bytes(190)).decode()
         thought = Thought(reasoning if shows_text else "", signature) if reasoning and signs else None
         # The second call comes with a remark, and the others without.

@@ -6,7 +6,7 @@ import { ObjectActions } from "../models/object.js";
 import { sentenceCase } from "../models/parts.js";
 import { References } from "./references.js";
 
-const RESULTS = /** @type {const} */ (["passed", "observed", "masked", "blocked", "errors"]);
+const RESULTS = /** @type {const} */ (["passed", "observed", "masked", "blocked", "errors", "unread"]);
 const APIS = { litellm: "LiteLLM API", presidio: "Presidio", moderation: "Moderation model" };
 const MAX_WORDS_SHOWN = 12;
 
@@ -18,7 +18,7 @@ const resultColumns = (stagesOf) =>
   RESULTS.map((result) => ({
     title: sentenceCase(result),
     align: "right",
-    wide: result === "passed",
+    wide: result === "passed" || result === "unread",
     cell(row) {
       const count = sum(stagesOf(row), (stage) => stage[result]);
       return result === "errors" && count ? html`<${Status} tone="warn">${fmt.count(count)}<//>` : fmt.count(count);

@@ -5,7 +5,7 @@ import { Section, Status, Table } from "../../ui.js";
 import { sentenceCase } from "../models/parts.js";
 
 /** @type {Record<Api.GuardrailResult, Tone>} */
-const TONES = { passed: "ok", observed: "idle", masked: "ok", blocked: "warn", error: "bad" };
+const TONES = { passed: "ok", unread: "warn", observed: "idle", masked: "ok", blocked: "warn", error: "bad" };
 
 /** @param {Api.GuardrailRecord} record */
 const details = ({ rules, error }) => [error, ...Object.entries(rules).map(([rule, count]) => `${rule}: ${fmt.plural(count, "match", "matches")}`)].filter(Boolean).join(", ");

@@ -3,11 +3,15 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use json::escape::unescape_all;
 use serde::de::IgnoredAny;
 
+use crate::placeholders::{NUMBER_LABEL, PlaceholderSource};
+
 /// A text whose masks are added in the order of their starts. It allocates nothing until the first.
-pub(super) struct MaskedText<'a> {
+pub(crate) struct MaskedText<'a> {
     text: &'a str,
+    placeholders: Option<PlaceholderSource>,
     /// Whether the text is valid JSON or JSON Lines, once a mask has depended on it.
     is_json: Option<bool>,
     out: Option<String>,
@@ -20,12 +24,23 @@ pub(super) struct MaskedText<'a> {
 }
 
 impl<'a> MaskedText<'a> {
-    pub(super) const fn new(text: &'a str) -> Self {
-        Self { text, is_json: None, out: None, settled: 0, number_end: None, cursor: (0, false) }
+    pub(crate) const fn new(text: &'a str, placeholders: Option<PlaceholderSource>) -> Self {
+        Self {
+            text,
+            placeholders,
+            is_json: None,
+            out: None,
+            settled: 0,
+            number_end: None,
+            cursor: (0, false),
+        }
     }
 
-    /// Replaces `value`. If it overlaps the last mask, that mask covers both.
-    pub(super) fn mask(&mut self, value: Range<usize>, replacement: &str) {
+    /// Replaces `value`. If it overlaps the last mask, that mask covers both, or its rest gets another placeholder.
+    pub(crate) fn mask(&mut self, value: Range<usize>, replacement: &str) {
+        if let Some(source) = self.placeholders.clone() {
+            return self.mask_reversibly(value.start.max(self.settled)..value.end, replacement, &source);
+        }
         if value.start >= self.settled {
             self.close_number(value.start);
             if self.number_end.is_none()
@@ -40,10 +55,29 @@ impl<'a> MaskedText<'a> {
     }
 
     /// The masked text up to the offset `end`.
-    pub(super) fn finish(mut self, end: usize) -> Cow<'a, str> {
+    pub(crate) fn finish(mut self, end: usize) -> Cow<'a, str> {
         self.close_number(end.max(self.settled));
         let rest = self.text.get(self.settled..end).unwrap_or_default();
         self.out.map_or(Cow::Borrowed(rest), |out| Cow::Owned(out + rest))
+    }
+
+    /// Whether the text is valid JSON or JSON Lines.
+    pub(crate) fn is_json(&mut self) -> bool {
+        *self.is_json.get_or_insert_with(|| is_json_sequence(self.text))
+    }
+
+    /// A value keeps the escape sequences that JSON requires, so that a model can write the text back as it was.
+    fn mask_reversibly(&mut self, value: Range<usize>, label: &str, source: &PlaceholderSource) {
+        if value.is_empty() {
+            return;
+        }
+        let (value, label) =
+            self.number_around(&value).map_or((value, label), |number| (number, NUMBER_LABEL));
+        let written = self.text.get(value.clone()).unwrap_or_default();
+        let decoded = unescape_all(written);
+        let needs_escapes = decoded.contains(|c: char| c.is_control() || matches!(c, '"' | '\\'));
+        self.write(value.start, &source(label, if needs_escapes { written } else { &decoded }));
+        self.settled = value.end;
     }
 
     /// Writes the closing quote of a number that ends at or before `offset`.
@@ -65,7 +99,9 @@ impl<'a> MaskedText<'a> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '+' | '.');
         if !self.text.get(value.clone())?.chars().all(is_part)
             || self.is_in_string(value.start)
-            || !*self.is_json.get_or_insert_with(|| is_json_sequence(self.text))
+            || !self.is_json()
+            // A number alone is a decoded string or member, whose quotes its caller writes.
+            || (self.placeholders.is_none() && self.text.trim_start().starts_with(is_part))
         {
             return None;
         }

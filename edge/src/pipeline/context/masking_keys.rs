@@ -1,0 +1,36 @@
+//! The keys of reversible masks. Each is derived for one tenant and one purpose from a secret that central gives to every
+//! edge, and that an edge keeps with its credentials.
+
+use std::fmt;
+
+use base::TenantId;
+use tokio::sync::watch;
+
+/// The mesh's secrets, newest first.
+#[derive(Default)]
+pub(crate) struct MaskingKeys(watch::Sender<Vec<[u8; 32]>>);
+
+impl MaskingKeys {
+    pub(crate) fn install<'a>(&self, secrets: impl Iterator<Item = &'a str>) {
+        self.0.send_replace(secrets.map(|secret| blake3::hash(secret.as_bytes()).into()).collect());
+    }
+
+    /// Waits until there is a secret.
+    pub(crate) async fn installed(&self) {
+        drop(self.0.subscribe().wait_for(|secrets| !secrets.is_empty()).await);
+    }
+
+    /// A tenant's keys, newest first. There is an older one after a rotation.
+    pub(crate) fn derive(&self, purpose: &'static str, tenant: &TenantId) -> Vec<[u8; 32]> {
+        let (generation, name) = (tenant.generation.to_be_bytes(), tenant.name.as_str().as_bytes());
+        let derive =
+            |secret: &[u8; 32]| blake3::derive_key(purpose, &[secret.as_slice(), &generation, name].concat());
+        self.0.borrow().iter().map(derive).collect()
+    }
+}
+
+impl fmt::Debug for MaskingKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MaskingKeys(..)")
+    }
+}
