@@ -1,0 +1,1 @@
+"""Servers, workloads, gateways and rows of `affinity.py`."""
