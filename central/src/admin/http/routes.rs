@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
-use axum::extract::{DefaultBodyLimit, Request};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
 use axum::middleware::{self, Next};
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Extension, Router};
 use central_core::access::Permission;
 use http::{Method, StatusCode};
+use runtime::BoxFuture;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
@@ -81,15 +82,24 @@ pub(crate) struct UnnamedRoute<'a> {
     route: Route,
 }
 
+/// A handler without its type. For each type, axum would build a stack of services, and at every layer the compiler
+/// would prove again that the whole state is `Send`.
+type ErasedHandler = Arc<dyn Fn(Request, Arc<AdminState>) -> BoxFuture<'static, Response> + Send + Sync>;
+
+fn serve(method: MethodFilter, handler: ErasedHandler) -> MethodRouter<Arc<AdminState>> {
+    on(method, move |State(state), request: Request| handler(request, state))
+}
+
 macro_rules! methods {
     ($($function:ident $method:ident),*) => { $(
         pub(crate) fn $function<H, T, Args>(&mut self, path: &str, handler: H, permission: Permission) -> UnnamedRoute<'_>
         where
-            H: Handler<T, Arc<AdminState>> + Signature<Args>,
+            H: Handler<T, Arc<AdminState>, Future = BoxFuture<'static, Response>> + Signature<Args>,
             T: 'static,
         {
             let describe = <H as Signature<Args>>::describe;
-            self.declare(Method::$method, path, on(MethodFilter::$method, handler), permission, describe)
+            let handler: ErasedHandler = Arc::new(move |request, state| handler.clone().call(request, state));
+            self.declare(Method::$method, path, serve(MethodFilter::$method, handler), permission, describe)
         }
     )* };
 }
