@@ -7,12 +7,13 @@ cd "$PEERS/../../.."
 [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
 portolan=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
 
-CONSTRAINTS=clients venv guardrails presidio-analyzer==2.2.366 openai anthropic google-genai litellm
+CONSTRAINTS=clients venv guardrails presidio-analyzer==2.2.366 openai anthropic google-genai litellm faker==37.12.0
 # PyPI does not have spaCy's models.
 model=$REAL_HOME/spacy-model
 if [ ! -d "$model/en_core_web_sm" ]; then
     command -v micromamba >/dev/null || die "install micromamba, or put spaCy's package en_core_web_sm into $model"
     micromamba create --yes --quiet --prefix "$model" --no-deps --override-channels -c conda-forge spacy-model-en_core_web_sm=3.8.0
 fi
+# `guardrails.sh accuracy` measures the built-in detectors instead.
 offline PYTHONPATH="$model:tests/real/events" OMP_NUM_THREADS=1 \
-    "$REAL_HOME/venv-guardrails/bin/python" tests/real/guardrails/acceptance.py "$portolan"
+    "$REAL_HOME/venv-guardrails/bin/python" "tests/real/guardrails/${1:-acceptance}.py" "$portolan"

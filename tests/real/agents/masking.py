@@ -72,7 +72,9 @@ def edit(client: str, path: Path, old: str, new: str) -> Step:
     if client == "codex-patch":
         patch = f"*** Begin Patch\n*** Update File: {path.name}\n@@\n-{old}\n+{new}\n*** End Patch\n"
         return Step("apply_patch", patch, path.name)
-    return Step("exec_command", {"cmd": f"sed -i 's/{old}/{new}/' {path.name} && echo edited", "login": False}, "edited")
+    return Step(
+        "exec_command", {"cmd": f"sed -i 's/{old}/{new}/' {path.name} && echo edited", "login": False}, "edited"
+    )
 
 
 def filled(text: str, values: list[str]) -> str:

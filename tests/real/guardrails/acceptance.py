@@ -50,6 +50,13 @@ class Case:
             output = json.loads(tool["content"])["output"] if tool["content"].startswith("{") else tool["content"]
             assert [system["content"], user["content"], argument, output] == [masked] * 4, self.servers.model_requests
 
+    def expect_restored(self, route: str, text: str, values: list[str]) -> None:
+        self.ask(route, text, "fine")
+        seen = self.servers.model_requests[0]["messages"][1]["content"]
+        assert not any(value in json.dumps(self.servers.model_requests) for value in values), seen
+        result = self.ask(route, text, seen)
+        assert result == ({"reasoning": seen, "answer": text, "argument": text}, ""), result
+
     def expect_blocked(self, route: str, text: str, released: str) -> None:
         received, error = self.ask(route, text, "fine")
         assert route in error and not received and not self.servers.model_requests, (received, error)
@@ -79,6 +86,8 @@ def prompt_comes_first(case: Case) -> None:
 
 CHECKS: dict[str, Callable[[Case], None]] = {
     "rules mask": lambda case: case.expect_masked("masking", VALUES, MASKED_VALUES),
+    "rules restore": lambda case: case.expect_restored("reversible", VALUES, ["4111 ", "DE89", "901820", "ada@"]),
+    "Presidio restores": lambda case: case.expect_restored("reversible-names", NAMES, ["Smith", "ada@"]),
     "rules observe": lambda case: case.expect_masked("observing", VALUES, VALUES),
     "rules block": lambda case: case.expect_blocked("blocking", "Write to ada@example.com now", "Write to "),
     "Presidio masks": lambda case: case.expect_masked("presidio", NAMES, MASKED_NAMES),
@@ -99,6 +108,8 @@ def configuration(url: str, region: str) -> Json:
     presidio = guard | {"api": "presidio", "entities": ["PERSON", "EMAIL_ADDRESS"], "threshold": 0.5}
     guardrails: list[Json] = [
         {"name": "masking", "rules": rules("mask")},
+        {"name": "reversible", "rules": rules("mask"), "reversible": True},
+        {"name": "reversible-names", "external": presidio, "reversible": True},
         {"name": "observing", "rules": rules("block"), "mode": "observe"},
         {"name": "blocking", "rules": rules("block")},
         {"name": "presidio", "external": presidio},

@@ -88,7 +88,7 @@ def empty_response(request: Json) -> Iterator[Json]:
 
 def generic_guard(body: Json) -> GenericGuardrailAPIResponse:
     request = GenericGuardrailAPIRequest.model_validate(body)
-    assert request.model_dump(exclude_unset=True) == body, "LiteLLM does not know a field"
+    assert request.model_dump(mode="json", exclude_unset=True) == body, "LiteLLM does not know a field"
     word, texts = str((request.additional_provider_specific_params or {})["word"]), request.texts or []
     if any("forbidden" in text for text in texts):
         return GenericGuardrailAPIResponse("BLOCKED", blocked_reason="a forbidden word")
