@@ -137,9 +137,13 @@ impl<'a> Analysis<'a> {
     /// As [`Self::masked`], but reversibly if there are `placeholders`.
     #[must_use]
     pub fn masked_with(&self, placeholders: Option<PlaceholderSource>) -> Cow<'a, str> {
-        let mut masked = MaskedText::new(self.text, placeholders);
+        let (is_reversible, mut masked) = (placeholders.is_some(), MaskedText::new(self.text, placeholders));
         let is_json =
             !self.spans.is_empty() && self.text.trim_start().starts_with(['{', '[']) && masked.is_json();
+        // A number alone may be a member of JSON. Its caller quotes a mask, and keeps a placeholder a number.
+        if !is_json && !is_reversible {
+            masked.treat_as_prose();
+        }
         let scalars =
             if is_json { scalar_contents(self.text) } else { std::iter::once(0..self.text.len()).collect() };
         for EntitySpan { entity_type, bytes, .. } in &self.spans {

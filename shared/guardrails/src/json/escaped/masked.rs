@@ -61,6 +61,11 @@ impl<'a> MaskedText<'a> {
         self.out.map_or(Cow::Borrowed(rest), |out| Cow::Owned(out + rest))
     }
 
+    /// Masks the text as prose, even if it is valid JSON.
+    pub(crate) const fn treat_as_prose(&mut self) {
+        self.is_json = Some(false);
+    }
+
     /// Whether the text is valid JSON or JSON Lines.
     pub(crate) fn is_json(&mut self) -> bool {
         *self.is_json.get_or_insert_with(|| is_json_sequence(self.text))
@@ -100,8 +105,6 @@ impl<'a> MaskedText<'a> {
         if !self.text.get(value.clone())?.chars().all(is_part)
             || self.is_in_string(value.start)
             || !self.is_json()
-            // A number alone is a decoded string or member, whose quotes its caller writes.
-            || (self.placeholders.is_none() && self.text.trim_start().starts_with(is_part))
         {
             return None;
         }
