@@ -49,7 +49,11 @@ impl EffectPublisher {
         self.relay.refresh();
         self.acme.refresh();
         published.send_replace(self.consensus.read(central_core::ReplicatedState::newest_stamp));
+        let mut catalog = self.consensus.read(central_core::ReplicatedState::shared_catalog);
         while let Some(event) = events.recv().await {
+            let current = self.consensus.read(central_core::ReplicatedState::shared_catalog);
+            self.relay.egress().erase_captures(&catalog.tenants_missing_in(&current));
+            catalog = current;
             match event {
                 ApplyEvent::Applied { revision: _, effects } => {
                     for effect in effects {

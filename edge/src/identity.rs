@@ -22,6 +22,7 @@ use percent_encoding::percent_decode_str;
 use ring::digest;
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
+use wire::stored::ObjectOwner;
 
 use crate::ingress::{CertificateRefusal, ClientLocation};
 use crate::snapshot::external::ExternalCaller;
@@ -168,6 +169,22 @@ impl Caller {
         let route = configured.get(routes.find(routes.resolve(model))?.name())?;
         // A private route may have the name of the model that another tenant calls.
         catalog.offers_route(route, Some(&self.principal().tenant)).then_some(route)
+    }
+
+    /// The owner of the objects that the caller stores and may use, in every API.
+    pub(crate) fn owner(&self) -> ObjectOwner {
+        let user = self.external.and_then(|external| Some((external.subject, external.user?)));
+        ObjectOwner { tenant: self.principal.tenant_id.clone(), app: self.principal.app.clone(), user }
+    }
+
+    /// Whether a token names the end user, who then owns objects apart from the app's other users.
+    pub(crate) fn is_end_user(&self) -> bool {
+        self.external.is_some_and(|external| external.user.is_some())
+    }
+
+    /// Whether the providers' accounts may hold objects of another tenant, or of an earlier one of this name.
+    pub(crate) fn shares_providers(&self) -> bool {
+        self.has_other_tenants() || self.principal.tenant_id.generation != 0
     }
 
     pub(crate) fn has_other_tenants(&self) -> bool {

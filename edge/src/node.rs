@@ -6,6 +6,7 @@ mod acme;
 mod adapters;
 mod credentials;
 mod dns;
+mod erasure;
 mod error;
 mod handle;
 pub(crate) mod peers;
@@ -274,6 +275,7 @@ async fn start_background_tasks(
     };
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
+    erasure::start(edge, objects, &config.data, background.clone());
     dns::start(geo, edge, edge.dispatcher.mesh(), background);
     watch_tokenizers(edge, config.tokenizers.clone(), background.clone());
     drop(host.spawn(

@@ -226,6 +226,11 @@ impl SnapshotStore {
         self.0.current.load_full()
     }
 
+    /// Whether the current configuration has this tenant.
+    pub(crate) fn has_tenant(&self, id: &base::TenantId) -> bool {
+        self.0.current.load().catalog.has_tenant(id)
+    }
+
     /// Whether data that a key stored at this edge may be sent to a region, given that its country of origin is
     /// unknown.
     #[must_use]

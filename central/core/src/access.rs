@@ -20,5 +20,6 @@ pub use grants::{Grant, Grants, Permission, Principal, Reach, TokenIdentity};
 pub use rollback::{keep_withdrawn, rollback_errors};
 pub use sessions::{ConsoleCommand, ConsoleCredential, ConsoleSessions};
 pub use tokens::{AdminToken, AdminTokenCommand, AdminTokenRejection, AdminTokens};
+pub(crate) use visibility::tenant_of_scope;
 pub use visibility::{is_visible, is_visible_id, is_visible_name, shown, tenant_of, tenant_of_budget, view};
 pub use widening::WiderAccess;

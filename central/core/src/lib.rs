@@ -31,6 +31,7 @@ pub mod rollouts;
 mod shipping;
 mod state;
 pub mod status_feed;
+pub mod tenants;
 pub mod tool_approvals;
 mod usage;
 pub mod verification;

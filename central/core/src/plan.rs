@@ -183,6 +183,7 @@ fn merged(current: &Catalog, objects: Vec<CatalogObject>, prune: bool) -> Catalo
     crate::status_feed::keep_outages(&mut next, current);
     next.keep_fetched_keys(current);
     content::keep_newest_versions(&mut next, current);
+    crate::tenants::carry_over(&mut next, current);
     crate::cache_purge::carry_over(&mut next, current);
     crate::tool_approvals::carry_over(&mut next, current);
     next
@@ -237,6 +238,7 @@ fn steps(
         }
         Change::Remove(id) => {
             let mut step = removal(id, referrers.get(&references::target(id)));
+            step.warnings.extend(crate::tenants::removal_warning(id));
             step.warnings.extend(rules::broken_by(id, next));
             step.warnings.extend(shadow::stopped_by(id, current, next));
             step

@@ -15,6 +15,7 @@ mod recovery;
 mod revoked;
 mod rollouts;
 mod staged;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +72,7 @@ pub struct ReplicatedState {
     admin_tokens: Since<2, crate::access::AdminTokens>,
     console_sessions: Since<2, crate::access::ConsoleSessions>,
     events: Since<2, crate::events::EventState>,
+    used_names: Since<3, crate::tenants::UsedNames>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -155,7 +157,7 @@ impl ReplicatedState {
             Command::Verified(run) => self.record_verification(now, run, effects),
             Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
-            Command::RaiseLevel { to } => self.raise_level(*to, effects),
+            Command::RaiseLevel { to } => self.raise_level(now, *to, effects),
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
@@ -176,9 +178,17 @@ impl ReplicatedState {
 
     /// Ignores the levels that this build supports, because all nodes must reach the same state. A build that is too
     /// old for the level stops when it handles the effect.
-    fn raise_level(&mut self, requested: u16, effects: &mut Vec<StateEffect>) -> CommandReply {
+    fn raise_level(
+        &mut self,
+        now: ApplyTime,
+        requested: u16,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
         if requested < self.level() {
             return CommandReply::Refused(CommandRejection::Level { asked: requested, now: self.level() });
+        }
+        if self.level() < base::TenantId::LEVEL && requested >= base::TenantId::LEVEL {
+            self.end_earlier_tenants(now);
         }
         if requested > self.level() {
             self.level = requested;

@@ -1,7 +1,7 @@
 //! Usage totals, summed from receipts when they are first applied. There is at most one total per key and model, plus
 //! one per key for crash charges.
 
-use base::{ModelName, Name, NanoUsd, SharedMap, TenantName, Tokens};
+use base::{ModelName, Name, NanoUsd, SharedMap, TenantId, Tokens};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
 use wire::ledger::{Receipt, ReceiptKind};
@@ -12,7 +12,7 @@ const MAX_TOTALS_PER_KEY: usize = 512;
 /// The dimensions of a usage total.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageKey {
-    pub tenant: TenantName,
+    pub tenant: TenantId,
     pub app: Name,
     pub key: Name,
     /// `None` for crash charges.
@@ -45,7 +45,7 @@ impl UsageTotals {
 
     pub(crate) fn add(&mut self, receipt: &Receipt, catalog: &Catalog) {
         let mut key = UsageKey {
-            tenant: receipt.tenant.clone(),
+            tenant: receipt.tenant_id(),
             app: receipt.app.clone(),
             key: receipt.key.clone(),
             model: receipt.model.clone(),

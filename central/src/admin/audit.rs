@@ -148,6 +148,7 @@ async fn list(
     let now = admin.consensus.wall();
     let filter = AuditFilter {
         reach: by.grants.reach(Permission::ReadAudit),
+        used_names: admin.consensus.read(|state| state.used_names().clone()),
         tenant: query.take::<TenantName>("tenant")?.map(|tenant| tenant.to_string()),
         actor: query.take("actor")?,
         action: query.take("action")?,

@@ -334,6 +334,9 @@ impl AdminState {
             if let count @ 1.. = replaced.len() {
                 clauses = format!("; replaced secrets stay invalid (keys affected: {count}){clauses}");
             }
+            if let count @ 1.. = current.tenants_missing_in(&content).len() {
+                clauses = format!("; edges erase the content of the tenants that it lacks ({count}){clauses}");
+            }
             Ok(Some((content, clauses)))
         })
         .await?

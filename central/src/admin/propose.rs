@@ -80,6 +80,9 @@ impl AdminState {
             if matches!(command, Command::ChangeCatalog(_) | Command::Rollback { .. }) {
                 let admitted = self.check_epoch_rate(by, &current).await;
                 admitted.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
+                // Such a token is refused only while no tenant has the name, which this change may end.
+                let revoked = self.revoke_orphaned_tokens().await;
+                revoked.map_err(|rejection| unknown_if_unconfirmed(unconfirmed.as_ref(), rejection))?;
             }
             let started = self.host.now();
             match self.propose_change(command).await {

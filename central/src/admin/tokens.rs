@@ -77,7 +77,9 @@ async fn list(
         let mut following: Vec<_> = state
             .admin_tokens()
             .listed(now)
-            .filter(|(_hash, token)| token.identity.name.as_str() > cursor.as_str() && is_visible(&by, token))
+            .filter(|(_hash, token)| {
+                token.identity.name.as_str() > cursor.as_str() && is_visible(&by, token, state.catalog())
+            })
             .collect();
         following.sort_unstable_by(|one, other| one.1.identity.name.cmp(&other.1.identity.name));
         let items: Vec<_> =
@@ -137,8 +139,9 @@ impl AdminState {
     async fn revoke_admin_token(&self, by: &Actor, name: &Name) -> Result<api::AdminTokenRow, AdminError> {
         let (catalog, now) = (self.current().await?, self.consensus.wall());
         let tokens = self.consensus.read(|state| state.admin_tokens().clone());
-        let found =
-            tokens.listed(now).find(|(_hash, token)| token.identity.name == *name && is_visible(by, token));
+        let found = tokens
+            .listed(now)
+            .find(|(_hash, token)| token.identity.name == *name && is_visible(by, token, &catalog));
         let (hash, token) = found.ok_or_else(|| {
             AdminError::not_found(format!(
                 "no token {}; `portolan admin-tokens list` shows the names",
@@ -159,6 +162,18 @@ impl AdminState {
             roles: Vec::new(),
             ..active_row(&catalog, token)
         })
+    }
+
+    /// Revokes the tokens of deleted tenants at the format levels at which the deletion itself does not.
+    pub(super) async fn revoke_orphaned_tokens(&self) -> Result<(), AdminError> {
+        let now = self.consensus.wall();
+        let orphaned = self.consensus.read(|state| {
+            (state.level() < base::TenantId::LEVEL).then(|| state.orphaned_tokens(state.catalog(), now))
+        });
+        for hash in orphaned.unwrap_or_default() {
+            Box::pin(self.change_admin_tokens(AdminTokenCommand::Revoke(hash))).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn change_admin_tokens(&self, command: AdminTokenCommand) -> Result<(), AdminError> {
@@ -222,16 +237,21 @@ fn delegate(
 }
 
 /// A tenant's members see the tokens of their tenant, and everyone those that they created.
-fn is_visible(by: &Actor, token: &AdminToken) -> bool {
+fn is_visible(by: &Actor, token: &AdminToken, catalog: &Catalog) -> bool {
     let reach = by.grants.reach(Permission::ReadConfig);
+    let tenant = token.identity.tenant().and_then(|name| catalog.tenants.get(name));
+    // A generation is the time at which the name's earlier tenant was deleted, and its tokens were revoked.
+    let is_of_earlier = |generation: u64| token.revoked.is_some_and(|at| at.as_millis() <= generation);
     reach == Reach::Mesh
-        || token.identity.tenant().is_some_and(|tenant| reach.includes(tenant))
+        || tenant
+            .is_some_and(|tenant| reach.includes(&tenant.name) && !is_of_earlier(tenant.policy.generation.0))
         || token.identity.creator.is_same_caller(&by.principal)
 }
 
 fn row(state: &ReplicatedState, hash: &KeyHash, token: &AdminToken, now: WallMs) -> api::AdminTokenRow {
     let active = active_row(state.catalog(), token);
-    let word = if token.revoked.is_some() {
+    let is_orphaned = token.identity.tenant().is_some_and(|name| !state.catalog().tenants.contains_key(name));
+    let word = if token.revoked.is_some() || is_orphaned {
         "revoked"
     } else if !token.is_valid(now) {
         "expired"

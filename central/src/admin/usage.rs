@@ -15,6 +15,7 @@ use ring::digest;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use usage_store::{Dimension, GroupTotal, HOUR_MS, ListingCursor, ReceiptQuery, UsageFilter, UsageQuery};
+use wire::catalog::{Catalog, Tenant};
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
@@ -91,7 +92,8 @@ pub(super) async fn totals(
     if pairs.is_empty() {
         return Ok(Json(api::UsageResponse::Lifetime(lifetime_totals(&admin, &reach).await?)));
     }
-    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach)?;
+    let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach, &catalog)?;
     if params.request.is_some() {
         return Err(AdminError::bad_request("request is only valid for GET /v1/receipts"));
     }
@@ -128,10 +130,11 @@ pub(super) async fn totals(
 async fn lifetime_totals(admin: &AdminState, reach: &Reach) -> Result<Vec<api::UsageRow>, AdminError> {
     admin.consensus.read_index().await?;
     Ok(admin.consensus.read(|state| {
-        let totals = state.usage().totals().filter(|(who, _total)| reach.includes(&who.tenant));
+        let totals =
+            state.usage().totals().filter(|(who, _total)| reach.includes_id(&who.tenant, state.catalog()));
         totals
             .map(|(who, total)| api::UsageRow {
-                tenant: who.tenant.clone(),
+                tenant: who.tenant.name.clone(),
                 app: who.app.clone(),
                 key: who.key.clone(),
                 model: who.model.clone(),
@@ -150,7 +153,8 @@ pub(super) async fn receipts(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::ReceiptsResponse> {
     let reach = by.grants.reach(Permission::ReadUsage);
-    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach)?;
+    let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
+    let params = UsageParams::parse(&pairs, admin.host.wall())?.authorized(&reach, &catalog)?;
     if !params.by.is_empty() {
         return Err(AdminError::bad_request("by is only valid for GET /v1/usage"));
     }
@@ -164,7 +168,7 @@ pub(super) async fn receipts(
     });
     let (mut receipts, next) = querying.await?;
     // A search by request id uses no filter.
-    receipts.retain(|(_edge, receipt)| reach.includes(&receipt.tenant));
+    receipts.retain(|(_edge, receipt)| reach.includes_id(&receipt.tenant_id(), &catalog));
     let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
         unknown: filters::unknown(&admin, &reach, suspects).await?,
@@ -189,7 +193,7 @@ impl UsageParams {
     }
 
     /// Refuses the dimensions that `reach` does not cover, and adds the tenant filter.
-    fn authorized(self, reach: &Reach) -> Result<Self, AdminError> {
+    fn authorized(self, reach: &Reach, catalog: &Catalog) -> Result<Self, AdminError> {
         let mut named = self.by.iter().chain(self.filter.equal.iter().map(|(dimension, _value)| dimension));
         if let Some(hidden) = named.find(|one| *reach != Reach::Mesh && MESH_DIMENSIONS.contains(one)) {
             return Err(AdminError::forbidden(format!(
@@ -197,13 +201,14 @@ impl UsageParams {
                 hidden.as_str()
             )));
         }
-        Ok(self.within(reach))
+        Ok(self.within(reach, catalog))
     }
 
     /// Adds the tenant filter.
-    fn within(mut self, reach: &Reach) -> Self {
+    fn within(mut self, reach: &Reach, catalog: &Catalog) -> Self {
         if let Reach::Tenants(tenants) = reach {
-            self.filter.tenants = Some(tenants.clone());
+            self.filter.tenants =
+                Some(tenants.iter().filter_map(|name| catalog.tenants.get(name)).map(Tenant::id).collect());
         }
         self
     }
@@ -360,8 +365,14 @@ mod tests {
         {
             let params =
                 || UsageParams::parse(&[(name.to_owned(), value.to_owned())], WallMs::default()).unwrap();
-            assert!(params().authorized(&tenant).unwrap_err().message().contains("whole mesh"));
-            assert!(params().authorized(&Reach::Mesh).is_ok());
+            assert!(
+                params()
+                    .authorized(&tenant, &Catalog::default())
+                    .unwrap_err()
+                    .message()
+                    .contains("whole mesh")
+            );
+            assert!(params().authorized(&Reach::Mesh, &Catalog::default()).is_ok());
         }
         let shown = |reach: &Reach| {
             let mut receipt = crate::usage::tests::receipt(1);

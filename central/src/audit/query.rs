@@ -8,6 +8,7 @@ use central_core::access::Reach;
 use central_core::audit::{
     AuditActor, AuditCategory, AuditEntry, AuditHead, AuditRecord, AuditResult, to_ocsf,
 };
+use central_core::tenants::UsedNames;
 use tokio::sync::mpsc;
 
 use super::AuditLog;
@@ -24,6 +25,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct AuditFilter {
     /// The tenants whose records the caller may read.
     pub(crate) reach: Reach,
+    /// Tells their records from those of earlier tenants of the same names.
+    pub(crate) used_names: UsedNames,
     pub(crate) tenant: Option<String>,
     /// A full name, a token's name, a user's subject, or `anonymous`.
     pub(crate) actor: Option<String>,
@@ -43,7 +46,10 @@ impl AuditFilter {
     /// The record as the caller may see it, if it passes.
     fn select(&self, mut record: AuditRecord) -> Option<AuditRecord> {
         if let Reach::Tenants(tenants) = &self.reach {
-            tenants.iter().find(|tenant| record.tenant.as_deref() == Some(tenant.as_str()))?;
+            let tenant = record.tenant.as_deref().filter(|tenant| tenants.contains(*tenant))?;
+            if record.entry < self.used_names.held_since(tenant).0 {
+                return None;
+            }
             // The author's roles, a change's note and a budget's exceptions may name other tenants.
             let is_own = |scope: &str| tenants.iter().any(|tenant| tenant.as_str() == scope);
             record.actor.roles.retain(|role| role.split_once('@').is_none_or(|(_role, scope)| is_own(scope)));
@@ -181,6 +187,7 @@ mod tests {
             ..AuditRecord::default()
         };
         let mut filter = AuditFilter {
+            used_names: UsedNames::default(),
             reach: Reach::Tenants(["acme".parse().unwrap()].into()),
             tenant: None,
             actor: None,

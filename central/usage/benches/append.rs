@@ -34,6 +34,7 @@ fn receipt(n: u64) -> Receipt {
         attempts: 1,
         usage: Usage::of_text(Tokens(1_234), Tokens(321)),
         estimated: false,
+        tenant_generation: base::Since(0),
         requested_model: base::Since(None),
         routing: base::Since::default(),
         price_from: None,

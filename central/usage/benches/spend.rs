@@ -42,6 +42,7 @@ fn receipt(n: u64) -> Receipt {
         attempts: 1,
         usage: Usage::of_text(Tokens(n % 20_000), Tokens(n % 1_500)),
         estimated: false,
+        tenant_generation: base::Since(0),
         requested_model: base::Since(None),
         routing: base::Since::default(),
         price_from: None,

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use base::{Code, ModelName, Name, NanoUsd, RegionName, Since, TenantName};
+use base::{Code, ModelName, Name, NanoUsd, RegionName, Since, TenantId};
 use rusqlite::Row;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Operation;
@@ -167,7 +167,7 @@ impl FromStr for Dimension {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Dimensions {
     pub(crate) kind: ReceiptKind,
-    pub(crate) tenant: TenantName,
+    pub(crate) tenant: TenantId,
     pub(crate) app: Name,
     pub(crate) key: Name,
     pub(crate) scenario: Option<Name>,
@@ -200,7 +200,7 @@ impl Dimensions {
         let unless_cached = |name: &Option<Name>| name.clone().filter(|_name| saved.is_none());
         Self {
             kind: receipt.kind,
-            tenant: receipt.tenant.clone(),
+            tenant: receipt.tenant_id(),
             app: receipt.app.clone(),
             key: receipt.key.clone(),
             scenario: receipt.scenario.clone(),
@@ -217,11 +217,11 @@ impl Dimensions {
         }
     }
 
-    /// The column values. An absent value is an empty string.
-    pub(crate) fn columns(&self) -> [&str; COUNT] {
+    /// The column values, given the text of the tenant's id. An absent value is an empty string.
+    pub(crate) fn columns<'a>(&'a self, tenant: &'a str) -> [&'a str; COUNT] {
         [
             kind(self.kind),
-            self.tenant.as_str(),
+            tenant,
             self.app.as_str(),
             self.key.as_str(),
             self.model.as_ref().map_or("", ModelName::as_str),
@@ -278,7 +278,7 @@ impl Dimensions {
     #[must_use]
     pub fn text(&self, dimension: Dimension) -> &str {
         match dimension {
-            Dimension::Tenant => self.tenant.as_str(),
+            Dimension::Tenant => self.tenant.name.as_str(),
             Dimension::App => self.app.as_str(),
             Dimension::Key => self.key.as_str(),
             Dimension::Scenario => self.scenario.as_ref().map_or("", Name::as_str),

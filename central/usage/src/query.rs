@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{TenantName, UserHash, WallMs};
+use base::{TenantId, UserHash, WallMs};
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 use wire::calendar::BudgetTimeZone;
@@ -31,13 +31,13 @@ pub struct UsageFilter {
     /// Calls of this end user.
     pub user: Option<UserHash>,
     /// The tenants whose calls the reader may see; `None` for all.
-    pub tenants: Option<BTreeSet<TenantName>>,
+    pub tenants: Option<BTreeSet<TenantId>>,
 }
 
 impl UsageFilter {
     pub(crate) fn matches(&self, dims: &Dimensions) -> bool {
         self.equal.iter().all(|(dimension, value)| dims.text(*dimension) == value)
-            && self.tenants.as_ref().is_none_or(|tenants| tenants.contains(dims.text(Dimension::Tenant)))
+            && self.tenants.as_ref().is_none_or(|tenants| tenants.contains(&dims.tenant))
     }
 }
 

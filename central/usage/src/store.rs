@@ -176,14 +176,15 @@ impl IdCache {
              AND region = ? AND served_by = ? AND operation = ? AND outcome = ? AND code = ? AND provider_key = ?
              AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ? AND tool = ? AND cache = ?",
         )?;
-        let found = find.query_row(dims.columns(), |row| row.get(0));
+        let tenant = dims.tenant.to_string();
+        let found = find.query_row(dims.columns(&tenant), |row| row.get(0));
         let id = match found.optional()? {
             Some(id) => id,
             None => {
                 let columns = dimensions::COLUMNS;
                 let values = ["?"; dimensions::COUNT].join(", ");
                 let insert = format!("INSERT INTO dims ({columns}) VALUES ({values})");
-                connection.execute(&insert, dims.columns())?;
+                connection.execute(&insert, dims.columns(&tenant))?;
                 connection.last_insert_rowid()
             }
         };

@@ -35,6 +35,7 @@ fn receipt(seed: u64) -> Receipt {
         scenario: seed.is_multiple_of(5).then(|| word("support")),
         user: (!seed.is_multiple_of(7)).then_some(UserHash(1 << 63 | (seed % 4))),
         model: (!seed.is_multiple_of(11)).then_some(model),
+        tenant_generation: base::Since(0),
         requested_model: base::Since(seed.is_multiple_of(2).then(|| word("route"))),
         routing: base::Since(wire::ledger::ReceiptRouting {
             rule: seed.is_multiple_of(6).then(|| word("night")),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Name, RequestId, Role};
+use base::{Code, Name, RequestId, Role, TenantId};
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use serde_json::Value;
 use wire::call::CallFailure;
@@ -30,7 +30,7 @@ pub(crate) use batch::BatchRequest;
 pub(crate) use files::upload;
 use resumable::ResumableStreams;
 pub(crate) use resumable::{is_resumable, resumable, resume};
-use store::{ObjectOwner, ObjectStore};
+use store::ObjectStore;
 
 /// Timeouts for connecting to another edge, and for the start of its response.
 const PEER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
@@ -66,6 +66,14 @@ pub(crate) async fn maintain(objects: Arc<StoredObjects>) {
             return;
         }
     }
+}
+
+/// Removes the files and batches of the tenants that are deleted.
+pub(crate) async fn erase(
+    objects: &Arc<StoredObjects>,
+    is_deleted: &(dyn Fn(&TenantId) -> bool + Sync),
+) -> std::io::Result<()> {
+    ObjectStore::open(objects).await?.erase(is_deleted).await
 }
 
 /// The name of the edge that stores the object with this id.
@@ -171,7 +179,7 @@ async fn execute(
 ) -> Result<ResponseBody, Rejection> {
     let edge = &objects.edge;
     let caller = edge.identify(Ok(api_key))?;
-    let (owner, own) = (ObjectOwner::of(&caller), Arc::clone(objects));
+    let (owner, own) = (caller.owner(), Arc::clone(objects));
     let json = match operation {
         StoredOperation::Resume(request, after) => {
             return resumable::attach(objects, (request, api_key), after);

@@ -21,7 +21,7 @@ use runtime::{Lock, StopToken};
 use wire::frame::FrameKind;
 use wire::idempotency::{
     ClaimHolder, ClaimResponse, IdempotencyFallback, IdempotencyKey, KeyClaim, ReplayRequest,
-    ReplayedResponse,
+    ReplayedResponse, ShortDigest,
 };
 use wire::ledger::Outcome;
 
@@ -188,12 +188,18 @@ impl IdempotencyStore {
     ) -> Result<ClaimOutcome, Rejection> {
         let Some(hash) = arrival.idempotency_key else { return Ok(ClaimOutcome::NoKey) };
         let principal = caller.principal();
+        let hash = ShortDigest(principal.tenant_id.scope(hash.0));
         let claim = KeyClaim {
             key: IdempotencyKey { hash, tenant: principal.tenant.clone() },
             fingerprint: idempotency_key::fingerprint(&arrival.target, content),
             request: arrival.request,
         };
         Ok(Box::pin(claim_key(self, claim, arrival.key?, principal.idempotency_fallback)).await?)
+    }
+
+    /// Removes the responses of the API keys that have ended.
+    pub(crate) fn erase(&self, has_ended: impl Fn(&KeyHash) -> bool) {
+        self.responses.erase(has_ended);
     }
 
     /// Waits, for a few seconds at most, until central knows how every call ended.

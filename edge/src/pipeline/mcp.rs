@@ -204,7 +204,8 @@ impl McpRequest<'_> {
 
     /// The hash that authenticated the request.
     fn key(&self) -> base::KeyHash {
-        self.request.arrival.key.unwrap_or(base::KeyHash([0; 32]))
+        let key = self.request.arrival.key.map_or([0; 32], |key| key.0);
+        base::KeyHash(self.request.caller.principal().tenant_id.scope(key))
     }
 
     /// The caller's guardrails, whose results go into the request's record. No route applies.

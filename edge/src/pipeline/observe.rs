@@ -89,7 +89,8 @@ impl CallReporter {
             return;
         }
         self.metrics.record(summary);
-        let refusal = refusals::describe(summary, &self.budgets);
+        let refusal =
+            refusals::describe(summary, &self.budgets).filter(|_| !self.has_outlived_tenant(summary));
         failures::record(self, summary, refusal.as_ref());
         refusal.into_iter().for_each(|refusal| self.refusals.push(refusal));
         recent::record(self, summary);
@@ -104,6 +105,18 @@ impl CallReporter {
             let bound = attempts.last.as_ref().map(|(_target, bound)| *bound);
             tap.record(receipt, bound, &attempts.overhead, attempts.records());
         }
+    }
+
+    /// Removes the recent requests and refusals of deleted tenants.
+    pub(crate) fn erase(&self, deleted: &[base::TenantId]) {
+        let names: std::collections::BTreeSet<_> = deleted.iter().map(|id| &id.name).collect();
+        self.recent.erase(&|tenant| names.contains(tenant));
+        self.refusals.erase(|tenant| names.contains(tenant));
+    }
+
+    /// Whether the caller's tenant was deleted during the request, of which the edge then keeps no record.
+    fn has_outlived_tenant(&self, summary: &CallSummary<'_>) -> bool {
+        summary.caller.is_some_and(|caller| !self.node.snapshots.has_tenant(&caller.principal().tenant_id))
     }
 
     /// Reports a request that was not admitted, and adds its debug output to the rejection.

@@ -81,7 +81,11 @@ pub(crate) async fn check_event(
     (call, model): (&ParsedCall, &Model),
     event: &[u8],
 ) -> Result<(), Rejection> {
-    let ids = if caller.has_other_tenants() { RequestIds::scan_event(event) } else { RequestIds::default() };
+    let ids = if caller.shares_providers() || caller.is_end_user() {
+        RequestIds::scan_event(event)
+    } else {
+        RequestIds::default()
+    };
     if ids.is_empty() {
         return Ok(());
     }

@@ -483,6 +483,7 @@ impl OpenCall {
             outcome,
             code,
             charges: Vec::new(),
+            tenant_generation: Since(principal.tenant_id.generation),
             requested_model: Since(requested_model),
             routing: Since(ReceiptRouting {
                 rule: self.details.rule.clone(),

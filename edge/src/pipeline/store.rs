@@ -12,13 +12,14 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::TenantName;
+use base::TenantId;
 use egress::MemoryBudget;
 use mesh::PeerLinks;
 use runtime::{Lock, StopToken};
 use telemetry::metrics::StoreMetrics;
 use tokio::sync::{Mutex, Notify, watch};
 use wire::responses::StoreRecord;
+use wire::stored::ObjectOwner;
 
 use crate::config::{Config, ResponsesConfig};
 use crate::pipeline::context::NodeContext;
@@ -107,15 +108,27 @@ impl ResponseStore {
         is_stored
     }
 
-    /// The tenant's record with this id at this edge. Counts as a use.
-    pub(crate) fn get(&self, tenant: &TenantName, id: &str) -> Option<Arc<StoreRecord>> {
+    /// The owner's record with this id at this edge. Counts as a use.
+    pub(crate) fn get(&self, owner: &ObjectOwner, id: &str) -> Option<Arc<StoreRecord>> {
         let now = self.node.host.wall();
-        [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(tenant, id, now))
+        [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(owner, id, now))
+    }
+
+    /// Whether anyone in the tenant has a record with this id at this edge.
+    pub(crate) fn contains(&self, tenant: &TenantId, id: &str) -> bool {
+        [&self.turns, &self.ids].into_iter().any(|table| table.lock().contains(tenant, id))
+    }
+
+    /// Removes the records of the tenants that are deleted.
+    pub(crate) async fn erase(&self, is_deleted: &(dyn Fn(&TenantId) -> bool + Sync)) {
+        self.loaded().await;
+        [&self.turns, &self.ids].into_iter().for_each(|table| table.lock().erase(is_deleted));
+        self.changed.notify_one();
     }
 
     /// Writes all changes so far to disk.
     pub(crate) async fn flush(&self) {
-        let files = self.files.lock().await;
+        let mut files = self.files.lock().await;
         let changes = [&self.turns, &self.ids].map(|table| table.lock().take_changes());
         // Files of an earlier process are removed even if nothing is saved now.
         let changes = changes.into_iter().flatten();
@@ -127,20 +140,20 @@ impl ResponseStore {
     }
 
     /// Deletes a response, or the record of its ids, from memory and disk. Returns whether this edge had it.
-    async fn delete(&self, tenant: &TenantName, id: &str) -> bool {
+    async fn delete(&self, owner: &ObjectOwner, id: &str) -> bool {
         self.loaded().await;
         let now = self.node.host.wall();
         let existed =
-            [&self.turns, &self.ids].map(|table| table.lock().delete(tenant, id, now)).contains(&true);
+            [&self.turns, &self.ids].map(|table| table.lock().delete(owner, id, now)).contains(&true);
         if existed {
             self.changed.notify_one();
         }
         existed
     }
 
-    /// The first of `ids` that another tenant owns at this edge.
-    fn foreign<'a>(&self, tenant: &TenantName, ids: &'a [String]) -> Option<&'a String> {
-        ids.iter().find(|id| self.ids.lock().belongs_to_another(tenant, id))
+    /// The first of `ids` that someone else owns at this edge.
+    fn foreign<'a>(&self, owner: &ObjectOwner, ids: &'a [String]) -> Option<&'a String> {
+        ids.iter().find(|id| self.ids.lock().belongs_to_another(owner, id))
     }
 
     /// Waits until the records of the earlier process are loaded.
@@ -186,14 +199,13 @@ impl ResponseStore {
         self.is_loaded.send_replace(true);
     }
 
-    /// Removes expired records, and those of tenants that are gone, have opted out, or may no longer use this region.
+    /// Removes expired records, and those of tenants that have opted out or may no longer use this region.
     pub(crate) fn sweep(&self, snapshots: &SnapshotStore) {
         let (snapshot, now) = (snapshots.load(), self.node.host.wall());
         self.quota.lock().sweep(self.node.host.now());
-        let is_configured = snapshots.age(self.node.host.now()) != Duration::MAX;
         for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
             table.lock().sweep(now, |name| {
-                snapshot.catalog().tenants.get(name).map_or(!is_configured, |tenant| {
+                snapshot.catalog().tenants.get(name).is_none_or(|tenant| {
                     tenant.steering.residency.allows(snapshots.home())
                         && !(has_prompts && tenant.storage.discards_responses)
                 })

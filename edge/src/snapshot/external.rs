@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{KeyHash, Name, Priority, SharedMap, Since, TenantName, UserHash};
+use base::{KeyHash, Name, Priority, SharedMap, Since, TenantId, TenantName, UserHash};
 use ring::digest;
 use wire::catalog::issuer::{AppChoice, ClientMapping, Issuer};
-use wire::catalog::{Catalog, Key, Limits};
+use wire::catalog::{Catalog, Key, Limits, Tenant};
 
 use super::Principal;
 
@@ -21,13 +21,8 @@ pub(crate) struct BindingId([u8; 16]);
 
 impl BindingId {
     /// The binding of an issuer's mapping to one app.
-    pub(crate) fn of_mapping(
-        issuer: &Issuer,
-        mapping: &ClientMapping,
-        tenant: &TenantName,
-        app: &str,
-    ) -> Self {
-        Self(digest_of(&["jwt", issuer.name.as_str(), mapping.name.as_str(), tenant.as_str(), app]))
+    pub(crate) fn of_mapping(issuer: &Issuer, mapping: &ClientMapping, tenant: &TenantId, app: &str) -> Self {
+        Self(digest_of(&["jwt", issuer.name.as_str(), mapping.name.as_str(), &tenant.to_string(), app]))
     }
 }
 
@@ -121,6 +116,7 @@ impl ExternalPrincipals {
 /// The bindings that lead to `tenant`, each with a key that has its settings.
 fn bindings(catalog: &Catalog, tenant: &TenantName) -> Vec<(BindingId, Key)> {
     let mut found = Vec::new();
+    let Some(id) = catalog.tenants.get(tenant).map(Tenant::id) else { return found };
     for issuer in catalog.issuers.values() {
         let Some(name) = issuer.key_name() else { continue };
         for mapping in issuer.clients.iter().filter(|mapping| mapping.tenants.contains(tenant)) {
@@ -130,14 +126,14 @@ fn bindings(catalog: &Catalog, tenant: &TenantName) -> Vec<(BindingId, Key)> {
             };
             found.extend(apps.into_iter().map(|app| {
                 let key = Key { models: mapping.models.clone(), ..unrestricted_key(&name, tenant, app) };
-                (BindingId::of_mapping(issuer, mapping, tenant, app.as_str()), key)
+                (BindingId::of_mapping(issuer, mapping, &id, app.as_str()), key)
             }));
         }
     }
     found
 }
 
-fn apps_of<'a>(catalog: &'a Catalog, tenant: &TenantName) -> Vec<&'a Name> {
+pub(super) fn apps_of<'a>(catalog: &'a Catalog, tenant: &TenantName) -> Vec<&'a Name> {
     // No name sorts before a single hyphen.
     let Ok(first) = "-".parse::<Name>() else { return Vec::new() };
     let later = catalog.apps.iter_from(&(tenant.clone(), first)).map(|(_id, app)| app);

@@ -12,7 +12,7 @@ use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 
-use super::external::ExternalPrincipals;
+use super::external::{ExternalPrincipals, apps_of};
 
 /// A limiter shared by many connections. Locked only briefly, and never across an await.
 pub type SharedLimiter = Arc<Lock<Limiter>>;
@@ -188,6 +188,7 @@ impl PrincipalIndex {
                 next.set_budget(form, is_new, &mut affected);
             }
         }
+        old.tenants_missing_in(new).iter().for_each(|former| next.reset_limiters(new, &former.name));
         next.external =
             self.external.successor((old, new), &affected.tenants, |key| next.external_principal(new, key));
         let keys_of_tenant = next.keys_of_tenant.clone();
@@ -205,6 +206,19 @@ impl PrincipalIndex {
 
     pub(super) fn find(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
         self.by_hash.get(hash).or_else(|| self.external.find(hash))
+    }
+
+    /// Gives unused limiters to a tenant that took the name of another while this edge was away.
+    fn reset_limiters(&mut self, catalog: &Catalog, name: &TenantName) {
+        let Some(tenant) = catalog.tenants.get(name) else { return };
+        let unused = |limits| Arc::new(Lock::new(Limiter::new(limits)));
+        self.tenant_limiters.insert(name.clone(), unused(tenant.limits));
+        for id in apps_of(catalog, name).into_iter().map(|app| (name.clone(), app.clone())) {
+            self.app_limiters.extend(catalog.apps.get(&id).map(|app| (id, unused(app.limits))));
+        }
+        for key in self.keys_of_tenant.get(name).into_iter().flat_map(SharedMap::keys) {
+            self.key_limiters.extend(catalog.keys.get(key).map(|key| (key.name.clone(), unused(key.limits))));
+        }
     }
 
     /// Both secrets of a rotated key share its limiters and budgets.

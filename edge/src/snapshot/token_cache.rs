@@ -72,8 +72,9 @@ impl TokenCache {
     ) -> Result<KeyHash, TokenError> {
         let verified = jwt::verify(token, snapshot.catalog().issuers.values(), Purpose::Client, now)?;
         let (issuer, client) = (verified.issuer, jwt::map_client(&verified)?);
+        let tenant = snapshot.catalog().tenants.get(client.tenant).ok_or(TokenError::Unmapped)?.id();
         let caller = ExternalCaller {
-            binding: BindingId::of_mapping(issuer, client.mapping, client.tenant, client.app),
+            binding: BindingId::of_mapping(issuer, client.mapping, &tenant, client.app),
             subject: subject_hash(&issuer.url, &verified.subject),
             user: client.user.and_then(|user| user_hash(user.as_bytes())),
         };
@@ -104,6 +105,7 @@ pub(super) fn have_issuers_changed(old: &Catalog, new: &Catalog) -> bool {
     let settings = |issuer: &Issuer| Issuer { fetched: None, ..issuer.clone() };
     let is_same = |(old, new): (&Issuer, &Issuer)| old.keys() == new.keys() && settings(old) == settings(new);
     old.issuers.0.diff(&new.issuers.0).any(|issuer| !issuer.old.zip(issuer.new).is_some_and(is_same))
+        || old.tenants_missing_in(new).iter().any(|former| new.tenants.contains_key(&former.name))
 }
 
 /// This edge's requests to central to fetch an issuer's keys: the time of each, and whether it was sent.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{Mono, Name, RegionName, Role};
+use base::{Mono, Name, RegionName, Role, TenantId};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{AbortOnDrop, Host, Lock};
 use wire::call::CallHead;
@@ -211,6 +211,12 @@ async fn delete_at(host: Host, store: Weak<StoreState>, id: Name, expires: Mono)
 }
 
 impl Egress {
+    /// Ends the captures of deleted tenants, and deletes their exchanges.
+    pub fn erase_captures(&self, deleted: &[TenantId]) {
+        let mut captures = self.shared.options.captures.0.captures.lock();
+        captures.retain(|_id, capture| deleted.iter().all(|tenant| tenant.name != capture.spec.tenant));
+    }
+
     /// Runs a capture command of a central node in `reader`'s region.
     #[must_use]
     pub fn run_capture_command(&self, command: &CaptureCommand, reader: &RegionName) -> CaptureReply {

@@ -3,6 +3,7 @@
 //! Records are buffered in memory and appended in batches, without a sync. Each [`FailureClass`] has its own files, so
 //! that a flood of one class evicts no record of another.
 
+mod erase;
 mod record;
 
 use std::io;
@@ -78,6 +79,7 @@ struct LogState {
     /// Held while files change. True while writes fail, so that one warning is logged.
     failing: Mutex<bool>,
     dropped: Counter,
+    tenants: Lock<erase::LoggedTenants>,
 }
 
 /// The unwritten lines of one class.
@@ -102,7 +104,9 @@ impl FailureLog {
             ClassBuffer { class, file_bytes, buffer_bytes, lines: Lock::default() }
         });
         let (filled, failing) = (Notify::new(), Mutex::new(false));
-        let state = Arc::new(LogState { host: host.clone(), dir, classes, filled, failing, dropped });
+        let tenants = Lock::default();
+        let state =
+            Arc::new(LogState { host: host.clone(), dir, classes, filled, failing, dropped, tenants });
         drop(host.spawn("failures", Arc::clone(&state).flush_periodically(stop)));
         Self(Some(state))
     }
@@ -111,8 +115,9 @@ impl FailureLog {
     pub fn record(&self, class: FailureClass, build: impl FnOnce() -> FailureRecord) {
         let Some(state) = &self.0 else { return };
         let Some(buffer) = state.classes.iter().find(|buffer| buffer.class == class) else { return };
+        let record = build();
         // A record has only strings, numbers and lists, so serialization cannot fail.
-        let Ok(line) = serde_json::to_vec(&build()) else { return };
+        let Ok(line) = serde_json::to_vec(&record) else { return };
         let mut lines = buffer.lines.lock();
         if lines.len() + line.len() >= buffer.buffer_bytes {
             state.dropped.inc();
@@ -123,6 +128,7 @@ impl FailureLog {
         }
         lines.extend_from_slice(&line);
         lines.push(b'\n');
+        state.tenants.lock().ids.extend(record.tenant_id());
     }
 
     /// Writes the buffered records.

@@ -171,6 +171,15 @@ impl RecentRequests {
         }
     }
 
+    /// Removes the records of the tenants that are deleted.
+    pub fn erase(&self, is_deleted: &dyn Fn(&TenantName) -> bool) {
+        for ring in self.0.iter().flat_map(|rings| rings.iter()) {
+            let mut state = ring.state.lock();
+            state.entries.retain(|entry| !entry.tenant().is_some_and(is_deleted));
+            state.bytes = state.entries.iter().map(|entry| entry.bytes()).sum();
+        }
+    }
+
     /// Answers a search by a node in `reader`'s region. It reads every record, so it belongs on a compute thread.
     #[must_use]
     pub fn search(&self, query: &SearchQuery, reader: &RegionName) -> SearchReply {

@@ -221,6 +221,8 @@ pub struct Receipt {
     pub requested_model: Since<2, Option<ModelName>>,
     /// The routing decisions that applied to the call.
     pub routing: Since<2, ReceiptRouting>,
+    /// With `tenant`, the tenant's id.
+    pub tenant_generation: Since<3, u64>,
 }
 
 /// The routing decisions that applied to a call.
@@ -237,6 +239,12 @@ pub struct ReceiptRouting {
 }
 
 impl Receipt {
+    /// The id of the paying tenant.
+    #[must_use]
+    pub fn tenant_id(&self) -> base::TenantId {
+        base::TenantId { name: self.tenant.clone(), generation: self.tenant_generation.0 }
+    }
+
     /// A receipt with no caller, no usage and the outcome `Lost`.
     #[must_use]
     pub fn blank(kind: ReceiptKind, request: RequestId, at: WallMs, region: RegionName) -> Self {
@@ -245,6 +253,7 @@ impl Receipt {
             kind,
             at,
             tenant: TenantName::mesh(),
+            tenant_generation: Since(0),
             app: Name::mesh(),
             key: Name::mesh(),
             scenario: None,

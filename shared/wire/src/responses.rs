@@ -2,11 +2,12 @@
 //!
 //! A [`StoreRequest`] is answered with an encoded [`StoreReply`] in data frames.
 
-use base::{ModelName, TenantName, WallMs};
+use base::{ModelName, Since, TenantId, TenantName, WallMs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Residency;
+use crate::stored::ObjectOwner;
 
 /// What one call left behind for its tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +23,22 @@ pub struct StoreRecord {
     pub ids: Vec<String>,
     /// `None` if the record states only that the tenant owns these ids at a provider.
     pub turn: Option<StoredTurn>,
+    /// `None` if it was stored below level 3. It then belongs to all apps of the name's first tenant.
+    pub owner: Since<3, Option<ObjectOwner>>,
+}
+
+impl StoreRecord {
+    /// The id of its tenant.
+    #[must_use]
+    pub fn tenant_id(&self) -> TenantId {
+        self.owner.as_ref().map_or_else(|| self.tenant.clone().into(), |owner| owner.tenant.clone())
+    }
+
+    /// Whether `caller` may use it.
+    #[must_use]
+    pub fn belongs_to(&self, caller: &ObjectOwner) -> bool {
+        self.owner.as_ref().map_or_else(|| self.tenant_id() == caller.tenant, |owner| owner == caller)
+    }
 }
 
 /// One request and its response in the Responses API, as the client's JSON.
@@ -42,6 +59,8 @@ pub struct StoredTurn {
 pub struct StoreRequest {
     pub tenant: TenantName,
     pub query: StoreQuery,
+    /// The client; `None` below level 3.
+    pub caller: Since<3, Option<ObjectOwner>>,
 }
 
 /// An operation on a tenant's records.
@@ -51,7 +70,7 @@ pub enum StoreQuery {
     Find(Vec<String>),
     /// Finds a response and those that it continues.
     Chain(String),
-    /// Asks whether another tenant owns one of these ids.
+    /// Asks whether someone else owns one of these ids.
     Foreign(Vec<String>),
     /// Deletes a response.
     Delete(String),
@@ -62,6 +81,6 @@ pub enum StoreQuery {
 pub struct StoreReply {
     /// The records found; only some of them if they are large.
     pub records: Vec<StoreRecord>,
-    /// The id that another tenant owns, or that was deleted.
+    /// The id that someone else owns, or that was deleted.
     pub matched: Option<String>,
 }

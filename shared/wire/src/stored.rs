@@ -1,9 +1,19 @@
 //! Requests for objects that another edge stores: files, batches and resumable streams. The response is a `Result<(),
 //! CallFailure>`, followed by the body in data frames.
 
-use base::{KeyHash, RequestId};
+use base::{KeyHash, Name, RequestId, TenantId, UserHash};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+/// The app whose keys may use a stored object, or one end user of that app. Every API that stores objects has this owner.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ObjectOwner {
+    pub tenant: TenantId,
+    pub app: Name,
+    /// The hashes of the subject and of the end user, if a token named the end user.
+    #[serde(default)]
+    pub user: Option<(u64, UserHash)>,
+}
 
 /// A client's request, forwarded to the edge that stores the object. That edge authenticates the client again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,7 +23,8 @@ pub fn visible_change_counts(
         let is_own = |change: &&Change| {
             let catalog = if matches!(change, Change::Remove(_)) { &before } else { &after };
             let object = catalog.object(&change.id());
-            object.is_some_and(|object| tenant_of(catalog, &object).is_some_and(|of| reach.includes(of)))
+            let tenant = object.as_ref().and_then(|object| catalog.tenants.get(tenant_of(catalog, object)?));
+            tenant.is_some_and(|tenant| reach.includes_id(&tenant.id(), newest))
         };
         if let count @ 1.. = record.forward.iter().filter(is_own).count() {
             counts.insert(record.epoch, count);

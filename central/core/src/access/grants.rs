@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use base::{Name, TenantName};
+use base::{Name, TenantId, TenantName};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{AdminRole, Catalog, RoleBinding};
 
@@ -223,6 +223,12 @@ impl Reach {
             Self::Mesh => true,
             Self::Tenants(tenants) => tenants.contains(tenant),
         }
+    }
+
+    /// Whether the records of `tenant` are within reach. Those of a deleted tenant need a role in the whole mesh.
+    #[must_use]
+    pub fn includes_id(&self, tenant: &TenantId, catalog: &Catalog) -> bool {
+        *self == Self::Mesh || (self.includes(&tenant.name) && catalog.has_tenant(tenant))
     }
 
     /// The tenant, if exactly one is within reach.

@@ -126,6 +126,15 @@ impl ConsoleSessions {
         }
     }
 
+    /// Ends the links and sessions that were issued only for some of `tenants`.
+    pub(crate) fn end_within(&mut self, tenants: &BTreeSet<TenantName>) {
+        for (hash, credential) in self.0.clone().iter() {
+            if credential.scope.as_ref().is_some_and(|scope| !scope.is_empty() && scope.is_subset(tenants)) {
+                self.0.remove(hash);
+            }
+        }
+    }
+
     fn add(&mut self, now: WallMs, hash: KeyHash, new: ConsoleCredential) {
         let (mut obsolete, mut of_scope, mut of_holder) = (Vec::new(), Vec::new(), Vec::new());
         let mut of_kind = 0_usize;

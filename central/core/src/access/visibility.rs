@@ -35,7 +35,11 @@ pub fn tenant_of<'a>(catalog: &'a Catalog, object: &'a CatalogObject) -> Option<
 /// The tenant whose requests a budget pays for; `None` for a budget of the mesh.
 #[must_use]
 pub fn tenant_of_budget<'a>(catalog: &'a Catalog, budget: &'a Budget) -> Option<&'a TenantName> {
-    match &budget.scope {
+    tenant_of_scope(catalog, &budget.scope)
+}
+
+pub(crate) fn tenant_of_scope<'a>(catalog: &'a Catalog, scope: &'a BudgetScope) -> Option<&'a TenantName> {
+    match scope {
         BudgetScope::Tenant(tenant)
         | BudgetScope::App(tenant, _)
         | BudgetScope::Scenario(tenant, _)

@@ -375,6 +375,7 @@ pub(super) fn batch(first: u64, charges: &[(u64, u64)]) -> ReceiptBatch {
         attempts: 1,
         usage: Usage::default(),
         estimated: false,
+        tenant_generation: base::Since(0),
         requested_model: base::Since(None),
         routing: base::Since::default(),
         price_from: None,

@@ -23,6 +23,8 @@ impl ReplicatedState {
             "is revoked"
         } else if !token.is_valid(now) {
             "has expired"
+        } else if token.identity.tenant().is_some_and(|tenant| !self.catalog.tenants.contains_key(tenant)) {
+            "belongs to a deleted tenant"
         } else if self.is_barred(&token.identity.creator) {
             "has a creator who is revoked or denied"
         } else {

@@ -53,6 +53,7 @@ impl ReplicatedState {
             return CommandReply::Refused(CommandRejection::Conflict { base: change.base, now: change.base });
         }
         next.keep_placed(&self.catalog);
+        self.used_names.assign(&mut next, &self.catalog);
         crate::cache_purge::carry_over(&mut next, &self.catalog);
         crate::tool_approvals::carry_over(&mut next, &self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);
@@ -100,6 +101,10 @@ impl ReplicatedState {
                 newest: self.catalog.epoch,
             });
         };
+        let returning = match self.used_names.restore(&mut old, &self.catalog) {
+            Ok(returning) => returning,
+            Err(why) => return CommandReply::Refused(CommandRejection::Invalid(vec![why])),
+        };
         // Nodes of the first release restore every secret, and all members must reach the same state.
         if self.level() > FIRST_LEVEL {
             access::keep_withdrawn(&mut old, &self.catalog, &self.history);
@@ -117,7 +122,7 @@ impl ReplicatedState {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
         }
         let author = ChangeAuthor { by: by.to_owned(), note: format!("rollback to epoch {to}") };
-        let next = self.candidate(old);
+        let next = self.candidate_with(self.budget_ids_with(&returning, &old), old);
         let faults = access::rollback_errors(&next.catalog);
         if !faults.is_empty() {
             return CommandReply::Refused(CommandRejection::Invalid(faults));
@@ -187,10 +192,14 @@ impl ReplicatedState {
         self.credentials.keys().filter_map(binding).collect()
     }
 
-    pub(super) fn candidate(&self, mut next: Catalog) -> CandidateCatalog {
+    pub(super) fn candidate(&self, next: Catalog) -> CandidateCatalog {
+        self.candidate_with(self.budgets.clone(), next)
+    }
+
+    fn candidate_with(&self, mut budget_ids: BudgetIds, mut next: Catalog) -> CandidateCatalog {
         self.mark_check_results(&mut next);
         next.keep_fetched_keys(&self.catalog);
-        let (mut budget_ids, unnumbered) = (self.budgets.clone(), next.budgets.clone());
+        let unnumbered = next.budgets.clone();
         for changed in self.catalog.budgets.diff(&unnumbered) {
             if let Some(budget) = next.budgets.get_mut(changed.key) {
                 budget.id = budget_ids.id_for(budget);
@@ -285,6 +294,7 @@ impl ReplicatedState {
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(&old);
         self.key_records.follow(&old, &self.catalog);
+        self.follow_tenants(now, &old);
         self.end_dropped_rollouts();
         self.drop_check_results(&old);
         self.catalog_stamp = now.stamp;

@@ -31,8 +31,10 @@ impl ReplicatedState {
                 self.registry.edges.get(edge).map_or_else(RegionName::mesh, |node| node.region.clone());
             let request = RequestId::new(now.at, u128::from(now.stamp.revision.0) << 64);
             let blank = Receipt::blank(ReceiptKind::Crash, request, now.at, region);
-            let mut receipts: Vec<_> =
-                crash.iter().map(|charge| self.attributed(blank.clone(), *charge)).collect();
+            let mut receipts: Vec<_> = crash
+                .iter()
+                .map(|charge| self.with_generation(self.attributed(blank.clone(), *charge)))
+                .collect();
             if self.level() >= 2 {
                 costs::assign(&mut receipts, |account| self.ledger.budget(account));
                 let of = IncarnationId { edge: edge.clone(), incarnation };

@@ -86,7 +86,8 @@ async fn read_receipts(
     drop(admin.usage.flush(None).await);
     let mut receipts =
         admin.usage.query_now(move |view| view.receipts_of(request, MAX_RECEIPTS)).await.ok()?;
-    receipts.retain(|(_edge, receipt)| reach.includes(&receipt.tenant));
+    let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+    receipts.retain(|(_edge, receipt)| reach.includes_id(&receipt.tenant_id(), &catalog));
     Some(receipts)
 }
 

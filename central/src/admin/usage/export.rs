@@ -43,6 +43,7 @@ async fn export(
     let tenant = query.take::<TenantName>("tenant")?;
     query.finish()?;
     let reach = by.grants.reach(Permission::ReadUsage);
+    let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
     let head = admin.consensus.read_index().await?;
     let era_of = |revision: Revision| admin.consensus.read(|state| state.ledger().era_of(revision));
     let after = cursor.map(|cursor| resume_after(cursor, head, era_of)).transpose()?;
@@ -61,8 +62,8 @@ async fn export(
     }
     let (mut end, mut more) = (batch.upto.max(batch.pruned_upto), batch.receipts.len() >= scanned);
     let is_wanted = |stored: &PositionedReceipt| {
-        let of = &stored.receipt.tenant;
-        reach.includes(of) && tenant.as_ref().is_none_or(|tenant| tenant == of)
+        let of = stored.receipt.tenant_id();
+        reach.includes_id(&of, &catalog) && tenant.as_ref().is_none_or(|tenant| *tenant == of.name)
     };
     let mut wanted: Vec<_> = batch.receipts.into_iter().filter(is_wanted).collect();
     if wanted.len() > limit {

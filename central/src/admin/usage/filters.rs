@@ -28,7 +28,8 @@ pub(super) async fn unknown(
                 return Ok(None);
             };
             if !known.contains(&value) {
-                known.extend(view.values(dimension, &UsageParams::default().within(&reach).filter)?);
+                known
+                    .extend(view.values(dimension, &UsageParams::default().within(&reach, &catalog).filter)?);
             }
             Ok(check(&known, dimension, &value))
         });

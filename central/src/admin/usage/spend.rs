@@ -56,7 +56,8 @@ async fn spend(
         Some(_other) => return Err(AdminError::unprocessable("format: must be json or csv")),
     };
     let params = UsageParams::parse(&shared, now).map_err(AdminError::into_unprocessable)?;
-    let params = params.authorized(&by.grants.reach(Permission::ReadUsage))?;
+    let catalog = admin.consensus.read(central_core::ReplicatedState::shared_catalog);
+    let params = params.authorized(&by.grants.reach(Permission::ReadUsage), &catalog)?;
     let partial = params.partial;
     let mut query = spend_query(params, option("step"), now).map_err(AdminError::into_unprocessable)?;
     if is_csv {

@@ -61,6 +61,8 @@ impl Groups {
         let filter = &query.filter;
         // Every dimension but time and the end user is a column of the same name.
         let column = |dimension: Dimension| match dimension {
+            // The column has the tenant's id, which begins with its name.
+            Dimension::Tenant => "substr(tenant, 1, instr(tenant || '@', '@') - 1)",
             stored if !stored.is_time() && stored != Dimension::User => stored.as_str(),
             _absent => "''",
         };
@@ -70,8 +72,8 @@ impl Groups {
         sql.extend(
             filter.tenants.iter().map(|all| format!(" AND tenant IN ({})", vec!["?"; all.len()].join(","))),
         );
-        let values = filter.equal.iter().map(|(_dimension, value)| value.as_str());
-        let tenants = filter.tenants.iter().flatten().map(base::TenantName::as_str);
+        let values = filter.equal.iter().map(|(_dimension, value)| value.clone());
+        let tenants = filter.tenants.iter().flatten().map(ToString::to_string);
         let lowest: Option<i64> = connection.query_row("SELECT min(id) FROM dims", (), |row| row.get(0))?;
         let highest: Option<i64> = connection.query_row("SELECT max(id) FROM dims", (), |row| row.get(0))?;
         let lowest_id = lowest.unwrap_or_default();

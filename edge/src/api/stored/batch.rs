@@ -9,8 +9,9 @@ use dialect::{ClientApi, ClientFormat};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
+use wire::stored::ObjectOwner;
 
-use super::store::{MIN_ACCOUNTED_BYTES, ObjectOwner, ObjectStore, RETENTION_S, StoredEntry, StoredObject};
+use super::store::{MIN_ACCOUNTED_BYTES, ObjectStore, RETENTION_S, StoredEntry, StoredObject};
 use super::{StoredObjects, files, new_id, runner};
 use crate::ingress::{CallKind, CallTarget};
 use crate::rejection::Rejection;

@@ -9,9 +9,10 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use runtime::OpenMode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use wire::stored::ObjectOwner;
 
 use super::StoredObjects;
-use super::store::{ObjectOwner, ObjectStore, RETENTION_S, StoredEntry, StoredObject};
+use super::store::{ObjectStore, RETENTION_S, StoredEntry, StoredObject};
 use crate::identity::Caller;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::upload::MultipartForm;
@@ -58,7 +59,7 @@ pub(crate) async fn upload(
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
     let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size() };
     let (mut chunks, owner, own) =
-        (form.stored.read(part.range.clone(), CHUNK_BYTES), ObjectOwner::of(caller), Arc::clone(objects));
+        (form.stored.read(part.range.clone(), CHUNK_BYTES), caller.owner(), Arc::clone(objects));
     let storing = async move {
         let (store, id) = (ObjectStore::open(&own).await?, super::new_id(&own.edge, PREFIX));
         let copying = async {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use base::{Code, KeyHash, Mono, RequestId};
+use base::{Code, KeyHash, Mono, RequestId, TenantId};
 use bytes::Bytes;
 use egress::{BodyBuffer, MemoryBudget};
 use http::header::CONTENT_TYPE;
@@ -51,6 +51,7 @@ pub(super) struct ResumableStreams {
 struct ResumableStream {
     /// Prefix of the stream's event ids.
     name: String,
+    tenant: TenantId,
     source: Result<ResponseBody, BodyEnd>,
     events: VecDeque<Bytes>,
     bytes: usize,
@@ -99,11 +100,12 @@ pub(crate) fn resumable(
     let shares = is_event_stream(response.headers()).then(|| shares(objects, api_key)).flatten();
     let is_resumable = if shares.is_some() { "true" } else { "false" };
     response.headers_mut().insert(headers::RESUMABLE, HeaderValue::from_static(is_resumable));
-    let Some((slot, memory)) = shares else { return response };
+    let Some((tenant, slot, memory)) = shares else { return response };
     response.map(|source| {
         let name = format!("{}/{request}", edge.node.name);
         let stream = Arc::new(Lock::new(ResumableStream {
             name,
+            tenant,
             source: Ok(source),
             events: VecDeque::new(),
             bytes: 0,
@@ -123,11 +125,15 @@ pub(crate) fn resumable(
     })
 }
 
-/// A stream slot for the key's tenant, and that tenant's share of event memory.
-fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, MemoryBudget)> {
+/// The key's tenant, a stream slot for it, and its share of event memory.
+fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(TenantId, BodyBuffer, MemoryBudget)> {
     let caller = objects.edge.identify(Ok(api_key)).ok()?;
     let (streams, tenant) = (&objects.streams, &caller.principal().tenant);
-    Some((streams.slots.for_tenant(tenant).reserve(1).ok()?, streams.memory.for_tenant(tenant)))
+    Some((
+        caller.principal().tenant_id.clone(),
+        streams.slots.for_tenant(tenant).reserve(1).ok()?,
+        streams.memory.for_tenant(tenant),
+    ))
 }
 
 /// Resumes the stream named by a request's `Last-Event-ID`.
@@ -159,10 +165,11 @@ pub(super) fn attach(
     seen: u64,
 ) -> Result<ResponseBody, Rejection> {
     let stream = objects.streams.all.lock().get(&key).cloned();
-    let reader = stream.and_then(|stream| {
-        let number = stream.lock().take_over(seen)?;
-        Some(StreamReader { edge: Arc::clone(&objects.edge), stream, number, seen })
-    });
+    let reader =
+        stream.filter(|stream| objects.edge.snapshots.has_tenant(&stream.lock().tenant)).and_then(|stream| {
+            let number = stream.lock().take_over(seen)?;
+            Some(StreamReader { edge: Arc::clone(&objects.edge), stream, number, seen })
+        });
     reader.map(StreamReader::into_body).ok_or_else(|| {
         Rejection::new(
             Code::NotFound,
@@ -171,7 +178,8 @@ pub(super) fn attach(
     })
 }
 
-/// Abandons a stream that has had no reader for the resume timeout. A drain waits until its call is settled.
+/// Abandons a stream that has had no reader for the resume timeout, or whose tenant is deleted. A drain waits
+/// until its call is settled.
 async fn expire(objects: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<ResumableStream>>) {
     let edge = &objects.edge;
     let (host, timeout, mut awaited) =
@@ -180,9 +188,10 @@ async fn expire(objects: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<Re
         host.sleep((timeout / 8).min(Duration::from_secs(1))).await;
         let mut stream = stream.lock();
         awaited.take_if(|_slot| stream.source.is_err());
-        if stream
-            .unread_since
-            .is_some_and(|since| edge.node.draining.is_requested() || host.now() >= since + timeout)
+        if !edge.snapshots.has_tenant(&stream.tenant)
+            || stream
+                .unread_since
+                .is_some_and(|since| edge.node.draining.is_requested() || host.now() >= since + timeout)
         {
             break std::mem::replace(&mut stream.source, Err(BodyEnd::Aborted));
         }

@@ -72,7 +72,9 @@ pub(super) fn start(objects: &Arc<StoredObjects>, id: String) {
     let own = Arc::clone(objects);
     drop(objects.edge.host.spawn("batch", async move {
         let _awaited = own.edge.settlement.pending.try_enter();
-        while let Err(error) = Box::pin(run(&own, &id)).await {
+        while let Err(error) = Box::pin(run(&own, &id)).await
+            && own.store.get(&id).is_some()
+        {
             tracing::warn!(batch = id, %error, "batch failed on a disk error; retrying");
             if own.edge.host.timeout(MAX_BACKOFF, own.edge.node.draining.requested()).await.is_ok() {
                 return;
@@ -129,6 +131,10 @@ impl BatchRunner<'_> {
             self.append(false, jsonl::error_line(&line.custom_id, request, INTERRUPTED)).await?;
         }
         loop {
+            if self.store.get(&self.entry.id).is_none() {
+                // The batch was erased with its tenant.
+                return Ok(());
+            }
             let (final_status, mut due) = (self.final_status(), Vec::new());
             while final_status.is_none()
                 && self.may_begin()
@@ -178,6 +184,7 @@ impl BatchRunner<'_> {
         self.progress.open.len() < self.concurrency
             && edge.host.now() >= self.backoff.0
             && !edge.node.draining.is_requested()
+            && edge.snapshots.has_tenant(&self.entry.owner.tenant)
             && config.batch_hours.as_ref().is_none_or(|hours| hours.iter().any(|one| u64::from(*one) == hour))
             && self.store.check_quota(&self.entry.owner.tenant, config).is_ok()
     }

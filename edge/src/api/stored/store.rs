@@ -6,17 +6,17 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{Code, Name, TenantName};
+use base::{Code, TenantId};
 use runtime::{Host, Lock, write_atomic};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
+use wire::stored::ObjectOwner;
 
 use super::batch::{self, BatchJob};
 use super::files::{self, StoredFile};
 use super::{StoredObjects, runner};
 use crate::config::FilesConfig;
-use crate::identity::Caller;
 use crate::rejection::Rejection;
 
 /// Retention in seconds: 30 days, as for OpenAI's batch files.
@@ -32,18 +32,10 @@ pub(super) struct ObjectStore {
     dir: PathBuf,
     /// Each entry with whether it is durable. One that is not already counts against the quotas.
     entries: Lock<BTreeMap<String, (StoredEntry, bool)>>,
+    /// The objects of deleted tenants that may still have files.
+    erasing: Lock<Vec<String>>,
     opened: OnceCell<()>,
     changing: Mutex<()>,
-}
-
-/// The app whose keys may access an object, or one end user of that app.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ObjectOwner {
-    pub(super) tenant: TenantName,
-    app: Name,
-    /// The hashes of the subject and of the end user, if a token named the end user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    user: Option<(u64, base::UserHash)>,
 }
 
 /// The metadata of one object. Times are Unix seconds.
@@ -64,13 +56,6 @@ pub(super) struct StoredEntry {
 pub(super) enum StoredObject {
     File(StoredFile),
     Batch(Box<BatchJob>),
-}
-
-impl ObjectOwner {
-    pub(super) fn of(caller: &Caller) -> Self {
-        let user = caller.external().and_then(|external| Some((external.subject, external.user?)));
-        Self { tenant: caller.principal().tenant.clone(), app: caller.principal().app.clone(), user }
-    }
 }
 
 impl StoredEntry {
@@ -107,6 +92,7 @@ impl ObjectStore {
             host: host.clone(),
             dir,
             entries: Lock::default(),
+            erasing: Lock::default(),
             opened: OnceCell::new(),
             changing: Mutex::new(()),
         }
@@ -179,7 +165,7 @@ impl ObjectStore {
     }
 
     /// Checks the tenant's and the node's byte quotas.
-    pub(super) fn check_quota(&self, tenant: &TenantName, config: &FilesConfig) -> Result<(), Rejection> {
+    pub(super) fn check_quota(&self, tenant: &TenantId, config: &FilesConfig) -> Result<(), Rejection> {
         let entries = self.entries.lock();
         let sum = |all: bool| {
             entries
@@ -254,11 +240,36 @@ impl ObjectStore {
     }
 
     pub(super) async fn remove(&self, id: &str) -> io::Result<()> {
+        self.unlink(id).await?;
+        self.host.disk().sync_dir(&self.dir).await
+    }
+
+    /// Removes all objects of the tenants that are deleted, which also ends their batches.
+    pub(super) async fn erase(&self, is_deleted: &(dyn Fn(&TenantId) -> bool + Sync)) -> io::Result<()> {
+        let changing = self.lock_changes().await;
+        for entry in self.filter(|entry| is_deleted(&entry.owner.tenant)) {
+            self.entries.lock().remove(&entry.id);
+            let results = entry.running().into_iter().flat_map(|batch| &batch.progress.results);
+            self.erasing.lock().extend([&entry.id].into_iter().chain(results.map(|file| &file.id)).cloned());
+        }
+        drop(changing);
+        let ids = self.erasing.lock().clone();
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let mut result = Ok(());
+        for id in &ids {
+            result = result.and(self.unlink(id).await);
+        }
+        result.and(self.host.disk().sync_dir(&self.dir).await).map(|()| self.erasing.lock().clear())
+    }
+
+    async fn unlink(&self, id: &str) -> io::Result<()> {
         for path in [self.dir.join(format!("{id}.json")), self.data_path(id)] {
             ignore_not_found(self.host.disk().remove(&path).await)?;
             self.entries.lock().remove(id);
         }
-        self.host.disk().sync_dir(&self.dir).await
+        Ok(())
     }
 
     pub(super) fn data_path(&self, id: &str) -> PathBuf {
@@ -267,7 +278,7 @@ impl ObjectStore {
 
     /// Removes a tenant's oldest finished batches beyond `retain`, since clients cannot delete batches. Their files
     /// stay.
-    pub(super) async fn prune_batches(&self, tenant: &TenantName, retain: usize) -> io::Result<()> {
+    pub(super) async fn prune_batches(&self, tenant: &TenantId, retain: usize) -> io::Result<()> {
         let over = self.filter(|entry| {
             entry.owner.tenant == *tenant
                 && matches!(&entry.object, StoredObject::Batch(batch) if batch.is_finished())

@@ -99,10 +99,10 @@ impl KeyInputs<'_> {
         let rule = rule.filter(|(parameters, tags, quality)| {
             !parameters.is_empty() || !tags.is_empty() || quality.is_some()
         });
-        let Generations { tenant, route } = self.generations;
+        let Generations { tenant, route, identity } = self.generations;
         let mut hasher = KeyHasher::new();
         let owner = (!base::mutant!(CacheKeyLacksTenant)).then_some(&self.caller.principal().tenant);
-        hasher.add_value(&(kind, owner, tenant, route, names, rule))?;
+        hasher.add_value(&(kind, owner, identity, tenant, route, names, rule))?;
         hasher.add(&policy_digest(self.policy));
         Some(hasher)
     }

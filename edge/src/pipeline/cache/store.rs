@@ -14,6 +14,8 @@ use super::reshape::ResponseForm;
 pub(super) struct Generations {
     pub(super) tenant: u64,
     pub(super) route: u64,
+    /// The generation in the tenant's id.
+    pub(super) identity: u64,
 }
 
 impl Generations {
@@ -23,8 +25,10 @@ impl Generations {
         if base::mutant!(PurgeIgnored) {
             return Some(Self::default());
         }
+        let policy = &catalog.tenants.get(tenant)?.policy;
         Some(Self {
-            tenant: catalog.tenants.get(tenant)?.policy.cache_generation,
+            tenant: policy.cache_generation,
+            identity: policy.generation.0,
             route: route.policy.cache.as_ref().map_or(0, |cache| cache.generation),
         })
     }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, RegionName, TenantName};
+use base::{Mono, RegionName, TenantId, TenantName};
 use egress::{BodyBuffer, MemoryBudget};
 use runtime::{Host, StopToken};
 use serde::{Deserialize, Serialize};
@@ -60,8 +60,9 @@ struct StoredEntry {
 /// A message to the writer. Each takes effect after those before it.
 enum Command {
     Append(Box<PendingEntry>, BodyBuffer),
-    List(TenantName, oneshot::Sender<Vec<Segment>>),
-    Delete(TenantName, oneshot::Sender<io::Result<()>>),
+    List(TenantId, oneshot::Sender<Vec<Segment>>),
+    Tenants(oneshot::Sender<Vec<TenantId>>),
+    Delete(TenantId, oneshot::Sender<io::Result<()>>),
 }
 
 /// The task that owns the files.
@@ -71,7 +72,7 @@ struct LogWriter {
     metrics: GuardrailMetrics,
     store: SegmentStore,
     /// The settings of each log, and the time at which they were last in force.
-    last_settings: BTreeMap<TenantName, (Arc<ContentLog>, Mono)>,
+    last_settings: BTreeMap<TenantId, (Arc<ContentLog>, Mono)>,
     is_failing: bool,
 }
 
@@ -101,12 +102,22 @@ impl ContentLogger {
 
     /// Deletes a tenant's entries.
     pub(crate) async fn delete(&self, tenant: &TenantName) -> ContentReply {
-        let deleted = self.ask(|reply| Command::Delete(tenant.clone(), reply)).await.flatten();
+        let deleted = self.erase(&|id| id.name == *tenant).await;
         ContentReply { error: deleted.err().map(|error| error.to_string()), ..ContentReply::default() }
     }
 
+    /// Deletes the entries of the selected tenants.
+    pub(crate) async fn erase(&self, is_selected: &(dyn Fn(&TenantId) -> bool + Sync)) -> io::Result<()> {
+        for tenant in self.ask(Command::Tenants).await? {
+            if is_selected(&tenant) {
+                self.ask(|reply| Command::Delete(tenant, reply)).await??;
+            }
+        }
+        Ok(())
+    }
+
     fn submit(&self, entry: PendingEntry) {
-        let place = self.places.for_tenant(&entry.tenant).reserve(1);
+        let place = self.places.for_tenant(&entry.tenant.name).reserve(1);
         if !place.is_ok_and(|place| self.commands.try_send(Command::Append(Box::new(entry), place)).is_ok()) {
             self.metrics.count_log_entries("dropped", 1);
         }
@@ -149,6 +160,10 @@ impl LogWriter {
                 Command::List(tenant, reply) => {
                     self.append(std::mem::take(&mut entries)).await;
                     drop(reply.send(self.store.segments(&tenant)));
+                }
+                Command::Tenants(reply) => {
+                    self.append(std::mem::take(&mut entries)).await;
+                    drop(reply.send(self.store.tenants()));
                 }
                 Command::Delete(tenant, reply) => {
                     self.append(std::mem::take(&mut entries)).await;
@@ -196,14 +211,19 @@ impl LogWriter {
         let (now, snapshot) = (self.host.now(), self.snapshots.load());
         self.last_settings.retain(|tenant, (_settings, seen)| {
             let is_omitted =
-                snapshot.catalog().tenants.get(tenant).is_some_and(|one| one.policy.content_log.is_none());
+                snapshot.catalog().tenant(tenant).is_some_and(|one| one.policy.content_log.is_none());
             is_omitted && now.since(*seen) < GRACE_PERIOD
         });
         for tenant in self.store.tenants() {
             if let Some(current) = settings_in(&snapshot, self.snapshots.home(), &tenant) {
                 self.last_settings.insert(tenant.clone(), (current, now));
             }
-            let settings = self.last_settings.get(&tenant).map(|(settings, _seen)| Arc::clone(settings));
+            let settings = if snapshot.catalog().has_tenant(&tenant) {
+                self.last_settings.get(&tenant).map(|(settings, _seen)| Arc::clone(settings))
+            } else {
+                // A restore may have lost the tenant. If it was deleted, `erase` follows.
+                self.store.implied_settings(&tenant).map(Arc::new)
+            };
             if let Err(error) = self.store.trim(&tenant, settings.as_deref(), self.host.wall()).await {
                 self.report(Err(error));
             }
@@ -221,11 +241,11 @@ impl LogWriter {
 }
 
 /// A tenant's current settings, if its log may be kept in this region.
-fn settings_of(snapshots: &SnapshotStore, tenant: &TenantName) -> Option<Arc<ContentLog>> {
+fn settings_of(snapshots: &SnapshotStore, tenant: &TenantId) -> Option<Arc<ContentLog>> {
     settings_in(&snapshots.load(), snapshots.home(), tenant)
 }
 
-fn settings_in(snapshot: &ConfigSnapshot, home: &RegionName, tenant: &TenantName) -> Option<Arc<ContentLog>> {
-    let settings = snapshot.catalog().tenants.get(tenant)?.policy.content_log.clone()?;
+fn settings_in(snapshot: &ConfigSnapshot, home: &RegionName, tenant: &TenantId) -> Option<Arc<ContentLog>> {
+    let settings = snapshot.catalog().tenant(tenant)?.policy.content_log.clone()?;
     settings.regions.contains(home).then_some(settings)
 }

@@ -74,6 +74,13 @@ impl<K: Copy + Ord> ResponseCache<K> {
         expired.iter().for_each(|key| entries.remove(key));
     }
 
+    /// Removes the entries of the API keys that have ended.
+    pub(crate) fn erase(&self, has_ended: impl Fn(&KeyHash) -> bool) {
+        let mut entries = self.entries.lock();
+        let ended: Vec<_> = entries.by_key.keys().filter(|key| has_ended(&key.0)).copied().collect();
+        ended.iter().for_each(|key| entries.remove(key));
+    }
+
     /// Passes a response through and gives a copy to `on_complete`, which lives until the body ends. A body that is too
     /// long, is truncated or exceeds the memory budget is not copied. A stream that ends with an error event is copied;
     /// the call's receipt shows whether it was complete.

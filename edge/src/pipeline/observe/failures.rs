@@ -25,10 +25,16 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
         CallEnd::Settled(settled) if settled.is_faultless() => return,
         CallEnd::Settled(_) => FailureClass::Admitted,
     };
+    if reporter.has_outlived_tenant(summary) {
+        return;
+    }
     let principal = summary.caller.map(Caller::principal);
     let attempts = summary.settled().into_iter().flat_map(|settled| settled.attempts.records());
     reporter.failures.record(class, || FailureRecord {
         tenant: principal.map(|principal| principal.tenant.clone()),
+        tenant_generation: principal
+            .map(|one| one.tenant_id.generation)
+            .filter(|generation| *generation != 0),
         app: principal.map(|principal| principal.app.clone()),
         key: principal.map(|principal| principal.key.clone()),
         asked: details.requested_model.clone(),
@@ -45,6 +51,12 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
 }
 
 impl CallReporter {
+    /// A request's record in the failure log, unless its tenant is gone.
+    pub(super) async fn find_failure(&self, request: RequestId) -> Option<FailureRecord> {
+        let found = self.failures.find(request).await;
+        found.filter(|record| record.tenant_id().is_none_or(|id| self.node.snapshots.has_tenant(&id)))
+    }
+
     /// Records a request that was rejected before authentication, or outside the pipeline.
     pub(crate) fn log_failure(&self, request: RequestId, rejection: &Rejection) {
         self.failures.record(FailureClass::Anonymous, || FailureRecord {

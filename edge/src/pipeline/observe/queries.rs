@@ -38,7 +38,7 @@ impl CallReporter {
             return Ok(());
         }
         let request: RequestId = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        let mut failure = self.failures.find(request).await;
+        let mut failure = self.find_failure(request).await;
         let logged = failure.as_mut().and_then(|failure| failure.refusal.take());
         sender.send(FrameKind::RPC_REPLY, &logged.or_else(|| self.refusals.find(request))).await?;
         sender
@@ -83,7 +83,7 @@ pub(crate) async fn find(reporter: &CallReporter, query: &FindQuery, reader: &Re
     } else if reply.is_withheld || !query.reads_failure_log {
         return reply;
     }
-    let logged = reporter.failures.find(query.request).await;
+    let logged = reporter.find_failure(query.request).await;
     let Some(mut failure) = logged.filter(|failure| query.tenants.includes(failure.tenant.as_ref())) else {
         return reply;
     };

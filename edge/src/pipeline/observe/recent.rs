@@ -46,6 +46,9 @@ impl CallReporter {
 /// Keeps a request among the recent ones, if it is sampled.
 pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     let Some((class, weight)) = class_and_weight(reporter, summary) else { return };
+    if reporter.has_outlived_tenant(summary) {
+        return;
+    }
     let (mut row, timeline) = (row(&reporter.node, summary, weight), timeline(summary));
     add_marks(&mut row, summary, &timeline);
     let residency = summary.caller.map(Caller::residency).cloned().unwrap_or_default();

@@ -50,6 +50,10 @@ impl RefusalLog {
         entries.push_back(refusal);
     }
 
+    pub(super) fn erase(&self, is_deleted: impl Fn(&base::TenantName) -> bool) {
+        self.entries.lock().retain(|refusal| !is_deleted(&refusal.tenant));
+    }
+
     pub(super) fn find(&self, request: RequestId) -> Option<RefusalRecord> {
         self.entries.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
     }

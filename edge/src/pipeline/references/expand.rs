@@ -130,7 +130,8 @@ impl<'a> Request<'a> {
         if members.get("store") == Some(b"true") && !stores_responses(store, caller) {
             expansion.losses.push(("store".to_owned(), "the gateway does not store your responses"));
         }
-        let is_changed = expansion.resolve(&mut lookup, items, caller.has_other_tenants()).await?;
+        let is_changed =
+            expansion.resolve(&mut lookup, items, caller.shares_providers() || caller.is_end_user()).await?;
         if !is_changed && expansion.chain.is_empty() {
             return Ok((body.clone(), expansion));
         }
@@ -201,8 +202,8 @@ impl Expansion {
         Some((model, Tokens(tokens)))
     }
 
-    /// Fills `input`. Returns whether it differs from `items`. Where other tenants share the providers, an id that is
-    /// not this tenant's is removed even from an item with content.
+    /// Fills `input`. Returns whether it differs from `items`. Where others share the providers, an id that is
+    /// not the caller's is removed even from an item with content.
     async fn resolve(
         &mut self,
         lookup: &mut Lookup<'_>,
@@ -356,7 +357,7 @@ impl From<LookupError> for Rejection {
         match error {
             LookupError::NotFound => Self::new(
                 Code::NotFound,
-                "Your tenant has no such response; it may have expired or been deleted.",
+                "Your application has no such response; it may have expired or been deleted.",
             ),
             LookupError::Unreachable => Self::new(
                 Code::MeshUnreachable,

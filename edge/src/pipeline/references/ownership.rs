@@ -1,7 +1,7 @@
 //! Finds the ids of objects stored at providers in requests and responses, and decides who may use them.
 //!
 //! All tenants share a provider's account, so the provider cannot tell them apart. An id passes if a response gave it
-//! to this tenant, or if an operator has granted it. An unknown id is refused, so losing a record never opens an object
+//! to this caller, or if an operator has granted it. An unknown id is refused, so losing a record never opens an object
 //! to others.
 
 use std::borrow::Cow;
@@ -81,7 +81,7 @@ impl RequestIds {
     /// The refusal of an id that the tenant may not use.
     pub(super) fn refusal(&self, store: &ResponseStore, id: &str) -> Rejection {
         store.metrics.count("id_refused");
-        let hint = "names an object at the provider that your tenant did not create through this gateway; send the content itself, or ask your operator to list the id in the tenant's `provider_ids`";
+        let hint = "names an object at the provider that your application did not create through this gateway; send the content itself, or ask your operator to list the id in the tenant's `provider_ids`";
         ConversionError::new(self.named.get(id).cloned().unwrap_or_default(), hint).into()
     }
 
@@ -101,8 +101,15 @@ impl RequestIds {
         let (Some(resolved_route), Some(storage)) = (resolved_route, caller.storage()) else {
             return Ok(Vec::new());
         };
-        if self.named.is_empty() || !caller.has_other_tenants() {
+        if self.named.is_empty() {
             return Ok(Vec::new());
+        }
+        let owner = caller.owner();
+        let is_local = |id: &String| store.get(&owner, id).is_some();
+        if !caller.shares_providers() && !caller.is_end_user() {
+            // The account is the tenant's own, so other edges are not asked about the many ids that none knows.
+            let foreign = self.named.keys().find(|id| !is_local(id) && store.contains(&owner.tenant, id));
+            return foreign.map_or(Ok(Vec::new()), |id| Err(self.refusal(store, id)));
         }
         if self.named.len() > MAX_IDS {
             return Err(ConversionError::new(
@@ -115,9 +122,13 @@ impl RequestIds {
         if let Some(id) = self.named.keys().find(|id| id.len() > MAX_ID_BYTES) {
             return Err(refuse(id));
         }
+        if !caller.shares_providers() {
+            let unknown: Vec<_> = self.named.keys().filter(|id| !is_local(id)).cloned().collect();
+            let foreign = Lookup::new(store, caller).foreign(&unknown, |id| storage.names(id)).await?;
+            return foreign.map_or(Ok(Vec::new()), |id| Err(refuse(&id)));
+        }
         let is_granted =
             |id: &String| resolved_route.candidates().any(|one| storage.is_granted(id, &one.model));
-        let is_local = |id: &String| store.get(&caller.principal().tenant, id).is_some();
         let (granted, mut others): (Vec<_>, Vec<_>) =
             self.named.keys().filter(|id| !is_local(id)).cloned().partition(is_granted);
         let mut lookup = Lookup::new(store, caller);

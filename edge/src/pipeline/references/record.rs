@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use base::ModelName;
+use base::{ModelName, TenantId};
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
@@ -48,7 +48,7 @@ impl ResponseRecorder {
         mut expansion: Option<Box<Expansion>>,
     ) -> Option<Arc<Self>> {
         let is_plain = |one: &Expansion| !one.store && one.chain.is_empty() && one.losses.is_empty();
-        expansion.take_if(|one| is_plain(one) && !caller.has_other_tenants());
+        expansion.take_if(|one| is_plain(one) && !caller.shares_providers() && !caller.is_end_user());
         if let Some(unstored) = expansion.as_mut().filter(|one| !one.store) {
             // The items would hold the request's body in memory until the response ends.
             unstored.input = Vec::new();
@@ -188,10 +188,12 @@ impl ResponseRecorder {
         }
     }
 
-    /// Records ids as the tenant's.
+    /// Records ids as the caller's. One that a cached response repeats stays with its first owner.
     fn store_ids(&self, ids: impl Iterator<Item = String>) {
-        let tenant = &self.caller.principal().tenant;
-        let new: Vec<_> = ids.filter(|id| self.store.get(tenant, id).is_none()).collect();
+        let owner = self.caller.owner();
+        let new: Vec<_> = ids
+            .filter(|id| self.store.get(&owner, id).is_none() && !self.store.contains(&owner.tenant, id))
+            .collect();
         if !new.is_empty() {
             self.store(new, None);
         }
@@ -199,12 +201,17 @@ impl ResponseRecorder {
 
     fn store(&self, ids: Vec<String>, turn: Option<StoredTurn>) -> bool {
         let (tenant, residency) = (self.caller.principal().tenant.clone(), self.caller.residency().clone());
+        let owner = self.caller.owner();
+        // Edges of earlier releases could not read the record.
+        let has_owner =
+            self.store.node.host.formats().in_force() >= TenantId::LEVEL || owner.tenant.generation != 0;
         self.store.insert(Arc::new(StoreRecord {
             tenant,
             residency,
             created: self.store.node.host.wall(),
             ids,
             turn,
+            owner: has_owner.then_some(owner).into(),
         }))
     }
 }

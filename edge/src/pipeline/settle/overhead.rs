@@ -45,6 +45,7 @@ impl OpenCall {
         let receipt = Receipt {
             kind: ReceiptKind::Overhead,
             tenant: TenantName::mesh(),
+            tenant_generation: base::Since(0),
             app: Name::mesh(),
             key: Name::mesh(),
             scenario: None,

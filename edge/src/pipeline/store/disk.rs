@@ -17,11 +17,13 @@ const SUFFIX: &str = ".record";
 pub(super) struct RecordFiles {
     host: Host,
     dir: PathBuf,
+    /// The records whose files could not be removed.
+    removing: Vec<u128>,
 }
 
 impl RecordFiles {
     pub(super) fn new(host: &Host, dir: PathBuf) -> Self {
-        Self { host: host.clone(), dir }
+        Self { host: host.clone(), dir, removing: Vec::new() }
     }
 
     /// Gives each record to `restore`, and removes the files that are damaged or that it declines. Continues after an
@@ -42,15 +44,20 @@ impl RecordFiles {
         result
     }
 
-    /// Removes and writes files, in that order. Continues after an error, and returns the first.
-    pub(super) async fn apply(&self, changes: Vec<(u128, Option<Arc<StoreRecord>>)>) -> io::Result<()> {
+    /// Removes and writes files, in that order. Continues after an error, and returns the first. The next call repeats
+    /// failed removals.
+    pub(super) async fn apply(&mut self, changes: Vec<(u128, Option<Arc<StoreRecord>>)>) -> io::Result<()> {
         let (disk, mut result) = (self.host.disk(), Ok(()));
         let (removed, added): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|(_, record)| record.is_none());
-        for (number, _none) in &removed {
-            result = result.and(absent_as_default(disk.remove(&self.path(*number)).await));
+        self.removing.extend(removed.into_iter().map(|(number, _none)| number));
+        let mut failed = Vec::new();
+        for number in &self.removing {
+            let removed = absent_as_default(disk.remove(&self.path(*number)).await);
+            failed.extend(removed.is_err().then_some(*number));
+            result = result.and(removed);
         }
-        if !removed.is_empty() {
+        if !std::mem::replace(&mut self.removing, failed).is_empty() {
             result = result.and(absent_as_default(disk.sync_dir(&self.dir).await));
         }
         for (number, record) in added {

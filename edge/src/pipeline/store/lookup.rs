@@ -1,22 +1,22 @@
-//! Finds a tenant's records at this edge, or else at the others.
+//! Finds a caller's records at this edge, or else at the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::TenantName;
 use futures_util::StreamExt as _;
 use wire::responses::{StoreQuery, StoreRecord};
+use wire::stored::ObjectOwner;
 
 use super::quota::LookupCharge;
 use super::{ResponseStore, remote};
 use crate::identity::Caller;
 
-/// Most ids remembered as belonging to no other tenant.
+/// Most ids remembered as belonging to no one else.
 const MAX_UNOWNED_IDS: usize = 8_192;
 
-/// Granted ids that no edge knew as another tenant's. An id belongs to its creator from the start, so that stays true.
-pub(super) type UnownedIds = BTreeSet<(TenantName, String)>;
+/// Granted ids that no edge knew as someone else's. An id belongs to its creator from the start, so that stays true.
+pub(super) type UnownedIds = BTreeSet<(ObjectOwner, String)>;
 
 /// The reason why a response and its predecessors are not available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -105,26 +105,26 @@ impl<'a> Lookup<'a> {
         record.cloned().ok_or_else(|| self.missing())
     }
 
-    /// One of `ids` that belongs to another tenant. Other edges are asked only about those that are not `certain`.
+    /// One of `ids` that belongs to someone else. Other edges are asked only about those that are not `certain`.
     pub(crate) async fn foreign(
         &self,
         ids: &[String],
         certain: impl Fn(&str) -> bool,
     ) -> Result<Option<String>, LookupError> {
-        let (store, tenant) = (self.store, &self.caller.principal().tenant);
+        let (store, owner) = (self.store, &self.caller.owner());
         store.loaded().await;
-        if let Some(id) = store.foreign(tenant, ids) {
+        if let Some(id) = store.foreign(owner, ids) {
             return Ok(Some(id.clone()));
         }
         let is_open =
-            |id: &&String| !certain(id) && !store.unowned.lock().contains(&(tenant.clone(), (*id).clone()));
+            |id: &&String| !certain(id) && !store.unowned.lock().contains(&(owner.clone(), (*id).clone()));
         let open: Vec<_> = ids.iter().filter(is_open).cloned().collect();
         if open.is_empty() {
             return Ok(None);
         }
         let query = StoreQuery::Foreign(open.clone());
         let (mut replies, mut is_complete) =
-            (remote::ask_all(self.store, (tenant, self.caller.residency()), query), true);
+            (remote::ask_all(self.store, (owner, self.caller.residency()), query), true);
         self.charge(replies.len(), open.len())?;
         while let Some(reply) = replies.next().await {
             is_complete &= reply.is_some();
@@ -136,17 +136,17 @@ impl<'a> Lookup<'a> {
         if unowned.len() + open.len() > MAX_UNOWNED_IDS {
             unowned.clear();
         }
-        unowned.extend(open.into_iter().filter(|_id| is_complete).map(|id| (tenant.clone(), id)));
+        unowned.extend(open.into_iter().filter(|_id| is_complete).map(|id| (owner.clone(), id)));
         Ok(None)
     }
 
     /// Deletes a response at every edge that may have a copy.
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
-        let principal = self.caller.principal();
-        let scope = (&principal.tenant, &principal.steering.residency);
+        let owner = self.caller.owner();
+        let scope = (&owner, &self.caller.principal().steering.residency);
         let replies = remote::ask_all(self.store, scope, StoreQuery::Delete(id.to_owned()));
         let charge = self.charge(replies.len(), 1)?;
-        let mut existed = self.store.delete(&principal.tenant, id).await;
+        let mut existed = self.store.delete(&owner, id).await;
         for reply in replies.collect::<Vec<_>>().await {
             existed |= reply.ok_or(LookupError::Unreachable)?.matched.is_some();
         }
@@ -170,7 +170,7 @@ impl<'a> Lookup<'a> {
 
     fn local(&mut self, id: &str) -> Option<&Arc<StoreRecord>> {
         if !self.found.contains_key(id) {
-            let record = self.store.get(&self.caller.principal().tenant, id)?;
+            let record = self.store.get(&self.caller.owner(), id)?;
             self.found.insert(id.to_owned(), record);
         }
         self.found.get(id)
@@ -178,14 +178,14 @@ impl<'a> Lookup<'a> {
 
     /// Asks the other edges until all `wanted` ids are found or every edge has replied.
     async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) -> Result<(), LookupError> {
-        let (store, tenant) = (self.store, &self.caller.principal().tenant);
-        let mut replies = remote::ask_all(self.store, (tenant, self.caller.residency()), query);
+        let (store, owner) = (self.store, &self.caller.owner());
+        let mut replies = remote::ask_all(self.store, (owner, self.caller.residency()), query);
         let charge = self.charge(replies.len(), wanted.len())?;
         while let Some(reply) = replies.next().await {
             self.is_partial |= reply.is_none();
             for record in reply.into_iter().flat_map(|reply| reply.records) {
                 let is_new = record.ids.first().is_some_and(|id| self.local(id).is_none());
-                if is_new && record.tenant == *tenant {
+                if is_new && record.belongs_to(owner) {
                     let record = Arc::new(record);
                     self.found.extend(record.ids.iter().map(|id| (id.clone(), Arc::clone(&record))));
                     store.metrics.count("fetched");

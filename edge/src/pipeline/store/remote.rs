@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Only, Role, TenantName};
+use base::{Name, Only, Role, Since};
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
 use wire::catalog::Residency;
@@ -12,6 +12,7 @@ use wire::codec;
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
 use wire::responses::{StoreQuery, StoreRecord, StoreReply, StoreRequest};
+use wire::stored::ObjectOwner;
 
 use super::{ResponseStore, table};
 
@@ -28,10 +29,14 @@ const MAX_REPLY_BYTES: usize = 8 << 20;
 /// that gave none.
 pub(super) fn ask_all<'a>(
     store: &'a ResponseStore,
-    (tenant, residency): (&TenantName, &Residency),
+    (owner, residency): (&ObjectOwner, &Residency),
     query: StoreQuery,
 ) -> FuturesUnordered<impl Future<Output = Option<StoreReply>> + use<'a>> {
-    let request = Arc::new(StoreRequest { tenant: tenant.clone(), query });
+    let request = Arc::new(StoreRequest {
+        tenant: owner.tenant.name.clone(),
+        query,
+        caller: Since(Some(owner.clone())),
+    });
     let is_supported = store.node.host.formats().in_force() >= LEVEL;
     let is_asked = |node: &&NodeAddr| {
         is_supported
@@ -91,14 +96,17 @@ pub(crate) async fn serve(
 async fn answer(
     store: &ResponseStore,
     peer: &NodeIdentity,
-    StoreRequest { tenant, query }: StoreRequest,
+    StoreRequest { tenant, query, caller }: StoreRequest,
 ) -> StoreReply {
     let (snapshot, mut reply) = (store.node.snapshots.load(), StoreReply::default());
+    // Below level 3 neither requests nor records name an app.
+    let owner =
+        caller.0.unwrap_or_else(|| ObjectOwner { tenant: tenant.into(), app: Name::mesh(), user: None });
     // Both the tenant's present residency and that of the call which made a record must allow the peer's region.
-    let known = snapshot.catalog().tenants.get(&tenant);
+    let known = snapshot.catalog().tenant(&owner.tenant);
     let is_allowed = known.is_some_and(|known| known.steering.residency.allows(&peer.region));
     let get = |id: &String| {
-        store.get(&tenant, id).filter(|record| is_allowed && record.residency.allows(&peer.region))
+        store.get(&owner, id).filter(|record| is_allowed && record.residency.allows(&peer.region))
     };
     match query {
         StoreQuery::Find(ids) => reply.records = within_limit(ids.iter().filter_map(get)),
@@ -107,8 +115,8 @@ async fn answer(
             let chain = std::iter::successors(get(&id), parent);
             reply.records = within_limit(chain.take(store.config.chain_length as usize));
         }
-        StoreQuery::Foreign(ids) => reply.matched = store.foreign(&tenant, &ids).cloned(),
-        StoreQuery::Delete(id) => reply.matched = store.delete(&tenant, &id).await.then_some(id),
+        StoreQuery::Foreign(ids) => reply.matched = store.foreign(&owner, &ids).cloned(),
+        StoreQuery::Delete(id) => reply.matched = store.delete(&owner, &id).await.then_some(id),
     }
     reply
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{TenantLru, TenantName, WallMs};
+use base::{TenantId, TenantLru, TenantName, WallMs};
 use telemetry::metrics::StoreMetrics;
 use wire::responses::StoreRecord;
+use wire::stored::ObjectOwner;
 
 /// Bytes counted per record, and per id or item in it, in addition to their contents.
 const RECORD_OVERHEAD_BYTES: usize = 2_048;
@@ -76,23 +77,43 @@ impl RecordTable {
         }
     }
 
-    /// The tenant's unexpired record with this id. Counts as a use.
-    pub(super) fn get(&mut self, tenant: &TenantName, id: &str, now: WallMs) -> Option<Arc<StoreRecord>> {
+    /// The owner's unexpired record with this id. Counts as a use.
+    pub(super) fn get(&mut self, owner: &ObjectOwner, id: &str, now: WallMs) -> Option<Arc<StoreRecord>> {
+        let tenant = &owner.tenant.name;
         let number = self.number(tenant, id)?;
-        let (_record, used) = self.records.peek(tenant, &number)?;
-        if now.since(used) >= self.limits.retention {
+        let (record, used) = self.records.peek(tenant, &number)?;
+        if !record.belongs_to(owner) || now.since(used) >= self.limits.retention {
             return None;
         }
         self.records.touch(tenant, &number, now).cloned()
     }
 
-    pub(super) fn belongs_to_another(&self, tenant: &TenantName, id: &str) -> bool {
-        self.numbers.iter().any(|(name, numbers)| name != tenant && numbers.contains_key(id))
+    pub(super) fn belongs_to_another(&self, owner: &ObjectOwner, id: &str) -> bool {
+        let mut records =
+            self.numbers.iter().filter_map(|(name, numbers)| self.records.peek(name, numbers.get(id)?));
+        records.any(|(record, _used)| !record.belongs_to(owner))
+    }
+
+    /// Whether anyone in the tenant has a record with this id.
+    pub(super) fn contains(&self, tenant: &TenantId, id: &str) -> bool {
+        let found = self.number(&tenant.name, id).and_then(|number| self.records.peek(&tenant.name, &number));
+        found.is_some_and(|(record, _used)| record.tenant_id() == *tenant)
+    }
+
+    /// Removes the records of the tenants that are deleted.
+    pub(super) fn erase(&mut self, is_deleted: impl Fn(&TenantId) -> bool) {
+        // If any tenant of a name is deleted, so is its first.
+        for name in self.records.tenants().into_iter().filter(|name| is_deleted(&name.clone().into())) {
+            let ended = self.records.iter(&name).filter(|(_number, record)| is_deleted(&record.tenant_id()));
+            let numbers: Vec<_> = ended.map(|(number, _record)| number).collect();
+            numbers.into_iter().for_each(|number| self.evict(&name, number, "disallowed"));
+        }
     }
 
     /// Removes the record whose first id is `id`. Returns whether there was one.
-    pub(super) fn delete(&mut self, tenant: &TenantName, id: &str, now: WallMs) -> bool {
-        let found = self.get(tenant, id, now).and_then(|_record| self.identified(tenant, id));
+    pub(super) fn delete(&mut self, owner: &ObjectOwner, id: &str, now: WallMs) -> bool {
+        let tenant = &owner.tenant.name;
+        let found = self.get(owner, id, now).and_then(|_record| self.identified(tenant, id));
         let Some((number, _created)) = found else { return false };
         self.remove(tenant, number);
         true
@@ -243,6 +264,7 @@ mod tests {
             created: WallMs::from_millis(number.into()),
             ids: vec![number.to_string()],
             turn: Some(StoredTurn { previous, input: Vec::new(), response: "{}".into(), held_by: None }),
+            owner: None.into(),
         })
     }
 
@@ -252,6 +274,7 @@ mod tests {
     }
 
     fn has(table: &mut RecordTable, tenant: &str, number: u8, now: u64) -> bool {
-        table.get(&tenant.parse().unwrap(), &number.to_string(), WallMs::from_millis(now)).is_some()
+        let owner = ObjectOwner { tenant: tenant.parse().unwrap(), app: "app".parse().unwrap(), user: None };
+        table.get(&owner, &number.to_string(), WallMs::from_millis(now)).is_some()
     }
 }

@@ -1,6 +1,6 @@
 //! One line of the failure log. The admin API returns the same JSON, so fields are only ever added.
 
-use base::{ModelName, Name, RegionName, RequestId, TenantName, WallMs};
+use base::{ModelName, Name, RegionName, RequestId, TenantId, TenantName, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::ledger::Outcome;
 use wire::refusal::RefusalRecord;
@@ -18,6 +18,9 @@ pub struct FailureRecord {
     pub region: RegionName,
     /// `None`, like `app` and `key`, if the caller was not authenticated.
     pub tenant: Option<TenantName>,
+    /// Set if an earlier tenant had the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant_generation: Option<u64>,
     pub app: Option<Name>,
     /// The key's name.
     pub key: Option<Name>,
@@ -64,6 +67,12 @@ pub struct FailureAttempt {
 }
 
 impl FailureRecord {
+    /// The id of the caller's tenant.
+    #[must_use]
+    pub fn tenant_id(&self) -> Option<TenantId> {
+        Some(TenantId { name: self.tenant.clone()?, generation: self.tenant_generation.unwrap_or(0) })
+    }
+
     /// The record of a failed request about which nothing else is known.
     #[must_use]
     pub fn new(request: RequestId, at: WallMs, edge: Name, region: RegionName) -> Self {
@@ -73,6 +82,7 @@ impl FailureRecord {
             edge,
             region,
             tenant: None,
+            tenant_generation: None,
             app: None,
             key: None,
             asked: None,

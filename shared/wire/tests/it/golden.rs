@@ -82,6 +82,7 @@ fn stored_responses() {
         created: WallMs::from_millis(7),
         ids: vec!["i".to_owned()],
         turn: Some(turn),
+        owner: None.into(),
     };
     let id = || "i".to_owned();
     let queries = [
@@ -90,7 +91,8 @@ fn stored_responses() {
         StoreQuery::Foreign(vec![id()]),
         StoreQuery::Delete(id()),
     ];
-    let requests = queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query });
+    let requests =
+        queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query, caller: None.into() });
     golden("stored-responses", &(requests, StoreReply { records: vec![record], matched: Some(id()) }));
 }
 
@@ -425,6 +427,7 @@ fn receipt() -> Receipt {
         attempts: 2,
         usage: usage(),
         estimated: false,
+        tenant_generation: base::Since(0),
         requested_model: base::Since(None),
         routing: base::Since::default(),
         price_from: Some(WallMs::from_millis(1_700_000_000_000)),

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use base::TenantName;
+use base::TenantId;
 use bytes::Bytes;
 use content::{BodyKind, Text, TextCollector};
 use dialect::ClientFormat;
@@ -43,7 +43,7 @@ pub(crate) struct LoggedCall {
 
 /// An entry whose texts are not redacted yet.
 pub(super) struct PendingEntry {
-    pub(super) tenant: TenantName,
+    pub(super) tenant: TenantId,
     stored: StoredEntry,
     call: LoggedCall,
     redacting: Vec<Arc<CompiledGuardrail>>,
@@ -119,7 +119,7 @@ impl CallPolicy {
         let named = settings.redact.iter().filter_map(|name| self.caller.snapshot().guardrails().get(name));
         let own = self.at(GuardrailStage::Request).filter(|one| call.is_refused && !one.is_external());
         self.services.log.submit(PendingEntry {
-            tenant: principal.tenant.clone(),
+            tenant: principal.tenant_id.clone(),
             stored: StoredEntry { regions: regions.cloned().collect(), entry },
             redacting: own.chain(named).cloned().collect(),
             uses_all_detectors: settings.redact.is_empty(),

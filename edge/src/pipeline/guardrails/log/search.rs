@@ -5,6 +5,7 @@ use std::io;
 use base::{RegionName, WallMs};
 use memchr::memmem;
 use telemetry::rotating::or_absent;
+use wire::catalog::Tenant;
 use wire::edge_query::{ContentLogQuery, ContentReply, MAX_CONTENT_ENTRIES};
 
 use super::segments::retention;
@@ -34,7 +35,9 @@ impl ContentLogger {
     }
 
     async fn read(&self, query: &ContentLogQuery, reader: &RegionName) -> io::Result<ContentReply> {
-        let Some(settings) = settings_of(&self.snapshots, &query.tenant) else {
+        let tenant = self.snapshots.load().catalog().tenants.get(&query.tenant).map(Tenant::id);
+        let Some((settings, tenant)) = tenant.and_then(|id| Some((settings_of(&self.snapshots, &id)?, id)))
+        else {
             return Ok(ContentReply::default());
         };
         let expired = self.host.wall().as_millis().saturating_sub(retention(&settings).as_secs() * 1_000);
@@ -45,7 +48,7 @@ impl ContentLogger {
             reply: ContentReply::default(),
             bytes: 0,
         };
-        for segment in self.ask(|reply| Command::List(query.tenant.clone(), reply)).await? {
+        for segment in self.ask(|reply| Command::List(tenant, reply)).await? {
             if search.reply.more || (query.request.is_some() && !search.reply.entries.is_empty()) {
                 break;
             }

@@ -1,4 +1,4 @@
-//! The files of the content log. A tenant's entries are lines in segments named `TENANT.START.END.jsonl`, which take
+//! The files of the content log. A tenant's entries are lines in segments named `TENANT_ID.START.END.jsonl`, which take
 //! writes between those times and are deleted whole. Nothing is synced, and a new process starts new segments.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{TenantName, WallMs};
+use base::{TenantId, WallMs};
 use runtime::Disk;
 use telemetry::rotating::{PartialWrite, RotatingLog, Segment};
 use wire::catalog::policy::content_log::ContentLog;
@@ -23,7 +23,7 @@ const MAX_SEGMENT_TIME: Duration = Duration::from_secs(86_400);
 pub(super) struct SegmentStore {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    logs: BTreeMap<TenantName, RotatingLog>,
+    logs: BTreeMap<TenantId, RotatingLog>,
     bytes: u64,
     max_bytes: u64,
 }
@@ -51,19 +51,27 @@ impl SegmentStore {
         self.bytes
     }
 
-    pub(super) fn tenants(&self) -> Vec<TenantName> {
+    pub(super) fn tenants(&self) -> Vec<TenantId> {
         self.logs.keys().cloned().collect()
     }
 
     /// A tenant's segments, newest first.
-    pub(super) fn segments(&self, tenant: &TenantName) -> Vec<Segment> {
+    pub(super) fn segments(&self, tenant: &TenantId) -> Vec<Segment> {
         self.logs.get(tenant).into_iter().flat_map(|log| log.segments().iter().rev()).cloned().collect()
+    }
+
+    /// Settings for a log whose own are unknown. The span of a segment implies a lower bound of the retention.
+    pub(super) fn implied_settings(&self, tenant: &TenantId) -> Option<ContentLog> {
+        let newest = self.logs.get(tenant)?.segments().back()?;
+        let retention = newest.end.since(newest.start).saturating_mul(SEGMENTS_PER_LOG);
+        let retention_s = u32::try_from(retention.as_secs()).ok()?;
+        Some(ContentLog { regions: Vec::new(), retention_s, redact: Vec::new(), max_bytes: u64::MAX })
     }
 
     /// Appends `lines`, and then deletes the oldest segments beyond the limits.
     pub(super) async fn append(
         &mut self,
-        tenant: &TenantName,
+        tenant: &TenantId,
         settings: &ContentLog,
         lines: &[&[u8]],
         now: WallMs,
@@ -91,7 +99,7 @@ impl SegmentStore {
     /// Deletes a tenant's segments that are beyond its retention or size; all of them without `settings`.
     pub(super) async fn trim(
         &mut self,
-        tenant: &TenantName,
+        tenant: &TenantId,
         settings: Option<&ContentLog>,
         now: WallMs,
     ) -> io::Result<()> {
@@ -108,7 +116,7 @@ impl SegmentStore {
 
     async fn write(
         &mut self,
-        tenant: &TenantName,
+        tenant: &TenantId,
         settings: &ContentLog,
         lines: Vec<u8>,
         now: WallMs,
@@ -129,7 +137,7 @@ impl SegmentStore {
         written
     }
 
-    async fn remove_oldest(&mut self, tenant: &TenantName) -> io::Result<()> {
+    async fn remove_oldest(&mut self, tenant: &TenantId) -> io::Result<()> {
         let Some(log) = self.logs.get_mut(tenant) else { return Ok(()) };
         self.bytes -= log.remove_oldest(&*self.disk).await?;
         if log.segments().is_empty() {
@@ -147,7 +155,7 @@ fn segment_bytes(settings: &ContentLog) -> u64 {
     (settings.max_bytes / u64::from(SEGMENTS_PER_LOG)).min(MAX_SEGMENT_BYTES)
 }
 
-fn parse_name(name: &str) -> Option<(TenantName, WallMs, WallMs)> {
+fn parse_name(name: &str) -> Option<(TenantId, WallMs, WallMs)> {
     let (rest, end) = name.strip_suffix(".jsonl")?.rsplit_once('.')?;
     let (tenant, start) = rest.rsplit_once('.')?;
     Some((

@@ -367,6 +367,7 @@ impl World {
             attempts: 1,
             usage: Usage::default(),
             estimated: false,
+            tenant_generation: base::Since(0),
             requested_model: base::Since(None),
             routing: base::Since::default(),
             price_from: None,

@@ -1,0 +1,135 @@
+//! Erases what this edge holds for deleted tenants.
+//!
+//! Content in memory goes as soon as the configuration lacks its tenant. Content on disk goes only with [`evidence`] of a
+//! deletion; without it, the content is unreachable, and stays until it expires or its tenant returns.
+
+mod evidence;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Epoch, KeyHash, Mono, TenantId};
+use runtime::StopToken;
+
+use crate::api::stored::{self, StoredObjects};
+use crate::pipeline::services::Edge;
+use crate::snapshot::ConfigSnapshot;
+use evidence::SeenTenants;
+
+/// The interval between sweeps after a deletion or a disk error.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// Sweeps go on for this long after a deletion, because calls and uploads in progress may still store something.
+const SWEEP_PERIOD: Duration = Duration::from_secs(3_600);
+const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Follows the configuration until `stop`. The saved configuration must be installed, and central not yet connected.
+pub(super) fn start(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, data: &Path, stop: StopToken) {
+    let (own, objects, path) = (Arc::clone(edge), Arc::clone(objects), data.join("tenants"));
+    let (started, saved) = (edge.host.now(), edge.snapshots.load());
+    drop(edge.host.spawn("erasure", async move {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = erase_from_memory(&own, saved) => {}
+            () = erase_from_disk(&own, &objects, &path, started) => {}
+        }
+    }));
+}
+
+async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
+    let (mut changes, mut schedule) = (edge.snapshots.watch(), SweepSchedule::default());
+    loop {
+        let current = edge.snapshots.load();
+        let deleted = previous.catalog().tenants_missing_in(current.catalog());
+        if !deleted.is_empty() {
+            edge.reporter.erase(&deleted);
+            edge.dispatcher.egress().erase_captures(&deleted);
+            schedule.restart(edge.host.now());
+        }
+        if schedule.take_due(edge.host.now()) {
+            let was_of_deleted = |key: &KeyHash| {
+                previous.principal(key).is_some_and(|one| !current.catalog().has_tenant(&one.tenant_id))
+            };
+            edge.idempotency.erase(|key| current.principal(key).is_none() || was_of_deleted(key));
+            edge.cache.sweep();
+        }
+        previous = current;
+        let _changed_or_due = edge.host.timeout(SWEEP_INTERVAL, changes.next()).await;
+    }
+}
+
+async fn erase_from_disk(edge: &Edge, objects: &Arc<StoredObjects>, path: &Path, started: Mono) {
+    let (host, snapshots, mut changes) = (&edge.host, &edge.snapshots, edge.snapshots.watch());
+    let (mut previous, mut seen) = (snapshots.load(), SeenTenants::load(host, path).await);
+    seen.add(&ConfigSnapshot::default(), &previous);
+    // After a crash, the saved configuration may be older than a tenant whose files are on disk.
+    let is_confirmed =
+        |now: Mono| snapshots.age(now) < now.since(started) && snapshots.load().epoch() > Epoch(0);
+    while !is_confirmed(host.now()) {
+        let _changed_or_due = host.timeout(CONFIRMATION_POLL_INTERVAL, changes.next()).await;
+    }
+    let mut schedule = SweepSchedule::once();
+    loop {
+        let current = snapshots.load();
+        seen.add(&previous, &current);
+        if let Err(error) = seen.save(host, path).await {
+            tracing::warn!(%error, "cannot save the list of tenants");
+        }
+        if evidence::may_show_deletion(previous.catalog(), current.catalog()) {
+            schedule.restart(host.now());
+        }
+        // A rollback may bring a tenant back during the sweep.
+        let is_deleted = |id: &TenantId| seen.is_deleted(id, &current) && !snapshots.has_tenant(id);
+        if schedule.take_due(host.now())
+            && let Err(error) = sweep(edge, objects, &is_deleted).await
+        {
+            tracing::warn!(%error, "cannot erase the content of deleted tenants; retrying");
+            schedule.next = Some(host.now() + SWEEP_INTERVAL);
+        }
+        previous = current;
+        let _changed_or_due = host.timeout(SWEEP_INTERVAL, changes.next()).await;
+    }
+}
+
+/// A store that fails or is slow does not hold up the others.
+async fn sweep(
+    edge: &Edge,
+    objects: &Arc<StoredObjects>,
+    is_deleted: &(dyn Fn(&TenantId) -> bool + Sync),
+) -> io::Result<()> {
+    let ((), files, content, failures) = futures_util::future::join4(
+        edge.responses.erase(is_deleted),
+        stored::erase(objects, is_deleted),
+        edge.guardrails.log.erase(is_deleted),
+        edge.reporter.failures.erase(is_deleted),
+    )
+    .await;
+    files.and(content).and(failures)
+}
+
+/// The time of the next sweep, and the time after which no other follows.
+#[derive(Default)]
+struct SweepSchedule {
+    next: Option<Mono>,
+    until: Mono,
+}
+
+impl SweepSchedule {
+    const fn once() -> Self {
+        Self { next: Some(Mono::ZERO), until: Mono::ZERO }
+    }
+
+    fn restart(&mut self, now: Mono) {
+        *self = Self { next: Some(now), until: now + SWEEP_PERIOD };
+    }
+
+    fn take_due(&mut self, now: Mono) -> bool {
+        let is_due = self.next.is_some_and(|next| next <= now);
+        if is_due {
+            self.next = (now < self.until).then(|| now + SWEEP_INTERVAL);
+        }
+        is_due
+    }
+}
