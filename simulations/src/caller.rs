@@ -57,11 +57,22 @@ impl SimClient {
         path: &str,
         body: impl Into<Bytes>,
     ) -> Result<Response<Bytes>, ExchangeError> {
-        let request = Request::post(path)
+        let request = Request::post(path).header(http::header::CONTENT_TYPE, "application/json");
+        self.send(edge, port, request, body.into()).await
+    }
+
+    /// Sends any request to the edge called `edge`.
+    pub(crate) async fn send(
+        &self,
+        edge: &str,
+        port: u16,
+        request: http::request::Builder,
+        body: Bytes,
+    ) -> Result<Response<Bytes>, ExchangeError> {
+        let request = request
             .header(http::header::HOST, edge)
-            .header(http::header::CONTENT_TYPE, "application/json")
             .header(http::header::AUTHORIZATION, format!("Bearer {}", self.key))
-            .body(Full::new(body.into()))
+            .body(Full::new(body))
             .map_err(ExchangeError::broken("making the request"))?;
         let (host, edge) = (self.host.clone(), edge.to_owned());
         let calling = self.host.spawn("call", async move {

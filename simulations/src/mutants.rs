@@ -3,6 +3,7 @@
 //!
 //! A mutant counts as caught only if the unmodified product passes with the same seed.
 
+mod deleted_tenants;
 mod duplicate_identity;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ use crate::schedule::Schedule;
 
 /// The name under which the world with two edges of one identity appears; it is no file.
 pub const TWINS: &str = "(twins)";
+/// The same for the world in which tenants are deleted and central is restored.
+const DELETIONS: &str = "(deletions)";
 
 /// The scenarios that are to find a mutant, the likeliest first.
 #[must_use]
@@ -42,6 +45,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
+        Mutant::DeletedTenantKept | Mutant::LostTenantErased => &[DELETIONS],
         Mutant::AskedBehindAnswer | Mutant::CutAsFinished => &["model-instance-dies"],
         Mutant::AgeForgotten => &["edge-out-of-date"],
         Mutant::FirstModelHeld | Mutant::FirstModelBilled => &["dear-substitute"],
@@ -154,6 +158,9 @@ impl MutantSearch {
     }
 
     fn play(&self, name: &str, seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
+        if name == DELETIONS {
+            return deleted_tenants::play(seed, mutant);
+        }
         if name == TWINS {
             return duplicate_identity::play(seed, mutant);
         }
@@ -176,7 +183,7 @@ mod tests {
     fn every_mutant_is_hunted_in_scenarios_that_exist() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         for mutant in Mutant::ALL {
-            for name in scenarios(*mutant).iter().filter(|name| **name != TWINS) {
+            for name in scenarios(*mutant).iter().filter(|name| ![TWINS, DELETIONS].contains(name)) {
                 Scenario::load(&directory.join(format!("{name}.toml"))).unwrap();
             }
         }

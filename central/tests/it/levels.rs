@@ -16,7 +16,10 @@ async fn a_new_mesh_starts_at_the_newest_level_and_refuses_an_older_edge() {
 
     let mut old = world.open("old", 2, None, 1).await;
     let ToEdge::Unavailable { reason } = old.next().await else { panic!() };
-    assert!(reason.contains("format level 2") && reason.contains("upgrade the edge"), "{reason}");
+    assert!(
+        reason.contains(&format!("format level {}", wire::LEVEL)) && reason.contains("upgrade the edge"),
+        "{reason}"
+    );
     assert!(old.ended().await);
     world.stop().await;
 }

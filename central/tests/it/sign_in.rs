@@ -208,6 +208,29 @@ async fn a_token_outlasts_a_restart_shows_its_last_use_and_ends_with_its_revocat
 }
 
 #[tokio::test]
+async fn a_token_ends_with_its_tenant_at_every_level_that_has_tokens() {
+    let world = TestMesh::upgraded_from_level_1().await;
+    drop(world.edge("new", 1, None).await);
+    let add_tenant = async || as_operator(&world, "/v1/apply", crate::files("tenants: [{name: acme}]")).await;
+    add_tenant().await;
+    for level in 2..=wire::LEVEL {
+        as_operator(&world, "/v1/level", json!({"to": level})).await;
+        // Without any valid token, the listener would refuse the connection.
+        as_operator(&world, TOKENS, json!({"name": format!("other-{level}"), "role": "viewer"})).await;
+        let created =
+            as_operator(&world, TOKENS, json!({"name": "ci", "role": "admin", "tenant": "acme"})).await;
+        let status = async || get(&world, created["secret"].as_str().unwrap(), "/v1/keys").await.0;
+        assert_eq!(status().await, 200);
+
+        as_operator(&world, "/v1/delete", json!({"kind": "tenant", "names": ["acme"]})).await;
+        assert_eq!(status().await, 401, "level {level}");
+        add_tenant().await;
+        assert_eq!(status().await, 401, "level {level}");
+    }
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn a_listener_certificate_serves_other_names_and_idle_strangers_keep_nobody_out() {
     let (host, dir, day) = (Host::real(), tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
     let authority = pki::create_listener_authority(&host, &"test".parse().unwrap(), day).unwrap();

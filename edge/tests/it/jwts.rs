@@ -100,3 +100,23 @@ async fn a_users_file_and_batch_are_its_own_at_any_edge_and_with_any_of_its_toke
     setup.asked().await.answer(JSON).1.say(COMPLETION);
     assert_eq!(setup.receipt(1).await.user, Some(user_hash("ann")));
 }
+
+#[tokio::test]
+async fn a_users_stored_response_is_its_own_like_its_files() {
+    let setup = start().await;
+    for edge in [&setup.here, &setup.there] {
+        edge.host.formats().raise(wire::LEVEL);
+    }
+    let request = setup.post("/v1/responses", json!({ "model": "m", "input": "hi" }).to_string());
+    let answering = async { setup.asked().await.answer(JSON).1.say(COMPLETION) };
+    let stored = tokio::join!(setup.ask(signed(request, &json!({}))), answering).0.json();
+    let path = format!("/v1/responses/{}", stored["id"].as_str().unwrap());
+
+    for (method, user, status) in
+        [(Method::GET, "bob", 404), (Method::DELETE, "bob", 404), (Method::GET, "ann", 200)]
+    {
+        let mut request = signed(setup.post(&path, String::new()), &json!({ "sub": user }));
+        *request.method_mut() = method;
+        assert_eq!(setup.ask(request).await.status, status, "{user}");
+    }
+}

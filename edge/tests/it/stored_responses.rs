@@ -396,6 +396,34 @@ async fn the_items_of_an_unstored_response_keep_their_ids_for_its_tenant() {
     assert_eq!(follow(&edge.caller(), &first, "two").await.error().1, "previous_response_not_found");
 }
 
+#[tokio::test]
+async fn a_response_belongs_to_its_app_at_every_edge_unless_it_is_from_before_level_3() {
+    for (level, status) in [(2, 200), (3, 404)] {
+        let mesh = Mesh { level, ..Mesh::start().await };
+        let (edges, mut catalog) = (mesh.pair("").await, mesh.catalog(""));
+        let own = catalog.keys.values().find(|key| key.tenant.as_str() == "acme").unwrap().clone();
+        let mut app = catalog.apps.get(&(own.tenant.clone(), own.app.clone())).unwrap().clone();
+        app.name = "second".parse().unwrap();
+        let (name, hash) = (app.name.clone(), test_kit::fixtures::hash("sk-second"));
+        catalog.apps.insert((own.tenant.clone(), name.clone()), app);
+        catalog.keys.insert(name.clone(), wire::catalog::Key { app: name.clone(), name, hash, ..own });
+        let first = respond(&edges[0].caller(), json!({"input": "one"})).await.json();
+
+        for edge in &edges {
+            edge.install(9, catalog.clone()).await;
+            let second = edge.caller().with_key("sk-second");
+            assert_eq!(
+                send(&second, Method::GET, &format!("{}/input_items", path(&first))).await.status,
+                status
+            );
+            assert_eq!(follow(&second, &first, "two").await.status == 200, status == 200);
+        }
+        let deleted = send(&edges[1].caller().with_key("sk-second"), Method::DELETE, &path(&first)).await;
+        assert_eq!(deleted.status, status);
+        assert_eq!(send(&edges[1].caller(), Method::GET, &path(&first)).await.status == 200, status == 404);
+    }
+}
+
 /// A mesh whose models are all served by one scripted server.
 struct Mesh {
     authority: IssuedCertificate,
@@ -491,5 +519,9 @@ fn path(response: &Value) -> String {
 /// The stored record of a response of the tenant `acme`.
 async fn record(edge: &TestEdge, response: &Value) -> Option<StoreRecord> {
     let query = StoreQuery::Find(vec![response["id"].as_str().unwrap().to_owned()]);
-    edge.queries.stored(&StoreRequest { tenant: "acme".parse().unwrap(), query }).await.records.pop()
+    edge.queries
+        .stored(&StoreRequest { tenant: "acme".parse().unwrap(), query, caller: None.into() })
+        .await
+        .records
+        .pop()
 }

@@ -8,6 +8,7 @@ mod compat;
 mod configuration;
 mod console;
 mod crashes;
+mod deleted_tenants;
 mod dialects;
 mod direct;
 mod edges;

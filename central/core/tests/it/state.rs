@@ -11,6 +11,7 @@ mod access;
 mod admin_tokens;
 mod audit;
 mod crashes;
+mod deleted_tenants;
 mod identities;
 mod issuers;
 mod maintained;

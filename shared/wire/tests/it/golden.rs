@@ -97,6 +97,17 @@ fn stored_responses() {
 }
 
 #[test]
+fn owners_of_stored_objects() {
+    let owner = |tenant: &str, user| wire::stored::ObjectOwner {
+        tenant: tenant.parse().unwrap(),
+        app: "a".parse().unwrap(),
+        user,
+    };
+    let owners = vec![owner("t", None), owner("t@7", Some((5, base::UserHash(6))))];
+    golden("object-owners", &Some(base::Since::<3, _>(owners)));
+}
+
+#[test]
 fn regions() {
     use wire::regions::{
         EdgeObservations, Fleet, LoadDatagram, LoadSignal, PlanMetadata, PlanUpdate, PoolId, PoolLoadReport,

@@ -1,0 +1,162 @@
+//! A later tenant of a name gets nothing of the earlier one, across files, rollbacks and format levels.
+
+use base::{BudgetId, Only};
+use central_core::access::{
+    AdminToken, AdminTokenCommand, ConsoleCommand, ConsoleCredential, Grant, Principal, Reach, TokenIdentity,
+    visible_change_counts,
+};
+use wire::catalog::AdminRole;
+
+use super::*;
+
+const WITHOUT: &str = "tenants: [{name: other}]";
+const WITH: &str = "tenants: [{name: other}, {name: acme}]
+apps: [{tenant: acme, name: web}]
+keys: [{name: ci, tenant: acme, app: web, secret: sk-0123456789abcdef0123456789}]
+role_bindings: [{name: ci, role: admin, tenant: acme, tokens: [bound]}]
+budgets:
+  - {name: all, tenant: acme, unit: usd, window: total, limit: 5}
+  - {name: ci, key: ci, unit: usd, window: total, limit: 5}";
+const NEVER: WallMs = WallMs::from_millis(1 << 40);
+
+#[test]
+fn a_later_tenant_has_its_own_id_budgets_and_history_and_none_of_the_tokens() {
+    let mut log = started(3);
+    let former = budget_ids(&log);
+    apply(&mut log, WITHOUT);
+    apply(&mut log, WITH);
+
+    assert_ne!(generation(&log), 0);
+    assert!(budget_ids(&log).iter().all(|id| !former.contains(id)));
+    assert_eq!(usable_tokens(&log), [false, false, true]);
+    let reach = Reach::Tenants(["acme".parse().unwrap()].into());
+    let epochs = visible_change_counts(&reach, log.state.history(), log.state.catalog());
+    assert_eq!(epochs.into_keys().collect::<Vec<_>>(), [Epoch(3)]);
+    assert_eq!(log.state.used_names().held_since("acme"), Revision(log.revision));
+}
+
+#[test]
+fn files_edits_and_rollbacks_keep_the_id_of_a_present_tenant() {
+    let mut log = started(3);
+    apply(&mut log, WITHOUT);
+    apply(&mut log, WITH);
+    let assigned = generation(&log);
+
+    assert_eq!(crate::files::resolved(log.state.catalog(), WITH, true).changes, []);
+    assert_eq!(log.change(vec![Change::Put(tenant("acme"))]).reply, CommandReply::Unchanged(Epoch(3)));
+    apply(&mut log, &WITH.replace("name: acme", "name: acme, weight: 2"));
+    assert_eq!(roll_back(&mut log, 3), CommandReply::Changed(Epoch(5)));
+    assert_eq!(generation(&log), assigned);
+}
+
+#[test]
+fn a_rollback_of_the_deletion_returns_the_id_and_the_spending_but_no_token() {
+    let mut log = started(3);
+    let former = budget_ids(&log);
+    apply(&mut log, WITHOUT);
+    roll_back(&mut log, 1);
+    assert_eq!((generation(&log), budget_ids(&log), usable_tokens(&log)), (0, former, [false, false, true]));
+}
+
+#[test]
+fn a_rollback_never_gives_one_tenant_the_id_of_another() {
+    let mut log = started(3);
+    apply(&mut log, WITHOUT);
+    apply(&mut log, WITH);
+    let second = generation(&log);
+    let refusal = roll_back(&mut log, 1);
+    assert!(format!("{refusal:?}").contains("another tenant has its name now"), "{refusal:?}");
+
+    apply(&mut log, WITHOUT);
+    roll_back(&mut log, 1);
+    assert!(generation(&log) > second);
+}
+
+#[test]
+fn a_deletion_ends_the_console_sessions_of_that_tenant_alone() {
+    let mut log = started(3);
+    for (number, scope) in [(1, &["acme"][..]), (2, &["acme", "other"])] {
+        let scope = Some(scope.iter().map(|name| name.parse().unwrap()).collect());
+        let session =
+            ConsoleCredential { principal: operator(), scope, source: None, is_link: false, expires: NEVER };
+        log.apply(Command::Console(Only(ConsoleCommand::Add(KeyHash([number; 32]), Box::new(session)))));
+    }
+    apply(&mut log, WITHOUT);
+    let is_open = |number| log.state.console_credential(&KeyHash([number; 32]), WallMs::default()).is_some();
+    assert_eq!([1, 2].map(is_open), [false, true]);
+}
+
+#[test]
+fn a_deletion_at_level_2_keeps_the_state_at_that_level_and_counts_once_it_is_raised() {
+    let mut log = started(2);
+    apply(&mut log, WITHOUT);
+    assert_eq!(wire::codec::required_level(&log.state), Ok(2));
+    assert_eq!(log.state.orphaned_tokens(log.state.catalog(), WallMs::default()).len(), 2);
+
+    log.apply(Command::RaiseLevel { to: 3 });
+    apply(&mut log, WITH);
+    assert_ne!(generation(&log), 0);
+    assert_eq!(usable_tokens(&log), [false, false, true]);
+    assert_eq!(log.state.catalog().tenants.get("other").unwrap().id().generation, 0);
+}
+
+#[test]
+fn the_record_of_a_reused_name_keeps_its_bytes() {
+    let mut log = started(3);
+    apply(&mut log, WITHOUT);
+    apply(&mut log, WITH);
+    apply(&mut log, WITHOUT);
+    let bytes = wire::codec::encode(log.state.used_names()).unwrap();
+    let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex.concat(), include_str!("../../golden/used-names.hex").trim());
+}
+
+/// A mesh with a token of `acme`, one that its role binding names, and one of `other`.
+fn started(level: u16) -> Log {
+    let mut log = Log::new();
+    log.apply(Command::RaiseLevel { to: level });
+    apply(&mut log, WITH);
+    for (number, name, tenant) in [(1, "own", Some("acme")), (2, "bound", None), (3, "other", Some("other"))]
+    {
+        let grant = tenant.map(|tenant| Grant { role: AdminRole::Admin, tenant: tenant.parse().ok() });
+        let identity = TokenIdentity { name: name.parse().unwrap(), grant, creator: operator() };
+        let token = AdminToken {
+            identity,
+            created: WallMs::default(),
+            expires: NEVER,
+            revoked: None,
+            last_used: None,
+        };
+        log.apply(Command::AdminToken(Only(AdminTokenCommand::Create(
+            KeyHash([number; 32]),
+            Box::new(token),
+        ))));
+    }
+    assert_eq!(usable_tokens(&log), [true; 3]);
+    log
+}
+
+fn operator() -> Principal {
+    Principal::Certificate("ops".parse().unwrap())
+}
+
+fn apply(log: &mut Log, text: &str) {
+    let reply = log.change(crate::files::resolved(log.state.catalog(), text, true).changes).reply;
+    assert!(matches!(reply, CommandReply::Changed(_)), "{reply:?}");
+}
+
+fn roll_back(log: &mut Log, to: u64) -> CommandReply {
+    log.apply(Command::Rollback { base: log.state.epoch(), to: Epoch(to), by: "ops".into() }).reply
+}
+
+fn generation(log: &Log) -> u64 {
+    log.state.catalog().tenants.get("acme").unwrap().id().generation
+}
+
+fn budget_ids(log: &Log) -> Vec<BudgetId> {
+    log.state.catalog().budgets.values().map(|budget| budget.id).collect()
+}
+
+fn usable_tokens(log: &Log) -> [bool; 3] {
+    [1, 2, 3].map(|number| log.state.usable_admin_token(&KeyHash([number; 32]), WallMs::default()).is_ok())
+}
