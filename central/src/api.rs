@@ -70,8 +70,9 @@ pub use objects::{ObjectChangeResponse, ObjectsResponse};
 pub use propagation::{PropagationResponse, PropagationRow};
 pub use refusal::{RefusalBudget, RefusalLastGrant, RefusalResponse};
 pub use regions::{
-    AutoPlacementRequest, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse, RegionsResponse,
-    SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, SiteRow, SupplyRow, TrafficPlanResponse,
+    AutoPlacementRequest, DiscoveredRow, FlowRow, LatchRow, PlacementResponse, PoolRow, ProposalResponse,
+    RegionsResponse, SiteLatchRequest, SiteOrderRequest, SiteReturnRequest, SiteRow, SupplyRow,
+    TrafficPlanResponse,
 };
 pub use registration::{
     CreatedReplicaToken, RegisteredReplicaRow, ReplicaTokenRequest, ReplicaTokenRow,

@@ -152,7 +152,7 @@ impl LiveView {
             has_majority: self.status.sessions.has_quorum(),
             leader: raft.leader,
             members: raft.members,
-            catalog,
+            catalog: Arc::new(catalog.with_discovered(reports.discovered(now))),
             agreed,
             due_epoch,
             edges,

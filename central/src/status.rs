@@ -225,7 +225,7 @@ impl StatusCollector {
     }
 
     /// The status of the whole mesh.
-    pub(crate) async fn status(&self) -> api::StatusResponse {
+    pub(crate) async fn status(&self, reports: &crate::regions::EdgeReports) -> api::StatusResponse {
         let raft_status = self.consensus.status();
         let (members, views) = self.gather(&raft_status).await;
         let leader = raft_status.members.iter().find(|member| Some(member.id) == raft_status.leader);
@@ -261,7 +261,8 @@ impl StatusCollector {
             };
             (state.shared_catalog(), state.verifications().clone(), status)
         });
-        let models = catalog.models.values().map(model_row).collect();
+        let expanded = catalog.with_discovered(reports.discovered(self.host.now()));
+        let models = expanded.models.values().map(model_row).collect();
         let registered_replicas = catalog.models.values().flat_map(api::RegisteredReplicaRow::of).collect();
         let verifications = api::VerificationRow::all(&catalog, &records);
         // The work is interrupted only when the process ends.

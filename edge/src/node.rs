@@ -3,8 +3,8 @@
 //! credit.
 
 mod acme;
-mod adapters;
 mod credentials;
+mod discovery;
 mod dns;
 mod error;
 mod handle;
@@ -370,7 +370,7 @@ async fn apply_snapshots(
 ) {
     let mut changes = edge.snapshots.watch();
     let mut plan = edge.dispatcher.regions().plan.subscribe();
-    let (mut last, mut adapters) = (None, adapters::AdapterLoaders::default());
+    let (mut last, mut discovery) = (None, discovery::ReplicaDiscovery::default());
     let mut mcp_lists = CatalogRefreshers::default();
     while !stop.is_requested() {
         let snapshot = edge.snapshots.load();
@@ -380,8 +380,15 @@ async fn apply_snapshots(
             let (_, latches) = last.insert(now);
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
             edge.guardrails.credentials.store(Arc::clone(&credentials));
-            egress.install(upstreams::replicas(catalog, &edge.node.region, latches, &credentials));
-            adapters.install((&edge.host, &egress), catalog, &edge.node.region, &credentials);
+            discovery.install(&edge.host, catalog, &edge.node.region).await;
+            egress.install(upstreams::replicas(
+                catalog,
+                &edge.node.region,
+                latches,
+                &credentials,
+                &discovery,
+            ));
+            *edge.dispatcher.regions().discovered.lock() = discovery.report(catalog, &edge.node.region);
             edge.dispatcher.install_providers(upstreams::providers(catalog, &edge.node.region, &credentials));
             mcp_lists.install(&edge.mcp, &snapshot, &credentials);
             edge.dispatcher.pool_sync().mark_installed(snapshot.serving_stamp());
@@ -393,6 +400,7 @@ async fn apply_snapshots(
             () = changes.next() => {}
             Ok(()) = plan.changed() => {}
             Ok(()) = secrets.changed() => last = None,
+            () = discovery.changed() => last = None,
         }
     }
 }

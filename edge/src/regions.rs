@@ -25,6 +25,7 @@ use base::{Name, RegionName};
 use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
+use wire::catalog::policy::discovery::DiscoveredReplicas;
 use wire::regions::{EdgeObservations, Fleet};
 
 use crate::rng::Rng;
@@ -54,6 +55,8 @@ pub(crate) struct RegionSteering {
     pub(crate) digest: watch::Sender<Arc<EdgeObservations>>,
     /// The replicas that this edge's placement driver runs, if it has one.
     pub(crate) fleet: Lock<Option<Fleet>>,
+    /// The replicas that this edge found in DNS, and the lookups that fail, for the report to central.
+    pub(crate) discovered: Lock<(Vec<DiscoveredReplicas>, Vec<wire::regions::ReplicaProblem>)>,
     /// Heartbeats of the servers that registered themselves, for the report to central.
     pub(crate) registrations: registrations::Registrations,
     /// Ended requests, for the report to central.
@@ -74,6 +77,7 @@ impl RegionSteering {
             plan: watch::Sender::default(),
             digest: watch::Sender::default(),
             fleet: Lock::default(),
+            discovered: Lock::default(),
             registrations: registrations::Registrations::default(),
             traffic: traffic::TrafficCounter::default(),
             metrics,

@@ -323,7 +323,7 @@ pub fn is_served(catalog: &Catalog, latch: &Latch) -> bool {
     catalog.models.get(&latch.model).is_some_and(|model| match &latch.site {
         SiteName::Provider(provider) => model.provider.as_ref() == Some(provider) && latch.replica.is_none(),
         SiteName::Region(region) => model.replicas.iter().any(|replica| {
-            replica.region == *region && latch.replica.as_ref().is_none_or(|name| *name == replica.name)
+            replica.region == *region && latch.replica.as_ref().is_none_or(|name| replica.includes(name))
         }),
     })
 }

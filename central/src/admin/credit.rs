@@ -171,7 +171,7 @@ impl AdminState {
             Some(node.incarnation)
         });
         if incarnation.is_none() || incarnation == current {
-            let status = self.overview.status().await;
+            let status = self.overview.status(&crate::regions::EdgeReports::default()).await;
             let at =
                 status.edges.iter().find(|row| row.name == edge).and_then(|row| row.attached_to.as_ref());
             if let Some(central) = at {

@@ -53,7 +53,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
-    let status = admin.overview.status().await;
+    let reports = admin.regions.reports.lock().clone();
+    let status = admin.overview.status(&reports).await;
     admin.compute(move || Json(status).into_response()).await
 }
 

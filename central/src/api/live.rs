@@ -286,6 +286,8 @@ pub enum AttentionKind {
     KeySuspended,
     /// A budget is used up, or nearly.
     Budget,
+    /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
+    Replica,
 }
 
 /// A problem that needs an operator.

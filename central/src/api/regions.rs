@@ -8,7 +8,7 @@ use central_core::regions::{PlacementGoal, Rollout, RolloutMove};
 use scheduler::placement::PlacementCost;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Residency;
-use wire::regions::{Fleet, Latch, ReplicaOutage, SiteName, SiteStatus};
+use wire::regions::{Fleet, Latch, ReplicaOutage, ReplicaProblem, SiteName, SiteStatus};
 
 /// Response to `GET /v1/regions`, based on the reports that the responding node received in the last 3 s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -49,6 +49,21 @@ pub struct SiteRow {
     pub rtts_us: BTreeMap<RegionName, u32>,
     /// The site's replicas that get no calls.
     pub outages: BTreeSet<ReplicaOutage>,
+    /// What fails at the site's replicas; at most 64 from each edge.
+    #[serde(default)]
+    pub problems: Vec<ReplicaProblem>,
+    /// The replicas that the site's edges have found in DNS.
+    #[serde(default)]
+    pub discovered: BTreeSet<DiscoveredRow>,
+}
+
+/// The servers of a replica with `discover`. Edges that disagree have a row each.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct DiscoveredRow {
+    pub model: ModelName,
+    pub replica: Name,
+    /// Each with its port.
+    pub addresses: Vec<String>,
 }
 
 /// A model's demand and capacity over all regions. Rates are absent if the model has no `speed`.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use wire::regions::ReplicaProblem;
+
 use super::snapshot::{MeshSnapshot, is_lost};
 use crate::api::{self, AttentionItem, AttentionKind, AttentionSeverity, LiveRegionState};
 
@@ -13,7 +15,7 @@ const MAX_ITEMS: usize = 50;
 pub(super) fn items(mesh: &MeshSnapshot, links: &[api::LiveLink]) -> (Vec<AttentionItem>, usize) {
     let groups =
         [central(mesh), regions(mesh), edges(mesh), cut_links(mesh, links), latches(mesh), keys(mesh)];
-    let mut items: Vec<_> = groups.into_iter().flatten().chain(budgets(mesh)).collect();
+    let mut items: Vec<_> = groups.into_iter().flatten().chain(budgets(mesh)).chain(replicas(mesh)).collect();
     items.sort_by_key(|item| (item.severity, item.kind));
     let unlisted_budgets = mesh.checks.budgets.as_ref().map_or(0, |check| check.omitted);
     let omitted = items.len().saturating_sub(MAX_ITEMS) + unlisted_budgets;
@@ -109,6 +111,18 @@ fn cut_links(mesh: &MeshSnapshot, links: &[api::LiveLink]) -> Vec<AttentionItem>
             let item = warning(AttentionKind::LinkCut, from, message, fix, "regions");
             items.push(AttentionItem { age_ms: age_ms.unwrap_or_default(), ..item });
         }
+    }
+    items
+}
+
+fn replicas(mesh: &MeshSnapshot) -> Vec<AttentionItem> {
+    let mut items = Vec::new();
+    for region in mesh.region_names() {
+        let reported = mesh.current_in(region).into_iter().flat_map(|reports| reports.latest.problems.iter());
+        items.extend(ReplicaProblem::merge(reported).iter().map(|problem| {
+            let message = format!("In {region}, {problem}");
+            warning(AttentionKind::Replica, region, message, problem.kind.fix(), "regions")
+        }));
     }
     items
 }

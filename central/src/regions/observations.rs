@@ -107,6 +107,8 @@ impl MeshObservations {
         self.edges.retain(|_, observed| now < observed.at + DIGEST_TTL);
         if now >= self.next_refresh {
             self.next_refresh = now + LAYOUT_REFRESH_INTERVAL;
+            let catalog =
+                &catalog.with_discovered(self.edges.values().flat_map(|edge| edge.digest.discovered.iter()));
             self.layout = MeshLayout { rtts: std::mem::take(&mut self.layout.rtts), ..MeshLayout::default() };
             (self.planned, self.placed) = Default::default();
             let closing =

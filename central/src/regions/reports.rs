@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name};
+use wire::catalog::policy::discovery::DiscoveredReplicas;
 use wire::regions::EdgeObservations;
 use wire::traffic::TrafficReport;
 
@@ -41,6 +42,14 @@ impl EdgeReports {
 
     pub(crate) fn get(&self, edge: &Name) -> Option<&RecentReports> {
         self.0.get(edge).map(Arc::as_ref)
+    }
+
+    /// The replicas that the edges that are not silent have found in DNS.
+    pub(crate) fn discovered(&self, now: Mono) -> impl Iterator<Item = &DiscoveredReplicas> {
+        self.0
+            .values()
+            .filter(move |reports| reports.is_current(now))
+            .flat_map(|reports| reports.latest.discovered.iter())
     }
 
     /// The number of edges that are not silent.

@@ -128,6 +128,18 @@ impl MeshObservations {
                 .filter_map(|(region, to)| Some((region.clone(), rtt(to)?)))
                 .collect(),
             outages: own.values().flat_map(|observed| observed.digest.outages.iter().cloned()).collect(),
+            problems: wire::regions::ReplicaProblem::merge(
+                own.values().flat_map(|observed| observed.digest.problems.iter()),
+            ),
+            discovered: own
+                .values()
+                .flat_map(|observed| observed.digest.discovered.iter())
+                .map(|found| api::DiscoveredRow {
+                    model: found.model.clone(),
+                    replica: found.replica.clone(),
+                    addresses: found.endpoints.iter().map(|one| one.address.to_string()).collect(),
+                })
+                .collect(),
         }
     }
 

@@ -4,6 +4,7 @@
 mod cluster;
 mod findings;
 mod machine;
+mod replicas;
 mod targets;
 
 use crate::args::Doctor;

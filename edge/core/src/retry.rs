@@ -78,15 +78,13 @@ impl FailedAttempt {
     /// Whether the upstream refused a request that another may accept.
     #[must_use]
     pub const fn is_refusal(&self) -> bool {
-        self.reached_upstream
-            && matches!(
-                self.code,
-                Code::ContextTooLong
-                    | Code::BodyTooLarge
-                    | Code::Forbidden
-                    | Code::NotFound
-                    | Code::ModelNotFound
-            )
+        // A pool that lacks an adapter says so without calling a replica.
+        matches!(self.code, Code::ModelNotFound)
+            || (self.reached_upstream
+                && matches!(
+                    self.code,
+                    Code::ContextTooLong | Code::BodyTooLarge | Code::Forbidden | Code::NotFound
+                ))
     }
 
     /// Whether the target had no free slot, so that no upstream was called.

@@ -2,11 +2,14 @@
 //!
 //! [`GeoService`] loads the files and binds the addresses, then serves queries and reloads changed files until it is
 //! stopped. All health information comes through the [`HealthBoard`]. No query waits for another node or a disk.
+//!
+//! [`resolve`] is the client side, for replicas from DNS.
 
 mod files;
 mod health_board;
 mod live_zone;
 mod maps;
+mod resolver;
 mod responder;
 mod service;
 mod tcp;
@@ -16,6 +19,7 @@ pub use files::GeoFileError;
 pub use health_board::HealthBoard;
 pub use live_zone::LiveZone;
 pub use maps::GeoLocator;
+pub use resolver::resolve;
 pub use service::{GeoService, GeoStartError};
 
 #[cfg(test)]

@@ -1,12 +1,16 @@
 //! The upstreams that this edge calls itself: its region's replicas, and providers that name the region in `direct`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use base::RegionName;
-use egress::{Credential, ParseOriginError, Upstream};
+use base::{ModelName, Name, RegionName};
+use egress::{Credential, LoraAdapters, ParseOriginError, Upstream};
 use wire::catalog::{Auth, Catalog, DEFAULT_KEY, Model, Provider, Replica};
 use wire::credentials::{CredentialSet, UpstreamId};
 use wire::regions::Latch;
+
+use super::discovery::ReplicaDiscovery;
+use crate::pipeline::convert::probe;
 
 /// The providers that edges of `home` call directly. One whose credentials have not all arrived is left to central's relay.
 pub(super) fn providers(catalog: &Catalog, home: &RegionName, credentials: &CredentialSet) -> Vec<Upstream> {
@@ -38,30 +42,66 @@ pub(super) fn replicas(
     home: &RegionName,
     latches: &BTreeSet<Latch>,
     credentials: &CredentialSet,
+    discovery: &ReplicaDiscovery,
 ) -> Vec<Upstream> {
-    let replicas =
-        catalog.models.values().flat_map(|model| model.replicas.iter().map(move |replica| (model, replica)));
-    let is_latched = |model: &Model, replica: &Replica| {
-        latches.iter().any(|latch| latch.model == model.name && latch.replica.as_ref() == Some(&replica.name))
-    };
-    let usable = |(model, replica): (&Model, &Replica)| {
-        let upstream = replica_upstream(model, replica);
-        if let Err(error) = &upstream {
-            tracing::warn!(model = %model.name, replica = %replica.name, %error, "a replica's URL cannot be used");
+    let (mut all, mut adapters) = (Vec::new(), adapters_by_base(catalog));
+    for model in catalog.models.values().filter(|model| model.replicas.iter().any(|one| one.region == *home))
+    {
+        let (check, adapters) =
+            (probe::basic_check(model), Arc::new(adapters.remove(&model.name).unwrap_or_default()));
+        let is_latched = |name: &Name| {
+            latches.iter().any(|latch| latch.model == model.name && latch.replica.as_ref() == Some(name))
+        };
+        for replica in model.replicas.iter().filter(|one| one.region == *home && !is_latched(&one.name)) {
+            let Some(upstream) = authenticated(model, replica, credentials) else { continue };
+            let upstream =
+                Upstream { basic_check: check.clone(), lora_adapters: Arc::clone(&adapters), ..upstream };
+            let before = all.len();
+            all.extend(discovery.endpoints(replica).iter().filter_map(|endpoint| {
+                let Replica { name, policy, .. } =
+                    replica.at_endpoint(&model.name, endpoint).filter(|one| !is_latched(&one.name))?;
+                Some(Upstream {
+                    name,
+                    policy: policy.0,
+                    origin: upstream.origin.at_address(endpoint.address)?,
+                    ..upstream.clone()
+                })
+            }));
+            // A name without addresses stays as one unreachable replica, so that the region reports the model as down.
+            if all.len() == before {
+                all.push(upstream);
+            }
         }
-        if !*replica.authenticated {
-            return upstream.ok();
+    }
+    all
+}
+
+fn authenticated(model: &Model, replica: &Replica, credentials: &CredentialSet) -> Option<Upstream> {
+    let upstream = replica_upstream(model, replica);
+    if let Err(error) = &upstream {
+        tracing::warn!(model = %model.name, replica = %replica.name, %error, "a replica's URL cannot be used");
+    }
+    if !*replica.authenticated {
+        return upstream.ok();
+    }
+    let id = UpstreamId::Replica(model.name.clone(), replica.name.clone());
+    let secret = credentials.get(&id, &replica.url, &Auth::Dialect)?.secret(DEFAULT_KEY)?;
+    Some(Upstream { credential: Some(Credential::new(Auth::Dialect, secret)), ..upstream.ok()? })
+}
+
+fn adapters_by_base(catalog: &Catalog) -> BTreeMap<&ModelName, LoraAdapters> {
+    let mut by_base = BTreeMap::<_, LoraAdapters>::new();
+    for model in catalog.models.values() {
+        if let Some(lora) = &model.policy.lora {
+            by_base
+                .entry(&lora.base)
+                .or_default()
+                .insert(model.upstream_name().to_owned(), lora.path.clone());
         }
-        let id = UpstreamId::Replica(model.name.clone(), replica.name.clone());
-        let secret = credentials.get(&id, &replica.url, &Auth::Dialect)?.secret(DEFAULT_KEY)?;
-        Some(Upstream { credential: Some(Credential::new(Auth::Dialect, secret)), ..upstream.ok()? })
-    };
-    replicas
-        .filter(|(model, replica)| replica.region == *home && !is_latched(model, replica))
-        .filter_map(usable)
-        .collect()
+    }
+    by_base
 }
 
 pub(crate) fn replica_upstream(model: &Model, replica: &Replica) -> Result<Upstream, ParseOriginError> {
-    egress::replica_upstream(model, replica, crate::pipeline::convert::probe(model))
+    egress::replica_upstream(model, replica, probe(model))
 }

@@ -28,6 +28,8 @@ use crate::snapshot::SnapshotStore;
 const TICK: Duration = Duration::from_millis(125);
 /// Ticks for all links of a starting mesh to connect: 15 s.
 const STARTUP_TICKS: u64 = 120;
+/// The most problems of replicas in one digest.
+const MAX_PROBLEMS: usize = 64;
 
 /// The parts of this edge that the ticker uses.
 #[derive(Debug)]
@@ -311,6 +313,10 @@ impl RegionTicker {
         let (snapshot, is_draining) = (self.edge.snapshots.load(), self.edge.draining.is_requested());
         let missed =
             self.regions.registrations.missed(snapshot.catalog(), &self.edge.region, is_draining, now);
+        let (discovered, mut problems) = self.regions.discovered.lock().clone();
+        problems.extend(self.edge.egress.problems());
+        problems.sort_unstable();
+        problems.truncate(MAX_PROBLEMS);
         EdgeObservations {
             epoch: self.edge.snapshots.load().epoch(),
             plan: routers.schedule.table().stamp,
@@ -327,6 +333,8 @@ impl RegionTicker {
             missed_heartbeats: missed.into(),
             traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))).into(),
             coordinates: self.edge.coordinates.clone().into(),
+            problems: problems.into(),
+            discovered: discovered.into(),
         }
     }
 }

@@ -48,6 +48,17 @@ async fn an_adapter_that_does_not_load_leaves_its_base_in_service() {
 }
 
 #[tokio::test]
+async fn a_route_passes_over_an_adapter_that_no_replica_has() {
+    let (url, _models, _server) = start_server().await;
+    let text = format!(
+        "models: [{{name: llama, replicas: [{{name: a, region: here, url: '{url}'}}]}}, {{name: sql, lora: {{base: llama, path: /missing}}}}]
+routes: [{{name: either, targets: [sql, llama]}}]"
+    );
+    let world = TestEdge::start(&url, |_, catalog| *catalog = stage::catalog(&text)).await;
+    assert_eq!(world.caller().chat(CHAT.replace("sql", "either")).await.status, 200);
+}
+
+#[tokio::test]
 #[ignore = "waits for the next poll"]
 async fn a_restarted_server_gets_its_adapter_back() {
     let (url, models, _server) = start_server().await;

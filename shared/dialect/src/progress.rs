@@ -3,8 +3,12 @@
 //! Text, reasoning, tool calls, media and a stop reason are content. So is the start of a reasoning item, because its
 //! text may be hidden, and so is any event of an unknown type.
 
+mod output;
+
 use json::framing::sse::{SseData, read_event};
 use json::tree::{self, Json};
+
+pub use output::{event_has_output, response_has_output};
 
 /// Limits on a preamble that is held back. A Responses stream repeats the request's instructions and tools twice.
 const MAX_PREAMBLE_EVENTS: usize = 256;

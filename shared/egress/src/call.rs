@@ -380,6 +380,6 @@ impl UpstreamAttempt<'_> {
 }
 
 /// Redacts and truncates an upstream error message for operators.
-fn redact_message(message: &str) -> Box<str> {
+pub(crate) fn redact_message(message: &str) -> Box<str> {
     redact(message, MAX_UPSTREAM_MESSAGE).into()
 }

@@ -43,6 +43,8 @@ pub use forward::progress::{CallProgress, PendingTail};
 pub use forward::queue::{FairQueue, NotReady, WaitResult};
 pub use forward::server::{reject_draining, serve_forwarded};
 pub use payload::{ChunkStream, Payload};
+pub use pool::adapters::LoraAdapters;
+pub use pool::basic_check::{BasicCheck, GeneratedProbe};
 pub use pool::health::{HealthProbe, PoolLoad};
 pub use pool::instance::InstanceStatus;
 pub use pool::provider::{KeyModelSummary, KeySummary, UpstreamKey};

@@ -1,5 +1,7 @@
 //! The pool of a node's upstreams, grouped by model, and its reconfiguration.
 
+pub(crate) mod adapters;
+pub(crate) mod basic_check;
 pub(crate) mod connections;
 pub(crate) mod group;
 pub(crate) mod health;
@@ -7,6 +9,8 @@ pub(crate) mod instance;
 mod multiplexed;
 pub(crate) mod pauses;
 pub(crate) mod provider;
+mod scrape;
+mod server;
 pub(crate) mod waiting;
 mod wildcards;
 
@@ -142,6 +146,10 @@ pub struct Upstream {
     pub profile: Arc<UpstreamProfile>,
     /// The health check to run while the upstream is idle or ejected.
     pub probe: Option<HealthProbe>,
+    /// The health check of a replica that cannot get `probe`.
+    pub basic_check: Option<crate::BasicCheck>,
+    /// The low-rank adapters that a replica should have.
+    pub lora_adapters: Arc<crate::LoraAdapters>,
     /// A replica's weight, tags and standby role.
     pub policy: Arc<ReplicaPolicy>,
     /// The bounds of the model's queue, identical for all its servers.
@@ -278,6 +286,7 @@ impl Egress {
         // Also wakes calls that are queued for a removed model.
         old.values().for_each(|group| self.shared.dispatch_queue(&group.queue));
         self.shared.maintain_pools();
+        self.shared.load_new_adapters();
     }
 
     /// Builds the accounts for `upstreams`. Key state is reset if the provider's address changed.
@@ -353,6 +362,8 @@ pub(crate) enum SlotResult {
     Ejected(Mono),
     /// Every provider key is rate-limited or suspended, or every replica is rate-limited.
     KeysBlocked(KeyBlock),
+    /// No replica has the call's low-rank adapter.
+    AdapterMissing,
     None,
 }
 
@@ -403,6 +414,9 @@ impl EgressState {
             let Some(group) = groups.get(&request.call.model) else { return SlotResult::None };
             match group.acquire(self, request, rotation, now) {
                 Some(SlotResult::Ejected(_)) if !Arc::ptr_eq(&groups, &self.groups.load()) => {}
+                Some(SlotResult::None) if adapters::requested(request.call).is_some() => {
+                    return SlotResult::AdapterMissing;
+                }
                 Some(slot) => return slot,
                 None => {}
             }

@@ -49,6 +49,8 @@ pub fn provider_upstreams(
             region: provider.region.clone(),
             // A health check would cost money that no budget covers.
             probe: None,
+            basic_check: None,
+            lora_adapters: Arc::default(),
             serving: Arc::default(),
             policy: Arc::default(),
             queue: model.policy.queue,

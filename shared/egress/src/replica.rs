@@ -34,6 +34,8 @@ pub fn replica_upstream(
         serving: Arc::clone(&model.serving),
         profile: model.own_profile(),
         probe,
+        basic_check: None,
+        lora_adapters: Arc::default(),
         keys: Vec::new(),
         credential: None,
         policy: Arc::clone(&replica.policy),

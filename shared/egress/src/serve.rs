@@ -310,6 +310,11 @@ fn failure_without_slot(slot: &SlotResult, now: Mono) -> CallFailure {
         SlotResult::Acquired(_) | SlotResult::None => {
             (Code::NoTarget, "no server of this model is configured at this node", None)
         }
+        SlotResult::AdapterMissing => (
+            Code::ModelNotFound,
+            "no server has loaded this LoRA adapter; ask your administrator to run `portolan doctor`",
+            None,
+        ),
         SlotResult::Full { until } => {
             let wait = until.map_or(RETRY_AFTER_MS, |until| wait_ms(until, now)).max(RETRY_AFTER_MS);
             (Code::ModelOverloaded, "every server of the model is busy; try again shortly", Some(wait))

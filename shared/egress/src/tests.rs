@@ -18,6 +18,7 @@ mod probing;
 mod proxies;
 mod replicas;
 mod secured;
+mod servers;
 mod streaming;
 mod tracing;
 mod waiting;
@@ -121,6 +122,8 @@ fn upstream(name: &str, fake: &FakeUpstream) -> Upstream {
         serving: Arc::default(),
         profile: Arc::default(),
         probe: None,
+        basic_check: None,
+        lora_adapters: Arc::default(),
         policy: Arc::default(),
         queue: wire::catalog::policy::replica::QueueSettings::default(),
     }

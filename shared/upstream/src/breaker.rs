@@ -143,7 +143,9 @@ impl CircuitBreaker {
         self.window.consecutive_failures() > 0
     }
 
-    pub(crate) const fn is_suspect(&self) -> bool {
+    /// Whether a call has ended ambiguously since the last response.
+    #[must_use]
+    pub const fn is_suspect(&self) -> bool {
         self.is_suspect
     }
 

@@ -7,6 +7,7 @@
 
 mod affinity;
 mod breaker;
+mod check;
 mod gauges;
 mod instance;
 mod keys;
@@ -24,6 +25,7 @@ mod window;
 
 pub use affinity::AffinityTable;
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
+pub use check::{CheckOutcome, CheckTracker};
 pub use gauges::ServerLoad;
 pub use instance::{Availability, HealthSignal, InstanceLimiter, InstanceTicket};
 pub use keys::{

@@ -5,6 +5,7 @@
 //! counted locally; a server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency
 //! limits.
 
+mod empty;
 mod outliers;
 mod weights;
 
@@ -101,6 +102,7 @@ struct ReplicaState {
     is_removed: bool,
     weight: ReplicaWeight,
     is_standby: bool,
+    answers: empty::AnswerHistory,
 }
 
 /// The selection policy. Fields are compared in order, and the lowest score wins.
@@ -157,6 +159,7 @@ impl ReplicaBalancer {
             is_removed: false,
             weight: ReplicaWeight::default(),
             is_standby: false,
+            answers: empty::AnswerHistory::default(),
         };
         if let Some((index, free)) =
             self.members.iter_mut().enumerate().find(|(_, member)| member.is_removed && member.calls == 0)

@@ -41,6 +41,8 @@ pub enum TripReason {
     Outlier,
     /// A single fatal failure, such as GPU memory exhaustion.
     Broken,
+    /// Far more answers without output than at the peers.
+    Empty,
 }
 
 impl TripReason {
@@ -55,6 +57,7 @@ impl TripReason {
             Self::Slow => "time to first byte over `slow_ms`",
             Self::Outlier => "far slower than its peers",
             Self::Broken => "out of GPU memory, or another GPU failure",
+            Self::Empty => "empty answers",
         }
     }
 }

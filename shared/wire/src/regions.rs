@@ -7,6 +7,7 @@
 mod datagram;
 mod fleet;
 mod ids;
+mod problems;
 mod reports;
 mod sites;
 mod table;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use datagram::{LoadDatagram, LoadSignal, replica_key};
 pub use fleet::{Fleet, PlacedReplica, ReplicaStage, gpus_for};
 pub use ids::{IdMap, SiteName};
+pub use problems::{ReplicaProblem, ReplicaProblemKind};
 pub use reports::{
     EdgeObservations, Latch, PlanMetadata, PlanUpdate, PoolObservations, ReplicaOutage, SiteStatus,
     TableUpdate,

@@ -5,6 +5,7 @@
 mod access;
 pub(super) mod changed;
 mod copies;
+mod discovery;
 mod guardrails;
 mod issuers;
 mod lora;
@@ -338,6 +339,7 @@ impl Checker<'_> {
         self.registry_entry(&id, model);
         self.limits(&id, &model.limits);
         self.replicas(&id, model);
+        self.discovery(&id, model);
         self.timeouts(&id, &model.timeouts);
     }
 

@@ -45,7 +45,7 @@ section! {
     { let upstream_model = upstream_model.map(|given| given.or_else(|| registry::default_upstream(name.as_ref()?))); }
     /// The provider that serves the model.
     provider: optional(NAME);
-    /// Supplies `dialect`, `request`, `mapping`, `traits`, `apis`, `errors` and `response`.
+    /// Supplies `dialect`, `request`, `mapping`, `traits`, `apis`, `errors`, `response` and `serving`.
     "preset": manual(presets::SHAPE);
     { let inherited = provider.iter().flatten().find_map(|name| file.dialect_of(name)).unwrap_or_default(); }
     /// The upstream API. It must match the provider's. Default: its provider's, or `openai`.

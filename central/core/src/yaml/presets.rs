@@ -45,6 +45,9 @@ pub(super) fn expand<'a>(
             named,
         ),
         ("models", Some(named)) if level < 2 => (&["dialect", "request", "mapping"], named),
+        ("models", Some(named)) if level > 2 && field(fields(item.value), "lora").is_none() => {
+            (&["dialect", "request", "mapping", "traits", "apis", "errors", "response", "serving"], named)
+        }
         ("models", Some(named)) => {
             (&["dialect", "request", "mapping", "traits", "apis", "errors", "response"], named)
         }

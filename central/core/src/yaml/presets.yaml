@@ -1,5 +1,5 @@
 # What `preset: NAME` stands for. A provider takes dialect, base_url, auth, request, default_prices, traits, apis, errors and
-# response; a model takes dialect, request, mapping and the last four. Default prices are list prices of December 2026, given only
+# response; a model takes dialect, request, mapping, serving and the last four. Default prices are list prices of December 2026, given only
 # where they are the same for a provider's models.
 
 openai:
@@ -116,7 +116,7 @@ zhipu: {base_url: "https://open.bigmodel.cn/api/paas/v4", request: *versioned_ro
 vllm: {dialect: openai}
 sglang: {dialect: openai}
 llama.cpp: {request: *older_cap}
-ollama: {request: *older_cap}
+ollama: {request: *older_cap, serving: {on_demand: true}}
 tgi: {request: *older_cap}
 
 # These take one prompt: give the model's own chat template in mapping.turn and mapping.call. Counts that they do not

@@ -3,11 +3,12 @@
 use base::{ModelName, Name};
 use serde_json::Value;
 use settings::{FieldReader, SettingValue, flag, positive, word};
+use wire::catalog::policy::discovery::DnsRecords;
 use wire::catalog::policy::registration::RegistrationPolicy;
 use wire::catalog::policy::replica::{QueueSettings, ReplicaPolicy};
 use wire::catalog::{Auth, Replica, Transport};
 
-use super::scalar::{FLAG, POSITIVE, REGION_NAME, STRING, Scalar, U32, U64};
+use super::scalar::{FLAG, POSITIVE, REGION_NAME, STRING, Scalar, U32, U64, one_of};
 use super::secrets::{FieldSecret, SecretReader};
 use super::section::Section as _;
 use super::shape::Shape::MapOf;
@@ -113,6 +114,8 @@ section! {
     streams: optional(POSITIVE);
     /// Tokens per 24 hours, per edge. Default: unlimited.
     tokens_per_day: optional(INTEGER.parsed_by(positive::<u64>));
+    /// Makes each of these DNS records of the URL's host a replica with these settings. `ip` is A and AAAA.
+    discover: optional(choice!(DnsRecords, "a kind of DNS record", one_of));
     registration: computed(Some(None));
     {
         if tags.as_ref()?.len() > ReplicaPolicy::MAX_TAGS {

@@ -110,8 +110,12 @@ section! {
     slow_ms: or_shown(POSITIVE, ServingPolicy::default().slow_ms);
     /// Sends a second copy of a late request to another region.
     hedge: or_shown(FLAG, ServingPolicy::default().hedge);
-    /// Active health check: requests one token from idle and failed replicas.
+    /// Active health checks of idle and failed replicas.
     probe: or_shown(FLAG, ServingPolicy::default().probe);
+    /// The servers load a model when a request names it, so health checks send no inference. Default: detected.
+    on_demand: optional(FLAG);
+    /// A path at the replicas' host and port that must answer a GET with 2xx. It replaces the usual health check.
+    health_path: optional(TEXT.parsed_by(path));
     /// Latches a replica that has been failing for this long. Default: never.
     latch_after_s: optional(POSITIVE);
     /// Alarms that latch the model at a site.
@@ -120,7 +124,7 @@ section! {
         fields.list("latch_on", ALARM.parse).map(Option::unwrap_or_default),
         |alarms| alarms.iter().map(ALARM.export).collect::<Vec<_>>()
     );
-    /// Path of the replicas' Prometheus metrics, scraped every second.
+    /// Path of the replicas' Prometheus metrics, scraped every second. Default: `/metrics`, if the server has it.
     metrics_path: optional(TEXT.parsed_by(path));
     /// Port of those metrics. Default: the API's port.
     metrics_port: optional(INTEGER.parsed_by(whole::<u16>));

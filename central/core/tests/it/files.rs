@@ -627,6 +627,25 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
 }
 
 #[test]
+fn a_replica_from_dns_needs_a_host_name_and_room_for_its_addresses() {
+    let text = "models: [{name: m, preset: ollama, replicas: [{name: pods, region: eu, url: 'http://svc:80', discover: a},
+  {name: other, region: eu, url: 'http://b'}]}]";
+    let none = Catalog::default();
+    let catalog = applied(&none, text);
+    assert_eq!(*catalog.models.get("m").unwrap().serving.on_demand, Some(true));
+    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
+    for (right, wrong, told) in [
+        ("svc", "192.0.2.1", "needs a DNS name"),
+        ("svc", "_http._tcp.svc", "discover: srv"),
+        ("discover: a", "discover: mx", "a, aaaa, ip, srv"),
+        ("other", "pods.1", "clash"),
+        ("pods", &"p".repeat(41), "at most 40"),
+    ] {
+        assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
+    }
+}
+
+#[test]
 fn a_last_resort_is_one_model_that_is_no_target() {
     let text = "providers: [{name: p, base_url: 'http://p'}]
 models: [{name: a, provider: p}, {name: b, provider: p}]

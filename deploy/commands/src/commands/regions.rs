@@ -122,6 +122,17 @@ fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult
             outage.reason.as_deref().unwrap_or("has been failing for a long time")
         ));
     }
+    for (site, row) in &regions.sites {
+        for found in row.discovered.iter().filter(|found| !found.addresses.is_empty()) {
+            out::line(format!(
+                "from DNS: replica {} of {} at {site}: {}",
+                found.replica,
+                found.model,
+                found.addresses.join(", ")
+            ));
+        }
+        row.problems.iter().for_each(|problem| out::line(format!("problem at {site}: {problem}")));
+    }
     for LatchRow { latch, cause, since } in &regions.latches {
         out::line(format!(
             "latched: {latch} ({cause}, {}), until `portolan return {} --model {}`",

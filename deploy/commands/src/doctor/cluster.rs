@@ -43,6 +43,7 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         nodes(&status, findings);
         listener_certificates(&status, findings);
         clocks(host, &admin, &status, findings).await;
+        super::replicas::check(&admin.get("/v1/regions").await?, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;
@@ -209,6 +210,8 @@ fn servers(catalog: &Value) -> BTreeMap<String, (String, Origin)> {
     }
     let providers = list(catalog, "providers").filter(|provider| provider.get("network").is_none());
     let replicas = list(catalog, "models").flat_map(|model| list(model, "replicas"));
+    // The edges report on the names that they resolve.
+    let replicas = replicas.filter(|replica| replica.get("discover").is_none());
     let all =
         providers.map(|one| ("provider", "base_url", one)).chain(replicas.map(|one| ("replica", "url", one)));
     all.filter_map(|(kind, field, object)| {

@@ -2,19 +2,38 @@
 
 mod generated;
 
+use std::time::Duration;
+
 use base::WallMs;
 use edge_core::bound::CostBound;
-use egress::HealthProbe;
+use egress::{BasicCheck, HealthProbe};
+use futures_util::FutureExt as _;
 use serde_json::json;
-use wire::catalog::{Model, Operation};
+use wire::catalog::{Dialect, Model, Operation};
 
 use super::write::SerializedCall;
 use super::{BoundedModel, ParseError, ParsedCall};
 use crate::ingress::{CallKind, CallTarget};
 pub(crate) use generated::generate;
 
-/// Returns `None` if probes are off, or the model takes only audio, images or tensors, which are too costly for a
-/// periodic check.
+/// The largest generated request that is sent periodically.
+const MAX_SAMPLE_BYTES: usize = 1 << 20;
+
+/// The check for servers that do not get [`probe`]. `None` if probes are off, and for MCP servers, whose lists are polled.
+pub(crate) fn basic_check(model: &Model) -> Option<BasicCheck> {
+    (model.serving.probe && model.dialect != Dialect::Mcp).then(|| {
+        let mut operations = model.operations.iter().filter(|_| !model.name.is_pattern());
+        // The body is in memory, so nothing is awaited.
+        let sample = operations
+            .find_map(|operation| generate(model, *operation, &model.schema.inputs).now_or_never()?.ok()?);
+        BasicCheck {
+            sample: sample.filter(|(probe, _headers)| probe.body.len() <= MAX_SAMPLE_BYTES),
+            timeout: Duration::from_millis(model.timeouts.first_byte_ms.into()),
+        }
+    })
+}
+
+/// The one-token inference. `None` if probes are off, or the model takes no text.
 pub(crate) fn probe(model: &Model) -> Option<HealthProbe> {
     model.operations.iter().filter(|_| model.serving.probe && !model.name.is_pattern()).find_map(
         |&operation| {

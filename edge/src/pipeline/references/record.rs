@@ -176,7 +176,7 @@ impl ResponseRecorder {
         let model = catalog.models.get(&name)?;
         let is_single = match (&model.provider, model.replicas.len()) {
             (Some(provider), 0) => catalog.providers.get(provider)?.keys.len() <= 1,
-            (None, 1) => is_confirmed,
+            (None, 1) => is_confirmed && !model.replicas.iter().any(wire::catalog::Replica::is_discovering),
             _several => false,
         };
         is_single.then_some(name)

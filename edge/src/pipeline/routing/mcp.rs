@@ -58,7 +58,7 @@ impl CallRoute {
         let candidate = Arc::clone(self.resolved_route.candidates().next()?);
         let (path, pin) = match owner {
             SessionOwner::Replica(name) => {
-                let replica = candidate.model.replicas.iter().find(|replica| replica.name == *name)?;
+                let replica = candidate.model.replicas.iter().find(|replica| replica.includes(name))?;
                 (UpstreamPath::Local, Some(replica.region.clone()))
             }
             SessionOwner::Provider(_key) => (UpstreamPath::Direct, None),

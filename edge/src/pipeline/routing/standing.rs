@@ -110,7 +110,7 @@ impl ModelStandings {
                 standing.refusals.remove(&tenant);
                 let Some(prefill) = prefill else { return };
                 let after = now.since(began).saturating_sub(prefill);
-                let has_spares = model.replicas.len() + usize::from(candidate.relayed) > 1;
+                let has_spares = model.replicas.len() + usize::from(candidate.relayed) > 1 || model.replicas.iter().any(wire::catalog::Replica::is_discovering);
                 if standing.breaker.record(began, after, has_spares, now, self.rng.next_u64()) {
                     tracing::warn!(model = %model.name, "a model is slower than `slow_ms`; routes try it last");
                 }

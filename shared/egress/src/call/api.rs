@@ -148,14 +148,19 @@ fn default_path(call: &CallHead, model: &str) -> Option<Cow<'static, str>> {
         (Dialect::Cohere, Operation::Rerank) => "/v2/rerank".into(),
         (Dialect::Ollama, Operation::Chat) => "/api/chat".into(),
         (Dialect::Ollama, Operation::Embeddings) => "/api/embed".into(),
-        (Dialect::Kserve | Dialect::Triton, Operation::Infer) => match kserve::split_name(model) {
-            (name, "") => format!("/v2/models/{}/infer", encode_path(name)).into(),
-            (name, version) => {
-                format!("/v2/models/{}/versions/{}/infer", encode_path(name), encode_path(version)).into()
-            }
-        },
+        (Dialect::Kserve | Dialect::Triton, Operation::Infer) => kserve_path(model, "infer").into(),
         _not_offered => return None,
     })
+}
+
+/// The path of an action on a KServe model, whose name may end in a version.
+pub(crate) fn kserve_path(model: &str, action: &str) -> String {
+    match kserve::split_name(model) {
+        (name, "") => format!("/v2/models/{}/{action}", encode_path(name)),
+        (name, version) => {
+            format!("/v2/models/{}/versions/{}/{action}", encode_path(name), encode_path(version))
+        }
+    }
 }
 
 /// Percent-encodes a name for use in a path. Slashes are preserved.

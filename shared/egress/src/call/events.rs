@@ -45,12 +45,13 @@ impl UpstreamEvents {
         meter: UpstreamStreamMeter,
         max_event: usize,
     ) -> Self {
+        let seeks_output = source.permit.watches_output();
         Self {
             source: Some(source.with_reported_content()),
             splitter: SseSplitter::new(max_event),
             transcoder,
             meter,
-            inspector: EventInspector::default(),
+            inspector: EventInspector::new(seeks_output),
             pending: VecDeque::new(),
             failed: None,
             first_byte: None,
@@ -231,6 +232,7 @@ impl UpstreamEvents {
         }
         if let Some(mut source) = self.source.take() {
             source.permit.set_health(HealthSignal::Good);
+            source.permit.set_output(!self.inspector.seeks_output, self.usage());
             source.permit.settle(self.usage());
             if is_clean {
                 source.finish();

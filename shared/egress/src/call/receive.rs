@@ -30,6 +30,8 @@ use classify::{has_error_format, unparsed_error};
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 const JSON: &str = "application/json";
 const BINARY: &str = "application/octet-stream";
+/// The size of an answer's envelope, with ids, usage and timings.
+const MAX_EMPTY_ANSWER: usize = 1_024;
 
 impl UpstreamAttempt<'_> {
     /// Reads a response with a success status and sets the content type that the client will see.
@@ -181,9 +183,24 @@ impl UpstreamAttempt<'_> {
             source.permit.settle(failure.usage.as_deref().copied());
         })?;
         source.permit.set_health(HealthSignal::Good);
+        if source.permit.watches_output() {
+            source.permit.set_output(self.has_output(&body, usage), usage);
+        }
         source.permit.settle(usage);
         source.finish();
         Ok(ResponseContent::Buffered(body, usage))
+    }
+
+    /// Whether an answer has output. A long one with several tokens is not parsed for that.
+    fn has_output(&self, body: &[u8], usage: Option<Usage>) -> bool {
+        if body.len() > MAX_EMPTY_ANSWER && usage.is_none_or(|usage| usage.output.0 > 1) {
+            return true;
+        }
+        if self.call.stream {
+            body.split_inclusive(|byte| *byte == b'\n').any(dialect::progress::event_has_output)
+        } else {
+            dialect::progress::response_has_output(body)
+        }
     }
 
     /// Converts a non-streaming response of an adapted API to OpenAI's format, and validates it against the model's

@@ -71,7 +71,9 @@ impl UpstreamAttempt<'_> {
         let is_json = upstream.adapter.is_some() || (operation.uses_sse() && !operation.is_multipart());
         let validator = permit.instance().validators.request.as_ref().filter(|_validator| is_json);
         let transport = upstream.origin.transport();
+        let selection = permit.instance().adapter_selection(self.call);
         let is_read = operation == Operation::Chat
+            || selection.is_some()
             || validator.is_some()
             || upstream.uses_msgpack()
             || (is_json && transport != Transport::Http);
@@ -84,6 +86,9 @@ impl UpstreamAttempt<'_> {
         };
         if operation == Operation::Chat {
             body = dialect::apply_overrides(&body, &upstream.request_for(self.call));
+        }
+        if let Some(selection) = selection {
+            body = dialect::apply_overrides(&body, &selection);
         }
         let invalid = |why: &dyn std::fmt::Display| {
             ExchangeError::without_health_signal(

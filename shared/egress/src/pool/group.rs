@@ -32,7 +32,7 @@ pub(crate) struct InstanceGroup {
     pub(crate) queue: Arc<SlotQueue>,
     /// Lock order: before an instance's state, never after.
     pub(crate) replicas: Arc<Lock<ReplicaBalancer>>,
-    /// Whether tags, sessions or a limit on streams can keep a call from a slot that another call may take.
+    /// Whether tags, adapters, sessions or a limit on streams can keep a call from a slot that another call may take.
     pub(crate) slots_differ: bool,
 }
 
@@ -80,6 +80,10 @@ impl InstanceGroup {
         if let Some(breaker) = replicas.breaker(index).filter(|_| joins) {
             breaker.reset(now);
         }
+        // A name without addresses is replaced when it gets some, so it needs neither calls nor probes.
+        if let Some(breaker) = replicas.breaker(index).filter(|_| spec.origin.is_unresolved()) {
+            breaker.latch();
+        }
         UpstreamInstance::new(spec, account, Arc::clone(&self.replicas), index)
     }
 
@@ -89,6 +93,7 @@ impl InstanceGroup {
         self.replicas.lock().set_role(instance.index(), spec.policy.weight, spec.policy.standby);
         self.queue.set_limits(queue_limits.with_settings(spec.queue));
         self.slots_differ |= !spec.policy.tags.is_empty()
+            || !spec.lora_adapters.is_empty()
             || spec.dialect == Dialect::Mcp
             || spec.limits.streams.is_some()
             || spec.keys.iter().any(|key| key.settings.limits.streams.is_some());
@@ -109,7 +114,7 @@ impl InstanceGroup {
             (Vec::new(), None::<Availability>, None::<KeyBlock>, None::<&Arc<UpstreamInstance>>);
         let mut slow = None;
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
-            let has_probe = member.spec.probe.is_some();
+            let has_probe = member.has_probe();
             let is_untested = !has_probe
                 && replicas.tenant_failures.failed_only_for_another(member.index(), &request.call.tenant);
             let breaker = replicas.breaker(member.index())?;

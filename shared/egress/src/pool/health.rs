@@ -1,31 +1,33 @@
 //! Active health checks and load reporting. Idle and failed instances are probed with a one-token inference,
 //! outliers are ejected, metrics are scraped, and the load is reported for region steering. Each instance has at most
-//! one probe and one scrape in progress.
+//! one task of each kind in progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, Name, Priority, RequestId, TenantName, Tokens};
+use base::{Code, ModelName, Mono, Name, Priority, RequestId, TenantName, Tokens};
 use bytes::Bytes;
 use runtime::Task;
-use upstream::{Occupancy, ServerLoad};
+use upstream::Occupancy;
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency, Timeouts};
-use wire::regions::{ReplicaOutage, replica_key};
+use wire::regions::{ReplicaOutage, ReplicaProblemKind, replica_key};
 
 use crate::call::source::AttemptTimeouts;
-use crate::call::{AttemptProgress, UpstreamAttempt};
+use crate::call::{AttemptProgress, UpstreamAttempt, redact_message};
+use crate::pool::adapters::POLL_INTERVAL;
 use crate::pool::group::InstanceGroup;
 use crate::pool::instance::{ChosenSeat, InstancePermit, UpstreamInstance, jitter};
+use crate::pool::scrape::SCRAPE_INTERVAL;
 use crate::pool::waiting::{SlotRequest, TriedTargets};
 use crate::pool::{EgressState, SlotResult};
-use crate::{Egress, Upstream, fetch};
+use crate::{Egress, Upstream};
 
-/// The interval and timeout of metrics scrapes.
-const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum size of a metrics page.
-const MAX_METRICS_BYTES: usize = 4 << 20;
+/// The wait before a new server is identified, and between attempts. It ends before the first probe of an idle one.
+const IDENTIFY_DELAY: Duration = Duration::from_secs(10);
+/// Another program may take a server's place.
+const IDENTIFY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A health check: the smallest valid request for a model, in its servers' dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,17 +48,44 @@ pub struct PoolLoad {
     pub outages: Vec<ReplicaOutage>,
 }
 
-/// The probe and scrape tasks of one instance, aborted on drop.
+/// The background tasks of one instance, aborted on drop.
 #[derive(Debug, Default)]
 pub(crate) struct HealthCheckTasks {
-    probe: Option<Task<()>>,
-    scrape: Option<Task<()>>,
-    next_scrape: Mono,
+    probe: RepeatedTask,
+    identify: RepeatedTask,
+    scrape: RepeatedTask,
+    adapters: RepeatedTask,
 }
 
-impl Drop for HealthCheckTasks {
+/// The latest run of a task, and the earliest start of the next.
+#[derive(Debug, Default)]
+struct RepeatedTask(Option<Task<()>>, Mono);
+
+impl RepeatedTask {
+    fn is_due(&self, now: Mono) -> bool {
+        now >= self.1 && self.0.as_ref().is_none_or(Task::is_finished)
+    }
+}
+
+impl Drop for RepeatedTask {
     fn drop(&mut self) {
-        self.probe.iter().chain(&self.scrape).for_each(Task::abort);
+        self.0.iter().for_each(Task::abort);
+    }
+}
+
+impl HealthCheckTasks {
+    pub(super) fn pause_scrapes(&mut self, until: Mono) {
+        self.scrape.1 = until;
+    }
+
+    /// Ends the tasks that follow outdated settings.
+    pub(super) fn reconfigure(&mut self, old: &Upstream, new: &Upstream) {
+        if (&old.serving, &old.credential) != (&new.serving, &new.credential) {
+            (self.identify, self.scrape) = Default::default();
+        }
+        if old.lora_adapters != new.lora_adapters {
+            self.adapters = RepeatedTask::default();
+        }
     }
 }
 
@@ -119,19 +148,7 @@ impl Egress {
         spec: Upstream,
         headers: Vec<(String, Vec<u8>)>,
     ) -> Result<(), String> {
-        let (shared, now) = (&self.shared, self.shared.host.now());
-        let mut group = InstanceGroup::new(None, &spec.serving, || shared.new_queue());
-        let instance = Arc::new(group.add_instance(spec, None, false, now));
-        group.instances.push(Arc::clone(&instance));
-        let Some(probe) = &instance.spec.probe else {
-            let connected = instance.connect(&shared.host, shared.options.tls.as_ref()).await;
-            return connected.map(drop).map_err(|_fault| "cannot connect to the server".to_owned());
-        };
-        let call = CallHead { headers, ..probe_head(&instance.spec, probe) };
-        match group.acquire(shared, SlotRequest::new(&call, &TriedTargets::default()), 0, now) {
-            Some(SlotResult::Acquired(permit)) => shared.send_probe(permit, &call, probe.body.clone()).await,
-            Some(_) | None => Err("the server has no capacity for a request".to_owned()),
-        }
+        self.shared.probe_apart(spec, headers).await.map_err(|(_code, why)| why)
     }
 }
 
@@ -151,12 +168,15 @@ impl InstanceGroup {
             let reason = breaker.tripped().map(|trip| trip.as_str().to_owned());
             // Without a health check only a client's call can close the breaker, so advertise capacity to attract one.
             if reason.is_some()
-                && member.spec.probe.is_none()
+                && !member.has_probe()
+                && !member.server().lock().check.is_down()
                 && now >= breaker.next_probe()
                 && load.occupancy.waits.is_empty()
             {
                 load.occupancy.waits.push(Duration::ZERO);
             }
+            let reason =
+                reason.or_else(|| member.spec.origin.is_unresolved().then(|| "no address in DNS".to_owned()));
             load.outages.push(ReplicaOutage {
                 model: member.spec.model.clone(),
                 replica: member.spec.name.clone(),
@@ -173,20 +193,60 @@ impl EgressState {
         self.retired.lock().retain(|member| member.outstanding() > 0);
         for group in self.groups.load().values() {
             group.replicas.lock().tick(now, jitter(now));
-            for member in &group.instances {
-                let mut tasks = member.health_checks().lock();
-                if tasks.probe.as_ref().is_none_or(Task::is_finished) {
-                    tasks.probe = self.start_probe(group, member, now);
-                }
-                if member.spec.serving.metrics_path.is_some() && now >= tasks.next_scrape {
-                    let scraping =
-                        self.host.timeout(SCRAPE_INTERVAL, Arc::clone(self).scrape(Arc::clone(member)));
-                    tasks.scrape = Some(self.host.spawn("egress-scrape", async {
-                        let _best_effort = scraping.await;
-                    }));
-                    tasks.next_scrape = now + SCRAPE_INTERVAL;
-                }
+            for member in group.instances.iter().filter(|member| !member.spec.origin.is_unresolved()) {
+                self.check_health(group, member, now);
+                self.observe_server(member, now);
+                self.poll_adapters(member, now);
             }
+        }
+    }
+
+    /// Starts to load the adapters of a new configuration, for which calls may be waiting.
+    pub(super) fn load_new_adapters(self: &Arc<Self>) {
+        for member in self.groups.load().values().flat_map(|group| &group.instances) {
+            self.poll_adapters(member, self.host.now());
+        }
+    }
+
+    fn poll_adapters(self: &Arc<Self>, member: &Arc<UpstreamInstance>, now: Mono) {
+        let mut tasks = member.health_checks().lock();
+        if member.has_adapters() && tasks.adapters.is_due(now) {
+            let task = self.host.spawn("adapters", Arc::clone(self).sync_adapters(Arc::clone(member)));
+            tasks.adapters = RepeatedTask(Some(task), now + POLL_INTERVAL);
+        }
+    }
+
+    fn check_health(self: &Arc<Self>, group: &InstanceGroup, member: &Arc<UpstreamInstance>, now: Mono) {
+        let (mut tasks, is_busy) = (member.health_checks().lock(), member.outstanding() > 0);
+        if !tasks.probe.is_due(now) {
+            return;
+        }
+        if member.has_probe() {
+            tasks.probe.0 = self.start_probe(group, member, now);
+        } else if member.spec.basic_check.is_none() {
+            member.set_problem(ReplicaProblemKind::Probe, None);
+            member.server().lock().check = upstream::CheckTracker::default();
+        } else if member.server().lock().check.is_due(is_busy, now) {
+            tasks.probe.0 =
+                Some(self.host.spawn("egress-check", Arc::clone(self).run_basic_check(Arc::clone(member))));
+        }
+    }
+
+    fn observe_server(self: &Arc<Self>, member: &Arc<UpstreamInstance>, now: Mono) {
+        let mut tasks = member.health_checks().lock();
+        if tasks.identify.1 == Mono::ZERO {
+            tasks.identify.1 = now + IDENTIFY_DELAY;
+        } else if member.spec.basic_check.is_some() && tasks.identify.is_due(now) {
+            let wait = member.server().lock().kind.map_or(IDENTIFY_DELAY, |_known| IDENTIFY_INTERVAL);
+            let (shared, member) = (Arc::clone(self), Arc::clone(member));
+            let task = self.host.spawn("egress-identify", async move { shared.identify(&member).await });
+            tasks.identify = RepeatedTask(Some(task), now + wait);
+        }
+        if !member.is_scraped() {
+            member.set_problem(ReplicaProblemKind::Metrics, None);
+        } else if tasks.scrape.is_due(now) {
+            let task = self.host.spawn("egress-scrape", Arc::clone(self).scrape(Arc::clone(member)));
+            tasks.scrape = RepeatedTask(Some(task), now + SCRAPE_INTERVAL);
         }
     }
 
@@ -215,16 +275,54 @@ impl EgressState {
             now,
             SlotRequest::new(&call, &TriedTargets::default()),
         )?;
+        // After a client's call, the model is loaded anyway.
+        let follows_call = replicas
+            .breaker(member.index())
+            .is_some_and(|breaker| breaker.is_suspect() && breaker.tripped().is_none());
         drop(replicas);
         permit.mark_probe();
+        let member = Arc::clone(member);
         Some(self.host.spawn("egress-probe", async move {
-            if let Err(why) = shared.send_probe(permit, &call, body).await {
-                tracing::debug!(model = %call.model, why, "health check failed");
+            if !follows_call && member.server().lock().kind.is_none() {
+                Box::pin(shared.identify(&member)).await;
             }
+            let sent = if member.has_probe() { shared.send_probe(permit, &call, body).await } else { Ok(()) };
+            let failure = sent.err().filter(|(code, _why)| *code != Code::UpstreamRateLimited);
+            member.set_problem(ReplicaProblemKind::Probe, failure.as_ref().map(|(_code, why)| why.as_str()));
         }))
     }
 
-    async fn send_probe(&self, permit: InstancePermit, call: &CallHead, body: Bytes) -> Result<(), String> {
+    /// Probes a server outside the pool, so that no circuit breaker is affected.
+    pub(super) async fn probe_apart(
+        self: &Arc<Self>,
+        spec: Upstream,
+        headers: Vec<(String, Vec<u8>)>,
+    ) -> Result<(), (Code, String)> {
+        let now = self.host.now();
+        let mut group = InstanceGroup::new(None, &spec.serving, || self.new_queue());
+        let instance = Arc::new(group.add_instance(Upstream { basic_check: None, ..spec }, None, false, now));
+        group.instances.push(Arc::clone(&instance));
+        let Some(probe) = &instance.spec.probe else {
+            let connected = instance.connect(&self.host, self.options.tls.as_ref()).await;
+            return connected
+                .map(drop)
+                .map_err(|_fault| (Code::UpstreamUnreachable, "cannot connect to the server".to_owned()));
+        };
+        let call = CallHead { headers, ..probe_head(&instance.spec, probe) };
+        match group.acquire(self, SlotRequest::new(&call, &TriedTargets::default()), 0, now) {
+            Some(SlotResult::Acquired(permit)) => self.send_probe(permit, &call, probe.body.clone()).await,
+            Some(_) | None => {
+                Err((Code::ModelOverloaded, "the server has no capacity for a request".to_owned()))
+            }
+        }
+    }
+
+    async fn send_probe(
+        &self,
+        permit: InstancePermit,
+        call: &CallHead,
+        body: Bytes,
+    ) -> Result<(), (Code, String)> {
         let now = self.host.now();
         let mut progress = AttemptProgress::begin(&permit, now, None);
         let attempt = UpstreamAttempt {
@@ -235,24 +333,13 @@ impl EgressState {
             is_retry: false,
         };
         attempt.run(permit, &mut progress).await.map(drop).map_err(|error| {
-            match error.message.contains(&*error.upstream_message) {
-                true => error.message.to_string(),
-                false => format!("{}: {}", error.message, error.upstream_message),
-            }
+            let why = match error.message.contains(&*error.upstream_message) {
+                true => redact_message(&error.message).into(),
+                false => format!("{}: {}", redact_message(&error.message), error.upstream_message),
+            };
+            let status = error.status.map(|status| format!(" (status {status})")).unwrap_or_default();
+            (error.verdict.code, why + &status)
         })
-    }
-
-    async fn scrape(self: Arc<Self>, member: Arc<UpstreamInstance>) -> Option<()> {
-        let spec = &member.spec;
-        let request = http::Request::get(spec.serving.metrics_path.as_ref()?).body(Bytes::new()).ok()?;
-        let root = spec.origin.root(spec.serving.metrics_port)?;
-        let page =
-            fetch(&self.host, self.options.tls.as_ref(), &root, request, MAX_METRICS_BYTES).await.ok()?;
-        member.report_load(
-            ServerLoad::from_prometheus(str::from_utf8(page.body()).ok()?, &spec.upstream_model),
-            self.host.now(),
-        );
-        Some(())
     }
 }
 

@@ -14,9 +14,11 @@ use upstream::{
 };
 
 use crate::pool::EgressState;
+use crate::pool::adapters::{self, AdapterState};
 use crate::pool::connections::ConnectionPool;
 use crate::pool::health::HealthCheckTasks;
 use crate::pool::provider::{KeyPermit, ProviderAccount};
+use crate::pool::server::ServerFacts;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
 use crate::pool::wildcards::MatchedName;
 use crate::{Credential, Origin, Upstream};
@@ -56,6 +58,7 @@ struct InstanceRuntime {
     /// The instance's index in `replicas`.
     index: usize,
     health_checks: Lock<HealthCheckTasks>,
+    server: Lock<ServerFacts>,
 }
 
 impl UpstreamInstance {
@@ -76,6 +79,7 @@ impl UpstreamInstance {
                 replicas,
                 index,
                 health_checks: Lock::default(),
+                server: Lock::default(),
             }),
         }
     }
@@ -88,6 +92,7 @@ impl UpstreamInstance {
     /// Returns the instance with a new `spec` for the same server. State and connections carry over.
     pub(crate) fn with_spec(&self, spec: Upstream, account: Option<Arc<ProviderAccount>>, now: Mono) -> Self {
         self.runtime.state.lock().set_limits(&spec.limits, now);
+        self.runtime.health_checks.lock().reconfigure(&self.spec, &spec);
         Self { validators: SchemaValidators::of(&spec), spec, account, runtime: Arc::clone(&self.runtime) }
     }
 
@@ -96,7 +101,8 @@ impl UpstreamInstance {
         self.spec.origin == *origin
     }
 
-    /// Returns whether the instance can serve a call now, or `None` if the call has already failed with every key.
+    /// Returns whether the instance can serve a call now, or `None` if the call has already failed with every key, or
+    /// its adapter failed to load.
     ///
     /// # Errors
     /// [`KeyBlock`] if every key is rate-limited or suspended, or the server itself asked for a pause.
@@ -105,6 +111,11 @@ impl UpstreamInstance {
         request: SlotRequest<'_>,
         now: Mono,
     ) -> Result<Option<Availability>, KeyBlock> {
+        match adapters::requested(request.call).map(|name| self.adapter_state(name)) {
+            None | Some(Some(AdapterState::Loaded)) => {}
+            Some(Some(AdapterState::Loading)) => return Ok(Some(Availability::Full { until: None })),
+            Some(Some(AdapterState::Failed { .. }) | None) => return Ok(None),
+        }
         let state = self.runtime.state.lock();
         if let Some(until) = state.rate_limited_until(now) {
             return Err(KeyBlock { until, reason: KeyBlockReason::RateLimited });
@@ -146,6 +157,14 @@ impl UpstreamInstance {
 
     pub(crate) fn health_checks(&self) -> &Lock<HealthCheckTasks> {
         &self.runtime.health_checks
+    }
+
+    pub(super) fn server(&self) -> &Lock<ServerFacts> {
+        &self.runtime.server
+    }
+
+    pub(super) fn balancer(&self) -> &Lock<ReplicaBalancer> {
+        &self.runtime.replicas
     }
 
     pub(crate) fn report_load(&self, server_load: ServerLoad, now: Mono) {
@@ -209,6 +228,10 @@ pub(crate) struct InstancePermit {
     started: Mono,
     is_prompt: bool,
     is_probe: bool,
+    /// Whether the answer is compared with those of other replicas.
+    watches_output: bool,
+    /// Whether such an answer had no output, once it is complete.
+    is_empty: Option<bool>,
     /// Verification provokes errors, so only its successes count as evidence.
     is_verification: bool,
     tenant: TenantName,
@@ -245,6 +268,12 @@ impl InstancePermit {
             replicas.end(replica_ticket);
             return None;
         };
+        // An adapter's or a wildcard's answers say nothing of the replica's other names.
+        let watches_output = request.call.operation.is_capped()
+            && request.call.serve_at == wire::call::ServeAt::Replicas
+            && request.call.wildcard_match.is_none()
+            && !request.call.is_verification()
+            && replicas.in_flight().nth(1).is_some();
         let is_prompt = request.call.responds_early();
         if !is_prompt {
             replicas.mark_non_streaming(&mut replica_ticket, now);
@@ -261,6 +290,8 @@ impl InstancePermit {
             started: now,
             is_prompt,
             is_probe: false,
+            watches_output,
+            is_empty: None,
             is_verification: request.call.is_verification(),
             tenant: request.call.tenant.clone(),
             request: request.call.request,
@@ -275,6 +306,16 @@ impl InstancePermit {
     /// Marks the call as a health check. A server that rejects it as invalid still counts as alive.
     pub(crate) const fn mark_probe(&mut self) {
         self.is_probe = true;
+    }
+
+    pub(crate) const fn watches_output(&self) -> bool {
+        self.watches_output
+    }
+
+    /// Notes whether the complete answer had output. A probe's one token need not be visible.
+    pub(crate) fn set_output(&mut self, has_output: bool, usage: Option<Usage>) {
+        let may_be_hidden = self.is_probe && usage.is_none_or(|usage| usage.output.0 > 0);
+        self.is_empty = self.watches_output.then_some(!has_output && !may_be_hidden);
     }
 
     /// Notes that the server may have received the request, so the request itself may be the cause of later failures.
@@ -296,10 +337,10 @@ impl InstancePermit {
             HealthSignal::Overloaded(_)
             | HealthSignal::RateLimited(Some(_))
             | HealthSignal::AccountLimited(Some(_)) => Some(BreakerOutcome::Responded(Duration::ZERO)),
-            HealthSignal::Unknown
-            | HealthSignal::ModelMissing
-            | HealthSignal::RateLimited(None)
-            | HealthSignal::AccountLimited(None) => self.is_probe.then(|| self.success_outcome(now)),
+            HealthSignal::ModelMissing => self.is_probe.then_some(BreakerOutcome::Failed),
+            HealthSignal::Unknown | HealthSignal::RateLimited(None) | HealthSignal::AccountLimited(None) => {
+                self.is_probe.then(|| self.success_outcome(now))
+            }
             HealthSignal::TimedOut => Some(BreakerOutcome::TimedOut),
             HealthSignal::Failed
             | HealthSignal::AuthRejected
@@ -319,7 +360,7 @@ impl InstancePermit {
         let (spec, index) = (&self.instance.spec, self.instance.index());
         let was_abandoned =
             !self.has_response && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
-        let (failures, has_probe) = (&mut replicas.tenant_failures, spec.probe.is_some());
+        let (failures, has_probe) = (&mut replicas.tenant_failures, self.instance.has_probe());
         match outcome {
             Some(failure @ (BreakerOutcome::Failed | BreakerOutcome::TimedOut)) => {
                 failures.record_witness(index, self.is_sent.then_some(&self.tenant));
@@ -336,6 +377,17 @@ impl InstancePermit {
                     }
                     return None;
                 }
+            }
+            None if self.health == HealthSignal::ModelMissing && has_probe => {
+                replicas.breaker(index)?.mark_suspect(now);
+            }
+            Some(BreakerOutcome::Responded(_))
+                if self.is_probe
+                    && self.is_empty == Some(true)
+                    && replicas.breaker(index)?.tripped() == Some(TripReason::Empty)
+                    && !replicas.occupancy(now).waits.is_empty() =>
+            {
+                return Some(BreakerOutcome::Failed);
             }
             None if was_abandoned && has_probe && !self.is_verification => {
                 return replicas.breaker(index)?.mark_suspect(now).then_some(BreakerOutcome::TimedOut);
@@ -371,6 +423,9 @@ impl InstancePermit {
             None => breaker.abandon(replica_ticket.generation(), now),
         }
         replicas.end(replica_ticket);
+        if let Some(is_empty) = self.is_empty.filter(|_| !self.is_probe) {
+            replicas.record_answer(self.instance.index(), &self.tenant, is_empty, now, jitter(now));
+        }
         let why = replicas.breaker(self.instance.index())?.tripped().filter(|_| was_in_service)?.as_str();
         drop(replicas);
         tracing::warn!(upstream = %self.instance.spec.name, model = %self.instance.spec.model, why, "circuit breaker opened");
@@ -451,6 +506,9 @@ impl Drop for InstancePermit {
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
         self.release_replica(health, now);
+        if !self.is_probe {
+            self.instance.note_call(health, now);
+        }
         if let Some(ticket) = &mut self.ticket {
             let mut state = self.instance.runtime.state.lock();
             state.end_stream(ticket);

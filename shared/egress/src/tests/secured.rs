@@ -86,6 +86,8 @@ async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<u
         serving: Arc::default(),
         profile: Arc::default(),
         probe: None,
+        basic_check: None,
+        lora_adapters: Arc::default(),
         policy: Arc::default(),
         queue: wire::catalog::policy::replica::QueueSettings::default(),
     }]);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use runtime::{ByteStream, Host};
 
+use crate::transport::origin::DialTarget;
 use crate::transport::proxy::{Proxy, ProxyError};
 use crate::{Origin, UpstreamTls};
 
@@ -40,9 +41,17 @@ pub(crate) async fn connect(
         (None, Some(networks)) => {
             Box::pin(connect_within(host, origin, networks)).await.map_err(DialError::Connect)?
         }
-        (None, None) => host.connect(origin.host(), origin.port()).await.map_err(DialError::Connect)?,
+        (None, None) => connect_directly(host, origin).await.map_err(DialError::Connect)?,
     };
     secure(stream, tls, origin).await.map_err(DialError::Tls)
+}
+
+async fn connect_directly(host: &Host, origin: &Origin) -> io::Result<ByteStream> {
+    match origin.dial_target() {
+        DialTarget::Host => host.connect(origin.host(), origin.port()).await,
+        DialTarget::Address(ip) => host.connect(&ip.to_string(), origin.port()).await,
+        DialTarget::Unresolved => Err(io::Error::new(io::ErrorKind::NotFound, "DNS gave no address")),
+    }
 }
 
 /// Connects to the addresses that were checked, not to the name, which could resolve to others the next time.

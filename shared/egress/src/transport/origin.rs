@@ -1,5 +1,6 @@
 //! Parsing and use of an upstream's base URL.
 
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -22,6 +23,18 @@ pub struct Origin {
     proxy: ProxyChoice,
     /// For a registered server, the networks of its token, which bound the addresses that its name may have.
     networks: Option<Arc<[String]>>,
+    dial: DialTarget,
+}
+
+/// The address at which an origin is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DialTarget {
+    /// Any address of its host.
+    Host,
+    /// One of the addresses that DNS gave for a replica.
+    Address(IpAddr),
+    /// None, because DNS gave none.
+    Unresolved,
 }
 
 /// A string is not a valid upstream URL.
@@ -62,6 +75,7 @@ impl FromStr for Origin {
             prefix,
             proxy: ProxyChoice::Direct,
             networks: None,
+            dial: DialTarget::Host,
         })
     }
 }
@@ -109,7 +123,36 @@ impl Origin {
                 .flat_map(|token| token.networks.clone())
                 .collect()
         });
-        Ok(Self { networks, ..replica.url.parse()? })
+        let dial = if replica.is_discovering() { DialTarget::Unresolved } else { DialTarget::Host };
+        Ok(Self { networks, dial, ..replica.url.parse()? })
+    }
+
+    /// The same URL, reached at one address. TLS and `Host` keep the configured name, without the service and protocol
+    /// labels of an SRV name, because a name that DNS supplies proves nothing (RFC 9525, section 6.1).
+    #[must_use]
+    pub fn at_address(&self, address: SocketAddr) -> Option<Self> {
+        let labels: Vec<_> =
+            self.host.split_terminator('.').skip_while(|label| label.starts_with('_')).collect();
+        let (host, port) = (labels.join("."), address.port());
+        let is_implied = self.authority.port().is_none() && port == self.port;
+        let authority = if is_implied { host.clone() } else { format!("{host}:{port}") };
+        let (host_header, authority) = (authority.parse().ok()?, authority.parse().ok()?);
+        Some(Self {
+            host,
+            port,
+            authority,
+            host_header,
+            dial: DialTarget::Address(address.ip()),
+            ..self.clone()
+        })
+    }
+
+    pub(crate) fn is_unresolved(&self) -> bool {
+        self.dial == DialTarget::Unresolved
+    }
+
+    pub(crate) const fn dial_target(&self) -> DialTarget {
+        self.dial
     }
 
     pub(crate) fn networks(&self) -> Option<&[String]> {
@@ -144,7 +187,7 @@ impl Origin {
         )
         .parse::<Self>()
         .ok()
-        .map(|root| Self { networks: self.networks.clone(), ..root })
+        .map(|root| Self { networks: self.networks.clone(), dial: self.dial, ..root })
     }
 
     /// Builds the request target for `path`. If `absolute`, it includes scheme and host, as HTTP/2 requires.
@@ -169,6 +212,16 @@ mod tests {
         assert_eq!(origin.target("/v1/x", false).unwrap(), "/api/v1/x");
         assert_eq!(origin.target("/v1/x", true).unwrap(), "https://[::1]:8443/api/v1/x");
         assert_eq!("http://models".parse::<Origin>().unwrap().port(), 80);
+    }
+
+    #[test]
+    fn a_discovered_address_keeps_the_name_of_the_service() {
+        let (origin, address): (Origin, SocketAddr) =
+            ("https://_api._tcp.pods.ai./x".parse().unwrap(), "[::1]:8443".parse().unwrap());
+        let pod = origin.at_address(address).unwrap();
+        assert_eq!((pod.host(), pod.host_header().as_bytes()), ("pods.ai", &b"pods.ai:8443"[..]));
+        assert_eq!(pod.target("/v1", true).unwrap(), "https://pods.ai:8443/x/v1");
+        assert_eq!(pod.root(Some(9000)).unwrap().dial_target(), DialTarget::Address(address.ip()));
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod cache;
 pub mod caller;
 pub mod certificates;
 pub mod content_log;
+pub mod discovery;
 pub mod group;
 pub mod inference;
 pub mod lifecycle;

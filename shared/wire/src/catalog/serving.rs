@@ -20,7 +20,7 @@ pub struct ServingPolicy {
     pub slow_ms: u32,
     /// Whether a slow call may be hedged to a second region.
     pub hedge: bool,
-    /// Whether idle and failed replicas are health-checked with a one-token inference.
+    /// Whether idle and failed replicas are health-checked.
     pub probe: bool,
     /// A replica that fails for this long stays out of service until an operator returns it.
     pub latch_after_s: Option<u32>,
@@ -32,6 +32,12 @@ pub struct ServingPolicy {
     pub metrics_port: Option<u16>,
     /// The resources that a replica needs, if the mesh starts the replicas.
     pub placement: Option<ResourceProfile>,
+    /// Whether the servers load a model when a request names it; `None` if edges find that out.
+    #[serde(default)]
+    pub on_demand: base::Since<3, Option<bool>>,
+    /// A path that is requested as the health check.
+    #[serde(default)]
+    pub health_path: base::Since<3, Option<String>>,
 }
 
 impl Default for ServingPolicy {
@@ -47,6 +53,8 @@ impl Default for ServingPolicy {
             metrics_path: None,
             metrics_port: None,
             placement: None,
+            on_demand: None.into(),
+            health_path: None.into(),
         }
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     EdgeReport, Fleet, IdMap, PoolId, PoolLoadReport, Site, SiteName, SiteSet, TableDelta, TrafficTable,
 };
+use crate::catalog::policy::discovery::DiscoveredReplicas;
 use crate::catalog::{Catalog, Coordinates, Replica};
 use crate::traffic::TrafficReport;
 
@@ -37,6 +38,10 @@ pub struct EdgeObservations {
     pub traffic: base::Since<2, Option<TrafficReport>>,
     /// The positions of the regions in its DNS zone.
     pub coordinates: base::Since<2, BTreeMap<RegionName, Coordinates>>,
+    /// What fails at the replicas in its region.
+    pub problems: base::Since<3, Vec<super::ReplicaProblem>>,
+    /// The replicas in its region that it found in DNS.
+    pub discovered: base::Since<3, Vec<DiscoveredReplicas>>,
 }
 
 /// One edge's view of one pool.

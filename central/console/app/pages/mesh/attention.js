@@ -9,7 +9,7 @@ function target({ kind, subject }) {
   if (kind === "budget") return { label: "Open the budget", href: href(["budgets", subject]) };
   if (kind === "key_suspended") return { label: "Open the provider", href: siteHref(`provider:${subject}`) };
   if (kind === "edge_lagging") return { label: "Open changes", href: href("changes") };
-  if (kind === "region_down" || kind === "link_cut" || kind === "latch") return { label: `Open ${subject}`, href: href(["regions", subject]) };
+  if (["region_down", "link_cut", "latch", "replica"].includes(kind)) return { label: `Open ${subject}`, href: href(["regions", subject]) };
   return { label: "Open regions", href: href("regions") };
 }
 

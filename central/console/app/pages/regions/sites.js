@@ -129,11 +129,13 @@ function SiteDrawer({ name, site, models, onOrder }) {
   const body = (found) =>
     html`<${Orders} all site=${found} onOrder=${onOrder} />
       ${found.outages.map(({ model, replica, why }) => html`<${Notice} tone="warn">Replica ${replica} of ${model} gets no requests: ${why ?? "it keeps failing"}.<//>`)}
+      ${found.problems?.map(({ kind, model, replica, message }) => html`<${Notice} tone="warn">Replica ${replica} of ${model} (${kind}): ${message}<//>`)}
       <${Facts}
         items=${[
           ["State", state(found)],
           found.live && ["Reporting edges", found.edges.join(", ") || "None"],
           found.live?.members.length && ["Central nodes", found.live.members.map((member) => member.name + (member.leader ? " (leader)" : "")).join(", ")],
+          ...(found.discovered ?? []).map(({ model, replica, addresses }) => [`${replica} of ${model}`, addresses.join(", ") || "No address in DNS"]),
           found.silent_at.length && ["Unreachable from", found.silent_at.join(", ")],
           found.live && ["Received", `${fmt.rate(found.live.traffic?.rate)} requests/s`],
           ["Served", `${fmt.rate(found.served)} requests/s`],

@@ -1,9 +1,9 @@
-//! Generates the probe of a registering server for one operation: text, silence in the model's audio format, or tensors
+//! Generates the probe of one operation: text, silence in the model's audio format, or tensors
 //! of zeros in the shapes of its schema.
 
 use bytes::Bytes;
 use dialect::kserve::rest::JSON_LENGTH_HEADER;
-use egress::HealthProbe;
+use egress::{GeneratedProbe, HealthProbe};
 use futures_util::TryStreamExt as _;
 use http::HeaderMap;
 use serde_json::json;
@@ -19,9 +19,6 @@ use crate::rejection::Rejection;
 const MAX_TENSOR_BYTES: usize = 8 << 20;
 /// One `BYTES` element: its length, then its text.
 const TEXT_ELEMENT: &[u8] = b"\x02\0\0\0Hi";
-
-/// A probe and the headers that describe its body.
-pub(crate) type GeneratedProbe = (HealthProbe, Vec<(String, Vec<u8>)>);
 
 /// Returns `None` for images, speech and sessions, whose requests need choices that a schema does not state. `inputs` are
 /// the tensors of an inference.
@@ -146,6 +143,15 @@ mod tests {
         assert!(headers[0].1.starts_with(b"multipart/form-data; boundary="));
         assert!(memchr::memmem::find(&probe.body, &silence(None)).is_some());
         assert_eq!(silence(None).len(), 32_044);
+        let periodic = Model {
+            operations: vec![Operation::Images, Operation::Transcriptions],
+            serving: std::sync::Arc::default(),
+            ..model.clone()
+        };
+        assert_eq!(
+            super::super::basic_check(&periodic).unwrap().sample.unwrap().0.body.len(),
+            probe.body.len()
+        );
         assert!(generate(&model, Operation::Images, &[]).await.unwrap().is_none());
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dialect::UpstreamStreamMeter;
 use dialect::framing::characters::CharacterJoiner;
-use dialect::progress::{EventProgress, Preamble};
+use dialect::progress::{EventProgress, Preamble, event_has_output};
 use json::framing::sse::{EventAction, SseData, read_event};
 
 /// Inspects the events of one stream.
@@ -15,9 +15,15 @@ pub(super) struct EventInspector {
     pub(super) seeks_content: bool,
     /// Whether the stream held half a character without its other half.
     pub(super) is_broken: bool,
+    /// Cleared by the first output. Unlike content, a stop reason is none.
+    pub(super) seeks_output: bool,
 }
 
 impl EventInspector {
+    pub(super) fn new(seeks_output: bool) -> Self {
+        Self { seeks_output, ..Self::default() }
+    }
+
     /// Whether the preamble is over. From then on the client gets this stream, and a failure is not retried.
     pub(super) const fn is_committed(&self) -> bool {
         self.preamble.is_over()
@@ -62,6 +68,7 @@ impl EventInspector {
 
     /// Looks for content in a metered event, and returns whether the client gets the event.
     fn count(&mut self, meter: &UpstreamStreamMeter, event: &[u8]) -> bool {
+        self.seeks_output = self.seeks_output && !event_has_output(event);
         if self.is_committed() {
             self.seeks_content = self.seeks_content && EventProgress::of(event) != EventProgress::Content;
             return true;

@@ -32,6 +32,10 @@ impl UpstreamAttempt<'_> {
         }
         let verdict = classify_status(status, meaning, wait)
             .unwrap_or_else(|| classify_fault(UpstreamFault::Malformed));
+        // The gateway chooses a replica's path and method too, so it cannot serve the model there.
+        if meaning.is_none() && matches!(status, 404 | 405) && upstream.basic_check.is_some() {
+            return FailureVerdict { health: HealthSignal::ModelMissing, ..verdict };
+        }
         // An MCP server may refuse one tool or resource to a key that is good for the others.
         if verdict.health == HealthSignal::AuthRejected && self.call.mcp().is_some() && self.call.takes_slot()
         {

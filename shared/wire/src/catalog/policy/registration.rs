@@ -96,7 +96,7 @@ impl Model {
             other.region == *region && other.url.trim_end_matches('/') == replica.url.trim_end_matches('/')
         };
         let max = self.policy.registration.as_ref().map_or(0, |policy| policy.max_replicas);
-        let message = if others().any(|other| other.name == *name) {
+        let message = if others().any(|other| other.includes(name)) {
             format!(
                 "The name {name} belongs to a replica of the configuration, of another token or of another region. Choose another `name`."
             )

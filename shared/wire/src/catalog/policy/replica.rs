@@ -25,6 +25,9 @@ pub struct ReplicaPolicy {
     pub tokens_per_day: Option<u64>,
     /// Present if the server registered itself.
     pub registration: Option<ReplicaRegistration>,
+    /// Set if each of these records of the URL's host is a replica.
+    #[serde(default)]
+    pub discover: base::Since<3, Option<super::discovery::DnsRecords>>,
 }
 
 impl Default for ReplicaPolicy {
@@ -36,6 +39,7 @@ impl Default for ReplicaPolicy {
             streams: None,
             tokens_per_day: None,
             registration: None,
+            discover: None.into(),
         }
     }
 }

@@ -1,0 +1,212 @@
+//! Health checks, metrics, adapters and empty answers, against imitations of each kind of model server.
+
+use runtime::Lock;
+use wire::catalog::ServingPolicy;
+
+use super::*;
+use crate::{BasicCheck, HealthProbe};
+
+const CHAT: &str = "POST /v1/chat/completions";
+const MODELS: &str = "GET /v1/models";
+const SECRET: &str = "secret-of-the-replica";
+const EMPTY: &str = r#"{"choices":[{"index":0,"message":{"role":"assistant","content":""},"finish_reason":"stop"}],"usage":{"prompt_tokens":9,"completion_tokens":0}}"#;
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_server_that_loads_on_demand_gets_no_inference_and_no_scrape() {
+    for (entry, is_on_demand) in [
+        (r#""id":"m:latest","owned_by":"library""#, true),
+        (r#""id":"m","owned_by":"llama-swap""#, true),
+        (r#""id":"m","owned_by":"organization_owner""#, true),
+        (r#""id":"m","owned_by":"llamacpp","status":{"value":"unloaded"}"#, true),
+        (r#""id":"m","owned_by":"vllm""#, false),
+    ] {
+        let pool = Pool::start(1, |_| {}).await;
+        pool.route(0, MODELS, ok(&format!(r#"{{"data":[{{{entry}}}]}}"#)));
+        if entry.contains("library") {
+            pool.route(0, "GET /api/ps", ok(r#"{"models":[]}"#));
+        }
+        assert_eq!(pool.after(60).await, (true, String::new()), "{entry}");
+        assert_eq!(pool.seen(0, CHAT).is_empty(), is_on_demand, "{entry}");
+        assert_eq!(pool.seen(0, "GET /metrics").len(), usize::from(!is_on_demand), "{entry}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_the_model_is_out_with_its_message_until_it_has_it() {
+    for (on_demand, route) in [(false, CHAT), (true, "POST /api/show")] {
+        let pool = Pool::start(1, |spec| serving(spec).on_demand = Some(on_demand).into()).await;
+        pool.route(
+            0,
+            route,
+            with_status("404 Not Found", "", r#"{"error":{"message":"model 'm' not found"}}"#),
+        );
+        let (is_ready, problem) = pool.after(25).await;
+        assert!(!is_ready && problem.contains("model 'm' not found"), "{problem}");
+        pool.route(0, route, ok(ANSWER));
+        assert_eq!(pool.after(40).await, (true, String::new()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_model_that_takes_no_text_is_checked_while_idle() {
+    let transcribes: fn(&mut Upstream) = |spec| {
+        spec.basic_check.as_mut().unwrap().sample = Some((probe(Operation::Transcriptions), Vec::new()));
+    };
+    for (route, adjust) in [
+        ("POST /v1/audio/transcriptions", transcribes),
+        ("GET /health", |_| {}),
+        ("GET /v2/models/m/ready", |spec| spec.dialect = Dialect::Triton),
+        ("GET /ping", |spec| serving(spec).health_path = Some("/ping".to_owned()).into()),
+    ] {
+        let pool = Pool::start(1, |spec| {
+            spec.probe = None;
+            adjust(spec);
+        })
+        .await;
+        for _round in 0..2 {
+            pool.route(0, route, ok(r#"{"text":""}"#));
+            assert_eq!(pool.after(20).await, (true, String::new()), "{route}");
+            pool.route(
+                0,
+                route,
+                with_status("500 Oops", "", r#"{"error":{"message":"the engine is dead"}}"#),
+            );
+            let (is_ready, problem) = pool.after(25).await;
+            assert!(!is_ready && problem.contains("the engine is dead"), "{route}: {problem}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrape_has_the_credential_and_its_failures_are_reported_without_it() {
+    let pool = Pool::start(1, |spec| serving(spec).metrics_path = Some("/stats".to_owned())).await;
+    pool.route(0, "GET /stats", with_status("401 No", "", &format!("wrong: {SECRET}")));
+    let (is_ready, problem) = pool.after(2).await;
+    assert!(is_ready && problem.contains("status 401: wrong") && !problem.contains(SECRET), "{problem}");
+    assert!(pool.seen(0, "GET /stats")[0].contains(&format!("authorization: Bearer {SECRET}")));
+    pool.route(0, "GET /stats", ok("go_threads 4"));
+    assert!(pool.after(2).await.1.contains("no known metric"));
+    pool.route(0, "GET /stats", ok("vllm:kv_cache_usage_perc 0.5"));
+    assert_eq!((pool.after(2).await.1, pool.egress.replica_memory()[0].1), (String::new(), 50));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adapters_calls_reach_only_servers_that_list_it_under_their_own_name_for_it() {
+    let pool =
+        Pool::start(2, |spec| spec.lora_adapters = Arc::new([("sql".into(), "/sql".into())].into())).await;
+    let ask_adapter = || {
+        let head = CallHead {
+            wildcard_match: Some("sql".to_owned()).into(),
+            queue_timeout_ms: 5_000,
+            ..call(false)
+        };
+        pool.egress.serve(head, Bytes::from(r#"{"model":"sql"}"#).into(), None)
+    };
+    pool.route(0, MODELS, ok(r#"{"data":[{"id":"m","owned_by":"llamacpp"}]}"#));
+    pool.route(1, MODELS, ok(r#"{"data":[{"id":"m","owned_by":"sglang"}]}"#));
+    assert_eq!(ask_adapter().await.unwrap_err().failure.code, Code::ModelNotFound);
+    assert_eq!(pool.seen(1, "POST /load_lora_adapter").len(), 1);
+    pool.route(1, MODELS, ok(r#"{"data":[{"id":"sql","root":"/sql","owned_by":"sglang"}]}"#));
+    assert!(pool.after(3).await.1.starts_with("sql: /v1/load_lora_adapter: status 404"));
+    for _ in 0..6 {
+        ask_adapter().await.unwrap();
+    }
+    assert_eq!(
+        pool.seen(1, CHAT).iter().filter(|request| request.ends_with(r#"{"model":"m:sql"}"#)).count(),
+        6
+    );
+    assert!(pool.seen(0, CHAT).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_with_empty_answers_is_out_unless_its_peers_have_them_too() {
+    let events = format!("{STREAM}{:x}\r\n{FINISH}{DONE}\r\n{LAST_CHUNK}", FINISH.len() + DONE.len());
+    for (stream, answer) in [(false, ok(EMPTY)), (true, ok(EMPTY)), (true, sent(&events))] {
+        for (broken, expected) in [(1, 3), (2, 2), (4, 4)] {
+            let turns = wire::catalog::BalancePolicy::RoundRobin(base::Only(()));
+            let pool = Pool::start(4, |spec| serving(spec).balance = turns).await;
+            let in_service = || pool.egress.instances().iter().filter(|one| one.serving).count();
+            (0..broken).for_each(|server| pool.route(server, CHAT, answer.clone()));
+            for _ in 0..40 {
+                read(ask(&pool.egress, stream).await.unwrap()).await;
+            }
+            assert_eq!(in_service(), expected);
+            for (probed, expected) in [(EMPTY, expected), (ANSWER, 4)] {
+                (0..broken).for_each(|server| pool.route(server, CHAT, ok(probed)));
+                pool.after(40).await;
+                assert_eq!(in_service(), expected);
+            }
+        }
+    }
+}
+
+/// Responses by the start of the request; the last match counts.
+type Routes = Arc<Lock<Vec<(&'static str, Step)>>>;
+
+/// The replicas of one model.
+struct Pool {
+    host: Host,
+    egress: Egress,
+    servers: Vec<(FakeUpstream, Routes)>,
+}
+
+impl Pool {
+    async fn start(count: usize, adjust: impl Fn(&mut Upstream)) -> Self {
+        let (net, mut servers, mut specs) = (network::MemoryNetwork::new(), Vec::new(), Vec::new());
+        for number in 0..count {
+            let routes: Routes =
+                Arc::new(Lock::new(vec![("", with_status("404 Not Found", "", "")), (CHAT, ok(ANSWER))]));
+            let served = Arc::clone(&routes);
+            let fake = FakeUpstream::reading(&net, move |request| {
+                vec![
+                    served
+                        .lock()
+                        .iter()
+                        .rfind(|(start, _step)| request.starts_with(start))
+                        .unwrap()
+                        .1
+                        .clone(),
+                ]
+            })
+            .await;
+            let mut spec = Upstream {
+                keys: Vec::new(),
+                credential: Some(Credential::new(Auth::Dialect, SECRET)),
+                probe: Some(probe(Operation::Chat)),
+                basic_check: Some(BasicCheck { sample: None, timeout: Duration::from_secs(5) }),
+                ..upstream(&format!("r{number}"), &fake)
+            };
+            adjust(&mut spec);
+            specs.push(spec);
+            servers.push((fake, routes));
+        }
+        let egress = egress(&net.host(), &[]);
+        egress.install(specs);
+        Self { host: net.host(), egress, servers }
+    }
+
+    fn route(&self, server: usize, start: &'static str, response: Step) {
+        self.servers[server].1.lock().push((start, response));
+    }
+
+    fn seen(&self, server: usize, start: &str) -> Vec<String> {
+        self.servers[server].0.requests().into_iter().filter(|request| request.starts_with(start)).collect()
+    }
+
+    /// Lets time pass. Returns whether the first replica is then in service, and the messages of all problems.
+    async fn after(&self, seconds: u64) -> (bool, String) {
+        self.host.sleep(Duration::from_secs(seconds)).await;
+        (
+            self.egress.instances()[0].serving,
+            self.egress.problems().into_iter().map(|one| one.message).collect(),
+        )
+    }
+}
+
+fn serving(spec: &mut Upstream) -> &mut ServingPolicy {
+    Arc::make_mut(&mut spec.serving)
+}
+
+fn probe(operation: Operation) -> HealthProbe {
+    HealthProbe { operation, body: "{}".into(), timeouts: Timeouts::default() }
+}

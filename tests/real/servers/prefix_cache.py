@@ -1,0 +1,60 @@
+"""Plays the same conversations with the default balancing and with round robin, each on three new llama.cpp servers.
+
+The cached share follows from each server's own counter of the prompt tokens that it processed.
+"""
+
+import os
+import random
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+from processes import KEY, Json, check, fetch, model, processes
+
+CONVERSATIONS, TURNS, CLIENTS = 6, 4, 2
+FIRST_WORDS, LATER_WORDS = 200, 40
+TEXT = "harbor vessel current weather island captain journey compass anchor signal morning distance"
+
+
+def processed_tokens(url: str) -> int:
+    return int(float(re.findall(r"^llamacpp:prompt_tokens_total (\S+)", fetch(f"{url}/metrics"), re.MULTILINE)[0]))
+
+
+def play(title: str, settings: Json) -> tuple[float, float, int]:
+    """Returns the cached share, the share that repeats the previous turn, and the number of servers used."""
+    draw, prompts = random.Random(1), list[int]()
+    conversations: list[list[Json]] = [[{"role": "system", "content": "Continue."}] for _ in range(CONVERSATIONS)]
+    with processes() as run, ThreadPoolExecutor(CLIENTS) as clients:
+        urls = [run.start_llama("--model", os.environ["MODEL"], "--ctx-size", "4096") for _ in range(3)]
+        run.start_gateway([model("m", urls, {"credential": KEY}, preset="llama.cpp", **settings)])
+
+        def ask(messages: list[Json]) -> int:
+            answer = run.chat("m", messages)
+            if "error" in answer:
+                raise RuntimeError(answer)
+            messages.append({"role": "assistant", "content": answer["choices"][0]["message"]["content"]})
+            return int(answer["usage"]["prompt_tokens"])
+
+        for turn in range(TURNS):
+            draw.shuffle(conversations)
+            for messages in conversations:
+                words = draw.choices(TEXT.split(), k=LATER_WORDS if turn else FIRST_WORDS)
+                messages.append({"role": "user", "content": " ".join(words)})
+            prompts.append(sum(clients.map(ask, conversations)))
+        processed = [processed_tokens(url) for url in urls]
+    cached, repeated = 1 - sum(processed) / sum(prompts), sum(prompts[:-1]) / sum(prompts)
+    print(
+        f"{title}: {cached:.1%} of {sum(prompts)} input tokens cached, {repeated:.1%} repeated; processed {processed}"
+    )
+    return cached, repeated, sum(tokens > FIRST_WORDS for tokens in processed)
+
+
+def main() -> None:
+    cached, repeated, used = play("defaults", {})
+    in_turn, _, _ = play("round robin", {"serving": {"balance": "round_robin"}})
+    check("the defaults find nine tenths of the repeated input cached", cached >= 0.9 * repeated)
+    check("they process at most 0.7 of round robin's tokens", 1 - cached <= 0.7 * (1 - in_turn))
+    check("they spread the conversations", used > 1)
+
+
+if __name__ == "__main__":
+    main()
