@@ -1,4 +1,4 @@
-"""Replicas from dnsmasq, which has the records of a headless Service. Each pod is a TLS server on a loopback address."""
+"""Replicas from dnsmasq, which has the records of a headless Service. Each pod is a TLS server on loopback."""
 
 import json
 import socket

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import time
 
@@ -55,6 +56,8 @@ def main(run: Processes) -> None:
         ]
     )
     time.sleep(IDLE_S)
+    inferences = len(re.findall(r'POST +"/(?:v1|api)/chat', run.log("ollama")))
+    check("idle Ollama gets no inference", inferences == 0, inferences)
     check(f"no model is loaded after {IDLE_S} idle seconds", not loaded(), loaded())
     site = json.loads(run.portolan("regions", "--json"))["sites"]["local"]
     check(
