@@ -7,7 +7,7 @@
 pub struct ServerLoad {
     /// Running and queued requests, from all clients.
     pub calls: Option<u32>,
-    /// The queued ones among them.
+    /// The queued ones among them, if the server also counts those that run.
     pub waiting: Option<u32>,
     /// KV cache utilization in percent, or else GPU memory utilization.
     pub memory_percent: Option<u8>,
@@ -58,7 +58,7 @@ impl ServerLoad {
         reason = "not negative, and meant to saturate"
     )]
     fn from_samples<'a>(samples: impl Iterator<Item = (Gauge, &'a str)>) -> Self {
-        let (mut calls, mut waiting, mut cache, mut used, mut total) = (None, None, None, 0.0, 0.0);
+        let (mut running, mut waiting, mut cache, mut used, mut total) = (None, None, None, 0.0, 0.0);
         for (gauge, value) in samples {
             let Some(value) =
                 value.trim().parse::<f64>().ok().filter(|value| value.is_finite() && *value >= 0.0)
@@ -66,11 +66,8 @@ impl ServerLoad {
                 continue;
             };
             match gauge {
-                Gauge::Running => *calls.get_or_insert(0.0) += value,
-                Gauge::Waiting => {
-                    *calls.get_or_insert(0.0) += value;
-                    *waiting.get_or_insert(0.0) += value;
-                }
+                Gauge::Running => *running.get_or_insert(0.0) += value,
+                Gauge::Waiting => *waiting.get_or_insert(0.0) += value,
                 Gauge::CacheShare => cache = Some(value.max(cache.unwrap_or(0.0))),
                 Gauge::UsedBytes => used += value,
                 Gauge::TotalBytes => total += value,
@@ -78,8 +75,8 @@ impl ServerLoad {
         }
         let memory = cache.or_else(|| (total > 0.0).then(|| used / total));
         Self {
-            calls: calls.map(|calls| calls as u32),
-            waiting: waiting.map(|waiting| waiting as u32),
+            calls: running.or(waiting).map(|_| (running.unwrap_or(0.0) + waiting.unwrap_or(0.0)) as u32),
+            waiting: running.and(waiting).map(|waiting| waiting as u32),
             memory_percent: memory.map(|share| (share.min(1.0) * 100.0).round() as u8),
         }
     }
