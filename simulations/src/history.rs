@@ -18,8 +18,8 @@ use runtime::{HostClock, Lock};
 
 pub use adjustments::{Adjustment, ObjectSettings};
 pub use agents::{
-    AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_ANSWER, BLOCKED_WORD, ObservedPurge, TOOL_PRICE,
-    TOOL_TENANTS, ToolRun,
+    AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_ANSWER, BLOCKED_WORD, MASKED_ADDRESS, ObservedPurge,
+    TOOL_PRICE, TOOL_TENANTS, ToolRun,
 };
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use embeddings::{EmbeddingsCall, ServedEmbeddings};

@@ -45,6 +45,7 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
         if !deleted.is_empty() {
             edge.reporter.erase(&deleted);
+            edge.guardrails.verdicts.erase_texts();
             edge.dispatcher.egress().erase_captures(&deleted);
             schedule.restart(edge.host.now());
         }

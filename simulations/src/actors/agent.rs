@@ -18,7 +18,8 @@ use simulation_hooks::Random;
 use super::KeyOperator;
 use crate::deployment::CALLS;
 use crate::history::{
-    AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_WORD, HistoryRecorder, ObservedCall, ObservedPurge,
+    AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_WORD, HistoryRecorder, MASKED_ADDRESS, ObservedCall,
+    ObservedPurge,
 };
 use crate::http::exchange;
 pub use catalog::AgentKind;
@@ -92,7 +93,7 @@ impl AgentClient {
     fn prompt(&mut self) -> String {
         match self.random.below(12) {
             0 => format!("Is this {BLOCKED_WORD}?"),
-            1..=4 => "What is your name?".to_owned(),
+            1..=4 => format!("Write to {MASKED_ADDRESS}"),
             _ => format!("What happened in second {}?", self.recorder.now().as_nanos() / 1_000_000_000),
         }
     }

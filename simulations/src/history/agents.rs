@@ -12,6 +12,8 @@ pub const AGENT_MAX_TOKENS: u64 = 16;
 pub const BLOCKED_WORD: &str = "classified";
 /// A guardrail blocks the responses that have this text: those to every call whose number ends in 7.
 pub const BLOCKED_ANSWER: &str = "7 by ";
+/// A guardrail masks this address reversibly. A model server repeats only its placeholder.
+pub const MASKED_ADDRESS: &str = "a.long.name@example.com";
 
 /// An agent's request as the agent saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]

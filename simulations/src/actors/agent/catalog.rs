@@ -96,6 +96,7 @@ fn cached_route(topology: &Topology) -> String {
         "guardrails:\n\
          - {{name: prompts, stages: [request], rules: [{{name: word, words: [{BLOCKED_WORD}], action: block}}]}}\n\
          - {{name: answers, stages: [response], rules: [{{name: text, pattern: '{BLOCKED_ANSWER}', action: block}}]}}\n\
-         routes: [{{name: {CACHED_ROUTE}, targets: [{model}], cache: {{ttl_s: 300}}, guardrails: [prompts, answers]}}]\n"
+         - {{name: mail, reversible: true, rules: [{{name: mail, detect: email, action: mask}}]}}\n\
+         routes: [{{name: {CACHED_ROUTE}, targets: [{model}], cache: {{ttl_s: 300}}, guardrails: [prompts, answers, mail]}}]\n"
     )
 }

@@ -21,6 +21,8 @@ pub(super) struct ParsedChatRequest {
     pub(super) tools: bool,
     /// The start of the answer, which the server continues.
     prefill: Option<String>,
+    /// The placeholder of an address in the prompt, with the space before it. The answer repeats it.
+    placeholder: String,
     stream: bool,
     include_usage: bool,
 }
@@ -57,6 +59,7 @@ impl ParsedChatRequest {
             stream: flag("/stream"),
             include_usage: flag("/stream_options/include_usage"),
             prefill,
+            placeholder: said.find(" EMAIL_").and_then(|at| said.get(at..)).unwrap_or_default().to_owned(),
         })
     }
 
@@ -181,7 +184,7 @@ impl ChatReply {
             return [if echoes { prefill.as_str() } else { "" }, WORD].concat();
         }
         match (at, self.ask.call) {
-            (0, Some(call)) => format!("{CALL}{call} by {}", self.server),
+            (0, Some(call)) => format!("{CALL}{call} by {}{}", self.server, self.ask.placeholder),
             (0, None) => format!("by {}", self.server),
             _ => WORD.to_owned(),
         }

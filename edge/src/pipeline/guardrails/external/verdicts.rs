@@ -47,6 +47,11 @@ impl Default for VerdictCache {
 }
 
 impl VerdictCache {
+    /// Forgets the rewritten texts after a tenant's deletion. Keys do not show their tenants, so all verdicts go.
+    pub(crate) fn erase_texts(&self) {
+        std::mem::swap(&mut *self.0.lock(), &mut *Self::default().0.lock());
+    }
+
     fn get(&self, key: &VerdictKey, now: Mono) -> Option<ItemVerdict> {
         let (given, verdict) = self.0.lock().get(key)?;
         (now.since(given) < LIFETIME).then_some(verdict)
