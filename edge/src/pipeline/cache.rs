@@ -7,6 +7,7 @@
 mod directives;
 mod key;
 mod lookup;
+mod quality;
 mod replay;
 mod reshape;
 mod response;

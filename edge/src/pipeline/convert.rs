@@ -305,6 +305,11 @@ impl ParsedCall {
         self.stream() || self.operation == Operation::Speech
     }
 
+    /// The client's own limit of output tokens, per choice.
+    pub(crate) const fn client_cap(&self) -> Option<base::Tokens> {
+        self.scanned.cap
+    }
+
     pub(crate) const fn operation(&self) -> Operation {
         self.operation
     }

@@ -154,6 +154,26 @@ async fn every_api_replays_a_stream_as_a_whole_response_and_the_reverse() {
     assert_eq!(stored.headers["cache-status"], "portolan; fwd=bypass; detail=stored-state");
 }
 
+#[tokio::test]
+async fn no_api_stores_an_empty_or_filtered_answer() {
+    const EMPTY: &str = r#"{"choices":[{"index":0,"message":{"content":""},"finish_reason":"stop"}]}"#;
+    const FILTERED: &str =
+        r#"{"choices":[{"index":0,"message":{"content":"a"},"finish_reason":"content_filter"}]}"#;
+    let (world, server) = start(CACHE, Behaviour::Complete).await;
+    let caller = world.caller();
+    for (behaviour, stream) in [
+        (Behaviour::Fail(200, EMPTY), false),
+        (Behaviour::Fail(200, FILTERED), false),
+        (Behaviour::Words(&[" "]), true),
+    ] {
+        server.does(behaviour);
+        for (path, body, _api) in requests("hi", stream) {
+            let response = caller.over(Transport::Plain1, caller.post(path, body.to_string())).await;
+            assert_eq!((response.status.as_u16(), counts(&world).await.entries), (200, 0), "{path}");
+        }
+    }
+}
+
 fn requests(text: &str, stream: bool) -> [(&'static str, Value, dialect::UpstreamApi); 4] {
     use dialect::UpstreamApi::{Anthropic, Gemini, Openai, Responses};
     let chat = json!({"model": "r", "max_tokens": 9, "stream": stream, "messages": [{"role": "user", "content": text}]});

@@ -73,7 +73,8 @@ async fn find(
     };
     let inputs = KeyInputs { arrival, caller, call, policy: policy.map(AsRef::as_ref), generations };
     let directives = Directives::read(&arrival.headers);
-    let slot = |terms, announcer| CacheSlot::new(cache, arrival.request, policy.cloned(), terms, announcer);
+    let slot =
+        |terms, announcer| CacheSlot::new(cache, arrival.request, policy.cloned(), call, terms, announcer);
     let terms = |key, ttl_s: u32| EntryTerms {
         tenant: tenant.clone(),
         route: route.name.clone(),

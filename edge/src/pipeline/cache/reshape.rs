@@ -67,12 +67,7 @@ pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<Cach
     if !is_convertible(call, &stored.body) {
         return None;
     }
-    let reader = match api {
-        ClientApi::Openai => UpstreamApi::Openai,
-        ClientApi::Anthropic => UpstreamApi::Anthropic,
-        ClientApi::Gemini => UpstreamApi::Gemini,
-        ClientApi::Responses => UpstreamApi::Responses,
-    };
+    let reader = reader_of(api);
     let whole = match entry.form {
         ResponseForm::Whole => stored.body.clone(),
         ResponseForm::Events { has_usage: false } => {
@@ -98,6 +93,16 @@ pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<Cach
     stored.headers.retain(|(name, _value)| name != CONTENT_TYPE.as_str());
     stored.headers.push((CONTENT_TYPE.to_string(), media_type.into()));
     Some(response)
+}
+
+/// The reader of responses in a client's API.
+pub(super) const fn reader_of(api: ClientApi) -> UpstreamApi {
+    match api {
+        ClientApi::Openai => UpstreamApi::Openai,
+        ClientApi::Anthropic => UpstreamApi::Anthropic,
+        ClientApi::Gemini => UpstreamApi::Gemini,
+        ClientApi::Responses => UpstreamApi::Responses,
+    }
 }
 
 /// OpenAI's chunks are merged as JSON. The other APIs go through the canonical response.

@@ -16,6 +16,7 @@ use wire::ledger::{Outcome, Receipt};
 
 use super::directives::Directives;
 use super::key::{self, Digest};
+use super::quality::ExpectedAnswer;
 use super::reshape::{self, ResponseForm};
 use super::shared_body::{SharedBody, SharedReader};
 use super::store::{CacheEntry, Generations, ResponseOrigin};
@@ -51,6 +52,7 @@ pub(crate) struct CacheSlot {
     pub(super) terms: EntryTerms,
     pub(super) request: RequestId,
     policy: Option<Arc<CallPolicy>>,
+    expected: ExpectedAnswer,
     /// Set once the call is settled as complete.
     pub(super) origin: OnceLock<ResponseOrigin>,
     /// Set once the call is settled with an error.
@@ -81,6 +83,7 @@ impl CacheSlot {
         cache: &Arc<EdgeCache>,
         request: RequestId,
         policy: Option<Arc<CallPolicy>>,
+        call: &ParsedCall,
         terms: EntryTerms,
         announcer: Option<StreamAnnouncer>,
     ) -> Arc<Self> {
@@ -89,6 +92,7 @@ impl CacheSlot {
             terms,
             request,
             policy,
+            expected: ExpectedAnswer::of(call),
             origin: OnceLock::new(),
             failure: OnceLock::new(),
             is_storable: AtomicBool::new(true),
@@ -156,12 +160,13 @@ impl CacheSlot {
         Some(StaleResponse { cached: is_usable.then(|| reshape::response_for(&entry, call))??, age })
     }
 
-    /// Stores the response, if its call is settled as complete.
+    /// Stores the response, if its call is settled as complete and the answer is usable.
     fn store(&self, head: &ReplayedResponse, body: impl FnOnce() -> Option<Bytes>) {
         let Some(origin) = self.origin.get() else { return };
         if self.is_storable.swap(false, Ordering::Relaxed)
             && self.policy.as_ref().is_none_or(|policy| policy.is_cacheable())
             && let Some(body) = body()
+            && self.expected.is_met_by(self.terms.form, &body, origin.usage.output)
         {
             let (terms, now) = (&self.terms, self.cache.node.host.now());
             let stored = ReplayedResponse { body: terms.form.without_own_comments(body), ..head.clone() };
