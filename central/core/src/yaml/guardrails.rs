@@ -29,7 +29,7 @@ enum Stage {
 pub(super) const FIELDS: &[Field] = fields! {
     /// Unique in the mesh. Default: required.
     "name": TEXT;
-    /// What is checked. Default: both.
+    /// The parts of a call that the guardrail checks. Default: both.
     "stages": NonEmptyList(&OneOf(&["request", "response"]));
     /// `observe` only counts. Default: `enforce`.
     "mode": OneOf(&["enforce", "observe"]);

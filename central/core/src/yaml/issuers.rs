@@ -32,7 +32,7 @@ section! {
     key_source: computed(key_source(fields));
     /// The URL of its JWK Set, in place of discovery.
     "jwks_url": manual(TEXT, |issuer| if let KeySource::Url(url) = &issuer.key_source { Some(url) } else { None });
-    /// Its JWK Set as JSON text, in place of discovery.
+    /// The issuer's JWK Set as JSON text, in place of discovery.
     "jwks": manual(
         Type("string"),
         |issuer| if let KeySource::Inline(keys) = &issuer.key_source { Some(jwt::write_key_set(keys)) } else { None }

@@ -133,7 +133,7 @@ section! {
     /// Prices and approvals, with `dialect: mcp`.
     mcp: custom(McpServer::SHAPE, mcp::server(fields, dialect), |server| server.as_deref().map(McpServer::export));
     { fields.reject_empty("verify"); }
-    /// When the model is verified, and whether it must pass before it takes traffic.
+    /// The schedule of the model's verification, and whether the model must pass before it takes traffic.
     verification "verify": nested_or_default(VerificationPolicy, |of| verification::read(of, name));
     /// Makes the model a LoRA adapter, which edges load into the replicas of its base.
     lora: nested(LoraAdapter, lora::read);

@@ -40,7 +40,7 @@ const RATE_FIELDS: [&str; 14] = [
 pub(super) const SHAPE: Shape = Defined(
     "price",
     &Object(fields! {
-        /// When this version of the price takes effect, in RFC 3339. Default: always.
+        /// The time at which this version of the price takes effect, in RFC 3339. Default: always.
         "from": TEXT;
         /// Input tokens.
         "input": Required(&DECIMAL);

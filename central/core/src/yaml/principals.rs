@@ -59,7 +59,7 @@ section! {
     /// Replacements for models, groups and routes that fail, are limited or are out of budget. Range: 0 to 1024.
     substitutes: custom(List(&substitutes::SHAPE), substitutes::substitutes(fields), |all| substitutes::to_json(all));
     scenarios: flatten(ScenarioModels, substitutes::scenarios(fields));
-    /// Whether it consents to copies of its requests as shadow traffic.
+    /// Whether the tenant consents to copies of its requests as shadow traffic.
     allows_shadow "allow_shadow": or(FLAG, false);
     /// The only names and patterns that it sees and may request. Default: all.
     models: allow_list(MODEL_NAME, access::MAX_MODELS);

@@ -37,7 +37,7 @@ section! {
     }
     /// Root of the API, without `/v1`, `/v1beta` or an operation's path. Default: required, unless the preset has one.
     base_url: custom(TEXT, fields.required("base_url", text), |url| url);
-    /// Where the provider processes data. Without it, the provider gets no request that has a `residency`.
+    /// The region where the provider processes data. Without it, the provider gets no request with a `residency`.
     region: optional(REGION_NAME);
     /// Regions whose edges get the credentials and call the provider without central's relay.
     direct: list(REGION_NAME);

@@ -26,7 +26,7 @@ section! {
     pub(super) fn steering(fields) -> TenantSteering;
     /// Data residency: its requests never leave these regions. Default: all.
     residency: custom(TEXTS, regions(fields, "residency"), |regions| regions);
-    /// What the tenant would pay a provider to cut time to first token (TTFT) by one second. 0 prefers the cheapest
+    /// The price that the tenant would pay a provider to cut time to first token (TTFT) by one second. 0 prefers the cheapest
     /// site. Default: `0.01`.
     second_worth: optional(DOLLARS);
     /// Replaces the `score` of every group that has one.
@@ -160,7 +160,7 @@ section! {
     load_s: or_shown(POSITIVE, 60);
     /// Provisions enough capacity to survive the loss of any one region.
     critical: or_shown(FLAG, false);
-    /// Where replicas may run. Default: all.
+    /// The regions where replicas may run. Default: all.
     regions: custom(TEXTS, regions(fields, "regions"), |regions| regions);
     /// Passed to the driver. Changing it replaces the replicas one by one. Default: `v1`.
     version: custom(TEXT, fields.or("version", NAME.parse, "v1".parse().ok()?), |version| version);

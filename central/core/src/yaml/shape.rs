@@ -36,7 +36,7 @@ const DIGITS: Shape = Shape::Raw(r#"{"type": "string", "pattern": "^[-+]?[0-9_.]
 
 /// The keys that objects of every kind have.
 const COMMON_FIELDS: &[Field] = fields! {
-    /// Who manages the object. `apply --prune` keeps objects of the `api`. Default: unchanged, or `files`.
+    /// The owner of the object. `apply --prune` keeps objects of the `api`. Default: unchanged, or `files`.
     "owner": Shape::Defined("owner", &Shape::OneOf(&["files", "api"]));
 };
 

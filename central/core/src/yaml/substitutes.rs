@@ -27,7 +27,7 @@ pub(super) const SHAPE: Shape = Object(fields! {
     "model": Required(&TEXT);
     /// Models and groups, in the order to try them. Range: 1 to 16.
     "with": Required(&TEXTS);
-    /// When to replace it. `always` stands alone. Default: all but `always`.
+    /// The conditions under which the model is replaced. `always` stands alone. Default: all but `always`.
     "when": List(&OneOf(&["failing", "limited", "out_of_budget", "always"]));
 });
 

@@ -44,9 +44,9 @@ pub(super) const SHAPE: Shape = Defined(
         "reasons_by_default": BOOLEAN;
         /// Range of a budget, in tokens.
         "min_reasoning_budget" | "max_reasoning_budget": INTEGER;
-        /// What is sent back: `never`, `signed`, `optional`, or `required` beside tool calls.
+        /// The reasoning that is sent back to the model: `never`, `signed`, `optional`, or `required` beside tool calls.
         "earlier_reasoning": TEXT;
-        /// Who issues and verifies reasoning signatures. At Bedrock, `anthropic` also selects Claude's thinking fields.
+        /// The issuer of reasoning signatures. At Bedrock, `anthropic` also selects Claude's thinking fields.
         "signature_family": TEXT;
         /// An earlier tool call needs a signature.
         "signed_tool_calls": BOOLEAN;
@@ -54,7 +54,7 @@ pub(super) const SHAPE: Shape = Defined(
         "streaming": BOOLEAN;
         /// Tool call ids carry signed reasoning to chat completions clients; on by default.
         "reasoning_in_tool_ids": BOOLEAN;
-        /// When tools need the Responses API: `never`, `with_effort`, `unless_reasoning_off` or `always`.
+        /// The cases in which tools need the Responses API: `never`, `with_effort`, `unless_reasoning_off` or `always`.
         "tools_need_responses": TEXT;
         /// A tool call may be forced.
         "forced_tool_choice": BOOLEAN;
