@@ -2,6 +2,7 @@
 //! its observations in the history.
 
 mod agent;
+mod budget_edits;
 mod caller;
 mod concurrent_operators;
 mod dns;

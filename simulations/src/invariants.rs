@@ -19,6 +19,7 @@ mod cost_within_hold;
 mod crash_charge_bound;
 mod data_residency;
 mod dequeue_on_disconnect;
+mod edited_budget_limit;
 mod exactly_once_billing;
 mod guardrail_enforcement;
 mod idempotency;
@@ -85,6 +86,7 @@ pub struct Violation {
 /// All invariants, by their names in scenarios and reports.
 pub const ALL: &[(&str, InvariantCheck)] = &[
     ("budget", strict_budget_limit::judge),
+    ("edited", edited_budget_limit::judge),
     ("acknowledged", write_durability::judge),
     ("adjusted", changes_take_effect::judge),
     ("linear", linearizability::judge),

@@ -240,6 +240,9 @@ fn start_actors(
     if scenario.topology.server.iter().any(|server| server.registers) {
         crate::actors::watch_registrations(&operations.operator, &operations.centrals, recorder, stop);
     }
+    if let Some(ms) = scenario.load.edit_budget_every_ms {
+        operations.start_editing_budget(Duration::from_millis(ms.max(1)), stop.clone());
+    }
     if let Some(ms) = scenario.load.mint_every_ms {
         let edges = stage.field.names(MachineKind::Edge);
         let keys = crate::actors::KeyOperator { operations: operations.clone(), edges, stop: stop.clone() };

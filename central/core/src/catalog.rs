@@ -1,5 +1,6 @@
 //! Validation of the configuration: consistency checks and size limits.
 
+pub(crate) mod budget_edits;
 mod check;
 mod compatibility;
 pub(crate) mod guard_reach;
@@ -11,5 +12,6 @@ mod tenant_index;
 mod tenant_sizes;
 pub(crate) mod url;
 
+pub(crate) use check::is_allowable_name;
 pub use check::{CatalogProblem, check, missing_credentials};
 pub use indexed::IndexedCatalog;

@@ -51,6 +51,7 @@ mod rolling;
 mod rows;
 mod share;
 mod utilization;
+mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -105,6 +106,7 @@ struct BudgetAccounts {
     /// retains its spending.
     removed: bool,
     accounts: BTreeMap<AccountSlot, LedgerAccount>,
+    versions: base::Since<3, versions::BudgetVersions>,
 }
 
 /// The key of an account within a budget: the end user's hash (0 unless the budget is per user) and the window.
@@ -151,7 +153,12 @@ impl Ledger {
         } else {
             self.budgets.insert(
                 budget.id,
-                BudgetAccounts { budget: budget.clone(), removed: false, accounts: BTreeMap::new() },
+                BudgetAccounts {
+                    budget: budget.clone(),
+                    removed: false,
+                    accounts: BTreeMap::new(),
+                    versions: base::Since::default(),
+                },
             );
         }
     }
@@ -235,6 +242,7 @@ impl Ledger {
         if let Some(budget_accounts) = self.accounts_of(charge.budget) {
             budget_accounts.evict_if_settled(now, (charge.budget.user(), window));
         }
+        self.refresh_inherited(charge.budget);
     }
 
     /// The budget of an account, if both are per-user or both are not.
@@ -265,6 +273,9 @@ impl Ledger {
                     crash.push(Charge { budget: id, window: *window, amount, overrun });
                 }
             }
+        }
+        for (budget, _window) in spent.keys() {
+            self.refresh_inherited(*budget);
         }
         Some(ClosedIncarnation { incarnation, crash })
     }
@@ -299,7 +310,7 @@ impl BudgetAccounts {
 
     /// Evicts a user's account of an ended window once it is fully settled.
     fn evict_if_settled(&mut self, now: WallMs, (user, window): AccountSlot) {
-        let over = user != 0 && self.open_window(now) != Some(window);
+        let over = user != 0 && self.open_window(now) != Some(window) && !self.versions.is_counted(now);
         if over && self.accounts.get(&(user, window)).is_some_and(LedgerAccount::is_settled) {
             self.accounts.remove(&(user, window));
         }
@@ -316,6 +327,9 @@ impl BudgetAccounts {
             if over(*window) {
                 account.seal();
             }
+        }
+        if self.versions.is_counted(now) {
+            return;
         }
         if self.budget.is_per_user() {
             let open = self.open_window(now);

@@ -33,6 +33,9 @@ pub(crate) use content::deleted_log;
 /// New objects whose fields a plan lists. Further new objects appear by name, since the files show their fields.
 const MAX_DETAILED_STEPS: usize = 10_000;
 
+/// The start of the warning that an edited budget cannot keep its spending.
+pub const BUDGET_RESTART_WARNING: &str = "restarts from zero";
+
 /// The changes that applying files would make.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ChangePlan {
@@ -104,6 +107,8 @@ pub struct PlanContext {
     pub bindings: credentials::CredentialBindings,
     /// A recent configuration. Only the difference from it is checked.
     pub indexed: IndexedCatalog,
+    /// The format level of the mesh.
+    pub level: u16,
 }
 
 /// Plans applying `parsed` to `current`. With `prune`, objects that no file mentions are removed, unless the API owns
@@ -119,6 +124,7 @@ pub fn resolve(
     let mut next = merged(current, std::mem::take(&mut parsed.objects), prune);
     defaults::add_owners(&mut next, current, &parsed.implied);
     owners::assign(&mut next, &parsed.owners);
+    owners::unlist_retired_models(&mut next, current, &parsed.owners);
     let next = context.indexed.successor(next);
     let credentials = std::mem::take(&mut parsed.credentials);
     let problems = owners::problems(current, &next, &parsed.owners).into_iter();
@@ -132,7 +138,7 @@ pub fn resolve(
     let changes = current.changes_to(&next);
     let plan = ChangePlan {
         base: current.epoch,
-        steps: steps(&changes, current, &next, &context.regions, faults.is_empty()),
+        steps: steps(&changes, current, &next, context, faults.is_empty()),
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
         notes: if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() },
     };
@@ -211,7 +217,7 @@ fn steps(
     changes: &[Change],
     current: &Catalog,
     next: &Catalog,
-    regions: &BTreeSet<RegionName>,
+    PlanContext { regions, level, .. }: &PlanContext,
     consistent: bool,
 ) -> Vec<PlanStep> {
     let removed = changes.iter().filter_map(|change| match change {
@@ -226,6 +232,9 @@ fn steps(
             let mut step = put(current.object(&object.id()).as_ref(), object, at < MAX_DETAILED_STEPS);
             step.fields.extend(owners::field(&object.id(), current, next));
             step.warnings.extend(warnings::for_object(object, next, regions, &mut cache));
+            if let CatalogObject::Budget(budget) = object {
+                step.warnings.extend(crate::catalog::budget_edits::warning(current, (next, budget), *level));
+            }
             step.warnings.extend(mistakes::warnings(object));
             step.warnings.extend(shadow::warnings(object, next));
             step.warnings.extend(shadow::stopped_by(&object.id(), current, next));
@@ -264,16 +273,9 @@ fn removal(id: &ObjectId, referrers: Option<&BTreeSet<ObjectId>>) -> PlanStep {
     }
 }
 
-/// Warns if the new version of an object invalidates records written under the old one. A budget with another scope,
-/// unit or window is a new budget.
+/// Warns if the new version of an object invalidates records written under the old one.
 fn history_warning(old: &CatalogObject, new: &CatalogObject) -> Option<String> {
     match (old, new) {
-        (CatalogObject::Budget(old), CatalogObject::Budget(new)) => {
-            let same = old.scope == new.scope && old.unit == new.unit && old.window == new.window;
-            (!same).then(|| {
-                "restarts from zero: spending so far stays with the old scope, unit and window".to_owned()
-            })
-        }
         (CatalogObject::Model(old), CatalogObject::Model(new)) => warnings::repricing_warning(old, new),
         (CatalogObject::Tenant(old), CatalogObject::Tenant(new)) => deleted_log(old, Some(new)),
         (_old, _new) => None,

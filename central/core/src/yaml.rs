@@ -181,7 +181,8 @@ pub struct ReadOptions<'a> {
     pub level: u16,
     /// The values of the files' secret references.
     pub secrets: &'a ResolvedSecrets,
-    /// Whether a reference without a value gets a stand-in, instead of an error. The result must then not be applied.
+    /// Whether a reference without a value gets a stand-in, instead of an error. An existing key then keeps its secret;
+    /// other keys and credentials must not be applied.
     pub allow_unresolved: bool,
 }
 

@@ -394,6 +394,7 @@ pub(super) fn known(state: &central_core::ReplicatedState) -> PlanContext {
         sealed: state.credentials().keys().cloned().collect(),
         bindings: state.credential_bindings(),
         indexed: state.indexed_catalog().clone(),
+        level: state.level(),
     }
 }
 
@@ -425,6 +426,6 @@ fn check_rollback(
     Ok(true)
 }
 
-fn sha256(secret: &[u8]) -> KeyHash {
+pub(super) fn sha256(secret: &[u8]) -> KeyHash {
     KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref())
 }

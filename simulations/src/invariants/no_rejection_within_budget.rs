@@ -94,8 +94,13 @@ fn payers<'a>(
     shared.chain(own.into_iter().flatten().copied()).collect()
 }
 
-const fn spent(row: &LedgerRow) -> u64 {
-    row.receipts.0 + row.crash.0 + row.settling.0 + row.written_off.0
+/// The spending without overruns, and with that of the budget's earlier versions.
+fn spent(row: &LedgerRow) -> u64 {
+    let (own, all) = (
+        row.receipts.0 + row.crash.0 + row.settling.0 + row.written_off.0,
+        row.spent.0.saturating_sub(row.overrun.0),
+    );
+    own.max(all)
 }
 
 fn was_asked(evidence: &Evidence, call: &ObservedCall) -> bool {

@@ -55,6 +55,8 @@ pub struct LoadSpec {
     pub adjust_every: Option<DurationRange>,
     /// Between two keys that an operator mints, and later revokes, rotates or lets expire; absent: none.
     pub mint_every_ms: Option<u64>,
+    /// The pause between two edits of the strict tenant's budget; absent: it is not edited.
+    pub edit_budget_every_ms: Option<u64>,
     /// Between two issuers of JWTs that an operator adds; absent: none. With it, the strict tenant's callers send a JWT.
     pub issuer_every_ms: Option<u64>,
     /// Operators who change and read the same few objects at the same time.
@@ -106,6 +108,7 @@ impl Default for LoadSpec {
             burst_every: DurationRange::ms(1_000, 5_000),
             adjust_every: None,
             mint_every_ms: None,
+            edit_budget_every_ms: None,
             issuer_every_ms: None,
             rivals: 0,
             rival_every: DurationRange::ms(50, 250),

@@ -110,7 +110,10 @@ impl ChangeAuthority {
             rules.check(old.as_ref().filter(|old| tenant_of(current, old) == tenant_of(next, new)), new)?;
         }
         match old {
-            Some(old) if is_visible(&self.reach(), current, &old) => self.check_ownership(current, &old),
+            Some(old) if is_visible(&self.reach(), current, &old) => {
+                self.check_ownership(current, &old)?;
+                tenant_admin::check_narrows((current, &old), (next, new.as_ref()))
+            }
             Some(_hidden) if new.is_some() => {
                 Err(Denial::Conflict(format!("{id}: the name is not available; choose another")))
             }

@@ -94,7 +94,7 @@ impl Principal {
         principal
     }
 
-    fn is_named_by(&self, binding: &RoleBinding) -> bool {
+    pub(super) fn is_named_by(&self, binding: &RoleBinding) -> bool {
         match self {
             Self::Certificate(name) => binding.certificates.contains(name),
             Self::User { issuer, subject, groups } => {
@@ -244,13 +244,19 @@ impl Grants {
     #[must_use]
     pub fn of(principal: &Principal, catalog: &Catalog) -> Self {
         if let Principal::Token(token) = principal {
-            return token.roles(catalog);
+            return token.roles(catalog).without_blocked(catalog);
         }
         let grants = Self::bound(catalog, |binding| principal.is_named_by(binding));
         if grants.0.is_empty() && matches!(principal, Principal::Certificate(_)) {
             return Self(BTreeSet::from([Grant { role: AdminRole::Admin, tenant: None }]));
         }
-        grants
+        grants.without_blocked(catalog)
+    }
+
+    fn without_blocked(mut self, catalog: &Catalog) -> Self {
+        let tenant = |grant: &Grant| catalog.tenants.get(grant.tenant.as_ref()?);
+        self.0.retain(|grant| !tenant(grant).is_some_and(super::revocations::is_blocked));
+        self
     }
 
     fn bound(catalog: &Catalog, applies: impl Fn(&RoleBinding) -> bool) -> Self {

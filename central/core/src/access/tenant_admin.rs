@@ -9,7 +9,7 @@ use base::Name;
 use rules::Condition;
 use serde_json::Value;
 use wire::catalog::policy::CallerPolicy;
-use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId, Tenant, Window};
+use wire::catalog::{Budget, Catalog, CatalogObject, ObjectId, Owner, Tenant, Window};
 
 use super::widening::app_policies;
 use super::{Denial, Reach, SecretOrigin, content, is_visible_id, is_visible_name, tenant_of};
@@ -179,6 +179,27 @@ impl<'a> FieldRules<'a> {
             )))
         })
     }
+}
+
+/// Refuses every change of an object of the operator's files but a restriction.
+pub(super) fn check_narrows(
+    (current, old): (&Catalog, &CatalogObject),
+    (next, new): (&Catalog, Option<&CatalogObject>),
+) -> Result<(), Denial> {
+    let id = old.id();
+    let action = match new {
+        _any if current.owner(&id) == Owner::Api => return Ok(()),
+        None => "delete it".to_owned(),
+        Some(_new) if next.owner(&id) == Owner::Api => "change its `owner`".to_owned(),
+        Some(new) => {
+            let [allowed, wanted] = [&super::narrowing::narrowed(old, new), new].map(export_object);
+            let Some(field) = changed_fields(&allowed, &wanted).pop_first() else { return Ok(()) };
+            format!("make this change of `{field}`")
+        }
+    };
+    Err(Denial::Forbidden(format!(
+        "{id}: the operator's files own it, so you can only narrow or revoke it; ask an admin of the mesh to {action}"
+    )))
 }
 
 fn only(tenant: &Tenant) -> Reach {

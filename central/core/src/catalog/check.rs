@@ -91,6 +91,11 @@ pub fn missing_credentials(catalog: &Catalog, sealed: impl Fn(&CredentialId) -> 
     keys.filter_map(problem_for).chain(replicas).collect()
 }
 
+/// Whether an allow-list may have `name`.
+pub(crate) fn is_allowable_name(catalog: &Catalog, name: &ModelName) -> bool {
+    Checker { catalog, problems: Vec::new() }.is_allowable_name(name)
+}
+
 /// Collects the problems found while one catalog is checked.
 struct Checker<'a> {
     catalog: &'a Catalog,

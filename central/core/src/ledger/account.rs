@@ -82,11 +82,11 @@ pub(super) struct AccountTotals {
 }
 
 impl AccountTotals {
-    /// Known spending, including the write-offs of lost holders and corrections.
+    /// Known spending, including the write-offs of lost holders, before corrections.
     fn spent(&self, holders: &BTreeMap<HolderId, Lease>) -> u128 {
         let lost = holders.values().filter(|holder| holder.lost);
         let written_off: u128 = lost.map(|holder| u128::from(holder.unspent().0)).sum();
-        (self.settled(holders) + written_off).saturating_add_signed(self.corrected)
+        self.settled(holders) + written_off
     }
 
     fn settled(&self, holders: &BTreeMap<HolderId, Lease>) -> u128 {
@@ -103,6 +103,26 @@ pub(super) struct LedgerAccount {
     sealed: bool,
     /// The token bucket of a rolling budget.
     bucket: Option<RollingBucket>,
+    pub(super) inherited: base::Since<3, Option<Box<InheritedAmounts>>>,
+}
+
+/// The amounts of a budget's earlier versions that count against an account's limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct InheritedAmounts {
+    /// Negative if an operator has credited spending that the version had inherited.
+    pub(super) spent: i128,
+    /// Credit that is neither spent nor returned.
+    pub(super) held: Amount,
+    /// The part of `held` at running edges.
+    pub(super) returnable: Amount,
+}
+
+impl InheritedAmounts {
+    pub(super) const fn add(&mut self, more: Self) {
+        self.spent = self.spent.saturating_add(more.spent);
+        self.held = self.held.saturating_add(more.held);
+        self.returnable = self.returnable.saturating_add(more.returnable);
+    }
 }
 
 impl LedgerAccount {
@@ -174,13 +194,37 @@ impl LedgerAccount {
 
     fn committed(&self) -> u128 {
         let out = self.totals.granted.saturating_sub(self.totals.returned);
-        out.saturating_add(self.totals.overrun).saturating_add_signed(self.totals.corrected)
+        let InheritedAmounts { spent, held, .. } = self.inherited();
+        out.saturating_add(self.totals.overrun + u128::from(held.0))
+            .saturating_add_signed(self.totals.corrected + spent)
     }
 
-    /// Known spending: amounts settled at edges, crash charges, overruns, unsettled and written-off credit, and
-    /// corrections.
+    pub(super) fn inherited(&self) -> InheritedAmounts {
+        self.inherited.as_deref().copied().unwrap_or_default()
+    }
+
+    /// The account's spending and unspent credit, without what it has inherited.
+    pub(super) fn own_amounts(&self) -> InheritedAmounts {
+        let holders = self.holders.values().filter(|holder| !holder.lost);
+        InheritedAmounts {
+            spent: self.totals.corrected.saturating_add_unsigned(self.totals.spent(&self.holders)),
+            held: holders.fold(Amount::ZERO, |sum, holder| sum.saturating_add(holder.unspent())),
+            returnable: Amount::ZERO,
+        }
+    }
+
+    /// Gives a rolling budget a bucket from which `used` is missing.
+    pub(super) fn restart_bucket(&mut self, roll: RollingLimit, used: Amount, clock: LogMs) {
+        let mut bucket = RollingBucket::next(None, roll, self.totals.settled(&self.holders), clock);
+        bucket.total -= u128::from(used.0.min(roll.bucket()));
+        self.bucket = Some(bucket);
+    }
+
+    /// Known spending: amounts settled at edges, crash charges, overruns, unsettled and written-off credit,
+    /// corrections, and the spending of earlier versions.
     pub(super) fn spent(&self) -> Amount {
-        saturating_amount(self.totals.spent(&self.holders))
+        let adjustment = self.totals.corrected + self.inherited().spent;
+        saturating_amount(self.totals.spent(&self.holders).saturating_add_signed(adjustment))
     }
 
     /// Adds to a holder's grant, and returns its lease if it has one. The caller must stay within [`Self::pool`].

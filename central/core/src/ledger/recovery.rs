@@ -136,6 +136,7 @@ impl Ledger {
     /// Raises an edge's leases to its own counters, and each account to the total that the edge was last told.
     pub(crate) fn adopt_leases(&mut self, edge: &Name, leases: &[LeaseRecord]) {
         for lease in leases {
+            self.refresh_inherited(lease.budget);
             let (key, slot) = ((lease.budget, lease.window), (lease.budget.user(), lease.window));
             let is_open = self.edges.get(edge).is_some_and(|of| of.is_open(lease.incarnation));
             let unattributed = self.recovery.unattributed.get(&key).copied().unwrap_or_default();

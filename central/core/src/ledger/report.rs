@@ -40,6 +40,8 @@ impl Ledger {
         for (edge, report) in reports {
             self.merge_report(edge, report, &mut responses, &mut requested);
         }
+        let edited: Vec<_> = requested.iter().filter_map(|budget| self.refresh_inherited(*budget)).collect();
+        requested.extend(edited);
         for budget in requested {
             if let Some(budget_accounts) = self.budgets.get_mut(&budget.budget())
                 && !self.recovery.blocks(&budget_accounts.budget.mode)
@@ -249,7 +251,8 @@ impl BudgetAccounts {
         let account = self.accounts.get(&slot).unwrap_or(&nothing);
         let live = account.holders.iter().filter(|(holder_id, _holder)| is_live(holder_id, edges));
         let unspent: u128 = live.map(|(_holding, holder)| u128::from(holder.unspent().0)).sum();
-        let pool = account.pool(account.limit(&self.budget));
+        // Credit of earlier versions is on its way back.
+        let pool = account.pool(account.limit(&self.budget) + u128::from(account.inherited().returnable.0));
         AccountSums { spent: account.spent(), attainable: u128::from(pool.0) + unspent }
     }
 
@@ -291,6 +294,6 @@ impl BudgetAccounts {
     }
 }
 
-fn is_live(holder_id: &HolderId, edges: &BTreeMap<Name, EdgeIncarnations>) -> bool {
+pub(super) fn is_live(holder_id: &HolderId, edges: &BTreeMap<Name, EdgeIncarnations>) -> bool {
     edges.get(&holder_id.edge).is_some_and(|edge| edge.may_spend(holder_id.incarnation))
 }

@@ -103,6 +103,7 @@ pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext
             next.apply(Change::Remove(ObjectId::Budget(budget.name.clone())));
         }
     }
+    super::owners::unlist_retired_models(&mut next, current, &BTreeMap::new());
     rollouts::catalog::carry_over(&mut next, current, |_all| true);
     let next = context.indexed.successor(next);
     let changes = current.changes_to(&next);
@@ -110,7 +111,7 @@ pub fn remove(current: &Catalog, ids: &BTreeSet<ObjectId>, context: &PlanContext
     let broken = rollouts::catalog::problems(current, &next);
     faults.extend(broken.into_iter().map(|problem| SettingError::unplaced(problem.message)));
     let notes = if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() };
-    let steps = super::steps(&changes, current, &next, &context.regions, true);
+    let steps = super::steps(&changes, current, &next, context, true);
     let plan = ChangePlan { base: current.epoch, steps, credentials: Vec::new(), notes };
     ResolvedChange { plan, changes, credentials: Vec::new(), faults, next }
 }

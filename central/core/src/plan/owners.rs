@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wire::catalog::{Catalog, Change, ObjectId, Owner};
 
 use super::{FieldChange, PlanAction, PlanStep};
-use crate::catalog::{CatalogProblem, IndexedCatalog};
+use crate::catalog::{CatalogProblem, IndexedCatalog, is_allowable_name};
 use crate::yaml::accounts;
 
 /// Maximum number of problems that a plan reports for objects that it leaves alone. A tenant may have 100,000 keys.
@@ -35,6 +35,28 @@ pub(super) fn assign(next: &mut Catalog, stated: &BTreeMap<ObjectId, Option<Owne
     for (id, owner) in stated {
         if let Some(owner) = owner {
             next.apply(Change::set_owner(id.clone(), *owner));
+        }
+    }
+}
+
+/// Takes the names that no longer exist out of the allow-lists of the API's keys, so that no tenant can keep a model
+/// from being removed.
+pub(super) fn unlist_retired_models(
+    next: &mut Catalog,
+    current: &Catalog,
+    stated: &BTreeMap<ObjectId, Option<Owner>>,
+) {
+    if current.has_same_serving(next) {
+        return;
+    }
+    for id in current.api_owned.keys().filter(|id| !stated.contains_key(*id)) {
+        let ObjectId::Key(name) = id else { continue };
+        let Some(listed) = next.keys.get(name).and_then(|key| key.models.as_ref()) else { continue };
+        let kept: Vec<_> = listed.iter().filter(|model| is_allowable_name(next, model)).cloned().collect();
+        if kept.len() < listed.len()
+            && let Some(key) = next.keys.get_mut(name)
+        {
+            key.models = Some(crate::access::model_list(kept));
         }
     }
 }

@@ -12,7 +12,7 @@ use wire::catalog::{Catalog, Change, Replica, Tenant, TenantSteering};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::access;
-use crate::catalog::{IndexedCatalog, missing_credentials};
+use crate::catalog::{IndexedCatalog, budget_edits, missing_credentials};
 use crate::collect::CollectOrdered as _;
 use crate::plan::credentials::CredentialBindings;
 use crate::rollouts;
@@ -283,7 +283,7 @@ impl ReplicatedState {
         self.budgets = budget_ids;
         self.uploads.clear();
         let old = std::mem::replace(&mut self.catalog, next);
-        self.sync_budgets(&old);
+        self.sync_budgets(now, &old);
         self.key_records.follow(&old, &self.catalog);
         self.end_dropped_rollouts();
         self.drop_check_results(&old);
@@ -302,7 +302,7 @@ impl ReplicatedState {
     }
 
     /// Updates the ledger with the budgets that were added, changed or removed.
-    pub(super) fn sync_budgets(&mut self, old: &Catalog) {
+    pub(super) fn sync_budgets(&mut self, now: ApplyTime, old: &Catalog) {
         let changed = || old.budgets.diff(&self.catalog.budgets);
         let retained = changed().filter_map(|budget| Some(budget.new?.id)).collect_set();
         for removed in
@@ -312,6 +312,16 @@ impl ReplicatedState {
         }
         for budget in changed().filter_map(|budget| budget.new) {
             self.ledger.set_budget(budget);
+        }
+        if self.level() < budget_edits::INHERITING_LEVEL {
+            return;
+        }
+        for (before, after) in budget_edits::replaced(old, &self.catalog) {
+            self.ledger.inherit((now.at, now.clock), before.id, after);
+            // Another budget may take the old name, and must not take these accounts with it.
+            if before.name != after.name {
+                self.budgets.forget(before);
+            }
         }
     }
 

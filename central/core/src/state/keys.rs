@@ -47,7 +47,7 @@ impl ReplicatedState {
         }
         self.budgets = budget_ids;
         let old = std::mem::replace(&mut self.catalog, next);
-        self.sync_budgets(&old);
+        self.sync_budgets(now, &old);
         self.key_records.follow(&old, &self.catalog);
         self.key_records.record_change(now.stamp, touched.into_iter());
         effects.push(StateEffect::Published { stamp: now.stamp, from: epoch, epoch, changes });

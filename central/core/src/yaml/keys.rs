@@ -30,9 +30,9 @@ section! {
         let known = name.as_ref().and_then(|name| file.current.keys.get(name));
         let certificate = fields.optional("certificate", certificates::name);
     }
-    /// Its tenant. Default: `default`.
+    /// The key's tenant. Default: `default`.
     tenant: custom(TEXT, its_tenant, |name| name);
-    /// Its application. Default: `default`.
+    /// The key's application. Default: `default`.
     app: custom(TEXT, its_app, |name| name);
     /// At least 20 random, visible ASCII characters. Only the hash is stored. A new key needs `secret`, `hash` or
     /// `certificate`. Default: unchanged.
@@ -132,7 +132,9 @@ fn secret(
     let mut read =
         |name, to_hash: &dyn Fn(&str) -> Result<KeyHash, String>| match context.secrets.read(fields, name)? {
             None => Some(None),
-            Some(FieldSecret { text, is_known: false, .. }) => Some(Some((context.hash)(text.as_bytes()))),
+            Some(FieldSecret { text, is_known: false, .. }) => {
+                Some(known.or_else(|| Some((context.hash)(text.as_bytes()))))
+            }
             Some(FieldSecret { text, .. }) => {
                 to_hash(&text).map_err(|message| fields.invalid(name, message)).ok().map(Some)
             }

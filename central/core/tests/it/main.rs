@@ -16,6 +16,7 @@ mod keys;
 mod reference;
 mod registry;
 mod replicas;
+mod revocations;
 mod rules;
 mod state;
 mod storage;

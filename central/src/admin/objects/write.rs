@@ -176,9 +176,10 @@ impl ObjectWrite {
         if self.force || level == FIRST_LEVEL || !is_managed_by_files {
             return Ok(());
         }
+        let takeover =
+            if self.reach == Reach::Mesh { r#", take the object over with "owner": "api","# } else { "" };
         Err(AdminError::conflict(format!(
-            "files own {id}, so their next `apply` would undo this; change the files, take the object over with \
-             \"owner\": \"api\", or add force=true"
+            "files own {id}, so their next `apply` would undo this; change the files{takeover} or add force=true"
         )))
     }
 

@@ -116,16 +116,18 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
     let mut caller = Caller::new(world, "acme-admin");
     let prune = json!({"files": [{"name": "f", "text": "apps: [{tenant: acme, name: web}]"}], "prune": true});
     let requests = [
-        ("/v1/set", edit("key", "own", &["limits.streams=2"]), 200, "limits.streams"),
-        ("/v1/rollback", json!({"to": 1}), 200, "in force again"),
-        ("/v1/set", edit("key", "own", &["allowed_ips=[10.0.0.0/8]"]), 200, "allowed_ips"),
-        ("/v1/rollback", json!({"to": 1}), 409, "taken away: `allowed_ips` of key own;"),
+        ("/v1/apply", files("apps: [{tenant: acme, name: mine}]"), 200, "1 to add"),
+        ("/v1/set", edit("app", "mine", &["limits.streams=2"]), 200, "limits.streams"),
+        ("/v1/rollback", json!({"to": 2}), 200, "in force again"),
+        ("/v1/set", edit("app", "mine", &["allowed_ips=[10.0.0.0/8]"]), 200, "allowed_ips"),
+        ("/v1/rollback", json!({"to": 2}), 409, "taken away: `allowed_ips` of app acme/mine;"),
         (
             "/v1/rollback",
-            json!({"to": 1, "restore_access": true}),
+            json!({"to": 2, "restore_access": true}),
             200,
-            "gives back access: `allowed_ips` of key own",
+            "gives back access: `allowed_ips` of app",
         ),
+        ("/v1/keys", json!({"name": "user", "tenant": "acme", "app": "mine"}), 200, "secret"),
         ("/v1/rollback", json!({"to": 0}), 403, "beyond your roles"),
         ("/v1/set", edit("key", "own", &["debug=true"]), 403, "debug"),
         ("/v1/set", edit("model", "m", &["output_cap=9"]), 403, "admin of the mesh"),
@@ -133,7 +135,7 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
         ("/v1/delete", edit("budget", "globe", &[]), 404, "no budget is named"),
         ("/v1/delete", edit("provider", "p", &[]), 404, "no provider is named"),
         ("/v1/delete", edit("budget", "acme", &[]), 403, "whole tenant"),
-        ("/v1/delete", edit("app", "web", &[]), 422, "is used by key own"),
+        ("/v1/delete", edit("app", "mine", &[]), 422, "is used by key user"),
         ("/v1/apply", prune, 403, "pruning"),
         ("/v1/apply", files("apps: [{tenant: acme, name: new}]"), 200, "1 to add"),
         ("/v1/apply", files("apps: [{tenant: acme, name: new, limits: {streams: 1}}]"), 200, "1 to change"),
@@ -161,6 +163,43 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
     // The body ends at the limit's first excess byte, so the server reads all of it before it responds.
     let padding = (4 << 20) + 1 - files("").to_string().len();
     assert_eq!(caller.post("/v1/plan", files(&" ".repeat(padding))).await.0, 413);
+}
+
+#[tokio::test]
+async fn a_tenants_admin_only_narrows_what_the_files_own() {
+    let world = start().await;
+    let cap = files("budgets: [{name: cap, tenant: acme, app: web, unit: usd, window: month, limit: 9}]");
+    assert_eq!(Caller::new(&world, "admin").post("/v1/apply", cap).await.0, 200);
+    let mut caller = Caller::new(&world, "acme-admin");
+    for (kind, name, narrower, wider) in [
+        ("app", "web", "limits.streams=2", "limits.streams=3"),
+        ("app", "web", "limits.streams=1", "owner=api"),
+        ("key", "own", "models=[chat]", "models=null"),
+        ("key", "own", "allowed_ips=[10.0.0.0/8]", "allowed_ips=[10.0.0.0/7]"),
+        ("key", "own", "priority=batch", "priority=interactive"),
+        ("key", "own", "expires=2090-01-01T00:00:00Z", "expires=null"),
+        ("budget", "cap", "limit=8", "limit=9"),
+        ("budget", "cap", "limit=7", "window=day"),
+        ("budget", "cap", "limit=6", "each=user"),
+    ] {
+        assert_response(
+            caller.post("/v1/set", edit(kind, name, &[narrower])).await,
+            200,
+            "1 to change",
+            narrower,
+        );
+        assert_response(caller.post("/v1/set", edit(kind, name, &[wider])).await, 403, "only narrow", wider);
+    }
+    assert_response(
+        caller.post("/v1/delete", edit("budget", "cap", &[])).await,
+        403,
+        "only narrow",
+        "delete",
+    );
+    assert_eq!(caller.post("/v1/rollback", json!({"to": 1, "restore_access": true})).await.0, 403);
+    assert_eq!(caller.post("/v1/keys/own/revoke", Value::Null).await.0, 200);
+    drop(caller);
+    world.stop().await;
 }
 
 #[tokio::test]

@@ -1,0 +1,167 @@
+//! Applies only the restrictions of a change to an object. A field without a rule here keeps its old value.
+//!
+//! A change only narrows access if this gives the changed object itself.
+
+use std::sync::Arc;
+
+use base::{AddressRange, ModelName, Only, Priority};
+use wire::catalog::policy::CallerPolicy;
+use wire::catalog::policy::audience::Audience;
+use wire::catalog::policy::mcp::McpAccess;
+use wire::catalog::{BudgetMode, CatalogObject, Key, Limits, RoleBinding, Tenant};
+
+use super::content;
+
+/// The entry of an `allowed_ips` that allows nothing. An empty list would allow everything.
+pub(super) const NO_ADDRESS: AddressRange = AddressRange::v4([0; 4], 32);
+
+/// The entry of a `models` that allows nothing. An empty list is invalid.
+const NO_MODEL: &str = "none.invalid/*";
+
+/// `old` with the restrictions of `wanted`.
+pub(super) fn narrowed(old: &CatalogObject, wanted: &CatalogObject) -> CatalogObject {
+    use CatalogObject as Object;
+    let mut object = old.clone();
+    match (&mut object, wanted) {
+        (Object::Tenant(own), Object::Tenant(wanted)) => tenant(own, wanted),
+        (Object::App(own), Object::App(wanted)) => {
+            limits(&mut own.limits, &wanted.limits);
+            optional_policy(&mut own.policy, wanted.policy.as_deref());
+        }
+        (Object::Key(own), Object::Key(wanted)) => key(own, wanted),
+        (Object::Budget(own), Object::Budget(wanted))
+            if (&own.scope, own.unit, own.window) == (&wanted.scope, wanted.unit, wanted.window) =>
+        {
+            own.limit = own.limit.min(wanted.limit);
+            if wanted.mode == BudgetMode::Strict {
+                own.mode = BudgetMode::Strict;
+            }
+        }
+        (Object::RoleBinding(Only(own)), Object::RoleBinding(wanted)) => members(own, wanted),
+        (Object::Model(own), Object::Model(wanted)) => {
+            audience(&mut Arc::make_mut(&mut own.policy).audience, &wanted.policy.audience);
+        }
+        (Object::Group(own), Object::Group(wanted)) => {
+            audience(&mut Arc::make_mut(&mut own.policy).audience, &wanted.policy.audience);
+        }
+        (Object::Route(own), Object::Route(wanted)) => {
+            audience(&mut Arc::make_mut(&mut own.policy).audience, &wanted.policy.audience);
+        }
+        _without_access => {}
+    }
+    object
+}
+
+/// `names` as an allow-list, also if there are none.
+pub(crate) fn model_list(names: Vec<ModelName>) -> Vec<ModelName> {
+    if names.is_empty() { NO_MODEL.parse().into_iter().collect() } else { names }
+}
+
+fn tenant(own: &mut Tenant, wanted: &Tenant) {
+    limits(&mut own.limits, &wanted.limits);
+    let settings = Arc::make_mut(&mut own.policy);
+    // A tenant without these lists has none of their items, whereas an app or key inherits them.
+    let (had_mcp, had_overrides) = (settings.caller.mcp.is_some(), settings.caller.overrides.is_some());
+    policy(&mut settings.caller, &wanted.policy.caller);
+    settings.caller.mcp.take_if(|_list| !had_mcp || wanted.policy.caller.mcp.is_none());
+    settings.caller.overrides.take_if(|_list| !had_overrides);
+    settings.allows_shadow &= wanted.policy.allows_shadow;
+    if !wanted.policy.models.is_empty() {
+        settings.models = models(&settings.models, &wanted.policy.models);
+    }
+}
+
+fn key(own: &mut Key, wanted: &Key) {
+    end_key(own, wanted);
+    own.debug &= wanted.debug;
+    if wanted.priority == Priority::Batch {
+        own.priority = Priority::Batch;
+    }
+    limits(&mut own.limits, &wanted.limits);
+    if let Some(listed) = &wanted.models {
+        own.models = Some(models(own.models.as_deref().unwrap_or_default(), listed));
+    }
+    optional_policy(&mut own.policy, wanted.policy.as_deref());
+}
+
+/// Applies a key's revocation and its earlier expiry.
+pub(super) fn end_key(own: &mut Key, wanted: &Key) {
+    own.revoked |= wanted.revoked;
+    let expires = lower(own.expires(), wanted.expires());
+    if expires != own.expires() {
+        own.edit_lifecycle(|lifecycle| lifecycle.expires = expires);
+    }
+}
+
+/// Certificates stay, because one that no binding names is an admin.
+pub(super) fn members(own: &mut RoleBinding, wanted: &RoleBinding) {
+    own.groups = intersection(&own.groups, &wanted.groups, PartialEq::eq);
+    own.subjects = intersection(&own.subjects, &wanted.subjects, PartialEq::eq);
+    own.tokens = intersection(&own.tokens, &wanted.tokens, PartialEq::eq);
+}
+
+fn audience(own: &mut Audience, wanted: &Audience) {
+    if !own.is_private() {
+        own.clone_from(wanted);
+    } else if !own.0.is_disjoint(&wanted.0) {
+        own.0.retain(|tenant| wanted.0.contains(tenant));
+    }
+}
+
+fn optional_policy(own: &mut Option<Arc<CallerPolicy>>, wanted: Option<&CallerPolicy>) {
+    let Some(wanted) = wanted else { return };
+    let mut next = own.as_deref().cloned().unwrap_or_default();
+    policy(&mut next, wanted);
+    *own = (next != CallerPolicy::default()).then(|| Arc::new(next));
+}
+
+fn policy(own: &mut CallerPolicy, wanted: &CallerPolicy) {
+    if own.allowed_ips.is_empty() {
+        own.allowed_ips.clone_from(&wanted.allowed_ips);
+    } else if !wanted.allowed_ips.is_empty() {
+        let common = intersection(&own.allowed_ips, &wanted.allowed_ips, |wide, one| wide.includes(*one));
+        own.allowed_ips = if common.is_empty() { vec![NO_ADDRESS] } else { common };
+    }
+    if let Some(listed) = &wanted.overrides {
+        own.overrides = Some(own.overrides.as_ref().map_or_else(|| listed.clone(), |before| before & listed));
+    }
+    if let Some(listed) = wanted.mcp.as_deref() {
+        let before = own.mcp.as_deref().unwrap_or(listed);
+        let common = |of: fn(&McpAccess) -> &[String]| {
+            intersection(of(before), of(listed), |wide, one| content::covers(wide, one))
+        };
+        let (tools, prompts) = (common(|list| &list.tools), common(|list| &list.prompts));
+        own.mcp = Some(Arc::new(McpAccess { tools, prompts, resources: common(|list| &list.resources) }));
+    }
+}
+
+/// The names that both lists allow. An empty `own` allows all.
+fn models(own: &[ModelName], wanted: &[ModelName]) -> Vec<ModelName> {
+    if own.is_empty() {
+        return wanted.to_vec();
+    }
+    model_list(intersection(own, wanted, |wide, one| wide.covers(one.as_str())))
+}
+
+/// The entries of either list that an entry of the other covers; `wanted` itself if `own` covers all of it.
+fn intersection<T: Clone + PartialEq>(own: &[T], wanted: &[T], covers: fn(&T, &T) -> bool) -> Vec<T> {
+    let is_in = |list: &[T], one: &T| list.iter().any(|wide| wide == one || covers(wide, one));
+    let mut common: Vec<T> = wanted.iter().filter(|one| is_in(own, one)).cloned().collect();
+    let rest: Vec<T> = own.iter().filter(|one| is_in(wanted, one) && !is_in(&common, one)).cloned().collect();
+    common.extend(rest);
+    common
+}
+
+fn limits(own: &mut Limits, wanted: &Limits) {
+    own.requests_per_s = lower(own.requests_per_s, wanted.requests_per_s);
+    own.requests_per_min = lower(own.requests_per_min, wanted.requests_per_min);
+    own.tokens_per_min = lower(own.tokens_per_min, wanted.tokens_per_min);
+    own.tokens_per_day = lower(own.tokens_per_day, wanted.tokens_per_day);
+    own.concurrency = lower(own.concurrency, wanted.concurrency);
+    own.streams = lower(own.streams, wanted.streams);
+}
+
+/// The lower of two bounds, of which `None` is no bound.
+fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+    one.into_iter().chain(other).min()
+}
