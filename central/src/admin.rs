@@ -36,6 +36,7 @@ mod refusals;
 mod regions;
 mod registration;
 mod requests;
+mod revocations;
 mod rollback;
 mod rollouts;
 mod route_explain;
@@ -120,6 +121,7 @@ fn route_table() -> Routes {
     reads::routes(&mut routes);
     catalog::routes(&mut routes);
     edit::routes(&mut routes);
+    revocations::routes(&mut routes);
     verification::routes(&mut routes);
     members::routes(&mut routes);
     backup::routes(&mut routes);

@@ -43,7 +43,7 @@ pub use credit::{
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
 pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
-pub use edit::EditRequest;
+pub use edit::{EditRequest, RevocationsRequest};
 pub use events::{
     ExportedReceipt, ReceiptExportPage, WebhookEventRow, WebhookRow, WebhookTestResponse, WebhooksResponse,
 };

@@ -13,6 +13,7 @@ mod audit;
 mod audit_store;
 pub mod backup;
 pub mod config;
+pub mod config_health;
 pub mod consensus;
 pub mod console;
 mod http_server;

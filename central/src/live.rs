@@ -158,6 +158,7 @@ impl LiveView {
             edges,
             reports,
             listening,
+            config_problems: self.status.config_health.problems(),
             checks: self.checks.latest(),
         }
     }

@@ -25,6 +25,7 @@ use wire::control::NodeAddr;
 
 use crate::acme::{AcmeDelivery, CertificateIssuer};
 use crate::config::CentralConfig;
+use crate::config_health::ConfigHealth;
 use crate::consensus::{
     ApplyEvent, Consensus, ConsensusOptions, ConsensusStartError, LogStoreError, MemberChange,
 };
@@ -150,6 +151,7 @@ pub struct CentralNode {
     acme_issuer: Option<Box<CertificateIssuer>>,
     keys: Option<Arc<SealKeys>>,
     vault: Option<Arc<VaultClient>>,
+    config_health: ConfigHealth,
     admin: Box<dyn StreamListener>,
     admin_certificate: Option<Arc<ListenerCertificate>>,
     console: Option<ConsoleListener>,
@@ -234,6 +236,7 @@ impl CentralNode {
             acme_issuer,
             keys,
             vault,
+            config_health: ConfigHealth::default(),
             admin,
             admin_certificate,
             console,
@@ -268,6 +271,12 @@ impl CentralNode {
     #[must_use]
     pub fn console_addr(&self) -> Option<SocketAddr> {
         self.console.as_ref().map(|console| console.site.bound)
+    }
+
+    /// The handle by which the process reports problems of its configuration to the console.
+    #[must_use]
+    pub fn config_health(&self) -> ConfigHealth {
+        self.config_health.clone()
     }
 
     /// Serves until `stop` or a fatal error.

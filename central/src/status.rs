@@ -37,6 +37,7 @@ pub(crate) struct StatusCollector {
     pub(crate) sessions: EdgeSessions,
     pub(crate) links: PeerLinks,
     pub(crate) relay: ProviderRelay,
+    pub(crate) config_health: crate::config_health::ConfigHealth,
 }
 
 /// One central node's view of itself and its edges.

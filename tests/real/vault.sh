@@ -70,7 +70,7 @@ cp "$data/tls/vault-ca.pem" "$data/ca.pem"
 echo 'path "secret/data/portolan/*" { capabilities = ["read"] }' | vault policy write portolan - >/dev/null
 vault token create -policy=portolan -field=token >"$data/token"
 vault auth enable approle >/dev/null
-vault write auth/approle/role/portolan token_policies=portolan token_ttl=3s >/dev/null
+vault write auth/approle/role/portolan token_policies=portolan token_ttl=5s >/dev/null
 vault write -f -field=secret_id auth/approle/role/portolan/secret-id >"$data/secret-id"
 role_id=$(vault read -field=role_id auth/approle/role/portolan/role-id)
 vault auth enable kubernetes >/dev/null
@@ -133,6 +133,20 @@ vault kv put secret/portolan/p "api_key=canary-$((++version))" >/dev/null
 await sends "canary-$version"
 await failing 0
 echo "ok: a deleted secret leaves the last version in use"
+
+vault write -field=secret_id auth/approle/role/portolan/secret-id num_uses=1 >"$data/single-use"
+start "${approle/secret-id/single-use}"
+for _ in $(seq 8); do
+    vault kv put secret/portolan/p "api_key=canary-$((++version))" >/dev/null
+    await sends "canary-$version"
+done
+echo "ok: the token of a single login is renewed beyond its lease"
+start "${approle/secret-id/single-use}"
+await failing 1
+await sends "canary-$version"
+"$portolan" doctor --mesh "$data/mesh" >"$data/doctor.log" 2>&1 || true
+grep -q 'cannot log in to Vault' "$data/doctor.log"
+echo "ok: the last version outlasts a restart while Vault refuses the login"
 
 start "$approle" ''
 await failing 1

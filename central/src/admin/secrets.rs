@@ -28,7 +28,7 @@ impl AdminState {
         Box::pin(async move {
             let (mut request, found) = self
                 .compute(move || {
-                    let found = vault_references(&request);
+                    let found = vault_references(&request.files);
                     (request, found)
                 })
                 .await?;
@@ -54,10 +54,8 @@ impl AdminState {
                 let value =
                     match values.get(&field) {
                         Some(Ok(value)) => Ok(value.clone()),
-                        Some(Err(error @ VaultError::Unavailable(_))) => {
-                            self.last_sealed(&field).ok_or_else(|| error.to_string())
-                        }
-                        Some(Err(error)) => Err(error.to_string()),
+                        Some(Err(error @ VaultError::OutsidePrefix(_))) => Err(error.to_string()),
+                        Some(Err(error)) => self.last_sealed(&field).ok_or_else(|| error.to_string()),
                         None => Err("refers to Vault, but this central node has no [vault] in central.toml"
                             .to_owned()),
                     };
@@ -70,7 +68,7 @@ impl AdminState {
         })
     }
 
-    /// The last version of a field that a configured upstream uses, so that an outage of Vault blocks no other change.
+    /// The last version of a field that a configured upstream uses, so that no state of Vault blocks another change.
     fn last_sealed(&self, field: &VaultField) -> Option<String> {
         let (keys, source) = (self.keys.as_ref()?, Some(field.to_string()));
         self.consensus.read(|state| {
@@ -82,10 +80,10 @@ impl AdminState {
     }
 }
 
-fn vault_references(request: &ApplyRequest) -> Vec<(FoundReference, VaultField)> {
+pub(super) fn vault_references(files: &[yaml::SourceFile]) -> Vec<(FoundReference, VaultField)> {
     let with_field = |found: FoundReference| match found.reference.clone() {
         SecretReference::Vault(field) => Some((found, field)),
         SecretReference::Variables(_) | SecretReference::File(_) => None,
     };
-    request.files.iter().flat_map(yaml::references).filter_map(with_field).collect()
+    files.iter().flat_map(yaml::references).filter_map(with_field).collect()
 }

@@ -1,6 +1,7 @@
 //! Admin API types for changes to named objects.
 
 use base::Epoch;
+use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde::{Deserialize, Serialize};
 
 /// Request body of `POST /v1/delete` and `POST /v1/set`.
@@ -23,4 +24,18 @@ pub struct EditRequest {
     /// Whether to validate and describe the change without making it.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// Request body of `POST /v1/revocations`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevocationsRequest {
+    /// The contents of the configuration files.
+    pub files: Vec<SourceFile>,
+    /// The values of the files' references. A key whose reference has none keeps its secret.
+    #[serde(default)]
+    pub secrets: ResolvedSecrets,
+    /// The objects that the files defined before, such as `key ci`. Those that they now lack are blocked.
+    #[serde(default)]
+    pub previous: Vec<String>,
 }

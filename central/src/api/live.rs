@@ -286,6 +286,10 @@ pub enum AttentionKind {
     KeySuspended,
     /// A budget is used up, or nearly.
     Budget,
+    /// The files of `portolan serve` are not applied. The subject is the responding node.
+    FilesNotApplied,
+    /// The responding node, which leads, cannot read credentials from Vault.
+    VaultFailing,
 }
 
 /// A problem that needs an operator.
@@ -297,6 +301,9 @@ pub struct AttentionItem {
     pub subject: String,
     /// The problem, in one sentence.
     pub message: String,
+    /// The errors behind the problem, one per line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
     /// The remedy, in one sentence.
     pub fix: String,
     /// A command that fixes or diagnoses it.

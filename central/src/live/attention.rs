@@ -13,7 +13,8 @@ const MAX_ITEMS: usize = 50;
 pub(super) fn items(mesh: &MeshSnapshot, links: &[api::LiveLink]) -> (Vec<AttentionItem>, usize) {
     let groups =
         [central(mesh), regions(mesh), edges(mesh), cut_links(mesh, links), latches(mesh), keys(mesh)];
-    let mut items: Vec<_> = groups.into_iter().flatten().chain(budgets(mesh)).collect();
+    let mut items: Vec<_> =
+        groups.into_iter().flatten().chain(budgets(mesh)).chain(configuration(mesh)).collect();
     items.sort_by_key(|item| (item.severity, item.kind));
     let unlisted_budgets = mesh.checks.budgets.as_ref().map_or(0, |check| check.omitted);
     let omitted = items.len().saturating_sub(MAX_ITEMS) + unlisted_budgets;
@@ -34,6 +35,7 @@ fn warning(
         kind,
         subject: subject.to_string(),
         message,
+        detail: None,
         fix: fix.to_owned(),
         command: Some(format!("portolan {command}")),
         age_ms: 0,
@@ -61,6 +63,28 @@ fn central(mesh: &MeshSnapshot) -> Vec<AttentionItem> {
         items.push(AttentionItem { age_ms: mesh.age_ms(check.at), ..item });
     }
     items
+}
+
+fn configuration(mesh: &MeshSnapshot) -> impl Iterator<Item = AttentionItem> {
+    let problems = [
+        (
+            AttentionKind::FilesNotApplied,
+            &mesh.config_problems.files,
+            "The configuration files are not applied, so the last configuration serves.",
+            "Correct the files and reload, or remove the cause; the gateway then applies them within a minute.",
+        ),
+        (
+            AttentionKind::VaultFailing,
+            &mesh.config_problems.vault,
+            "Credentials cannot be read from Vault, so their last versions stay in use.",
+            "Check Vault, and the [vault] settings of central.",
+        ),
+    ];
+    problems.into_iter().filter_map(|(kind, detail, message, fix)| {
+        let detail = Some(detail.clone()?);
+        let item = warning(kind, &mesh.node, message.to_owned(), fix, "doctor");
+        Some(AttentionItem { severity: severity(kind == AttentionKind::FilesNotApplied), detail, ..item })
+    })
 }
 
 fn regions(mesh: &MeshSnapshot) -> Vec<AttentionItem> {

@@ -35,6 +35,7 @@ pub(super) struct MeshSnapshot {
     pub(super) reports: EdgeReports,
     /// How long this node has run without a pause.
     pub(super) listening: Duration,
+    pub(super) config_problems: crate::config_health::ConfigProblems,
     pub(super) checks: CheckResults,
 }
 

@@ -305,6 +305,7 @@ fn silent_mesh() -> MeshSnapshot {
         edges: EDGES.map(edge).into(),
         reports: EdgeReports::default(),
         listening: SECOND * 60,
+        config_problems: crate::config_health::ConfigProblems::default(),
         checks: CheckResults::default(),
     }
 }

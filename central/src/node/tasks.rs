@@ -62,6 +62,7 @@ impl NodeTasks {
             sessions: sessions.clone(),
             links: links.clone(),
             relay: relay.clone(),
+            config_health: node.config_health,
         };
         let (publisher, published) = watch::channel(Stamp::default());
         let (effect_publisher, level) = effect_publisher(&overview, &metrics, &node.acme);
@@ -233,6 +234,7 @@ fn start_vault_refresh(admin: &AdminState) -> AbortOnDrop<()> {
         vault: admin.vault.clone(),
         keys: admin.keys.clone(),
         metrics: admin.metrics.vault(),
+        health: admin.overview.config_health.clone(),
     };
     admin.host.spawn("vault", refresher.run()).abort_on_drop()
 }

@@ -1,4 +1,4 @@
-//! A client for the two calls to Vault's HTTP API that are needed: a login, and a read of a secret's newest version.
+//! A client for the calls to Vault's HTTP API that are needed: a login, its renewal, and a read of a secret's newest version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,8 +21,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a response: Vault's own limit for an entry in its integrated storage, and a margin.
 const MAX_RESPONSE_BYTES: usize = 2 * 1024 * 1024;
 
-/// The longest time for which the token of a login is used, in seconds.
-const MAX_TOKEN_USE_S: u64 = 86_400;
+/// A longer lease, or one without an end, is treated as one of this many seconds.
+const MAX_LEASE_S: u64 = 86_400;
+
+/// After a timeout, requests fail at once for this long, so that a start of `serve` waits for a silent Vault only once.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A field could not be read. No message quotes a response, a token or a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,8 +55,16 @@ pub(crate) struct VaultClient {
     host: Host,
     config: VaultConfig,
     tls: Option<UpstreamTls>,
-    /// The token of the last login, and the time until which it is used.
-    token: Lock<Option<(String, Mono)>>,
+    /// Locked during a login, since a secret ID may allow only one.
+    login: tokio::sync::Mutex<Option<VaultLogin>>,
+    last_timeout: Lock<Option<Mono>>,
+}
+
+/// The token of the last login. It is used until Vault refuses it and another login succeeds.
+struct VaultLogin {
+    token: HeaderValue,
+    /// `None` once Vault does not renew it.
+    renew_at: Option<Mono>,
 }
 
 impl fmt::Debug for VaultClient {
@@ -64,7 +75,13 @@ impl fmt::Debug for VaultClient {
 
 impl VaultClient {
     pub(crate) fn new(host: &Host, config: VaultConfig, tls: Option<UpstreamTls>) -> Self {
-        Self { host: host.clone(), config, tls, token: Lock::default() }
+        Self {
+            host: host.clone(),
+            config,
+            tls,
+            login: tokio::sync::Mutex::default(),
+            last_timeout: Lock::default(),
+        }
     }
 
     pub(super) const fn refresh_interval(&self) -> Duration {
@@ -116,18 +133,22 @@ impl VaultClient {
         api_path: &str,
         may_log_in_again: &mut bool,
     ) -> Result<Value, VaultError> {
+        let (mut token, is_cached) = self.token(None).await?;
         loop {
-            let (token, is_cached) = self.token().await?;
-            let mut header = HeaderValue::from_str(&token)
-                .map_err(|_invalid| VaultError::Login("the token is not one line of ASCII".to_owned()))?;
-            header.set_sensitive(true);
-            match self.send(Request::get(api_path).header("x-vault-token", header), Bytes::new()).await? {
+            match self.send(Request::get(api_path).header("x-vault-token", &token), Bytes::new()).await? {
                 (StatusCode::OK, body) => {
                     return secret_data(body).ok_or_else(|| VaultError::NotFound(path.to_owned()));
                 }
-                // Vault gives the same status for a revoked token and for a path outside the policy.
+                // Vault gives the same status for an expired or revoked token and for a path outside the policy.
                 (StatusCode::FORBIDDEN, _) if is_cached && std::mem::take(may_log_in_again) => {
-                    *self.token.lock() = None;
+                    token = match self.token(Some(&token)).await {
+                        Ok((token, _is_cached)) => token,
+                        // The old token may still read the other paths.
+                        Err(VaultError::Login(why)) => {
+                            return Err(VaultError::Denied(format!("{path}, and a new login ({why})")));
+                        }
+                        Err(error) => return Err(error),
+                    };
                 }
                 (StatusCode::FORBIDDEN, _) => return Err(VaultError::Denied(path.to_owned())),
                 (StatusCode::NOT_FOUND, _) => return Err(VaultError::NotFound(path.to_owned())),
@@ -136,15 +157,29 @@ impl VaultClient {
         }
     }
 
-    /// Returns a token, and whether it is from an earlier login.
-    async fn token(&self) -> Result<(String, bool), VaultError> {
-        let now = self.host.now();
-        let cached = self.token.lock().clone().filter(|(_token, until)| now < *until);
-        if let Some((token, _until)) = cached {
-            return Ok((token, true));
+    /// Renews the token once half of its lease has passed. While Vault is unavailable, the renewal stays due.
+    pub(super) async fn renew_if_due(&self) {
+        let (mut login, now) = (self.login.lock().await, self.host.now());
+        let Some(login) = login.as_mut().filter(|login| login.renew_at.is_some_and(|at| at <= now)) else {
+            return;
+        };
+        let request = Request::post("/v1/auth/token/renew-self").header("x-vault-token", &login.token);
+        let request = request.header("content-type", "application/json");
+        if let Ok((status, body)) = self.send(request, Bytes::from_static(b"{}")).await
+            && (status.is_success() || is_rejection(status))
+        {
+            login.renew_at = renewal_delay(&body).map(|delay| now + delay);
+        }
+    }
+
+    /// Returns a token other than the `refused` one, and whether it is from an earlier login.
+    async fn token(&self, refused: Option<&HeaderValue>) -> Result<(HeaderValue, bool), VaultError> {
+        let (mut last, now) = (self.login.lock().await, self.host.now());
+        if let Some(login) = last.as_ref().filter(|login| Some(&login.token) != refused) {
+            return Ok((login.token.clone(), true));
         }
         let (mount, login) = match &self.config.auth {
-            VaultAuth::TokenFile(file) => return Ok((self.read_file(file).await?, false)),
+            VaultAuth::TokenFile(file) => return Ok((token_header(&self.read_file(file).await?)?, false)),
             VaultAuth::AppRole { mount, role_id, secret_id_file } => {
                 let secret_id = self.read_file(secret_id_file).await?;
                 (mount, json!({"role_id": role_id, "secret_id": secret_id}))
@@ -157,13 +192,17 @@ impl VaultClient {
         let request =
             Request::post(format!("/v1/auth/{mount}/login")).header("content-type", "application/json");
         let (status, body) = self.send(request, login.to_string().into()).await?;
-        let Some((token, usable)) = login_token(&body) else {
+        let Some(token) = body.pointer("/auth/client_token").and_then(Value::as_str) else {
             let why = format!("auth/{mount} responds with {status}");
-            let is_rejected = status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS;
-            return Err(if is_rejected { VaultError::Login(why) } else { VaultError::Unavailable(why) });
+            return Err(if is_rejection(status) {
+                VaultError::Login(why)
+            } else {
+                VaultError::Unavailable(why)
+            });
         };
-        *self.token.lock() = Some((token.to_owned(), now + usable));
-        Ok((token.to_owned(), false))
+        let (token, renew_at) = (token_header(token)?, renewal_delay(&body).map(|delay| now + delay));
+        *last = Some(VaultLogin { token: token.clone(), renew_at });
+        Ok((token, false))
     }
 
     async fn read_file(&self, path: &Path) -> Result<String, VaultError> {
@@ -179,6 +218,11 @@ impl VaultClient {
         mut request: request::Builder,
         body: Bytes,
     ) -> Result<(StatusCode, Value), VaultError> {
+        let silent =
+            || VaultError::Unavailable(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()));
+        if self.last_timeout.lock().is_some_and(|at| self.host.now() < at + PAUSE_AFTER_TIMEOUT) {
+            return Err(silent());
+        }
         if let Some(namespace) = &self.config.namespace {
             request = request.header("x-vault-namespace", namespace);
         }
@@ -189,10 +233,8 @@ impl VaultClient {
         let response = match self.host.timeout(REQUEST_TIMEOUT, Box::pin(fetching)).await {
             Ok(fetched) => fetched.map_err(|error| VaultError::Unavailable(error.to_string()))?,
             Err(_late) => {
-                return Err(VaultError::Unavailable(format!(
-                    "no response within {} s",
-                    REQUEST_TIMEOUT.as_secs()
-                )));
+                *self.last_timeout.lock() = Some(self.host.now());
+                return Err(silent());
             }
         };
         Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
@@ -208,12 +250,22 @@ fn field_text(data: &Value, name: &str) -> Option<String> {
     Some(data.get(name)?.as_str()?.trim()).filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
-/// The token in the response to a login, and for how long to use it.
-fn login_token(body: &Value) -> Option<(&str, Duration)> {
-    // A lease of 0 never ends. Logging in again after two thirds of a lease needs no renewal call.
+/// The time after which to renew the token in the response to a login or a renewal; `None` if it is not renewable.
+fn renewal_delay(body: &Value) -> Option<Duration> {
     let lease_s = body.pointer("/auth/lease_duration").and_then(Value::as_u64).filter(|lease| *lease > 0);
-    let use_s = lease_s.map_or(MAX_TOKEN_USE_S, |lease| (lease / 3 * 2).min(MAX_TOKEN_USE_S));
-    Some((body.pointer("/auth/client_token")?.as_str()?, Duration::from_secs(use_s)))
+    let lease = Duration::from_secs(lease_s.map_or(MAX_LEASE_S, |lease| lease.min(MAX_LEASE_S)));
+    body.pointer("/auth/renewable")?.as_bool()?.then_some(lease / 2)
+}
+
+fn is_rejection(status: StatusCode) -> bool {
+    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
+}
+
+fn token_header(token: &str) -> Result<HeaderValue, VaultError> {
+    let mut header = HeaderValue::from_str(token)
+        .map_err(|_invalid| VaultError::Login("the token is not one line of ASCII".to_owned()))?;
+    header.set_sensitive(true);
+    Ok(header)
 }
 
 #[cfg(test)]
@@ -222,13 +274,13 @@ mod tests {
 
     #[test]
     fn a_mutated_response_gives_no_blank_secret_and_no_endless_token() {
-        let sample = r#"{"auth":{"client_token":"t","lease_duration":60},"data":{"data":{"key":" s\n"}}}"#;
+        let sample = r#"{"auth":{"client_token":"t","renewable":true,"lease_duration":60},"data":{"data":{"key":" s\n"}}}"#;
         fuzzing::check_text(&[sample], |text| {
             let body: Value = serde_json::from_str(text).unwrap_or_default();
-            let usable_s = login_token(&body).map(|(_token, usable)| usable.as_secs());
+            let usable_s = renewal_delay(&body).map(|delay| delay.as_secs());
             let secret = secret_data(body).and_then(|data| field_text(&data, "key"));
-            assert!(text != sample || (usable_s, secret.as_deref()) == (Some(40), Some("s")));
-            assert!(usable_s.is_none_or(|usable_s| usable_s <= MAX_TOKEN_USE_S));
+            assert!(text != sample || (usable_s, secret.as_deref()) == (Some(30), Some("s")));
+            assert!(usable_s.is_none_or(|usable_s| usable_s <= MAX_LEASE_S));
             assert!(secret.is_none_or(|secret| !secret.is_empty() && secret.trim() == secret));
         });
     }

@@ -27,6 +27,7 @@ pub(crate) struct CredentialRefresher {
     pub(crate) vault: Option<Arc<VaultClient>>,
     pub(crate) keys: Option<Arc<SealKeys>>,
     pub(crate) metrics: VaultMetrics,
+    pub(crate) health: crate::config_health::ConfigHealth,
 }
 
 impl CredentialRefresher {
@@ -36,6 +37,10 @@ impl CredentialRefresher {
         let (mut due, mut failing) = (self.host.now(), BTreeMap::new());
         loop {
             self.host.sleep(TICK).await;
+            // A follower keeps its token too, since its secret ID may allow no second login.
+            if let Some(vault) = &self.vault {
+                vault.renew_if_due().await;
+            }
             if !self.consensus.is_leader() {
                 due = self.host.now();
                 failing.clear();
@@ -47,6 +52,8 @@ impl CredentialRefresher {
                 }
                 failing = now_failing;
             }
+            let lines: Vec<_> = failing.iter().map(|(of, why)| format!("{of}: {why}")).collect();
+            self.health.set_vault((!lines.is_empty()).then(|| lines.join("\n")).as_deref());
             self.metrics.failing.set(i64::try_from(failing.len()).unwrap_or(i64::MAX));
         }
     }

@@ -23,6 +23,8 @@ struct FakeVault {
     is_sealed: bool,
     /// Only the token of the last login is valid.
     logins: usize,
+    renewals: usize,
+    refuses_all: bool,
 }
 
 #[tokio::test]
@@ -60,11 +62,20 @@ async fn a_credential_follows_vault_and_outlasts_an_outage() {
     let reference = "{vault: secret/gateway/p#key}";
     assert!(apply(reference).await.unwrap().changed);
     receive(&world, "sk-first").await;
+    until(&host, async || vault.lock().renewals > 0).await;
     assert_eq!(vault.lock().logins, 1, "the token is reused");
 
     // A new version, and a revoked token.
-    *vault.lock() = FakeVault { secret: "sk-second", is_sealed: false, logins: 7 };
+    *vault.lock() = FakeVault { secret: "sk-second", logins: 7, ..FakeVault::default() };
     receive(&world, "sk-second").await;
+
+    vault.lock().refuses_all = true;
+    assert!(!apply(reference).await.unwrap().changed);
+    until(&host, async || {
+        let live: api::LiveSummary = world.admin_request(Method::GET, "/v1/live", Value::Null).await.unwrap();
+        live.attention.iter().any(|item| item.kind == api::AttentionKind::VaultFailing)
+    })
+    .await;
 
     vault.lock().is_sealed = true;
     assert!(!apply(reference).await.unwrap().changed);
@@ -104,16 +115,30 @@ fn respond(vault: &Lock<FakeVault>, request: Request<bytes::Bytes>) -> Response<
         head.headers.get("x-vault-token").is_some_and(|token| *token == format!("t{}", vault.logins));
     let (status, body) = match head.uri.path() {
         _any if vault.is_sealed => (StatusCode::SERVICE_UNAVAILABLE, json!({"errors": ["Vault is sealed"]})),
+        _any if vault.refuses_all => (StatusCode::FORBIDDEN, json!({"errors": ["permission denied"]})),
         "/v1/auth/approle/login" if body == json!({"role_id": "role", "secret_id": "the-secret-id"}) => {
             vault.logins += 1;
             (
                 StatusCode::OK,
-                json!({"auth": {"client_token": format!("t{}", vault.logins), "lease_duration": 3600}}),
+                json!({"auth": {"client_token": format!("t{}", vault.logins), "lease_duration": 1, "renewable": true}}),
             )
         }
         _any if !is_valid => (StatusCode::FORBIDDEN, json!({"errors": ["permission denied"]})),
+        "/v1/auth/token/renew-self" => {
+            vault.renewals += 1;
+            (StatusCode::OK, json!({"auth": {"lease_duration": 3600, "renewable": true}}))
+        }
         "/v1/secret/data/gateway/p" => (StatusCode::OK, json!({"data": {"data": {"key": vault.secret}}})),
         _other => (StatusCode::NOT_FOUND, json!({"errors": []})),
     };
     response(status.as_u16(), "application/json", body::full(body.to_string()))
+}
+
+async fn until(host: &Host, holds: impl AsyncFn() -> bool) {
+    let polling = async {
+        while !holds().await {
+            host.sleep(Duration::from_millis(50)).await;
+        }
+    };
+    host.timeout(Duration::from_secs(20), Box::pin(polling)).await.unwrap();
 }

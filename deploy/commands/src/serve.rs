@@ -8,16 +8,15 @@ pub(crate) mod directory;
 mod metrics;
 mod nodes;
 mod reconcile;
+mod reload;
 pub(crate) mod state;
 
-use std::cell::Cell;
-use std::convert::Infallible;
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::Epoch;
 use base::level::NEWEST_LEVEL;
+use central::config_health::ConfigHealth;
 use central::node::CentralNode;
 use edge::node::BoundEdge;
 use futures_util::future::join;
@@ -27,17 +26,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::Serve;
 use crate::client::AdminClient;
-use crate::commands::{console, identities};
-use crate::failure::{CliError, CliResult, ExitReason};
+use crate::commands::console;
+use crate::failure::{CliError, CliResult};
 use crate::{files, node, out};
 use directory::ServeDirectory;
 use nodes::NodeConfigs;
 use reconcile::ConfigFiles;
+use reload::Reloader;
 use state::{RunningInfo, ServeState, reachable};
 
 /// In a larger mesh, the edge starts without central's majority after this long.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn run(arguments: &Serve) -> CliResult {
     node::with_logging(&arguments.log, arguments.log_json, || node::block_on(Box::pin(serve(arguments))))
@@ -76,7 +75,8 @@ async fn serve(arguments: &Serve) -> CliResult {
         state: &state,
         admin,
         admin_address,
-        joins_enabled: Cell::new(false),
+        health: central.config_health(),
+        has_vault: configs.central.vault.is_some(),
     };
 
     let ((stop_edge, edge_stop), (stop_central, central_stop)) = (StopHandle::new(), StopHandle::new());
@@ -113,7 +113,8 @@ struct Gateway<'a> {
     state: &'a ServeState,
     admin: AdminClient,
     admin_address: String,
-    joins_enabled: Cell<bool>,
+    health: ConfigHealth,
+    has_vault: bool,
 }
 
 impl Gateway<'_> {
@@ -125,18 +126,12 @@ impl Gateway<'_> {
         hangups: Signal,
         stop: StopToken,
     ) -> CliResult {
+        let mut reloader = Reloader::new(self, config);
         let epoch = tokio::select! {
             biased;
             () = stop.requested() => return Ok(()),
-            epoch = Box::pin(self.configure_at_start(&config)) => epoch?,
-            () = self.host.sleep(QUORUM_TIMEOUT), if self.state.edge.is_some() => {
-                tracing::warn!(
-                    "central has no majority; serving the last configuration until the files can be applied"
-                );
-                None
-            }
+            epoch = Box::pin(reloader.start()) => epoch?,
         };
-        let pending = epoch.is_none().then_some(config);
         let is_secure = configs.edge.ingress.first().is_some_and(|ingress| ingress.tls.is_some());
         let edge_failed = |error: edge::node::NodeError| {
             let hint = matches!(error, edge::node::NodeError::Bind(_))
@@ -160,7 +155,7 @@ impl Gateway<'_> {
             metrics: metrics.as_ref().map(|(at, _server)| format!("http://{}", reachable(*at))),
             console,
             pid: std::process::id(),
-            reload_error: None,
+            reload_error: reloader.error(),
         };
         info.save(self.dir)?;
         let accepting = edge.accept_after(epoch);
@@ -168,83 +163,12 @@ impl Gateway<'_> {
             if accepting.await.is_ok() {
                 self.announce(&info, (!is_secure).then_some(client));
             }
-            self.reload_on_hangups(hangups, info, pending).await
+            reloader.run(hangups, info).await
         };
         tokio::select! {
             biased;
             ended = Box::pin(edge.run(stop)) => ended.map_err(edge_failed),
             never = Box::pin(control) => match never {},
-        }
-    }
-
-    /// As [`Self::configure`], but returns `None` if a configured mesh refuses valid files, since the remedy, such as a
-    /// revocation, needs a running gateway.
-    async fn configure_at_start(&self, config: &ConfigFiles) -> Result<Option<Epoch>, CliError> {
-        let failure = match self.configure(config).await {
-            Ok(epoch) => return Ok(Some(epoch)),
-            Err(failure) => failure,
-        };
-        let can_serve = failure.has_reason(ExitReason::Refused)
-            && reconcile::current_epoch(&self.admin).await.is_ok_and(|epoch| epoch != Epoch(0));
-        if can_serve { Ok(None) } else { Err(failure) }
-    }
-
-    /// Applies `config`, as soon as central has a leader. Returns the resulting epoch.
-    async fn configure(&self, config: &ConfigFiles) -> Result<Epoch, CliError> {
-        loop {
-            let configured = async {
-                self.enable_joins().await?;
-                config.apply(&self.admin, self.dir).await
-            };
-            match configured.await {
-                Err(failure) if failure.has_reason(ExitReason::Unreachable) => {
-                    self.host.sleep(RETRY_INTERVAL).await;
-                }
-                done => return done,
-            }
-        }
-    }
-
-    /// Lets central sign the certificates of nodes that join, once per start. Unless the mesh is new or `--advertise`
-    /// is given, the operator's own choice of a signing CA stands.
-    async fn enable_joins(&self) -> CliResult {
-        if self.joins_enabled.get() {
-            return Ok(());
-        }
-        if self.arguments.advertise.is_some() || reconcile::current_epoch(&self.admin).await? == Epoch(0) {
-            match identities::delegate(&self.admin, &self.dir.ca(), None).await {
-                Err(failure) if failure.has_reason(ExitReason::Unreachable) => return Err(failure),
-                Err(failure) => tracing::warn!("other nodes cannot join by token: {}", failure.message()),
-                Ok(_changed) => {}
-            }
-        }
-        self.joins_enabled.set(true);
-        Ok(())
-    }
-
-    /// Applies `pending`, and then the files again after each SIGHUP.
-    async fn reload_on_hangups(
-        &self,
-        mut hangups: Signal,
-        mut info: RunningInfo,
-        mut pending: Option<ConfigFiles>,
-    ) -> Infallible {
-        loop {
-            let config = match pending.take() {
-                Some(config) => Ok(config),
-                None if hangups.recv().await.is_some() => ConfigFiles::read(&self.arguments.files),
-                None => return std::future::pending().await,
-            };
-            let reloaded = async { self.configure(&config?).await };
-            info.reload_error = reloaded.await.err().map(|failure| failure.message().to_owned());
-            if let Some(why) = &info.reload_error {
-                tracing::error!(
-                    "the configuration was not reloaded, and the previous one stays in force: {why}"
-                );
-            }
-            if let Err(failure) = info.save(self.dir) {
-                tracing::warn!("{}", failure.message());
-            }
         }
     }
 

@@ -42,7 +42,7 @@ const CENTRAL: Layers = &[
         "key_sets",
         "console",
     ],
-    &["consensus"],
+    &["consensus", "config_health"],
     &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],
 ];
 

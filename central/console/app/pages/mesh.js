@@ -2,7 +2,7 @@
 import { html, useRef, useState } from "../vendor.js";
 import { fmt, loadStyles, now, route, setQuery, useLive } from "../lib.js";
 import { Age, ErrorNotice, Filters, Loading, Notice, Page, SelectChip, Stat, Stats, Status } from "../ui.js";
-import { Attention } from "./mesh/attention.js";
+import { Attention, ProblemDetails } from "./mesh/attention.js";
 import { MeshMap } from "./mesh/map.js";
 import { Replay, useSeries } from "./mesh/replay.js";
 import { failureShare, liveScene, pastScene } from "./mesh/scene.js";
@@ -36,6 +36,7 @@ export default function Mesh() {
   <//>`;
   return html`<${Page} title="Mesh" subtitle=${summary && html`<${Subtitle} ...${{ summary, point, stale, received }} />`} actions=${filters}>
     ${stale && html`<${Notice} tone="warn" title="These figures are stale">${live.error?.message} The console keeps trying to reconnect.<//>`}
+    ${summary && html`<${ProblemDetails} summary=${summary} />`}
     ${!summary && (live.error ? html`<${ErrorNotice} error=${live.error} />` : html`<${Loading} />`)}
     ${at && !point && history.loaded && dragged === null && html`<${Notice}>This node has no record of ${fmt.dateTime(Number(at))}, so the map is live.<//>`}
     ${point && filtered && html`<${Notice}>The replay shows the whole mesh. Filters apply only to the live view.<//>`}

@@ -7,6 +7,9 @@
 #![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field should fail the test")]
 
+mod conflicts;
+mod sequences;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -323,18 +326,23 @@ struct Site {
     provider: String,
     /// Yields a handle for each call whose prompt is `wait`; the provider responds when it is dropped.
     waiting: mpsc::Receiver<mpsc::Sender<()>>,
+    /// Every request body that the provider got.
+    prompts: mpsc::Receiver<String>,
 }
 
 impl Site {
     fn new() -> Self {
         let (listener, (arrived, waiting)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
         let provider = format!("http://{}", listener.local_addr().unwrap());
+        let (seen, prompts) = mpsc::channel();
         std::thread::spawn(move || {
-            for (stream, arrived) in listener.incoming().flatten().zip(std::iter::repeat(arrived)) {
-                std::thread::spawn(move || imitate_provider(&stream, &arrived));
+            for (stream, (arrived, seen)) in
+                listener.incoming().flatten().zip(std::iter::repeat((arrived, seen)))
+            {
+                std::thread::spawn(move || imitate_provider(&stream, &arrived, &seen));
             }
         });
-        Self { dir: tempfile::tempdir().unwrap(), provider, waiting }
+        Self { dir: tempfile::tempdir().unwrap(), provider, waiting, prompts }
     }
 
     fn path(&self, name: impl AsRef<Path>) -> PathBuf {
@@ -423,7 +431,11 @@ impl Drop for Running {
 }
 
 /// Completes chats. A prompt that starts with `fail` gets a 500 that quotes it.
-fn imitate_provider(mut stream: &TcpStream, arrived: &mpsc::Sender<mpsc::Sender<()>>) -> Option<()> {
+fn imitate_provider(
+    mut stream: &TcpStream,
+    arrived: &mpsc::Sender<mpsc::Sender<()>>,
+    seen: &mpsc::Sender<String>,
+) -> Option<()> {
     let mut reader = BufReader::new(stream);
     loop {
         let head: Vec<_> =
@@ -432,6 +444,7 @@ fn imitate_provider(mut stream: &TcpStream, arrived: &mpsc::Sender<mpsc::Sender<
         let mut body = vec![0; length];
         reader.read_exact(&mut body).ok()?;
         let request: Value = serde_json::from_slice(&body).ok()?;
+        seen.send(request.to_string()).ok()?;
         let prompt = request["messages"][0]["content"].as_str()?;
         if prompt == "wait" {
             let (release, released) = mpsc::channel();
@@ -462,16 +475,21 @@ fn chat(url: &str, key: &str, prompt: &str) -> (u16, String) {
 
 /// Returns the status and the request id.
 fn http(url: &str, request: &str, key: &str, body: &str) -> (u16, String) {
+    let response = exchange(url, request, key, "content-type: application/json\r\n", body);
+    let id = response.lines().find_map(|line| line.strip_prefix("x-request-id: ")).unwrap_or_default();
+    (response[9..12].parse().unwrap(), id.to_owned())
+}
+
+/// Returns the response with its head. Each of `headers` ends in a line break.
+fn exchange(url: &str, request: &str, key: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
     let request = format!(
         "{request} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Bearer {key}\r\n\
-         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+         {headers}content-length: {}\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(request.as_bytes()).unwrap();
-    let response = std::io::read_to_string(stream).unwrap();
-    let id = response.lines().find_map(|line| line.strip_prefix("x-request-id: ")).unwrap_or_default();
-    (response[9..12].parse().unwrap(), id.to_owned())
+    std::io::read_to_string(stream).unwrap()
 }
 
 fn stderr(output: &Output) -> String {

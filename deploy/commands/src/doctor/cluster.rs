@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use central::api::{CatalogResponse, ClocksResponse, StatusResponse, WebhookRow, WebhooksResponse};
+use central::api::{
+    AttentionKind, CatalogResponse, ClocksResponse, LiveSummary, StatusResponse, WebhookRow, WebhooksResponse,
+};
 use egress::{FetchError, Origin, UpstreamTls};
 use futures_util::future::join_all;
 use runtime::Host;
@@ -43,6 +45,10 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         nodes(&status, findings);
         listener_certificates(&status, findings);
         clocks(host, &admin, &status, findings).await;
+        // A node of the first release has no such route.
+        if let Ok(summary) = admin.get::<LiveSummary>("/v1/live").await {
+            configuration(summary, is_local, findings);
+        }
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;
@@ -58,6 +64,19 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         let fix =
             "check that central runs, that its admin port is open, and that the credentials are from its CA";
         findings.problem(Area::Reachability, failure.message(), fix);
+    }
+}
+
+fn configuration(summary: LiveSummary, is_local: bool, findings: &mut Findings) {
+    for item in summary.attention {
+        // The check of the data directory reports a local gateway's files.
+        if item.kind == AttentionKind::VaultFailing
+            || (item.kind == AttentionKind::FilesNotApplied && !is_local)
+        {
+            let message =
+                format!("{}: {}", item.message.trim_end_matches('.'), item.detail.unwrap_or_default());
+            findings.problem(Area::Configuration, message, item.fix);
+        }
     }
 }
 

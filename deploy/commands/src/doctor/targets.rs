@@ -146,8 +146,8 @@ pub(super) async fn serve_directory(
             match &info.reload_error {
                 Some(why) => findings.problem(
                     Area::Configuration,
-                    format!("the last reload failed: {why}"),
-                    format!("correct the files before the next start, and run `kill -HUP {}`", info.pid),
+                    format!("the files are not applied, so the last configuration serves: {why}"),
+                    format!("remove the cause, or correct the files and run `kill -HUP {}`", info.pid),
                 ),
                 None => {
                     findings.ok(Area::Configuration, format!("process {} serves at {}", info.pid, info.url));

@@ -9,48 +9,121 @@ use std::path::PathBuf;
 
 use base::Epoch;
 use central::api::{
-    ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse, WIDER_ACCESS_NOTE,
+    ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, PlanResponse, RevocationsRequest,
+    WIDER_ACCESS_NOTE,
 };
-use central_core::plan::PlanAction;
-use central_core::yaml::SourceFile;
+use central_core::plan::{BUDGET_RESTART_WARNING, PlanAction};
+use central_core::yaml::{self, ResolvedSecrets, SourceFile};
 use serde_json::Value;
+use settings::{SecretReference, SettingError};
 
 use super::directory::ServeDirectory;
 use super::state::{read_json, write_json};
 use crate::client::AdminClient;
 use crate::commands::catalog;
 use crate::failure::{CliError, CliResult, ExitReason};
+use crate::sources;
 
 /// Attempts while other changes intervene.
 const MAX_ATTEMPTS: usize = 5;
 /// Removed objects that the log names.
 const MAX_LOGGED_NAMES: usize = 20;
 
+const NO_OBJECTS: &str = "the configuration files define nothing";
+
 /// Objects, named as plans name them: `key ci`, `app acme/chat`.
 type ObjectNames = BTreeSet<String>;
 
-/// The content of the configuration files, with references resolved; `None` without `-f`.
-pub(super) struct ConfigFiles(Option<ApplyRequest>);
+/// The content of the configuration files.
+pub(super) struct ConfigFiles {
+    /// `None` without `-f`.
+    request: Option<ApplyRequest>,
+    /// The references to variables and files that have no value. A secrets agent may not have written its file yet.
+    unresolved: Vec<SettingError>,
+}
 
 impl ConfigFiles {
     pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
-        if paths.is_empty() {
-            return Ok(Self(None));
+        let (files, note) = (catalog::read_sources(paths)?, "portolan serve".to_owned());
+        let request =
+            ApplyRequest { files, prune: false, note, base: None, secrets: ResolvedSecrets::default() };
+        let mut config = Self { request: (!paths.is_empty()).then_some(request), unresolved: Vec::new() };
+        config.read_secrets();
+        Ok(config)
+    }
+
+    pub(super) fn read_secrets(&mut self) {
+        if let Some(request) = &mut self.request {
+            (request.secrets, self.unresolved) = sources::resolve_secrets(&request.files, &sources::variable);
         }
-        let files = crate::args::FileArgs { files: paths.to_vec(), prune: false };
-        catalog::request(&files, "portolan serve", None).map(|request| Self(Some(request)))
+    }
+
+    /// The request with all its secrets; `None` without `-f`.
+    fn resolved(&self) -> Result<Option<&ApplyRequest>, CliError> {
+        if self.unresolved.is_empty() {
+            Ok(self.request.as_ref())
+        } else {
+            Err(sources::invalid(&self.unresolved))
+        }
     }
 
     /// Validates the files for a mesh that has no configuration yet.
     pub(super) fn check_alone(&self) -> CliResult {
-        let Some(request) = &self.0 else { return Ok(()) };
+        let Some(request) = self.resolved()? else { return Ok(()) };
         let faults = crate::validate::check(request);
         if faults.is_empty() { Ok(()) } else { Err(invalid(&faults)) }
     }
 
+    /// Whether `failure` names an error that the files have by themselves, whatever is stored and whatever their
+    /// references resolve to.
+    pub(super) fn is_cause_of(&self, failure: &CliError) -> bool {
+        let Some(request) = &self.request else { return false };
+        let faults =
+            crate::validate::check(&ApplyRequest { secrets: ResolvedSecrets::default(), ..request.clone() });
+        failure.message() == NO_OBJECTS
+            || faults.iter().any(|fault| failure.message().contains(&fault.to_string()))
+    }
+
+    pub(super) fn refers_to_vault(&self) -> bool {
+        let mut references =
+            self.request.iter().flat_map(|request| &request.files).flat_map(yaml::references);
+        references.any(|found| matches!(found.reference, SecretReference::Vault(_)))
+    }
+
+    /// Applies only what the files revoke, and returns the epoch that is then in force.
+    pub(super) async fn apply_revocations(
+        &self,
+        admin: &AdminClient,
+        dir: &ServeDirectory,
+    ) -> Result<Epoch, CliError> {
+        let Some(ApplyRequest { files, secrets, .. }) = self.request.clone() else {
+            return current_epoch(admin).await;
+        };
+        // `apply` has reported a damaged list.
+        let previous = read_json(&dir.applied()).ok().flatten().unwrap_or_default();
+        let request = RevocationsRequest { files, secrets, previous };
+        let done: ChangeResponse = admin.post("/v1/revocations", &request).await?;
+        if done.changed {
+            tracing::warn!(epoch = %done.epoch, "applied only the revocations of the files: {}", done.text.trim_end());
+        }
+        Ok(done.epoch)
+    }
+
+    /// Whether a plan finds no error. Unlike a refused change, it leaves no audit record.
+    pub(super) async fn may_apply(
+        &self,
+        admin: &AdminClient,
+        dir: &ServeDirectory,
+    ) -> Result<bool, CliError> {
+        let Some(request) = self.resolved()? else { return Ok(true) };
+        let owned = read_json(&dir.applied())?.unwrap_or_default();
+        let Some(change) = FileChange::plan(admin, request, &owned).await? else { return Ok(true) };
+        Ok(admin.post::<PlanResponse>("/v1/plan", &change.request).await?.faults.is_empty())
+    }
+
     /// Applies the files and returns the epoch that is then in force.
     pub(super) async fn apply(&self, admin: &AdminClient, dir: &ServeDirectory) -> Result<Epoch, CliError> {
-        let Some(request) = &self.0 else { return current_epoch(admin).await };
+        let Some(request) = self.resolved()? else { return current_epoch(admin).await };
         let owned: ObjectNames = read_json(&dir.applied())?.unwrap_or_default();
         for _attempt in 0..MAX_ATTEMPTS {
             let Some(change) = FileChange::plan(admin, request, &owned).await? else { continue };
@@ -78,7 +151,7 @@ impl ConfigFiles {
     }
 }
 
-fn invalid(faults: &[settings::SettingError]) -> CliError {
+fn invalid(faults: &[SettingError]) -> CliError {
     CliError::new(
         ExitReason::Invalid,
         format!("the configuration is invalid:\n{}", settings::list_faults(faults)),
@@ -137,7 +210,7 @@ impl FileChange {
             false
         });
         if defined.is_empty() {
-            return Err(CliError::new(ExitReason::Invalid, "the configuration files define nothing")
+            return Err(CliError::new(ExitReason::Invalid, NO_OBJECTS)
                 .hint("check that they are complete; to run without files, omit -f"));
         }
         if removed.is_empty() {
@@ -159,6 +232,9 @@ impl FileChange {
             let names: Vec<_> = self.removed.iter().take(MAX_LOGGED_NAMES).map(String::as_str).collect();
             let (count, names) = (self.removed.len(), names.join(", "));
             tracing::info!(count, names, "removed the objects that the files no longer define");
+        }
+        for step in done.text.split("~ ").filter(|step| step.contains(BUDGET_RESTART_WARNING)) {
+            tracing::warn!("{} {BUDGET_RESTART_WARNING}", step.lines().next().unwrap_or_default());
         }
         if let Some(settings) = widened_settings(&done.text) {
             tracing::warn!(settings, "the files widened access; to keep a restriction, add it to them");

@@ -1,16 +1,28 @@
 // The problems that need an operator, each with its fix.
 import { html } from "../../vendor.js";
 import { fmt, href } from "../../lib.js";
-import { Button, CopyCommand, Icon, Section, Status } from "../../ui.js";
+import { Button, CopyCommand, Icon, Notice, Section, Status } from "../../ui.js";
 import { siteHref } from "./scene.js";
 
 /** The page on which a problem is fixed. @param {Api.AttentionItem} item */
 function target({ kind, subject }) {
   if (kind === "budget") return { label: "Open the budget", href: href(["budgets", subject]) };
   if (kind === "key_suspended") return { label: "Open the provider", href: siteHref(`provider:${subject}`) };
-  if (kind === "edge_lagging") return { label: "Open changes", href: href("changes") };
+  if (kind === "edge_lagging" || kind === "files_not_applied") return { label: "Open changes", href: href("changes") };
+  if (kind === "vault_failing") return { label: "Open models", href: href("models") };
   if (kind === "region_down" || kind === "link_cut" || kind === "latch") return { label: `Open ${subject}`, href: href(["regions", subject]) };
   return { label: "Open regions", href: href("regions") };
+}
+
+/** The problems that come with error messages, which need the page's width. @param {{summary: Api.LiveSummary}} props */
+export function ProblemDetails({ summary }) {
+  return summary.attention
+    .filter((item) => item.detail)
+    .map(
+      (item) => html`<${Notice} key=${item.kind} tone=${item.severity === "critical" ? "bad" : "warn"} title=${item.message}>
+        <code class="problem-detail">${item.detail}</code>${item.fix}
+      <//>`,
+    );
 }
 
 /** @param {{summary: Api.LiveSummary, stale: boolean}} props */

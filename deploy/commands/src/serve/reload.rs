@@ -1,0 +1,175 @@
+//! Applies the files of `portolan serve` at the start and on SIGHUP.
+//!
+//! If valid files cannot be applied, the last configuration serves, because the remedy usually needs a running gateway.
+//! Their revocations take effect, the failure is reported, and they are tried again until they apply.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use base::{Backoff, Epoch};
+use tokio::signal::unix::Signal;
+
+use super::reconcile::{ConfigFiles, current_epoch};
+use super::state::RunningInfo;
+use super::{Gateway, QUORUM_TIMEOUT};
+use crate::commands::identities;
+use crate::failure::{CliError, CliResult, ExitReason};
+
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RETRIES: Backoff = Backoff { first: Duration::from_secs(1), cap: Duration::from_secs(30) };
+
+/// The files as they were last read, and how far they are applied.
+pub(super) struct Reloader<'a> {
+    gateway: &'a Gateway<'a>,
+    config: ConfigFiles,
+    pending: PendingWork,
+    error: Option<String>,
+    joins_enabled: bool,
+}
+
+/// The part of the files that a retry has to apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PendingWork {
+    /// They are applied, or only an edit can make them valid.
+    Nothing,
+    AllButRevocations,
+    All,
+}
+
+impl<'a> Reloader<'a> {
+    pub(super) const fn new(gateway: &'a Gateway<'a>, config: ConfigFiles) -> Self {
+        Self { gateway, config, pending: PendingWork::All, error: None, joins_enabled: false }
+    }
+
+    /// The reason why the files are not applied.
+    pub(super) fn error(&self) -> Option<String> {
+        self.error.clone()
+    }
+
+    /// Returns the epoch that the edge must have before it serves; `None` if central cannot tell.
+    ///
+    /// # Errors
+    /// Only if the files are invalid by themselves, or no earlier configuration exists.
+    pub(super) async fn start(&mut self) -> Result<Option<Epoch>, CliError> {
+        let gateway = self.gateway;
+        let before = tokio::select! {
+            biased;
+            epoch = Box::pin(self.wait_for_leader()) => epoch,
+            () = gateway.host.sleep(QUORUM_TIMEOUT), if gateway.state.edge.is_some() => {
+                self.report(Some("central has no majority".to_owned()));
+                return Ok(None);
+            }
+        };
+        match self.apply().await {
+            Ok(epoch) => Ok(Some(epoch)),
+            Err(failure) if self.config.is_cause_of(&failure) => Err(failure),
+            Err(failure) if before != Some(Epoch(0)) => Ok(self.fall_back(&failure).await.or(before)),
+            // Process managers do not retry the exit code of invalid files.
+            Err(failure) if gateway.has_vault && self.config.refers_to_vault() => {
+                Err(CliError::local(failure.message()))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Reads the files again after each SIGHUP, and retries those that are not applied.
+    pub(super) async fn run(mut self, mut hangups: Signal, mut info: RunningInfo) -> Infallible {
+        let (gateway, mut delay) = (self.gateway, RETRIES.first);
+        loop {
+            let is_due = tokio::select! {
+                biased;
+                Some(()) = hangups.recv() => {
+                    delay = RETRIES.first;
+                    self.read_files()
+                }
+                () = gateway.host.sleep(delay), if self.pending != PendingWork::Nothing => {
+                    delay = RETRIES.after(delay);
+                    self.config.read_secrets();
+                    self.pending == PendingWork::All
+                        || self.config.may_apply(&gateway.admin, gateway.dir).await.unwrap_or(false)
+                }
+                else => std::future::pending().await,
+            };
+            if is_due && let Err(failure) = self.apply().await {
+                self.fall_back(&failure).await;
+            }
+            info.reload_error = self.error();
+            if let Err(failure) = info.save(gateway.dir) {
+                tracing::warn!("{}", failure.message());
+            }
+        }
+    }
+
+    /// Returns whether the files could be read.
+    fn read_files(&mut self) -> bool {
+        // Each reload logs its result, also if that is the same.
+        self.error = None;
+        match ConfigFiles::read(&self.gateway.arguments.files) {
+            Ok(config) => (self.config, self.pending) = (config, PendingWork::All),
+            Err(failure) => {
+                self.pending = PendingWork::Nothing;
+                self.report(Some(failure.message().to_owned()));
+            }
+        }
+        self.pending == PendingWork::All
+    }
+
+    /// Returns the epoch in force; `None` if central refuses to tell it.
+    async fn wait_for_leader(&self) -> Option<Epoch> {
+        loop {
+            match current_epoch(&self.gateway.admin).await {
+                Err(failure) if failure.has_reason(ExitReason::Unreachable) => {
+                    self.gateway.host.sleep(LEADER_POLL_INTERVAL).await;
+                }
+                answered => return answered.ok(),
+            }
+        }
+    }
+
+    async fn apply(&mut self) -> Result<Epoch, CliError> {
+        self.enable_joins().await?;
+        let epoch = Box::pin(self.config.apply(&self.gateway.admin, self.gateway.dir)).await?;
+        self.pending = PendingWork::Nothing;
+        self.report(None);
+        Ok(epoch)
+    }
+
+    /// Applies the files' revocations and reports `failure`. Returns the epoch that has them.
+    async fn fall_back(&mut self, failure: &CliError) -> Option<Epoch> {
+        let revoked = Box::pin(self.config.apply_revocations(&self.gateway.admin, self.gateway.dir)).await;
+        let mut why = failure.message().to_owned();
+        self.pending = match &revoked {
+            Ok(_epoch) => PendingWork::AllButRevocations,
+            Err(refusal) if refusal.has_reason(ExitReason::Invalid) => PendingWork::Nothing,
+            Err(_unavailable) => PendingWork::All,
+        };
+        if revoked.is_err() {
+            why.push_str("\nany revocations in the files are not in force either");
+        }
+        self.report(Some(why));
+        revoked.ok()
+    }
+
+    fn report(&mut self, error: Option<String>) {
+        if let Some(why) = error.as_ref().filter(|_why| error != self.error) {
+            tracing::error!("the configuration was not reloaded, and the previous one stays in force: {why}");
+        }
+        self.gateway.health.set_files(error.as_deref());
+        self.error = error;
+    }
+
+    /// Lets central sign the certificates of nodes that join, once per start. Unless the mesh is new or `--advertise`
+    /// is given, the operator's own choice of a signing CA stands.
+    async fn enable_joins(&mut self) -> CliResult {
+        let Gateway { arguments, admin, dir, .. } = self.gateway;
+        if !self.joins_enabled && (arguments.advertise.is_some() || current_epoch(admin).await? == Epoch(0)) {
+            match identities::delegate(admin, &dir.ca(), None).await {
+                Err(failure) if failure.has_reason(ExitReason::Unreachable) => return Err(failure),
+                Err(failure) => tracing::warn!("other nodes cannot join by token: {}", failure.message()),
+                Ok(_changed) => {}
+            }
+        }
+        self.joins_enabled = true;
+        Ok(())
+    }
+}
