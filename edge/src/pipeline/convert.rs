@@ -306,7 +306,7 @@ impl ParsedCall {
     }
 
     /// The client's own limit of output tokens, per choice.
-    pub(crate) const fn client_cap(&self) -> Option<base::Tokens> {
+    pub(crate) const fn client_cap(&self) -> Option<Tokens> {
         self.scanned.cap
     }
 
