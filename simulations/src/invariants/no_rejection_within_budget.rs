@@ -73,7 +73,9 @@ fn is_funded(evidence: &Evidence, payers: &[&LedgerRow], faults: &[&InjectedFaul
         // Thresholds refuse below the limit, and the row of end users' accounts shows none of them alone.
         let level = evidence.level(row.budget.as_str());
         let is_plain = level.is_none_or(|level| level.threshold.is_empty() && level.of != BudgetOwner::User);
-        is_plain && if is_an_edge_away { is_ample(evidence, row) } else { spent(row) <= row.limit.0 / 2 }
+        let versions = payers.iter().filter(|other| other.budget == row.budget && other.id != row.id);
+        let all_spent = spent(row) + versions.map(|other| spent(other)).sum::<u64>();
+        is_plain && if is_an_edge_away { is_ample(evidence, row) } else { all_spent <= row.limit.0 / 2 }
     };
     !payers.is_empty() && payers.iter().all(has_room)
 }
@@ -94,13 +96,8 @@ fn payers<'a>(
     shared.chain(own.into_iter().flatten().copied()).collect()
 }
 
-/// The spending without overruns, and with that of the budget's earlier versions.
-fn spent(row: &LedgerRow) -> u64 {
-    let (own, all) = (
-        row.receipts.0 + row.crash.0 + row.settling.0 + row.written_off.0,
-        row.spent.0.saturating_sub(row.overrun.0),
-    );
-    own.max(all)
+const fn spent(row: &LedgerRow) -> u64 {
+    row.receipts.0 + row.crash.0 + row.settling.0 + row.written_off.0
 }
 
 fn was_asked(evidence: &Evidence, call: &ObservedCall) -> bool {
