@@ -14,6 +14,7 @@ pub(crate) mod reachability;
 mod reasons;
 mod registrations;
 mod routers;
+mod siblings;
 mod ticker;
 mod traffic;
 

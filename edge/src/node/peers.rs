@@ -142,8 +142,10 @@ async fn serve_feedback(
 
 async fn serve_connection(host: Host, connection: MeshConnection, server: PeerServer) {
     let (regions, link) = (Arc::clone(server.edge.dispatcher.regions()), connection.clone());
-    let _listening =
-        host.spawn("beacons", async move { regions.receive_load_reports(&link).await }).abort_on_drop();
+    let prefixes = server.edge.dispatcher.egress().prefixes().clone();
+    let _listening = host
+        .spawn("beacons", async move { regions.receive_load_reports(&link, &prefixes).await })
+        .abort_on_drop();
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
         match opening {

@@ -27,6 +27,7 @@ mod timeouts;
 mod write;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use base::{Code, Tokens};
@@ -47,6 +48,7 @@ use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::policy::inference::BatchTerms;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
+use wire::prompt::PromptChain;
 
 use crate::identity::Caller;
 use crate::ingress::{CallKind, CallTarget};
@@ -107,6 +109,7 @@ pub(crate) struct ParsedCall {
     /// Whether the models of the call's route belong to several signature families.
     has_several_issuers: bool,
     rule_outcome: Option<Box<rule::RuleOutcome>>,
+    prompt_chain: OnceLock<PromptChain>,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -214,6 +217,7 @@ impl ParsedCall {
             native_responses: false,
             has_several_issuers: false,
             rule_outcome: None,
+            prompt_chain: OnceLock::new(),
         }
     }
 
@@ -495,8 +499,6 @@ pub(crate) struct AttemptParams {
     pub(crate) elapsed: Duration,
     /// How long the call may queue for a slot at the target.
     pub(crate) queue_timeout: Duration,
-    /// A hash of the call's tenant and conversation.
-    pub(crate) session: Option<u64>,
     /// Changes to the history, after the target has rejected it.
     pub(crate) repair: HistoryRepair,
 }
@@ -519,7 +521,8 @@ pub(crate) fn outbound(
     params: AttemptParams,
 ) -> Result<OutboundCall, OutboundError> {
     let (attempt, bound) = target;
-    let AttemptParams { number, trace, elapsed, queue_timeout, session, repair } = params;
+    let AttemptParams { number, trace, elapsed, queue_timeout, repair } = params;
+    let prompt = call.prompt_chain_among([&*attempt.candidate].into_iter(), arrival, caller);
     let model = &attempt.candidate.model;
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
@@ -574,7 +577,8 @@ pub(crate) fn outbound(
         dialect: model.dialect,
         residency: caller.residency().clone(),
         input: bound.likely,
-        session,
+        session: prompt.key(),
+        prompt: prompt.into(),
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
         wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),

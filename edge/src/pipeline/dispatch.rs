@@ -338,14 +338,7 @@ impl Dispatcher {
         let open = state.view().ok_or(OutboundError::DeadlineExceeded)?;
         let number = open.attempts.count + 1;
         let elapsed = self.host.now().since(open.times.fallback_started.unwrap_or(open.arrival.started));
-        let attempt = AttemptParams {
-            number,
-            trace: open.span_of(number),
-            elapsed,
-            queue_timeout,
-            session: route.steering_context().session,
-            repair,
-        };
+        let attempt = AttemptParams { number, trace: open.span_of(number), elapsed, queue_timeout, repair };
         let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt)?;
         let since_arrival = self.host.now().since(open.arrival.started);
         open.arrival.overrides.apply_timeouts(&mut outbound.head, since_arrival)?;

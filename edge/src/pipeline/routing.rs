@@ -210,8 +210,7 @@ pub(crate) fn route_over(
 
     // The filters.
     let eligible = filters::eligible(&resolved_route, context)?;
-    let has_affinity =
-        eligible.models().any(|candidate| candidate.is_scored || candidate.model.serving.speed.is_some());
+    let prompt = call.prompt_chain_among(eligible.models().map(|candidate| &**candidate), arrival, caller);
     let (left, payers) = filters::affordable(eligible, context)?;
 
     // The order: health, then strategy or score.
@@ -223,8 +222,7 @@ pub(crate) fn route_over(
     demoted.extend(&in_outage);
     let bounds: Vec<_> =
         left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
-    let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
-    let mut steering_context = SteeringContext::new(caller, attribution.priority, session);
+    let mut steering_context = SteeringContext::new(caller, attribution.priority, prompt);
     (steering_context.is_dry_run, steering_context.skipped) =
         (arrival.is_dry_run(), trace.is_recording().then(Vec::new));
     let replacement = strategy::replacement(context);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{Mono, Name};
+use egress::SharedPrefixes;
 use mesh::{MeshConnection, PeerLinks};
 use wire::control::NodeAddr;
 use wire::regions::{LoadDatagram, LoadSignal, PoolId, PoolLoadReport};
@@ -50,14 +51,24 @@ impl RegionSteering {
     }
 
     /// Receives a connection's load reports until it ends.
-    pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection) {
+    pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection, prefixes: &SharedPrefixes) {
         let (peer, mut newest) = (connection.peer(), 0);
         while let Some(report) = connection.datagram::<LoadDatagram>().await {
-            if report.sequence >= newest
-                && let Some(neighbour) = self.neighbours.lock().all.get_mut(&peer.node)
-            {
+            let (is_sibling, now, mut changed) = (peer.region == self.home, self.host.now(), Vec::new());
+            let mut neighbours = self.neighbours.lock();
+            let Some(neighbour) = neighbours.all.get_mut(&peer.node) else { continue };
+            if is_sibling {
+                report.prefixes.iter().for_each(|note| prefixes.apply(note, now));
+                changed.extend(report.signals.iter().filter_map(|signal| {
+                    if let LoadSignal::InFlight { replica, .. } = signal { Some(*replica) } else { None }
+                }));
+            }
+            if report.sequence >= newest {
                 newest = report.sequence;
-                neighbour.apply_report(report, peer.region == self.home, self.host.now());
+                neighbour.apply_report(report, is_sibling, now);
+            }
+            for replica in changed {
+                prefixes.set_remote_load(replica, neighbours.in_flight(replica).unwrap_or_default(), now);
             }
         }
     }

@@ -12,6 +12,7 @@ use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath};
 use steering::{NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency};
+use wire::prompt::PromptChain;
 use wire::regions::{IdMap, Site, SiteSet};
 
 use super::RegionSteering;
@@ -25,6 +26,8 @@ pub(crate) struct SteeringContext {
     pub(crate) residency: Residency,
     /// A hash of the tenant and the conversation.
     pub(crate) session: Option<u64>,
+    /// Empty if the call has only one possible target.
+    pub(crate) prompt: PromptChain,
     /// A message for the client about why a site with its model was excluded.
     pub(crate) unavailable_reason: Option<&'static str>,
     /// Whether the call is only explained, so that it adds nothing to a model's demand.
@@ -55,13 +58,12 @@ pub(super) struct RouterDecision {
 }
 
 impl SteeringContext {
-    pub(crate) fn new(caller: &Caller, priority: Priority, session: Option<u64>) -> Self {
+    pub(crate) fn new(caller: &Caller, priority: Priority, prompt: PromptChain) -> Self {
         let (principal, defaults) = (caller.principal(), SteeringPreferences::default());
         Self {
             residency: caller.residency().clone(),
-            session: session.map(|hash| {
-                hash ^ (u64::from(crc32c::crc32c(principal.tenant.as_str().as_bytes())) * 0x1_0000_0001)
-            }),
+            session: prompt.key(),
+            prompt,
             unavailable_reason: None,
             is_dry_run: false,
             skipped: None,
@@ -79,6 +81,7 @@ impl SteeringContext {
         Self {
             residency,
             session: None,
+            prompt: PromptChain::default(),
             unavailable_reason: None,
             is_dry_run: false,
             skipped: None,

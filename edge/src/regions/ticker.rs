@@ -20,8 +20,8 @@ use wire::regions::{
     SiteStatus,
 };
 
-use super::RegionSteering;
 use super::reachability::LinkView;
+use super::{RegionSteering, siblings};
 use crate::config::Config;
 use crate::snapshot::SnapshotStore;
 
@@ -76,7 +76,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
     // Apply operators' orders from the saved plan before any call is served.
     ticker.tick();
     drop(host.spawn("regions", async move {
-        while ticker.edge.host.timeout(TICK, stop.requested()).await.is_err() {
+        while ticker.edge.host.timeout(TICK, ticker.send_changes(&stop)).await.is_err() {
             ticker.tick();
         }
         drop(saving);
@@ -99,10 +99,23 @@ struct RegionTicker {
 }
 
 impl RegionTicker {
+    /// Updates the region's other edges until `stop`.
+    async fn send_changes(&self, stop: &StopToken) {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = siblings::send_changes(&self.edge, &self.regions, self.ticks) => {}
+        }
+    }
+
     fn tick(&mut self) {
         let (now, nodes) = (self.edge.host.now(), self.edge.snapshots.nodes());
         let edges: Vec<_> =
             nodes.iter().filter(|node| node.role == Role::Edge && node.name != self.edge.node).collect();
+        self.edge
+            .egress
+            .prefixes()
+            .set_has_siblings(edges.iter().any(|edge| edge.region == self.edge.region));
         self.ticks += 1;
         let (sends_loads, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
         self.subscribe_to_central(&nodes);
@@ -224,15 +237,7 @@ impl RegionTicker {
             pool.router.lock().apply_load_report(home, load, now, self.regions.rng.next_u64());
             loads.push(LoadSignal::Load(pool.id, load));
         }
-        let in_flight: Vec<_> = egress
-            .in_flight()
-            .into_iter()
-            .map(|(replica, (calls, prefill))| LoadSignal::InFlight {
-                replica,
-                calls,
-                prefill_us: micros(prefill),
-            })
-            .collect();
+        let in_flight = siblings::in_flight_signals(egress.in_flight());
         for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
             let signals = if edge.region == self.edge.region { &in_flight } else { &loads };
             for signals in
@@ -242,6 +247,7 @@ impl RegionTicker {
                     sequence: self.ticks,
                     receives_nothing: neighbours.is_deaf_to(&edge.name, now),
                     signals: signals.to_vec(),
+                    prefixes: base::Since::default(),
                 });
             }
         }
@@ -257,6 +263,7 @@ impl RegionTicker {
                 sequence: self.ticks,
                 receives_nothing: false,
                 signals: Vec::new(),
+                prefixes: base::Since::default(),
             });
         }
     }

@@ -46,6 +46,7 @@ pub use payload::{ChunkStream, Payload};
 pub use pool::health::{HealthProbe, PoolLoad};
 pub use pool::instance::InstanceStatus;
 pub use pool::provider::{KeyModelSummary, KeySummary, UpstreamKey};
+pub use pool::siblings::{SharedPrefixes, SiblingUpdate};
 pub use pool::{Egress, EgressOptions, Upstream};
 pub use provider::provider_upstreams;
 pub use replica::replica_upstream;

@@ -7,6 +7,7 @@ pub(crate) mod instance;
 mod multiplexed;
 pub(crate) mod pauses;
 pub(crate) mod provider;
+pub(crate) mod siblings;
 pub(crate) mod waiting;
 mod wildcards;
 
@@ -185,6 +186,7 @@ pub(crate) struct EgressState {
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
     pub(crate) batches: crate::batching::BatchLanes,
+    pub(crate) prefixes: siblings::SharedPrefixes,
     pauses: PauseFeed,
     served_names: wildcards::ServedNames,
     rotation: AtomicU32,
@@ -219,6 +221,7 @@ impl Egress {
             retired: Lock::default(),
             accounts: ArcSwap::default(),
             batches: crate::batching::BatchLanes::default(),
+            prefixes: siblings::SharedPrefixes::default(),
             pauses: PauseFeed::default(),
             served_names: wildcards::ServedNames::default(),
             rotation: AtomicU32::new(0),
@@ -272,6 +275,7 @@ impl Egress {
         let gone: Vec<_> =
             old.values().flat_map(|group| &group.instances).filter(|member| !stays(member)).collect();
         self.shared.retired.lock().extend(gone.iter().copied().cloned());
+        self.shared.prefixes.set_replicas(&groups);
         self.shared.groups.store(Arc::new(groups));
         gone.into_iter().for_each(|member| member.retire());
         self.shared.accounts.store(Arc::new(accounts));

@@ -23,6 +23,9 @@ mod verdict;
 mod window;
 
 pub use affinity::AffinityTable;
+pub use affinity::{
+    AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt,
+};
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
 pub use gauges::ServerLoad;
 pub use instance::{Availability, HealthSignal, InstanceLimiter, InstanceTicket};

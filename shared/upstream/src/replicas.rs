@@ -11,7 +11,7 @@ mod weights;
 use std::time::Duration;
 
 use base::{Mono, Tokens};
-use wire::catalog::BalancePolicy;
+use wire::catalog::{BalancePolicy, SpeedProfile};
 
 use crate::{
     AffinityTable, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, ServerLoad,
@@ -69,7 +69,7 @@ impl ReplicaTicket {
 }
 
 /// The load of the replicas that are in service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Occupancy {
     /// The expected wait at each replica, shortest first.
     pub waits: Vec<Duration>,
@@ -77,6 +77,9 @@ pub struct Occupancy {
     pub calls: u32,
     /// The highest reported GPU memory utilization, in percent.
     pub memory_percent: Option<u8>,
+    /// The mean replica's speed, as configured or else as learned, with the uncached input and the output of a mean recent
+    /// call. `None` until a few calls have ended.
+    pub speed: Option<SpeedProfile>,
 }
 
 /// The balancer's view of one replica: its circuit breaker, load and observed speed.
@@ -228,10 +231,13 @@ impl ReplicaBalancer {
         self.members.iter().map(|member| (member.calls, member.backlog))
     }
 
-    /// Sets the sum of the other edges' [`ReplicaBalancer::in_flight`]. It applies until the next update.
-    pub fn set_remote_load(&mut self, in_flight: impl IntoIterator<Item = (u32, Duration)>) {
-        for (member, remote_load) in self.members.iter_mut().zip(in_flight) {
-            member.remote_load = remote_load;
+    /// Sets the sum of the other edges' [`ReplicaBalancer::in_flight`] at a replica. It applies until the next update.
+    pub fn set_remote_load(&mut self, replica: usize, load: (u32, Duration), now: Mono) {
+        if let Some(member) = self.members.get_mut(replica) {
+            if member.total_backlog().is_zero() || load.1 < member.remote_load.1 {
+                member.head_started = now;
+            }
+            member.remote_load = load;
         }
     }
 
@@ -358,6 +364,7 @@ impl ReplicaBalancer {
         waits.sort_unstable();
         Occupancy {
             waits,
+            speed: None,
             calls: serving().map(|member| member.calls(now)).fold(0, u32::saturating_add),
             memory_percent: serving().filter_map(|member| member.reported_load(now).memory_percent).max(),
         }
@@ -394,6 +401,10 @@ impl ReplicaState {
         self.calls
             .saturating_add(self.remote_load.0)
             .saturating_add(self.reported_load(now).calls.unwrap_or(0))
+    }
+
+    const fn total_backlog(&self) -> Duration {
+        self.backlog.saturating_add(self.remote_load.1)
     }
 
     fn wait(&self, speed: &ModelSpeed, now: Mono) -> Duration {

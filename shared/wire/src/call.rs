@@ -58,7 +58,7 @@ pub struct CallHead {
     pub residency: Residency,
     /// Estimated input tokens.
     pub input: Tokens,
-    /// Affinity key: a hash of the tenant and of the session or prompt prefix.
+    /// A hash of the tenant and the conversation, for nodes that do not get `prompt`.
     pub session: Option<u64>,
     /// Whether a response in the Responses dialect is returned unchanged. Otherwise the serving side converts it to a
     /// chat completion, as nodes of the first release always do.
@@ -78,6 +78,8 @@ pub struct CallHead {
     pub batch: Since<2, Option<crate::catalog::policy::inference::BatchTerms>>,
     /// The `timeouts` that the client lowered.
     pub shortened: Since<2, crate::catalog::policy::overrides::ShortenedTimeouts>,
+    /// Empty if the call has only one possible target. Read it with [`CallHead::prompt_chain`].
+    pub prompt: Since<3, crate::prompt::PromptChain>,
 }
 
 /// The reason why an edge makes a call.

@@ -21,6 +21,7 @@ pub mod idempotency;
 pub mod identity;
 pub mod ledger;
 pub mod playground;
+pub mod prompt;
 pub mod recovery;
 pub mod refusal;
 pub mod regions;

@@ -147,6 +147,7 @@ pub fn call_head() -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: Tokens(1),
         session: None,
+        prompt: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),

@@ -81,6 +81,7 @@ impl McpMessage<'_> {
             residency: sender.residency.clone(),
             input: Tokens(0),
             session: None,
+            prompt: Since::default(),
             native_responses: Since::default(),
             is_compaction: Since::default(),
             purpose: Since(CallPurpose::Mcp(Box::new(McpCall {

@@ -1,18 +1,55 @@
-//! Hashes the start of a conversation, which all its calls share.
+//! The chain of hashes that describes a call's prompt to every choice of a target.
 
 use dialect::openai;
+use edge_core::plan::ModelCandidate;
 use wire::catalog::Operation;
+use wire::prompt::{PromptChain, chain_hash, chain_name};
 
 use super::ParsedCall;
+use crate::identity::Caller;
+use crate::pipeline::arrival::Arrival;
 
-/// Below this body size, prefill is too fast for a prompt cache to matter.
-const MIN_CACHEABLE_BYTES: usize = 2_048;
+/// The headers in which coding agents and other gateways' clients name their session, in order of precedence.
+const SESSION_HEADERS: [&str; 7] = [
+    "x-claude-code-session-id",
+    "session-id",
+    "session_id",
+    "x-session-affinity",
+    "x-session-id",
+    "x-litellm-session-id",
+    "x-amp-thread-id",
+];
 
 impl ParsedCall {
-    /// A hash of the conversation's start, if the body is long enough for prompt caching.
-    pub(crate) fn prefix_hash(&self) -> Option<u64> {
-        (self.operation == Operation::Chat && self.json.body().len() >= MIN_CACHEABLE_BYTES)
-            .then(|| self.conversation_hash().unwrap_or_default())
+    /// The call's chain. The first use reads the whole prompt, so use it only where there is a choice.
+    pub(crate) fn prompt_chain(&self, arrival: &Arrival, caller: &Caller) -> &PromptChain {
+        self.prompt_chain.get_or_init(|| {
+            let seed = chain_name(0, caller.principal().tenant.as_str().as_bytes());
+            let session = arrival.attribution.session.map(|session| chain_hash(seed, session));
+            if !matches!(self.operation, Operation::Chat | Operation::Completions) {
+                return PromptChain::of_session(session);
+            }
+            let mut ids = SESSION_HEADERS.into_iter().filter_map(|name| arrival.headers.get(name));
+            let session =
+                session.or_else(|| Some(chain_name(seed, ids.find(|id| !id.is_empty())?.as_bytes())));
+            upstream::describe_prompt(self.client_json(), seed, session)
+        })
+    }
+
+    /// The call's chain if `models` have more than one replica or provider key in all, and otherwise an empty one.
+    pub(crate) fn prompt_chain_among<'a>(
+        &self,
+        mut models: impl Iterator<Item = &'a ModelCandidate>,
+        arrival: &Arrival,
+        caller: &Caller,
+    ) -> PromptChain {
+        let has_several_targets = |ModelCandidate { model, .. }: &ModelCandidate| {
+            let provider =
+                model.provider.as_ref().and_then(|name| caller.snapshot().catalog().providers.get(name));
+            model.replicas.len() + provider.map_or(0, |provider| provider.keys.len().max(1)) > 1
+        };
+        let has_choice = models.next().is_some_and(has_several_targets) || models.next().is_some();
+        if has_choice { self.prompt_chain(arrival, caller).clone() } else { PromptChain::default() }
     }
 
     /// A hash of a chat call's contents up to its first user message, if it has any.

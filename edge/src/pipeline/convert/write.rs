@@ -358,7 +358,8 @@ mod tests {
             let outlined = read(&target, body.clone()).unwrap();
             let whole = read_outlined(&target, OutlinedJson::unshortened(body)).unwrap();
             assert!(outlined.client_json().is_shortened());
-            assert_eq!(outlined.prefix_hash(), whole.prefix_hash());
+            let chain = |call: &ParsedCall| upstream::describe_prompt(call.client_json(), 0, None);
+            assert_eq!(chain(&outlined), chain(&whole));
             for model in models().into_iter().map(|model| Model { dialect, ..model }) {
                 assert_eq!(outlined.size(&model), whole.size(&model));
                 let bound =

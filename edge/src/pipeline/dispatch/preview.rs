@@ -56,7 +56,6 @@ impl Dispatcher {
                 trace: arrival.trace,
                 elapsed: Duration::ZERO,
                 queue_timeout,
-                session: route.steering_context().session,
                 repair: HistoryRepairs::default().at(&attempt.candidate),
             };
             let head = convert::outbound(arrival, caller, call, (attempt, &bound), params).and_then(

@@ -261,6 +261,7 @@ fn are_compatible(first: &CallHead, other: &CallHead) -> bool {
         weight: first.weight,
         input: first.input,
         session: first.session,
+        prompt: first.prompt.clone(),
         ..other.clone()
     };
     *first == as_first

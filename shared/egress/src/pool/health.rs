@@ -137,10 +137,10 @@ impl Egress {
 
 impl InstanceGroup {
     fn load(&self, remote_load: impl Fn(u64) -> (u32, Duration), now: Mono) -> PoolLoad {
-        let others: BTreeMap<_, _> =
+        let others: Vec<_> =
             self.instances.iter().map(|member| (member.index(), remote_load(instance_key(member)))).collect();
         let mut replicas = self.replicas.lock();
-        replicas.set_remote_load((0..).map(|index| others.get(&index).copied().unwrap_or_default()));
+        others.into_iter().for_each(|(index, load)| replicas.set_remote_load(index, load, now));
         let mut load = PoolLoad { occupancy: replicas.occupancy(now), outages: Vec::new() };
         for member in &self.instances {
             let Some(breaker) =
@@ -287,6 +287,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         residency: Residency::default(),
         input: Tokens(1),
         session: None,
+        prompt: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),

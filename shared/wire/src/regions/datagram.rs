@@ -15,6 +15,8 @@ pub struct LoadDatagram {
     pub receives_nothing: bool,
     /// At most [`LoadDatagram::MAX_SIGNALS`].
     pub signals: Vec<LoadSignal>,
+    /// Sent within the region: where the sender has sent prompts.
+    pub prefixes: base::Since<3, Vec<crate::prompt::PrefixNote>>,
 }
 
 impl LoadDatagram {
@@ -60,9 +62,14 @@ mod tests {
         };
         let signals = vec![LoadSignal::Load(PoolId(u16::MAX), load); LoadDatagram::MAX_SIGNALS];
         assert!(
-            crate::codec::encode(&LoadDatagram { sequence: u64::MAX, receives_nothing: true, signals })
-                .unwrap()
-                .len()
+            crate::codec::encode(&LoadDatagram {
+                sequence: u64::MAX,
+                receives_nothing: true,
+                signals,
+                prefixes: Vec::new().into()
+            })
+            .unwrap()
+            .len()
                 <= 1_100
         );
     }

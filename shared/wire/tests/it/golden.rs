@@ -104,6 +104,7 @@ fn regions() {
     let load = PoolLoadReport { sequence: 1, age_ms: 2, replicas: 3, calls: 4, waits_ms: [5, 6, 7, 8] };
     let replica = replica_key(&"m".parse().unwrap(), &"r".parse().unwrap());
     let beacon = LoadDatagram {
+        prefixes: base::Since::default(),
         sequence: 9,
         receives_nothing: true,
         signals: vec![
@@ -477,6 +478,7 @@ fn call_head() -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: Tokens(1),
         session: None,
+        prompt: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),

@@ -1,0 +1,152 @@
+//! The node's prefix index, and the changes that the other edges of its region should learn at once: where prompts were
+//! sent, and the prefill that waits at each replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{ModelName, Mono};
+use runtime::Lock;
+use tokio::sync::Notify;
+use upstream::{AffinityId, PrefixIndex, PrefixMatches, ReplicaBalancer};
+use wire::catalog::SpeedProfile;
+use wire::prompt::{PrefixNote, PromptChain};
+use wire::regions::replica_key;
+
+use super::{Egress, Groups};
+
+/// Further notes are dropped until these are taken.
+const MAX_UNSENT_NOTES: usize = 256;
+/// A shorter prefill is over before other edges could act on it.
+const MIN_ANNOUNCED_PREFILL: Duration = Duration::from_millis(40);
+
+/// The [`PrefixIndex`] of a node. Clones share it. No other lock is taken while one of its own is held.
+#[derive(Clone, Debug, Default)]
+pub struct SharedPrefixes(Arc<SharedState>);
+
+#[derive(Debug, Default)]
+struct SharedState {
+    index: Lock<PrefixIndex>,
+    /// `None` while the region has no other edge.
+    unsent: Lock<Option<UnsentChanges>>,
+    changed: Notify,
+    /// The replicas of models that have several, by [`replica_key`].
+    replicas: Lock<BTreeMap<u64, BalancedReplica>>,
+}
+
+/// A balancer, and a replica's index in it.
+type BalancedReplica = (Arc<Lock<ReplicaBalancer>>, usize);
+
+#[derive(Debug, Default)]
+struct UnsentChanges {
+    notes: Vec<PrefixNote>,
+    replicas: BTreeSet<u64>,
+}
+
+/// The changes since the last [`SharedPrefixes::take_changes`].
+#[derive(Debug)]
+pub struct SiblingUpdate {
+    pub notes: Vec<PrefixNote>,
+    /// This node's calls and prefill backlog, by [`replica_key`].
+    pub in_flight: BTreeMap<u64, (u32, Duration)>,
+}
+
+impl SharedPrefixes {
+    /// See [`PrefixIndex::lookup`].
+    #[must_use]
+    pub fn lookup(&self, scope: AffinityId, chain: &PromptChain, now: Mono) -> PrefixMatches {
+        if chain.is_empty() {
+            PrefixMatches::default()
+        } else {
+            self.0.index.lock().lookup(scope, chain, now)
+        }
+    }
+
+    /// Records that `chain` was sent to `target`, here and at the region's other edges.
+    pub fn record(&self, scope: AffinityId, target: AffinityId, chain: &PromptChain, now: Mono) {
+        if !chain.is_empty() {
+            let note = self.0.index.lock().record(scope, target, chain, now);
+            self.announce(|unsent| {
+                unsent.notes.extend(note.filter(|_| unsent.notes.len() < MAX_UNSENT_NOTES))
+            });
+        }
+    }
+
+    /// Records what another edge sent.
+    pub fn apply(&self, note: &PrefixNote, now: Mono) {
+        self.0.index.lock().apply(note, now);
+    }
+
+    /// Sets the calls and the prefill backlog that all other edges have at a replica.
+    pub fn set_remote_load(&self, replica: u64, load: (u32, Duration), now: Mono) {
+        if let Some((balancer, index)) = self.replica(replica) {
+            balancer.lock().set_remote_load(index, load, now);
+        }
+    }
+
+    /// Starts or stops collecting changes.
+    pub fn set_has_siblings(&self, has_siblings: bool) {
+        let mut unsent = self.0.unsent.lock();
+        *unsent = has_siblings.then(|| unsent.take().unwrap_or_default());
+    }
+
+    /// Waits until there may be changes to take. Cancel safe.
+    pub async fn changed(&self) {
+        self.0.changed.notified().await;
+    }
+
+    /// Takes the changes to send to the region's other edges.
+    #[must_use]
+    pub fn take_changes(&self) -> SiblingUpdate {
+        let unsent = self.0.unsent.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        let in_flight = unsent.replicas.into_iter().filter_map(|replica| {
+            let (balancer, index) = self.replica(replica)?;
+            Some((replica, balancer.lock().in_flight().nth(index)?))
+        });
+        SiblingUpdate { notes: unsent.notes, in_flight: in_flight.collect() }
+    }
+
+    /// Notes that `prefill` was added to a replica's backlog, or removed from it.
+    pub(super) fn backlog_changed(&self, AffinityId(replica): AffinityId, prefill: Duration) {
+        if prefill >= MIN_ANNOUNCED_PREFILL && self.0.replicas.lock().contains_key(&replica) {
+            self.announce(|unsent| unsent.replicas.extend([replica]));
+        }
+    }
+
+    pub(super) fn set_replicas(&self, groups: &Groups) {
+        let mut replicas = BTreeMap::new();
+        for (model, group) in groups.iter().filter(|(_, group)| group.instances.len() > 1) {
+            for member in &group.instances {
+                replicas.insert(
+                    replica_key(model, &member.spec.name),
+                    (Arc::clone(&group.replicas), member.index()),
+                );
+            }
+        }
+        *self.0.replicas.lock() = replicas;
+    }
+
+    fn replica(&self, key: u64) -> Option<BalancedReplica> {
+        self.0.replicas.lock().get(&key).cloned()
+    }
+
+    fn announce(&self, add: impl FnOnce(&mut UnsentChanges)) {
+        if self.0.unsent.lock().as_mut().map(add).is_some() {
+            self.0.changed.notify_one();
+        }
+    }
+}
+
+impl Egress {
+    /// Where this node and the other edges of its region have sent prompts.
+    #[must_use]
+    pub fn prefixes(&self) -> &SharedPrefixes {
+        &self.shared.prefixes
+    }
+
+    /// The speed of a model's mean replica; see [`upstream::Occupancy::speed`].
+    #[must_use]
+    pub fn speed(&self, model: &ModelName) -> Option<SpeedProfile> {
+        self.shared.groups.load().get(model)?.replicas.lock().occupancy(self.shared.host.now()).speed
+    }
+}
