@@ -51,6 +51,12 @@ impl AffinityId {
         Self::of(&["replicas", model.as_str()])
     }
 
+    /// The scope for the calls to one LoRA adapter, which has a cache of its own.
+    #[must_use]
+    pub fn with_adapter(self, adapter: Option<&str>) -> Self {
+        adapter.map_or(self, |name| Self(chain_name(self.0, name.as_bytes())))
+    }
+
     const fn short(self) -> u32 {
         (chain_hash(self.0, 0) >> 32) as u32
     }

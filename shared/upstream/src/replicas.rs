@@ -1,11 +1,11 @@
-//! Prefix-aware load balancing among a region's replicas. A call goes to the replica that has its prefix cached unless
-//! that one is saturated, and otherwise to the one with the least uncached input in flight.
+//! Prefix-aware load balancing among a region's replicas: the calls and the prefill backlog at each, and its health.
 //!
-//! Input is weighted by its prefill time ([`ModelSpeed`]), which makes it comparable to a wait for a slot. Load is
-//! counted locally; a server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency
-//! limits.
+//! Input is weighted by its prefill time, which makes it comparable to a wait for a slot. Load is counted by the edges; a
+//! server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency limits.
 
+mod choice;
 mod outliers;
+mod timing;
 mod weights;
 
 use std::time::Duration;
@@ -13,32 +13,32 @@ use std::time::Duration;
 use base::{Mono, Tokens};
 use wire::catalog::{BalancePolicy, SpeedProfile};
 
+use crate::speed::learned::{CallSample, PoolEstimate, ReplicaEstimate};
 use crate::{
-    AffinityTable, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, ServerLoad,
-    TenantFailureFilter,
+    AffinityId, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, PrefixMatches,
+    ServerLoad, TenantFailureFilter,
 };
+use weights::ReplicaWeight;
 pub use weights::planned_replicas;
-use weights::{ReplicaWeight, WeightSummary};
 
 /// How long a server's load report stays valid.
 const LOAD_REPORT_TTL: Duration = Duration::from_secs(3);
-/// At this memory utilization, a server admits a new call at the expense of others.
-const MEMORY_FULL_PERCENT: u8 = 95;
+/// A replica up to this many times slower than the others is taken for other hardware, not for a faulty one.
+const MAX_EXPECTED_SLOWNESS: u32 = 3;
 /// Lower bound of the expected time to first byte. Shorter times are not distinguished.
 const MIN_EXPECTED_TTFB: Duration = Duration::from_millis(50);
 
 /// The load balancer for one model's replicas in one region, which it identifies by index.
 #[derive(Clone, Debug)]
 pub struct ReplicaBalancer {
-    speed: ModelSpeed,
+    /// Overrides the learned speeds.
+    configured: Option<ModelSpeed>,
     stickiness: Duration,
     members: Vec<ReplicaState>,
-    sessions: AffinityTable<usize>,
+    estimate: PoolEstimate,
     balance: BalancePolicy,
     /// The virtual time of round robin: the turn of the last call.
     turn: u64,
-    /// EWMA of time to first byte. It is the expected value for a model without a measured speed.
-    mean_first_byte: Option<Duration>,
     /// Decides which tenants' errors count against a replica.
     pub tenant_failures: TenantFailureFilter,
 }
@@ -47,11 +47,17 @@ pub struct ReplicaBalancer {
 #[derive(Debug)]
 pub struct ReplicaTicket {
     replica: usize,
+    id: AffinityId,
     generation: BreakerGeneration,
     /// The call's contribution to the backlog, until it has an outcome.
     prefill: Duration,
     expected: Duration,
     unobserved_prefill: Duration,
+    started: Mono,
+    /// The replica's calls when this one started, and the remaining prefill of the non-streaming ones.
+    calls_ahead: u32,
+    unobserved_ahead: Duration,
+    sample: CallSample,
 }
 
 impl ReplicaTicket {
@@ -59,6 +65,18 @@ impl ReplicaTicket {
     #[must_use]
     pub const fn replica(&self) -> usize {
         self.replica
+    }
+
+    /// The replica's id in the prefix index.
+    #[must_use]
+    pub const fn id(&self) -> AffinityId {
+        self.id
+    }
+
+    /// The call's expected prefill time, while it is in the backlog.
+    #[must_use]
+    pub const fn prefill(&self) -> Duration {
+        self.prefill
     }
 
     /// The circuit breaker generation in which the call started.
@@ -85,8 +103,14 @@ pub struct Occupancy {
 /// The balancer's view of one replica: its circuit breaker, load and observed speed.
 #[derive(Clone, Debug)]
 struct ReplicaState {
+    id: AffinityId,
+    estimate: ReplicaEstimate,
     breaker: CircuitBreaker,
     calls: u32,
+    /// The calls in the backlog.
+    unanswered: u32,
+    /// When a call last succeeded.
+    last_end: Mono,
     /// Total prefill time of the calls that have no first byte yet.
     backlog: Duration,
     /// When the prefill at the head of the backlog started.
@@ -106,41 +130,26 @@ struct ReplicaState {
     is_standby: bool,
 }
 
-/// The selection policy. Fields are compared in order, and the lowest score wins.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct ReplicaScore {
-    /// With standby replicas: whether all slots of the replica are taken, then whether it is a standby.
-    tier: (bool, bool),
-    /// The replica is in slow start and this call is outside its share.
-    slow_start_skip: bool,
-    memory: u8,
-    first_byte: Duration,
-    /// Calls in flight per unit of weight.
-    calls: u64,
-    tiebreak: u64,
-}
-
 impl ReplicaBalancer {
-    /// Creates a balancer with no replicas. A call accepts up to `stickiness` of extra wait for the replica that has
-    /// its prefix; half the time-to-first-byte objective is a good value. `sessions` is the size of the
-    /// [`AffinityTable`].
+    /// Creates a balancer with no replicas. Their speeds are learned unless one is `configured`. A call with a session id
+    /// accepts `stickiness` of extra wait for its replica.
     #[must_use]
-    pub fn new(speed: ModelSpeed, stickiness: Duration, sessions: usize) -> Self {
+    pub fn new(configured: Option<ModelSpeed>, stickiness: Duration) -> Self {
         Self {
-            speed,
+            configured,
             stickiness,
             members: Vec::new(),
-            sessions: AffinityTable::new(sessions),
+            estimate: PoolEstimate::default(),
             balance: BalancePolicy::default(),
             turn: 0,
-            mean_first_byte: None,
             tenant_failures: TenantFailureFilter::default(),
         }
     }
 
-    /// Adopts the settings of `fresh`, `balance` and `options`, and keeps the replicas.
+    /// Adopts the settings of `fresh`, `balance` and `options`, and keeps the replicas and what was learned.
     pub fn configure(&mut self, fresh: Self, balance: BalancePolicy, options: BreakerOptions) {
-        *self = Self { members: std::mem::take(&mut self.members), balance, turn: self.turn, ..fresh };
+        let (members, estimate) = (std::mem::take(&mut self.members), std::mem::take(&mut self.estimate));
+        *self = Self { members, estimate, balance, turn: self.turn, ..fresh };
         self.members.iter_mut().for_each(|member| member.breaker.configure(options));
     }
 
@@ -148,8 +157,12 @@ impl ReplicaBalancer {
     pub fn push(&mut self, options: BreakerOptions, now: Mono) -> usize {
         let (breaker, backlog) = (CircuitBreaker::new(options, now), Duration::ZERO);
         let new = ReplicaState {
+            id: AffinityId(self.members.len() as u64),
+            estimate: ReplicaEstimate::default(),
             breaker,
             calls: 0,
+            unanswered: 0,
+            last_end: now,
             backlog,
             head_started: now,
             remote_load: (0, backlog),
@@ -164,11 +177,18 @@ impl ReplicaBalancer {
         if let Some((index, free)) =
             self.members.iter_mut().enumerate().find(|(_, member)| member.is_removed && member.calls == 0)
         {
-            *free = new;
+            *free = ReplicaState { id: AffinityId(index as u64), ..new };
             return index;
         }
         self.members.push(new);
         self.members.len() - 1
+    }
+
+    /// Sets a replica's id in the prefix index. It is the replica's index by default, on which edges need not agree.
+    pub fn set_id(&mut self, replica: usize, id: AffinityId) {
+        if let Some(member) = self.members.get_mut(replica) {
+            member.id = id;
+        }
     }
 
     /// Sets a replica's weight, and whether it gets calls only while the others are down or full.
@@ -190,6 +210,9 @@ impl ReplicaBalancer {
     /// Records a server's load report. It can raise the locally counted load, but never lower it.
     pub fn report_load(&mut self, replica: usize, load: ServerLoad, now: Mono) {
         if let Some(member) = self.members.get_mut(replica) {
+            if let Some((calls, waiting)) = load.calls.zip(load.waiting) {
+                member.estimate.observe_running(calls.saturating_sub(waiting), waiting > 0, now);
+            }
             let calls = load
                 .calls
                 .map(|calls| calls.saturating_sub(member.calls).saturating_sub(member.remote_load.0));
@@ -200,8 +223,7 @@ impl ReplicaBalancer {
     /// Marks a call as non-streaming. Its first token is not observable, so its prefill is assumed to end on schedule.
     pub fn mark_non_streaming(&mut self, ticket: &mut ReplicaTicket, now: Mono) {
         if let Some(member) = self.members.get_mut(ticket.replica) {
-            member.backlog = member.backlog.saturating_sub(ticket.prefill);
-            ticket.unobserved_prefill = std::mem::take(&mut ticket.prefill);
+            ticket.unobserved_prefill = member.leave_backlog(ticket);
             member.unobserved_until = member.unobserved_until.max(now) + ticket.unobserved_prefill;
             // Cap the estimate, so that a server that is faster than measured accumulates no phantom backlog.
             member.unobserved_total = member.unobserved_total.saturating_add(ticket.unobserved_prefill);
@@ -215,10 +237,7 @@ impl ReplicaBalancer {
         let member = self.members.get_mut(replica).filter(|member| {
             !member.is_in_service(now) || member.calls(now) == 0 || member.breaker.is_suspect()
         })?;
-        member
-            .breaker
-            .take_probe(now)
-            .then(|| self.assign(replica, self.speed.prefill(input, Tokens(0)), now))?
+        member.breaker.take_probe(now).then(|| self.assign(replica, input, &PrefixMatches::default(), now))?
     }
 
     /// The circuit breaker of a replica.
@@ -227,8 +246,10 @@ impl ReplicaBalancer {
     }
 
     /// This edge's in-flight calls and prefill backlog per replica, to share with the region's other edges.
-    pub fn in_flight(&self) -> impl Iterator<Item = (u32, Duration)> {
-        self.members.iter().map(|member| (member.calls, member.backlog))
+    pub fn in_flight(&self, now: Mono) -> impl Iterator<Item = (u32, Duration)> {
+        self.members
+            .iter()
+            .map(move |member| (member.calls, member.backlog.saturating_add(member.unobserved(now))))
     }
 
     /// Sets the sum of the other edges' [`ReplicaBalancer::in_flight`] at a replica. It applies until the next update.
@@ -241,63 +262,9 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Assigns a call to the best `usable` replica. Returns `None` if all are ejected. `random` is any random number.
-    pub fn acquire(
-        &mut self,
-        input: Tokens,
-        session: Option<u64>,
-        usable: impl Fn(usize) -> bool,
-        now: Mono,
-        random: u64,
-    ) -> Option<ReplicaTicket> {
-        let session = session.filter(|_| self.balance == BalancePolicy::Affinity);
-        let warm = session.and_then(|key| self.sessions.get(key, now));
-        let cached = |index| warm.filter(|(at, _)| *at == index).map_or(Tokens(0), |(_, tokens)| tokens);
-        let weights = WeightSummary::of(&self.members);
-        let score = |index: usize, member: &ReplicaState| {
-            // A replica is warm if it has four fifths of the input cached, as in llm-d's router.
-            let is_warm = cached(index).0 >= input.0 - input.0 / 5;
-            let extra = if is_warm { Duration::ZERO } else { self.stickiness };
-            let own = self.speed.prefill(input, cached(index)).saturating_add(extra);
-            let memory = member.reported_load(now).memory_percent.unwrap_or(0);
-            let (calls, weight) = (member.calls(now), member.weight);
-            let (first_byte, load, tiebreak) = match self.balance {
-                BalancePolicy::RoundRobin(_) => (Duration::ZERO, 0, weight.turn(self.turn)),
-                BalancePolicy::Weighted(_) => (Duration::ZERO, 0, weight.draw(index, random)),
-                BalancePolicy::LeastOutstanding => {
-                    (Duration::ZERO, weight.load(calls), weights.tiebreak(index, weight, random))
-                }
-                BalancePolicy::Affinity | BalancePolicy::Headroom => (
-                    weights.scale(member.wait(&self.speed, now), weight).saturating_add(own),
-                    weight.load(calls),
-                    weights.tiebreak(index, weight, random),
-                ),
-            };
-            ReplicaScore {
-                tier: (weights.has_standby && calls >= self.speed.slots, member.is_standby),
-                slow_start_skip: (random % 1_000) as f64 >= member.breaker.traffic_share(now) * 1e3,
-                memory: memory
-                    / if self.balance == BalancePolicy::Headroom { 10 } else { MEMORY_FULL_PERCENT },
-                first_byte,
-                calls: load,
-                tiebreak,
-            }
-        };
-        let (index, _) = (self.members.iter().enumerate())
-            .filter(|(index, member)| member.is_in_service(now) && usable(*index))
-            .min_by_key(|(index, member)| score(*index, member))?;
-        if let Some(key) = session {
-            self.sessions.insert(key, index, input, now);
-        }
-        if matches!(self.balance, BalancePolicy::RoundRobin(_)) {
-            self.turn = self.members.get_mut(index)?.weight.take_turn(self.turn);
-        }
-        self.assign(index, self.speed.prefill(input, cached(index)), now)
-    }
-
     /// Assigns a call to a replica that was ejected as slow, because no other can take it.
     pub fn acquire_slow(&mut self, replica: usize, input: Tokens, now: Mono) -> Option<ReplicaTicket> {
-        self.assign(replica, self.speed.prefill(input, Tokens(0)), now)
+        self.assign(replica, input, &PrefixMatches::default(), now)
     }
 
     /// Records a call's first byte or failure. `random` is any random number.
@@ -306,20 +273,15 @@ impl ReplicaBalancer {
         let has_alternative =
             members.any(|(index, member)| index != ticket.replica && member.is_in_service(now));
         let Some(member) = self.members.get_mut(ticket.replica) else { return };
-        member.backlog = member.backlog.saturating_sub(std::mem::take(&mut ticket.prefill));
+        let prefill = member.leave_backlog(ticket);
         if let BreakerOutcome::Responded(after) = outcome
             && !after.is_zero()
         {
-            let mean_first_byte = self.mean_first_byte.get_or_insert(after);
-            *mean_first_byte = (*mean_first_byte * 49 + after) / 50;
-            let expected = if ticket.expected.is_zero() {
-                (*mean_first_byte).max(MIN_EXPECTED_TTFB)
-            } else {
-                ticket.expected
-            };
-            let ratio = after.div_duration_f64(expected.max(Duration::from_millis(1)));
+            let ratio = after.div_duration_f64(ticket.expected.max(Duration::from_millis(1)));
             member.slowdown += (ratio.min(8.0) - member.slowdown) / 10.0;
-            member.head_started = now;
+            if !prefill.is_zero() {
+                member.observe_first_token(ticket, prefill, now);
+            }
         }
         member.breaker.record_with_alternative(ticket.generation, outcome, has_alternative, now, random);
     }
@@ -331,9 +293,9 @@ impl ReplicaBalancer {
     }
 
     /// Releases the ticket of a finished call.
-    pub fn end(&mut self, ticket: ReplicaTicket) {
+    pub fn end(&mut self, mut ticket: ReplicaTicket) {
         if let Some(member) = self.members.get_mut(ticket.replica) {
-            member.backlog = member.backlog.saturating_sub(ticket.prefill);
+            member.leave_backlog(&mut ticket);
             member.calls = member.calls.saturating_sub(1);
             member.unobserved_total = member.unobserved_total.saturating_sub(ticket.unobserved_prefill);
         }
@@ -360,31 +322,56 @@ impl ReplicaBalancer {
         let in_service = || self.members.iter().filter(|member| member.is_in_service(now));
         let only_standby = in_service().all(|member| member.is_standby);
         let serving = || in_service().filter(|member| member.is_standby == only_standby);
-        let mut waits: Vec<_> = serving().map(|member| member.wait(&self.speed, now)).collect();
+        let mut waits: Vec<_> = serving().map(|member| self.wait(member, now)).collect();
         waits.sort_unstable();
         Occupancy {
             waits,
-            speed: None,
+            speed: self.mean_speed(serving(), now),
             calls: serving().map(|member| member.calls(now)).fold(0, u32::saturating_add),
             memory_percent: serving().filter_map(|member| member.reported_load(now).memory_percent).max(),
         }
     }
 
-    fn assign(&mut self, replica: usize, prefill: Duration, now: Mono) -> Option<ReplicaTicket> {
+    fn assign(
+        &mut self,
+        replica: usize,
+        input: Tokens,
+        matches: &PrefixMatches,
+        now: Mono,
+    ) -> Option<ReplicaTicket> {
+        let member = self.members.get(replica)?;
+        let known = (matches.cached(member.id, input), matches.age(member.id).unwrap_or_default());
+        let (speed, cached) = (self.speed_of(member, now), member.estimate.retained(known.0, known.1));
+        let prefill = speed.prefill(input, cached).max(Duration::from_nanos(1));
+        let healthy =
+            prefill.min(self.common_speed().prefill(input, cached).saturating_mul(MAX_EXPECTED_SLOWNESS));
+        let calls_ahead = member.calls(now);
+        let ticket = ReplicaTicket {
+            replica,
+            id: member.id,
+            generation: member.breaker.generation(),
+            prefill,
+            expected: self.wait(member, now).saturating_add(healthy).max(MIN_EXPECTED_TTFB),
+            unobserved_prefill: Duration::ZERO,
+            started: now,
+            calls_ahead,
+            unobserved_ahead: member.unobserved(now),
+            sample: CallSample {
+                input,
+                known,
+                first_token: None,
+                blocked: member.prefill_wait(now),
+                lacked_slot: calls_ahead >= speed.slots,
+            },
+        };
         let member = self.members.get_mut(replica)?;
-        let expected = member.wait(&self.speed, now).saturating_add(prefill);
-        if member.backlog.is_zero() {
+        if member.total_backlog().is_zero() {
             member.head_started = now;
         }
         member.backlog = member.backlog.saturating_add(prefill);
         member.calls = member.calls.saturating_add(1);
-        Some(ReplicaTicket {
-            replica,
-            generation: member.breaker.generation(),
-            prefill,
-            expected,
-            unobserved_prefill: Duration::ZERO,
-        })
+        member.unanswered = member.unanswered.saturating_add(1);
+        Some(ticket)
     }
 }
 
@@ -403,21 +390,12 @@ impl ReplicaState {
             .saturating_add(self.reported_load(now).calls.unwrap_or(0))
     }
 
-    const fn total_backlog(&self) -> Duration {
-        self.backlog.saturating_add(self.remote_load.1)
-    }
-
-    fn wait(&self, speed: &ModelSpeed, now: Mono) -> Duration {
-        // Overdue prefill is assumed to need as long again as it is overdue, so a hung replica scores ever worse.
-        let own = if self.backlog.is_zero() {
-            Duration::ZERO
-        } else {
-            self.backlog.abs_diff(now.since(self.head_started))
-        };
-        let unobserved = self.unobserved_until.since(now).min(self.unobserved_total);
-        own.saturating_add(unobserved)
-            .saturating_add(self.remote_load.1)
-            .max(speed.slot_wait(self.calls(now), 1))
+    /// Removes a call from the backlog, and returns its part of it. Returns zero if it was removed before.
+    fn leave_backlog(&mut self, ticket: &mut ReplicaTicket) -> Duration {
+        let prefill = std::mem::take(&mut ticket.prefill);
+        self.backlog = self.backlog.saturating_sub(prefill);
+        self.unanswered = self.unanswered.saturating_sub((!prefill.is_zero()).into());
+        prefill
     }
 }
 

@@ -1,4 +1,7 @@
-//! A latency model of one healthy replica, measured once per model and hardware.
+//! A latency model of one healthy replica, configured or learned from its responses.
+
+pub(crate) mod fit;
+pub(crate) mod learned;
 
 use std::time::Duration;
 
@@ -62,6 +65,15 @@ impl ModelSpeed {
         total.mul_f64(prefill.div_duration_f64(prefill + self.decode(usage.output)))
     }
 
+    pub(crate) fn coefficients(self) -> fit::Terms {
+        [
+            f64::from(self.prefill_us) / 1e6,
+            f64::from(self.token_ns) / 1e9,
+            f64::from(self.decode_us) / 1e6,
+            1.0,
+        ]
+    }
+
     fn decode(&self, output: Tokens) -> Duration {
         Duration::from_micros(output.0.saturating_mul(self.decode_us.into()))
     }
@@ -86,4 +98,10 @@ impl ModelSpeed {
         let ahead = (u64::from(calls) + 1).saturating_sub(slots);
         Duration::from_millis(ahead * u64::from(self.call_ms) / slots)
     }
+}
+
+/// The nearest `u32`.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
+pub(crate) fn rounded(value: f64) -> u32 {
+    (value + 0.5) as u32
 }

@@ -25,7 +25,7 @@ pub(crate) const SPEED: ModelSpeed = ModelSpeed {
 const CROWDING_US: u64 = 330;
 
 /// Tokens of a block, and blocks of the cache: 335 GB.
-const BLOCK: u32 = 512;
+pub(crate) const BLOCK: u32 = 512;
 const BLOCKS: usize = 2_000;
 
 pub(crate) fn decode(call: &TraceEntry, batch: usize) -> Duration {

@@ -6,10 +6,12 @@ use std::time::Duration;
 use base::{Mono, Priority};
 use clap::ValueEnum;
 use fastrand::Rng;
+use wire::prompt::{PrefixHash, PromptChain};
 use wire::regions::SiteSet;
 
 use crate::fault::{PlanetFault, STRUCK};
 use crate::inputs::{DataSets, TraceEntry};
+use crate::server::BLOCK;
 use crate::setup::{DAY, GROUP, Planet, instant, site};
 
 /// How far demand swings around its mean in a day.
@@ -63,6 +65,18 @@ pub(crate) struct WorkloadRequest<'a> {
 /// A conversation is known by its second block, since the first is a system prompt that all share.
 pub(crate) fn session(traced: &TraceEntry) -> Option<u64> {
     traced.hash_ids.get(1).map(|block| mix((*block).into()))
+}
+
+/// The prefixes of a call: its last blocks, and others at geometrically growing lengths. A token counts as one byte.
+pub(crate) fn chain(traced: &TraceEntry) -> PromptChain {
+    let is_selected =
+        |number: u32| number >> number.trailing_zeros() < 8 || number as usize + 8 > traced.hash_ids.len();
+    let blocks = traced.hash_ids.iter().zip(1..).filter(|(_, number)| is_selected(*number));
+    let prefixes = blocks.map(|(block, number)| PrefixHash {
+        hash: mix((*block).into()),
+        bytes: (number * BLOCK).min(traced.input_length),
+    });
+    PromptChain { prefixes: prefixes.collect(), opening: session(traced), ..PromptChain::default() }
 }
 
 pub(crate) fn mix(number: u64) -> u64 {

@@ -10,9 +10,12 @@ use std::time::Duration;
 use base::Mono;
 use runtime::Lock;
 use upstream::{
-    Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, QueueLimits, ReplicaBalancer,
+    AffinityId, Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, PrefixMatches,
+    QueueLimits, ReplicaBalancer,
 };
+use wire::call::ServeAt;
 use wire::catalog::{Dialect, ServingPolicy};
+use wire::regions::replica_key;
 
 use crate::Upstream;
 use crate::pool::instance::{ChosenSeat, InstancePermit, UpstreamInstance, jitter};
@@ -20,8 +23,6 @@ use crate::pool::provider::ProviderAccount;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
 use crate::pool::{EgressState, SlotResult};
 
-/// Size of the session affinity table of each model with a known speed.
-const MAX_AFFINITY_SESSIONS: usize = 4_096;
 /// Retry hint for a latched instance, which only an operator can return to service.
 const LATCHED_RETRY_AFTER: Duration = Duration::from_secs(30);
 
@@ -44,13 +45,8 @@ impl InstanceGroup {
         new_queue: impl FnOnce() -> SlotQueue,
     ) -> Self {
         let options = options(serving);
-        let fresh = || {
-            ReplicaBalancer::new(
-                ModelSpeed::from_measured(serving.speed),
-                options.slow / 4,
-                serving.speed.map_or(0, |_| MAX_AFFINITY_SESSIONS),
-            )
-        };
+        let configured = serving.speed.map(|speed| ModelSpeed::from_measured(Some(speed)));
+        let fresh = || ReplicaBalancer::new(configured, options.slow / 4);
         let replicas =
             before.map_or_else(|| Arc::new(Lock::new(fresh())), |group| Arc::clone(&group.replicas));
         if before
@@ -77,6 +73,7 @@ impl InstanceGroup {
     ) -> UpstreamInstance {
         let mut replicas = self.replicas.lock();
         let index = replicas.push(options(&spec.serving), now);
+        replicas.set_id(index, AffinityId(replica_key(&spec.model, &spec.name)));
         if let Some(breaker) = replicas.breaker(index).filter(|_| joins) {
             breaker.reset(now);
         }
@@ -144,16 +141,20 @@ impl InstanceGroup {
             }
         }
         let random = u64::from(rotation) << 32 | jitter(now + Duration::from_nanos(rotation.into())) >> 32;
+        // Looked up and recorded under the balancer's lock, so that concurrent calls with one prefix see each other.
+        let chain = request.call.prompt_chain();
+        let scope = (request.call.serve_at == ServeAt::Replicas && !chain.is_empty() && !free.is_empty())
+            .then(|| {
+                AffinityId::replicas(&request.call.model).with_adapter(request.call.wildcard_match.as_deref())
+            });
+        let matches =
+            scope.map_or_else(PrefixMatches::default, |scope| shared.prefixes.lookup(scope, &chain, now));
         // An ejected standby is tested by a client's call only if nothing else can take it.
         let ticket = match due.filter(|due| !due.spec.policy.standby || free.is_empty()) {
             Some(due) => replicas.probe(due.index(), request.call.input, now),
-            None => replicas.acquire(
-                request.call.input,
-                request.call.session,
-                |index| free.contains(&index),
-                now,
-                random,
-            ),
+            None => {
+                replicas.acquire(request.call.input, &matches, |index| free.contains(&index), now, random)
+            }
         };
         let slow = slow.filter(|_| !matches!(best, Some(Availability::Full { .. })));
         let Some(ticket) = ticket.or_else(|| replicas.acquire_slow(slow?, request.call.input, now)) else {
@@ -167,6 +168,10 @@ impl InstanceGroup {
             });
         };
         let instance = self.instances.iter().find(|member| member.index() == ticket.replica())?;
+        if let Some(scope) = scope {
+            shared.prefixes.record(scope, ticket.id(), &chain, now);
+        }
+        shared.prefixes.backlog_changed(&ticket);
         let chosen = ChosenSeat { replicas: &mut replicas, replica_ticket: ticket };
         InstancePermit::acquire(instance, chosen, &self.queue, shared, now, request).map(SlotResult::Acquired)
     }

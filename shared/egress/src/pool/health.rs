@@ -88,7 +88,7 @@ impl Egress {
     pub fn in_flight(&self) -> BTreeMap<u64, (u32, Duration)> {
         let mut all = BTreeMap::new();
         for group in self.shared.groups.load().values() {
-            let counted: Vec<_> = group.replicas.lock().in_flight().collect();
+            let counted: Vec<_> = group.replicas.lock().in_flight(self.shared.host.now()).collect();
             all.extend(
                 group
                     .instances

@@ -12,6 +12,7 @@ use upstream::{
     Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason,
     ModelSpeed, ProviderQuota, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
 };
+use wire::call::ServeAt;
 
 use crate::pool::EgressState;
 use crate::pool::connections::ConnectionPool;
@@ -411,7 +412,9 @@ impl InstancePermit {
     pub(crate) fn record_response(&mut self, now: Mono) {
         let outcome = self.success_outcome(now);
         if let Some(replica_ticket) = &mut self.replica_ticket {
-            self.instance.runtime.replicas.lock().record(replica_ticket, outcome, now, jitter(now));
+            let mut replicas = self.instance.runtime.replicas.lock();
+            self.shared.prefixes.backlog_changed(replica_ticket);
+            replicas.record(replica_ticket, outcome, now, jitter(now));
         }
         self.has_response = true;
         if let Some(key) = &self.key {
@@ -421,7 +424,13 @@ impl InstancePermit {
 
     /// Replaces the call's reserved token estimate with its actual usage, if known.
     pub(crate) fn settle(&mut self, usage: Option<Usage>) {
-        let elapsed = self.shared.host.now().since(self.started);
+        let now = self.shared.host.now();
+        let is_sample =
+            self.health == HealthSignal::Good && !self.is_probe && self.instance.spec.at == ServeAt::Replicas;
+        if let Some(ticket) = self.replica_ticket.as_ref().filter(|_| is_sample) {
+            self.instance.runtime.replicas.lock().learn(ticket, usage.as_ref(), now);
+        }
+        let elapsed = now.since(self.started);
         self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
             .estimate_first_token(elapsed, usage.as_ref());
         if let Some(usage) = usage {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::{ModelName, Mono};
 use runtime::Lock;
 use tokio::sync::Notify;
-use upstream::{AffinityId, PrefixIndex, PrefixMatches, ReplicaBalancer};
+use upstream::{AffinityId, PrefixIndex, PrefixMatches, ReplicaBalancer, ReplicaTicket};
 use wire::catalog::SpeedProfile;
 use wire::prompt::{PrefixNote, PromptChain};
 use wire::regions::replica_key;
@@ -97,18 +97,19 @@ impl SharedPrefixes {
 
     /// Takes the changes to send to the region's other edges.
     #[must_use]
-    pub fn take_changes(&self) -> SiblingUpdate {
+    pub fn take_changes(&self, now: Mono) -> SiblingUpdate {
         let unsent = self.0.unsent.lock().as_mut().map(std::mem::take).unwrap_or_default();
         let in_flight = unsent.replicas.into_iter().filter_map(|replica| {
             let (balancer, index) = self.replica(replica)?;
-            Some((replica, balancer.lock().in_flight().nth(index)?))
+            Some((replica, balancer.lock().in_flight(now).nth(index)?))
         });
         SiblingUpdate { notes: unsent.notes, in_flight: in_flight.collect() }
     }
 
-    /// Notes that `prefill` was added to a replica's backlog, or removed from it.
-    pub(super) fn backlog_changed(&self, AffinityId(replica): AffinityId, prefill: Duration) {
-        if prefill >= MIN_ANNOUNCED_PREFILL && self.0.replicas.lock().contains_key(&replica) {
+    /// Notes that a call enters or leaves its replica's backlog. The caller holds the balancer's lock until it has.
+    pub(super) fn backlog_changed(&self, ticket: &ReplicaTicket) {
+        let AffinityId(replica) = ticket.id();
+        if ticket.prefill() >= MIN_ANNOUNCED_PREFILL && self.0.replicas.lock().contains_key(&replica) {
             self.announce(|unsent| unsent.replicas.extend([replica]));
         }
     }

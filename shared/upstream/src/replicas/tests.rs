@@ -1,5 +1,7 @@
+use wire::prompt::PromptChain;
+
 use super::*;
-use crate::TripReason;
+use crate::{PrefixIndex, TripReason};
 
 const NOW: Mono = Mono::ZERO;
 
@@ -8,28 +10,30 @@ const NOW: Mono = Mono::ZERO;
 fn tokens_in_flight_count_rather_than_calls() {
     let mut replicas = replicas(2);
     assert_eq!([900, 100, 100, 100].map(|input| take(&mut replicas, input, None).replica()), [0, 1, 1, 1]);
-    replicas.set_remote_load([(0, Duration::ZERO), (1, Duration::from_secs(1))]);
+    set_remote_load(&mut replicas, [(0, Duration::ZERO), (1, Duration::from_secs(1))]);
     assert_eq!(take(&mut replicas, 100, None).replica(), 0);
 }
 
 #[test]
 fn a_session_stays_until_its_replica_is_saturated() {
-    let mut replicas = replicas(2);
-    assert_eq!([500, 510].map(|input| take(&mut replicas, input, Some(7)).replica()), [0, 0]);
-    replicas.set_remote_load([(1, Duration::from_secs(2))]);
-    assert_eq!(take(&mut replicas, 520, Some(7)).replica(), 1);
+    let (mut replicas, mut sessions) = (replicas(2), PrefixIndex::default());
+    let [first, second] = [500, 510].map(|input| take(&mut replicas, input, Some(&mut sessions)).replica());
+    assert_eq!(first, second);
+    replicas.set_remote_load(first, (1, Duration::from_secs(2)), NOW);
+    assert_ne!(take(&mut replicas, 520, Some(&mut sessions)).replica(), first);
 }
 
 #[test]
 fn an_idle_newcomer_starts_with_a_tenth_and_nothing_stays_counted() {
     let mut replicas = replicas(2);
     replicas.breaker(1).unwrap().reset(NOW);
-    replicas.set_remote_load([(1, Duration::from_secs(9))]);
-    let seats: Vec<_> =
-        (0..1_000).map(|random| replicas.acquire(Tokens(1), None, |_| true, NOW, random).unwrap()).collect();
+    set_remote_load(&mut replicas, [(1, Duration::from_secs(9))]);
+    let seats: Vec<_> = (0..1_000)
+        .map(|random| replicas.acquire(Tokens(1), &PrefixMatches::default(), |_| true, NOW, random).unwrap())
+        .collect();
     assert_eq!(seats.iter().filter(|seat| seat.replica() == 1).count(), 100);
     seats.into_iter().for_each(|seat| replicas.end(seat));
-    assert!(replicas.in_flight().all(|left| left == (0, Duration::ZERO)));
+    assert!(replicas.in_flight(NOW).all(|left| left == (0, Duration::ZERO)));
 }
 
 /// REQ RES-1
@@ -38,7 +42,9 @@ fn one_slow_replica_is_removed_but_overload_removes_none() {
     let trips = |input, times_ms: [u64; 3]| {
         let mut replicas = replicas(3);
         for (index, ms) in times_ms.into_iter().enumerate().cycle().take(60) {
-            let mut seat = replicas.acquire(Tokens(input), None, |other| other == index, NOW, 0).unwrap();
+            let mut seat = replicas
+                .acquire(Tokens(input), &PrefixMatches::default(), |other| other == index, NOW, 0)
+                .unwrap();
             replicas.record(&mut seat, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
             replicas.end(seat);
         }
@@ -88,7 +94,8 @@ fn each_strategy_prefers_its_own_replica() {
     let chosen = |balance| {
         let mut all = replicas(3);
         all.configure(replicas(0), balance, BreakerOptions::default());
-        all.set_remote_load(
+        set_remote_load(
+            &mut all,
             [(5, 1), (1, 2), (9, 3)].map(|(calls, seconds)| (calls, Duration::from_secs(seconds))),
         );
         for (index, percent) in [80, 60, 20].into_iter().enumerate() {
@@ -123,7 +130,7 @@ fn every_policy_divides_calls_by_weight_whether_idle_or_busy() {
     for (balance, ends_calls) in BalancePolicy::ALL.into_iter().flat_map(|one| [(one, true), (one, false)]) {
         let (mut all, mut counts) = (weighted(balance, &[1, 3, 6]), [0_u32; 3]);
         for random in 0..1_000 {
-            let ticket = all.acquire(Tokens(10), None, |_| true, NOW, random).unwrap();
+            let ticket = all.acquire(Tokens(10), &PrefixMatches::default(), |_| true, NOW, random).unwrap();
             counts[ticket.replica()] += 1;
             if ends_calls {
                 all.end(ticket);
@@ -138,9 +145,10 @@ fn every_policy_divides_calls_by_weight_whether_idle_or_busy() {
 #[test]
 fn round_robin_ignores_load_and_makes_up_for_no_missed_turns() {
     let mut all = weighted(BalancePolicy::RoundRobin(base::Only(())), &[2, 1, 1]);
-    all.set_remote_load([(50, Duration::from_secs(9))]);
-    let mut next =
-        |usable: usize| all.acquire(Tokens(1), None, |index| index < usable, NOW, 0).unwrap().replica();
+    set_remote_load(&mut all, [(50, Duration::from_secs(9))]);
+    let mut next = |usable: usize| {
+        all.acquire(Tokens(1), &PrefixMatches::default(), |index| index < usable, NOW, 0).unwrap().replica()
+    };
     assert_eq!([3; 8].map(&mut next), [0, 1, 2, 0, 0, 1, 2, 0]);
     assert!([2; 30].map(&mut next).iter().all(|index| *index < 2));
     assert_eq!([3; 8].map(&mut next).iter().filter(|index| **index == 2).count(), 2);
@@ -150,14 +158,18 @@ fn round_robin_ignores_load_and_makes_up_for_no_missed_turns() {
 #[test]
 fn a_standby_serves_only_while_the_others_are_full_or_down() {
     for balance in BalancePolicy::ALL {
-        let mut pair = weighted(balance, &[1, 1]);
+        let (mut pair, mut sessions) = (weighted(balance, &[1, 1]), PrefixIndex::default());
         pair.set_role(0, 100, true);
-        pair.set_remote_load([(0, Duration::ZERO), (998, Duration::from_secs(9))]);
-        let tickets = [(); 3].map(|()| take(&mut pair, 1, Some(7)));
+        set_remote_load(&mut pair, [(0, Duration::ZERO), (998, Duration::from_secs(9))]);
+        let tickets = [(); 3].map(|()| take(&mut pair, 1, Some(&mut sessions)));
         assert_eq!(tickets.each_ref().map(ReplicaTicket::replica), [1, 1, 0], "{balance:?}");
         assert_eq!(pair.occupancy(NOW).calls, 1_000);
         tickets.into_iter().for_each(|ticket| pair.end(ticket));
-        assert_eq!(take(&mut pair, 1, Some(7)).replica(), 1, "a session leaves the standby again");
+        assert_eq!(
+            take(&mut pair, 1, Some(&mut sessions)).replica(),
+            1,
+            "a session leaves the standby again"
+        );
         pair.breaker(1).unwrap().open(TripReason::Broken, NOW, 0);
         assert_eq!(take(&mut pair, 1, None).replica(), 0);
         assert_eq!(pair.occupancy(NOW).calls, 1);
@@ -169,7 +181,8 @@ fn a_standby_is_not_ejected_for_being_slower() {
     let mut all = replicas(3);
     all.set_role(1, 1, true);
     for (index, ms) in [100, 500, 110].into_iter().enumerate().cycle().take(60) {
-        let mut ticket = all.acquire(Tokens(100), None, |other| other == index, NOW, 0).unwrap();
+        let mut ticket =
+            all.acquire(Tokens(100), &PrefixMatches::default(), |other| other == index, NOW, 0).unwrap();
         all.record(&mut ticket, BreakerOutcome::Responded(Duration::from_millis(ms)), NOW, 0);
         all.end(ticket);
     }
@@ -184,8 +197,19 @@ fn weighted(balance: BalancePolicy, weights: &[u32]) -> ReplicaBalancer {
     all
 }
 
-fn take(replicas: &mut ReplicaBalancer, input: u64, session: Option<u64>) -> ReplicaTicket {
-    replicas.acquire(Tokens(input), session, |_| true, NOW, 0).unwrap()
+fn set_remote_load(replicas: &mut ReplicaBalancer, loads: impl IntoIterator<Item = (u32, Duration)>) {
+    loads.into_iter().enumerate().for_each(|(index, load)| replicas.set_remote_load(index, load, NOW));
+}
+
+/// With `sessions`, the call belongs to one session.
+fn take(replicas: &mut ReplicaBalancer, input: u64, sessions: Option<&mut PrefixIndex>) -> ReplicaTicket {
+    let (chain, mut unused) =
+        (PromptChain::of_session(sessions.is_some().then_some(7)), PrefixIndex::default());
+    let index = sessions.unwrap_or(&mut unused);
+    let ticket =
+        replicas.acquire(Tokens(input), &index.lookup(AffinityId(0), &chain, NOW), |_| true, NOW, 0).unwrap();
+    index.record(AffinityId(0), ticket.id(), &chain, NOW);
+    ticket
 }
 
 /// A token takes a millisecond.
@@ -198,7 +222,7 @@ fn replicas(count: usize) -> ReplicaBalancer {
         slots: 1_000,
         call_ms: 1_000,
     };
-    let mut replicas = ReplicaBalancer::new(speed, Duration::from_millis(750), 16);
+    let mut replicas = ReplicaBalancer::new(Some(speed), Duration::from_millis(750));
     for _ in 0..count {
         replicas.push(BreakerOptions::default(), NOW);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use wire::catalog::{Model, Replica};
 
 use super::ReplicaState;
+use crate::affinity::weighted_draw;
 
 /// The virtual time of one call at weight 1. Every weight up to 16 divides it.
 const STRIDE: u64 = 720_720 * 16;
@@ -25,6 +26,10 @@ impl Default for ReplicaWeight {
 }
 
 impl ReplicaWeight {
+    pub(super) const fn get(self) -> u32 {
+        self.weight
+    }
+
     pub(super) fn set(&mut self, weight: u32) {
         self.weight = weight.max(1);
     }
@@ -46,16 +51,9 @@ impl ReplicaWeight {
         turn
     }
 
-    /// An exponentially distributed key whose rate is the weight. Among any replicas, each has the lowest key with a
-    /// probability proportional to its weight.
+    /// A random key. Each replica has the lowest with a probability proportional to its weight.
     pub(super) fn draw(self, index: usize, random: u64) -> u64 {
-        // SplitMix64.
-        let mixed = random.wrapping_add((index as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        let uniform = ((mixed >> 32) as f64 + 0.5) / 2_f64.powi(32);
-        // Positive floating-point numbers have the same order as their bits.
-        (-uniform.ln() / f64::from(self.weight)).to_bits()
+        weighted_draw(random, index as u64, self.weight)
     }
 }
 

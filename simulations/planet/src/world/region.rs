@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use base::{Mono, Tokens};
-use upstream::{BreakerOptions, BreakerOutcome, ReplicaBalancer};
+use upstream::{AffinityId, BreakerOptions, BreakerOutcome, PrefixIndex, ReplicaBalancer};
 use wire::regions::{PoolLoadReport, SiteSet};
 
 use super::edge::profile;
@@ -14,13 +14,14 @@ use crate::fault::{CENTRAL, PlanetFault, SLOWED};
 use crate::inputs::TraceEntry;
 use crate::server::{InferenceJob, InferenceServer};
 use crate::setup::{Planet, site};
-use crate::workload::session;
+use crate::workload::chain;
 
 /// After this long every policy learns that a call was swallowed which had been acknowledged.
 const SILENCE: Duration = Duration::from_secs(2);
 
 pub(super) struct PlanetRegion<'a> {
     replicas: ReplicaBalancer,
+    prefixes: PrefixIndex,
     servers: Vec<InferenceServer<'a>>,
     /// What the oracle has on its way here, by time of arrival: when, to which replica, what.
     coming: Vec<(Mono, usize, &'a TraceEntry)>,
@@ -30,13 +31,13 @@ impl PlanetRegion<'_> {
     pub(super) fn new(planet: &Planet<'_>, region: usize) -> Self {
         let workload = planet.setup.workload;
         let stickiness = Duration::from_millis((workload.objective() / 2).min(5_000).into());
-        let (mut replicas, mut servers) = (ReplicaBalancer::new(planet.speed, stickiness, 4_096), Vec::new());
+        let (mut replicas, mut servers) = (ReplicaBalancer::new(Some(planet.speed), stickiness), Vec::new());
         for _ in 0..planet.replicas[region] {
             replicas
                 .push(BreakerOptions { slow: workload.slow(), latch_after: None }, planet.setup.span().start);
             servers.push(InferenceServer::default());
         }
-        Self { replicas, servers, coming: Vec::new() }
+        Self { replicas, prefixes: PrefixIndex::default(), servers, coming: Vec::new() }
     }
 
     fn report(&mut self, sequence: u64, in_full: bool, now: Mono) -> RegionReport {
@@ -45,7 +46,7 @@ impl PlanetRegion<'_> {
             ..RegionReport::default()
         };
         if in_full {
-            report.replicas = self.replicas.in_flight().map(Some).collect();
+            report.replicas = self.replicas.in_flight(now).map(Some).collect();
             for (index, told) in report.replicas.iter_mut().enumerate() {
                 told.take_if(|_| {
                     self.replicas.breaker(index).is_some_and(|breaker| breaker.tripped().is_some())
@@ -89,19 +90,17 @@ impl<'a> PlanetWorld<'a> {
             );
         }
         // A replica that refuses the connection is followed by another of the region, as in running nodes.
-        let mut refused = Vec::new();
+        let (mut refused, scope, chain) = (Vec::new(), AffinityId::default(), chain(call));
+        let matches = self.regions[region].prefixes.lookup(scope, &chain, self.now);
         loop {
             let usable =
                 |replica| wanted.is_none_or(|wanted| wanted == replica) && !refused.contains(&replica);
             let input = Tokens(call.input_length.into());
-            if let Some(seat) = self.regions[region].replicas.acquire(
-                input,
-                session(call),
-                usable,
-                self.now,
-                self.rng.u64(..),
-            ) {
+            if let Some(seat) =
+                self.regions[region].replicas.acquire(input, &matches, usable, self.now, self.rng.u64(..))
+            {
                 let replica = seat.replica();
+                self.regions[region].prefixes.record(scope, seat.id(), &chain, self.now);
                 if self.enqueue(region, InferenceJob { flight: Some(id), call, seat, arrived: self.now }) {
                     return;
                 }

@@ -1,0 +1,140 @@
+//! The expected times at a replica, from its configured or learned speed, and the observations that it is learned from.
+
+use std::time::Duration;
+
+use base::{Mono, Tokens, Usage};
+use wire::catalog::SpeedProfile;
+
+use super::{ReplicaBalancer, ReplicaState, ReplicaTicket};
+use crate::ModelSpeed;
+use crate::speed::fit::{Terms, dot};
+use crate::speed::rounded;
+
+/// The slots that are reported for a replica that has never been full, unless it has run over half as many calls.
+const ASSUMED_SLOTS: u32 = 32;
+/// Even at a server that prefills in parallel, earlier calls count this much.
+const MIN_SERIAL_SHARE: f64 = 0.05;
+/// A first token that takes this much longer than expected may have waited for a slot.
+const LATE: Duration = Duration::from_millis(100);
+
+impl ReplicaBalancer {
+    /// Learns from a client's call that has just succeeded.
+    pub fn learn(&mut self, ticket: &ReplicaTicket, usage: Option<&Usage>, now: Mono) {
+        if let Some(member) = self.members.get_mut(ticket.replica) {
+            member.last_end = now;
+            member.estimate.observe_call(
+                &mut self.estimate,
+                (ticket.sample, now.since(ticket.started)),
+                usage,
+                now,
+            );
+        }
+    }
+
+    /// A replica's speed, for input as the edge estimates it.
+    pub(super) fn speed_of(&self, member: &ReplicaState, now: Mono) -> ModelSpeed {
+        self.configured.unwrap_or_else(|| ModelSpeed {
+            slots: member.estimate.slots(now).unwrap_or(u32::MAX),
+            ..self.speed_from(member.estimate.coefficients(&self.estimate, now))
+        })
+    }
+
+    /// The speed of all replicas' calls together.
+    pub(super) fn common_speed(&self) -> ModelSpeed {
+        self.configured.unwrap_or_else(|| self.speed_from(self.estimate.coefficients()))
+    }
+
+    fn speed_from(&self, coefficients @ [fixed, input, output, _serial]: Terms) -> ModelSpeed {
+        ModelSpeed {
+            prefill_us: rounded(fixed * 1e6).max(1),
+            token_ns: rounded(input * self.estimate.tokens(Tokens(1)) * 1e9).max(1),
+            square_ps: 0,
+            decode_us: rounded(output * 1e6),
+            slots: u32::MAX,
+            call_ms: rounded(
+                dot([1.0, self.estimate.uncached, self.estimate.output, 0.0], coefficients) * 1e3,
+            ),
+        }
+    }
+
+    /// The share of a prefill's time for which it delays later calls.
+    fn serial_share(&self, member: &ReplicaState, now: Mono) -> f64 {
+        let [.., serial] = member.estimate.coefficients(&self.estimate, now);
+        self.configured.map_or_else(|| serial.max(MIN_SERIAL_SHARE), |_| 1.0)
+    }
+
+    /// The expected time until a replica starts to prefill a new call.
+    pub(super) fn wait(&self, member: &ReplicaState, now: Mono) -> Duration {
+        let prefill = member.prefill_wait(now).mul_f64(self.serial_share(member, now));
+        prefill.max(self.speed_of(member, now).slot_wait(member.calls(now), 1))
+    }
+
+    /// See [`super::Occupancy::speed`]. Rates are averaged, so that the replicas' capacities add up.
+    pub(super) fn mean_speed<'a>(
+        &self,
+        members: impl Iterator<Item = &'a ReplicaState>,
+        now: Mono,
+    ) -> Option<SpeedProfile> {
+        let (mut sums, mut count, uncached) = ([0.0; 4], 0.0, self.estimate.uncached.max(1.0));
+        for member in members {
+            let learned = member.estimate.coefficients(&self.estimate, now);
+            let [fixed, input, output, _serial] = self.configured.map_or(learned, ModelSpeed::coefficients);
+            let slots = self.configured.map(|speed| speed.slots).or_else(|| member.estimate.slots(now));
+            let slots =
+                slots.unwrap_or_else(|| member.estimate.peak_running.saturating_mul(2).max(ASSUMED_SLOTS));
+            // A profile describes serial prefill, so a server that prefills in parallel counts as a faster one.
+            let prefill = (fixed + input * uncached).max(1e-6);
+            let calls_per_s = 1.0 / (prefill * self.serial_share(member, now));
+            let values = [calls_per_s, fixed / prefill, 1.0 / output.max(1e-6), slots.into()];
+            sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+            count += 1.0;
+        }
+        let [calls_per_s, fixed_share, decode_rate, slots] = sums.map(|sum| sum / count);
+        (self.estimate.is_known() && count > 0.0).then(|| SpeedProfile {
+            first_token_ms: rounded(fixed_share / calls_per_s * 1e3).max(1),
+            prefill_tokens_per_s: rounded(uncached * calls_per_s / (1.0 - fixed_share))
+                .clamp(1, 1_000_000_000),
+            decode_tokens_per_s: rounded(decode_rate).max(1),
+            slots: rounded(slots).max(1),
+            input_tokens: rounded(uncached),
+            output_tokens: rounded(self.estimate.output),
+        })
+    }
+}
+
+impl ReplicaState {
+    pub(super) const fn total_backlog(&self) -> Duration {
+        self.backlog.saturating_add(self.remote_load.1)
+    }
+
+    /// The remaining prefill of this edge's non-streaming calls.
+    pub(super) fn unobserved(&self, now: Mono) -> Duration {
+        self.unobserved_until.since(now).min(self.unobserved_total)
+    }
+
+    /// The time that the calls without a first token need, one after another.
+    pub(super) fn prefill_wait(&self, now: Mono) -> Duration {
+        let (backlog, elapsed) = (self.total_backlog(), now.since(self.head_started));
+        // Overdue prefill is assumed to need as long again as it is overdue, so a hung replica scores ever worse.
+        let observed =
+            if self.backlog.is_zero() { backlog.saturating_sub(elapsed) } else { backlog.abs_diff(elapsed) };
+        observed.saturating_add(self.unobserved(now))
+    }
+
+    /// Notes a stream's first token, after the call has left the backlog.
+    pub(super) fn observe_first_token(&mut self, ticket: &mut ReplicaTicket, prefill: Duration, now: Mono) {
+        let (took, sample) = (now.since(ticket.started), &mut ticket.sample);
+        sample.first_token = Some(took);
+        sample.blocked = self.head_started.since(ticket.started).max(ticket.unobserved_ahead).min(took);
+        self.head_started = now;
+        // Other edges' counts lag too much for this, and a server's own gauge is better.
+        if self.remote_load.0 == 0 && self.reported_load(now).waiting.is_none() {
+            let running = self.calls.saturating_sub(self.unanswered);
+            let followed_an_end = self.last_end > ticket.started + sample.blocked + LATE;
+            let waited =
+                followed_an_end && ticket.calls_ahead >= running && took > sample.blocked + prefill + LATE;
+            self.estimate.observe_running(running, waited, now);
+            sample.lacked_slot |= waited && running >= self.estimate.peak_running;
+        }
+    }
+}

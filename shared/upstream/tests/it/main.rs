@@ -1,0 +1,9 @@
+//! Tests of scheduling by prefix: the chain, the index, and simulated regions.
+
+#![cfg(test)]
+
+mod chains;
+mod index;
+mod region;
+mod scheduling;
+mod workloads;

@@ -1,0 +1,133 @@
+//! The balancer without a configured speed in a simulated region, beside a baseline that knows the servers' caches.
+
+use upstream::ModelSpeed;
+
+use crate::region::{DEFAULT, Hardware, Setup, USUAL, simulate};
+use crate::workloads::{Random, Workload, agents, chats, documents};
+
+const IRREGULAR: Hardware = Hardware { lanes: 2, is_irregular: true, ..USUAL };
+
+#[derive(Debug)]
+struct Figures {
+    cached: f64,
+    p50: f64,
+    p95: f64,
+    ejections: usize,
+}
+
+fn measure(setup: Setup, workloads: &[Workload]) -> Figures {
+    let runs: Vec<_> = workloads.iter().map(|workload| simulate(setup, workload)).collect();
+    let mut times: Vec<_> = runs.iter().flat_map(|run| run.first_tokens.clone()).collect();
+    times.sort_by(f64::total_cmp);
+    Figures {
+        cached: runs.iter().map(|run| run.cached as f64 / run.input as f64).sum::<f64>() / runs.len() as f64,
+        p50: times[times.len() / 2],
+        p95: times[times.len() * 95 / 100],
+        ejections: runs.iter().filter(|run| run.has_ejected).count(),
+    }
+}
+
+/// Compares one edge and four with the baseline. Medians may differ by a twentieth, which is the noise of three runs.
+fn compare(setup: Setup, p95_ratio: f64, workload: fn(&mut Random) -> Workload) {
+    let workloads = [1, 2, 3].map(|seed| workload(&mut Random(seed)));
+    let baseline = measure(Setup { is_baseline: true, ..setup }, &workloads);
+    for edges in [1, 4] {
+        let ours = measure(Setup { edges, ..setup }, &workloads);
+        let is_as_fast = ours.p50 <= baseline.p50 * 1.05 && ours.p95 <= baseline.p95 * p95_ratio;
+        assert!(
+            is_as_fast && ours.cached >= baseline.cached * 0.95 && ours.ejections == 0,
+            "{edges} edges: {ours:.3?}, baseline {baseline:.3?}"
+        );
+    }
+}
+
+fn unequal() -> Setup {
+    Setup { hardware: [2.0, 2.0, 1.0, 1.0, 0.5, 0.5].map(|speed| Hardware { speed, ..USUAL }), ..DEFAULT }
+}
+
+/// REQ RTE-7
+#[test]
+fn agents_find_their_history() {
+    compare(DEFAULT, 1.0, |random| agents(random, 12));
+}
+
+#[test]
+fn agents_that_begin_alike_spread_over_the_replicas() {
+    compare(DEFAULT, 0.5, |random| agents(random, 36));
+}
+
+#[test]
+fn questions_find_their_document() {
+    compare(DEFAULT, 1.0, documents);
+}
+
+#[test]
+fn short_prompts_avoid_long_ones() {
+    compare(DEFAULT, 0.9, chats);
+}
+
+#[test]
+fn slower_replicas_get_less_work_and_stay_in_service() {
+    compare(unequal(), 0.8, |random| agents(random, 12));
+}
+
+#[test]
+fn a_replica_need_not_follow_the_latency_model() {
+    compare(Setup { hardware: [IRREGULAR, USUAL, USUAL, USUAL, USUAL, USUAL], ..DEFAULT }, 1.0, |random| {
+        agents(random, 12)
+    });
+}
+
+#[test]
+fn neither_streams_nor_reports_are_needed() {
+    compare(Setup { streams: false, has_reports: false, ..unequal() }, 1.0, |random| agents(random, 12));
+}
+
+#[test]
+fn rates_and_slots_are_learned_with_or_without_reports() {
+    let workload = agents(&mut Random(1), 12);
+    for (speed, slots, has_reports) in [(1.0, 2, true), (1.0, 2, false), (0.1, 4, true), (10.0, 32, false)] {
+        let setup = Setup { hardware: [Hardware { speed, slots, ..USUAL }; 6], has_reports, ..DEFAULT };
+        let learned = simulate(setup, &workload).speed.unwrap();
+        let is_near = |rate: u32, real: f64| (0.75..1.33).contains(&(f64::from(rate) / real / speed));
+        assert!(
+            is_near(learned.prefill_tokens_per_s, 1e4) && is_near(learned.decode_tokens_per_s, 50.0),
+            "{speed}: {learned:?}"
+        );
+        assert!(
+            learned.slots == slots && learned.output_tokens == 40 && learned.input_tokens < 2_000,
+            "{speed}: {learned:?}"
+        );
+    }
+}
+
+#[test]
+fn a_server_that_prefills_in_parallel_has_more_capacity() {
+    let [serial, parallel] = [1, 64].map(|lanes| {
+        let setup = Setup { hardware: [Hardware { lanes, slots: 64, speed: 0.5, ..USUAL }; 6], ..DEFAULT };
+        ModelSpeed::peak(simulate(setup, &chats(&mut Random(1))).speed.unwrap())
+    });
+    assert!(parallel > 3 * serial, "{parallel}, {serial}");
+}
+// TUNE
+#[test]
+#[ignore]
+fn tune() {
+    let w = |f: &dyn Fn(u64) -> Workload| (1..=6).map(f).collect::<Vec<_>>();
+    let a = w(&|s| agents(&mut Random(s), 12));
+    let (o, d, m) =
+        (w(&|s| agents(&mut Random(s), 36)), w(&|s| documents(&mut Random(s))), w(&crate::workloads::moon));
+    let e: usize = std::env::var("E").unwrap().parse().unwrap();
+    for (n, s, w) in [
+        ("ag", DEFAULT, &a),
+        ("op", DEFAULT, &o),
+        ("doc", DEFAULT, &d),
+        ("moon", DEFAULT, &m),
+        ("uneq", unequal(), &a),
+        ("irr", Setup { hardware: [IRREGULAR, USUAL, USUAL, USUAL, USUAL, USUAL], ..DEFAULT }, &a),
+    ] {
+        let f = measure(Setup { edges: e.max(1), is_baseline: e == 0, ..s }, w);
+        print!("{n} {:.1} {:.0}/{:.0} e{} | ", f.cached * 100., f.p50 * 1e3, f.p95 * 1e3, f.ejections);
+    }
+    println!();
+}
