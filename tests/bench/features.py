@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Compares the edge's CPU time per request with the cache, with masking and for MCP tools to that of a proxied request.
+"""Compares the edge's CPU time per request with affinity, the cache, masking and MCP tools to that of a proxied request.
 
 tests/bench/features.py target/release/portolan [--quick]
 
 Every request has a key with limits and a strict budget. The script starts its own mesh and takes about five minutes.
-It exits with 1 unless a hit costs less than a proxied request and a tool call no more, or if a check fails.
+It exits with 1 unless a hit costs less than a proxied request, a tool call no more, and affinity at 100 KB at most a
+tenth more, or if a check fails.
 """
 
 import argparse
@@ -55,6 +56,7 @@ class Kind(Enum):
     """A kind of request."""
 
     PROXIED = "proxied chat"
+    BALANCED = "chat with six replicas"
     TOOL = "MCP tool call"
     HIT = "cache hit"
     MISS = "cache miss"
@@ -77,10 +79,13 @@ def features(mock_port: int) -> Json:
     rules = [{"name": name, "detect": name, "action": "mask", "replacement": MASK} for name in DETECTED]
     replicas = catalog.replicas(f"http://127.0.0.1:{mock_port}/mcp", "eu")
     mcp = {"default_price": f"{TOOL_NANO_USD / 1e9:.9f}", "approval": "any"}
+    six = [{"name": f"r{n}", "region": "eu", "url": f"http://127.0.0.1:{mock_port}"} for n in range(6)]
+    price = {"input": 0.1, "output": 0.4}
+    balanced = catalog.model("balanced", context=20_000_000, price=price, serving={"probe": False}, replicas=six)
     return {
         "tenants": [{"name": TENANT, "mcp": {"tools": ["tools/run"]}}],
         "guardrails": [{"name": "detectors", "rules": rules}],
-        "models": [{"name": "tools", "dialect": "mcp", "replicas": replicas, "mcp": mcp}],
+        "models": [{"name": "tools", "dialect": "mcp", "replicas": replicas, "mcp": mcp}, balanced],
         "routes": [
             {"name": "cached", "targets": ["local"], "cache": {"ttl_s": 86_400}},
             {"name": "masked", "targets": ["local"], "guardrails": ["detectors"]},
@@ -98,7 +103,7 @@ def body(kind: Kind, size: int) -> bytes:
         workload = workloads.text(size - len(values))
         workload.requests[0]["messages"][0]["content"] += values
         return workload.bodies("masked")[0]
-    return workloads.text(size).bodies("local" if kind is Kind.PROXIED else "cached")[0]
+    return workloads.text(size).bodies({Kind.PROXIED: "local", Kind.BALANCED: "balanced"}.get(kind, "cached"))[0]
 
 
 def tool_call(text: str) -> bytes:
@@ -210,6 +215,8 @@ def report(samples: Samples, verdicts: Verdicts) -> None:
         hit, tool = (statistics.median(ratios(samples, size, kind)) for kind in (Kind.HIT, Kind.TOOL))
         verdicts.check(f"A cache hit of {size} costs less than a proxied request", hit < 1, f"{hit:.3f} times")
         verdicts.check(f"A tool call of {size} costs no more than a chat request", tool <= 1, f"{tool:.3f} times")
+    balanced = statistics.median(ratios(samples, "100 KB", Kind.BALANCED))
+    verdicts.check("Affinity adds at most a tenth to a request of 100 KB", balanced <= 1.1, f"{balanced:.3f} times")
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod adapters;
+mod affinity;
 mod answers;
 mod bad_input;
 mod body_memory;

@@ -17,7 +17,7 @@ pub use builder::{ChainBuilder, Speaker};
 use matches::TargetMatch;
 pub(crate) use matches::weighted_draw;
 pub use matches::{AffinityRank, PrefixMatches};
-pub use request::describe_prompt;
+pub use request::{describe_prompt, tenant_seed};
 pub use table::AffinityTable;
 
 /// Entries per set, and so the most targets that are known for one prefix.

@@ -24,7 +24,7 @@ mod window;
 
 pub use affinity::AffinityTable;
 pub use affinity::{
-    AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt,
+    AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
 };
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
 pub use gauges::ServerLoad;

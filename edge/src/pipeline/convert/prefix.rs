@@ -24,7 +24,7 @@ impl ParsedCall {
     /// The call's chain. The first use reads the whole prompt, so use it only where there is a choice.
     pub(crate) fn prompt_chain(&self, arrival: &Arrival, caller: &Caller) -> &PromptChain {
         self.prompt_chain.get_or_init(|| {
-            let seed = chain_name(0, caller.principal().tenant.as_str().as_bytes());
+            let seed = upstream::tenant_seed(&caller.principal().tenant_id);
             let session = arrival.attribution.session.map(|session| chain_hash(seed, session));
             if !matches!(self.operation, Operation::Chat | Operation::Completions) {
                 return PromptChain::of_session(session);

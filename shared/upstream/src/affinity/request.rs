@@ -3,6 +3,7 @@
 //! The model reads tools, then instructions, then turns, whatever their order in the body. Only values are hashed, so
 //! neither a cache mark nor the list of parts that a client makes to carry one changes the chain.
 
+use base::TenantId;
 use json::{Cursor, OutlinedJson};
 use wire::prompt::{PromptChain, chain_name};
 
@@ -16,6 +17,12 @@ const MAX_VALUES: usize = 1 << 16;
 const MEDIA_BYTES: usize = 4_096;
 /// Claude Code starts its system prompt with this line. It changes with each request, and no model reads it.
 const BILLING_LINE: &[u8] = b"x-anthropic-billing-header:";
+
+/// The seed of a tenant's chains.
+#[must_use]
+pub fn tenant_seed(tenant: &TenantId) -> u64 {
+    chain_name(tenant.generation, tenant.name.as_str().as_bytes())
+}
 
 /// Describes a chat or completion request. `session` is the id from its headers, which precedes one in the body.
 #[must_use]
