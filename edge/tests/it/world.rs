@@ -64,7 +64,7 @@ impl TestEdge {
         Self::join_on(host, &mesh, "here", catalog, adjust).await
     }
 
-    /// An edge of a mesh, alone in its region.
+    /// An edge of a mesh. A `region` such as `here/2` names a second edge of `here`.
     pub(super) async fn join(
         mesh: &pki::IssuedCertificate,
         region: &str,
@@ -88,9 +88,9 @@ impl TestEdge {
         let authority = credentials(&host, dir.path(), mesh, region).await;
         let node = BoundEdge::bind(host.clone(), config).await.unwrap();
         let address = NodeAddr {
-            name: format!("edge-{region}").parse().unwrap(),
+            name: format!("edge-{region}").replace('/', "-").parse().unwrap(),
             role: Role::Edge,
-            region: region.parse().unwrap(),
+            region: region.split('/').next().unwrap().parse().unwrap(),
             mesh: node.mesh_address().unwrap(),
         };
         let [plain, secure] = node.addresses()[..] else { panic!("two listeners") };
@@ -313,8 +313,8 @@ async fn credentials(host: &Host, dir: &Path, authority: &pki::IssuedCertificate
     let identity = NodeIdentity {
         mesh: "test".parse().unwrap(),
         role: Role::Edge,
-        region: region.parse().unwrap(),
-        node: format!("edge-{region}").parse().unwrap(),
+        region: region.split('/').next().unwrap().parse().unwrap(),
+        node: format!("edge-{region}").replace('/', "-").parse().unwrap(),
     };
     let node = pki::issue(host, authority, &identity, HOUR).unwrap();
     let credentials = dir.join("credentials");

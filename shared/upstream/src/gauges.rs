@@ -25,6 +25,8 @@ const MEMORY_METRICS: [&str; 6] = [
 pub struct ServerLoad {
     /// Running and queued requests, from all clients.
     pub calls: Option<u32>,
+    /// The queued ones among them.
+    pub waiting: Option<u32>,
     /// KV cache utilization in percent, or else GPU memory utilization.
     pub memory_percent: Option<u8>,
 }
