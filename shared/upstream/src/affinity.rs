@@ -106,7 +106,12 @@ impl PrefixIndex {
         // An opening without a hash of its own is shorter than every prefix.
         let opening_bytes =
             opening.map_or(if chain.has_history { 0 } else { bytes }, |opening| opening.bytes);
-        let mut matches = PrefixMatches { bytes, key: chain.opening, ..PrefixMatches::default() };
+        let mut matches = PrefixMatches {
+            bytes,
+            key: chain.opening,
+            has_history: chain.has_history,
+            ..PrefixMatches::default()
+        };
         for prefix in chain.prefixes.iter().rev().take(PromptChain::MAX_PREFIXES) {
             for KeyUse { target, age, uses } in find(prefix.hash) {
                 if uses > popular_uses {

@@ -1,24 +1,6 @@
 //! Parses the load that a model server reports, on its Prometheus metrics page or in an ORCA response header.
 //!
-//! The metric names come from the references of vLLM, `SGLang`, llama.cpp and Triton. Invalid values are ignored.
-
-const CALL_METRICS: [&str; 7] = [
-    "num_requests_running",
-    "num_requests_waiting",
-    "num_running_reqs",
-    "num_queue_reqs",
-    "requests_processing",
-    "requests_deferred",
-    "nv_inference_pending_request_count",
-];
-const MEMORY_METRICS: [&str; 6] = [
-    "kv_cache_usage_perc",
-    "gpu_cache_usage_perc",
-    "token_usage",
-    "kv_cache_usage_ratio",
-    "kv_cache_utilization",
-    "mem_utilization",
-];
+//! The metric names come from the references of vLLM, `SGLang`, llama.cpp, TGI, TEI and Triton. Invalid values are ignored.
 
 /// A model server's self-reported load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,17 +13,32 @@ pub struct ServerLoad {
     pub memory_percent: Option<u8>,
 }
 
+/// The meaning of a sample.
+#[derive(Clone, Copy)]
+enum Gauge {
+    Running,
+    Waiting,
+    CacheShare,
+    UsedBytes,
+    TotalBytes,
+}
+
 impl ServerLoad {
     /// Parses Prometheus text format. Of Triton's per-model samples, only those of `model` count.
     #[must_use]
     pub fn from_prometheus(page: &str, model: &str) -> Self {
+        // `SGLang` may repeat a count for every rank of a data-parallel group.
+        let mut groups = std::collections::BTreeSet::new();
         Self::from_samples(page.lines().filter_map(|line| {
-            let (name, rest) = line.split_once(['{', ' '])?;
+            let (name, rest) = line.trim_start().split_once(['{', ' ', '\t'])?;
             let (labels, value) = rest.rsplit_once('}').unwrap_or(("", rest));
-            let named = labels.split(',').find_map(|label| label.strip_prefix("model="));
-            named
-                .is_none_or(|named| named.trim_matches('"') == model)
-                .then_some((name, value.split_whitespace().next()?))
+            let gauge = Gauge::of(name, labels)?;
+            // An ensemble's requests run in its TensorRT-LLM model, which has another name.
+            let counts = (name.starts_with("nv_trt_llm") || is_of_model(labels, model))
+                // Counts by priority come in addition to their total.
+                && label(labels, "priority").is_none_or(str::is_empty)
+                && (label(labels, "tp_rank").is_none() || groups.insert((name, label(labels, "dp_rank"))));
+            counts.then_some((gauge, value.split_whitespace().next()?))
         }))
     }
 
@@ -49,7 +46,10 @@ impl ServerLoad {
     #[must_use]
     pub fn from_orca(header: &str) -> Self {
         let fields = header.split_once(' ').map_or("", |(_format, fields)| fields);
-        Self::from_samples(fields.split([',', '{', '}']).filter_map(|field| field.rsplit_once(['=', ':'])))
+        let fields = fields.split([',', '{', '}']).filter_map(|field| field.rsplit_once(['=', ':']));
+        Self::from_samples(
+            fields.filter_map(|(name, value)| Some((Gauge::of(name.trim_matches([' ', '"']), "")?, value))),
+        )
     }
 
     #[expect(
@@ -57,28 +57,80 @@ impl ServerLoad {
         clippy::cast_sign_loss,
         reason = "not negative, and meant to saturate"
     )]
-    fn from_samples<'a>(samples: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let (mut calls, mut cache, mut used, mut total) = (None, None, 0.0, 0.0);
-        for (name, value) in samples {
+    fn from_samples<'a>(samples: impl Iterator<Item = (Gauge, &'a str)>) -> Self {
+        let (mut calls, mut waiting, mut cache, mut used, mut total) = (None, None, None, 0.0, 0.0);
+        for (gauge, value) in samples {
             let Some(value) =
                 value.trim().parse::<f64>().ok().filter(|value| value.is_finite() && *value >= 0.0)
             else {
                 continue;
             };
-            match name.trim_matches([' ', '"']).rsplit([':', '.']).next().unwrap_or_default() {
-                name if CALL_METRICS.contains(&name) => *calls.get_or_insert(0.0) += value,
-                name if MEMORY_METRICS.contains(&name) => cache = Some(value.max(cache.unwrap_or(0.0))),
-                "nv_gpu_memory_used_bytes" => used += value,
-                "nv_gpu_memory_total_bytes" => total += value,
-                _other => {}
+            match gauge {
+                Gauge::Running => *calls.get_or_insert(0.0) += value,
+                Gauge::Waiting => {
+                    *calls.get_or_insert(0.0) += value;
+                    *waiting.get_or_insert(0.0) += value;
+                }
+                Gauge::CacheShare => cache = Some(value.max(cache.unwrap_or(0.0))),
+                Gauge::UsedBytes => used += value,
+                Gauge::TotalBytes => total += value,
             }
         }
         let memory = cache.or_else(|| (total > 0.0).then(|| used / total));
         Self {
             calls: calls.map(|calls| calls as u32),
+            waiting: waiting.map(|waiting| waiting as u32),
             memory_percent: memory.map(|share| (share.min(1.0) * 100.0).round() as u8),
         }
     }
+}
+
+impl Gauge {
+    fn of(name: &str, labels: &str) -> Option<Self> {
+        // Some releases and exporters write an underscore for the colon after the server's name.
+        let bare = ["vllm_", "sglang_", "llamacpp_"].iter().find_map(|server| name.strip_prefix(server));
+        Some(match bare.or_else(|| name.rsplit([':', '.']).next())? {
+            "num_requests_running"
+            | "num_running_reqs"
+            | "requests_processing"
+            | "tgi_batch_current_size" => Self::Running,
+            "num_requests_waiting"
+            | "num_queue_reqs"
+            | "requests_deferred"
+            | "tgi_queue_size"
+            | "te_queue_size"
+            | "nv_inference_pending_request_count" => Self::Waiting,
+            "kv_cache_usage_perc"
+            | "gpu_cache_usage_perc"
+            | "token_usage"
+            | "kv_cache_usage_ratio"
+            | "kv_cache_utilization"
+            | "mem_utilization" => Self::CacheShare,
+            "nv_trt_llm_request_metrics" if label(labels, "request_type")? == "active" => Self::Running,
+            "nv_trt_llm_request_metrics" if label(labels, "request_type")? == "waiting" => Self::Waiting,
+            "nv_trt_llm_kv_cache_block_metrics" if label(labels, "kv_cache_block_type")? == "fraction" => {
+                Self::CacheShare
+            }
+            "nv_gpu_memory_used_bytes" => Self::UsedBytes,
+            "nv_gpu_memory_total_bytes" => Self::TotalBytes,
+            _other => return None,
+        })
+    }
+}
+
+/// `model` may end in a version, which Triton has in a label of its own.
+fn is_of_model(labels: &str, model: &str) -> bool {
+    label(labels, "model").is_none_or(|named| {
+        named == model
+            || label(labels, "version")
+                .is_some_and(|version| model.rsplit_once(':') == Some((named, version)))
+    })
+}
+
+fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+    labels
+        .split(',')
+        .find_map(|label| Some(label.trim().strip_prefix(name)?.strip_prefix('=')?.trim_matches('"')))
 }
 
 #[cfg(test)]
@@ -101,12 +153,32 @@ mod tests {
             .into_iter()
             .chain(headers.map(ServerLoad::from_orca))
         {
-            assert_eq!(gauges, ServerLoad { calls: Some(5), memory_percent: Some(25) });
+            assert_eq!((gauges.calls, gauges.memory_percent), (Some(5), Some(25)));
         }
         assert_eq!(
             ServerLoad::from_orca("TEXT mem_utilization=NaN, num_requests_waiting=-1, ="),
             ServerLoad::default()
         );
+    }
+
+    #[test]
+    fn each_request_counts_once_whatever_the_labels() {
+        for page in [
+            "tgi_queue_size 2\r\ntgi_batch_current_size 3\r\ntgi_batch_current_max_tokens 900",
+            r#"sglang_num_running_reqs{dp_rank="0",tp_rank="0",priority="7"} 1
+               sglang_num_running_reqs{dp_rank="0",tp_rank="0",priority=""} 2
+               sglang_num_running_reqs{dp_rank="0",tp_rank="1",priority=""} 2
+               sglang_num_running_reqs{dp_rank="1",tp_rank="2",priority=""} 1
+               sglang_num_queue_reqs{dp_rank="0",tp_rank="0"} 2"#,
+            r#"nv_inference_pending_request_count{model="m",version="1"} 9
+               nv_inference_pending_request_count{model="m",version="2"} 1
+               nv_trt_llm_request_metrics{model="tensorrt_llm",request_type="waiting"} 1
+               nv_trt_llm_request_metrics{model="tensorrt_llm",request_type="max"} 512
+               nv_trt_llm_request_metrics{model="tensorrt_llm",request_type="active"} 3"#,
+        ] {
+            let load = ServerLoad::from_prometheus(page, "m:2");
+            assert_eq!((load.calls, load.waiting), (Some(5), Some(2)), "{page}");
+        }
     }
 
     #[test]

@@ -45,14 +45,3 @@ pub use speed::ModelSpeed;
 pub use tenant_failures::TenantFailureFilter;
 pub use verdict::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
 pub use window::{BreakerOutcome, OutcomeCounts, OutcomeWindow, TripReason};
-
-fn k(i: usize) -> f64 {
-    static K: std::sync::OnceLock<Vec<f64>> = std::sync::OnceLock::new();
-    K.get_or_init(|| {
-        std::env::var("K")
-            .unwrap_or("0.5 0.05 0.02 0.02 1 2 0".into())
-            .split(' ')
-            .map(|x| x.parse().unwrap())
-            .collect()
-    })[i]
-}

@@ -18,6 +18,7 @@ use crate::{
     AffinityId, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, PrefixMatches,
     ServerLoad, TenantFailureFilter,
 };
+use choice::CacheIntake;
 use weights::ReplicaWeight;
 pub use weights::planned_replicas;
 
@@ -51,13 +52,15 @@ pub struct ReplicaTicket {
     generation: BreakerGeneration,
     /// The call's contribution to the backlog, until it has an outcome.
     prefill: Duration,
-    expected: Duration,
+    /// The time to first byte at a healthy replica; `None` while no speed is known.
+    expected: Option<Duration>,
     unobserved_prefill: Duration,
     started: Mono,
     /// The replica's calls when this one started, and the remaining prefill of the non-streaming ones.
     calls_ahead: u32,
     unobserved_ahead: Duration,
     sample: CallSample,
+    is_learned: bool,
 }
 
 impl ReplicaTicket {
@@ -105,6 +108,7 @@ pub struct Occupancy {
 struct ReplicaState {
     id: AffinityId,
     estimate: ReplicaEstimate,
+    intake: CacheIntake,
     breaker: CircuitBreaker,
     calls: u32,
     /// The calls in the backlog.
@@ -159,6 +163,7 @@ impl ReplicaBalancer {
         let new = ReplicaState {
             id: AffinityId(self.members.len() as u64),
             estimate: ReplicaEstimate::default(),
+            intake: CacheIntake::default(),
             breaker,
             calls: 0,
             unanswered: 0,
@@ -254,7 +259,13 @@ impl ReplicaBalancer {
 
     /// Sets the sum of the other edges' [`ReplicaBalancer::in_flight`] at a replica. It applies until the next update.
     pub fn set_remote_load(&mut self, replica: usize, load: (u32, Duration), now: Mono) {
+        let token_ns =
+            self.members.get(replica).map_or(1, |member| self.speed_of(member, now).token_ns.max(1));
         if let Some(member) = self.members.get_mut(replica) {
+            member.intake.add(
+                load.1.saturating_sub(member.remote_load.1).as_nanos() as f64 / f64::from(token_ns),
+                now,
+            );
             if member.total_backlog().is_zero() || load.1 < member.remote_load.1 {
                 member.head_started = now;
             }
@@ -277,7 +288,7 @@ impl ReplicaBalancer {
         if let BreakerOutcome::Responded(after) = outcome
             && !after.is_zero()
         {
-            let ratio = after.div_duration_f64(ticket.expected.max(Duration::from_millis(1)));
+            let ratio = ticket.expected.map_or(1.0, |expected| after.div_duration_f64(expected));
             member.slowdown += (ratio.min(8.0) - member.slowdown) / 10.0;
             if !prefill.is_zero() {
                 member.observe_first_token(ticket, prefill, now);
@@ -309,6 +320,7 @@ impl ReplicaBalancer {
             slow.for_each(|member| member.breaker.reset(now));
         }
         if let Some((index, trip)) = outliers::find(&self.members, now)
+            && !self.is_latency_explained(index, now)
             && let Some(member) = self.members.get_mut(index)
         {
             member.breaker.open(trip, now, random);
@@ -343,18 +355,22 @@ impl ReplicaBalancer {
         let known = (matches.cached(member.id, input), matches.age(member.id).unwrap_or_default());
         let (speed, cached) = (self.speed_of(member, now), member.estimate.retained(known.0, known.1));
         let prefill = speed.prefill(input, cached).max(Duration::from_nanos(1));
-        let healthy =
-            prefill.min(self.common_speed().prefill(input, cached).saturating_mul(MAX_EXPECTED_SLOWNESS));
+        // A cache miss is no sign of bad health.
+        let [own, common] = [speed, self.common_speed()].map(|speed| speed.prefill(input, Tokens(0)));
+        let healthy = own.min(common.saturating_mul(MAX_EXPECTED_SLOWNESS));
+        let is_predictable = self.configured.is_some() || self.estimate.is_known();
         let calls_ahead = member.calls(now);
         let ticket = ReplicaTicket {
             replica,
             id: member.id,
             generation: member.breaker.generation(),
             prefill,
-            expected: self.wait(member, now).saturating_add(healthy).max(MIN_EXPECTED_TTFB),
+            expected: is_predictable
+                .then(|| self.wait(member, now).saturating_add(healthy).max(MIN_EXPECTED_TTFB)),
             unobserved_prefill: Duration::ZERO,
             started: now,
             calls_ahead,
+            is_learned: false,
             unobserved_ahead: member.unobserved(now),
             sample: CallSample {
                 input,
@@ -368,6 +384,7 @@ impl ReplicaBalancer {
         if member.total_backlog().is_zero() {
             member.head_started = now;
         }
+        member.intake.add(input.0.saturating_sub(cached.0) as f64, now);
         member.backlog = member.backlog.saturating_add(prefill);
         member.calls = member.calls.saturating_add(1);
         member.unanswered = member.unanswered.saturating_add(1);

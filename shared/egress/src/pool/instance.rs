@@ -422,14 +422,19 @@ impl InstancePermit {
         }
     }
 
+    /// Lets the balancer learn the replica's speed, if this is a client's call that has succeeded.
+    fn learn(&mut self, usage: Option<&Usage>, now: Mono) {
+        let is_sample =
+            self.health == HealthSignal::Good && !self.is_probe && self.instance.spec.at == ServeAt::Replicas;
+        if let Some(ticket) = self.replica_ticket.as_mut().filter(|_| is_sample) {
+            self.instance.runtime.replicas.lock().learn(ticket, usage, now);
+        }
+    }
+
     /// Replaces the call's reserved token estimate with its actual usage, if known.
     pub(crate) fn settle(&mut self, usage: Option<Usage>) {
         let now = self.shared.host.now();
-        let is_sample =
-            self.health == HealthSignal::Good && !self.is_probe && self.instance.spec.at == ServeAt::Replicas;
-        if let Some(ticket) = self.replica_ticket.as_ref().filter(|_| is_sample) {
-            self.instance.runtime.replicas.lock().learn(ticket, usage.as_ref(), now);
-        }
+        self.learn(usage.as_ref(), now);
         let elapsed = now.since(self.started);
         self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
             .estimate_first_token(elapsed, usage.as_ref());
@@ -459,6 +464,7 @@ impl Drop for InstancePermit {
         }
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
+        self.learn(None, now);
         self.release_replica(health, now);
         if let Some(ticket) = &mut self.ticket {
             let mut state = self.instance.runtime.state.lock();

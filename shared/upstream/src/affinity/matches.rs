@@ -14,6 +14,7 @@ pub struct PrefixMatches {
     pub(super) bytes: u32,
     /// The length of the longest prefix that a large share of all calls has.
     pub(super) popular_bytes: u32,
+    pub(super) has_history: bool,
     /// Longest first, then latest first.
     pub(super) targets: Vec<TargetMatch>,
     /// The targets that have this session, conversation or document, best first.
@@ -83,7 +84,16 @@ impl PrefixMatches {
 
     /// Whether [`Self::rank`] is the same for every random number.
     pub(crate) const fn has_preference(&self) -> bool {
-        self.key.is_some() || !self.holders.is_empty()
+        self.key.is_some() || self.has_holder()
+    }
+
+    pub(crate) const fn has_holder(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// Whether the call continues a conversation whose earlier turns this index has not recorded.
+    pub(crate) const fn began_elsewhere(&self) -> bool {
+        self.has_history && self.key.is_some() && !self.has_holder()
     }
 
     pub(crate) const fn has_session(&self) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! The cost of a replica is the call's expected time to first token there, plus the delay that its uncached input causes
 //! later calls. Replicas of nearly the lowest cost count as equal, and rendezvous hashing decides among them.
+//! The factors were chosen with the simulation in `tests/it/region.rs`.
 
 use std::time::Duration;
 
@@ -10,10 +11,58 @@ use wire::catalog::BalancePolicy;
 
 use super::weights::WeightSummary;
 use super::{ReplicaBalancer, ReplicaState, ReplicaTicket};
-use crate::{AffinityRank, PrefixMatches};
+use crate::{AffinityId, AffinityRank, ModelSpeed, PrefixMatches};
 
 /// At this memory utilization, a server admits a new call at the expense of others.
 const MEMORY_FULL_PERCENT: u8 = 95;
+/// The limit on a replica's intake relative to an even share, as far as it counts.
+const MAX_CROWDING: f64 = 2.0;
+/// The cost of cache space at a replica with an even intake, as a multiple of the input's prefill time.
+const CROWDING_FACTOR: f64 = 0.5;
+/// The time constant of the intake's decay.
+const INTAKE_SPAN_S: f64 = 30.0;
+/// Added to the even share, so that a few prompts crowd no replica.
+const INTAKE_SLACK_TOKENS: f64 = 5_000.0;
+/// When every replica has a queue, repeated work delays this many more calls.
+const SATURATED_REPEAT_FACTOR: f64 = 6.0;
+/// Each call in flight costs this share of a mean call's time, or of [`MIN_CALL`].
+const RUNNING_CALL_SHARE: f64 = 0.03;
+const MIN_CALL: Duration = Duration::from_millis(500);
+/// Costs that differ by less count as equal.
+const EQUAL_COST: Duration = Duration::from_millis(25);
+
+/// The uncached input that all edges have recently sent to a replica, in tokens. It displaces older prefixes, and predicts
+/// the later turns that the replica will get.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CacheIntake {
+    tokens: f64,
+    at: Mono,
+}
+
+impl CacheIntake {
+    pub(super) fn add(&mut self, tokens: f64, now: Mono) {
+        *self = Self { tokens: self.get(now) + tokens, at: now };
+    }
+
+    fn get(self, now: Mono) -> f64 {
+        self.tokens * (-now.since(self.at).as_secs_f64() / INTAKE_SPAN_S).exp()
+    }
+}
+
+/// What the cost of one call at any replica depends on.
+#[derive(Clone, Copy)]
+struct CostInputs<'a> {
+    input: Tokens,
+    matches: &'a PrefixMatches,
+    weights: WeightSummary,
+    common: ModelSpeed,
+    /// The intake per unit of weight that counts as even.
+    even_intake: f64,
+    /// The further cost of reading input that another replica has cached, as a multiple of its time.
+    repeat_factor: f64,
+    /// The replica to which edges that do not know a conversation send it.
+    presumed_holder: Option<AffinityId>,
+}
 
 /// Conditions that precede cost. Fields are compared in order, and the lowest wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +112,7 @@ impl ReplicaBalancer {
         now: Mono,
         random: u64,
     ) -> Option<usize> {
-        let weights = WeightSummary::of(&self.members);
+        let inputs @ CostInputs { weights, .. } = self.cost_inputs(input, matches, now);
         let has_cost = matches!(self.balance, BalancePolicy::Affinity | BalancePolicy::Headroom);
         let score = |(index, member): (usize, &'a ReplicaState)| {
             let is_new = !matches.holds(member.id);
@@ -76,13 +125,13 @@ impl ReplicaBalancer {
                 memory: memory
                     / if self.balance == BalancePolicy::Headroom { 10 } else { MEMORY_FULL_PERCENT },
             };
-            let cost =
-                if has_cost { self.cost(member, input, matches, weights, now) } else { Duration::ZERO };
+            let cost = if has_cost { self.cost(member, &inputs, now) } else { Duration::ZERO };
             ((tier, cost), index, member)
         };
         let scored: Vec<_> = candidates.map(score).collect();
         let (tier, lowest) = scored.iter().map(|(score, ..)| *score).min()?;
-        let limit = (tier, lowest.mul_f64(1.0 + crate::k(1)) + Duration::from_secs_f64(crate::k(2)));
+        // The learned fixed latency is noisy, so a quarter of it is no difference either.
+        let limit = (tier, lowest + EQUAL_COST + inputs.common.prefill(Tokens(0), Tokens(0)) / 4);
         let order = |index, member: &ReplicaState| {
             let (weight, unranked) = (member.weight, AffinityRank::default());
             match self.balance {
@@ -100,30 +149,46 @@ impl ReplicaBalancer {
         equal.min_by_key(|(_, index, member)| order(*index, member)).map(|(_, index, _)| index)
     }
 
-    fn cost(
-        &self,
-        member: &ReplicaState,
-        input: Tokens,
-        matches: &PrefixMatches,
-        weights: WeightSummary,
-        now: Mono,
-    ) -> Duration {
-        let (speed, common) = (self.speed_of(member, now), self.common_speed());
+    fn cost_inputs<'a>(&self, input: Tokens, matches: &'a PrefixMatches, now: Mono) -> CostInputs<'a> {
+        let regular = || self.members.iter().filter(|member| member.is_in_service(now) && !member.is_standby);
+        let intake: f64 = regular().map(|member| member.intake.get(now) + INTAKE_SLACK_TOKENS).sum();
+        let weight: f64 = regular().map(|member| f64::from(member.weight.get())).sum();
+        let busy = regular().filter(|member| !self.wait(member, now).is_zero()).count();
+        let busy_share = busy as f64 / regular().count().max(1) as f64;
+        let first = || regular().min_by_key(|member| matches.rank(member.id, member.weight.get(), 0));
+        CostInputs {
+            input,
+            matches,
+            weights: WeightSummary::of(&self.members),
+            common: self.common_speed(),
+            repeat_factor: 1.0 + SATURATED_REPEAT_FACTOR * busy_share.powi(4),
+            even_intake: intake.max(INTAKE_SLACK_TOKENS) / weight.max(1.0),
+            presumed_holder: matches.began_elsewhere().then(first).flatten().map(|member| member.id),
+        }
+    }
+
+    fn cost(&self, member: &ReplicaState, inputs: &CostInputs<'_>, now: Mono) -> Duration {
+        let (CostInputs { input, matches, weights, common, .. }, speed) =
+            (*inputs, self.speed_of(member, now));
+        let age = matches.age(member.id).unwrap_or_default();
+        let presumed = Tokens(if inputs.presumed_holder == Some(member.id) { input.0 / 2 } else { 0 });
+        // Caching a popular prefix at one more replica pays for itself, so it counts as cached everywhere.
         let cached = member
             .estimate
-            .retained(matches.cached(member.id, input), matches.age(member.id).unwrap_or_default());
-        // Caching a popular prefix at one more replica pays for itself.
-        let cached = cached.max(matches.popular(input));
-        let repeated = common
-            .prefill(matches.longest(input), cached)
-            .saturating_sub(common.prefill(Tokens(0), Tokens(0)));
-        let call = Duration::from_millis(speed.call_ms.into()).max(Duration::from_millis(500));
-        let load = self.wait(member, now) + call.mul_f64(crate::k(3) * f64::from(member.calls(now)));
-        let leaves_session = matches.has_session() && !matches.holds(member.id);
+            .retained(matches.cached(member.id, input), age)
+            .max(matches.popular(input))
+            .max(presumed);
+        let reading =
+            |tokens| common.prefill(tokens, cached).saturating_sub(common.prefill(Tokens(0), Tokens(0)));
+        let crowding =
+            (member.intake.get(now) / f64::from(member.weight.get()) / inputs.even_intake).min(MAX_CROWDING);
+        let call = Duration::from_millis(speed.call_ms.into()).max(MIN_CALL);
+        let load = self.wait(member, now) + call.mul_f64(RUNNING_CALL_SHARE * f64::from(member.calls(now)));
+        let leaves_session = matches.has_session() && matches.has_holder() && !matches.holds(member.id);
         weights.scale(load, member.weight)
-            + speed.prefill(input, cached).mul_f64(crate::k(4))
-            + repeated.mul_f64(crate::k(5))
-            + call.mul_f64(crate::k(6))
+            + speed.prefill(input, cached)
+            + reading(matches.longest(input)).mul_f64(inputs.repeat_factor)
+            + reading(input).mul_f64(CROWDING_FACTOR * crowding.powi(2))
             + if leaves_session { self.stickiness } else { Duration::ZERO }
     }
 }

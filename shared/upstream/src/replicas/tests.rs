@@ -99,7 +99,11 @@ fn each_strategy_prefers_its_own_replica() {
             [(5, 1), (1, 2), (9, 3)].map(|(calls, seconds)| (calls, Duration::from_secs(seconds))),
         );
         for (index, percent) in [80, 60, 20].into_iter().enumerate() {
-            all.report_load(index, ServerLoad { calls: Some(0), memory_percent: Some(percent) }, NOW);
+            all.report_load(
+                index,
+                ServerLoad { calls: Some(0), waiting: None, memory_percent: Some(percent) },
+                NOW,
+            );
         }
         take(&mut all, 100, None).replica()
     };

@@ -16,11 +16,15 @@ const ASSUMED_SLOTS: u32 = 32;
 const MIN_SERIAL_SHARE: f64 = 0.05;
 /// A first token that takes this much longer than expected may have waited for a slot.
 const LATE: Duration = Duration::from_millis(100);
+/// Up to this ratio, a replica counts as no slower than expected or than the others.
+const EXPLAINED_SLOWDOWN: f64 = 1.25;
 
 impl ReplicaBalancer {
-    /// Learns from a client's call that has just succeeded.
-    pub fn learn(&mut self, ticket: &ReplicaTicket, usage: Option<&Usage>, now: Mono) {
-        if let Some(member) = self.members.get_mut(ticket.replica) {
+    /// Learns from a client's call that has just succeeded, unless it has already.
+    pub fn learn(&mut self, ticket: &mut ReplicaTicket, usage: Option<&Usage>, now: Mono) {
+        if let Some(member) = self.members.get_mut(ticket.replica)
+            && !std::mem::replace(&mut ticket.is_learned, true)
+        {
             member.last_end = now;
             member.estimate.observe_call(
                 &mut self.estimate,
@@ -65,8 +69,24 @@ impl ReplicaBalancer {
 
     /// The expected time until a replica starts to prefill a new call.
     pub(super) fn wait(&self, member: &ReplicaState, now: Mono) -> Duration {
+        if self.configured.is_none() && !self.estimate.is_known() {
+            // The assumed speed may be far too high, so it says nothing about how much of a backlog is done.
+            return member.total_backlog().saturating_add(member.unobserved_total);
+        }
         let prefill = member.prefill_wait(now).mul_f64(self.serial_share(member, now));
-        prefill.max(self.speed_of(member, now).slot_wait(member.calls(now), 1))
+        let (speed, calls) = (self.speed_of(member, now), member.calls(now));
+        // On average, half of the time until the next call ends has passed.
+        prefill.max((speed.slot_wait(calls, 1) + speed.slot_wait(calls.saturating_sub(1), 1)) / 2)
+    }
+
+    /// Whether a replica is as fast as the others and as expected, so that its long times are due to long prompts.
+    pub(super) fn is_latency_explained(&self, replica: usize, now: Mono) -> bool {
+        let typical = |coefficients| dot([1.0, self.estimate.uncached, 0.0, 0.0], coefficients);
+        self.members.get(replica).filter(|_| self.estimate.is_known()).is_some_and(|member| {
+            let relative = typical(member.estimate.coefficients(&self.estimate, now))
+                / typical(self.estimate.coefficients());
+            member.slowdown.max(relative) < EXPLAINED_SLOWDOWN
+        })
     }
 
     /// See [`super::Occupancy::speed`]. Rates are averaged, so that the replicas' capacities add up.
@@ -115,9 +135,10 @@ impl ReplicaState {
     /// The time that the calls without a first token need, one after another.
     pub(super) fn prefill_wait(&self, now: Mono) -> Duration {
         let (backlog, elapsed) = (self.total_backlog(), now.since(self.head_started));
-        // Overdue prefill is assumed to need as long again as it is overdue, so a hung replica scores ever worse.
+        // If prefill is overdue, each waiting call is assumed to need that long again, so a hung replica scores ever worse.
+        let overdue = elapsed.saturating_sub(backlog);
         let observed =
-            if self.backlog.is_zero() { backlog.saturating_sub(elapsed) } else { backlog.abs_diff(elapsed) };
+            backlog.saturating_sub(elapsed).saturating_add(overdue.saturating_mul(self.unanswered));
         observed.saturating_add(self.unobserved(now))
     }
 

@@ -11,6 +11,9 @@ use super::fit::{ASSUMED, LatencyFit, Terms, dot};
 
 /// Calls that must have ended before a speed is reported.
 const MIN_CALLS: u32 = 5;
+/// The number of samples that the assumed speed counts as for the model, and the model's speed for a replica.
+const ASSUMED_SAMPLES: f64 = 0.05;
+const POOL_SAMPLES: f64 = 0.5;
 /// Means are over about this many calls.
 const MEAN_CALLS: u32 = 64;
 /// After this long without a call, a replica's own speed is no longer used.
@@ -148,8 +151,8 @@ impl ReplicaEstimate {
             self.fit.add(terms, took.as_secs_f64().min(limit));
         }
         pool.add_call(call.input, [input, uncached, output]);
-        pool.fit.solve(ASSUMED, 0.05);
-        self.fit.solve(pool.coefficients(), crate::k(0));
+        pool.fit.solve(ASSUMED, ASSUMED_SAMPLES);
+        self.fit.solve(pool.coefficients(), POOL_SAMPLES);
         self.last_call = Some(now);
     }
 

@@ -230,7 +230,7 @@ impl<'a> Region<'a> {
         self.after(OUTPUT_TOKENS as f64 * 0.02 * batch / hardware.speed, Event::End(call));
     }
 
-    fn end(&mut self, Call { turns, edge, ticket, cached, .. }: Call<'a>) {
+    fn end(&mut self, Call { turns, edge, mut ticket, cached, .. }: Call<'a>) {
         let (server, cached_input) =
             (ticket.replica(), Tokens(if self.setup.has_reports { cached } else { 0 }));
         let usage = Usage {
@@ -239,7 +239,7 @@ impl<'a> Region<'a> {
             output: Tokens(OUTPUT_TOKENS),
             ..Usage::default()
         };
-        self.edges[edge].balancer.learn(&ticket, Some(&usage), self.now);
+        self.edges[edge].balancer.learn(&mut ticket, Some(&usage), self.now);
         self.edges[edge].balancer.end(ticket);
         self.outcome.input += usage.input.0;
         self.outcome.cached += cached;

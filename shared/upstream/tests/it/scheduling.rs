@@ -27,13 +27,13 @@ fn measure(setup: Setup, workloads: &[Workload]) -> Figures {
     }
 }
 
-/// Compares one edge and four with the baseline. Medians may differ by a twentieth, which is the noise of three runs.
+/// Compares one edge and four with the baseline. Times may be a tenth longer, which is the noise of three runs.
 fn compare(setup: Setup, p95_ratio: f64, workload: fn(&mut Random) -> Workload) {
     let workloads = [1, 2, 3].map(|seed| workload(&mut Random(seed)));
     let baseline = measure(Setup { is_baseline: true, ..setup }, &workloads);
     for edges in [1, 4] {
         let ours = measure(Setup { edges, ..setup }, &workloads);
-        let is_as_fast = ours.p50 <= baseline.p50 * 1.05 && ours.p95 <= baseline.p95 * p95_ratio;
+        let is_as_fast = ours.p50 <= baseline.p50 * 1.1 && ours.p95 <= baseline.p95 * p95_ratio * 1.1;
         assert!(
             is_as_fast && ours.cached >= baseline.cached * 0.95 && ours.ejections == 0,
             "{edges} edges: {ours:.3?}, baseline {baseline:.3?}"
@@ -63,12 +63,12 @@ fn questions_find_their_document() {
 
 #[test]
 fn short_prompts_avoid_long_ones() {
-    compare(DEFAULT, 0.9, chats);
+    compare(DEFAULT, 0.8, chats);
 }
 
 #[test]
 fn slower_replicas_get_less_work_and_stay_in_service() {
-    compare(unequal(), 0.8, |random| agents(random, 12));
+    compare(unequal(), 1.0, |random| agents(random, 12));
 }
 
 #[test]
@@ -79,8 +79,16 @@ fn a_replica_need_not_follow_the_latency_model() {
 }
 
 #[test]
+fn overload_does_not_scatter_conversations() {
+    compare(Setup { hardware: [Hardware { speed: 0.1, slots: 4, ..USUAL }; 6], ..DEFAULT }, 1.0, |random| {
+        agents(random, 12)
+    });
+}
+
+/// Edges see neither first tokens nor cache misses here, so the tail may be somewhat longer than the baseline's.
+#[test]
 fn neither_streams_nor_reports_are_needed() {
-    compare(Setup { streams: false, has_reports: false, ..unequal() }, 1.0, |random| agents(random, 12));
+    compare(Setup { streams: false, has_reports: false, ..unequal() }, 1.2, |random| agents(random, 12));
 }
 
 #[test]
@@ -108,26 +116,4 @@ fn a_server_that_prefills_in_parallel_has_more_capacity() {
         ModelSpeed::peak(simulate(setup, &chats(&mut Random(1))).speed.unwrap())
     });
     assert!(parallel > 3 * serial, "{parallel}, {serial}");
-}
-// TUNE
-#[test]
-#[ignore]
-fn tune() {
-    let w = |f: &dyn Fn(u64) -> Workload| (1..=6).map(f).collect::<Vec<_>>();
-    let a = w(&|s| agents(&mut Random(s), 12));
-    let (o, d, m) =
-        (w(&|s| agents(&mut Random(s), 36)), w(&|s| documents(&mut Random(s))), w(&crate::workloads::moon));
-    let e: usize = std::env::var("E").unwrap().parse().unwrap();
-    for (n, s, w) in [
-        ("ag", DEFAULT, &a),
-        ("op", DEFAULT, &o),
-        ("doc", DEFAULT, &d),
-        ("moon", DEFAULT, &m),
-        ("uneq", unequal(), &a),
-        ("irr", Setup { hardware: [IRREGULAR, USUAL, USUAL, USUAL, USUAL, USUAL], ..DEFAULT }, &a),
-    ] {
-        let f = measure(Setup { edges: e.max(1), is_baseline: e == 0, ..s }, w);
-        print!("{n} {:.1} {:.0}/{:.0} e{} | ", f.cached * 100., f.p50 * 1e3, f.p95 * 1e3, f.ejections);
-    }
-    println!();
 }

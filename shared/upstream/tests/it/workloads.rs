@@ -106,15 +106,3 @@ pub(crate) fn chats(random: &mut Random) -> Workload {
     };
     (0..200).map(chat).collect()
 }
-// TUNE
-pub(crate) fn moon(seed: u64) -> Workload {
-    std::fs::read_to_string(format!("/tmp/aff-moon/{seed}"))
-        .unwrap()
-        .lines()
-        .map(|l| {
-            let mut n = l.split(' ').map(|x| x.parse::<u64>().unwrap());
-            let at = n.next().unwrap() as f64 / 45000.0;
-            vec![n.fold(Prompt::system(0, 0), |p, b| p.then(Speaker::User, b, 2)).after(at)]
-        })
-        .collect()
-}
