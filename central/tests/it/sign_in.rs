@@ -211,7 +211,7 @@ async fn a_token_outlasts_a_restart_shows_its_last_use_and_ends_with_its_revocat
 async fn a_token_ends_with_its_tenant_at_every_level_that_has_tokens() {
     let world = TestMesh::upgraded_from_level_1().await;
     drop(world.edge("new", 1, None).await);
-    let add_tenant = async || as_operator(&world, "/v1/apply", crate::files("tenants: [{name: acme}]")).await;
+    let add_tenant = async || as_operator(&world, "/v1/apply", files("tenants: [{name: acme}]")).await;
     add_tenant().await;
     for level in 2..=wire::LEVEL {
         as_operator(&world, "/v1/level", json!({"to": level})).await;

@@ -108,7 +108,9 @@ async fn a_users_stored_response_is_its_own_like_its_files() {
         edge.host.formats().raise(wire::LEVEL);
     }
     let request = setup.post("/v1/responses", json!({ "model": "m", "input": "hi" }).to_string());
-    let answering = async { setup.asked().await.answer(JSON).1.say(COMPLETION) };
+    let answering = async {
+        setup.asked().await.answer(JSON).1.say(COMPLETION);
+    };
     let stored = tokio::join!(setup.ask(signed(request, &json!({}))), answering).0.json();
     let path = format!("/v1/responses/{}", stored["id"].as_str().unwrap());
 

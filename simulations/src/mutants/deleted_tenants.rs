@@ -140,7 +140,10 @@ impl Drill {
         self.store().await?;
         let central = self.machine(CENTRAL)?;
         central.power_off(PowerLoss::Torn);
-        central.run("restore", restore_from(central.start(), backup)).await??;
+        central
+            .run("restore", restore_from(central.start(), backup))
+            .await
+            .map_err(|_ended| "the restore was interrupted")??;
         self.mesh.start(CENTRAL);
         self.wait_for_edges().await?;
         self.machine("edge-us")?.crash();

@@ -157,7 +157,7 @@ fn query() -> impl Strategy<Value = SpendQuery> {
         UsageFilter {
             equal: equal.into_iter().map(value).collect(),
             user: like.user.filter(|_user| seed.is_multiple_of(5)),
-            tenants: seed.is_multiple_of(3).then(|| BTreeSet::from([like.tenant.clone()])),
+            tenants: seed.is_multiple_of(3).then(|| BTreeSet::from([like.tenant_id()])),
             ..UsageFilter::default()
         }
     });

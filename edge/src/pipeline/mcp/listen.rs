@@ -82,6 +82,7 @@ impl McpRequest<'_> {
             edge.authenticate(edge.token_verifier.confirm(key, token.as_ref()), &connection).is_ok_and(
                 |now| {
                     access(&now) == access(&before)
+                        && now.principal().tenant_id == before.principal().tenant_id
                         && now.residency() == before.residency()
                         && servers.iter().all(|server| is_offered(&now, server))
                 },

@@ -103,7 +103,7 @@ fn owners_of_stored_objects() {
         app: "a".parse().unwrap(),
         user,
     };
-    let owners = vec![owner("t", None), owner("t@7", Some((5, base::UserHash(6))))];
+    let owners = vec![owner("t", None), owner("t@7", Some((5, UserHash(6))))];
     golden("object-owners", &Some(base::Since::<3, _>(owners)));
 }
 
