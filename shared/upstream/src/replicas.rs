@@ -4,6 +4,7 @@
 //! server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency limits.
 
 mod choice;
+mod empty;
 mod outliers;
 mod timing;
 mod weights;
@@ -132,6 +133,7 @@ struct ReplicaState {
     is_removed: bool,
     weight: ReplicaWeight,
     is_standby: bool,
+    answers: empty::AnswerHistory,
 }
 
 impl ReplicaBalancer {
@@ -178,6 +180,7 @@ impl ReplicaBalancer {
             is_removed: false,
             weight: ReplicaWeight::default(),
             is_standby: false,
+            answers: empty::AnswerHistory::default(),
         };
         if let Some((index, free)) =
             self.members.iter_mut().enumerate().find(|(_, member)| member.is_removed && member.calls == 0)
