@@ -114,8 +114,8 @@ impl PrefixIndex {
         };
         for prefix in chain.prefixes.iter().rev().take(PromptChain::MAX_PREFIXES) {
             for KeyUse { target, age, uses } in find(prefix.hash) {
-                if uses > popular_uses {
-                    matches.popular_bytes = matches.popular_bytes.max(prefix.bytes);
+                if uses > popular_uses && matches.popular_bytes == 0 {
+                    (matches.popular_bytes, matches.popularity) = (prefix.bytes, (uses, calls));
                 }
                 if matches.targets.iter().all(|known| known.target != target) {
                     matches.targets.push(TargetMatch { target, bytes: prefix.bytes, age });

@@ -47,6 +47,7 @@ impl ParsedCall {
             let provider =
                 model.provider.as_ref().and_then(|name| caller.snapshot().catalog().providers.get(name));
             model.replicas.len() + provider.map_or(0, |provider| provider.keys.len().max(1)) > 1
+                || model.replicas.iter().any(|replica| replica.policy.discover.is_some())
         };
         let has_choice = models.next().is_some_and(has_several_targets) || models.next().is_some();
         if has_choice { self.prompt_chain(arrival, caller).clone() } else { PromptChain::default() }

@@ -7,6 +7,11 @@ use wire::prompt::chain_hash;
 
 use super::AffinityId;
 
+/// A popular prefix spreads to this many times its share of the targets. More copies would displace other prefixes.
+const SPREAD_MARGIN: f64 = 1.25;
+/// A target that has not received a prefix for this long no longer counts as using it.
+const IN_USE: Duration = Duration::from_secs(300);
+
 /// What the targets of one scope have of one prompt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrefixMatches {
@@ -14,6 +19,8 @@ pub struct PrefixMatches {
     pub(super) bytes: u32,
     /// The length of the longest prefix that a large share of all calls has.
     pub(super) popular_bytes: u32,
+    /// The recent calls with that prefix, and all recent calls.
+    pub(super) popularity: (u32, u32),
     pub(super) has_history: bool,
     /// Longest first, then latest first.
     pub(super) targets: Vec<TargetMatch>,
@@ -53,10 +60,18 @@ impl PrefixMatches {
         self.share(self.targets.first().map_or(0, |found| found.bytes), input)
     }
 
-    /// The part of `input` that so many calls share that every target should cache it.
+    /// The part of `input` that a large share of all calls has.
     #[must_use]
     pub fn popular(&self, input: Tokens) -> Tokens {
         self.share(self.popular_bytes, input)
+    }
+
+    /// The popular prefix of `input`, if fewer of `targets` targets use it than its share of calls needs.
+    pub(crate) fn spreading(&self, input: Tokens, targets: usize) -> Tokens {
+        let uses_it = |found: &&TargetMatch| found.bytes >= self.popular_bytes && found.age < IN_USE;
+        let (using, (uses, calls)) = (self.targets.iter().filter(uses_it).count(), self.popularity);
+        let needed = SPREAD_MARGIN * targets as f64 * f64::from(uses) / f64::from(calls.max(1));
+        self.share(if (using as f64) < needed && using > 0 { self.popular_bytes } else { 0 }, input)
     }
 
     /// The time since `target` last received its longest prefix.

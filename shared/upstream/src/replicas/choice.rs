@@ -56,6 +56,8 @@ struct CostInputs<'a> {
     matches: &'a PrefixMatches,
     weights: WeightSummary,
     common: ModelSpeed,
+    /// A prefix that one more replica should cache. It counts as cached everywhere.
+    spreading: Tokens,
     /// The intake per unit of weight that counts as even.
     even_intake: f64,
     /// The further cost of reading input that another replica has cached, as a multiple of its time.
@@ -161,6 +163,7 @@ impl ReplicaBalancer {
             matches,
             weights: WeightSummary::of(&self.members),
             common: self.common_speed(),
+            spreading: matches.spreading(input, regular().count()),
             repeat_factor: 1.0 + SATURATED_REPEAT_FACTOR * busy_share.powi(4),
             even_intake: intake.max(INTAKE_SLACK_TOKENS) / weight.max(1.0),
             presumed_holder: matches.began_elsewhere().then(first).flatten().map(|member| member.id),
@@ -172,11 +175,10 @@ impl ReplicaBalancer {
             (*inputs, self.speed_of(member, now));
         let age = matches.age(member.id).unwrap_or_default();
         let presumed = Tokens(if inputs.presumed_holder == Some(member.id) { input.0 / 2 } else { 0 });
-        // Caching a popular prefix at one more replica pays for itself, so it counts as cached everywhere.
         let cached = member
             .estimate
             .retained(matches.cached(member.id, input), age)
-            .max(matches.popular(input))
+            .max(inputs.spreading)
             .max(presumed);
         let reading =
             |tokens| common.prefill(tokens, cached).saturating_sub(common.prefill(Tokens(0), Tokens(0)));

@@ -3,7 +3,7 @@
 use upstream::ModelSpeed;
 
 use crate::region::{DEFAULT, Hardware, Setup, USUAL, simulate};
-use crate::workloads::{Random, Workload, agents, chats, documents};
+use crate::workloads::{Random, Workload, agents, chats, documents, manuals};
 
 const IRREGULAR: Hardware = Hardware { lanes: 2, is_irregular: true, ..USUAL };
 
@@ -59,6 +59,11 @@ fn agents_that_begin_alike_spread_over_the_replicas() {
 #[test]
 fn questions_find_their_document() {
     compare(DEFAULT, 1.0, documents);
+}
+
+#[test]
+fn popular_prefixes_spread_no_further_than_their_load_needs() {
+    compare(DEFAULT, 1.0, manuals);
 }
 
 #[test]

@@ -96,6 +96,14 @@ pub(crate) fn documents(random: &mut Random) -> Workload {
     prompts.map(|prompt| vec![prompt.after(random.between(0.0, 35.0))]).collect()
 }
 
+/// Many questions about ten manuals, of which a server can cache five. The first reads are too few to set the p95.
+pub(crate) fn manuals(random: &mut Random) -> Workload {
+    let manuals: Vec<_> = (0..10).map(|id| Prompt::system(id, 200)).collect();
+    let prompts =
+        manuals.into_iter().cycle().zip(0..1_000).map(|(manual, id)| manual.then(Speaker::User, id, 1));
+    prompts.map(|prompt| vec![prompt.after(random.between(0.0, 250.0))]).collect()
+}
+
 /// Short conversations of very different lengths.
 pub(crate) fn chats(random: &mut Random) -> Workload {
     let chat = |_| {
