@@ -290,6 +290,8 @@ pub enum AttentionKind {
     FilesNotApplied,
     /// The responding node, which leads, cannot read credentials from Vault.
     VaultFailing,
+    /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
+    Replica,
 }
 
 /// A problem that needs an operator.

@@ -20,14 +20,16 @@ use wire::regions::{
     SiteStatus,
 };
 
-use super::RegionSteering;
 use super::reachability::LinkView;
+use super::{RegionSteering, siblings};
 use crate::config::Config;
 use crate::snapshot::SnapshotStore;
 
 const TICK: Duration = Duration::from_millis(125);
 /// Ticks for all links of a starting mesh to connect: 15 s.
 const STARTUP_TICKS: u64 = 120;
+/// The most problems of replicas in one digest.
+const MAX_PROBLEMS: usize = 64;
 
 /// The parts of this edge that the ticker uses.
 #[derive(Debug)]
@@ -76,7 +78,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
     // Apply operators' orders from the saved plan before any call is served.
     ticker.tick();
     drop(host.spawn("regions", async move {
-        while ticker.edge.host.timeout(TICK, stop.requested()).await.is_err() {
+        while ticker.edge.host.timeout(TICK, ticker.send_changes(&stop)).await.is_err() {
             ticker.tick();
         }
         drop(saving);
@@ -99,10 +101,23 @@ struct RegionTicker {
 }
 
 impl RegionTicker {
+    /// Updates the region's other edges until `stop`.
+    async fn send_changes(&self, stop: &StopToken) {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = siblings::send_changes(&self.edge, &self.regions, self.ticks) => {}
+        }
+    }
+
     fn tick(&mut self) {
         let (now, nodes) = (self.edge.host.now(), self.edge.snapshots.nodes());
         let edges: Vec<_> =
             nodes.iter().filter(|node| node.role == Role::Edge && node.name != self.edge.node).collect();
+        self.edge
+            .egress
+            .prefixes()
+            .set_has_siblings(edges.iter().any(|edge| edge.region == self.edge.region));
         self.ticks += 1;
         let (sends_loads, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
         self.subscribe_to_central(&nodes);
@@ -224,15 +239,7 @@ impl RegionTicker {
             pool.router.lock().apply_load_report(home, load, now, self.regions.rng.next_u64());
             loads.push(LoadSignal::Load(pool.id, load));
         }
-        let in_flight: Vec<_> = egress
-            .in_flight()
-            .into_iter()
-            .map(|(replica, (calls, prefill))| LoadSignal::InFlight {
-                replica,
-                calls,
-                prefill_us: micros(prefill),
-            })
-            .collect();
+        let in_flight = siblings::in_flight_signals(egress.in_flight());
         for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
             let signals = if edge.region == self.edge.region { &in_flight } else { &loads };
             for signals in
@@ -242,6 +249,7 @@ impl RegionTicker {
                     sequence: self.ticks,
                     receives_nothing: neighbours.is_deaf_to(&edge.name, now),
                     signals: signals.to_vec(),
+                    prefixes: base::Since::default(),
                 });
             }
         }
@@ -257,6 +265,7 @@ impl RegionTicker {
                 sequence: self.ticks,
                 receives_nothing: false,
                 signals: Vec::new(),
+                prefixes: base::Since::default(),
             });
         }
     }
@@ -311,6 +320,10 @@ impl RegionTicker {
         let (snapshot, is_draining) = (self.edge.snapshots.load(), self.edge.draining.is_requested());
         let missed =
             self.regions.registrations.missed(snapshot.catalog(), &self.edge.region, is_draining, now);
+        let (discovered, mut problems) = self.regions.discovered.lock().clone();
+        problems.extend(self.edge.egress.problems());
+        problems.sort_unstable();
+        problems.truncate(MAX_PROBLEMS);
         EdgeObservations {
             epoch: self.edge.snapshots.load().epoch(),
             plan: routers.schedule.table().stamp,
@@ -327,6 +340,8 @@ impl RegionTicker {
             missed_heartbeats: missed.into(),
             traffic: Some(self.regions.traffic.take_report(now.since(self.last_digest))).into(),
             coordinates: self.edge.coordinates.clone().into(),
+            problems: problems.into(),
+            discovered: discovered.into(),
         }
     }
 }

@@ -7,6 +7,7 @@
 
 mod affinity;
 mod breaker;
+mod check;
 mod gauges;
 mod instance;
 mod keys;
@@ -23,7 +24,11 @@ mod verdict;
 mod window;
 
 pub use affinity::AffinityTable;
+pub use affinity::{
+    AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
+};
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
+pub use check::{CheckOutcome, CheckTracker};
 pub use gauges::ServerLoad;
 pub use instance::{Availability, HealthSignal, InstanceLimiter, InstanceTicket};
 pub use keys::{
