@@ -24,6 +24,9 @@ mod verdict;
 mod window;
 
 pub use affinity::AffinityTable;
+pub use affinity::{
+    AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
+};
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
 pub use check::{CheckOutcome, CheckTracker};
 pub use gauges::ServerLoad;
