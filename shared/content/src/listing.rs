@@ -4,6 +4,7 @@
 //! strings, so that escapes hide nothing and no change can make it invalid.
 
 mod calls;
+mod repair;
 mod tools;
 
 use std::collections::BTreeMap;
@@ -192,7 +193,7 @@ impl<'a> Replacements<'a> {
     }
 
     pub(crate) fn apply(&self, text: &str, traits: TextTraits) -> Option<String> {
-        edit_listed(text, traits, &mut |text| self.0.get(text).map(|new| (*new).to_owned()))
+        edit_listed(text, traits, &mut |text| self.0.get(text).map(|new| repair::keep_json_valid(text, new)))
             .map(|changed| traits.finish_masked(text, changed))
     }
 }

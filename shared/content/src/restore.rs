@@ -99,6 +99,10 @@ impl TextEditor for Restorer {
         self.push(&mut open, text, &mut restored)?;
         Ok(Some(restored + &open.held))
     }
+
+    fn edits_echoes(&self) -> bool {
+        true
+    }
 }
 
 impl DeltaEditor for Restorer {

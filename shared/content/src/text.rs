@@ -88,6 +88,11 @@ pub(crate) trait TextEditor {
         Ok(())
     }
 
+    /// Whether the fields that a response repeats from its request are visited.
+    fn edits_echoes(&self) -> bool {
+        false
+    }
+
     /// Whether log probabilities and token ids are removed, because they would reveal the original text.
     fn drops_tokens(&self) -> bool {
         false

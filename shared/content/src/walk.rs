@@ -142,7 +142,8 @@ impl<E: TextEditor> Walker<'_, E> {
     fn member(&mut self, handling: Handling, value: Value<'_>, scope: Scope) -> Result<()> {
         let scope = Scope { is_media: false, ..scope };
         match handling {
-            Handling::Skip => Ok(()),
+            Handling::Echo if self.editor.edits_echoes() => self.member(Handling::Values, value, scope),
+            Handling::Skip | Handling::Echo => Ok(()),
             Handling::Content => self.value(value, scope),
             Handling::ContentOf(kind) => self.value(value, scope.with_kind(kind)),
             Handling::RepeatedReasoning => {

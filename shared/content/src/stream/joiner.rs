@@ -217,6 +217,10 @@ impl<E: TextEditor> TextEditor for JoinedRepeats<'_, E> {
         self.editor.unread(image_url)
     }
 
+    fn edits_echoes(&self) -> bool {
+        self.editor.edits_echoes()
+    }
+
     fn drops_tokens(&self) -> bool {
         self.editor.drops_tokens()
     }

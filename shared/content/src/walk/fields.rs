@@ -55,6 +55,8 @@ pub(super) enum Handling {
     Setting,
     /// Values among settings, such as those of an `enum`. Every string and number is a text.
     Values,
+    /// A part of the request that its response repeats.
+    Echo,
     /// Media in base64, or the id of a file at a provider.
     Unread,
     /// An id, which is also a text unless it is an identifier.
@@ -159,8 +161,8 @@ pub(super) fn of_response(key: &str, value: Value<'_>, root: Value<'_>) -> Resul
         | "prompt"
         | "prompt_cache_key"
         | "prompt_cache_retention"
-        | "truncation" => Handling::Skip,
-        "text" | "reasoning" if is_object => Handling::Skip,
+        | "truncation" => Handling::Echo,
+        "text" | "reasoning" if is_object => Handling::Echo,
         "response" | "message" if is_object => Handling::Response,
         "error" | "message" | "code" | "param" => Handling::ContentOf(TextKind::Other),
         "choices" | "candidates" | "delta" => Handling::Content,

@@ -153,6 +153,19 @@ fn a_response_lists_its_calls_whole_or_streamed() {
     }
 }
 
+#[test]
+fn an_answer_in_json_stays_valid_when_a_guard_masks_a_number() {
+    let answer = r#"{"a": [-4111.5, 7, "\"4111"], "b": 4111 }"#;
+    for format in FORMATS {
+        let events = client_events(format, &[Part::Text(pieces(answer, &[3]))]);
+        let output = gate(format, GateMode::Whole, &events, |text| text.replace("4111", "[CARD]")).unwrap();
+        assert_eq!(
+            part_texts(&assemble(format, &output)),
+            [r#"{"a": ["-[CARD].5", 7, "\"[CARD]"], "b": "[CARD]" }"#]
+        );
+    }
+}
+
 fn calls(listing: &Listing) -> Vec<String> {
     listing.calls.iter().map(|call| format!("{} {}", call.name, call.arguments)).collect()
 }

@@ -105,6 +105,13 @@ fn a_placeholder_that_a_call_interrupts_is_restored() {
     }
 }
 
+#[test]
+fn the_fields_that_a_response_repeats_are_restored() {
+    let fields = bytes(json!({"instructions": MAIL, "user": MAIL, "metadata": {"owner": MAIL}}).to_string());
+    let (masked, placeholders) = mask(&fields, 1);
+    assert_eq!(restore_body(RESPONSE, &masked, &placeholders), Ok(Some(fields)));
+}
+
 fn mask(request: &Bytes, key: u8) -> (Bytes, Arc<Placeholders>) {
     PLACEHOLDERS.set(Placeholders::new([key; 32]));
     let set = builtins(Mask)
