@@ -178,15 +178,15 @@ async fn a_batch_does_not_pay_again_for_a_response_that_a_guard_failed_to_check(
 }
 
 #[tokio::test]
-async fn the_prompt_of_a_form_and_its_transcript_are_masked() {
+async fn the_prompt_and_file_name_of_a_form_and_its_transcript_are_masked() {
     let stage = two_edges(&format!("{FREE}, operations: [transcriptions]"), |_config| {}).await;
     let form = stage.form(
         "/v1/audio/transcriptions",
-        &[("model", b"m"), ("prompt", MAIL.as_bytes()), ("file; filename=a.ogg", b"sound")],
+        &[("model", b"m"), ("prompt", MAIL.as_bytes()), ("file; filename=\"ann@example.com.ogg\"", b"sound")],
     );
     let (response, sent) = stage.exchange(form, JSON, json!({"text": MAIL}).to_string()).await;
     let sent = String::from_utf8_lossy(sent.body());
-    assert!(sent.contains("sound"));
+    assert!(sent.contains("sound") && sent.contains("[EMAIL].ogg"));
     assert_masked(&sent);
     assert_masked(&response.text());
 }
