@@ -14,6 +14,8 @@ PROMPT = "Give each author in authors.py the next one as a reviewer."
 AUTHORS = 8
 PLACEHOLDER = re.compile(r"EMAIL_[a-z]{12}")
 ADDRESS = re.compile(rb"[\w.+-]+@[\w-]+\.(?:com|org|example)\b")
+# Imitations keep the output of a tool as JSON.
+LAST_REVIEWER = r"reviewer=\"<0>"
 # In this turn the model's signed reasoning has an address of its own.
 INVENTING_TURN = 6
 
@@ -57,10 +59,10 @@ def script_for(directory: Path, client: str) -> EditingScript:
     path.write_text(filled("\n".join([*old, ""]), addresses))
     if client.startswith("claude-code"):
         read = Step("Read", {"file_path": str(path)}, "<0>")
-        read_again = Step("Bash", {"command": f"cat {path.name}"}, 'reviewer="<0>"')
+        read_again = Step("Bash", {"command": f"cat {path.name}"}, LAST_REVIEWER)
     else:
         read = Step("exec_command", {"cmd": f"cat {path.name}", "login": False}, "<0>")
-        read_again = replace(read, expected_output='reviewer="<0>"')
+        read_again = replace(read, expected_output=LAST_REVIEWER)
     edits = [edit(client, path, *lines) for lines in zip(old, new, strict=True)]
     expected = filled("\n".join([*new, ""]), addresses)
     return EditingScript([read, *edits, read_again], "Every author has a reviewer ✓", path, expected)
