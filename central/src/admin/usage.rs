@@ -294,7 +294,11 @@ fn row(by: &[Dimension], group: GroupTotal) -> api::UsageGroup {
         };
         (*by, non_empty(&value))
     };
-    api::UsageGroup { values: by.iter().zip(group.values).map(value).collect(), total: group.total }
+    api::UsageGroup {
+        values: by.iter().zip(group.values).map(value).collect(),
+        total: group.total,
+        cached_share: group.total.cached_share(),
+    }
 }
 
 fn non_empty(value: &str) -> Option<String> {

@@ -8,7 +8,7 @@ use usage_store::{Dimension, Dimensions, ReceiptTotal};
 use wire::ledger::{Receipt, ReceiptRouting};
 
 /// Response to `GET /v1/usage`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, utoipa::ToSchema)]
 #[serde(untagged)]
 pub enum UsageResponse {
     /// The response to a request without parameters.
@@ -35,7 +35,7 @@ pub struct UsageRow {
 }
 
 /// Response to `GET /v1/usage` with parameters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct UsageReport {
     /// The dimensions that the totals are grouped by.
     pub by: Vec<Dimension>,
@@ -67,7 +67,7 @@ pub struct UnknownFilter {
 }
 
 /// The total of one combination of values.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct UsageGroup {
     /// The value of each requested dimension; `None` if the calls have none, for example no provider. Periods
     /// are RFC 3339 timestamps of their start.
@@ -75,6 +75,9 @@ pub struct UsageGroup {
     /// The total; `cost` is in nano-dollars.
     #[serde(flatten)]
     pub total: ReceiptTotal,
+    /// `cached_input` over `input`, from 0 to 1; `None` without input.
+    #[serde(default)]
+    pub cached_share: Option<f64>,
 }
 
 /// Response to `GET /v1/receipts`.
@@ -121,6 +124,9 @@ pub struct ReceiptRow {
     /// For a hit of the response cache, the cost that it avoided; otherwise `None`.
     #[serde(default)]
     pub saved: Option<NanoUsd>,
+    /// The nano-dollars that the upstream's prompt cache saved, less the surcharge for writing to it.
+    #[serde(default)]
+    pub prompt_cache_saved: i64,
     /// The value of every other dimension except time; `None` if the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Number of upstream attempts.
@@ -180,7 +186,7 @@ impl ReceiptRow {
         ];
         let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
         let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
-        let ReceiptRouting { rule, rollout, saved, tool } = receipt.routing.0;
+        let ReceiptRouting { rule, rollout, saved, tool, prompt_cache_saved } = receipt.routing.0;
         Self {
             request: receipt.request.to_string(),
             at: receipt.at,
@@ -190,6 +196,7 @@ impl ReceiptRow {
             requested_model: receipt.requested_model.0,
             rule,
             saved,
+            prompt_cache_saved: prompt_cache_saved.0,
             tool,
             arm: rollout.as_ref().map(|of| of.arm),
             rollout: rollout.map(|of| of.rollout),

@@ -213,7 +213,11 @@ impl Dimensions {
             outcome: receipt.outcome,
             code: receipt.code,
             requested_model: receipt.requested_model.clone(),
-            routing: Since(ReceiptRouting { saved, ..receipt.routing.0.clone() }),
+            routing: Since(ReceiptRouting {
+                saved,
+                prompt_cache_saved: Since(0),
+                ..receipt.routing.0.clone()
+            }),
         }
     }
 
@@ -261,6 +265,7 @@ impl Dimensions {
             code: optional(&text(10)?, |text| parse_variant(text, Code::ALL, Code::as_str))?,
             requested_model: Since(optional(&text(13)?, parsed)?),
             routing: Since(ReceiptRouting {
+                prompt_cache_saved: Since(0),
                 rule: optional(&text(14)?, parsed)?,
                 rollout: optional(&text(15)?, |name| {
                     Ok(RolloutArm {

@@ -180,7 +180,7 @@ fn hours(
     while let Some(row) = rows.next()? {
         let (hour, dims, taken): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
         last = Some(BackfillCursor { pruned, hour, dims });
-        let (total, dimensions) = (ReceiptTotal::read(row, 3)?, Dimensions::read(row, 11)?);
+        let (total, dimensions) = (ReceiptTotal::read(row, 3)?, Dimensions::read(row, 12)?);
         found.push(HourRow { hour, last: WallMs::from_millis(taken.unsigned_abs()), dimensions, total });
     }
     let next = last.filter(|_more| found.len() >= MAX_HOURS);
@@ -250,7 +250,7 @@ pub(crate) fn select() -> String {
     format!(
         "SELECT place, taken, at, request, edges.name, attempts, estimated, input, cached_input, output, cost, charges,
          cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
-         cache_write_1h, image_output, web_searches, service_tier, saved, {}
+         cache_write_1h, image_output, web_searches, service_tier, saved, prompt_cache_saved, {}
          FROM receipts JOIN dims ON dims.id = receipts.dims JOIN edges ON edges.id = receipts.edge",
         dimensions::COLUMNS
     )
@@ -264,7 +264,8 @@ impl StoredReceipt {
         let edge = edge
             .parse()
             .map_err(|_bad| UsageStoreError::Damaged(format!("{edge:?} is not a valid edge name")))?;
-        let mut dims = Dimensions::read(row, 25)?;
+        let mut dims = Dimensions::read(row, 26)?;
+        dims.routing.prompt_cache_saved.0 = row.get(25)?;
         if let Some(saved) = &mut dims.routing.saved {
             *saved = NanoUsd(unsigned(24)?);
         }

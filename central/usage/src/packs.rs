@@ -40,7 +40,7 @@ impl Source {
             Self::Totals => format!("hour, dims, NULL, {}", sums::COLUMNS),
             Self::Receipts => {
                 format!(
-                    "at / {HOUR_MS}, dims, user, 1, attempts, estimated, input, cached_input, output, cost, saved"
+                    "at / {HOUR_MS}, dims, user, 1, attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved"
                 )
             }
         }
@@ -112,7 +112,7 @@ impl Packer {
         let (mut found, mut rows) = (select.query((hour, after.0, after.1, self.part_rows))?, Vec::new());
         while let Some(row) = found.next()? {
             rows.push(UsageRow::read(row)?);
-            after = (row.get(11)?, row.get(12)?);
+            after = (row.get(12)?, row.get(13)?);
         }
         let Some(blob) = codec::encode(&rows).filter(|_blob| parts < MAX_PARTS) else {
             return discard(connection, source, hour).map(|()| rows.len());

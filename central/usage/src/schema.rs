@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use crate::UsageStoreError;
 
 /// The format that this build writes.
-pub(crate) const FORMAT: i64 = 8;
+pub(crate) const FORMAT: i64 = 9;
 
 /// The bits of a `place` that number the receipts of one entry. An entry is smaller than 16 MiB, a receipt larger than
 /// 16 bytes.
@@ -167,8 +167,17 @@ ALTER TABLE base ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE incoming ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
 ";
 
+/// Migration from format 8 to 9: the savings of upstreams' prompt caches, which are 0 for older receipts. Packs stay valid.
+const PROMPT_CACHES: &str = "
+ALTER TABLE receipts ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE hours ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE base ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE incoming ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
+";
+
 /// The migrations from each format to the next.
-const MIGRATIONS: [&str; 7] = [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS, SAVINGS];
+const MIGRATIONS: [&str; 8] =
+    [KINDS, PROVIDER_KEYS, SCENARIOS, REQUESTED_MODELS, ROUTING, PACKS, SAVINGS, PROMPT_CACHES];
 
 const SUMS: [&str; 3] = ["hours", "base", "incoming"];
 
@@ -298,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_of_formats_4_to_7_report_the_same_spend_before_and_after_packing() {
+    fn stores_of_formats_4_to_8_report_the_same_spend_before_and_after_packing() {
         for format in 4..FORMAT {
             let mut connection = Connection::open_in_memory().unwrap();
             create_tables(&connection).unwrap();
@@ -332,6 +341,8 @@ mod tests {
                 view.totals(&crate::UsageQuery { by, limit: 9, ..crate::UsageQuery::default() }).unwrap();
             assert_eq!(totals.groups[0].values, ["", ""]);
             assert_eq!((totals.groups[0].total.cost, totals.groups[0].total.saved.0), (26, 0));
+            let total = totals.groups[0].total;
+            assert_eq!((total.cached_input, total.prompt_cache_saved.0), (8, 0));
         }
     }
 

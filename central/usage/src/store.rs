@@ -222,8 +222,8 @@ impl<'a> ReceiptInserter<'a> {
         let statement = connection.prepare_cached(
             "INSERT INTO receipts (place, taken, at, request, edge, dims, attempts, estimated, input, cached_input,
              output, cost, charges, cache_write, audio_input, reasoning, audio_output, images, busy_ms, price_from, user,
-             cache_write_1h, image_output, web_searches, service_tier, saved)
-             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+             cache_write_1h, image_output, web_searches, service_tier, saved, prompt_cache_saved)
+             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
         )?;
         Ok(Self { connection, statement, ids, charges: String::new() })
     }
@@ -267,6 +267,7 @@ impl<'a> ReceiptInserter<'a> {
             usage.web_searches.0,
             usage.service_tier.0.map(ServiceTier::as_str),
             receipt.routing.saved.map_or(0, |saved| to_sql_int(saved.0)),
+            receipt.routing.prompt_cache_saved.0,
         ])?;
         Ok(dims)
     }

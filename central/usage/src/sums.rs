@@ -30,14 +30,18 @@ pub struct ReceiptTotal {
     #[serde(default)]
     #[schema(value_type = u64)]
     pub saved: Since<2, u64>,
+    /// The nano-dollars that upstreams' prompt caches saved, less the surcharge for writing to them. It can be negative.
+    #[serde(default)]
+    #[schema(value_type = i64)]
+    pub prompt_cache_saved: Since<3, i64>,
 }
 
 /// The columns of [`ReceiptTotal`], in the order in which they are written and read.
-pub(crate) const COLUMNS: &str = "calls, attempts, estimated, input, cached_input, output, cost, saved";
+pub(crate) const COLUMNS: &str =
+    "calls, attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved";
 
 /// The same columns for a single receipt joined with its dimensions.
-pub(crate) const OF_RECEIPT: &str =
-    "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost, saved";
+pub(crate) const OF_RECEIPT: &str = "kind IN ('call', 'shadow'), attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved";
 
 /// Whether the receipts of a combination of dimensions count in `calls`.
 pub(crate) const IS_CALL: &str = "kind IN ('call', 'shadow')";
@@ -45,6 +49,12 @@ pub(crate) const IS_CALL: &str = "kind IN ('call', 'shadow')";
 const MAX_SUM: u64 = i64::MAX.unsigned_abs();
 
 impl ReceiptTotal {
+    /// `cached_input` over `input`, from 0 to 1; `None` without input.
+    #[must_use]
+    pub fn cached_share(&self) -> Option<f64> {
+        (self.input > 0).then(|| (self.cached_input as f64 / self.input as f64).min(1.0))
+    }
+
     pub(crate) fn of(receipt: &Receipt) -> Self {
         Self {
             calls: u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
@@ -55,6 +65,7 @@ impl ReceiptTotal {
             output: receipt.usage.output.0.min(MAX_SUM),
             cost: receipt.cost.0.min(MAX_SUM),
             saved: Since(receipt.routing.saved.map_or(0, |saved| saved.0.min(MAX_SUM))),
+            prompt_cache_saved: receipt.routing.prompt_cache_saved,
         }
     }
 
@@ -69,9 +80,10 @@ impl ReceiptTotal {
         self.output = sum(self.output, more.output);
         self.cost = sum(self.cost, more.cost);
         self.saved.0 = sum(self.saved.0, more.saved.0);
+        self.prompt_cache_saved.0 = self.prompt_cache_saved.0.saturating_add(more.prompt_cache_saved.0);
     }
 
-    fn columns(&self) -> [i64; 8] {
+    fn unsigned_columns(&self) -> [i64; 8] {
         [
             self.calls,
             self.attempts,
@@ -98,6 +110,7 @@ impl ReceiptTotal {
             output: at(5)?,
             cost: at(6)?,
             saved: Since(at(7)?),
+            prompt_cache_saved: Since(row.get(first + 8)?),
         })
     }
 }
@@ -136,20 +149,17 @@ impl HourlySums {
         if self.0.is_empty() {
             return Ok(());
         }
-        let add = |column: &str| {
-            format!(
-                "{column} = CASE WHEN {column} > {MAX_SUM} - excluded.{column} THEN {MAX_SUM} ELSE {column} + excluded.{column} END"
-            )
-        };
+        // A sum that overflows becomes a float, whose cast saturates.
+        let add = |column: &str| format!("{column} = CAST({column} + excluded.{column} AS INTEGER)");
         let adding: Vec<String> = COLUMNS.split(", ").map(add).collect();
         let mut put = connection.prepare_cached(&format!(
-            "INSERT INTO {table} (hour, dims, last, {COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)
+            "INSERT INTO {table} (hour, dims, last, {COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12)
              ON CONFLICT (hour, dims) DO UPDATE SET last = max(last, excluded.last), {}",
             adding.join(", ")
         ))?;
         for ((hour, dims), (total, last)) in &self.0 {
-            let [calls, attempts, estimated, input, cached, output, cost, saved] = total.columns();
-            put.execute((hour, dims, last, calls, attempts, estimated, input, cached, output, cost, saved))?;
+            let sums = total.unsigned_columns().into_iter().chain([total.prompt_cache_saved.0]);
+            put.execute(rusqlite::params_from_iter([*hour, *dims, *last].into_iter().chain(sums)))?;
         }
         Ok(())
     }

@@ -48,6 +48,7 @@ fn receipt(seed: u64) -> Receipt {
             }),
             saved: (seed % 4 == 1).then_some(NanoUsd(seed % 3 * 500)),
             tool: (seed % 8 == 3).then(|| "get_issue".to_owned()),
+            prompt_cache_saved: base::Since((seed % 5).cast_signed() * 300 - 300),
         }),
         operation: Some(Operation::Chat),
         region: word("eu"),

@@ -488,6 +488,9 @@ impl OpenCall {
                 rule: self.details.rule.clone(),
                 rollout: self.rollout_arm(),
                 tool: self.billing.tool.clone(),
+                prompt_cache_saved: Since(
+                    self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
+                ),
                 ..ReceiptRouting::default()
             }),
         }

@@ -174,6 +174,15 @@ impl PriceVersion {
         reached.max_by_key(|tier| tier.above).map_or(rates, |tier| &tier.rates).cost(usage)
     }
 
+    /// The nano-dollars by which the upstream's prompt cache lowered the cost of `usage`. Negative if writing to the
+    /// cache cost more than reading from it saved.
+    #[must_use]
+    pub fn prompt_cache_saving(&self, usage: &Usage) -> i64 {
+        let uncached = Usage { cached_input: Tokens(0), cache_write: Tokens(0), ..*usage };
+        let cost = |usage| i64::try_from(self.cost(usage).0).unwrap_or(i64::MAX);
+        if uncached == *usage { 0 } else { cost(&uncached) - cost(usage) }
+    }
+
     /// The maximum cost of a call that uses at most `max_usage`, for any kinds of tokens and any long-input tier. It
     /// covers the standard service tier and that of `max_usage`, and one-hour cache writes if `max_usage` has any.
     #[must_use]

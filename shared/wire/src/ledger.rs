@@ -234,6 +234,9 @@ pub struct ReceiptRouting {
     pub saved: Option<NanoUsd>,
     /// The MCP tool that was called, by its server's own name of at most 256 bytes.
     pub tool: Option<String>,
+    /// The nano-dollars that the upstream's prompt cache saved, less the surcharge for writing to it.
+    #[serde(default)]
+    pub prompt_cache_saved: Since<3, i64>,
 }
 
 impl Receipt {

@@ -71,6 +71,7 @@ function Breakdown({ source, filters }) {
     { title: "Requests", align: "right", wide: true, cell: (row) => fmt.count(row.total.calls) },
     { title: "Input", align: "right", wide: true, cell: (row) => fmt.compact(row.total.input) },
     { title: "Cached", align: "right", wide: true, cell: (row) => fmt.percent(row.total.cached_share) },
+    { title: "Cache savings", align: "right", wide: true, cell: (row) => money(row.total.prompt_cache_saved) },
     { title: "Output", align: "right", wide: true, cell: (row) => fmt.compact(row.total.output) },
   ];
   const empty = html`<${Empty} icon="spend" title="No spend in this period">Widen the time or remove a filter. A request appears seconds after it ends.<//>`;

@@ -152,8 +152,7 @@ fn report(query: &SpendQuery, page: SpendPage, kept_from: WallMs) -> api::SpendR
 }
 
 fn total(sums: ReceiptTotal) -> api::SpendTotal {
-    let cached_share = (sums.input > 0).then(|| (sums.cached_input as f64 / sums.input as f64).min(1.0));
-    api::SpendTotal { sums, cached_share }
+    api::SpendTotal { sums, cached_share: sums.cached_share() }
 }
 
 /// One line for each row. An unknown figure is an empty cell.
@@ -161,21 +160,30 @@ fn csv(report: &api::SpendReport, currency: Option<&DisplayCurrency>) -> String 
     let converted = currency.map(|to| format!(",cost_{}", to.code.to_ascii_lowercase())).unwrap_or_default();
     let has_savings = report.total.sums.saved.0 > 0;
     let savings = if has_savings { ",saved_usd" } else { "" };
+    let has_caching = report.rows.iter().any(|row| row.total.sums.prompt_cache_saved.0 != 0);
+    let caching = if has_caching { ",cached_share,prompt_cache_saved_usd" } else { "" };
     let mut text = format!(
-        "{},calls,attempts,estimated,input,cached_input,output,cost,cost_usd,previous_cost_usd{converted}{savings}\n",
+        "{},calls,attempts,estimated,input,cached_input,output,cost,cost_usd,previous_cost_usd{converted}{savings}{caching}\n",
         report.by
     );
     text.extend(report.rows.iter().map(|row| {
-        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved } = row.total.sums;
+        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved, .. } = row.total.sums;
+        let caching = if has_caching { prompt_cache_cells(&row.total) } else { String::new() };
         let saved = if has_savings { format!(",{}", decimal::text(NanoUsd(saved.0))) } else { String::new() };
         let (value, dollars) = (text_cell(row.value.as_deref().unwrap_or_default()), decimal::text(NanoUsd(cost)));
         let previous = row.previous.map(|total| decimal::text(NanoUsd(total.sums.cost))).unwrap_or_default();
         let converted = currency.map(|to| format!(",{}", convert(cost, to))).unwrap_or_default();
         format!(
-            "{value},{calls},{attempts},{estimated},{input},{cached_input},{output},{cost},{dollars},{previous}{converted}{saved}\n"
+            "{value},{calls},{attempts},{estimated},{input},{cached_input},{output},{cost},{dollars},{previous}{converted}{saved}{caching}\n"
         )
     }));
     text
+}
+
+fn prompt_cache_cells(total: &api::SpendTotal) -> String {
+    let share = total.cached_share.map(|share| format!("{share:.4}")).unwrap_or_default();
+    let saved = total.sums.prompt_cache_saved.0;
+    format!(",{share},{}{}", if saved < 0 { "-" } else { "" }, decimal::text(NanoUsd(saved.unsigned_abs())))
 }
 
 /// Converts nano-dollars to a decimal with six places, rounded half up.
@@ -259,6 +267,15 @@ mod tests {
         page.groups[0].totals = page.totals;
         let text = csv(&report(&query(&[], None).unwrap(), page, WallMs::default()), None);
         assert!(text.contains(",saved_usd\n") && text.ends_with(",0.25,0.5\n"), "{text}");
+    }
+
+    #[test]
+    fn csv_shows_a_prompt_cache_that_cost_more_than_it_saved() {
+        let mut page = page();
+        page.groups[0].totals.current.prompt_cache_saved.0 = -500_000_000;
+        let text = csv(&report(&query(&[], None).unwrap(), page, WallMs::default()), None);
+        assert!(text.contains(",cached_share,prompt_cache_saved_usd\n"), "{text}");
+        assert!(text.ends_with(",0.2500,-0.5\n"), "{text}");
     }
 
     #[test]

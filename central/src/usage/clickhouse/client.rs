@@ -93,7 +93,7 @@ impl ClickHouseClient {
 
     /// The view is replaced last, so its newest column shows a finished upgrade.
     async fn upgrade(&self) -> Result<(), ClickHouseError> {
-        if self.has_column("_once", "saved_nano").await? {
+        if self.has_column("_once", "prompt_cache_saved_nano").await? {
             return Ok(());
         }
         match self.execute(UPGRADE).await {

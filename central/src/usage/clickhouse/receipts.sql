@@ -46,6 +46,7 @@ CREATE TABLE IF NOT EXISTS {table} (
     arm String,
     tool String,
     cache String,
-    saved_nano UInt64
+    saved_nano UInt64,
+    prompt_cache_saved_nano Int64
 ) ENGINE = ReplacingMergeTree PARTITION BY toYYYYMM(day) ORDER BY (day, era, place);
 CREATE VIEW IF NOT EXISTS {view} AS SELECT * FROM {table} FINAL;

@@ -57,6 +57,7 @@ struct ClickHouseRow<'a> {
     tool: &'a str,
     cache: &'a str,
     saved_nano: u64,
+    prompt_cache_saved_nano: i64,
 }
 
 /// One element of the `charges` column.
@@ -129,6 +130,7 @@ pub(super) fn write(
         tool: of(Dimension::Tool),
         cache: of(Dimension::Cache),
         saved_nano: receipt.routing.saved.map_or(0, |saved| saved.0),
+        prompt_cache_saved_nano: receipt.routing.prompt_cache_saved.0,
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');

@@ -345,7 +345,10 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
     let added =
         statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
     let added: Vec<_> = added.collect();
-    assert_eq!((added.len(), added[0], added[10]), (11, "requested_model String", "saved_nano UInt64"));
+    assert_eq!(
+        (added.len(), added[0], added[11]),
+        (12, "requested_model String", "prompt_cache_saved_nano Int64")
+    );
     let [.., dropped, _table, view] = statements.as_slice() else { panic!("{statements:?}") };
     assert_eq!(dropped, "DROP TABLE IF EXISTS `default`.`receipts_once`");
     assert!(view.contains("CREATE VIEW IF NOT EXISTS `default`.`receipts_once`"), "{view}");

@@ -9,5 +9,6 @@ ALTER TABLE {table}
     ADD COLUMN IF NOT EXISTS arm String,
     ADD COLUMN IF NOT EXISTS tool String,
     ADD COLUMN IF NOT EXISTS cache String,
-    ADD COLUMN IF NOT EXISTS saved_nano UInt64;
+    ADD COLUMN IF NOT EXISTS saved_nano UInt64,
+    ADD COLUMN IF NOT EXISTS prompt_cache_saved_nano Int64;
 CREATE OR REPLACE VIEW {view} AS SELECT * FROM {table} FINAL;

@@ -2,13 +2,16 @@
 //!
 //! A blob has a CRC-32C of the rest (4 bytes), the number of rows (2 bytes), and its columns. A column has its minimum
 //! (8 bytes), a width of 0, 1, 2, 4 or 8 (1 byte), and each row's difference from the minimum in that many bytes. All
-//! numbers are little-endian. The last column, which format 8 added, is left out if all its values are zero.
+//! numbers are little-endian. The columns that formats 8 and 9 added are left out from the end while all their values
+//! are zero. The last column is signed, in zigzag encoding.
 
 use rusqlite::Row;
 
 use crate::{ReceiptTotal, UsageStoreError};
 
-const COLUMNS: usize = 11;
+const COLUMNS: usize = 12;
+/// The columns of format 7, which every blob has.
+const REQUIRED_COLUMNS: usize = 10;
 const WIDTHS: [u8; 5] = [0, 1, 2, 4, 8];
 
 /// An hourly total or a receipt: the id of its dimensions, whether it has an end user, that user, and its sums.
@@ -32,6 +35,7 @@ impl UsageRow {
             total.output,
             total.cost,
             total.saved.0,
+            ((total.prompt_cache_saved.0 << 1) ^ (total.prompt_cache_saved.0 >> 63)).cast_unsigned(),
         ]))
     }
 
@@ -44,8 +48,7 @@ impl UsageRow {
     }
 
     pub(crate) const fn total(&self) -> ReceiptTotal {
-        let [_dims, _has_user, _user, calls, attempts, estimated, input, cached_input, output, cost, saved] =
-            self.0;
+        let [.., calls, attempts, estimated, input, cached_input, output, cost, saved, zigzag] = self.0;
         ReceiptTotal {
             calls,
             attempts,
@@ -55,6 +58,7 @@ impl UsageRow {
             output,
             cost,
             saved: base::Since(saved),
+            prompt_cache_saved: base::Since((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()),
         }
     }
 }
@@ -62,8 +66,8 @@ impl UsageRow {
 /// Encodes rows. Returns `None` if there are more than 65,535.
 pub(crate) fn encode(rows: &[UsageRow]) -> Option<Vec<u8>> {
     let mut body = u16::try_from(rows.len()).ok()?.to_le_bytes().to_vec();
-    let saves_nothing = rows.iter().all(|row| row.total().saved.0 == 0);
-    for column in 0..COLUMNS - usize::from(saves_nothing) {
+    let is_used = |column: &usize| rows.iter().any(|row| row.0.get(*column) != Some(&0));
+    for column in 0..(REQUIRED_COLUMNS..COLUMNS).rfind(is_used).map_or(REQUIRED_COLUMNS, |last| last + 1) {
         let values = || rows.iter().filter_map(|row| row.0.get(column).copied());
         let minimum = values().min().unwrap_or_default();
         let spread = values().max().unwrap_or_default() - minimum;
@@ -102,9 +106,9 @@ impl<'a> Part<'a> {
         let rows = usize::from(u16::from_le_bytes(*rows));
         let mut columns = Vec::with_capacity(COLUMNS);
         for column in 0..COLUMNS {
-            if column == COLUMNS - 1 && rest.is_empty() {
+            if column >= REQUIRED_COLUMNS && rest.is_empty() {
                 columns.push(Column { minimum: 0, width: 0, differences: rest });
-                break;
+                continue;
             }
             let (minimum, after) = rest.split_first_chunk()?;
             let (&width, after) = after.split_first().filter(|(width, _after)| WIDTHS.contains(width))?;
@@ -152,7 +156,7 @@ mod tests {
     /// Rows whose columns have any width.
     fn rows() -> impl Strategy<Value = Vec<UsageRow>> {
         let values = proptest::collection::vec(any::<[u64; COLUMNS]>(), 0..6);
-        (proptest::array::uniform11(0u32..=64), values).prop_map(|(shifts, rows)| {
+        (proptest::array::uniform12(0u32..=64), values).prop_map(|(shifts, rows)| {
             let narrow = |row: [u64; COLUMNS]| {
                 UsageRow(std::array::from_fn(|at| row[at].checked_shr(shifts[at]).unwrap_or(7)))
             };
@@ -163,8 +167,8 @@ mod tests {
     #[test]
     fn the_encoding_of_format_7_does_not_change() {
         let rows = [
-            UsageRow([5, 1, u64::MAX, 1, 0, 0, 256, 0, 9, 65_536, 0]),
-            UsageRow([7, 0, 0, 1, 0, 0, 0, 0, 9, 0, 0]),
+            UsageRow([5, 1, u64::MAX, 1, 0, 0, 256, 0, 9, 65_536, 0, 0]),
+            UsageRow([7, 0, 0, 1, 0, 0, 0, 0, 9, 0, 0, 0]),
         ];
         let column = |minimum: u8, rest: &[u8]| [&[minimum, 0, 0, 0, 0, 0, 0, 0], rest].concat();
         let body = [
@@ -185,6 +189,18 @@ mod tests {
         let mut decoded = vec![UsageRow([9; COLUMNS])];
         Part::parse(&encode(&rows).unwrap()).unwrap().decode(&mut decoded);
         assert_eq!(decoded, rows);
+    }
+
+    #[test]
+    fn a_blob_of_format_8_has_no_savings_of_prompt_caches() {
+        let columns = (1..=11).flat_map(|minimum| [minimum, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let body: Vec<u8> = [1, 0].into_iter().chain(columns).collect();
+        let blob = [&crc32c::crc32c(&body).to_le_bytes(), body.as_slice()].concat();
+        let mut decoded = vec![UsageRow([9; COLUMNS])];
+        Part::parse(&blob).unwrap().decode(&mut decoded);
+        let total = decoded[0].total();
+        assert_eq!((total.cost, total.saved.0, total.prompt_cache_saved.0), (10, 11, 0));
+        assert_eq!(encode(&decoded).unwrap(), blob);
     }
 
     proptest! {

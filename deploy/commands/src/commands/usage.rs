@@ -121,6 +121,9 @@ pub(super) async fn fetch(
 
 fn table(report: &UsageReport, format: OutputFormat) -> out::Table {
     let has_savings = report.rows.iter().any(|row| row.total.saved.0 > 0);
+    let has_caching =
+        report.rows.iter().any(|row| row.total.cached_input > 0 || row.total.prompt_cache_saved.0 != 0);
+    let saved = if format == OutputFormat::Csv { "prompt_cache_saved_usd" } else { "prompt_cache_saved" };
     let sums = ["calls", "attempts", "estimated", "input", "cached_input", "output"];
     let heading: Vec<&str> = report
         .by
@@ -129,17 +132,36 @@ fn table(report: &UsageReport, format: OutputFormat) -> out::Table {
         .chain(sums)
         .chain(cost_headings(format))
         .chain(has_savings.then(|| saved_heading(format)))
+        .chain(["cached_share", saved].into_iter().filter(|_| has_caching))
         .collect();
     let mut table = out::Table::new(&heading).text_columns(report.by.len());
-    for UsageGroup { values, total } in &report.rows {
+    for row @ UsageGroup { values, total, .. } in &report.rows {
         let values = report.by.iter().map(|by| values.get(by).cloned().flatten().unwrap_or_default());
         let sums =
             [total.calls, total.attempts, total.estimated, total.input, total.cached_input, total.output];
         let sums = sums.into_iter().map(|sum| sum.to_string());
         let saved = has_savings.then(|| saved_cell(format, NanoUsd(total.saved.0)));
-        table.row(values.chain(sums).chain(cost_cells(format, NanoUsd(total.cost))).chain(saved).collect());
+        let caching = prompt_cache_cells(format, row).into_iter().filter(|_| has_caching);
+        table.row(
+            values
+                .chain(sums)
+                .chain(cost_cells(format, NanoUsd(total.cost)))
+                .chain(saved)
+                .chain(caching)
+                .collect(),
+        );
     }
     table
+}
+
+/// The cached share of the input, and the dollars that it saved.
+fn prompt_cache_cells(format: OutputFormat, UsageGroup { total, .. }: &UsageGroup) -> [String; 2] {
+    let share = total.cached_share().map(|share| {
+        if format == OutputFormat::Csv { format!("{share:.4}") } else { format!("{:.0}%", share * 100.0) }
+    });
+    let saved = total.prompt_cache_saved.0;
+    let sign = if saved < 0 { "-" } else { "" };
+    [share.unwrap_or_default(), format!("{sign}{}", saved_cell(format, NanoUsd(saved.unsigned_abs())))]
 }
 
 async fn show_all_time(admin: &AdminClient, format: OutputFormat) -> CliResult {

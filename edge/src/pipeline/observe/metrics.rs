@@ -191,6 +191,9 @@ impl CallMetrics {
             times.longest_gap,
         );
         model.record_settlement(receipt.usage, receipt.cost);
+        if let Some(target) = summary.target() {
+            self.edge.prompt_cache.record(&target.candidate.model.name, receipt);
+        }
         model.quality.record_error(receipt.outcome, receipt.code);
         model.quality.record_receipt(receipt);
         // Each response of a realtime session has a receipt with an id of its own, and only the session was retried.

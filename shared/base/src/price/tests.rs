@@ -3,6 +3,17 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
+fn the_saving_of_a_prompt_cache_is_net_of_its_writes() {
+    let [input, read, write] = [20, 2, 25].map(|rate| NanoUsd(rate * 1_000_000));
+    let rates = Rates { input, cached_input: Some(read), cache_write: Some(write), ..Rates::default() };
+    let saving = |read, written| {
+        let usage = Usage { cached_input: Tokens(read), cache_write: Tokens(written), ..text(100, 7) };
+        PriceVersion { rates, ..PriceVersion::default() }.prompt_cache_saving(&usage)
+    };
+    assert_eq!([saving(0, 0), saving(90, 10), saving(0, 100)], [0, 90 * 18 - 10 * 5, -500]);
+}
+
+#[test]
 fn a_cost_is_rounded_up_once() {
     let price = Rates { input: NanoUsd(150_000_000), output: NanoUsd(600_000_000), ..Rates::default() };
     assert_eq!(price.cost(&text(1, 1)), NanoUsd(750));

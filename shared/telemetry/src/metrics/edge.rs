@@ -11,8 +11,9 @@ use super::queue::BATCH_SIZES;
 use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
     GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
-    NODE_CERTIFICATE_EXPIRY, ProviderFamilies, QualityFamilies, QueueMetrics, RecallMetrics, RolloutMetrics,
-    RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics, StoreMetrics, TraceMetrics, metrics, signed,
+    NODE_CERTIFICATE_EXPIRY, PromptCacheMetrics, ProviderFamilies, QualityFamilies, QueueMetrics,
+    RecallMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics, StoreMetrics,
+    TraceMetrics, metrics, signed,
 };
 
 /// Buckets around 1. A mean outside 0.85 to 1.15 is reported as deviating.
@@ -88,6 +89,8 @@ metrics! {
             "1 while the token-weighted input ratio over an hour is more than 15 % off, 0 otherwise, by \
              model";
         tenant_tokens: Counter[tenant] = "portolan_tenant_tokens", "Tokens settled, by tenant";
+        tenant_input: Counter[tenant, kind] = "portolan_tenant_input_tokens",
+            "Input tokens settled, by tenant and kind (input, which includes cached; cached)";
         cost: Counter[model] = "portolan_cost_nanousd", "Money charged in billionths of a dollar, by model";
         tenant_cost: Counter[tenant] = "portolan_tenant_cost_nanousd",
             "Money charged in billionths of a dollar, by tenant";
@@ -118,6 +121,7 @@ metrics! {
         pub mcp: McpMetrics;
         pub guardrails: GuardrailMetrics;
         pub cache: CacheMetrics;
+        pub prompt_cache: PromptCacheMetrics;
         pub shadow: ShadowMetrics;
         pub rules: RuleMetrics;
         pub rollouts: RolloutMetrics;
@@ -212,6 +216,8 @@ impl EdgeMetrics {
         TenantMetrics {
             calls,
             tokens: self.tenant_tokens.with([tenant.as_str()]),
+            input: self.tenant_input.with([tenant.as_str(), "input"]),
+            cached: self.tenant_input.with([tenant.as_str(), "cached"]),
             cost: self.tenant_cost.with([tenant.as_str()]),
         }
     }
@@ -361,6 +367,8 @@ impl ModelMetrics {
 pub struct TenantMetrics {
     calls: [(Outcome, Counter); 5],
     tokens: Counter,
+    input: Counter,
+    cached: Counter,
     cost: Counter,
 }
 
@@ -374,6 +382,8 @@ impl TenantMetrics {
     pub fn record_end(&self, outcome: Outcome, usage: Usage, cost: NanoUsd) {
         count(&self.calls, outcome);
         self.tokens.inc_by(usage.input.0.saturating_add(usage.output.0));
+        self.input.inc_by(usage.input.0);
+        self.cached.inc_by(usage.cached_input.0);
         self.cost.inc_by(cost.0);
     }
 }

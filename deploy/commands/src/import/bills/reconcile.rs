@@ -39,7 +39,7 @@ pub(crate) struct RecordedUsage(pub(crate) ReceiptTotal);
 
 impl RecordedUsage {
     pub(crate) fn add(&mut self, more: &ReceiptTotal) {
-        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved: _ } = more;
+        let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, .. } = more;
         let sum = &mut self.0;
         sum.calls = sum.calls.saturating_add(*calls);
         sum.attempts = sum.attempts.saturating_add(*attempts);
