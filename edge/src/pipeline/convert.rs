@@ -24,6 +24,7 @@ pub(crate) mod response;
 pub(crate) mod rule;
 mod tensors;
 mod timeouts;
+pub(crate) mod variants;
 mod write;
 
 use std::collections::BTreeSet;
@@ -107,6 +108,7 @@ pub(crate) struct ParsedCall {
     /// Whether the models of the call's route belong to several signature families.
     has_several_issuers: bool,
     rule_outcome: Option<Box<rule::RuleOutcome>>,
+    variants: Vec<variants::CallVariant>,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -214,6 +216,7 @@ impl ParsedCall {
             native_responses: false,
             has_several_issuers: false,
             rule_outcome: None,
+            variants: Vec::new(),
         }
     }
 
@@ -239,6 +242,7 @@ impl ParsedCall {
             .all_rule_targets()
             .or(named)
             .is_some_and(|all| self.mixes_issuers(with_canaries(all, routes).as_ref().unwrap_or(all)));
+        self.update_variants();
         let Some(unfit) = self.foreign.as_ref().and_then(ForeignCall::conversion_error) else {
             return Ok(());
         };
@@ -348,6 +352,7 @@ impl ParsedCall {
         resolved_route: &ResolvedRoute,
     ) {
         self.input_tokens = token_counter.count_input(host, self.operation, &self.json, resolved_route).await;
+        self.update_variants();
     }
 
     /// How the call uses a feature, if it does.
@@ -371,13 +376,14 @@ impl ParsedCall {
             | CallFeature::Choices
             | CallFeature::Reasoning
             | CallFeature::Images
-            | CallFeature::Audio => None,
+            | CallFeature::Audio => self.variants.iter().find_map(|variant| variant.call.uses(feature)),
         }
     }
 
     /// Disables these features for the rest of the call.
     pub(crate) fn disable_features(&mut self, features: &BTreeSet<CallFeature>) {
         self.disabled_features.extend(features);
+        self.update_variants();
     }
 
     pub(crate) const fn disabled_features(&self) -> &BTreeSet<CallFeature> {
@@ -386,6 +392,9 @@ impl ParsedCall {
 
     /// The call's input and output size at a model.
     pub(crate) fn size(&self, model: &Model) -> CallSize {
+        if let Some(variant) = self.variant_at(model) {
+            return variant.size(model);
+        }
         if let Some(size) = self.size_as_tensors(model) {
             return size;
         }
@@ -521,6 +530,7 @@ pub(crate) fn outbound(
     let (attempt, bound) = target;
     let AttemptParams { number, trace, elapsed, queue_timeout, session, repair } = params;
     let model = &attempt.candidate.model;
+    let call = call.variant_at(model).unwrap_or(call);
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);

@@ -95,6 +95,12 @@ fn flatten(own: &Rule, parent: Option<&Rule>, flat: &mut Vec<CompiledRule>) {
 fn inherit(rule: &mut Rule, parent: &Rule) {
     if rule.targets.is_empty() {
         (rule.strategy, rule.targets) = (parent.strategy, parent.targets.clone());
+        // The rule's own parameters replace all inherited ones.
+        rule.target_parameters = parent.target_parameters.clone();
+        rule.target_parameters.retain(|_target, inherited| {
+            inherited.retain(|name, _value| !rule.parameters.contains_key(name));
+            !inherited.is_empty()
+        });
     }
     for (own, inherited) in
         [(&mut rule.parameters, &parent.parameters), (&mut rule.replica_tags, &parent.replica_tags)]

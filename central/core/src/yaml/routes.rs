@@ -16,7 +16,7 @@ use super::shape::Shape::{AnyOf, List, Object, OneOf, Required};
 use super::shape::{INTEGER, Shape, TEXT, TEXTS};
 use super::{access, cache, guardrails, prompts, rules, shadow, strategies};
 
-pub(super) const TARGET: Shape = AnyOf(&[
+const TARGET: Shape = AnyOf(&[
     TEXT,
     Object(fields! {
         /// A model or a group.
@@ -81,7 +81,7 @@ fn targets(fields: &mut FieldReader<'_, '_>) -> Option<Vec<RouteTarget>> {
 
 /// Parses a list whose items are either names, paired with `default`, or mappings of `model` and the fields that `more`
 /// reads.
-pub(super) fn named_items<T: Copy>(
+pub(super) fn named_items<T: Clone>(
     fields: &mut FieldReader<'_, '_>,
     list: &'static str,
     default: T,
@@ -96,7 +96,7 @@ pub(super) fn named_items<T: Copy>(
             word(item.value)
                 .map_err(|what| fields.push_error(item.error(what)))
                 .ok()
-                .map(|model| (model, default))
+                .map(|model| (model, default.clone()))
         });
     }
     all.into_iter().collect()

@@ -7,7 +7,7 @@ mod position;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Name;
+use base::{ModelName, Name};
 use rules::{Condition, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, Parameter};
 use serde_json::{Value as Json, json};
 use settings::{FieldReader, SettingNode, SettingValue, ValueKind, decimal, dollars, text, whole, word};
@@ -16,7 +16,7 @@ use wire::catalog::policy::rule::{RouteRules, Rule};
 use wire::catalog::{RouteStrategy, RouteTarget};
 
 use super::section::{ExportedFields, Section};
-use super::shape::Shape::{Defined, List, Object, OneOf, Raw, Recursive, Required};
+use super::shape::Shape::{AnyOf, Defined, List, Object, OneOf, Raw, Recursive, Required};
 use super::shape::{ANY_MAP, DECIMAL, Field, INTEGER, Shape, TEXT};
 use super::{budgets, callers, groups, routes, values};
 use crate::collect::CollectOrdered as _;
@@ -25,6 +25,21 @@ use crate::collect::CollectOrdered as _;
 const NO_RULE: &str = "none";
 
 const MAX_MESSAGE_BYTES: usize = 500;
+
+/// Values as JSON, by the names of their parameters.
+type Overrides = BTreeMap<String, String>;
+
+const TARGET: Shape = AnyOf(&[
+    TEXT,
+    Object(fields! {
+        /// A model or a group.
+        "model": Required(&TEXT);
+        /// Share of conversations under `weighted`. Range: from 1. Default: `1`.
+        "weight": INTEGER;
+        /// Overrides for this target, which take precedence over the rule's `parameters`.
+        "parameters": ANY_MAP;
+    }),
+]);
 
 const RULE: Shape = Defined(
     "rule",
@@ -40,7 +55,7 @@ const RULE: Shape = Defined(
         /// The order of the rule's targets. Default: `weighted` if one has a weight, else `ordered`.
         "strategy": OneOf(&["ordered", "weighted"]);
         /// Models and groups that replace the route's targets.
-        "targets": List(&routes::TARGET);
+        "targets": List(&TARGET);
         /// Overrides of `max_tokens`, `reasoning_effort`, `temperature`, `top_p`, `top_k`, `min_p`, `seed`,
         /// `frequency_penalty`, `presence_penalty`, `repetition_penalty`, `stop` and `verbosity`.
         "parameters": ANY_MAP;
@@ -154,7 +169,7 @@ impl RuleReader<'_> {
         let (parameters, replica_tags) = (parameters(fields), callers::labels(fields, "replica_tags"));
         let max_cost = fields.optional("max_cost", dollars);
         let min_quality = fields.optional("min_quality", groups::QUALITY.parse);
-        let (rules, (strategy, targets)) = (self.list(fields, level + 1), targets?);
+        let (rules, (strategy, targets, target_parameters)) = (self.list(fields, level + 1), targets?);
         let rule = Rule {
             name: name?,
             when: when?,
@@ -167,6 +182,7 @@ impl RuleReader<'_> {
             max_cost: max_cost?,
             min_quality: min_quality?,
             rules: rules?,
+            target_parameters: target_parameters.into(),
         };
         let routes = !rule.targets.is_empty() || !rule.parameters.is_empty() || !rule.replica_tags.is_empty();
         if rule.deny.is_some() && (routes || rule.max_cost.is_some() || rule.min_quality.is_some()) {
@@ -208,12 +224,15 @@ fn message(value: &SettingValue) -> Result<String, String> {
     })
 }
 
-/// A rule's targets and their order, which is weighted if a target has a weight.
-fn targets(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrategy, Vec<RouteTarget>)> {
+/// The order of a rule's targets, which is weighted if one has a weight; the targets; and their own parameters.
+fn targets(
+    fields: &mut FieldReader<'_, '_>,
+) -> Option<(RouteStrategy, Vec<RouteTarget>, BTreeMap<ModelName, Overrides>)> {
     let strategy = fields.optional("strategy", values::variant::<RouteStrategy>);
-    let named =
-        routes::named_items(fields, "targets", None, |target| target.optional("weight", whole::<u32>))?;
-    let is_weighted = named.iter().any(|(_model, weight)| weight.is_some());
+    let named = routes::named_items(fields, "targets", (None, Overrides::new()), |target| {
+        target.optional("weight", whole::<u32>).zip(parameters(target))
+    })?;
+    let is_weighted = named.iter().any(|(_model, (weight, _own))| weight.is_some());
     let strategy = match (strategy?, is_weighted) {
         (Some(_any), _) if named.is_empty() => {
             Err("applies only to the rule's own `targets`; add them or leave it out")
@@ -226,11 +245,23 @@ fn targets(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrategy, Vec<Route
         (None, false) => Ok(RouteStrategy::Ordered),
     };
     let strategy = strategy.map_err(|message| fields.invalid("strategy", message)).ok()?;
-    let target = |(model, weight): (_, Option<u32>)| RouteTarget { model, weight: weight.unwrap_or(1) };
-    Some((strategy, named.into_iter().map(target).collect()))
+    let (mut targets, mut overrides) = (Vec::new(), BTreeMap::new());
+    for (model, (weight, own)) in named {
+        if !own.is_empty() {
+            overrides.insert(model.clone(), own);
+        }
+        targets.push(RouteTarget { model, weight: weight.unwrap_or(1) });
+    }
+    if let Some(model) =
+        overrides.keys().find(|model| targets.iter().filter(|one| one.model == **model).count() > 1)
+    {
+        fields.invalid("targets", format!("{model} is listed twice, and can have only one set of `parameters`; define a second model with the same `upstream_model`"));
+        return None;
+    }
+    Some((strategy, targets, overrides))
 }
 
-fn parameters(fields: &mut FieldReader<'_, '_>) -> Option<BTreeMap<String, String>> {
+fn parameters(fields: &mut FieldReader<'_, '_>) -> Option<Overrides> {
     let name = |name: &SettingValue| Ok(Parameter::named(&text(name)?)?.name().to_owned());
     let given = fields.entries("parameters", name, values::json)?;
     let mut is_valid = true;
@@ -271,9 +302,16 @@ fn values_json(values: &BTreeMap<String, String>) -> Json {
 }
 
 fn rule_json(rule: &Rule) -> Json {
-    let target = |target: &RouteTarget| match rule.strategy {
-        RouteStrategy::Ordered => json!(target.model),
-        RouteStrategy::Weighted => json!({ "model": target.model, "weight": target.weight }),
+    let target = |target: &RouteTarget| match (
+        rule.strategy,
+        rule.target_parameters.get(&target.model).map(values_json),
+    ) {
+        (RouteStrategy::Ordered, None) => json!(target.model),
+        (RouteStrategy::Ordered, Some(own)) => json!({ "model": target.model, "parameters": own }),
+        (RouteStrategy::Weighted, None) => json!({ "model": target.model, "weight": target.weight }),
+        (RouteStrategy::Weighted, Some(own)) => {
+            json!({ "model": target.model, "weight": target.weight, "parameters": own })
+        }
     };
     let zone = |zone: &BudgetTimeZone| json!(if zone.name.is_empty() { "UTC" } else { &zone.name });
     json!({

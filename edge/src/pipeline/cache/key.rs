@@ -103,6 +103,9 @@ impl KeyInputs<'_> {
         let mut hasher = KeyHasher::new();
         let owner = (!base::mutant!(CacheKeyLacksTenant)).then_some(&self.caller.principal().tenant);
         hasher.add_value(&(kind, owner, tenant, route, names, rule))?;
+        if let Some(rule) = self.call.applied_rule().filter(|rule| !rule.target_parameters.is_empty()) {
+            hasher.add_value(&rule.target_parameters.0)?;
+        }
         hasher.add(&policy_digest(self.policy));
         Some(hasher)
     }

@@ -65,7 +65,7 @@ impl ParsedCall {
         };
         let responses = through(Dialect::Responses);
         let is_chat = own == Dialect::Openai || (own != candidate.model.dialect && through(own).is_none());
-        if is_chat && self.needs_responses(&candidate.model) {
+        if is_chat && self.variant_at(&candidate.model).unwrap_or(self).needs_responses(&candidate.model) {
             // A model whose main dialect is Responses stays there.
             return responses;
         }

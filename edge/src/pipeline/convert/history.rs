@@ -46,6 +46,7 @@ impl ParsedCall {
     /// Takes the families of a route into account that has more models than the one of the requested name.
     pub(crate) fn add_issuers(&mut self, resolved_route: &ResolvedRoute) {
         self.has_several_issuers |= self.mixes_issuers(resolved_route);
+        self.update_variants();
     }
 
     /// A tagger for the response of `model` in the client's own API, if the route's other families would mistake its

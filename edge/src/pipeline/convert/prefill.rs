@@ -22,7 +22,8 @@ impl ParsedCall {
         if bound.extras.input_passes(bound.input) > 1 || bound.extras.web_searches > 0 {
             return Err(Obstacle::ToolCall);
         }
-        let written = self.serialize_repaired(target, HistoryRepair::default());
+        let written =
+            self.variant_at(model).unwrap_or(self).serialize_repaired(target, HistoryRepair::default());
         let body =
             written.ok().and_then(|written| written.body.as_bytes().cloned()).ok_or(Obstacle::Request)?;
         let min_cap =

@@ -10,6 +10,7 @@ use wire::catalog::Operation;
 use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
 
+use super::continuation::Continuation;
 use super::foreign::ForeignCall;
 use super::{Attachment, ParsedCall};
 use crate::identity::Caller;
@@ -119,14 +120,14 @@ impl ParsedCall {
 
     /// Parses the call again from an edited body, so that every bound and conversion sees the edit.
     pub(crate) fn rewritten(
-        self,
+        &self,
         target: &CallTarget,
         edit: &impl Fn(&[u8]) -> Result<Bytes, Rejection>,
     ) -> Result<Self, Rejection> {
         let mut call = super::read(target, edit(self.client_body())?)?;
-        if let Some(mut continuation) = self.continuation {
-            continuation.call = continuation.call.rewritten(target, edit)?;
-            call.set_continuation(*continuation);
+        if let Some(Continuation { model, call: unexpanded, stored }) = self.continuation.as_deref() {
+            let unexpanded = unexpanded.rewritten(target, edit)?;
+            call.set_continuation(Continuation { model: model.clone(), call: unexpanded, stored: *stored });
         }
         Ok(call)
     }

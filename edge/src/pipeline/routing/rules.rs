@@ -5,6 +5,7 @@
 //! gets its first response whatever the rules say now.
 
 mod facts;
+mod overrides;
 mod parameters;
 
 use std::cell::Cell;
@@ -19,13 +20,11 @@ use wire::catalog::Operation;
 use super::filters::{Candidates, ExclusionReason};
 use super::{RouteError, Router};
 use crate::identity::Caller;
-use crate::ingress::CallKind;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::convert::rule::RuleOutcome;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::route_trace::RouteTrace;
-use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
 use crate::snapshot::rules::{ResolvedRule, ResolvedRules};
 use facts::CallFacts;
@@ -68,7 +67,7 @@ impl RuleRefusal {
 /// [`Rejection`] if the body cannot take the overrides, or its copy exceeds the memory budget.
 pub(crate) fn apply(
     router: &Router,
-    CallRequest { arrival, caller, details }: &CallRequest,
+    request @ CallRequest { arrival, caller, details }: &CallRequest,
     mut call: ParsedCall,
 ) -> Result<ParsedCall, Rejection> {
     let (routes, rules) = (caller.routes(), caller.rules());
@@ -83,28 +82,8 @@ pub(crate) fn apply(
     };
     let chosen =
         RuleChoice { router, arrival, caller, call: &call, trace: &details.route_trace, route }.select();
-    if let Some((chosen, _resolved_route)) = &chosen
-        && !chosen.rule.parameters.is_empty()
-        && chosen.rule.deny.is_none()
-        && call.has_parameters()
-        && arrival.target.verb != CallKind::CountTokens
-    {
-        let request = (arrival.target.form.api, call.operation());
-        call = call.rewritten(&arrival.target, &|json: &[u8]| {
-            body::hold_copy(
-                &router.node,
-                caller,
-                parameters::overridden(json, request, &chosen.rule.parameters)?,
-            )
-        })?;
-        details.route_trace.step("rule", || {
-            let set = chosen.rule.parameters.iter().map(|(name, value)| {
-                let note =
-                    if parameters::is_in_api(name, request) { "" } else { " (left out: not in this API)" };
-                format!("{name} to {value}{note}")
-            });
-            format!("{} sets {}", chosen.rule.name, set.collect::<Vec<_>>().join(", "))
-        });
+    if let Some((chosen, resolved_route)) = &chosen {
+        call = overrides::apply(router, request, call, &chosen.rule, resolved_route)?;
     }
     let applied = chosen.map(|(chosen, resolved_route)| (Arc::clone(&chosen.rule), resolved_route));
     call.set_rule_outcome(RuleOutcome { applied, all_targets: Arc::clone(&route.all_targets) });

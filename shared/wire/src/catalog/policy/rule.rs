@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Name, NanoUsd};
+use base::{ModelName, Name, NanoUsd, Since};
 use serde::{Deserialize, Serialize};
 
 use crate::calendar::BudgetTimeZone;
@@ -33,6 +33,9 @@ pub struct Rule {
     pub min_quality: Option<u8>,
     /// Rules for the calls that match this one, in order.
     pub rules: Vec<Self>,
+    /// Overrides for single `targets`, which take precedence over `parameters`.
+    #[serde(default)]
+    pub target_parameters: Since<3, BTreeMap<ModelName, BTreeMap<String, String>>>,
 }
 
 impl Rule {
@@ -51,6 +54,7 @@ impl Rule {
             max_cost: None,
             min_quality: None,
             rules: Vec::new(),
+            target_parameters: Since(BTreeMap::new()),
         }
     }
 }
