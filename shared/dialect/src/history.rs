@@ -19,7 +19,9 @@ use wire::catalog::traits::{EarlierReasoning, ModelTraits};
 use crate::ClientApi;
 use crate::canon::{ChatCall, LossReport};
 pub use bundle::edit_bundled_reasoning;
-pub use patch::{PassthroughTagger, outline_hides_repair, patch, separate_issuers, without_reasoning};
+pub use patch::{
+    AccountTag, PassthroughTagger, outline_hides_repair, patch, separate_issuers, without_reasoning,
+};
 pub use reasoning::continues_without_thinking;
 pub use rejection::RefusalText;
 pub use tagger::ResponseTagger;

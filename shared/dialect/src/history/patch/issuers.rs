@@ -4,6 +4,7 @@
 //! every other family are tagged in place, in the form that a translated response gives them. Chat completions have no
 //! single vendor, so there every family that signs is tagged.
 
+mod account;
 mod chat;
 mod gemini;
 
@@ -17,6 +18,7 @@ use crate::canon::signature::{self, ANTHROPIC, GEMINI, OPENAI};
 use crate::canon::{ApiFeature, LossReport};
 use crate::history::bundle::MARKER;
 use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING};
+pub use account::AccountTag;
 use wire::catalog::Dialect;
 use wire::catalog::traits::EarlierReasoning;
 
