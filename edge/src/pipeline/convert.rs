@@ -28,6 +28,7 @@ pub(crate) mod variants;
 mod write;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use base::{Code, Tokens};
@@ -48,6 +49,7 @@ use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::policy::inference::BatchTerms;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
+use wire::prompt::PromptChain;
 
 use crate::identity::Caller;
 use crate::ingress::{CallKind, CallTarget};
@@ -109,6 +111,7 @@ pub(crate) struct ParsedCall {
     has_several_issuers: bool,
     rule_outcome: Option<Box<rule::RuleOutcome>>,
     variants: Vec<variants::CallVariant>,
+    prompt_chain: OnceLock<PromptChain>,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -217,6 +220,7 @@ impl ParsedCall {
             has_several_issuers: false,
             rule_outcome: None,
             variants: Vec::new(),
+            prompt_chain: OnceLock::new(),
         }
     }
 
@@ -504,8 +508,6 @@ pub(crate) struct AttemptParams {
     pub(crate) elapsed: Duration,
     /// How long the call may queue for a slot at the target.
     pub(crate) queue_timeout: Duration,
-    /// A hash of the call's tenant and conversation.
-    pub(crate) session: Option<u64>,
     /// Changes to the history, after the target has rejected it.
     pub(crate) repair: HistoryRepair,
 }
@@ -528,7 +530,8 @@ pub(crate) fn outbound(
     params: AttemptParams,
 ) -> Result<OutboundCall, OutboundError> {
     let (attempt, bound) = target;
-    let AttemptParams { number, trace, elapsed, queue_timeout, session, repair } = params;
+    let AttemptParams { number, trace, elapsed, queue_timeout, repair } = params;
+    let prompt = call.prompt_chain_among([&*attempt.candidate].into_iter(), arrival, caller);
     let model = &attempt.candidate.model;
     let call = call.variant_at(model).unwrap_or(call);
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
@@ -584,7 +587,8 @@ pub(crate) fn outbound(
         dialect: model.dialect,
         residency: caller.residency().clone(),
         input: bound.likely,
-        session,
+        session: prompt.key(),
+        prompt: prompt.into(),
         native_responses: (model.dialect == Dialect::Responses && call.native_responses).into(),
         is_compaction: call.is_compaction().into(),
         wildcard_match: attempt.candidate.name_in_pool().map(str::to_owned).into(),
