@@ -120,6 +120,7 @@ impl PrefixIndex {
         }
         if let Some(session) = chain.session {
             let last = find(session).next();
+            matches.session_uses = last.map_or(0, |last| last.uses);
             let prompt_decides = bytes > 0 && !(chain.has_history && matches.holders.is_empty());
             if !(prompt_decides && last.is_some_and(|last| last.uses > BUSY_SESSION_USES)) {
                 (matches.key, matches.has_session) = (Some(session), true);

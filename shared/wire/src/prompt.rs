@@ -27,6 +27,12 @@ pub struct PromptChain {
     pub opening: Option<u64>,
     /// Whether the prompt has a turn of the model.
     pub has_history: bool,
+    /// A hash of the whole prompt, whatever its length.
+    pub whole: u64,
+    /// A hash of everything before the model's last turn: the `whole` of the conversation's previous call.
+    pub previous: Option<u64>,
+    /// Whether `session` is a `prompt_cache_key`, which all conversations of an application may share.
+    pub is_cache_key: bool,
 }
 
 impl PromptChain {

@@ -29,6 +29,7 @@ pub struct ChainBuilder {
     bytes: usize,
     speaker: Speaker,
     opening: Option<PrefixHash>,
+    previous: Option<u64>,
     blocks: Vec<PrefixHash>,
     turns: Vec<PrefixHash>,
     /// Cloned for each block, which saves detecting the processor's features.
@@ -40,7 +41,16 @@ impl ChainBuilder {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let (blocks, turns, checksum) = Default::default();
-        Self { hash: seed, bytes: 0, speaker: Speaker::System, opening: None, blocks, turns, checksum }
+        Self {
+            hash: seed,
+            bytes: 0,
+            speaker: Speaker::System,
+            opening: None,
+            previous: None,
+            blocks,
+            turns,
+            checksum,
+        }
     }
 
     /// Appends content. A change of speaker ends a turn.
@@ -51,8 +61,9 @@ impl ChainBuilder {
             }
             self.turns.push(self.prefix());
             // A greeting before the user's first turn is the same in every conversation.
-            if (self.speaker, speaker, self.opening) == (Speaker::User, Speaker::Model, None) {
-                self.opening = Some(self.prefix());
+            if (self.speaker, speaker) == (Speaker::User, Speaker::Model) {
+                self.opening = self.opening.or_else(|| Some(self.prefix()));
+                self.previous = Some(self.hash);
             }
             (self.speaker, self.hash) = (speaker, chain_hash(self.hash, speaker as u64));
         }
@@ -88,6 +99,9 @@ impl ChainBuilder {
             session: None,
             opening: (whole.bytes > 0).then(|| self.opening.unwrap_or(whole).hash),
             has_history: self.opening.is_some(),
+            whole: whole.hash,
+            previous: self.previous,
+            is_cache_key: false,
         }
     }
 

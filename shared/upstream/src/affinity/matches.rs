@@ -22,6 +22,7 @@ pub struct PrefixMatches {
     pub(super) key: Option<u64>,
     /// Whether that key is the client's session id.
     pub(super) has_session: bool,
+    pub(super) session_uses: u32,
 }
 
 /// The longest prefix that one target has received.
@@ -68,6 +69,18 @@ impl PrefixMatches {
     #[must_use]
     pub fn holds(&self, target: AffinityId) -> bool {
         self.holders.first() == Some(&target.short())
+    }
+
+    /// The hash that divides conversations among targets; `None` if the call should go to a random one.
+    #[must_use]
+    pub const fn key(&self) -> Option<u64> {
+        self.key
+    }
+
+    /// The recent calls with this session id, at all targets.
+    #[must_use]
+    pub const fn session_uses(&self) -> u32 {
+        self.session_uses
     }
 
     /// Orders targets: those that have the conversation, then the others by weighted rendezvous hashing. `random` is any

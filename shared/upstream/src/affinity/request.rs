@@ -47,8 +47,9 @@ pub fn describe_prompt(json: &OutlinedJson, seed: u64, session: Option<u64>) -> 
             builder.push(speaker, value);
         }
     }
+    let is_cache_key = session.is_none() && id.is_none() && cache_key.is_some();
     let session = session.or_else(|| id.or(cache_key).map(|id| chain_name(seed, id)));
-    PromptChain { session, ..builder.finish() }
+    PromptChain { session, is_cache_key, ..builder.finish() }
 }
 
 /// The values of the tools, the instructions or the turns.
