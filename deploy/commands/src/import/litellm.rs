@@ -1,6 +1,7 @@
 //! `portolan import litellm`: converts `LiteLLM`'s configuration and database exports, and grades every field.
 
 mod access;
+mod affinity;
 mod input;
 mod models;
 mod output;

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::Conversion;
 use super::input::given;
 use super::models::{Deployment, is_model_name};
 use super::report::Grade::{Approximate, Exact, Manual};
 use super::wildcards::{is_pattern, member_name};
+use super::{Conversion, affinity};
 use crate::exact_json::{entries, items, nano, whole};
 
 /// The most fallbacks that follow a name's own deployments.
@@ -38,6 +38,7 @@ pub(super) fn convert(conversion: &mut Conversion<'_>, deployments: Vec<Deployme
     let aliases = aliases(conversion, &names);
     let fallbacks = Fallbacks::read(conversion, &names, &aliases);
     let score = score(conversion);
+    affinity::grade_checks(conversion);
     let mut targets = BTreeMap::new();
     for (name, own) in by_name {
         let is_routed = !fallbacks.chain(&name).is_empty();
@@ -132,6 +133,9 @@ fn pools(
         conversion.output.push("models", fields.collect());
         by_order.entry((order.unwrap_or(u64::MAX), weight == 0)).or_default().push((model, weight.max(1)));
     }
+    // The term outweighs any difference in the other one. Among equal scores, a conversation stays without it.
+    let needs_term = score != "quality" && affinity::is_requested(conversion, name);
+    let score = if needs_term { json!({score: 1, "affinity": 1}) } else { json!({score: 1}) };
     let is_only_pool = by_order.len() == 1 && !is_routed;
     let pool = |(at, members): (usize, Vec<(String, u64)>)| {
         if let [(model, _weight)] = members.as_slice() {
@@ -144,7 +148,7 @@ fn pools(
         };
         let models: Value =
             members.iter().map(|(model, weight)| json!({"model": model, "weight": weight})).collect();
-        conversion.output.push("groups", json!({"name": group, "score": {score: 1}, "models": models}));
+        conversion.output.push("groups", json!({"name": group, "score": score, "models": models}));
         group
     };
     by_order.into_values().enumerate().map(pool).collect()

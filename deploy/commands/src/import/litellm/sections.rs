@@ -57,7 +57,7 @@ const SETTINGS: [(&[&str], Grade, &str); 11] = [
     ),
     (&["drop_params", "modify_params"], Approximate, "requests are fitted to each model's traits"),
     (
-        &["enable_pre_call_checks", "optional_pre_call_checks"],
+        &["enable_pre_call_checks"],
         Approximate,
         "routes pass over models that are too small or at their limit",
     ),

@@ -255,3 +255,23 @@ router_settings: {fallbacks: [{'openai/*': ['claude-*']}]}
     assert_eq!(imported.named("keys", "some")["models"], json!(["openai/gpt-*", "openai/o3"]));
     assert!(imported.named("keys", "group").is_null(), "`*` would allow every name");
 }
+
+#[test]
+fn affinity_checks_are_graded_one_by_one_and_outweigh_the_strategy() {
+    let with = |settings: &str| {
+        import(&[&CONFIG.replace(
+            "router_settings:",
+            &format!("router_settings:\n  routing_strategy: least-busy\n  {settings}"),
+        )])
+    };
+    let imported = with(
+        "optional_pre_call_checks: [prompt_caching, encrypted_content_affinity, deployment_affinity, new]",
+    );
+    let grades =
+        [0, 1, 2, 3].map(|at| imported.row(&format!("router_settings.optional_pre_call_checks[{at}]")).grade);
+    assert_eq!(grades, [Grade::Exact, Grade::Exact, Grade::Approximate, Grade::Unsupported]);
+    for imported in [imported, with("model_group_affinity_config: {gpt: [session_affinity]}")] {
+        assert_eq!(imported.config["groups"][0]["score"], json!({"queue": "1", "affinity": "1"}));
+    }
+    assert_eq!(with("").config["groups"][0]["score"], json!({"queue": "1"}));
+}
