@@ -205,7 +205,9 @@ pub fn rank(
         left -= chance;
         left < 0.0
     });
-    if let Some(prefix) = first.and_then(|first| scored.get_mut(..=first)) {
+    // Weights divide conversations, so one stays with its model while that is among the best.
+    let warm = scored.iter().position(|(score, (_, one))| one.is_warm && best - score < SCORE_MARGIN);
+    if let Some(prefix) = warm.or(first).and_then(|first| scored.get_mut(..=first)) {
         prefix.rotate_right(1);
     }
     scored.into_iter().map(|(_, (position, _))| position).collect()

@@ -1,7 +1,7 @@
 //! Orders alternatives for one call: the models of a group, or the targets of a route.
 //!
 //! Priority comes first, and the strategy orders alternatives of equal priority. A latency that is unknown or has
-//! expired counts as good, so a model that was slow is measured again.
+//! expired counts as good, so a model that was slow is measured again. The strategies that balance load move no conversation.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -20,6 +20,8 @@ pub struct ModelFigures {
     pub outstanding: u32,
     /// Whether recent attempts failed. A model that fails at once would otherwise look idle and unmeasured.
     pub is_failing: bool,
+    /// Whether the model last served the call's conversation, and so has its prompt cached.
+    pub is_warm: bool,
 }
 
 /// A model or a target to be ordered.
@@ -27,6 +29,8 @@ pub struct ModelFigures {
 pub struct Alternative {
     pub priority: i32,
     pub weight: u64,
+    /// A hash of the call's conversation and the alternative's name, which replaces a random number on all edges.
+    pub draw: Option<u64>,
     pub figures: ModelFigures,
 }
 
@@ -55,7 +59,11 @@ impl Ordering {
         for tier in described.chunk_by(|(one, _), (other, _)| one.priority == other.priority) {
             for (position, (alternative, _)) in (0..).zip(tier) {
                 random = mix(random);
-                ranks.push(self.rank(alternative, (position, tier.len() as u64), random));
+                ranks.push(self.rank(
+                    alternative,
+                    (position, tier.len() as u64),
+                    alternative.draw.unwrap_or(random),
+                ));
             }
         }
         let mut ranked: Vec<_> = ranks.into_iter().zip(described).collect();
@@ -69,8 +77,8 @@ impl Ordering {
         alternative: &Alternative,
         (position, count): (u64, u64),
         random: u64,
-    ) -> (bool, bool, u64, u64) {
-        let ModelFigures { cost, latency, outstanding, is_failing } = alternative.figures;
+    ) -> (bool, bool, bool, u64, u64) {
+        let ModelFigures { cost, latency, outstanding, is_failing, is_warm } = alternative.figures;
         let micros = |latency: Duration| u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let (is_deferred, value, tie) = match self.strategy {
             Strategy::Ordered | Strategy::Score => (false, 0, 0),
@@ -87,7 +95,9 @@ impl Ordering {
                 Some(_) | None => (false, cost.map_or(u64::MAX, |cost| cost.0), 0),
             },
         };
-        (is_failing && needs_measurements(self.strategy), is_deferred, value, tie)
+        let stays = is_warm
+            && matches!(self.strategy, Strategy::Weighted | Strategy::LeastOutstanding | Strategy::Fastest);
+        (is_failing && needs_measurements(self.strategy), !stays, is_deferred, value, tie)
     }
 }
 
@@ -124,9 +134,10 @@ mod tests {
     fn model(cost: Option<u64>, latency_ms: Option<u64>, outstanding: u32) -> Alternative {
         let (cost, latency) = (cost.map(NanoUsd), latency_ms.map(Duration::from_millis));
         Alternative {
+            draw: None,
             priority: 0,
             weight: 1,
-            figures: ModelFigures { cost, latency, outstanding, is_failing: false },
+            figures: ModelFigures { cost, latency, outstanding, ..ModelFigures::default() },
         }
     }
 

@@ -595,6 +595,7 @@ pub(crate) fn outbound(
         retries: base::Since::default(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
         replica_tags: call.replica_tags().clone().into(),
+        keys: base::Since::default(),
         shortened: base::Since::default(),
         purpose: base::Since::default(),
     };

@@ -12,6 +12,7 @@
 //! interrupted stream may be dispatched again with its text as a prefill (`respond::continuer`).
 //! Dropping the future cancels the attempt in progress at every hop.
 
+mod accounts;
 mod failure;
 mod first_byte;
 mod hedge;
@@ -48,6 +49,7 @@ use crate::pipeline::settle::CallState;
 use crate::regions::reachability::LinkView;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
+use accounts::IssuerSearch;
 use failure::{ReportedFailure, exclude_culprit};
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
 pub(crate) use pool_sync::PoolSync;
@@ -201,7 +203,20 @@ impl Dispatcher {
                 }
             };
             state.on_attempt_failed(&failed);
+            match self.search_issuer(&planned, &failed, call, route, state) {
+                Some(IssuerSearch::Next(other)) => {
+                    next = Some((*other, queue_timeout));
+                    continue;
+                }
+                // The issuer is among the targets that failed, so the call waits for it or ends with its error.
+                Some(IssuerSearch::Exhausted) if last.is_set() => {
+                    next = self.retry_same_target(planned, None, full.take(), &mut tries).await;
+                    continue;
+                }
+                Some(IssuerSearch::Exhausted) | None => {}
+            }
             if repairs.add(call, &planned.attempt.candidate, &bound, &failed.failure) {
+                route.forget_refusals();
                 next = Some((planned, queue_timeout));
                 continue;
             }
@@ -248,7 +263,7 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> Result<StartedResponse, Box<CallError>> {
-        let OutboundCall { mut head, body, losses, translation } = outbound;
+        let OutboundCall { mut head, body, losses, mut translation } = outbound;
         head.retries.0 = route.retries_left(&planned.attempt.candidate);
         state.begin_attempt(&planned.attempt, bound, losses);
         route.trace_attempt(planned);
@@ -256,6 +271,7 @@ impl Dispatcher {
             let why = "This node cannot record the request on its disk. Retry shortly.";
             return Err(CallError::aborted(Code::StorageFull, why, false));
         }
+        let account = self.choose_account(&mut head, &planned.attempt, call, route, state);
         let mut in_flight = self.regions.begin(planned, &head);
         state.set_outstanding(self.router.scores.count(
             &planned.attempt.candidate,
@@ -278,7 +294,9 @@ impl Dispatcher {
             Ok(mut reply) => {
                 quotes::remove(&mut reply.notes, call.json());
                 state.add_notes(std::mem::take(&mut reply.notes));
+                self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
                 state.set_provider_key(reply.provider_key.take());
+                account.tag_response(&mut translation, &planned.attempt, call, route, state);
                 first_byte::read_start(
                     reply,
                     call.streams_response(),

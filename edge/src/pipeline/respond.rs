@@ -463,7 +463,7 @@ impl ResponseRelay {
         if let Some(event) = self.guard.as_mut().and_then(|guard| guard.fail(rejection)) {
             return event;
         }
-        match &mut self.translator {
+        match self.translator.as_mut().filter(|translator| translator.converts) {
             None => rejection.event(self.form),
             Some(translator) => translator.fail(rejection.code(), rejection.message()),
         }

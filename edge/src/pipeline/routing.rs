@@ -5,6 +5,7 @@
 //! is consulted again after each failure.
 
 pub(crate) mod access;
+mod affinity;
 mod affordability;
 mod announce;
 mod call_route;
@@ -14,6 +15,7 @@ mod choices;
 pub(crate) mod detours;
 pub(crate) mod downgrade;
 pub(crate) mod filters;
+mod issuers;
 pub(crate) mod last_resort;
 mod learning;
 mod mcp;
@@ -222,15 +224,18 @@ pub(crate) fn route_over(
     demoted.extend(&in_outage);
     let bounds: Vec<_> =
         left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
+    let matches = affinity::among_models(&resolved_route, &bounds, &prompt, context);
     let mut steering_context = SteeringContext::new(caller, attribution.priority, prompt);
     (steering_context.is_dry_run, steering_context.skipped) =
         (arrival.is_dry_run(), trace.is_recording().then(Vec::new));
     let replacement = strategy::replacement(context);
     let (ranked, learning) = match replacement {
         Some(_strategy) => (Arc::clone(&resolved_route), None),
-        None => rank_by_score(&resolved_route, &bounds, context, steering_context.session),
+        None => rank_by_score(&resolved_route, &bounds, context, &matches),
     };
-    let ranked = strategy::arrange(ranked, &bounds, replacement, context);
+    let ranked = strategy::arrange(ranked, &bounds, replacement, &matches, context);
+    let issuers = issuers::IssuerState::of(&resolved_route, context);
+    issuers.demote_others(&ranked, &bounds, &mut demoted, context);
     trace.ordered((&resolved_route, &ranked, drawn), &bounds, &demoted);
 
     // The region and the replica are chosen for each attempt.
@@ -260,6 +265,7 @@ pub(crate) fn route_over(
         trace: trace.clone(),
         rollouts: Vec::new(),
         failed_canaries: Vec::new(),
+        issuers,
     })
 }
 
@@ -267,10 +273,9 @@ pub(crate) fn route_over(
 fn rank_by_score(
     resolved_route: &Arc<ResolvedRoute>,
     bounds: &[(usize, CostBound)],
-    routing @ RoutingContext { router, caller, call, trace, .. }: &RoutingContext<'_>,
-    session: Option<u64>,
+    routing @ RoutingContext { router, call, .. }: &RoutingContext<'_>,
+    matches: &upstream::PrefixMatches,
 ) -> (Arc<ResolvedRoute>, Option<LearningContext>) {
-    let own = caller.principal().steering.score_weights.as_ref();
     let mut first_learning = None;
     let ranked = resolved_route.ranked(|scoring, models| {
         let usable: Vec<_> =
@@ -278,8 +283,8 @@ fn rank_by_score(
         let bound = bounds.first().map(|(_, bound)| bound);
         let learning = scoring.learning.map(|settings| learning::context(routing, bound, settings));
         first_learning = first_learning.or(learning);
-        let context = ScoreContext { stream: call.stream(), session, learning, is_measured: false };
-        *models = router.scores.rank(&usable, scoring, own, context, trace);
+        let context = ScoreContext { stream: call.stream(), learning, is_measured: false };
+        *models = router.scores.rank(&usable, scoring, context, matches, routing);
     });
     (ranked.map_or_else(|| Arc::clone(resolved_route), Arc::new), first_learning)
 }

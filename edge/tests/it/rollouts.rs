@@ -331,3 +331,61 @@ async fn a_canary_must_have_the_quality_that_a_rule_requires() {
         assert_eq!(setup.call("front", "").await, (200, expected));
     }
 }
+
+impl Setup {
+    /// Whether the canary serves a chat of these turns, of which the first is the user's.
+    async fn gets_canary(&self, turns: &[&str], more: &str) -> bool {
+        let roles = ["user", "assistant"].into_iter().cycle();
+        let turns: serde_json::Value = turns
+            .iter()
+            .zip(roles)
+            .map(|(text, role)| serde_json::json!({"role": role, "content": text}))
+            .collect();
+        let before = self.new.asked().len();
+        let response =
+            self.world.caller().chat(format!(r#"{{"model":"old","messages":{turns}{more}}}"#)).await;
+        assert_eq!(response.status, 200);
+        self.new.asked().len() > before
+    }
+}
+
+#[tokio::test]
+async fn conversations_that_share_examples_or_a_cache_key_are_split_and_keep_their_arms() {
+    let setup = Setup::start(|rollout, _| (rollout.tenants, rollout.share) = (Vec::new(), 5_000)).await;
+    for (examples, more) in [(&[][..], ""), (&["1+1", "2"], ""), (&[], r#","prompt_cache_key":"app""#)] {
+        let mut canaries = 0;
+        for question in (0..40).map(|number| format!("question {number}")) {
+            let first = [examples, &[&question]].concat();
+            let is_canary = setup.gets_canary(&first, more).await;
+            assert_eq!(setup.gets_canary(&[&first[..], &["so", "why?"]].concat(), more).await, is_canary);
+            canaries += usize::from(is_canary);
+        }
+        assert!((9..=31).contains(&canaries), "{canaries} with {examples:?}{more}");
+    }
+    let is_canary = setup.gets_canary(&["hi"], "").await;
+    for number in 0..20 {
+        assert_eq!(setup.gets_canary(&["hi", "hello", &number.to_string()], "").await, is_canary);
+    }
+}
+
+#[tokio::test]
+async fn one_keys_requests_without_a_conversation_are_assigned_one_by_one() {
+    const RANKED: &str = r#"{"results":[{"index":0,"relevance_score":0.5}],"usage":{"total_tokens":5}}"#;
+    let setup = Setup::start(|rollout, catalog| {
+        (rollout.tenants, rollout.share) = (Vec::new(), 5_000);
+        for name in ["old", "new"] {
+            catalog.models.get_mut(name).unwrap().operations.extend([wire::catalog::Operation::Rerank]);
+        }
+    })
+    .await;
+    for server in [&setup.old, &setup.new] {
+        server.does_in_turn(&[Behaviour::Fail(200, RANKED)]);
+    }
+    let caller = setup.world.caller();
+    for _request in 0..60 {
+        let request =
+            caller.post("/v1/rerank", r#"{"model":"old","query":"q","documents":["a"]}"#.to_owned());
+        assert_eq!(caller.over(super::caller::Transport::Plain1, request).await.status, 200);
+    }
+    assert!((10..=50).contains(&setup.new.asked().len()));
+}

@@ -383,3 +383,30 @@ async fn an_edge_that_cannot_compile_a_rule_serves_the_others() {
     assert_eq!(setup.served(&[]).await, "good");
     assert!(setup.metrics().await.contains(r#"rule="newer",reason="invalid"} 1"#));
 }
+
+#[tokio::test]
+async fn each_target_gets_its_own_parameters_in_every_api_and_after_a_failover() {
+    let rules = "rules: [{name: split, parameters: {temperature: 1.5, top_p: 0.5}, targets: [
+        {model: cheap, parameters: {temperature: 0.25}}, {model: both, parameters: {max_tokens: 20}}]}]";
+    for (path, body) in REQUESTS {
+        let setup = Setup::start(rules, |_| {}).await;
+        setup.server.does_in_turn(&[Behaviour::Fail(403, "{}"), Behaviour::Complete]);
+        assert_eq!(setup.post(path, body, &[]).await.status, 200);
+        let sent = setup.server.asked().into_iter().map(|asked| {
+            let cap = asked.get("max_completion_tokens").unwrap_or_else(|| &asked["max_tokens"]);
+            json!([asked["model"], asked["temperature"], asked["top_p"], cap])
+        });
+        assert_eq!(
+            sent.collect::<Value>(),
+            json!([["cheap", 0.25, 0.5, 900], ["good", 1.5, 0.5, 20]]),
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_cost_bound_at_a_target_has_that_targets_cap() {
+    let rules = "rules: [{name: capped, max_cost: 0.05, targets: [
+        {model: cheap, parameters: {max_tokens: 5000000}}, {model: good, parameters: {max_tokens: 20}}]}]";
+    assert_eq!(Setup::start(rules, |_| {}).await.served(&[]).await, "good");
+}

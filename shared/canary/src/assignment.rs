@@ -6,13 +6,13 @@ use wire::rollout::Arm;
 
 /// The unit that stays in one arm. It is called a user, whichever of these identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject<'a> {
+pub enum Subject {
     /// The hash of an end user.
     EndUser(u64),
     /// The hash of a conversation's id or first messages.
     Conversation(u64),
-    /// The name of an API key.
-    Key(&'a str),
+    /// A number that identifies a request that belongs to no conversation.
+    Request(u64),
 }
 
 /// A user's place in one rollout.
@@ -30,12 +30,12 @@ impl Assignment {
     /// Assigns a user. A larger share only adds users to the canary. Edges of different releases must agree, so the hash
     /// never changes.
     #[must_use]
-    pub fn of(rollout: &CanaryRollout, tenant: &TenantName, subject: Subject<'_>) -> Self {
+    pub fn of(rollout: &CanaryRollout, tenant: &TenantName, subject: Subject) -> Self {
         let start = mix_text(rollout.seed, tenant.as_str());
         let user = match subject {
             Subject::EndUser(hash) => mix(mix(start ^ 1) ^ hash),
             Subject::Conversation(hash) => mix(mix(start ^ 2) ^ hash),
-            Subject::Key(name) => mix_text(start ^ 3, name),
+            Subject::Request(id) => mix(mix(start ^ 3) ^ id),
         };
         let is_listed = rollout.tenants.binary_search(tenant).is_ok();
         let is_member =

@@ -78,18 +78,18 @@ fn a_larger_share_only_adds_users_and_another_rollout_picks_others() {
 
 #[test]
 fn the_hash_is_the_same_in_every_release() {
-    let subjects = [Subject::EndUser(5), Subject::Conversation(5), Subject::Key("web")];
+    let subjects = [Subject::EndUser(5), Subject::Conversation(5)];
     let hashes = subjects.map(|subject| Assignment::of(&rollout(7, 0), &acme(), subject).user);
-    assert_eq!(hashes, [0x6a5a_3755_9fcf_d5f3, 0xdc83_b88a_a9eb_50e6, 0x680c_1c3a_4e1f_c663]);
+    assert_eq!(hashes, [0x6a5a_3755_9fcf_d5f3, 0xdc83_b88a_a9eb_50e6]);
 }
 
 /// REQ RTE-8
 #[test]
 fn a_listed_tenant_gets_the_canary_and_is_judged_only_by_its_failures() {
     let piloted = CanaryRollout { tenants: vec![acme()], ..rollout(7, 0) };
-    let assignment = Assignment::of(&piloted, &acme(), Subject::Key("web"));
+    let assignment = Assignment::of(&piloted, &acme(), Subject::Request(1));
     assert_eq!((assignment.arm, assignment.is_random), (Arm::Canary, false));
-    assert_eq!(Assignment::of(&piloted, &"globex".parse().unwrap(), Subject::Key("web")).arm, Arm::Baseline);
+    assert_eq!(Assignment::of(&piloted, &"globex".parse().unwrap(), Subject::Request(1)).arm, Arm::Baseline);
     let empty = stream(Outcome::Complete(FIRST_BYTE, Answer { is_empty: Some(true), ..good() }));
     let retried = Observation { has_failed_attempt: true, ..empty };
     let bad: Vec<_> = ArmMonitor::default().record(assignment, &retried, &piloted.checks).collect();

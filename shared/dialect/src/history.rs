@@ -20,7 +20,8 @@ use crate::ClientApi;
 use crate::canon::{ChatCall, LossReport};
 pub use bundle::edit_bundled_reasoning;
 pub use patch::{
-    AccountTag, PassthroughTagger, outline_hides_repair, patch, separate_issuers, without_reasoning,
+    AccountTag, PassthroughTagger, has_compaction, outline_hides_repair, patch, separate_issuers,
+    without_reasoning,
 };
 pub use reasoning::continues_without_thinking;
 pub use rejection::RefusalText;

@@ -39,4 +39,4 @@ pub use response::{BadResponseError, check_chat, check_embeddings};
 pub use audio::AudioInput;
 pub use output_text::for_each_output_text;
 pub use stream::{ChatChunkMeter, StreamReadError, ends_with_done};
-pub use texts::{InputText, InputTexts, chat_texts, conversation_prefix, input_texts};
+pub use texts::{InputText, InputTexts, chat_texts, input_texts};

@@ -11,7 +11,7 @@ use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop,
 use wire::ledger::Outcome;
 
 use crate::call::source::AttemptTimeouts;
-use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt, mcp};
+use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt};
 use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
@@ -146,7 +146,7 @@ impl<'a> AttemptHistory<'a> {
         Self {
             shared,
             trace: shared.options.tracer.sampled_context(call.traceparent.as_deref()),
-            tried: mcp::excluded_targets(shared, call),
+            tried: TriedTargets::excluded_for(shared, call),
             current: None,
             hops: Vec::new(),
             notes: Vec::new(),

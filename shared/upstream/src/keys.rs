@@ -1,7 +1,7 @@
 //! Load balancing and failover among the API keys of one provider account.
 //!
-//! Calls are spread over the available keys by smooth weighted round-robin. A key is taken out of rotation in these
-//! cases:
+//! A call takes the first available key that it prefers, which keeps a conversation with its prompt cache. Other calls
+//! are spread by smooth weighted round-robin. A key is taken out of rotation in these cases:
 //!
 //! - Rejected credential: suspended for 10 to 20 s, doubling with each further rejection up to 5 to 10 minutes. Then
 //!   one call probes it before any other key, and fails over if it is rejected.
@@ -68,6 +68,8 @@ pub struct KeyRequest<'a> {
     pub stream: bool,
     /// Whether a running call may be waiting for this one, which therefore ignores the limit of concurrency.
     pub is_awaited: bool,
+    /// The keys to use if they are available, best first.
+    pub preferred: &'a [Name],
 }
 
 /// Whether any key can accept a call now.
@@ -232,9 +234,19 @@ impl KeyPool {
         })
     }
 
-    /// Picks a key that is due for a probe, or else uses smooth weighted round-robin: each eligible key gains its
-    /// weight, and the highest is chosen and loses the sum of the weights. Keys that refused the tenant come last.
+    /// Picks a preferred key, then one that is due for a probe, or else uses smooth weighted round-robin: each eligible key
+    /// gains its weight, and the highest is chosen and loses the sum of the weights. Keys that refused the tenant come last.
     fn choose(&mut self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> Option<usize> {
+        let is_usable = |key: &PooledKey| {
+            matches!(key.readiness(call, now), KeyReadiness::Probe | KeyReadiness::Serve)
+                && !key.is_avoided(call, now)
+        };
+        for name in call.preferred.iter().filter(|name| !tried.contains(name)) {
+            if let Some(index) = self.keys.iter().position(|key| key.settings.name == *name && is_usable(key))
+            {
+                return Some(index);
+            }
+        }
         let (mut eligible, mut avoided) = (Vec::with_capacity(self.keys.len()), Vec::new());
         for (index, key) in self.keys.iter().enumerate() {
             match key.readiness(call, now) {

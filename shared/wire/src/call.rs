@@ -80,6 +80,17 @@ pub struct CallHead {
     pub shortened: Since<2, crate::catalog::policy::overrides::ShortenedTimeouts>,
     /// Empty if the call has only one possible target. Read it with [`CallHead::prompt_chain`].
     pub prompt: Since<3, crate::prompt::PromptChain>,
+    /// The edge's choice among the provider's keys.
+    pub keys: Since<3, KeyChoice>,
+}
+
+/// The keys of a provider that suit a call. Unknown names are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyChoice {
+    /// The call takes the first of these that is available, and otherwise the next key in turn.
+    pub preferred: Vec<Name>,
+    /// The keys whose accounts cannot read the call's encrypted items.
+    pub excluded: Vec<Name>,
 }
 
 /// The reason why an edge makes a call.

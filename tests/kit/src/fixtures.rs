@@ -148,6 +148,7 @@ pub fn call_head() -> CallHead {
         input: Tokens(1),
         session: None,
         prompt: base::Since::default(),
+        keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),

@@ -1,5 +1,6 @@
 //! The package's integration tests, in one executable so that they are linked once.
 
+mod accounts;
 mod backup;
 mod budget;
 mod cache;

@@ -13,6 +13,15 @@ pub(super) fn target(client: ClientApi, model: &Model) -> HistoryTarget<'_> {
 }
 
 impl ParsedCall {
+    /// The family of the signatures and encrypted items that `model` may return for this call.
+    pub(crate) fn signature_family<'a>(&self, model: &'a Model) -> Option<&'a str> {
+        let target = target(self.form.api, model);
+        let signs = target.takes_reasoning()
+            || target.traits.signature_family.is_some()
+            || model.dialect == Dialect::Responses;
+        (signs && self.operation == Operation::Chat).then(|| target.issuer())
+    }
+
     /// Whether the response is already a chat completion, but can hold signatures of the model's own API, which must be
     /// tagged.
     pub(super) fn has_adapted_signatures(&self, model: &Model) -> bool {

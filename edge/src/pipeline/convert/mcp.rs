@@ -82,6 +82,7 @@ impl McpMessage<'_> {
             input: Tokens(0),
             session: None,
             prompt: Since::default(),
+            keys: Since::default(),
             native_responses: Since::default(),
             is_compaction: Since::default(),
             purpose: Since(CallPurpose::Mcp(Box::new(McpCall {

@@ -1,6 +1,5 @@
 //! The chain of hashes that describes a call's prompt to every choice of a target.
 
-use dialect::openai;
 use edge_core::plan::ModelCandidate;
 use wire::catalog::Operation;
 use wire::prompt::{PromptChain, chain_hash, chain_name};
@@ -50,13 +49,5 @@ impl ParsedCall {
         };
         let has_choice = models.next().is_some_and(has_several_targets) || models.next().is_some();
         if has_choice { self.prompt_chain(arrival, caller).clone() } else { PromptChain::default() }
-    }
-
-    /// A hash of a chat call's contents up to its first user message, if it has any.
-    pub(crate) fn conversation_hash(&self) -> Option<u64> {
-        let texts =
-            (self.operation == Operation::Chat).then(|| openai::conversation_prefix(self.json.outline()))?;
-        let whole = texts.iter().map(|text| self.json.original(text.as_bytes()));
-        (!texts.is_empty()).then(|| whole.fold(0, crc32c::crc32c_append).into())
     }
 }

@@ -1,10 +1,10 @@
 //! Repairs a call whose history an upstream has rejected, so that it can be sent there again.
 //!
-//! A signature does not show which account issued it, and a provider can lose a response that it has stored. Only the
+//! The account that issued a signature may be unavailable, and a provider can lose a response that it has stored. Only the
 //! upstream's error tells. A repair stays within the call's hold: that covers the expanded history with all reasoning.
 
 use base::Code;
-use dialect::history::{RefusalText, without_reasoning};
+use dialect::history::{AccountTag, RefusalText, without_reasoning};
 use edge_core::bound::CostBound;
 use edge_core::plan::ModelCandidate;
 use wire::call::CallFailure;
@@ -67,6 +67,14 @@ impl HistoryRepairs {
 }
 
 impl ParsedCall {
+    /// Whether `failure` may reject a compaction in the call's history, which no repair can remove.
+    pub(crate) fn has_rejected_compaction(&self, failure: &CallFailure) -> bool {
+        matches!(failure.code, Code::InvalidRequest | Code::NotFound)
+            && RefusalText::new(&failure.message, failure.body.as_deref().unwrap_or_default())
+                .rejects_reasoning()
+            && dialect::history::has_compaction(self.client_body())
+    }
+
     /// The request for a model, with the changes of `repair`.
     pub(super) fn serialize_repaired(
         &self,
@@ -75,6 +83,11 @@ impl ParsedCall {
     ) -> Result<SerializedCall, ParseError> {
         let unexpanded = self.unexpanded(target).filter(|_call| !repair.expands);
         let mut written = unexpanded.unwrap_or(self).serialize(target)?;
+        // The route may have had several accounts when the client got its items.
+        let chat = written.body.as_bytes().filter(|_body| self.operation == Operation::Chat);
+        if let Some(untagged) = chat.and_then(AccountTag::remove_all) {
+            written.body = untagged.into();
+        }
         if repair.expands {
             written
                 .losses

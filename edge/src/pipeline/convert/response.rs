@@ -5,7 +5,7 @@ use base::Code;
 use bytes::Bytes;
 use dialect::fit::ReplacedNames;
 use dialect::gemini::{self, EmbedMethod};
-use dialect::history::{PassthroughTagger, ResponseTagger};
+use dialect::history::{AccountTag, PassthroughTagger, ResponseTagger};
 use dialect::openai::responses::RESPONSE_ID_PREFIX;
 use dialect::openai::{BadResponseError, VectorEncoding, write_embeddings};
 use dialect::stops::StopSequences;
@@ -33,6 +33,7 @@ pub(crate) struct ResponseTranslator {
     stops: StopSequences,
     tagger: Option<ResponseTagger>,
     passthrough_tagger: Option<PassthroughTagger>,
+    account: Option<AccountTag>,
     names: ReplacedNames,
     /// Whether the response is already in the client's format, so that only names and signatures are edited.
     is_verbatim: bool,
@@ -74,11 +75,22 @@ impl ResponseTranslator {
             stops: StopSequences::default(),
             tagger: None,
             passthrough_tagger: None,
+            account: None,
             names: ReplacedNames::default(),
             is_verbatim: false,
             width: call.requested_width(),
             tensors: None,
         }
+    }
+
+    /// A translator that changes nothing in a response that is already in the client's format.
+    pub(crate) fn verbatim(target: UpstreamApi, arrival: &Arrival, call: &ParsedCall) -> Self {
+        Self { is_verbatim: true, ..Self::of(target, arrival, call, VectorEncoding::default()) }
+    }
+
+    /// Tags the response's encrypted items with the account that issued them.
+    pub(crate) fn with_account(self, account: AccountTag) -> Self {
+        Self { account: Some(account), ..self }
     }
 
     pub(super) fn with_tensors(self, tensors: TensorTranslator) -> Self {
@@ -126,6 +138,8 @@ impl ResponseTranslator {
         if let Some(tensors) = &self.tensors {
             return tensors.translate(&self.stamp.model, body).ok_or(BadResponseError::Malformed);
         }
+        let tagged = self.account.map(|account| account.tag_body(body));
+        let body = tagged.as_ref().unwrap_or(body);
         let translated = match self.operation {
             Operation::Chat if self.is_verbatim => {
                 let body = self.names.restore_json(body);
@@ -180,7 +194,12 @@ impl ResponseTranslator {
             .with_stops(&self.stops)
             .with_tagger(self.tagger.clone())
             .restoring(self.names.clone(), self.is_verbatim);
-        TranslatedStream { translator, tagger: self.passthrough_tagger.clone() }
+        TranslatedStream {
+            translator,
+            tagger: self.passthrough_tagger.clone(),
+            account: self.account,
+            converts: self.converts(),
+        }
     }
 }
 
@@ -189,10 +208,15 @@ impl ResponseTranslator {
 pub(crate) struct TranslatedStream {
     translator: StreamTranslator,
     tagger: Option<PassthroughTagger>,
+    account: Option<AccountTag>,
+    /// Whether the translator writes the client's events, and so knows how far the stream is.
+    pub(crate) converts: bool,
 }
 
 impl TranslatedStream {
     pub(crate) fn push(&mut self, bytes: &Bytes) -> Result<Bytes, TranslationError> {
+        let with_account = self.account.map(|account| account.tag_events(bytes));
+        let bytes = with_account.as_ref().unwrap_or(bytes);
         let tagged = self.tagger.as_mut().map(|tagger| tagger.tag_events(bytes));
         self.translator.push(tagged.as_ref().unwrap_or(bytes))
     }

@@ -33,6 +33,10 @@ impl ReportedFailure {
         }
     }
 
+    pub(super) const fn is_set(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub(super) fn into_failure(self) -> Option<CallFailure> {
         self.0.map(|(failure, _context)| failure)
     }

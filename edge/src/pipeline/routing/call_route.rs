@@ -56,6 +56,7 @@ pub(crate) struct CallRoute {
     pub(super) rollouts: Vec<super::rollouts::RolloutCall>,
     /// Indices of the canaries that have had their free retry at the baseline.
     pub(super) failed_canaries: Vec<usize>,
+    pub(super) issuers: super::issuers::IssuerState,
 }
 
 impl CallRoute {
@@ -216,12 +217,7 @@ impl CallRoute {
 
     /// The properties of the call that scores depend on.
     pub(crate) const fn score_context(&self) -> ScoreContext {
-        ScoreContext {
-            is_measured: self.is_measured,
-            stream: self.stream,
-            session: self.steering_context.session,
-            learning: self.learning,
-        }
+        ScoreContext { is_measured: self.is_measured, stream: self.stream, learning: self.learning }
     }
 
     /// The inputs for steering among regions.

@@ -1,6 +1,8 @@
 //! Assigns a call to an arm of each rollout on its route. In the canary's arm, the canary goes just before the baseline,
 //! so the filters and the hold cover both.
 
+mod subject;
+
 use std::sync::Arc;
 
 use base::{Code, ModelName};
@@ -21,6 +23,7 @@ pub(crate) struct RolloutCall {
     /// The indices of the two models.
     pub(crate) baseline: usize,
     pub(crate) canary: usize,
+    notes: subject::ArmNotes,
 }
 
 impl RolloutCall {
@@ -96,7 +99,7 @@ pub(super) fn assign(
     context: &RoutingContext<'_>,
 ) -> (Option<Arc<ResolvedRoute>>, Vec<RolloutCall>) {
     let (snapshot, trace) = (context.caller.snapshot(), context.trace);
-    let (mut extended, mut calls, mut user) = (None::<ResolvedRoute>, Vec::<RolloutCall>::new(), None);
+    let (mut extended, mut calls) = (None::<ResolvedRoute>, Vec::<RolloutCall>::new());
     for (baseline, rollout) in applicable(resolved_route) {
         let found =
             snapshot.rollouts().of(rollout).zip(context.caller.routes().model(rollout.canary.as_str()));
@@ -123,8 +126,7 @@ pub(super) fn assign(
             trace.step("rollout", || format!("This edge has aborted rollout {}.", rollout.name));
             continue;
         }
-        let subject = *user.get_or_insert_with(|| subject(context));
-        let assignment = Assignment::of(rollout, &context.caller.principal().tenant, subject);
+        let (subject, assignment, notes) = subject::assign(rollout, context);
         if assignment.arm == Arm::Canary {
             extended =
                 extended.as_ref().unwrap_or(resolved_route).with_model_before(canary, &baseline.model.name);
@@ -139,6 +141,7 @@ pub(super) fn assign(
             tracker,
             rollout,
             assignment,
+            notes,
             baseline: baseline.index,
             canary: canary.index,
         });
@@ -146,26 +149,18 @@ pub(super) fn assign(
     (extended.map(Arc::new), calls)
 }
 
-/// The end user, else the conversation by its id or by its first messages, else the key.
-fn subject<'a>(&RoutingContext { arrival, caller, call, .. }: &RoutingContext<'a>) -> Subject<'a> {
-    let attribution = &arrival.attribution;
-    let conversation = || attribution.session.or_else(|| call.conversation_hash()).map(Subject::Conversation);
-    let user = attribution.named_user().map(|user| Subject::EndUser(user.0));
-    user.or_else(conversation).unwrap_or_else(|| Subject::Key(caller.principal().key.as_str()))
-}
-
 fn describe(
     rollout: &CanaryRollout,
     baseline: &ModelCandidate,
     assignment: Assignment,
-    subject: Subject<'_>,
+    subject: Subject,
 ) -> String {
     let why = match subject {
         _ if rollout.is_promoted => "since its promotion",
         _ if !assignment.is_random => "for this tenant",
         Subject::EndUser(_) => "for this end user",
         Subject::Conversation(_) => "for this conversation",
-        Subject::Key(_) => "for this key",
+        Subject::Request(_) => "for this request",
     };
     let (name, canary, baseline) = (&rollout.name, &rollout.canary, &baseline.model.name);
     match assignment.arm {
@@ -175,6 +170,13 @@ fn describe(
 }
 
 impl CallRoute {
+    /// Records what later calls need to find their arms. Only the first attempt has anything to record.
+    pub(crate) fn record_arms(&mut self, router: &super::Router) {
+        for call in &mut self.rollouts {
+            std::mem::take(&mut call.notes).record(router, &call.rollout, call.assignment.arm);
+        }
+    }
+
     /// The rollout that an attempt at `model` takes part in.
     pub(crate) fn rollout_at(&self, model: &ModelCandidate) -> Option<&RolloutCall> {
         self.rollouts.iter().find(|call| call.involves(model.index))

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Elsewhere, ModelName, Mono, NanoUsd, RequestId, TenantName, Tokens, Usage};
+use base::{Elsewhere, ModelName, Mono, NanoUsd, RequestId, TenantName, Usage};
 use edge_core::bound::CostBound;
 use edge_core::plan::ModelCandidate;
 use edge_core::score::learned::{self, LearningContext};
@@ -12,19 +12,18 @@ use edge_core::score::{self, ModelStats, REFERENCE_OUTPUT, ScoreInput, WaitOutco
 use edge_core::strategy::ModelFigures;
 use egress::CallError;
 use runtime::{Host, Lock};
-use upstream::{AffinityTable, TenantFailureFilter};
+use upstream::{PrefixMatches, TenantFailureFilter};
 use wire::call::{CallHead, CallTail};
-use wire::catalog::{GroupScoring, ScoreWeights};
+use wire::catalog::GroupScoring;
 use wire::feedback::Feedback;
 use wire::ledger::Receipt;
 
+use super::RoutingContext;
+use super::affinity::is_warm;
 use super::learning::{AnsweredCall, LearningState};
 use super::strategy::{OutstandingCall, OutstandingCalls};
-use crate::pipeline::route_trace::RouteTrace;
 use crate::rng::Rng;
 
-/// Conversations whose model is remembered.
-const MAX_SESSIONS: usize = 4_096;
 /// Assumed duration of a call to a model that is priced by time.
 const ASSUMED_DURATION_MS: u32 = 1_000;
 
@@ -34,8 +33,6 @@ pub(crate) struct ModelScores {
     host: Host,
     rng: Rng,
     seen: Lock<BTreeMap<ModelName, (ModelStats, TenantFailureFilter)>>,
-    /// Each conversation's model, by a hash of its name, which is stable across configurations.
-    sessions: Lock<AffinityTable<u32>>,
     learning: Lock<LearningState>,
     outstanding: OutstandingCalls,
 }
@@ -44,7 +41,6 @@ pub(crate) struct ModelScores {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScoreContext {
     pub(crate) stream: bool,
-    pub(crate) session: Option<u64>,
     /// Whether the call's strategy needs observations of every model that it tries.
     pub(crate) is_measured: bool,
     /// Set if the call's group learns.
@@ -65,12 +61,10 @@ pub(crate) struct ScoredAttempt<'a> {
 
 impl ModelScores {
     pub(crate) fn new(host: &Host) -> Self {
-        let sessions = Lock::new(AffinityTable::new(MAX_SESSIONS));
         Self {
             host: host.clone(),
             rng: Rng::new(host),
             seen: Lock::default(),
-            sessions,
             learning: Lock::default(),
             outstanding: OutstandingCalls::default(),
         }
@@ -81,19 +75,19 @@ impl ModelScores {
         &self,
         models: &[(&Arc<ModelCandidate>, &CostBound)],
         scoring: &GroupScoring,
-        own: Option<&ScoreWeights>,
         context: ScoreContext,
-        trace: &RouteTrace,
+        matches: &PrefixMatches,
+        RoutingContext { caller, trace, .. }: &RoutingContext<'_>,
     ) -> Vec<Arc<ModelCandidate>> {
         let now = self.host.now();
-        let warm = context.session.and_then(|key| self.sessions.lock().get(key, now));
+        let own = caller.principal().steering.score_weights.as_ref();
         let entrant = |(candidate, bound): &(&Arc<ModelCandidate>, &CostBound)| {
             let name = &candidate.model.name;
             ScoreInput {
                 rating: scoring.ratings.get(name).copied().unwrap_or_default(),
                 stats: self.seen.lock().get(name).map(|(seen, _)| *seen).unwrap_or_default(),
                 cost: expected_cost(candidate, bound),
-                is_warm: warm.is_some_and(|(model, _)| model == hash(name)),
+                is_warm: is_warm(matches, candidate),
             }
         };
         let mut entrants: Vec<_> = models.iter().map(entrant).collect();
@@ -105,7 +99,8 @@ impl ModelScores {
                 .estimate(learning, &names, &mut entrants, now, &mut || self.rng.next_u64());
             trace.step("learn", || "the score's terms are estimates for this kind of request".to_owned());
         }
-        let (emphasis, random) = (own.unwrap_or(&scoring.score_weights), (self.rng.next_u64() >> 32) as u32);
+        let drawn = matches.key().unwrap_or_else(|| self.rng.next_u64());
+        let (emphasis, random) = (own.unwrap_or(&scoring.score_weights), (drawn >> 32) as u32);
         trace.record(|decision| {
             let reports = score::explain(&entrants, emphasis, context.stream, now);
             for ((candidate, _), (score, terms)) in models.iter().zip(reports) {
@@ -115,7 +110,7 @@ impl ModelScores {
         });
         let mut ranked = score::rank(&entrants, emphasis, context.stream, now, random);
         // A conversation is not moved for exploration, because it would lose its prompt cache.
-        if let Some(learning) = context.learning.filter(|_| warm.is_none()) {
+        if let Some(learning) = context.learning.filter(|_| entrants.iter().all(|entrant| !entrant.is_warm)) {
             let best = ranked.first().copied();
             learned::explore(&mut ranked, learning.settings, self.rng.next_u64());
             if ranked.first().copied() != best {
@@ -170,6 +165,7 @@ impl ModelScores {
             latency: stats.expected_latency(stream, now),
             outstanding,
             is_failing: stats.is_failing(now),
+            is_warm: false,
         }
     }
 
@@ -235,9 +231,6 @@ impl Drop for ScoredAttempt<'_> {
                     AnsweredCall { tenant, context: learning, model, at: now, is_rated: false },
                 );
             }
-        }
-        if let Some(key) = context.session.filter(|_| is_answered) {
-            scores.sessions.lock().insert(key, hash(model), Tokens(0), now);
         }
     }
 }

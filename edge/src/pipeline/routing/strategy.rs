@@ -10,8 +10,10 @@ use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, OrderRequest, ResolvedRoute};
 use edge_core::strategy::ModelFigures;
 use runtime::Lock;
+use upstream::PrefixMatches;
 use wire::catalog::policy::strategy::Strategy;
 
+use super::affinity::is_warm;
 use super::scores::expected_cost;
 use super::{RoutingContext, bound_at};
 
@@ -58,6 +60,7 @@ pub(super) fn arrange(
     route: Arc<ResolvedRoute>,
     bounds: &[(usize, CostBound)],
     replacement: Option<Strategy>,
+    matches: &PrefixMatches,
     RoutingContext { router, arrival, call, trace, drawn, .. }: &RoutingContext<'_>,
 ) -> Arc<ResolvedRoute> {
     trace.record(|decision| {
@@ -66,15 +69,23 @@ pub(super) fn arrange(
     let is_measured = route.needs_measurements(replacement);
     let figures = |candidate: &ModelCandidate| {
         let bound = bound_at(bounds, candidate)?;
+        // A client that asks for the fastest or the idlest model gets it.
+        let is_warm =
+            is_warm(matches, candidate) && replacement.is_none_or(|asked| asked == Strategy::Weighted);
         if !is_measured {
-            return Some(ModelFigures::default());
+            return Some(ModelFigures { is_warm, ..ModelFigures::default() });
         }
         let observed = router.scores.figures(&candidate.model.name, call.stream());
-        let figures = ModelFigures { cost: expected_cost(candidate, bound), ..observed };
+        let figures = ModelFigures { cost: expected_cost(candidate, bound), is_warm, ..observed };
         trace.candidate(candidate, |report| report.terms.extend(terms(&figures)));
         Some(figures)
     };
-    let request = OrderRequest { strategy: replacement, random: *drawn, is_dry_run: arrival.is_dry_run() };
+    let request = OrderRequest {
+        strategy: replacement,
+        random: *drawn,
+        conversation: matches.key(),
+        is_dry_run: arrival.is_dry_run(),
+    };
     route.arranged(request, figures).map_or(route, Arc::new)
 }
 

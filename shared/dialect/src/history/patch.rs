@@ -21,7 +21,7 @@ use super::repair::is_json_object;
 use crate::ClientApi;
 use crate::canon::LossReport;
 use editor::JsonEditor;
-pub use issuers::{AccountTag, PassthroughTagger, separate_issuers};
+pub use issuers::{AccountTag, PassthroughTagger, has_compaction, separate_issuers};
 pub use rejected::without_reasoning;
 
 /// Returns `body` without the reasoning of other families, with what the target requires in its place, with its history

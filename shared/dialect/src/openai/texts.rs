@@ -141,15 +141,6 @@ fn as_text(raw: &RawValue) -> Option<InputText<'_>> {
     raw.get().starts_with('"').then(|| InputText { raw: raw.get() })
 }
 
-/// Returns the JSON contents up to and including the first user message. All calls of one conversation share this
-/// prefix, and other conversations do not.
-#[must_use]
-pub fn conversation_prefix(body: &[u8]) -> Vec<&str> {
-    let messages = serde_json::from_slice::<Chat<'_>>(body).map(|chat| chat.messages).unwrap_or_default();
-    let first = messages.iter().position(|message| message.role.as_deref() == Some("user")).unwrap_or(0);
-    messages.iter().take(first + 1).filter_map(|message| message.content.map(RawValue::get)).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use json::framing::sse::{EventAction, SseSplitter};
 use mcp::MAX_MESSAGE_BYTES;
 use upstream::{HealthSignal, UpstreamFault};
-use wire::call::{CallHead, McpCall, McpCallKind, SessionOwner};
+use wire::call::{CallHead, McpCall, McpCallKind};
 use wire::catalog::{Dialect, Operation, RequestOverrides};
 
 use super::opaque::{BodyReadError, BodyReader, OpaqueStream};
@@ -21,8 +21,6 @@ use super::source::BodySource;
 use super::{AttemptProgress, ExchangeError, ResponseContent, UpstreamAttempt};
 use crate::Upstream;
 use crate::credential::RequestAuth;
-use crate::pool::EgressState;
-use crate::pool::waiting::TriedTargets;
 
 const SESSION_ID: HeaderName = HeaderName::from_static("mcp-session-id");
 
@@ -75,18 +73,6 @@ pub(crate) fn keep_final_slash(
         request.paths.entry(Operation::Mcp.as_str().to_owned()).or_insert_with(|| "/".to_owned());
     }
     request
-}
-
-/// Excludes all provider keys but the one that opened the call's session.
-pub(crate) fn excluded_targets(shared: &EgressState, call: &CallHead) -> TriedTargets {
-    let mut excluded = TriedTargets::default();
-    if let Some(McpCall { owner: Some(SessionOwner::Provider(Some(own))), .. }) = call.mcp() {
-        for instance in shared.groups.load().get(&call.model).iter().flat_map(|group| &group.instances) {
-            let others = instance.spec.keys.iter().map(|key| &key.settings.name).filter(|key| *key != own);
-            excluded.keys.insert(instance.spec.name.clone(), others.cloned().collect());
-        }
-    }
-    excluded
 }
 
 impl UpstreamAttempt<'_> {

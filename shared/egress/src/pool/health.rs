@@ -288,6 +288,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         input: Tokens(1),
         session: None,
         prompt: base::Since::default(),
+        keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),

@@ -59,6 +59,7 @@ impl<'a> SlotRequest<'a> {
             tenant: &self.call.tenant,
             tokens: self.call.tokens,
             stream: self.call.stream,
+            preferred: &self.call.keys.preferred,
             is_awaited: matches!(
                 self.call.mcp(),
                 Some(McpCall { kind: McpCallKind::Control, owner: Some(_), .. })
@@ -68,6 +69,25 @@ impl<'a> SlotRequest<'a> {
 }
 
 impl TriedTargets {
+    /// The keys that a call must not use: those that the edge excludes, and all but the one that opened its MCP session.
+    pub(crate) fn excluded_for(shared: &EgressState, call: &CallHead) -> Self {
+        let only = if let Some(McpCall { owner: Some(SessionOwner::Provider(key)), .. }) = call.mcp() {
+            key.as_ref()
+        } else {
+            None
+        };
+        let mut excluded = Self::default();
+        if only.is_some() || !call.keys.excluded.is_empty() {
+            let is_excluded =
+                |key: &&Name| only.is_some_and(|only| only != *key) || call.keys.excluded.contains(key);
+            for instance in shared.groups.load().get(&call.model).iter().flat_map(|group| &group.instances) {
+                let keys = instance.spec.keys.iter().map(|key| &key.settings.name).filter(is_excluded);
+                excluded.keys.insert(instance.spec.name.clone(), keys.cloned().collect());
+            }
+        }
+        excluded
+    }
+
     pub(crate) fn contains(&self, instance: &Arc<UpstreamInstance>) -> bool {
         self.instances.iter().any(|used| Arc::ptr_eq(used, instance))
     }

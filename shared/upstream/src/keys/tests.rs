@@ -43,8 +43,22 @@ fn a_key_at_its_limit_of_streams_still_takes_other_calls() {
     assert_eq!(keys.availability(stream, &[], at(0)), KeyAvailability::Free);
 }
 
+#[test]
+fn a_call_leaves_its_preferred_key_only_while_that_is_full_or_has_failed() {
+    let limits = UpstreamLimits { concurrency: Some(2), ..UpstreamLimits::default() };
+    let mut keys =
+        KeyPool::new(&["a", "b", "c"].map(|key| KeySettings { name: name(key), weight: 1, limits }));
+    let (of, preferred) = (model("m"), ["removed", "c", "b"].map(name));
+    let call = KeyRequest { preferred: &preferred, ..request(&of, &ACME, 0) };
+    let tickets = [(); 5].map(|()| keys.acquire(call, &[], at(0), 0).unwrap());
+    assert_eq!(tickets.each_ref().map(|ticket| ticket.name().as_str()), ["c", "c", "b", "b", "a"]);
+    keys.end(&tickets[0], HealthSignal::Good, at(0), 0);
+    assert_eq!(keys.acquire(call, &[name("c")], at(0), 0).unwrap().name(), &name("a"));
+    assert_eq!(keys.acquire(call, &[], at(0), 0).unwrap().name(), &name("c"));
+}
+
 const fn request<'a>(model: &'a ModelName, tenant: &'a TenantName, tokens: u64) -> KeyRequest<'a> {
-    KeyRequest { model, tenant, tokens, stream: false, is_awaited: false }
+    KeyRequest { model, tenant, tokens, stream: false, is_awaited: false, preferred: &[] }
 }
 
 /// The availability for a call of model `m`.

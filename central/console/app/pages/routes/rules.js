@@ -24,9 +24,10 @@ export function Targets({ targets, strategy, plain }) {
 }
 
 /** What a rule does besides choosing targets. @param {Api.ConfigRule} rule */
-function settings({ parameters = {}, replica_tags: tags = {}, max_cost: cost, min_quality: quality }) {
+function settings({ parameters = {}, targets = [], replica_tags: tags = {}, max_cost: cost, min_quality: quality }) {
   return [
     ...Object.entries(parameters).map(([name, value]) => `${name} = ${writeJson(value)}`),
+    ...targets.flatMap((target) => (typeof target === "object" ? Object.entries(target.parameters ?? {}).map(([name, value]) => `${target.model}: ${name} = ${writeJson(value)}`) : [])),
     ...Object.entries(tags).map(([name, value]) => `Replicas with ${name} = ${value}`),
     cost != null && `At most ${dollars(cost)} a request`,
     quality != null && `Quality of at least ${quality}`,

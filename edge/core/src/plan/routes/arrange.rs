@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::ModelName;
 use wire::catalog::policy::strategy::{Selection, Strategy};
 use wire::catalog::{ModelGroup, RouteStrategy};
+use wire::prompt::chain_name;
 
 use super::{ModelCandidate, ResolvedRoute, ResolvedTarget};
 use crate::strategy::{Alternative, ModelFigures, Ordering, mix, needs_measurements};
@@ -45,6 +46,8 @@ pub struct OrderRequest {
     /// Replaces the strategies of the route and of its groups.
     pub strategy: Option<Strategy>,
     pub random: u64,
+    /// The hash by which weights divide conversations; `None` divides calls.
+    pub conversation: Option<u64>,
     /// A dry run does not advance round robin.
     pub is_dry_run: bool,
 }
@@ -57,6 +60,10 @@ impl OrderRequest {
             turn: 0,
             random: self.random,
         }
+    }
+
+    fn draw(&self, name: &ModelName) -> Option<u64> {
+        self.conversation.map(|conversation| chain_name(conversation, name.as_str().as_bytes()))
     }
 
     fn take_turn(&self, counter: &AtomicU64) -> u64 {
@@ -93,7 +100,7 @@ impl ResolvedRoute {
     }
 
     /// A copy in the order of the strategies, with only the models that have `figures`. `None` if no strategy applies
-    /// beyond the listed order, weighted targets and scores. Scored groups must have been ranked before.
+    /// beyond the listed order and scores. Scored groups must have been ranked before.
     pub fn arranged(
         &self,
         mut request: OrderRequest,
@@ -101,7 +108,10 @@ impl ResolvedRoute {
     ) -> Option<Self> {
         let is_ordered =
             |order: &Arc<GroupOrder>| order.selection.strategy.is_some() || order.must_restore_priorities;
-        if request.strategy.or(self.selection.strategy).is_none() && !self.orders().any(is_ordered) {
+        let weighted = (self.strategy == RouteStrategy::Weighted).then_some(Strategy::Weighted);
+        if request.strategy.or(self.selection.strategy).or(weighted).is_none()
+            && !self.orders().any(is_ordered)
+        {
             return None;
         }
         let mut copy = Self { strategy: RouteStrategy::Ordered, ..self.clone() };
@@ -113,7 +123,6 @@ impl ResolvedRoute {
         copy.targets.retain(|target| !target.candidates.is_empty());
 
         request.random = mix(request.random);
-        let weighted = (self.strategy == RouteStrategy::Weighted).then_some(Strategy::Weighted);
         let mut ordering =
             request.ordering(Selection { strategy: self.selection.strategy.or(weighted), ..self.selection });
         if ordering.strategy == Strategy::RoundRobin {
@@ -123,10 +132,15 @@ impl ResolvedRoute {
         let has_priorities = !matches!(ordering.strategy, Strategy::Ordered | Strategy::Weighted);
         ordering.sort(&mut copy.targets, |target| {
             let first = target.candidates.first();
+            let is_warm = target.candidates.iter().any(|model| figures(model).is_some_and(|of| of.is_warm));
             Alternative {
                 priority: first.filter(|_| has_priorities).map_or(0, |first| priority(first)),
                 weight: target.weight,
-                figures: first.and_then(|first| figures(first)).unwrap_or_default(),
+                draw: request.draw(&target.name),
+                figures: ModelFigures {
+                    is_warm,
+                    ..first.and_then(|first| figures(first)).unwrap_or_default()
+                },
             }
         });
 
@@ -154,6 +168,7 @@ impl ResolvedTarget {
             Alternative {
                 priority: priority(candidate),
                 weight: order.weights.get(&candidate.model.name).copied().unwrap_or(1).into(),
+                draw: request.draw(&candidate.model.name),
                 figures: figures(candidate).unwrap_or_default(),
             }
         });

@@ -18,7 +18,7 @@ use crate::canon::signature::{self, ANTHROPIC, GEMINI, OPENAI};
 use crate::canon::{ApiFeature, LossReport};
 use crate::history::bundle::MARKER;
 use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING};
-pub use account::AccountTag;
+pub use account::{AccountTag, has_compaction};
 use wire::catalog::Dialect;
 use wire::catalog::traits::EarlierReasoning;
 

@@ -131,6 +131,13 @@ impl AccountTag {
     }
 }
 
+/// Whether a request of the Responses API has an encrypted summary in place of its earlier turns.
+#[must_use]
+pub fn has_compaction(request: &Bytes) -> bool {
+    let mut items = JsonEditor::new(request).root().items("input").into_iter().map(ObjectView::of);
+    items.any(|item| item.get("encrypted_content").is_some() && !item.is("type", "reasoning"))
+}
+
 /// The tags in the [`MEMBERS`] of a JSON text. Those that a prompt only quotes are skipped.
 fn find_tags(json: &[u8]) -> impl Iterator<Item = (Range<usize>, AccountTag)> {
     let (mut scanned, mut is_in_member) = (0, false);
