@@ -72,7 +72,7 @@ impl Setup {
         let shared = Arc::clone(&provider);
         let handler = Handler::immediate(move |request| {
             let (status, body) = shared.lock().respond(&request);
-            test_kit::response(status, "application/json", test_kit::full(body.to_string()))
+            test_kit::response(status, "application/json", test_kit::body::full(body.to_string()))
         });
         let server = TestServer::start(&Host::real(), handler).await;
         let common = format!("dialect: responses, base_url: '{}', direct: [eu]", server.url());

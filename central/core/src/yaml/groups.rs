@@ -45,7 +45,7 @@ const MEMBER: Shape = AnyOf(&[
         /// Your rating of the model; at 50 the model's own `quality` applies. Requires `score`. Range: 0 to 100.
         /// Default: `50`.
         "quality": INTEGER;
-        /// Share of requests among models with the same score. Requires `score` or `strategy: weighted`. Range: from 1.
+        /// Share of conversations among models with the same score. Requires `score` or `strategy: weighted`. Range: from 1.
         /// Default: `1`.
         "weight": INTEGER;
     }),

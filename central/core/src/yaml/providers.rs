@@ -114,7 +114,7 @@ section! {
     /// The secret; required for a new key. Default: unchanged.
     "credential": manual(secrets::SECRET);
     { *secret = credential(fields, secrets, auth); }
-    /// Share of requests among the available keys. Range: from 1.
+    /// Share of conversations among the available keys. Range: from 1.
     weight: or_shown(U32, 1);
     /// Requests in progress, across all models. Default: unlimited.
     concurrency: optional(U32);

@@ -21,7 +21,7 @@ const TARGET: Shape = AnyOf(&[
     Object(fields! {
         /// A model or a group.
         "model": Required(&TEXT);
-        /// Share of requests under `weighted`. Range: from 1. Default: `1`.
+        /// Share of conversations under `weighted`. Range: from 1. Default: `1`.
         "weight": INTEGER;
     }),
 ]);

@@ -67,13 +67,13 @@ impl Router {
         if prompt.is_empty() {
             PrefixMatches::default()
         } else {
-            self.prefixes().lookup(scope, prompt, self.node.host.now())
+            self.regions.prefixes.lookup(scope, prompt, self.node.host.now())
         }
     }
 
     pub(super) fn record(&self, scope: AffinityId, target: AffinityId, prompt: &PromptChain) {
         if !prompt.is_empty() {
-            self.prefixes().record(scope, target, prompt, self.node.host.now());
+            self.regions.prefixes.record(scope, target, prompt, self.node.host.now());
         }
     }
 }
