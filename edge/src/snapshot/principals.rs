@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantName, WallMs};
+use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantId, TenantName, WallMs};
 use edge_core::limits::Limiter;
 use runtime::Lock;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
 
-use super::external::ExternalPrincipals;
+use super::external::{ExternalPrincipals, apps_of};
 
 /// A limiter shared by many connections. Locked only briefly, and never across an await.
 pub type SharedLimiter = Arc<Lock<Limiter>>;
@@ -21,6 +21,8 @@ pub type SharedLimiter = Arc<Lock<Limiter>>;
 #[derive(Clone, Debug)]
 pub struct Principal {
     pub tenant: TenantName,
+    /// The owner of whatever outlives its calls.
+    pub tenant_id: TenantId,
     pub app: Name,
     /// The key's name.
     pub key: Name,
@@ -67,6 +69,7 @@ impl Principal {
         let unlimited = || Arc::new(Lock::new(Limiter::new(Limits::default())));
         Self {
             tenant: TenantName::mesh(),
+            tenant_id: TenantName::mesh().into(),
             app: Name::mesh(),
             key: Name::mesh(),
             revoked: false,
@@ -97,6 +100,7 @@ impl Principal {
     pub(crate) fn for_guard(&self, model: &ModelName) -> Self {
         Self {
             tenant: self.tenant.clone(),
+            tenant_id: self.tenant_id.clone(),
             app: self.app.clone(),
             key: self.key.clone(),
             weight: self.weight,
@@ -184,6 +188,7 @@ impl PrincipalIndex {
                 next.set_budget(form, is_new, &mut affected);
             }
         }
+        old.tenants_missing_in(new).iter().for_each(|former| next.reset_limiters(new, &former.name));
         next.external =
             self.external.successor((old, new), &affected.tenants, |key| next.external_principal(new, key));
         let keys_of_tenant = next.keys_of_tenant.clone();
@@ -201,6 +206,19 @@ impl PrincipalIndex {
 
     pub(super) fn find(&self, hash: &KeyHash) -> Option<&Arc<Principal>> {
         self.by_hash.get(hash).or_else(|| self.external.find(hash))
+    }
+
+    /// Gives unused limiters to a tenant that took the name of another while this edge was away.
+    fn reset_limiters(&mut self, catalog: &Catalog, name: &TenantName) {
+        let Some(tenant) = catalog.tenants.get(name) else { return };
+        let unused = |limits| Arc::new(Lock::new(Limiter::new(limits)));
+        self.tenant_limiters.insert(name.clone(), unused(tenant.limits));
+        for id in apps_of(catalog, name).into_iter().map(|app| (name.clone(), app.clone())) {
+            self.app_limiters.extend(catalog.apps.get(&id).map(|app| (id, unused(app.limits))));
+        }
+        for key in self.keys_of_tenant.get(name).into_iter().flat_map(SharedMap::keys) {
+            self.key_limiters.extend(catalog.keys.get(key).map(|key| (key.name.clone(), unused(key.limits))));
+        }
     }
 
     /// Both secrets of a rotated key share its limiters and budgets.
@@ -281,6 +299,7 @@ impl PrincipalIndex {
         let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()))?;
         Some(Principal {
             tenant: key.tenant.clone(),
+            tenant_id: tenant.id(),
             app: key.app.clone(),
             key: key.name.clone(),
             revoked: key.revoked,
