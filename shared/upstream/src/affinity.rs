@@ -17,7 +17,7 @@ pub use builder::{ChainBuilder, Speaker};
 use matches::TargetMatch;
 pub(crate) use matches::weighted_draw;
 pub use matches::{AffinityRank, PrefixMatches};
-pub use request::describe_prompt;
+pub use request::{describe_prompt, tenant_seed};
 pub use table::AffinityTable;
 
 /// Entries per set, and so the most targets that are known for one prefix.
@@ -49,6 +49,12 @@ impl AffinityId {
     #[must_use]
     pub fn replicas(model: &ModelName) -> Self {
         Self::of(&["replicas", model.as_str()])
+    }
+
+    /// The scope for the calls to one LoRA adapter, which has a cache of its own.
+    #[must_use]
+    pub fn with_adapter(self, adapter: Option<&str>) -> Self {
+        adapter.map_or(self, |name| Self(chain_name(self.0, name.as_bytes())))
     }
 
     const fn short(self) -> u32 {
