@@ -229,19 +229,8 @@ impl Dispatcher {
             let to_baseline = route.fall_back_to_baseline(&planned.attempt.candidate, tried.code);
             let again = if to_baseline { Some(None) } else { self.decide_retry(&mut tries, &tried, is_free) };
             last.update(failed.failure, &planned.attempt.candidate, tries.has_backed_off());
-            next = match again {
-                None => None,
-                Some(again) => {
-                    let again = again.filter(|_| route.bound(&planned.attempt.candidate).is_some());
-                    if again == Some(SameTargetRetry::Queue) {
-                        full.get_or_insert_with(|| planned.clone());
-                    }
-                    match self.next_after_failure(route) {
-                        Some(other) => Some((other, Duration::ZERO)),
-                        None => self.retry_same_target(planned, again, full.take(), &mut tries).await,
-                    }
-                }
-            };
+            let Some(again) = again else { break };
+            next = self.retry(planned, again, route, &mut full, &mut tries).await;
         }
         let limit_error =
             limit_error.map(|limited: Box<LimitRefusal>| limit_rejection(&limited, self.host.now()));
@@ -438,6 +427,25 @@ impl Dispatcher {
                 (is_free || attempt_result.is_refusal() || self.retry_budget.lock().try_withdraw(now))
                     .then_some(same_target)
             }
+        }
+    }
+
+    /// The attempt that follows a `failed` one: at another target if there is one, and else `again` at the same.
+    async fn retry(
+        &self,
+        failed: PlannedAttempt,
+        again: Option<SameTargetRetry>,
+        route: &mut CallRoute,
+        full: &mut Option<PlannedAttempt>,
+        tries: &mut RetryState,
+    ) -> Option<(PlannedAttempt, Duration)> {
+        let again = again.filter(|_| route.bound(&failed.attempt.candidate).is_some());
+        if again == Some(SameTargetRetry::Queue) {
+            full.get_or_insert_with(|| failed.clone());
+        }
+        match self.next_after_failure(route) {
+            Some(other) => Some((other, Duration::ZERO)),
+            None => self.retry_same_target(failed, again, full.take(), tries).await,
         }
     }
 
