@@ -6,6 +6,7 @@
 //! are offered here.
 
 mod billing;
+mod conversations;
 mod in_flight;
 mod neighbours;
 mod pick;
@@ -23,9 +24,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use base::{Name, RegionName};
+use egress::SharedPrefixes;
 use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
+use wire::prompt::PrefixNote;
 use wire::regions::{EdgeObservations, Fleet};
 
 use crate::rng::Rng;
@@ -45,6 +48,9 @@ pub(crate) struct RegionSteering {
     home: RegionName,
     rng: Rng,
     routers: ArcSwap<Routers>,
+    prefixes: SharedPrefixes,
+    /// Prompts that other regions will be told of.
+    announcements: Lock<Vec<(conversations::Audience, PrefixNote)>>,
     audit: Lock<OverbillingAudit>,
     /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
@@ -63,12 +69,19 @@ pub(crate) struct RegionSteering {
 }
 
 impl RegionSteering {
-    pub(crate) fn new(host: &Host, home: RegionName, metrics: SteeringMetrics) -> Self {
+    pub(crate) fn new(
+        host: &Host,
+        home: RegionName,
+        prefixes: SharedPrefixes,
+        metrics: SteeringMetrics,
+    ) -> Self {
         Self {
             host: host.clone(),
             home,
             rng: Rng::new(host),
             routers: ArcSwap::default(),
+            prefixes,
+            announcements: Lock::default(),
             audit: Lock::default(),
             silent: watch::Sender::default(),
             neighbours: Lock::default(),

@@ -65,7 +65,7 @@ regions = [
     { name = "ap", at = [59, 18], edges = [{ name = "edge-ap", addresses = ["127.0.0.11"] }] },
     { name = "eu", at = [51, 0], edges = [{ name = "edge-eu", addresses = ["127.0.0.12"] }] },
 ]
-names = [{ name = "gateway.mesh.test", second = "never" }, { name = "se.geo.mesh.test", port = 8443 }]
+names = [{ name = "gateway.mesh.test", second = "never" }, { name = "se.geo.mesh.test", port = 8443, second = "always" }]
 records = [
     { name = "ns.mesh.test", addresses = ["127.0.0.1"] },
     { name = "mesh.test", addresses = ["2001:db8::1"], txt = ["a b"], caa = ["issue ca.test"] },

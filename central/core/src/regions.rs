@@ -211,9 +211,10 @@ impl RegionsState {
         &self,
         catalog: &'a Catalog,
         edges: impl Iterator<Item = &'a RegionName>,
+        level: u16,
     ) -> Self {
         let mut next = self.clone();
-        next.ids.reassign(catalog, edges);
+        next.ids.reassign(catalog, edges, level);
         next.orders.retain(|site| next.ids.name(site).is_some());
         // A latch of a whole site outlasts its replicas.
         next.latches.retain(|latch, _| match latch.replica {

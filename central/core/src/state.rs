@@ -155,7 +155,13 @@ impl ReplicatedState {
             Command::Verified(run) => self.record_verification(now, run, effects),
             Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
-            Command::RaiseLevel { to } => self.raise_level(*to, effects),
+            Command::RaiseLevel { to } => {
+                let reply = self.raise_level(*to, effects);
+                if self.level() >= 3 {
+                    self.renumber(now);
+                }
+                reply
+            }
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
@@ -188,8 +194,11 @@ impl ReplicatedState {
     }
 
     fn renumber(&mut self, now: ApplyTime) {
-        let next =
-            self.regions.renumbered(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
+        let next = self.regions.renumbered(
+            &self.catalog,
+            self.registry.edges.values().map(|edge| &edge.region),
+            self.level(),
+        );
         if next != *self.regions {
             self.regions = Arc::new(RegionsState { at: now.at, stamp: now.stamp, ..next });
         }

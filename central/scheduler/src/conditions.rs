@@ -24,6 +24,8 @@ pub struct PoolConditions {
     /// At most one per origin and class.
     pub demands: Vec<ClassDemand>,
     pub supplies: BTreeMap<Site, SiteSupply>,
+    /// Whether the pool is not meant to survive the loss of a site, so that its headroom assumes none.
+    pub ignores_loss: bool,
 }
 
 /// The traffic of one class that arrives at the edges of one region.

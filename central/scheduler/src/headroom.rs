@@ -30,7 +30,11 @@ impl Headroom {
             *groups.entry(demand.allowed & sites).or_default() += i64::from(demand.rate);
         }
         let now = spare(pool, &groups, sites);
-        let worst = sites.iter().map(|site| (spare(pool, &groups, sites - SiteSet::only(site)), site)).min();
+        let worst = sites
+            .iter()
+            .filter(|_| !pool.ignores_loss)
+            .map(|site| (spare(pool, &groups, sites - SiteSet::only(site)), site))
+            .min();
         Self { now, after_loss: worst.map_or(now, |(spare, _)| spare), worst: worst.map(|(_, site)| site) }
     }
 }

@@ -199,8 +199,11 @@ fn conditions(demands: &[(u64, u32)], capacities: &[u32]) -> MeshConditions {
     let supplies = SiteSet::ALL
         .iter()
         .zip(capacities.iter().map(|capacity| SiteSupply { capacity: *capacity, ..SiteSupply::default() }));
-    let pool =
-        PoolConditions { demands: (0..).zip(demands).map(demand).collect(), supplies: supplies.collect() };
+    let pool = PoolConditions {
+        demands: (0..).zip(demands).map(demand).collect(),
+        supplies: supplies.collect(),
+        ignores_loss: false,
+    };
     MeshConditions { pools: [(POOL, pool)].into(), rtts: rtts(), down: SiteSet::NONE }
 }
 

@@ -51,7 +51,7 @@ pub struct SiteRow {
     pub outages: BTreeSet<ReplicaOutage>,
 }
 
-/// A model's demand and capacity over all regions. Rates are absent if the model has no `speed`.
+/// A model's demand and capacity over all regions. Rates are absent until its speed is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PoolRow {
     pub demand: Option<u64>,

@@ -276,7 +276,7 @@ fn silent_mesh() -> MeshSnapshot {
         catalog.apply(Change::Put(object));
     }
     let mut agreed = RegionsState::default();
-    agreed.ids.reassign(&catalog, [name("eu"), name("us")].iter());
+    agreed.ids.reassign(&catalog, [name("eu"), name("us")].iter(), wire::LEVEL);
     let member = |(id, region): (u64, &str)| MemberStatus {
         id: NodeId(id),
         node: NodeAddr {

@@ -8,8 +8,8 @@ use base::{Mono, Name, RegionName, Tokens, Usage, WallMs};
 use central_core::regions::RegionsState;
 use mesh::NodeIdentity;
 use scheduler::{DemandForecast, MeshConditions, MeshLayout, MeshMonitor, SiteCapacity};
-use upstream::ModelSpeed;
-use wire::catalog::{Catalog, Model};
+use upstream::{ModelSpeed, RegionalSpeeds};
+use wire::catalog::{Catalog, Model, SpeedProfile};
 use wire::regions::{ClassId, EdgeObservations, IdMap, PoolId, PoolLoadReport, Site, SiteSet};
 
 /// How long a digest stays valid.
@@ -27,9 +27,11 @@ pub(super) struct MeshObservations {
     pub(super) edges: BTreeMap<Name, ObservedEdge>,
     pub(super) layout: MeshLayout,
     pub(super) forecasts: Forecasts,
+    pub(super) speeds: RegionalSpeeds,
     monitor: MeshMonitor,
-    /// Pools with a known speed, and those of them that are placed automatically.
-    planned: BTreeSet<PoolId>,
+    /// Pools with a known speed, and whether it is configured.
+    planned: BTreeMap<PoolId, bool>,
+    /// Pools that are placed automatically.
     placed: BTreeSet<PoolId>,
     /// Sites where latches leave a pool no capacity, regardless of reports.
     closed: BTreeSet<(PoolId, Site)>,
@@ -54,7 +56,8 @@ impl MeshObservations {
             layout: MeshLayout::default(),
             forecasts: BTreeMap::new(),
             monitor: MeshMonitor::new(SiteSet::NONE, now),
-            planned: BTreeSet::new(),
+            speeds: RegionalSpeeds::default(),
+            planned: BTreeMap::new(),
             placed: BTreeSet::new(),
             closed: BTreeSet::new(),
             work: BTreeMap::new(),
@@ -109,6 +112,11 @@ impl MeshObservations {
             self.next_refresh = now + LAYOUT_REFRESH_INTERVAL;
             self.layout = MeshLayout { rtts: std::mem::take(&mut self.layout.rtts), ..MeshLayout::default() };
             (self.planned, self.placed) = Default::default();
+            let reports = self.edges.values().flat_map(|edge| {
+                let site = ids.region(&edge.region);
+                edge.digest.pools.iter().filter_map(move |(pool, seen)| Some((*pool, site?, seen.speed.0?)))
+            });
+            self.speeds.update(ids, reports);
             let closing =
                 agreed.latches.keys().filter(|latch| latch.closes_site(&agreed.latches.keys(), catalog));
             self.closed =
@@ -128,31 +136,34 @@ impl MeshObservations {
     }
 
     fn add_to_layout(&mut self, model: &Model, pool: PoolId, catalog: &Catalog, ids: &IdMap, at: WallMs) {
-        let speed = model.serving.speed;
-        self.planned.extend(speed.map(|_| pool));
+        let configured = model.serving.speed;
+        let speed = SpeedProfile::effective(configured, self.speeds.mean(pool));
+        self.planned.extend(speed.map(|_| (pool, configured.is_some())));
         self.placed.extend(model.serving.placement.as_ref().map(|_| pool));
         let usual = speed
             .map(|speed| {
                 Usage::of_text(Tokens(speed.input_tokens.into()), Tokens(speed.output_tokens.into()))
             })
             .unwrap_or_default();
-        let none = SiteCapacity {
+        let empty = |speed: Option<SpeedProfile>| SiteCapacity {
             replicas: 0,
             peak: speed.map_or(0, ModelSpeed::peak),
             first_byte: ModelSpeed::from_measured(speed).prefill(usual.input, Tokens(0)),
             surcharge: Duration::ZERO,
         };
         for site in upstream::planned_replicas(model).filter_map(|replica| ids.region(&replica.region)) {
-            self.layout.capacities.entry((pool, site)).or_insert(none).replicas += 1;
+            let there = || empty(SpeedProfile::effective(configured, self.speeds.at(pool, site)));
+            self.layout.capacities.entry((pool, site)).or_insert_with(there).replicas += 1;
         }
-        let provider = model.overflow(at).and_then(|(name, rates)| {
+        let provider = model.overflow(at).filter(|_| speed.is_some()).and_then(|(name, rates)| {
             Some((ids.provider(name)?, &catalog.providers.get(name)?.region, rates))
         });
         if let Some((site, _, rates)) = provider {
             let surcharge = Duration::from_nanos(rates.cost(&usual).0.saturating_mul(PRICE_WEIGHT_US));
-            self.layout
-                .capacities
-                .insert((pool, site), SiteCapacity { replicas: 1, peak: u32::MAX, surcharge, ..none });
+            self.layout.capacities.insert(
+                (pool, site),
+                SiteCapacity { replicas: 1, peak: u32::MAX, surcharge, ..empty(speed) },
+            );
         }
         for (residency, class) in ids.classes(pool) {
             let regions = ids.regions().filter(|(region, _)| residency.allows(*region)).map(|(_, site)| site);
@@ -165,7 +176,12 @@ impl MeshObservations {
     /// Returns the planner's inputs.
     pub(super) fn conditions(&self, now: Mono) -> MeshConditions {
         let mut conditions = self.monitor.conditions(&self.layout, now);
-        conditions.pools.retain(|pool, _| self.planned.contains(pool));
+        conditions.pools.retain(|id, pool| {
+            let is_configured = self.planned.get(id);
+            // By default, a model with one site raises no alert about the loss of that site.
+            pool.ignores_loss = is_configured == Some(&false) && pool.supplies.len() == 1;
+            is_configured.is_some()
+        });
         for (pool, site) in &self.closed {
             if let Some(supply) = conditions.pools.get_mut(pool).and_then(|pool| pool.supplies.get_mut(site))
             {

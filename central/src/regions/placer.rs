@@ -235,7 +235,7 @@ mod tests {
             region: "eu".parse().unwrap(),
             node: base::Name::mesh(),
         };
-        agreed.ids.reassign(&catalog, [&edge.region].into_iter());
+        agreed.ids.reassign(&catalog, [&edge.region].into_iter(), wire::LEVEL);
         let (mut survey, mut proposed) = (MeshObservations::new(Mono::ZERO), Vec::new());
         for minutes in (0..5 * 1_440).step_by(10) {
             let (now, at) =

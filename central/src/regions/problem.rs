@@ -11,7 +11,7 @@ use central_core::regions::{PlacementGoal, RegionsState};
 use scheduler::ClassDemand;
 use scheduler::placement::{HORIZON, ModelProfile, PlacementProblem, RegionResources};
 use upstream::ModelSpeed;
-use wire::catalog::Catalog;
+use wire::catalog::{Catalog, Residency, SpeedProfile};
 use wire::regions::{ClassId, Fleet, PlacedReplica, PoolId, ReplicaStage, Site, SiteSet};
 
 use super::observations::MeshObservations;
@@ -69,13 +69,9 @@ impl MeshObservations {
             .collect();
         let (mut conditions, mut models) = (self.conditions(now), Vec::new());
         for (name, pool) in agreed.ids.pools() {
-            let Some((needs, speed)) = catalog
-                .models
-                .get(name)
-                .and_then(|model| model.serving.placement.as_ref().zip(model.serving.speed))
-            else {
-                continue;
-            };
+            let Some(serving) = catalog.models.get(name).map(|model| &model.serving) else { continue };
+            let Some(needs) = &serving.placement else { continue };
+            let speed = SpeedProfile::effective(serving.speed, self.speeds.mean(pool));
             let allowed: SiteSet = fleets
                 .iter()
                 .filter(|(_, region, ..)| needs.regions.allows(*region))
@@ -85,7 +81,7 @@ impl MeshObservations {
                 pool,
                 weights_gb: needs.weights_gb,
                 cache_gb: needs.cache_gb,
-                peak: ModelSpeed::peak(speed),
+                peak: ModelSpeed::peak(speed.unwrap_or(SpeedProfile::ASSUMED)),
                 load_time: Duration::from_secs(needs.load_s.into()),
                 critical: needs.critical,
                 ..ModelProfile::default()
@@ -115,7 +111,11 @@ impl MeshObservations {
                 }
             }
             let seen = conditions.pools.remove(&pool).unwrap_or_default().demands;
-            model.demands = self.demands(&model, self.rates(pool, &seen, model.load_time, at), allowed);
+            let rates = match speed {
+                Some(_) => self.rates(pool, &seen, model.load_time, at),
+                None => steady_rates(&model, agreed.ids.class(pool, &Residency::default())),
+            };
+            model.demands = self.demands(&model, rates, allowed);
             models.push(model);
         }
 
@@ -182,6 +182,14 @@ impl MeshObservations {
         }
         demands
     }
+}
+
+/// A demand for which the running replicas are just right, so that a model keeps them until its speed is known.
+fn steady_rates(model: &ModelProfile, class: ClassId) -> BTreeMap<(Site, ClassId), u32> {
+    let [(uncongested_percent, _), ..] = scheduler::CONGESTION;
+    let each = u32::try_from(i64::from(model.peak) * uncongested_percent / 100).unwrap_or(u32::MAX);
+    let rate = |replicas: &[Duration]| each.saturating_mul(u32::try_from(replicas.len()).unwrap_or(u32::MAX));
+    model.running.iter().map(|(site, replicas)| ((*site, class), rate(replicas))).collect()
 }
 
 fn region_with_cost(site: Site, fleet: &Fleet, models: &[ModelProfile]) -> RegionResources {

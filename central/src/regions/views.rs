@@ -170,7 +170,9 @@ impl MeshObservations {
         api::PoolRow {
             demand: planned.map(|planned| planned.demands.iter().map(|demand| u64::from(demand.rate)).sum()),
             headroom: headroom.map(|spare| spare.now),
-            headroom_after_loss: headroom.map(|spare| spare.after_loss),
+            headroom_after_loss: headroom
+                .filter(|_| planned.is_some_and(|pool| !pool.ignores_loss))
+                .map(|spare| spare.after_loss),
             worst_loss: headroom
                 .filter(|spare| spare.after_loss < spare.now)
                 .and_then(|spare| agreed.ids.name(spare.worst?))

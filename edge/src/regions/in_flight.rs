@@ -9,10 +9,10 @@ use upstream::{BreakerOutcome, ModelSpeed};
 use wire::call::CallHead;
 use wire::regions::Site;
 
+use super::conversations::SentPrompt;
 use super::pick::RouterDecision;
 use super::routers::ModelRouter;
 use super::{PlannedAttempt, RegionSteering};
-// Keeps an attempt counted as in flight at its site.
 
 /// Counts an attempt as in flight at its site until the guard is dropped.
 #[derive(Debug)]
@@ -28,6 +28,7 @@ struct InFlightAttempt {
     rtt: Duration,
     began: Mono,
     is_prompt: bool,
+    sent: Option<SentPrompt>,
     attempt: Option<steering::SiteAttempt>,
 }
 
@@ -38,10 +39,10 @@ impl RegionSteering {
         planned: &PlannedAttempt,
         head: &CallHead,
     ) -> Option<InFlightGuard> {
-        let RouterDecision { pool, call, decision, .. } =
-            planned.steered.as_deref().filter(|_| !head.is_verification())?;
+        let chosen = planned.steered.as_deref().filter(|_| !head.is_verification())?;
+        let RouterDecision { pool, decision, .. } = chosen;
         let (site, began, is_prompt) = (decision.site, self.host.now(), head.responds_early());
-        let mut attempt = pool.router.lock().begin(call, *decision, began);
+        let mut attempt = pool.router.lock().begin(*decision, began);
         if !is_prompt {
             attempt.ignore_time();
         }
@@ -57,6 +58,7 @@ impl RegionSteering {
             rtt,
             began,
             is_prompt,
+            sent: SentPrompt::new(chosen, &head.prompt_chain()),
             attempt: Some(attempt),
         })))
     }
@@ -67,6 +69,9 @@ impl InFlightGuard {
     pub(crate) fn record_response(&mut self, usage: Option<&Usage>) {
         let InFlightAttempt { regions, pool, rtt, began, is_prompt, .. } = &*self.0;
         pool.witnesses.lock().served(&self.0.tenant, *began);
+        if let Some(sent) = &self.0.sent {
+            regions.record_prompt(sent, regions.host.now());
+        }
         let waited = regions.host.now().since(*began);
         let first_byte = match ModelSpeed::from_measured(pool.serving.speed)
             .estimate_first_token(waited.saturating_sub(*rtt), usage)

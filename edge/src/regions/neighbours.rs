@@ -10,6 +10,7 @@ use std::time::Duration;
 use base::{Mono, Name};
 use egress::SharedPrefixes;
 use mesh::{MeshConnection, PeerLinks};
+use wire::catalog::SpeedProfile;
 use wire::control::NodeAddr;
 use wire::regions::{LoadDatagram, LoadSignal, PoolId, PoolLoadReport};
 
@@ -41,6 +42,8 @@ struct Neighbour {
     deaf_since: Option<Mono>,
     /// Loads not yet passed to routers, with their arrival times.
     loads: BTreeMap<PoolId, (PoolLoadReport, Mono)>,
+    /// Speeds not yet passed to routers.
+    speeds: BTreeMap<PoolId, SpeedProfile>,
     in_flight: BTreeMap<u64, (u32, Duration, Mono)>,
 }
 
@@ -57,8 +60,8 @@ impl RegionSteering {
             let (is_sibling, now, mut changed) = (peer.region == self.home, self.host.now(), Vec::new());
             let mut neighbours = self.neighbours.lock();
             let Some(neighbour) = neighbours.all.get_mut(&peer.node) else { continue };
+            report.prefixes.iter().for_each(|note| prefixes.apply(note, now));
             if is_sibling {
-                report.prefixes.iter().for_each(|note| prefixes.apply(note, now));
                 changed.extend(report.signals.iter().filter_map(|signal| {
                     if let LoadSignal::InFlight { replica, .. } = signal { Some(*replica) } else { None }
                 }));
@@ -84,6 +87,7 @@ impl Neighbour {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
                 LoadSignal::InFlight { .. } => {}
+                LoadSignal::Speed(speed) => self.speeds.extend([speed.0]),
             }
         }
     }
@@ -137,6 +141,11 @@ impl Neighbours {
             ..load
         };
         loads.into_iter().map(|(pool, (load, at))| (pool, aged(load, at))).collect()
+    }
+
+    /// Takes the speeds that an edge has reported since the last call.
+    pub(super) fn take_speeds(&mut self, edge: &Name) -> BTreeMap<PoolId, SpeedProfile> {
+        self.all.get_mut(edge).map(|neighbour| std::mem::take(&mut neighbour.speeds)).unwrap_or_default()
     }
 
     /// The calls and the pending prefill time that this region's other edges have at a replica; `None` if none of them

@@ -9,15 +9,15 @@ use std::time::Duration;
 use base::{Priority, Tokens};
 use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath};
-use steering::{NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
+use steering::{CachedInput, NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
 use wire::call::CallHead;
-use wire::catalog::{Operation, Residency};
+use wire::catalog::{Operation, Residency, SpeedProfile};
 use wire::prompt::PromptChain;
-use wire::regions::{IdMap, Site, SiteSet};
+use wire::regions::{Site, SiteSet};
 
 use super::RegionSteering;
 use super::reasons::SkippedSite;
-use super::routers::ModelRouter;
+use super::routers::{ModelRouter, Routers};
 use crate::identity::Caller;
 
 /// The inputs that steer one call, for all of its models.
@@ -53,6 +53,10 @@ pub(super) struct RouterDecision {
     pub(super) pool: Arc<ModelRouter>,
     pub(super) call: SteeringRequest,
     pub(super) decision: SiteDecision,
+    /// The speed of the model's mean replica.
+    pub(super) speed: SpeedProfile,
+    /// Whether the model has several sites.
+    pub(super) has_choice: bool,
     /// The paths that were considered, nearest first.
     paths: Vec<(Option<Site>, UpstreamPath)>,
 }
@@ -91,21 +95,28 @@ impl SteeringContext {
         }
     }
 
-    fn call(&self, pool: &ModelRouter, ids: &IdMap, bound: &CostBound, offered: SiteSet) -> SteeringRequest {
+    fn call(
+        &self,
+        pool: &ModelRouter,
+        routers: &Routers,
+        bound: &CostBound,
+        offered: SiteSet,
+    ) -> SteeringRequest {
+        let ids = &routers.notice.ids;
         let within: SiteSet = ids
             .regions()
             .filter(|(region, _)| self.residency.allows(*region))
             .map(|(_, site)| site)
             .collect();
-        let defaults = Tokens(pool.serving.speed.map_or(0, |speed| speed.output_tokens.into()));
+        let defaults = Tokens(routers.speed(pool).output_tokens.into());
         SteeringRequest {
             class: ids.class(pool.id, &self.residency),
             allowed: within | offered,
             tried: within - offered,
             input: bound.likely,
             output: bound.output.map_or(defaults, |most| most.min(defaults)),
-            session: self.session,
-            // Without a configured speed, the router cannot tell whether the remaining capacity is too low.
+            cached: CachedInput::default(),
+            // Only a model with a configured speed sheds batch calls.
             priority: pool.serving.speed.map_or(Priority::Interactive, |_| self.priority),
             preferences: self.preferences,
         }
@@ -152,22 +163,37 @@ impl RegionSteering {
                     || steering_context.skip(model, (path, &self.home), "reports no replica in service")
             });
             let sites = || paths.iter().filter_map(|(site, _)| *site);
-            let call = steering_context.call(pool, ids, bound, sites().collect());
+            let (has_choice, offered) = (router.has_choice(), sites().collect());
+            let mut call = steering_context.call(pool, &routers, bound, offered);
+            if has_choice && !steering_context.prompt.is_empty() {
+                let matches = self.prefixes.lookup(pool.scope, &steering_context.prompt, now);
+                call.cached = CachedInput::new(&steering_context.prompt, &matches, offered, call.input);
+            }
             let decided = if pool.serving.speed.is_some() {
-                if !steering_context.is_dry_run && !steering_context.counted.contains(&candidate.index) {
-                    steering_context.counted.push(candidate.index);
-                    router.arrive(&call);
-                }
                 Some(router.decide(&call, &routers.schedule, now, self.rng.next_u128()))
             } else {
-                let has_choice = candidate.regions.len() + usize::from(candidate.local) > 1;
-                has_choice
-                    .then(|| router.first_of(sites(), &call, &routers.schedule, now, self.rng.next_u128()))
+                has_choice.then(|| {
+                    router.decide_nearest_first(sites(), &call, &routers.schedule, now, self.rng.next_u128())
+                })
             };
+            if !steering_context.is_dry_run && !steering_context.counted.contains(&candidate.index) {
+                steering_context.counted.push(candidate.index);
+                let site =
+                    decided.and_then(Result::ok).map(|decision| decision.site).or_else(|| sites().next());
+                let (input, output) = routers.work(pool, &call, site);
+                router.arrive(call.class, input, output);
+            }
             match decided {
                 Some(Ok(decision)) => {
-                    return RouterDecision { pool: Arc::clone(pool), call, decision, paths }
-                        .into_attempt(candidate);
+                    return RouterDecision {
+                        pool: Arc::clone(pool),
+                        call,
+                        decision,
+                        speed: routers.speed(pool),
+                        has_choice,
+                        paths,
+                    }
+                    .into_attempt(candidate);
                 }
                 Some(Err(NoSiteError::Shed)) => {
                     steering_context.unavailable_reason = Some(

@@ -50,7 +50,6 @@ impl PlannedAttempt {
             ChoiceReason::Challenger => predicted("clearly better now than the planned sites"),
             ChoiceReason::Affinity => predicted("has the conversation's prefix cached"),
             ChoiceReason::Exploration => predicted("has no recent samples"),
-            // Without a configured speed, nothing is predicted.
             ChoiceReason::Nearest => "the nearest healthy place that serves the model".to_owned(),
         };
         Some(Reason { code: decision.reason.as_str().to_owned(), detail })

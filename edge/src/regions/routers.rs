@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
 use runtime::Lock;
-use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile};
-use upstream::{ModelSpeed, TenantFailureFilter};
-use wire::catalog::{Catalog, Model, ServingPolicy};
+use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile, SteeringRequest};
+use upstream::{AffinityId, ModelSpeed, RegionalSpeeds, TenantFailureFilter};
+use wire::catalog::{Catalog, Model, ServingPolicy, SpeedProfile};
 use wire::regions::{IdMap, PlanMetadata, PoolId, Site, SiteSet, SiteStatus};
 
 use super::CurrentPlan;
@@ -23,6 +23,7 @@ pub(super) struct Routers {
     pub(super) schedule: PlanState,
     pub(super) notice: Arc<PlanMetadata>,
     pub(super) pools: BTreeMap<ModelName, Arc<ModelRouter>>,
+    pub(super) speeds: RegionalSpeeds,
     /// The sites at which each model is latched.
     pub(super) latched: BTreeMap<ModelName, SiteSet>,
 }
@@ -31,18 +32,43 @@ pub(super) struct Routers {
 #[derive(Debug)]
 pub(super) struct ModelRouter {
     pub(super) id: PoolId,
+    /// Its choice of site in the prefix index.
+    pub(super) scope: AffinityId,
     pub(super) serving: Arc<ServingPolicy>,
     pub(super) router: Lock<PoolRouter>,
     pub(super) witnesses: Lock<TenantFailureFilter>,
 }
 
 impl Routers {
+    /// The speed of a pool's mean replica.
+    pub(super) fn speed(&self, pool: &ModelRouter) -> SpeedProfile {
+        SpeedProfile::effective(pool.serving.speed, self.speeds.mean(pool.id))
+            .unwrap_or(SpeedProfile::ASSUMED)
+    }
+
+    /// The uncached input and the output that a call adds to demand. They are known only once it is served, so it counts
+    /// as a mean call of `site`, which is also the unit of that site's capacity.
+    pub(super) fn work(
+        &self,
+        pool: &ModelRouter,
+        call: &SteeringRequest,
+        site: Option<Site>,
+    ) -> (Tokens, Tokens) {
+        match site.map_or_else(|| self.speeds.mean(pool.id), |site| self.speeds.at(pool.id, site)) {
+            Some(mean) => (Tokens(mean.input_tokens.into()), Tokens(mean.output_tokens.into())),
+            None => (
+                Tokens(call.input.0.saturating_sub(site.map_or(0, |site| call.cached.at(site).0))),
+                pool.serving.speed.map_or(Tokens(0), |_| call.output),
+            ),
+        }
+    }
+
     /// Builds the successor, reusing routers whose model is unchanged.
     pub(super) fn next(
         &self,
         catalog: &Catalog,
         plan: CurrentPlan,
-        rtts: &BTreeMap<Site, Duration>,
+        (rtts, speeds): (&BTreeMap<Site, Duration>, RegionalSpeeds),
         now: Mono,
         at: WallMs,
     ) -> Self {
@@ -60,12 +86,14 @@ impl Routers {
             let pool = existing.cloned().unwrap_or_else(|| {
                 Arc::new(ModelRouter {
                     id,
+                    scope: AffinityId::of(&["sites", model.name.as_str()]),
                     serving: Arc::clone(&model.serving),
                     witnesses: Lock::default(),
                     router: Lock::new(PoolRouter::new(options(&model.serving), now)),
                 })
             });
-            let (profiles, mut router) = (profiles(model, &notice.ids, rtts, at), pool.router.lock());
+            let speed = |site| SpeedProfile::effective(model.serving.speed, speeds.at(id, site));
+            let (profiles, mut router) = (profiles(model, &notice.ids, rtts, speed, at), pool.router.lock());
             router.configure(&profiles);
             for site in profiles.into_keys() {
                 let is_latched = latched.get(&model.name).is_some_and(|sites| sites.contains(site));
@@ -77,31 +105,30 @@ impl Routers {
             drop(router);
             pools.insert(model.name.clone(), pool);
         }
-        Self { schedule, notice, pools, latched }
+        Self { schedule, notice, pools, speeds, latched }
     }
 }
 
 fn options(serving: &ServingPolicy) -> RouterOptions {
-    let defaults = RouterOptions::default();
     RouterOptions {
         slow: Duration::from_millis(serving.slow_ms.into()),
-        sessions: serving.speed.map_or(0, |_| defaults.sessions),
-        ..defaults
+        learns_speed: serving.speed.is_none(),
+        ..RouterOptions::default()
     }
 }
 
-/// A provider competes with regions only if both can be predicted; otherwise it is used last.
+/// A provider competes with regions once their speed is known; until then it is used last.
 fn profiles(
     model: &Model,
     ids: &IdMap,
     rtts: &BTreeMap<Site, Duration>,
+    speed: impl Fn(Site) -> Option<SpeedProfile>,
     at: WallMs,
 ) -> BTreeMap<Site, SiteProfile> {
-    let speed = ModelSpeed::from_measured(model.serving.speed);
     let empty = |site| SiteProfile {
         rtt: rtts.get(&site).copied().unwrap_or(DEFAULT_RTT),
         replicas: 0,
-        speed,
+        speed: ModelSpeed::from_measured(speed(site).or(Some(SpeedProfile::ASSUMED))),
         context: Tokens(u64::MAX),
         rates: None,
         egress: NanoUsd(0),
@@ -112,6 +139,7 @@ fn profiles(
     }
     if let Some((site, rates)) =
         model.overflow(at).and_then(|(provider, rates)| Some((ids.provider(provider)?, rates)))
+        && speed(site).is_some()
     {
         profiles.insert(site, SiteProfile { replicas: 1, rates: Some(rates), ..empty(site) });
     }

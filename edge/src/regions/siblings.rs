@@ -48,7 +48,8 @@ pub(super) fn in_flight_signals(in_flight: BTreeMap<u64, (u32, Duration)>) -> Ve
     signals.collect()
 }
 
-fn pack(signals: &[LoadSignal], notes: Vec<PrefixNote>, sequence: u64) -> Vec<LoadDatagram> {
+/// Divides signals and notes among datagrams that each fit one packet.
+pub(super) fn pack(signals: &[LoadSignal], notes: Vec<PrefixNote>, sequence: u64) -> Vec<LoadDatagram> {
     let datagram = |signals: &[LoadSignal], notes: Vec<PrefixNote>| LoadDatagram {
         sequence,
         receives_nothing: false,

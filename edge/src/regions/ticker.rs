@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::{ModelName, Mono, Name, RegionName, Role, Stamp};
 use egress::{Egress, PoolLoad};
 use runtime::{AbortOnDrop, Host, StopToken};
-use upstream::BreakerOutcome;
+use upstream::{BreakerOutcome, RegionalSpeeds};
 use wire::catalog::Coordinates;
 use wire::control::NodeAddr;
 use wire::regions::{
@@ -20,6 +20,7 @@ use wire::regions::{
     SiteStatus,
 };
 
+use super::conversations::MAX_ANNOUNCEMENTS;
 use super::reachability::LinkView;
 use super::{RegionSteering, siblings};
 use crate::config::Config;
@@ -70,6 +71,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
         last_digest: host.now(),
         router_stamps: None,
         rtts: BTreeMap::new(),
+        speeds: RegionalSpeeds::default(),
         silent: SiteSet::NONE,
         subscriptions: BTreeMap::new(),
     };
@@ -93,6 +95,7 @@ struct RegionTicker {
     router_stamps: Option<[Stamp; 2]>,
     /// The last measured round-trip times.
     rtts: BTreeMap<Site, Duration>,
+    speeds: RegionalSpeeds,
     /// Regions in which no edge is heard from.
     silent: SiteSet,
     subscriptions: BTreeMap<Name, AbortOnDrop<()>>,
@@ -119,6 +122,9 @@ impl RegionTicker {
         self.ticks += 1;
         let (sends_loads, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
         self.subscribe_to_central(&nodes);
+        if digests {
+            self.exchange_speeds(&edges);
+        }
         self.refresh_routers(digests, now);
         let others: Vec<_> = nodes.iter().filter(|node| node.name != self.edge.node).collect();
         let silent = self.regions.neighbours.lock().find_silent(&others, &self.edge.mesh, now);
@@ -126,6 +132,7 @@ impl RegionTicker {
         self.apply_peer_loads(&silent, now);
         let own = sends_loads.then(|| self.send_load_reports(&edges, now));
         if sends_loads {
+            self.announce_prompts(&edges);
             self.probe_central(&nodes);
         }
         self.probe_sites(now);
@@ -173,7 +180,7 @@ impl RegionTicker {
         let next = self.regions.routers.load().next(
             snapshot.catalog(),
             plan,
-            &self.rtts,
+            (&self.rtts, self.speeds.clone()),
             now,
             self.edge.host.wall(),
         );
@@ -254,6 +261,46 @@ impl RegionTicker {
         own
     }
 
+    /// Sends all edges the speeds that this one has learned, and combines them with theirs.
+    fn exchange_speeds(&mut self, edges: &[&NodeAddr]) {
+        let routers = self.regions.routers.load();
+        let ids = &routers.notice.ids;
+        let own: Vec<_> =
+            ids.pools().filter_map(|(model, pool)| Some((pool, self.edge.egress.speed(model)?))).collect();
+        let signals: Vec<_> = own.iter().map(|speed| LoadSignal::Speed(base::Only(*speed))).collect();
+        let mut reports: Vec<_> = own.into_iter().map(|speed| (&self.edge.region, speed)).collect();
+        for edge in edges {
+            self.send_from_level_3(edge, siblings::pack(&signals, Vec::new(), self.ticks));
+            let theirs = self.regions.neighbours.lock().take_speeds(&edge.name);
+            reports.extend(theirs.into_iter().map(|speed| (&edge.region, speed)));
+        }
+        let by_site = |(region, (pool, speed))| Some((pool, ids.region(region)?, speed));
+        self.speeds.update(ids, reports.into_iter().filter_map(by_site));
+    }
+
+    /// Tells the edges of other regions which sites have this edge's new prompts.
+    fn announce_prompts(&self, edges: &[&NodeAddr]) {
+        let (routers, all) = (self.regions.routers.load(), self.regions.take_announcements());
+        for edge in edges.iter().filter(|edge| !all.is_empty() && edge.region != self.edge.region) {
+            let site = routers.notice.ids.region(&edge.region);
+            let Some((site, rtt)) = site.and_then(|site| self.rtts.get_key_value(&site)) else { continue };
+            let wanted = all.iter().filter(|(audience, _)| audience.includes(*site, *rtt));
+            let notes = wanted.take(MAX_ANNOUNCEMENTS / edges.len()).map(|(_, note)| note.clone());
+            self.send_from_level_3(edge, siblings::pack(&[], notes.collect(), self.ticks));
+        }
+    }
+
+    fn send_from_level_3(&self, edge: &NodeAddr, datagrams: Vec<LoadDatagram>) {
+        if self.edge.host.formats().in_force() >= 3
+            && let Some(link) = self.edge.mesh.live(&edge.name)
+        {
+            let receives_nothing = self.regions.is_nearly_silent(&edge.name);
+            for datagram in datagrams {
+                link.send_datagram(&LoadDatagram { receives_nothing, ..datagram });
+            }
+        }
+    }
+
     /// Sends each central node an empty load report. Central discards it, but QUIC's acknowledgement shows that the
     /// node is alive.
     fn probe_central(&self, nodes: &[NodeAddr]) {
@@ -305,6 +352,7 @@ impl RegionTicker {
                     report,
                     load: occupancy.map(|occupancy| steering::report(occupancy, self.ticks)),
                     memory_percent: occupancy.and_then(|occupancy| occupancy.memory_percent),
+                    speed: occupancy.and_then(|occupancy| occupancy.speed).into(),
                     unhealthy_sites: router
                         .statuses()
                         .filter(|(_, status)| *status != SiteStatus::Up)

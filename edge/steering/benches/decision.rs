@@ -42,10 +42,7 @@ fn main() {
 }
 
 fn call(rng: &mut Rng) -> SteeringRequest {
-    SteeringRequest {
-        session: Some(rng.u64(..256)),
-        ..SteeringRequest::new(ClassId(rng.u16(..CLASSES)), SITES, Tokens(rng.u64(..4_000)), Tokens(200))
-    }
+    SteeringRequest::new(ClassId(rng.u16(..CLASSES)), SITES, Tokens(rng.u64(..4_000)), Tokens(200))
 }
 
 fn schedule() -> PlanState {
@@ -102,7 +99,7 @@ fn router(schedule: &PlanState, rng: &mut Rng) -> PoolRouter {
     for _ in 0..256 {
         let call = call(rng);
         if let Ok(decision) = router.decide(&call, schedule, NOW, rng.u128(..)) {
-            let mut attempt = router.begin(&call, decision, NOW);
+            let mut attempt = router.begin(decision, NOW);
             router.record(&mut attempt, BreakerOutcome::Responded(decision.first_byte), NOW, 0);
             router.end(attempt, NOW);
         }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use base::{NanoUsd, Priority, Tokens};
 use wire::regions::{ClassId, Site, SiteSet};
 
+use crate::CachedInput;
+
 /// The properties of a call that site selection uses.
 #[derive(Clone, Copy, Debug)]
 pub struct SteeringRequest {
@@ -18,8 +20,8 @@ pub struct SteeringRequest {
     pub input: Tokens,
     /// Expected output tokens.
     pub output: Tokens,
-    /// A hash of the tenant and the session or prompt prefix.
-    pub session: Option<u64>,
+    /// The part of the input that each site has cached.
+    pub cached: CachedInput,
     /// Batch calls are shed when most capacity is down.
     pub priority: Priority,
     /// The tenant's preferences.
@@ -27,11 +29,11 @@ pub struct SteeringRequest {
 }
 
 impl SteeringRequest {
-    /// An interactive call without a session, not yet tried, with the default preferences.
+    /// An interactive call without affinity, not yet tried, with the default preferences.
     #[must_use]
     pub fn new(class: ClassId, allowed: SiteSet, input: Tokens, output: Tokens) -> Self {
-        let (priority, preferences) = Default::default();
-        Self { class, allowed, tried: SiteSet::NONE, input, output, session: None, priority, preferences }
+        let (cached, priority, preferences) = Default::default();
+        Self { class, allowed, tried: SiteSet::NONE, input, output, cached, priority, preferences }
     }
 }
 

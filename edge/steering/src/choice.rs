@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use base::{Mono, Priority, Tokens};
+use base::{Mono, Priority};
 use wire::regions::{Site, SiteSet};
 
 use crate::load::REPORT_TTL;
@@ -29,6 +29,9 @@ const QUEUE_THRESHOLD: Duration = Duration::from_millis(50);
 /// The shares of calls that may explore a region and a provider, respectively.
 const EXPLORE_SHARE: f64 = 0.01;
 const EXPLORE_SHARE_PROVIDER: f64 = 0.002;
+
+/// The share of calls that the nearest site gets however slow it was, while it has no queue, so that its speed is learned again.
+const RELEARN_SHARE: f64 = 0.05;
 
 impl PoolRouter {
     /// Chooses the site for an attempt. `random` must be fresh for each attempt. Scores at most six sites and does not
@@ -59,19 +62,14 @@ impl PoolRouter {
                 .or_else(|| self.pick_by_proximity(open, fraction))
                 .ok_or(NoSiteError::Down)
         };
-        let warm =
-            call.session.and_then(|key| self.sessions.get(key, now)).filter(|(site, _)| open.contains(*site));
-        let score = |target: &SiteTarget, reason| {
-            let cached =
-                warm.filter(|(site, _)| *site == target.site).map_or(Tokens(0), |(_, tokens)| tokens);
-            target.score(call, cached.min(call.input), reason, now)
-        };
+        let warm = call.cached.holder().filter(|site| open.contains(*site));
+        let score = |target: &SiteTarget, reason| target.score(call, reason, now);
         let (first, second) = (planned(first)?, planned(second)?);
         let mut best = score(first, ChoiceReason::Drawn);
         if second.site != first.site {
             best = cheaper(best, score(second, ChoiceReason::Drawn));
         }
-        if let Some(target) = warm.and_then(|(site, _)| self.target(site)) {
+        if let Some(target) = warm.and_then(|site| self.target(site)) {
             best = cheaper(score(target, ChoiceReason::Affinity), best);
         }
         let mut rest = open - SiteSet::only(first.site) - SiteSet::only(second.site);
@@ -92,12 +90,13 @@ impl PoolRouter {
         Ok(best.decision)
     }
 
-    /// Chooses the first of `sites` that accepts the call. Used for a pool of unknown speed, where nothing can be
-    /// predicted.
+    /// Chooses the first of `sites` that accepts the call, unless it has a queue or [`Self::decide`] finds a site that is
+    /// far better. This suits learned speeds, which differ between equal sites by chance. A provider gets a new
+    /// conversation only because of a queue.
     ///
     /// # Errors
     /// Fails if no site can take the call.
-    pub fn first_of(
+    pub fn decide_nearest_first(
         &self,
         mut sites: impl Iterator<Item = Site>,
         call: &SteeringRequest,
@@ -105,13 +104,29 @@ impl PoolRouter {
         now: Mono,
         random: u128,
     ) -> Result<SiteDecision, NoSiteError> {
-        let [sample, ..] = fractions(random);
+        let [sample, _, explore, ..] = fractions(random);
         let open = self.available(call, self.eligible(call)?, schedule, sample, now)?;
         let target = sites
             .find(|site| open.contains(*site))
             .and_then(|site| self.target(site))
             .ok_or(NoSiteError::Down)?;
-        Ok(target.score(call, Tokens(0), ChoiceReason::Nearest, now).decision)
+        let holder = call.cached.holder().filter(|site| open.contains(*site));
+        let reason = if holder == Some(target.site) { ChoiceReason::Affinity } else { ChoiceReason::Nearest };
+        let mut nearest = target.score(call, reason, now);
+        let is_free = nearest.decision.queue() < QUEUE_THRESHOLD;
+        if is_free && holder.is_none() && explore < RELEARN_SHARE {
+            return Ok(nearest.decision);
+        }
+        let chosen = self.decide(call, schedule, now, random)?;
+        let other = self.target(chosen.site).ok_or(NoSiteError::Down)?;
+        if is_free && other.profile.rates.is_some() && holder != Some(other.site) {
+            return Ok(nearest.decision);
+        } else if is_free {
+            nearest.cost -= (nearest.decision.prefill / 2).saturating_add(QUEUE_THRESHOLD).as_secs_f64();
+        } else if chosen.reason == ChoiceReason::Exploration && other.profile.rates.is_none() {
+            return Ok(chosen);
+        }
+        Ok(cheaper(nearest, other.score(call, chosen.reason, now)).decision)
     }
 
     /// Applies the hard filters. Later steps only remove sites from the result.
@@ -128,7 +143,7 @@ impl PoolRouter {
     }
 
     /// The sites that accept this call. A site that gets only a share of its traffic accepts it if `sample` is below
-    /// that share.
+    /// that share. A drain moves whole conversations, new ones first, and a returning site keeps those that it has got.
     ///
     /// Panic threshold: when less than half of the capacity is healthy, the suspect state is ignored and only
     /// unreachable sites are excluded. An edge that suspects its own connectivity tries even those as a last resort.
@@ -148,7 +163,7 @@ impl PoolRouter {
             if order <= 0.0 || target.breaker.status() == SiteStatus::Latched {
                 continue;
             }
-            let replicas = f64::from(target.profile.replicas);
+            let replicas = f64::from(target.replicas());
             all += replicas;
             healthy += replicas * share;
             down += if share > 0.0 { 0.0 } else { replicas };
@@ -158,8 +173,14 @@ impl PoolRouter {
             add(&mut permitted, true);
             add(&mut live, share > 0.0);
             add(&mut reachable, share > 0.0 || target.breaker.is_reachable());
-            add(&mut ordered, sample < order && now >= target.paced_until);
-            add(&mut trusted, sample < share);
+            let holds = call.cached.holder() == Some(target.site);
+            let stays = if schedule.has_active_order(target.site, now) {
+                call.cached.leaves_at(target.site).unwrap_or(sample) < order
+            } else {
+                holds || sample < order
+            };
+            add(&mut ordered, stays && now >= target.paced_until);
+            add(&mut trusted, sample < share || (holds && target.breaker.status() == SiteStatus::Ramping));
         }
         if down * 2.0 > all && call.priority == Priority::Batch && !live.is_empty() {
             return Err(NoSiteError::Shed);

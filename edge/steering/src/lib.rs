@@ -6,6 +6,7 @@
 //! *class* and *work* are defined in [`wire::regions`]. This crate does no I/O; the edge passes in the time and random
 //! numbers, and does the locking.
 
+mod cached;
 mod call;
 mod choice;
 mod correction;
@@ -16,6 +17,7 @@ mod router;
 mod schedule;
 mod target;
 
+pub use cached::CachedInput;
 pub use call::{ChoiceReason, NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
 pub use load::report;
 pub use router::{PoolRouter, RouterActions, RouterOptions, SiteAttempt};

@@ -93,6 +93,11 @@ impl LoadEstimate {
         self.sent.push_back((now, 1, prefill));
     }
 
+    /// The replicas in the last report.
+    pub(crate) fn replicas(&self) -> u32 {
+        self.last.map_or(0, |(load, _)| load.replicas)
+    }
+
     pub(crate) fn is_accepting(&self) -> bool {
         self.last.is_none_or(|(load, _)| load.replicas > 0)
     }

@@ -8,7 +8,7 @@ use std::mem;
 use std::time::Duration;
 
 use base::{Mono, Tokens};
-use upstream::{AffinityTable, BreakerOptions, BreakerOutcome};
+use upstream::{BreakerOptions, BreakerOutcome};
 use wire::regions::{ClassId, EdgeReport, PoolLoadReport, Site, SiteSet};
 
 use crate::failover::BreakerEvent;
@@ -32,8 +32,8 @@ pub struct RouterOptions {
     pub slow: Duration,
     /// Input tokens that are as much work as one output token; default 10.
     pub output_weight: u64,
-    /// Size of the [`AffinityTable`] table; default 4,096.
-    pub sessions: usize,
+    /// Whether the sites' speeds are learned from their responses. They then include any slowness, and are not corrected.
+    pub learns_speed: bool,
 }
 
 impl Default for RouterOptions {
@@ -42,7 +42,7 @@ impl Default for RouterOptions {
             report_period: Duration::from_millis(250),
             slow: BreakerOptions::default().slow,
             output_weight: wire::regions::OUTPUT_WEIGHT,
-            sessions: 4_096,
+            learns_speed: false,
         }
     }
 }
@@ -53,7 +53,6 @@ pub struct PoolRouter {
     options: RouterOptions,
     /// Sorted by site.
     targets: Vec<SiteTarget>,
-    pub(crate) sessions: AffinityTable<Site>,
     hedges: HedgeBudget,
     work: BTreeMap<ClassId, u64>,
     reported: Mono,
@@ -67,7 +66,6 @@ pub struct PoolRouter {
 pub struct SiteAttempt {
     decision: SiteDecision,
     began: Mono,
-    session: Option<(u64, Tokens)>,
     is_waiting: bool,
 }
 
@@ -94,7 +92,6 @@ impl PoolRouter {
         Self {
             options,
             targets: Vec::new(),
-            sessions: AffinityTable::new(options.sessions),
             hedges: HedgeBudget::default(),
             work: BTreeMap::new(),
             reported: now,
@@ -121,48 +118,41 @@ impl PoolRouter {
             && target.load.update(load, target.profile.rtt, now)
         {
             (target.silent_at, target.is_silent) = (Some(silent_at), false);
+            target.update_proximity_weight();
             if load.replicas == 0 {
                 target.breaker.handle(BreakerEvent::ReportedDown, now, random);
             }
         }
     }
 
-    /// Counts a call as demand. Call this once per call, whether or not it is served.
-    pub fn arrive(&mut self, call: &SteeringRequest) {
-        let work = self.work.entry(call.class).or_default();
-        *work = work
-            .saturating_add(call.input.0)
-            .saturating_add(call.output.0.saturating_mul(self.options.output_weight));
+    /// Counts a call's uncached `input` and its `output` as demand. Call this once per call, whether or not it is served.
+    pub fn arrive(&mut self, class: ClassId, input: Tokens, output: Tokens) {
+        let work = self.work.entry(class).or_default();
+        *work =
+            work.saturating_add(input.0).saturating_add(output.0.saturating_mul(self.options.output_weight));
         self.hedges.deposit();
     }
 
     /// Records that an attempt is being sent as decided.
-    pub fn begin(&mut self, call: &SteeringRequest, decision: SiteDecision, now: Mono) -> SiteAttempt {
+    pub fn begin(&mut self, decision: SiteDecision, now: Mono) -> SiteAttempt {
         if let Some(target) = self.target_mut(decision.site) {
             target.load.begin(decision.prefill, now);
         }
-        SiteAttempt {
-            decision,
-            began: now,
-            session: call.session.map(|key| (key, call.input)),
-            is_waiting: true,
-        }
+        SiteAttempt { decision, began: now, is_waiting: !self.options.learns_speed }
     }
 
     /// Records an attempt's first byte or failure.
     pub fn record(&mut self, attempt: &mut SiteAttempt, outcome: BreakerOutcome, now: Mono, random: u64) {
-        let site = attempt.decision.site;
+        let (site, learns_speed) = (attempt.decision.site, self.options.learns_speed);
         let Some(target) = self.target_mut(site) else { return };
         target.record(outcome, attempt.began, now, random);
         let was_timed = attempt.is_waiting;
         attempt.is_waiting &= outcome == BreakerOutcome::TimedOut;
         let BreakerOutcome::Responded(after) = outcome else { return target.correction.record_failure(now) };
-        target.correction.record_response(after.saturating_sub(target.profile.rtt), &attempt.decision, now);
+        let observed = if learns_speed { Duration::ZERO } else { after.saturating_sub(target.profile.rtt) };
+        target.correction.record_response(observed, &attempt.decision, now);
         if was_timed {
             self.hedges.record_first_byte(after);
-        }
-        if let Some((key, input)) = attempt.session {
-            self.sessions.insert(key, site, input, now);
         }
     }
 
@@ -198,6 +188,12 @@ impl PoolRouter {
     #[must_use]
     pub fn is_accepting(&self, site: Site) -> bool {
         self.target(site).is_none_or(|target| target.load.is_accepting())
+    }
+
+    /// Whether the pool has more than one site.
+    #[must_use]
+    pub const fn has_choice(&self) -> bool {
+        self.targets.len() > 1
     }
 
     /// This edge's status for each site.

@@ -14,7 +14,7 @@ use crate::{ChoiceReason, SiteDecision, SteeringRequest};
 /// Round-trip time, in seconds, at which a site's proximity weight falls to 1/e.
 const PROXIMITY_SCALE_S: f64 = 0.060;
 
-/// Extra weight of the prefill time that a cache hit saves, because other calls would have queued behind it.
+/// Extra weight of the prefill time that a conversation saves at its site, because other calls would have queued behind it.
 const CACHE_HIT_WEIGHT: f64 = 4.0;
 
 /// Slot utilization from which a site has a congestion cost: another call slows its batches and takes capacity that the
@@ -52,8 +52,8 @@ impl SiteProfile {
     }
 
     /// The site's weight in a random pick by proximity; always positive.
-    fn proximity_weight(&self) -> f64 {
-        f64::from(self.replicas.max(1)) * (-self.rtt.as_secs_f64().min(2.0) / PROXIMITY_SCALE_S).exp()
+    fn proximity_weight(&self, replicas: u32) -> f64 {
+        f64::from(replicas.max(1)) * (-self.rtt.as_secs_f64().min(2.0) / PROXIMITY_SCALE_S).exp()
     }
 }
 
@@ -88,7 +88,7 @@ impl SiteTarget {
         Self {
             site,
             profile,
-            proximity_weight: profile.proximity_weight(),
+            proximity_weight: profile.proximity_weight(profile.replicas),
             load: LoadEstimate::default(),
             correction: LatencyCorrection::default(),
             breaker: SiteBreaker::new(slow),
@@ -100,26 +100,32 @@ impl SiteTarget {
     }
 
     pub(crate) fn set_profile(&mut self, profile: SiteProfile) {
-        (self.profile, self.proximity_weight) = (profile, profile.proximity_weight());
+        self.profile = profile;
+        self.update_proximity_weight();
     }
 
-    pub(crate) fn score(
-        &self,
-        call: &SteeringRequest,
-        cached: Tokens,
-        reason: ChoiceReason,
-        now: Mono,
-    ) -> ScoredSite {
+    pub(crate) fn update_proximity_weight(&mut self) {
+        self.proximity_weight = self.profile.proximity_weight(self.replicas());
+    }
+
+    /// A region reports more replicas than are configured if it finds them in DNS.
+    pub(crate) fn replicas(&self) -> u32 {
+        self.profile.replicas.max(self.load.replicas())
+    }
+
+    pub(crate) fn score(&self, call: &SteeringRequest, reason: ChoiceReason, now: Mono) -> ScoredSite {
         let SiteProfile { rtt, speed, rates, egress, .. } = &self.profile;
-        let factor = self.correction.factor(now);
+        let (factor, cached) = (self.correction.factor(now), call.cached.at(self.site).min(call.input));
         let prefill = speed.prefill(call.input, cached);
-        let nominal = self.load.wait(speed, self.profile.replicas, now).saturating_add(prefill);
+        let nominal = self.load.wait(speed, self.replicas(), now).saturating_add(prefill);
         let first_byte = rtt.as_secs_f64() + factor * nominal.as_secs_f64();
         let decode = call.output.0 as f64 * f64::from(speed.decode_us) / 1e6;
         let usage = Usage { cached_input: cached, ..Usage::of_text(call.input, call.output) };
         let price = rates.as_ref().map_or(0.0, |rates| rates.cost(&usage).0 as f64);
         let traffic = call.input.saturating_add(call.output).0 as f64 * egress.0 as f64 / 1e6;
-        let saved = speed.prefill(call.input, Tokens(0)).saturating_sub(prefill).as_secs_f64();
+        let common =
+            if call.cached.holder() == Some(self.site) { call.cached.shared().min(cached) } else { cached };
+        let saved = speed.prefill(call.input, common).saturating_sub(prefill).as_secs_f64();
         let congestion = (self.load.utilization(speed, now) - CONGESTION_THRESHOLD).max(0.0)
             / (1.0 - CONGESTION_THRESHOLD);
         let cost = first_byte - CACHE_HIT_WEIGHT * saved

@@ -1,3 +1,5 @@
+mod conversations;
+
 use std::time::Duration;
 
 use base::{Mono, NanoUsd, Priority, Rates, Tokens, WallMs};
@@ -167,7 +169,7 @@ fn a_plan_is_held_then_fades_and_is_never_replaced_by_an_older() {
 fn one_call_in_fifty_is_hedged() {
     let Edge { mut router, schedule, call, now, .. } = Edge::new();
     let hedges = (0..1_000).filter_map(|random| {
-        router.arrive(&call);
+        router.arrive(call.class, call.input, call.output);
         router.hedge(&call, &schedule, now, random)
     });
     assert_eq!(hedges.count(), 20);
@@ -183,9 +185,10 @@ proptest! {
         for step in steps {
             edge.inject_fault(step);
             let (call, random) = (SteeringRequest { allowed: SiteSet(allowed), tried: SiteSet(tried), ..edge.call }, edge.rng.u128(..));
-            (0..50).for_each(|_| edge.router.arrive(&call));
+            (0..50).for_each(|_| edge.router.arrive(call.class, call.input, call.output));
             let hedge = edge.router.hedge(&call, &edge.schedule, edge.now, random);
-            for decision in edge.router.decide(&call, &edge.schedule, edge.now, random).into_iter().chain(hedge) {
+            let nearest = edge.router.decide_nearest_first((0..4).map(site), &call, &edge.schedule, edge.now, random);
+            for decision in edge.router.decide(&call, &edge.schedule, edge.now, random).into_iter().chain(hedge).chain(nearest) {
                 prop_assert!((call.allowed - call.tried).contains(decision.site));
                 prop_assert_ne!(edge.router.status(decision.site), Some(SiteStatus::Latched));
             }
@@ -306,11 +309,11 @@ impl Edge {
                 self.call = SteeringRequest {
                     input: Tokens(huge),
                     output: Tokens(huge),
-                    session: Some(1),
+                    cached: conversations::held_at(Some(site), 1, Tokens(huge)),
                     ..self.call
                 };
                 if let Ok(decision) = self.decide() {
-                    let mut attempt = self.router.begin(&self.call, decision, self.now);
+                    let mut attempt = self.router.begin(decision, self.now);
                     self.router.record(&mut attempt, BreakerOutcome::Responded(span), self.now, 0);
                     self.router.end(attempt, self.now);
                 }

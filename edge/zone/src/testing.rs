@@ -32,6 +32,7 @@ at = [35.7, 139.7]
 edges = [{ name = "edge-ap", addresses = ["192.0.2.3"] }]
 [[dns.names]]
 name = "api.mesh.test"
+second = "always"
 [[dns.names]]
 name = "api.us.mesh.test"
 regions = ["us"]

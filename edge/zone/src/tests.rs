@@ -29,6 +29,14 @@ fn a_client_gets_the_nearest_edge_and_one_of_another_region() {
 }
 
 #[test]
+fn by_default_an_answer_has_no_address_of_a_distant_region() {
+    let world = World::new(&format!("{LONDON}[[dns.names]]\nname = 'plain.mesh.test'"), "");
+    let addresses = |client| world.ask("plain.mesh.test", A, client).addresses;
+    assert_eq!([addresses(JAPAN), addresses(BOSTON)], [[AP], [US]]);
+    assert_eq!(addresses(BERLIN).len(), 2);
+}
+
+#[test]
 fn the_scope_is_the_leaf_and_nothing_for_what_is_the_same_for_all() {
     let world = World::new("", "");
     let scopes =

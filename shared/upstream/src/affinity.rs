@@ -140,12 +140,18 @@ impl PrefixIndex {
         if chain.is_empty() {
             return None;
         }
+        let note = Self::note(scope, target, chain);
+        self.apply(&note, now);
+        Some(note)
+    }
+
+    /// The note that `chain` was sent to `target`.
+    #[must_use]
+    pub fn note(scope: AffinityId, target: AffinityId, chain: &PromptChain) -> PrefixNote {
         let prefixes = chain.prefixes.iter().rev().take(PromptChain::MAX_PREFIXES).map(|prefix| prefix.hash);
         // Hash 0 stands for the empty prefix, whose uses are all calls of the scope.
         let keys = prefixes.chain(chain.session).chain([0]).map(|hash| scope.key(hash)).collect();
-        let note = PrefixNote { target: target.short(), keys };
-        self.apply(&note, now);
-        Some(note)
+        PrefixNote { target: target.short(), keys }
     }
 
     /// Records what another edge sent.

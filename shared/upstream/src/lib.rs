@@ -13,6 +13,7 @@ mod keys;
 mod limits;
 mod queue;
 mod quota;
+mod regional_speeds;
 pub mod registration;
 mod replicas;
 mod retry_after;
@@ -38,6 +39,7 @@ pub use queue::{
     Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
 };
 pub use quota::{ProviderQuota, QuotaRemainder};
+pub use regional_speeds::RegionalSpeeds;
 pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket, planned_replicas};
 pub use retry_after::retry_after;
 pub use slow_model::SlowModelBreaker;

@@ -1,7 +1,7 @@
 //! Messages for scheduling calls across regions: load, demand and the traffic plan.
 //!
 //! A *site* is a region or a provider. A *pool* is the capacity for one model across all sites. A *class* is the calls
-//! for one pool that may go to the same sites. Central assigns an ID to each. *Work* is measured in tokens: input
+//! for one pool that may go to the same sites. Central assigns an ID to each. *Work* is measured in tokens: uncached input
 //! tokens plus output tokens times a weight of the pool. All numbers are integers, so no message contains a NaN.
 
 mod datagram;
@@ -9,6 +9,7 @@ mod fleet;
 mod ids;
 mod reports;
 mod sites;
+mod speed;
 mod table;
 
 use std::collections::BTreeMap;

@@ -315,7 +315,11 @@ fn fluid_bound(planet: &Planet<'_>, seed: u64) -> f64 {
         };
         let supplies = planet.regions().map(|region| (site(region), supply(region))).collect();
         scheduler::least_mean_rtt(
-            &PoolConditions { demands: planet.regions().map(demand).collect(), supplies },
+            &PoolConditions {
+                demands: planet.regions().map(demand).collect(),
+                supplies,
+                ignores_loss: false,
+            },
             &rtts,
         ) * calls.len() as u32
     });

@@ -19,7 +19,7 @@ pub const MAX_SIZE: usize = 128 * MIB;
 /// fields and for the list of nodes in an edge's saved file.
 pub const MAX_SIZE_AT_LEVEL_1: usize = MAX_MESSAGE - MAX_MESSAGE / 64;
 
-/// A configuration or a change is too large.
+/// A configuration or a change is too large, or needs a higher level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogSizeError {
     /// The configuration has more than [`MAX_OBJECTS`] objects.
@@ -42,6 +42,12 @@ pub enum CatalogSizeError {
          every node and run `portolan level 2`"
     )]
     ChangeAtLevel1(usize),
+    /// Edges report learned speeds only from level 3 on.
+    #[error(
+        "below level 3, `serving.speed` is required with `placement`; add it, or upgrade every node and run \
+         `portolan level 3`"
+    )]
+    PlacementWithoutSpeed,
 }
 
 /// Checks that `next` may follow `current` in a mesh at `level`. A configuration that is over a limit already may shrink or
@@ -57,6 +63,10 @@ pub fn check_size(
     let (objects, size) = (next.object_count(), next.size());
     if level == FIRST_LEVEL && size > MAX_SIZE_AT_LEVEL_1.max(current.size()) {
         return Err(CatalogSizeError::SizeAtLevel1(size));
+    }
+    let mut policies = next.catalog().models.values().map(|model| &model.serving);
+    if level < 3 && policies.any(|serving| serving.placement.is_some() && serving.speed.is_none()) {
+        return Err(CatalogSizeError::PlacementWithoutSpeed);
     }
     if objects > MAX_OBJECTS.max(current.object_count()) {
         return Err(CatalogSizeError::Objects(objects));

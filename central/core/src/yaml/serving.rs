@@ -98,9 +98,9 @@ const ALARM: Scalar<LatchAlarm> = choice!(LatchAlarm, "an alarm", one_of);
 section! {
     pub(super) fn read(fields) -> ServingPolicy as "serving";
     [export_first: speed balance slow_ms hedge probe latch_after_s latch_on metrics_path metrics_port]
-    /// Measured speed of one replica. Without it, requests go to the nearest healthy region that has a free slot.
+    /// Overrides the learned speed of one replica, and turns on hedging.
     speed: nested(SpeedProfile, speed);
-    /// Lets the mesh start and stop the model's replicas. Requires `speed`.
+    /// Lets the mesh start and stop the model's replicas.
     placement: nested(ResourceProfile, resources);
     /// Choice among a region's replicas. `affinity` prefers the one that has the prompt's prefix cached,
     /// `least_outstanding` the fewest requests in flight, and `headroom` the most free GPU memory. `weighted` is
@@ -125,9 +125,6 @@ section! {
     /// Port of those metrics. Default: the API's port.
     metrics_port: optional(INTEGER.parsed_by(whole::<u16>));
     {
-        if matches!((&speed, &placement), (Some(None), Some(Some(_)))) {
-            fields.missing("speed", "is required with `placement`: it defines the capacity of a replica");
-        }
         if matches!((&metrics_path, metrics_port), (Some(None), Some(Some(_)))) {
             fields.missing("metrics_path", "is required with `metrics_port`");
         }
@@ -144,9 +141,9 @@ section! {
     decode_tokens_per_s: required(POSITIVE);
     /// Requests served at once.
     slots: required(POSITIVE);
-    /// Input tokens of a typical request.
+    /// Uncached input tokens of a typical request, until they are learned.
     input_tokens: or_shown(POSITIVE, 1_000);
-    /// Output tokens of a typical request.
+    /// Output tokens of a typical request, until they are learned.
     output_tokens: or_shown(U32, 200);
 }
 

@@ -619,7 +619,6 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
         ("[unknown]", "[de]", "not a country code"),
         ("region_down", "down", "not an alarm"),
         ("slots: 4", "slots: 0", "at least 1"),
-        ("speed:", "pace:", "required with `placement`"),
         ("name: m,", "name: m, replicas: [{name: placed-1, region: eu, url: 'http://a'}],", "another name"),
     ] {
         assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");

@@ -70,7 +70,7 @@ pub(crate) fn plan(report: &ReportArgs) -> CliResult {
         }
         if table.is_empty() {
             out::line(
-                "no traffic plan yet: models with `serving.speed` are planned within ten seconds of their first call (use -f FILE to preview configuration changes)",
+                "no traffic plan yet: models with replicas are planned within ten seconds of their first few calls (use -f FILE to preview configuration changes)",
             );
         } else {
             out::line(format!(

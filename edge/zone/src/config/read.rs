@@ -97,7 +97,7 @@ fn service(
     let name = name_in(fields, zone);
     let port = fields.or("port", port, 443);
     let http3 = fields.or("http3", flag, true);
-    let second = fields.or("second", second, SecondAddress::Always);
+    let second = fields.or("second", second, SecondAddress::Near);
     let regions = fields.list("regions", word)?;
     if regions.as_ref().is_some_and(Vec::is_empty) {
         fields

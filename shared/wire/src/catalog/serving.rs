@@ -13,7 +13,7 @@ pub const PLACED_PREFIX: &str = "placed-";
 /// The load balancing, health check and placement settings of a model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingPolicy {
-    /// Without a speed profile, calls go to the nearest healthy region regardless of its load.
+    /// Overrides the learned speed.
     pub speed: Option<SpeedProfile>,
     pub balance: BalancePolicy,
     /// Limit on the 99th percentile of the time to first byte.
@@ -148,11 +148,10 @@ pub struct ResourceProfile {
 }
 
 impl Model {
-    /// The provider that takes the overflow of the replicas, with its rates at time `at`. Requires a known speed and
-    /// price.
+    /// The provider that takes the overflow of the replicas, with its rates at time `at`. Requires a price.
     #[must_use]
     pub fn overflow(&self, at: WallMs) -> Option<(&Name, Rates)> {
-        Some((self.serving.speed.and(self.provider.as_ref())?, self.price.as_ref()?.at(at)?.rates))
+        Some((self.provider.as_ref()?, self.price.as_ref()?.at(at)?.rates))
     }
 }
 

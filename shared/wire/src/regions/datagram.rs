@@ -5,6 +5,7 @@ use base::{ModelName, Name};
 use serde::{Deserialize, Serialize};
 
 use super::{PoolId, PoolLoadReport};
+use crate::catalog::SpeedProfile;
 
 /// One datagram of a load report. A larger report is split into several with the same sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,7 +16,7 @@ pub struct LoadDatagram {
     pub receives_nothing: bool,
     /// At most [`LoadDatagram::MAX_SIGNALS`].
     pub signals: Vec<LoadSignal>,
-    /// Sent within the region: where the sender has sent prompts.
+    /// Where the sender has sent prompts.
     pub prefixes: base::Since<3, Vec<crate::prompt::PrefixNote>>,
 }
 
@@ -37,6 +38,8 @@ pub enum LoadSignal {
         /// Time needed to prefill the uncached input of these calls.
         prefill_us: u32,
     },
+    /// Sent to all edges once a second, in datagrams without other signals: the learned speed of a pool's replicas.
+    Speed(base::Only<3, (PoolId, SpeedProfile)>),
 }
 
 /// A compact identifier of a replica (FNV-1a).

@@ -75,7 +75,13 @@ pub struct IdMap {
 
 impl IdMap {
     /// Assigns IDs to the sites, pools and classes of `catalog` and to the regions of `edges`, and frees all others.
-    pub fn reassign<'a>(&mut self, catalog: &'a Catalog, edges: impl Iterator<Item = &'a RegionName>) {
+    /// Below `level` 3, only models with a configured speed are planned, and so have a class for each residency.
+    pub fn reassign<'a>(
+        &mut self,
+        catalog: &'a Catalog,
+        edges: impl Iterator<Item = &'a RegionName>,
+        level: u16,
+    ) {
         let models = || {
             catalog
                 .models
@@ -90,7 +96,7 @@ impl IdMap {
         let residencies = catalog.residencies();
         let mut classes = BTreeSet::new();
         for (model, pool) in models().filter_map(|model| Some((model, self.pool(&model.name)?))) {
-            let planned = residencies.iter().filter(|_| model.serving.speed.is_some()).cloned();
+            let planned = residencies.iter().filter(|_| level >= 3 || model.serving.speed.is_some()).cloned();
             classes.extend(planned.chain([Residency::default()]).map(|residency| (pool, residency)));
         }
         self.classes.reassign(classes, u16::MAX.into());

@@ -50,6 +50,8 @@ pub struct PoolObservations {
     pub memory_percent: Option<u8>,
     /// Sites whose status is not `Up`.
     pub unhealthy_sites: BTreeMap<Site, SiteStatus>,
+    /// The learned speed of the replicas in its own region.
+    pub speed: base::Since<3, Option<crate::catalog::SpeedProfile>>,
 }
 
 /// An edge's health state for a site.

@@ -118,7 +118,7 @@ fn regions() {
         ..EdgeObservations::default()
     };
     let mut notice = PlanMetadata::default();
-    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter());
+    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter(), 1);
     golden(
         "regions",
         &(

@@ -5,9 +5,10 @@ use std::time::Duration;
 use base::{Code, Mono, NanoUsd, Rates, Tokens};
 use edge_core::retry::{FailedAttempt, RetryBudget, RetryDecision, RetryState};
 use steering::{
-    PlanState, PoolRouter, RouterOptions, SiteAttempt, SiteDecision, SiteProfile, SiteStatus, SteeringRequest,
+    CachedInput, PlanState, PoolRouter, RouterOptions, SiteAttempt, SiteDecision, SiteProfile, SiteStatus,
+    SteeringRequest,
 };
-use upstream::BreakerOutcome;
+use upstream::{AffinityId, BreakerOutcome, PrefixIndex};
 use wire::regions::{ClassId, SiteSet};
 
 use super::{AttemptReply, PlanetEvent, PlanetWorld};
@@ -15,7 +16,7 @@ use crate::baselines::{BaselineBalancer, Destination, RegionReport};
 use crate::fault::{CENTRAL, PlanetFault, STRUCK};
 use crate::policy::Policy;
 use crate::setup::{GROUP, Planet, site};
-use crate::workload::session;
+use crate::workload::chain;
 
 /// Four bytes a token at two cents a GB, AWS's usual price between regions.
 const EGRESS: NanoUsd = NanoUsd(80_000);
@@ -28,6 +29,7 @@ pub(super) struct PlanetEdge<'a> {
     pub(super) schedule: PlanState,
     balancer: BaselineBalancer<'a>,
     retries: RetryBudget,
+    prefixes: PrefixIndex,
 }
 
 /// An attempt of a call, or a probe.
@@ -65,6 +67,7 @@ impl<'a> PlanetEdge<'a> {
             schedule: PlanState::default(),
             balancer: BaselineBalancer::new(planet, edge),
             retries: RetryBudget::new(now),
+            prefixes: PrefixIndex::default(),
         }
     }
 }
@@ -84,7 +87,7 @@ impl PlanetWorld<'_> {
     pub(super) fn call(&mut self, request: usize) {
         let call = self.describe(request);
         let edge = &mut self.edges[self.requests[request].origin];
-        edge.router.arrive(&call);
+        edge.router.arrive(call.class, call.input, call.output);
         edge.retries.deposit();
         self.attempt(request);
     }
@@ -94,6 +97,11 @@ impl PlanetWorld<'_> {
         match reply {
             AttemptReply::FirstByte => {
                 flight.is_streaming = true;
+                if let Some(request) = flight.request.filter(|_| self.policy.is_ours()) {
+                    let (target, prompt) =
+                        (CachedInput::target(site(flight.place.0)), chain(self.requests[request].traced));
+                    self.edges[flight.edge].prefixes.record(AffinityId::default(), target, &prompt, self.now);
+                }
                 let (request, is_remote, after) =
                     (flight.request, flight.edge != flight.place.0, self.now.since(flight.began));
                 self.record(id, BreakerOutcome::Responded(after));
@@ -179,9 +187,11 @@ impl PlanetWorld<'_> {
         let request = &self.requests[index];
         let (class, input) =
             (ClassId((request.allowed == GROUP).into()), Tokens(request.traced.input_length.into()));
+        let prompt = chain(request.traced);
+        let matches = self.edges[request.origin].prefixes.lookup(AffinityId::default(), &prompt, self.now);
         SteeringRequest {
             tried: self.waiting.get(&index).map_or(SiteSet::NONE, |progress| progress.tried),
-            session: session(request.traced),
+            cached: CachedInput::new(&prompt, &matches, self.planet.regions().map(site).collect(), input),
             priority: request.priority,
             ..SteeringRequest::new(class, request.allowed, input, self.planet.output)
         }
@@ -205,7 +215,7 @@ impl PlanetWorld<'_> {
     fn follow(&mut self, request: usize, call: &SteeringRequest, decision: SiteDecision) -> u64 {
         let edge = self.requests[request].origin;
         let router = &mut self.edges[edge].router;
-        let (attempt, hedge) = (router.begin(call, decision, self.now), router.hedge_after(call, &decision));
+        let (attempt, hedge) = (router.begin(decision, self.now), router.hedge_after(call, &decision));
         let id = self.launch(edge, (decision.site.index(), None), Some(request), Some(attempt));
         self.after(decision.first_byte_timeout(), PlanetEvent::Impatience(id));
         if let Some(delay) = hedge.filter(|_| self.policy == Policy::Portolan) {

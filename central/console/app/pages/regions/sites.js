@@ -91,7 +91,7 @@ function Headroom({ models }) {
     { title: "After worst loss", align: "right", cell: ([, pool]) => figure(pool.headroom_after_loss) },
     { title: "Worst loss", wide: true, cell: ([, pool]) => (pool.worst_loss ? siteLabel(pool.worst_loss) : fmt.UNKNOWN) },
   ];
-  return html`<${Section} title="Headroom" hint="Tokens per second, for models with serving.speed">
+  return html`<${Section} title="Headroom" hint="Uncached tokens per second">
     <${Table} label="Headroom" columns=${columns} rows=${Object.entries(models).filter(([, pool]) => pool.headroom != null)} empty="No model's capacity is known" />
   <//>`;
 }
