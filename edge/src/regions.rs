@@ -48,7 +48,8 @@ pub(crate) struct RegionSteering {
     home: RegionName,
     rng: Rng,
     routers: ArcSwap<Routers>,
-    prefixes: SharedPrefixes,
+    /// The node's prefix index.
+    pub(crate) prefixes: SharedPrefixes,
     /// Prompts that other regions will be told of.
     announcements: Lock<Vec<(conversations::Audience, PrefixNote)>>,
     audit: Lock<OverbillingAudit>,

@@ -18,7 +18,7 @@ mod transport;
 mod weights;
 
 pub use conditions::{ClassDemand, MeshConditions, PoolConditions, RoundTrips, SiteSupply};
-pub use flow::least_mean_rtt;
+pub use flow::{CONGESTION, least_mean_rtt};
 pub use forecast::DemandForecast;
 pub use headroom::Headroom;
 pub use monitor::{MeshLayout, MeshMonitor, SiteCapacity};

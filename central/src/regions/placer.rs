@@ -213,6 +213,7 @@ fn catalog_update(catalog: &Catalog, region: &RegionName, fleet: &Fleet) -> Opti
 mod tests {
     use base::{Mono, WallMs};
     use central_core::yaml::{self, SourceFile};
+    use wire::catalog::SpeedProfile;
     use wire::regions::{ClassId, EdgeObservations, EdgeReport, PoolId, PoolObservations, Site};
 
     use super::*;
@@ -221,21 +222,7 @@ mod tests {
     #[tokio::test]
     async fn replicas_are_proposed_before_a_daily_peak_that_edges_have_reported() {
         let text = "models: [{name: m, serving: {placement: {weights_gb: 1}, speed: {first_token_ms: 1, prefill_tokens_per_s: 1000, decode_tokens_per_s: 100, slots: 9}}}]";
-        let (mut catalog, mut agreed) = (Catalog::default(), RegionsState::default());
-        let read = yaml::read(
-            &[SourceFile { name: String::new(), text: text.to_owned() }],
-            &catalog,
-            &BTreeSet::new(),
-            &|_| base::KeyHash([0; 32]),
-        );
-        catalog.apply(wire::catalog::Change::Put(read.unwrap().objects.remove(0)));
-        let edge = mesh::NodeIdentity {
-            mesh: base::Name::mesh(),
-            role: base::Role::Edge,
-            region: "eu".parse().unwrap(),
-            node: base::Name::mesh(),
-        };
-        agreed.ids.reassign(&catalog, [&edge.region].into_iter(), wire::LEVEL);
+        let (catalog, agreed, edge) = one_region(text);
         let (mut survey, mut proposed) = (MeshObservations::new(Mono::ZERO), Vec::new());
         for minutes in (0..5 * 1_440).step_by(10) {
             let (now, at) =
@@ -261,5 +248,62 @@ mod tests {
             }
         }
         assert!(matches!(proposed[..], [1, 4..=6]), "at 3:00 and at 8:20: {proposed:?}");
+    }
+
+    #[tokio::test]
+    async fn headroom_and_placement_follow_the_learned_speed_also_after_its_edge_restarts() {
+        let (catalog, agreed, edge) = one_region(
+            "models: [{name: m, serving: {placement: {weights_gb: 1}}, replicas: [{name: a, region: eu, url: 'http://a'}]}]",
+        );
+        // Ten calls a second fill a replica, and each is 1,000 tokens of work.
+        let learned = SpeedProfile {
+            first_token_ms: 20,
+            input_tokens: 800,
+            output_tokens: 20,
+            ..SpeedProfile::ASSUMED
+        };
+        let (mut survey, at, mut seen) = (MeshObservations::new(Mono::ZERO), WallMs::default(), Vec::new());
+        for (second, speed) in (0..).zip([None, Some(learned), None]) {
+            let now = Mono::ZERO + Duration::from_secs(second);
+            let report =
+                EdgeReport { span_ms: 1_000, work: [(ClassId(0), 20_000)].into(), ..EdgeReport::default() };
+            let digest = EdgeObservations {
+                pools: [(
+                    PoolId(0),
+                    PoolObservations { report, speed: speed.into(), ..PoolObservations::default() },
+                )]
+                .into(),
+                rtts_us: [(Site::default(), 0)].into(),
+                fleet: Some(Fleet { nodes: vec![8], gpu_gb: 80, cost_percent: 100, ..Fleet::default() }),
+                ..EdgeObservations::default()
+            };
+            survey.record_digest(&edge, digest, &agreed.ids, now);
+            survey.tick(&catalog, &agreed, now, at);
+            let pool = survey.conditions(now).pools.remove(&PoolId(0));
+            let headroom = pool.map(|pool| pool.headroom(agreed.plan.down, &agreed.orders, at));
+            let gpus = solve(&survey.problem(&catalog, &agreed, now, at).0, &Host::real()).after.gpus;
+            seen.push((headroom.map(|spare| (spare.now, spare.worst)), gpus));
+        }
+        assert_eq!(seen, [(None, 1), (Some((-11_000, None)), 3), (Some((-11_000, None)), 3)]);
+    }
+
+    /// A mesh with one edge, and the model of `text`.
+    fn one_region(text: &str) -> (Catalog, RegionsState, mesh::NodeIdentity) {
+        let (mut catalog, mut agreed) = (Catalog::default(), RegionsState::default());
+        let read = yaml::read(
+            &[SourceFile { name: String::new(), text: text.to_owned() }],
+            &catalog,
+            &BTreeSet::new(),
+            &|_| base::KeyHash([0; 32]),
+        );
+        catalog.apply(wire::catalog::Change::Put(read.unwrap().objects.remove(0)));
+        let edge = mesh::NodeIdentity {
+            mesh: base::Name::mesh(),
+            role: base::Role::Edge,
+            region: "eu".parse().unwrap(),
+            node: base::Name::mesh(),
+        };
+        agreed.ids.reassign(&catalog, [&edge.region].into_iter(), wire::LEVEL);
+        (catalog, agreed, edge)
     }
 }

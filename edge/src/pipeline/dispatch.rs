@@ -71,13 +71,14 @@ impl Dispatcher {
     pub(crate) fn new(
         node: &NodeContext,
         router: &Arc<Router>,
+        egress: Egress,
         options: egress::EgressOptions,
         links: mesh::PeerLinks,
     ) -> Self {
         let host = &node.host;
         Self {
             host: host.clone(),
-            egress: Egress::new(host, options.clone()),
+            egress,
             pool_sync: PoolSync::new(host, &node.snapshots),
             providers: Egress::new(host, options),
             links,

@@ -70,11 +70,12 @@ impl Edge {
         stop: &StopToken,
     ) -> Self {
         let node = Arc::new(node);
-        let router = Arc::new(Router::new(&node, &budgets));
+        let replicas = egress::Egress::new(&node.host, egress.clone());
+        let router = Arc::new(Router::new(&node, &budgets, replicas.prefixes()));
         let admission = Arc::new(Admission::new(&node, &router.view, &budgets));
         let reporter = Arc::new(CallReporter::start(&node, config, &router.regions, &budgets, stop));
         let settlement = Arc::new(Settlement::new(&node, &router, &admission, &reporter));
-        let dispatcher = Arc::new(Dispatcher::new(&node, &router, egress, links.clone()));
+        let dispatcher = Arc::new(Dispatcher::new(&node, &router, replicas, egress, links.clone()));
         let claims = IdempotencyClient::new(&node.host, &links, &node.snapshots, &budgets);
         let (providers, reply_memory) = (dispatcher.providers(), dispatcher.response_memory().clone());
         Self {

@@ -56,9 +56,10 @@ impl Routers {
     ) -> (Tokens, Tokens) {
         match site.map_or_else(|| self.speeds.mean(pool.id), |site| self.speeds.at(pool.id, site)) {
             Some(mean) => (Tokens(mean.input_tokens.into()), Tokens(mean.output_tokens.into())),
+            None if pool.serving.speed.is_none() => (Tokens(0), Tokens(0)),
             None => (
                 Tokens(call.input.0.saturating_sub(site.map_or(0, |site| call.cached.at(site).0))),
-                pool.serving.speed.map_or(Tokens(0), |_| call.output),
+                call.output,
             ),
         }
     }

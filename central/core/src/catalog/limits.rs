@@ -64,7 +64,7 @@ pub fn check_size(
     if level == FIRST_LEVEL && size > MAX_SIZE_AT_LEVEL_1.max(current.size()) {
         return Err(CatalogSizeError::SizeAtLevel1(size));
     }
-    let mut policies = next.catalog().models.values().map(|model| &model.serving);
+    let mut policies = next.models.values().map(|model| &model.serving);
     if level < 3 && policies.any(|serving| serving.placement.is_some() && serving.speed.is_none()) {
         return Err(CatalogSizeError::PlacementWithoutSpeed);
     }

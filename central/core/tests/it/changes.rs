@@ -114,6 +114,17 @@ fn a_commit_that_lacks_a_part_changes_nothing() {
 }
 
 #[test]
+fn placement_needs_a_configured_speed_only_below_level_3() {
+    let (empty, mut catalog) = (IndexedCatalog::default(), Catalog::default());
+    puts("models: [{name: m, serving: {placement: {weights_gb: 5}}}]")
+        .into_iter()
+        .for_each(|put| catalog.apply(put));
+    let placed = empty.successor(catalog);
+    assert!(check_size(&empty, &placed, 2).unwrap_err().to_string().contains("required with `placement`"));
+    assert_eq!(check_size(&empty, &placed, 3), Ok(()));
+}
+
+#[test]
 fn level_1_refuses_what_the_first_release_cannot_decode_and_lets_it_shrink() {
     let with_url = |length: usize| {
         let mut catalog = Catalog::default();

@@ -26,12 +26,17 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    pub(crate) fn new(node: &Arc<NodeContext>, budgets: &Budgets) -> Self {
+    pub(crate) fn new(node: &Arc<NodeContext>, budgets: &Budgets, prefixes: &egress::SharedPrefixes) -> Self {
         let host = &node.host;
         Self {
             node: Arc::clone(node),
             view: LinkView::default(),
-            regions: Arc::new(RegionSteering::new(host, node.region.clone(), node.metrics.steering.clone())),
+            regions: Arc::new(RegionSteering::new(
+                host,
+                node.region.clone(),
+                prefixes.clone(),
+                node.metrics.steering.clone(),
+            )),
             scores: ModelScores::new(host),
             standings: ModelStandings::new(host),
             budgets: budgets.clone(),

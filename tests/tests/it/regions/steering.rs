@@ -149,6 +149,30 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
     assert!(us.heard("wait") > 0 && operate(&mesh, "regions").unwrap().contains("N-1 HEADROOM"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_speed_a_conversation_keeps_its_region_at_every_edge_and_demand_is_the_real_work() {
+    let mesh = start();
+    let _models = pair(&mesh, "").await;
+    comes(&mesh, "us", "us").await;
+    let prompt = "word ".repeat(20_000);
+    assert_eq!(said(ask(&mesh, "us", &prompt, false).await), "us");
+    // The digest with the learned speed leaves the edge after its announcement of the prompt.
+    for _ in 0..8 {
+        comes(&mesh, "us", "us").await;
+    }
+    shown(&mesh, "regions", |all| all["models"]["m"]["demand"].is_u64()).await;
+    assert_eq!(said(ask(&mesh, "eu", &prompt, false).await), "us");
+
+    let all = until("demand", async || {
+        ask(&mesh, "us", &prompt, false).await?;
+        Some(shown(&mesh, "regions", |_| true).await)
+            .filter(|all| all["models"]["m"]["demand"].as_u64() > Some(0))
+    })
+    .await;
+    // The servers report two tokens for each call.
+    assert!(all["models"]["m"]["demand"].as_u64() < Some(1_000), "{all}");
+}
+
 /// REQ RES-7
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long; `.ci/full slow` runs it"]
