@@ -28,6 +28,7 @@ use egress::SharedPrefixes;
 use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
+use wire::catalog::policy::discovery::DiscoveredReplicas;
 use wire::prompt::PrefixNote;
 use wire::regions::{EdgeObservations, Fleet};
 
@@ -62,6 +63,8 @@ pub(crate) struct RegionSteering {
     pub(crate) digest: watch::Sender<Arc<EdgeObservations>>,
     /// The replicas that this edge's placement driver runs, if it has one.
     pub(crate) fleet: Lock<Option<Fleet>>,
+    /// The replicas that this edge found in DNS, and the lookups that fail, for the report to central.
+    pub(crate) discovered: Lock<(Vec<DiscoveredReplicas>, Vec<wire::regions::ReplicaProblem>)>,
     /// Heartbeats of the servers that registered themselves, for the report to central.
     pub(crate) registrations: registrations::Registrations,
     /// Ended requests, for the report to central.
@@ -89,6 +92,7 @@ impl RegionSteering {
             plan: watch::Sender::default(),
             digest: watch::Sender::default(),
             fleet: Lock::default(),
+            discovered: Lock::default(),
             registrations: registrations::Registrations::default(),
             traffic: traffic::TrafficCounter::default(),
             metrics,

@@ -82,6 +82,7 @@ fn stored_responses() {
         created: WallMs::from_millis(7),
         ids: vec!["i".to_owned()],
         turn: Some(turn),
+        owner: None.into(),
     };
     let id = || "i".to_owned();
     let queries = [
@@ -90,8 +91,20 @@ fn stored_responses() {
         StoreQuery::Foreign(vec![id()]),
         StoreQuery::Delete(id()),
     ];
-    let requests = queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query });
+    let requests =
+        queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query, caller: None.into() });
     golden("stored-responses", &(requests, StoreReply { records: vec![record], matched: Some(id()) }));
+}
+
+#[test]
+fn owners_of_stored_objects() {
+    let owner = |tenant: &str, user| wire::stored::ObjectOwner {
+        tenant: tenant.parse().unwrap(),
+        app: "a".parse().unwrap(),
+        user,
+    };
+    let owners = vec![owner("t", None), owner("t@7", Some((5, base::UserHash(6))))];
+    golden("object-owners", &Some(base::Since::<3, _>(owners)));
 }
 
 #[test]
@@ -426,6 +439,7 @@ fn receipt() -> Receipt {
         attempts: 2,
         usage: usage(),
         estimated: false,
+        tenant_generation: base::Since(0),
         requested_model: base::Since(None),
         routing: base::Since::default(),
         price_from: Some(WallMs::from_millis(1_700_000_000_000)),
