@@ -17,7 +17,7 @@ pub use builder::{ChainBuilder, Speaker};
 use matches::TargetMatch;
 pub(crate) use matches::weighted_draw;
 pub use matches::{AffinityRank, PrefixMatches};
-pub use request::describe_prompt;
+pub use request::{describe_prompt, tenant_seed};
 pub use table::AffinityTable;
 
 /// Entries per set, and so the most targets that are known for one prefix.
@@ -49,6 +49,12 @@ impl AffinityId {
     #[must_use]
     pub fn replicas(model: &ModelName) -> Self {
         Self::of(&["replicas", model.as_str()])
+    }
+
+    /// The scope for the calls to one LoRA adapter, which has a cache of its own.
+    #[must_use]
+    pub fn with_adapter(self, adapter: Option<&str>) -> Self {
+        adapter.map_or(self, |name| Self(chain_name(self.0, name.as_bytes())))
     }
 
     const fn short(self) -> u32 {
@@ -100,7 +106,12 @@ impl PrefixIndex {
         // An opening without a hash of its own is shorter than every prefix.
         let opening_bytes =
             opening.map_or(if chain.has_history { 0 } else { bytes }, |opening| opening.bytes);
-        let mut matches = PrefixMatches { bytes, key: chain.opening, ..PrefixMatches::default() };
+        let mut matches = PrefixMatches {
+            bytes,
+            key: chain.opening,
+            has_history: chain.has_history,
+            ..PrefixMatches::default()
+        };
         for prefix in chain.prefixes.iter().rev().take(PromptChain::MAX_PREFIXES) {
             for KeyUse { target, age, uses } in find(prefix.hash) {
                 if uses > popular_uses {
