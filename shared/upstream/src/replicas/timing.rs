@@ -111,7 +111,7 @@ impl ReplicaBalancer {
         }
         let [calls_per_s, fixed_share, decode_rate, slots] = sums.map(|sum| sum / count);
         (self.estimate.is_known() && count > 0.0).then(|| SpeedProfile {
-            first_token_ms: rounded(fixed_share / calls_per_s * 1e3).max(1),
+            first_token_ms: rounded(fixed_share / calls_per_s * 1e3),
             prefill_tokens_per_s: rounded(uncached * calls_per_s / (1.0 - fixed_share))
                 .clamp(1, 1_000_000_000),
             decode_tokens_per_s: rounded(decode_rate).max(1),

@@ -13,14 +13,14 @@ impl SpeedProfile {
         output_tokens: 200,
     };
 
-    /// The mean of each field; `None` without any profile. Only `output_tokens` can be 0.
+    /// The mean of each field; `None` without any profile. Rates, slots and input are at least 1.
     pub fn mean(profiles: impl Iterator<Item = Self> + Clone) -> Option<Self> {
         let count = profiles.clone().count() as u64;
         let mean = |field: fn(Self) -> u32| {
             u32::try_from(profiles.clone().map(field).map(u64::from).sum::<u64>().checked_div(count)?).ok()
         };
         Some(Self {
-            first_token_ms: mean(|one| one.first_token_ms)?.max(1),
+            first_token_ms: mean(|one| one.first_token_ms)?,
             prefill_tokens_per_s: mean(|one| one.prefill_tokens_per_s)?.max(1),
             decode_tokens_per_s: mean(|one| one.decode_tokens_per_s)?.max(1),
             slots: mean(|one| one.slots)?.max(1),
