@@ -6,6 +6,7 @@
 //! are offered here.
 
 mod billing;
+mod conversations;
 mod in_flight;
 mod neighbours;
 mod pick;
@@ -23,9 +24,12 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use base::{Name, RegionName};
+use egress::SharedPrefixes;
 use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
+use wire::catalog::policy::discovery::DiscoveredReplicas;
+use wire::prompt::PrefixNote;
 use wire::regions::{EdgeObservations, Fleet};
 
 use crate::rng::Rng;
@@ -45,6 +49,10 @@ pub(crate) struct RegionSteering {
     home: RegionName,
     rng: Rng,
     routers: ArcSwap<Routers>,
+    /// The node's prefix index.
+    pub(crate) prefixes: SharedPrefixes,
+    /// Prompts that other regions will be told of.
+    announcements: Lock<Vec<(conversations::Audience, PrefixNote)>>,
     audit: Lock<OverbillingAudit>,
     /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
@@ -55,6 +63,8 @@ pub(crate) struct RegionSteering {
     pub(crate) digest: watch::Sender<Arc<EdgeObservations>>,
     /// The replicas that this edge's placement driver runs, if it has one.
     pub(crate) fleet: Lock<Option<Fleet>>,
+    /// The replicas that this edge found in DNS, and the lookups that fail, for the report to central.
+    pub(crate) discovered: Lock<(Vec<DiscoveredReplicas>, Vec<wire::regions::ReplicaProblem>)>,
     /// Heartbeats of the servers that registered themselves, for the report to central.
     pub(crate) registrations: registrations::Registrations,
     /// Ended requests, for the report to central.
@@ -63,18 +73,26 @@ pub(crate) struct RegionSteering {
 }
 
 impl RegionSteering {
-    pub(crate) fn new(host: &Host, home: RegionName, metrics: SteeringMetrics) -> Self {
+    pub(crate) fn new(
+        host: &Host,
+        home: RegionName,
+        prefixes: SharedPrefixes,
+        metrics: SteeringMetrics,
+    ) -> Self {
         Self {
             host: host.clone(),
             home,
             rng: Rng::new(host),
             routers: ArcSwap::default(),
+            prefixes,
+            announcements: Lock::default(),
             audit: Lock::default(),
             silent: watch::Sender::default(),
             neighbours: Lock::default(),
             plan: watch::Sender::default(),
             digest: watch::Sender::default(),
             fleet: Lock::default(),
+            discovered: Lock::default(),
             registrations: registrations::Registrations::default(),
             traffic: traffic::TrafficCounter::default(),
             metrics,

@@ -211,9 +211,10 @@ impl RegionsState {
         &self,
         catalog: &'a Catalog,
         edges: impl Iterator<Item = &'a RegionName>,
+        level: u16,
     ) -> Self {
         let mut next = self.clone();
-        next.ids.reassign(catalog, edges);
+        next.ids.reassign(catalog, edges, level);
         next.orders.retain(|site| next.ids.name(site).is_some());
         // A latch of a whole site outlasts its replicas.
         next.latches.retain(|latch, _| match latch.replica {
@@ -323,7 +324,7 @@ pub fn is_served(catalog: &Catalog, latch: &Latch) -> bool {
     catalog.models.get(&latch.model).is_some_and(|model| match &latch.site {
         SiteName::Provider(provider) => model.provider.as_ref() == Some(provider) && latch.replica.is_none(),
         SiteName::Region(region) => model.replicas.iter().any(|replica| {
-            replica.region == *region && latch.replica.as_ref().is_none_or(|name| *name == replica.name)
+            replica.region == *region && latch.replica.as_ref().is_none_or(|name| replica.includes(name))
         }),
     })
 }

@@ -128,6 +128,18 @@ impl MeshObservations {
                 .filter_map(|(region, to)| Some((region.clone(), rtt(to)?)))
                 .collect(),
             outages: own.values().flat_map(|observed| observed.digest.outages.iter().cloned()).collect(),
+            problems: wire::regions::ReplicaProblem::merge(
+                own.values().flat_map(|observed| observed.digest.problems.iter()),
+            ),
+            discovered: own
+                .values()
+                .flat_map(|observed| observed.digest.discovered.iter())
+                .map(|found| api::DiscoveredRow {
+                    model: found.model.clone(),
+                    replica: found.replica.clone(),
+                    addresses: found.endpoints.iter().map(|one| one.address.to_string()).collect(),
+                })
+                .collect(),
         }
     }
 
@@ -170,7 +182,9 @@ impl MeshObservations {
         api::PoolRow {
             demand: planned.map(|planned| planned.demands.iter().map(|demand| u64::from(demand.rate)).sum()),
             headroom: headroom.map(|spare| spare.now),
-            headroom_after_loss: headroom.map(|spare| spare.after_loss),
+            headroom_after_loss: headroom
+                .filter(|_| planned.is_some_and(|pool| !pool.ignores_loss))
+                .map(|spare| spare.after_loss),
             worst_loss: headroom
                 .filter(|spare| spare.after_loss < spare.now)
                 .and_then(|spare| agreed.ids.name(spare.worst?))

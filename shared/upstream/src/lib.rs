@@ -7,12 +7,14 @@
 
 mod affinity;
 mod breaker;
+mod check;
 mod gauges;
 mod instance;
 mod keys;
 mod limits;
 mod queue;
 mod quota;
+mod regional_speeds;
 pub mod registration;
 mod replicas;
 mod retry_after;
@@ -27,6 +29,7 @@ pub use affinity::{
     AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
 };
 pub use breaker::{BreakerGeneration, BreakerOptions, CircuitBreaker};
+pub use check::{CheckOutcome, CheckTracker};
 pub use gauges::ServerLoad;
 pub use instance::{Availability, HealthSignal, InstanceLimiter, InstanceTicket};
 pub use keys::{
@@ -38,6 +41,7 @@ pub use queue::{
     Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
 };
 pub use quota::{ProviderQuota, QuotaRemainder};
+pub use regional_speeds::RegionalSpeeds;
 pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket, planned_replicas};
 pub use retry_after::retry_after;
 pub use slow_model::SlowModelBreaker;
@@ -45,14 +49,3 @@ pub use speed::ModelSpeed;
 pub use tenant_failures::TenantFailureFilter;
 pub use verdict::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
 pub use window::{BreakerOutcome, OutcomeCounts, OutcomeWindow, TripReason};
-
-fn k(i: usize) -> f64 {
-    static K: std::sync::OnceLock<Vec<f64>> = std::sync::OnceLock::new();
-    K.get_or_init(|| {
-        std::env::var("K")
-            .unwrap_or("0.5 0.05 0.02 0.02 1 2 0".into())
-            .split(' ')
-            .map(|x| x.parse().unwrap())
-            .collect()
-    })[i]
-}

@@ -98,9 +98,9 @@ const ALARM: Scalar<LatchAlarm> = choice!(LatchAlarm, "an alarm", one_of);
 section! {
     pub(super) fn read(fields) -> ServingPolicy as "serving";
     [export_first: speed balance slow_ms hedge probe latch_after_s latch_on metrics_path metrics_port]
-    /// Measured speed of one replica. Without it, requests go to the nearest healthy region that has a free slot.
+    /// Overrides the learned speed of one replica, and turns on hedging.
     speed: nested(SpeedProfile, speed);
-    /// Lets the mesh start and stop the model's replicas. Requires `speed`.
+    /// Lets the mesh start and stop the model's replicas.
     placement: nested(ResourceProfile, resources);
     /// Choice among a region's replicas. `affinity` prefers the one that has the prompt's prefix cached,
     /// `least_outstanding` the fewest requests in flight, and `headroom` the most free GPU memory. `weighted` is
@@ -110,8 +110,12 @@ section! {
     slow_ms: or_shown(POSITIVE, ServingPolicy::default().slow_ms);
     /// Sends a second copy of a late request to another region.
     hedge: or_shown(FLAG, ServingPolicy::default().hedge);
-    /// Active health check: requests one token from idle and failed replicas.
+    /// Active health checks of idle and failed replicas.
     probe: or_shown(FLAG, ServingPolicy::default().probe);
+    /// The servers load a model when a request names it, so health checks send no inference. Default: detected.
+    on_demand: optional(FLAG);
+    /// A path at the replicas' host and port that must answer a GET with 2xx. It replaces the usual health check.
+    health_path: optional(TEXT.parsed_by(path));
     /// Latches a replica that has been failing for this long. Default: never.
     latch_after_s: optional(POSITIVE);
     /// Alarms that latch the model at a site.
@@ -120,14 +124,11 @@ section! {
         fields.list("latch_on", ALARM.parse).map(Option::unwrap_or_default),
         |alarms| alarms.iter().map(ALARM.export).collect::<Vec<_>>()
     );
-    /// Path of the replicas' Prometheus metrics, scraped every second.
+    /// Path of the replicas' Prometheus metrics, scraped every second. Default: `/metrics`, if the server has it.
     metrics_path: optional(TEXT.parsed_by(path));
     /// Port of those metrics. Default: the API's port.
     metrics_port: optional(INTEGER.parsed_by(whole::<u16>));
     {
-        if matches!((&speed, &placement), (Some(None), Some(Some(_)))) {
-            fields.missing("speed", "is required with `placement`: it defines the capacity of a replica");
-        }
         if matches!((&metrics_path, metrics_port), (Some(None), Some(Some(_)))) {
             fields.missing("metrics_path", "is required with `metrics_port`");
         }
@@ -144,9 +145,9 @@ section! {
     decode_tokens_per_s: required(POSITIVE);
     /// Requests served at once.
     slots: required(POSITIVE);
-    /// Input tokens of a typical request.
+    /// Uncached input tokens of a typical request, until they are learned.
     input_tokens: or_shown(POSITIVE, 1_000);
-    /// Output tokens of a typical request.
+    /// Output tokens of a typical request, until they are learned.
     output_tokens: or_shown(U32, 200);
 }
 

@@ -619,8 +619,26 @@ models: [{name: m, serving: {balance: headroom, hedge: false, latch_after_s: 120
         ("[unknown]", "[de]", "not a country code"),
         ("region_down", "down", "not an alarm"),
         ("slots: 4", "slots: 0", "at least 1"),
-        ("speed:", "pace:", "required with `placement`"),
         ("name: m,", "name: m, replicas: [{name: placed-1, region: eu, url: 'http://a'}],", "another name"),
+    ] {
+        assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
+    }
+}
+
+#[test]
+fn a_replica_from_dns_needs_a_host_name_and_room_for_its_addresses() {
+    let text = "models: [{name: m, preset: ollama, replicas: [{name: pods, region: eu, url: 'http://svc:80', discover: a},
+  {name: other, region: eu, url: 'http://b'}]}]";
+    let none = Catalog::default();
+    let catalog = applied(&none, text);
+    assert_eq!(*catalog.models.get("m").unwrap().serving.on_demand, Some(true));
+    assert_eq!(applied(&none, &yaml::export(&catalog).to_string()), catalog);
+    for (right, wrong, told) in [
+        ("svc", "192.0.2.1", "needs a DNS name"),
+        ("svc", "_http._tcp.svc", "discover: srv"),
+        ("discover: a", "discover: mx", "a, aaaa, ip, srv"),
+        ("other", "pods.1", "clash"),
+        ("pods", &"p".repeat(41), "at most 40"),
     ] {
         assert!(faults(&none, &text.replace(right, wrong)).concat().contains(told), "{wrong}");
     }

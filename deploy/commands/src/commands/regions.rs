@@ -70,7 +70,7 @@ pub(crate) fn plan(report: &ReportArgs) -> CliResult {
         }
         if table.is_empty() {
             out::line(
-                "no traffic plan yet: models with `serving.speed` are planned within ten seconds of their first call (use -f FILE to preview configuration changes)",
+                "no traffic plan yet: models with replicas are planned within ten seconds of their first few calls (use -f FILE to preview configuration changes)",
             );
         } else {
             out::line(format!(
@@ -121,6 +121,17 @@ fn show(regions: &RegionsResponse, tables: &[Table], as_json: bool) -> CliResult
             outage.model,
             outage.reason.as_deref().unwrap_or("has been failing for a long time")
         ));
+    }
+    for (site, row) in &regions.sites {
+        for found in row.discovered.iter().filter(|found| !found.addresses.is_empty()) {
+            out::line(format!(
+                "from DNS: replica {} of {} at {site}: {}",
+                found.replica,
+                found.model,
+                found.addresses.join(", ")
+            ));
+        }
+        row.problems.iter().for_each(|problem| out::line(format!("problem at {site}: {problem}")));
     }
     for LatchRow { latch, cause, since } in &regions.latches {
         out::line(format!(

@@ -13,14 +13,14 @@ pub const PLACED_PREFIX: &str = "placed-";
 /// The load balancing, health check and placement settings of a model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingPolicy {
-    /// Without a speed profile, calls go to the nearest healthy region regardless of its load.
+    /// Overrides the learned speed.
     pub speed: Option<SpeedProfile>,
     pub balance: BalancePolicy,
     /// Limit on the 99th percentile of the time to first byte.
     pub slow_ms: u32,
     /// Whether a slow call may be hedged to a second region.
     pub hedge: bool,
-    /// Whether idle and failed replicas are health-checked with a one-token inference.
+    /// Whether idle and failed replicas are health-checked.
     pub probe: bool,
     /// A replica that fails for this long stays out of service until an operator returns it.
     pub latch_after_s: Option<u32>,
@@ -32,6 +32,12 @@ pub struct ServingPolicy {
     pub metrics_port: Option<u16>,
     /// The resources that a replica needs, if the mesh starts the replicas.
     pub placement: Option<ResourceProfile>,
+    /// Whether the servers load a model when a request names it; `None` if edges find that out.
+    #[serde(default)]
+    pub on_demand: base::Since<3, Option<bool>>,
+    /// A path that is requested as the health check.
+    #[serde(default)]
+    pub health_path: base::Since<3, Option<String>>,
 }
 
 impl Default for ServingPolicy {
@@ -47,6 +53,8 @@ impl Default for ServingPolicy {
             metrics_path: None,
             metrics_port: None,
             placement: None,
+            on_demand: None.into(),
+            health_path: None.into(),
         }
     }
 }
@@ -148,11 +156,10 @@ pub struct ResourceProfile {
 }
 
 impl Model {
-    /// The provider that takes the overflow of the replicas, with its rates at time `at`. Requires a known speed and
-    /// price.
+    /// The provider that takes the overflow of the replicas, with its rates at time `at`. Requires a price.
     #[must_use]
     pub fn overflow(&self, at: WallMs) -> Option<(&Name, Rates)> {
-        Some((self.serving.speed.and(self.provider.as_ref())?, self.price.as_ref()?.at(at)?.rates))
+        Some((self.provider.as_ref()?, self.price.as_ref()?.at(at)?.rates))
     }
 }
 
