@@ -124,7 +124,7 @@ impl Caller {
         let residency = match location {
             ClientLocation::Country(country) => steering.of_country(country.as_str()),
             ClientLocation::Unknown => steering.of_country(UNKNOWN_COUNTRY),
-            ClientLocation::Stored => steering.of_work_in(home),
+            ClientLocation::Stored | ClientLocation::StoredFrom(_) => steering.of_work_in(home),
         };
         let residency = if base::mutant!(ResidencyForgotten) { Residency::default() } else { residency };
         if residency.allows(home) { Ok(Self { residency, ..self }) } else { Err(AuthError::ResidencyDenied) }

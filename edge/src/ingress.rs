@@ -91,4 +91,6 @@ pub(crate) enum ClientLocation {
     Unknown,
     /// No client is connected: the work is stored at this edge, as a batch is.
     Stored,
+    /// Stored work that a client in this country has submitted.
+    StoredFrom(geo::Country),
 }

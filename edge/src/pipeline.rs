@@ -23,6 +23,7 @@
 //! | [`observe`] | Emits the records, spans and metrics of a request that has ended. |
 //! | [`admission`] | Checks rate and concurrency limits, then places a hold on the budgets. |
 //! | [`routing`] | Applies routing rules, resolves the model name to targets and bounds the cost of each. |
+//! | [`destination`] | Decides whether the caller's data may go to a model, and under which budgets and guardrails. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
 //! | [`upload`], [`store`], [`websocket`] | Bodies within their limits; stored responses; the WebSocket protocol. |
 //! | [`request`] | An authenticated request and the stages' findings about it. |
@@ -35,6 +36,7 @@ pub(crate) mod arrival;
 pub(crate) mod cache;
 pub(crate) mod context;
 pub(crate) mod convert;
+pub(crate) mod destination;
 pub(crate) mod dispatch;
 pub(crate) mod explain;
 mod fallback;
@@ -71,6 +73,7 @@ use arrival::Arrival;
 use arrival::origin::CallOrigin;
 use cache::{CacheHit, CacheLookup, CacheUse, CachedResponse};
 use convert::ParsedCall;
+use destination::clearance::Clearance;
 use guardrails::response::ResponseGuard;
 use guardrails::{CallPolicy, CallRunner};
 use idempotency::{ClaimGuard, ClaimOutcome};
@@ -98,15 +101,18 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) 
         request.read_overrides()?;
         let mut received =
             receive::read(&edge.uploads, &edge.responses, &edge.admission, request, body).await?;
-        // Idempotency comes before limits and budgets, which the first call may have used up.
+        // Idempotency comes before token limits and budgets, which the first call may have used up.
         match edge.idempotency.claim(request, &received.content).await? {
             ClaimOutcome::NoKey => {}
             ClaimOutcome::First(claim) => optional.claim = Some(claim),
-            ClaimOutcome::Repeat(first) => return Ok(Accepted::Repeat(first)),
+            ClaimOutcome::Repeat(first) => {
+                return edge.admission.admit_replay(request).map(|()| Accepted::Repeat(first));
+            }
         }
         // A guard's time is not part of the upload, and a replay does not pay for a guard again.
         optional.policy = edge.guardrails.check(request, &mut received, || call_runner(edge)).await?;
         let mut call = edge.router.apply_rules(request, received.call).await?;
+        optional.clearance = Clearance::if_repeatable(request, call.model());
         let digest = cache::stale_digest(request, &call, received.content);
         let recorder = received.references.authorize(&edge.responses, request, &call).await?;
         // The cache's key covers the request as guardrails and rules have left it.
@@ -197,6 +203,7 @@ enum Accepted {
 #[derive(Default)]
 struct OptionalStages {
     claim: Option<Arc<ClaimGuard>>,
+    clearance: Option<Clearance>,
     cache: CacheUse,
     recorder: Option<Arc<ResponseRecorder>>,
     policy: Option<Arc<CallPolicy>>,
@@ -221,6 +228,9 @@ impl OptionalStages {
         result = result.map(|response| self.cache.finish(response));
         if let Some(policy) = self.policy {
             policy.log_response(&mut result).boxed().await;
+        }
+        if let Some((response, clearance)) = result.as_mut().ok().zip(self.clearance) {
+            response.extensions_mut().insert(clearance);
         }
         match self.claim {
             Some(claim) => claim.finish(result).boxed().await,

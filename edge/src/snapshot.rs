@@ -16,7 +16,7 @@ pub(crate) mod rules;
 mod token_cache;
 pub(crate) mod views;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -46,6 +46,7 @@ pub struct ConfigSnapshot {
     views: views::TenantViews,
     guardrails: guardrails::GuardrailTable,
     has_outages: bool,
+    wrapped_models: Arc<BTreeSet<ModelName>>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
     rollouts: Arc<rollouts::RolloutTrackers>,
@@ -114,6 +115,11 @@ impl ConfigSnapshot {
         self.has_outages
     }
 
+    /// The models behind a route of their own name that has guardrails, prompts or rules.
+    pub(crate) fn wrapped_models(&self) -> &BTreeSet<ModelName> {
+        &self.wrapped_models
+    }
+
     /// Budgets of models and of providers.
     pub(crate) fn model_budgets(&self) -> &ModelBudgets {
         &self.model_budgets
@@ -147,6 +153,7 @@ impl ConfigSnapshot {
             views: self.views.clone(),
             guardrails: self.guardrails.successor(&self.catalog, &catalog),
             has_outages: self.has_outages,
+            wrapped_models: Arc::clone(&self.wrapped_models),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
             rollouts: Arc::clone(&self.rollouts),
@@ -161,6 +168,7 @@ impl ConfigSnapshot {
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());
+            next.wrapped_models = Arc::new(rules::wrapped_models(new));
             next.serving_stamp = stamp;
         }
         let is_of_models = |budget: &Budget| {

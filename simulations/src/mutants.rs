@@ -62,6 +62,8 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ShadowPaidByTenant => &["shadow-traffic"],
         Mutant::TenantChangeNotAudited => &["audit-leader-lost"],
         Mutant::FailedWebhookSkipped | Mutant::WebhookProgressNotCommitted => &["webhooks-leader-lost"],
+        Mutant::CanaryOutsideBudget => &["rollout-under-model-budget"],
+        Mutant::SessionKeepsPayers => &["session-meets-new-budget"],
         Mutant::CanaryWithoutFailover => &["rollout-bad-canary"],
         Mutant::AbortNotPublished => &["rollout-aborted-after-promotion"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],

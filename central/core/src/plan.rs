@@ -3,6 +3,7 @@
 mod compare;
 pub(crate) mod content;
 pub mod credentials;
+pub(crate) mod destinations;
 pub mod edit;
 mod guards;
 mod holds;
@@ -42,7 +43,8 @@ pub struct ChangePlan {
     pub steps: Vec<PlanStep>,
     /// Credentials that would be set or replaced.
     pub credentials: Vec<CredentialId>,
-    /// The rollouts because of which the mesh routes otherwise than the files say.
+    /// The rollouts because of which the mesh routes otherwise than the files say. A plan without steps also names the
+    /// settings that keep requests from a destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -130,12 +132,15 @@ pub fn resolve(
     let faults: Vec<SettingError> = refusals.into_iter().chain(located).collect();
     drop(parsed);
     let changes = current.changes_to(&next);
-    let plan = ChangePlan {
+    let mut plan = ChangePlan {
         base: current.epoch,
         steps: steps(&changes, current, &next, &context.regions, faults.is_empty()),
         credentials: credentials.iter().map(|credential| credential.of.clone()).collect(),
         notes: if faults.is_empty() { rollouts::catalog::notes(current, &next) } else { Vec::new() },
     };
+    if changes.is_empty() && faults.is_empty() {
+        plan.notes.extend(destinations::notes(&next));
+    }
     ResolvedChange { plan, changes, credentials, faults, next }
 }
 
@@ -220,6 +225,7 @@ fn steps(
     });
     let referrers = references::referrers(next, removed);
     let mut cache = warnings::WarningCache::default();
+    let destinations = std::cell::LazyCell::new(|| destinations::DestinationWarnings::new(next));
     let mut rule_warnings = rules::RuleWarnings::default();
     let step = |(at, change): (usize, &Change)| match change {
         Change::Put(object) => {
@@ -230,6 +236,9 @@ fn steps(
             step.warnings.extend(shadow::warnings(object, next));
             step.warnings.extend(shadow::stopped_by(&object.id(), current, next));
             step.warnings.extend(rule_warnings.of(object, next));
+            if matches!(object, CatalogObject::Route(_) | CatalogObject::Tenant(_)) {
+                step.warnings.extend(destinations.of(object));
+            }
             step.warnings.extend(liveness::warnings(object, next));
             step.warnings.extend(content::warnings(object, next));
             step.warnings.extend(guards::warnings(object, next, regions));

@@ -169,18 +169,20 @@ impl Limiter {
         let full = |most: Option<u32>, current| most.is_some_and(|most| current >= most);
         let calls = cost.is_new_call && full(self.limits.concurrency, self.calls);
         let streams = cost.stream && full(self.limits.streams, self.streams);
-        let late =
-            self.rates.iter().filter(|(kind, _rate)| kind.counts_tokens() || cost.is_new_call).filter_map(
-                |(kind, rate)| {
-                    let when = rate.available_at(cost.amount(*kind), now);
-                    (when > now).then_some(LimitExceeded::Rate(*kind, when))
-                },
-            );
+        let late = self.exceeded_rates(now, *cost).map(|(kind, until)| LimitExceeded::Rate(kind, until));
         let in_progress =
             [calls.then_some(LimitExceeded::Concurrency), streams.then_some(LimitExceeded::Streams)]
                 .into_iter()
                 .flatten();
         in_progress.chain(late).reduce(LimitExceeded::longer).map_or(Ok(()), Err)
+    }
+
+    /// The rates that have no room for `cost`, each with the time at which it will.
+    pub fn exceeded_rates(&self, now: Mono, cost: Cost) -> impl Iterator<Item = (RateKind, Mono)> {
+        let counted = self.rates.iter().filter(move |(kind, _rate)| kind.counts_tokens() || cost.is_new_call);
+        counted
+            .map(move |(kind, rate)| (*kind, rate.available_at(cost.amount(*kind), now)))
+            .filter(move |(_kind, until)| *until > now)
     }
 
     /// Takes capacity for a call that passed [`Limiter::check`].
@@ -194,6 +196,12 @@ impl Limiter {
         self.calls += u32::from(cost.is_new_call);
         self.streams += u32::from(cost.stream);
         permit
+    }
+
+    /// Counts work towards the rates that needs no slot of its own.
+    pub fn charge(&mut self, now: Mono, cost: Cost) {
+        let permit = self.acquire(now, cost);
+        self.release(&permit, cost.tokens);
     }
 
     /// Releases the permit of a finished call that used `tokens`.

@@ -29,6 +29,22 @@ pub use routes::{
 /// Unreachable nodes in one region, or in central, after which the others there are tried last.
 const PARTITION_THRESHOLD: usize = 2;
 
+/// The reason why a call is offered to a model. Retries, hedges, downgrades and continuations choose among the models that
+/// the call already has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModelRole {
+    /// A model of the requested name.
+    Target,
+    /// A target of the call's rule.
+    RuleTarget,
+    Substitute,
+    LastResort,
+    Canary,
+    Shadow,
+    /// The model of an open session, to which the requested name no longer leads.
+    FormerTarget,
+}
+
 /// The way from this edge to an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpstreamPath {

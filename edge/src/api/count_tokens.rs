@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use dialect::ClientApi;
+use edge_core::plan::ResolvedRoute;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
-use wire::catalog::Operation;
 
 use crate::ingress::{RequestBody, ResponseBody, headers};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::request::CallRequest;
-use crate::pipeline::routing::{RouteError, access, last_resort, rules};
+use crate::pipeline::routing::{self, RoutingContext};
 use crate::pipeline::services::Edge;
 use crate::pipeline::{self, receive};
 use crate::rejection::{HandlerResult, Rejection};
@@ -44,24 +44,16 @@ async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -
     edge.guardrails.check(request, &mut received, || pipeline::call_runner(edge)).await?;
     let mut call = edge.router.apply_rules(request, received.call).await?;
     drop(received.content);
-    let caller = &request.caller;
-    let resolved_route = call.resolved_route(caller).cloned().ok_or(RouteError::ModelNotFound)?;
-    if !caller.principal().may_use_model(call.model()) {
-        return Err(RouteError::Forbidden.into());
-    }
-    rules::check(&call)?;
-    let resolved_route = caller.routes().filled(call.model(), &resolved_route).map_err(RouteError::from)?;
-    let resolved_route = last_resort::or_own(&resolved_route, caller);
-    if resolved_route.candidates().all(|candidate| candidate.not_live.is_some()) {
-        return Err(access::not_live(resolved_route).into());
-    }
-    call.count_tokens(&edge.node.token_counter, host, resolved_route).await;
-    let mut models = resolved_route
-        .candidates()
-        .filter(|candidate| candidate.not_live.is_none())
-        .map(|candidate| &candidate.model);
-    let model = models.find(|model| model.operations.contains(&Operation::Chat));
-    let model = model.ok_or(RouteError::Unsupported(Operation::Chat))?;
+    let CallRequest { arrival, caller, details } = request;
+    let first = routing::first_model(&RoutingContext::new(
+        &edge.router,
+        arrival,
+        caller,
+        &call,
+        &details.route_trace,
+    ))?;
+    let (model, counted) = (&first.model, Box::new(ResolvedRoute::of_model(Arc::clone(&first))));
+    call.count_tokens(&edge.node.token_counter, host, &counted).await;
     let exact = edge.node.token_counter.tokenizer(model).is_some() && is_text(&call, model);
     let mut response = count_response(api, call.size(model).likely.0, exact);
     response.headers_mut().extend(allowance.headers(api, host.wall()));

@@ -41,9 +41,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
         ("POST", []) => {
             media_type::check_json_headers(&endpoint.head.headers)?;
             headers::parse_attribution(&endpoint.head.headers)?;
-            let given =
-                |name: &str| Some((name.to_owned(), endpoint.head.headers.get(name)?.as_bytes().to_vec()));
-            let attribution = [headers::USER, headers::SCENARIO].into_iter().filter_map(given).collect();
+            let attribution = stored::submitter::describe(endpoint, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
             let body = crate::pipeline::upload::json_text::without_mark(body);
             query(endpoint, &BatchRequest::read(&body)?.input_file_id, |_file| {

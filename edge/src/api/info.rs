@@ -6,6 +6,7 @@ use std::time::Duration;
 use base::{Code, KeyHash};
 use bytes::Bytes;
 use dialect::{ClientApi, ListedModel, anthropic, gemini, openai};
+use edge_core::plan::ModelRole;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Response, StatusCode};
 use wire::catalog::policy::lifecycle::ModelStatus;
@@ -14,7 +15,8 @@ use wire::catalog::{Model, Operation};
 
 use crate::identity::{AuthError, Caller};
 use crate::ingress::{ConnectionInfo, ResponseBody};
-use crate::pipeline::routing::{access, last_resort, rules};
+use crate::pipeline::destination::{self, Approach, Scenario, Sender};
+use crate::pipeline::routing::last_resort;
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -63,21 +65,18 @@ pub(crate) fn model(
 /// A route or group has the largest limits of its
 /// models, since a request goes to a model that it fits.
 fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
-    let resolved_route =
-        caller.routes().find(name).filter(|_resolved_route| caller.principal().may_use_model(name))?;
-    let resolved_route = caller.routes().filled(name, resolved_route).ok()?;
-    let (residency, is_anywhere) = (caller.residency(), caller.residency().regions().is_none());
-    let models = || {
-        last_resort::or_own(&resolved_route, caller)
-            .candidates()
-            .chain(rules::reachable_targets(caller, name))
-    };
-    let allowed = || {
-        models()
-            .filter(|candidate| candidate.not_live.is_none())
-            .filter(|candidate| access::is_in_any_scenario(caller, name, &resolved_route, candidate))
-            .filter(|candidate| is_anywhere || candidate.is_within(residency))
-    };
+    let resolved_route = caller.routes().filled(name, destination::find_name(caller, name).ok()?).ok()?;
+    let sender = Sender { caller, name, scenario: Scenario::Any, call: None };
+    let of_rules = caller.rules().find(name).map(|rules| (&*rules.all_targets, ModelRole::RuleTarget));
+    let mut models = Vec::new();
+    for (route, role) in
+        of_rules.into_iter().chain([last_resort::or_own(&resolved_route, ModelRole::Target, caller)])
+    {
+        models.extend(
+            route.candidates().filter(|model| sender.check(model, Approach::new(route, role, model)).is_ok()),
+        );
+    }
+    let allowed = || models.iter();
     let offers = |operation| allowed().any(|candidate| candidate.model.operations.contains(&operation));
     allowed().next().is_some().then(|| ListedModel {
         name,

@@ -15,6 +15,7 @@ use wire::catalog::{Operation, schema};
 use super::EndpointRequest;
 use crate::api::info;
 use crate::ingress::{CallKind, CallTarget, PathError, RequestBody, ResponseBody};
+use crate::pipeline::destination;
 use crate::pipeline::routing::RouteError;
 use crate::pipeline::upload::body;
 use crate::rejection::{HandlerResult, Rejection};
@@ -63,8 +64,7 @@ pub(super) fn server_metadata(endpoint: &EndpointRequest) -> Result<ServerMetada
 /// Metadata of the first model of that name that takes tensors.
 pub(super) fn metadata(endpoint: &EndpointRequest, name: &str) -> Result<ModelMetadata, Rejection> {
     let caller = endpoint.caller()?;
-    let resolved_route =
-        caller.routes().find(name).filter(|_resolved_route| caller.principal().may_use_model(name));
+    let resolved_route = destination::find_name(&caller, name).ok();
     let mut models = resolved_route
         .into_iter()
         .flat_map(|resolved_route| resolved_route.candidates())

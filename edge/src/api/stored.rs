@@ -7,6 +7,7 @@ mod jsonl;
 pub(crate) mod resumable;
 mod runner;
 mod store;
+pub(crate) mod submitter;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -174,7 +175,7 @@ async fn execute(
     let (owner, own) = (ObjectOwner::of(&caller), Arc::clone(objects));
     let json = match operation {
         StoredOperation::Resume(request, after) => {
-            return resumable::attach(objects, (request, api_key), after);
+            return resumable::attach(objects, &caller, (request, api_key), after);
         }
         StoredOperation::Content(id) => return files::content(objects, &owner, &id).await,
         StoredOperation::Files => ObjectStore::open(objects).await?.list(&owner, files::PREFIX),

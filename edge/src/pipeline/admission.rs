@@ -11,6 +11,7 @@ mod cached;
 pub(crate) mod headers;
 mod leases;
 mod preview;
+mod rates;
 pub(crate) mod rejections;
 pub(crate) mod scenarios;
 mod service;

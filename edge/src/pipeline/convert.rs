@@ -7,6 +7,7 @@
 
 mod apis;
 mod checks;
+mod content;
 pub(crate) mod continuation;
 mod copy;
 mod foreign;
@@ -18,6 +19,7 @@ mod media;
 mod prefill;
 mod prefix;
 pub(crate) mod probe;
+mod provider_tools;
 mod recording;
 pub(crate) mod repair;
 pub(crate) mod response;
@@ -27,6 +29,7 @@ mod timeouts;
 mod write;
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use base::{Code, Tokens};
@@ -104,6 +107,9 @@ pub(crate) struct ParsedCall {
     disabled_features: BTreeSet<CallFeature>,
     /// See [`Arrival::native_responses`].
     native_responses: bool,
+    content: OnceLock<content::ContentKinds>,
+    /// Whether providers' tools that the caller may not use were removed.
+    has_lost_tools: bool,
     /// Whether the models of the call's route belong to several signature families.
     has_several_issuers: bool,
     rule_outcome: Option<Box<rule::RuleOutcome>>,
@@ -212,6 +218,8 @@ impl ParsedCall {
             continuation: None,
             disabled_features: BTreeSet::new(),
             native_responses: false,
+            content: OnceLock::new(),
+            has_lost_tools: false,
             has_several_issuers: false,
             rule_outcome: None,
         }
@@ -524,8 +532,11 @@ pub(crate) fn outbound(
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
-    let SerializedCall { body, losses, names, encoding, content_headers } =
+    let SerializedCall { body, mut losses, names, encoding, content_headers } =
         call.serialize_repaired(BoundedModel { model, bound }, repair).map_err(OutboundError::Unsupported)?;
+    if call.has_lost_tools {
+        losses.drop("tools", "the tenant's `provider_tools` do not allow web access");
+    }
     let mut headers = egress::call::headers::for_upstream(&arrival.headers);
     headers.retain(|(name, _value)| {
         name != dialect::kserve::rest::JSON_LENGTH_HEADER

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use base::{Code, Elsewhere};
+use edge_core::plan::ModelRole;
 use http::HeaderValue;
 
 use crate::ingress::headers;
@@ -65,9 +66,6 @@ async fn try_fallback_model(
     state: &mut CallState,
 ) -> Option<StartedResponse> {
     let (resolved_route, open) = (failed.fallback_model()?, state.view()?);
-    if routing::last_resort::is_replaced(resolved_route, &open.caller) {
-        return None;
-    }
     slot.iter().for_each(|slot| slot.mark_degraded());
     let with_canaries = rollouts::with_canaries(resolved_route, open.caller.routes()).map(Box::new);
     call.count_tokens(
@@ -84,7 +82,7 @@ async fn try_fallback_model(
         // The budgets may cover the baseline alone.
         let (open, trace) = (state.view()?, &RouteTrace::default());
         let context = RoutingContext::new(&edge.router, &open.arrival, &open.caller, call, trace);
-        route = routing::route_over(resolved_route, &context).ok()?;
+        route = routing::route_over(resolved_route, ModelRole::LastResort, &context).ok()?;
         notices = state.switch_route(call, &mut route).await;
     }
     let notices = notices?;

@@ -30,7 +30,7 @@ use ring::digest::{Context, SHA256};
 use runtime::{BoxFuture, Lock, StopToken};
 use telemetry::record::{GuardrailRecord, GuardrailStage};
 use telemetry::trace::TraceContext;
-use wire::catalog::{PromptRef, Route};
+use wire::catalog::{Operation, PromptRef};
 use wire::credentials::CredentialSet;
 
 use crate::identity::{AuthError, Caller};
@@ -39,6 +39,7 @@ use crate::ingress::{ConnectionInfo, RequestBody};
 use crate::pipeline::admission::Admission;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::context::NodeContext;
+use crate::pipeline::destination::bindings;
 use crate::pipeline::request::PolicyReport;
 use crate::rejection::HandlerResult;
 use crate::snapshot::guardrails::CompiledGuardrail;
@@ -72,7 +73,7 @@ pub(crate) struct CallPolicy {
     run_call: CallRunner,
     caller: Caller,
     origin: CheckedRequest,
-    /// Those of the tenant, the app, the key and the route, in that order, each once.
+    /// Those of the tenant, the app, the key, the route and its models, in that order, each once.
     guardrails: Vec<Arc<CompiledGuardrail>>,
     /// Each with its version.
     prompts: Vec<PromptRef>,
@@ -125,10 +126,10 @@ impl CallPolicy {
         if !may_apply(caller) {
             return None;
         }
-        let route = caller.route(model);
-        let guardrails = guardrails_of(caller, route);
-        let takes_prompts = arrival.operation == wire::catalog::Operation::Chat;
-        let (prompts, texts) = if takes_prompts { prompts_of(caller, route) } else { Default::default() };
+        let guardrails = bindings::guardrails(caller, (arrival.operation != Operation::Mcp).then_some(model));
+        let takes_prompts = matches!(arrival.operation, Operation::Chat | Operation::Completions);
+        let (prompts, texts) =
+            if takes_prompts { bindings::prompts(caller, model) } else { Default::default() };
         if guardrails.is_empty()
             && prompts.is_empty()
             && caller.principal().tenant_policy.content_log.is_none()
@@ -212,45 +213,6 @@ fn may_apply(caller: &Caller) -> bool {
     let (catalog, principal) = (caller.snapshot().catalog(), caller.principal());
     let is_configured = !catalog.guardrails.is_empty() || !catalog.prompts.is_empty();
     (is_configured || principal.tenant_policy.content_log.is_some()) && principal.guard_model.is_none()
-}
-
-/// Whether a call of `caller` to `model` has an enforced guardrail.
-pub(crate) fn is_enforced_for(caller: &Caller, model: &str) -> bool {
-    may_apply(caller) && guardrails_of(caller, caller.route(model)).iter().any(|one| one.is_enforced())
-}
-
-fn guardrails_of(caller: &Caller, route: Option<&Route>) -> Vec<Arc<CompiledGuardrail>> {
-    let (snapshot, principal) = (caller.snapshot(), caller.principal());
-    let app = snapshot.catalog().apps.get(&(principal.tenant.clone(), principal.app.clone()));
-    let lists = [
-        Some(&principal.tenant_policy.caller.guardrails),
-        app.and_then(|app| Some(&app.policy.0.as_ref()?.guardrails)),
-        principal.definition(snapshot.catalog()).and_then(|key| Some(&key.policy.0.as_ref()?.guardrails)),
-        route.map(|route| &route.policy.guardrails),
-    ];
-    let mut all = Vec::new();
-    for guardrail in lists.into_iter().flatten().flatten().filter_map(|name| snapshot.guardrails().get(name))
-    {
-        if !all.iter().any(|known| Arc::ptr_eq(known, guardrail)) {
-            all.push(Arc::clone(guardrail));
-        }
-    }
-    all
-}
-
-/// The prompts of a call and their texts. The route's come first, so that its tenants share a cached prefix.
-fn prompts_of(caller: &Caller, route: Option<&Route>) -> (Vec<PromptRef>, Vec<Arc<str>>) {
-    let (mut versions, mut texts) = (Vec::<PromptRef>::new(), Vec::new());
-    let of_route = route.into_iter().flat_map(|route| &route.policy.prompts);
-    for reference in of_route.chain(&caller.principal().tenant_policy.prompts) {
-        if versions.iter().all(|known| known.name != reference.name)
-            && let Some((version, text)) = caller.snapshot().catalog().prompt_text(reference)
-        {
-            versions.push(PromptRef { name: reference.name.clone(), version: Some(version) });
-            texts.push(Arc::clone(text));
-        }
-    }
-    (versions, texts)
 }
 
 /// A hash of the definitions of the call's guardrails and of its prompts' texts; zeros if it has neither.

@@ -25,6 +25,7 @@ use wire::idempotency::{
 };
 use wire::ledger::Outcome;
 
+use crate::identity;
 use crate::ingress::{ResponseBody, idempotency_key};
 use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::context::NodeContext;
@@ -223,10 +224,12 @@ impl IdempotencyStore {
         sender.finish()
     }
 
+    /// The response, unless the key's lists or guardrails have since changed so as to withhold it.
     fn stored(&self, replay: ReplayRequest) -> Option<ReplayedResponse> {
-        self.responses
-            .get((replay.api_key, replay.request), self.node.host.now())
-            .map(|(stored, _age)| stored.stored)
+        let NodeContext { host, snapshots, .. } = &*self.node;
+        let (found, _age) = self.responses.get((replay.api_key, replay.request), host.now())?;
+        let caller = identity::identify(Ok(replay.api_key), snapshots, host.now(), || host.wall()).ok()?;
+        found.clearance.check(&caller).is_ok().then_some(found.response.stored)
     }
 
     async fn sweep(&self) {

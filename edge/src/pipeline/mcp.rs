@@ -25,11 +25,13 @@ use std::time::Duration;
 use base::Code;
 use bytes::Bytes;
 use dialect::ClientApi;
+use edge_core::plan::ModelRole;
 use http::{HeaderMap, Method, Response};
 use mcp::{Access, ClientMessage, Decision, Endpoint, Gateway, ReplyTo, RequestHeaders, ServerName};
 
 use super::admission::AdmissionError;
 use super::arrival::Arrival;
+use super::destination::{Approach, Destination, Scenario, Sender};
 use super::guardrails::CallPolicy;
 use super::mcp_servers::link::ServerLink;
 use super::request::CallRequest;
@@ -208,10 +210,10 @@ impl McpRequest<'_> {
     }
 
     /// The caller's guardrails, whose results go into the request's record. No route applies.
-    fn guard(&mut self) -> MessageGuard {
+    fn guard(&mut self, server: &str) -> MessageGuard {
         let CallRequest { arrival, caller, details } = &mut self.request;
         let policy =
-            CallPolicy::of(&self.edge.guardrails, arrival, caller, "", || super::call_runner(self.edge));
+            CallPolicy::of(&self.edge.guardrails, arrival, caller, server, || super::call_runner(self.edge));
         details.policy = policy.clone().map(|policy| policy as _);
         MessageGuard(policy)
     }
@@ -232,13 +234,14 @@ fn access(caller: &Caller) -> Access<'_> {
     }
 }
 
-/// Whether a server is live, open to the caller's tenant, and within its residency.
 fn is_offered(caller: &Caller, server: &ServerName) -> bool {
-    let snapshot = caller.snapshot();
-    snapshot.all_routes().mcp_server(server.as_str()).is_some_and(|routes| {
-        let server = routes.server();
-        server.not_live.is_none()
-            && snapshot.catalog().offers_model(&server.model, Some(&caller.principal().tenant))
-            && server.is_within(caller.residency())
-    })
+    destination(caller, server, None).is_some()
+}
+
+/// A server at the price of `tool`, if the caller's data may go there.
+fn destination<'a>(caller: &'a Caller, server: &ServerName, tool: Option<&str>) -> Option<Destination<'a>> {
+    let route = caller.snapshot().all_routes().mcp_server(server.as_str())?.route(tool);
+    let sender = Sender { caller, name: server.as_str(), scenario: Scenario::Exempt, call: None };
+    let model = route.candidates().next()?;
+    sender.check(model, Approach::new(route, ModelRole::Target, model)).ok()
 }

@@ -1,5 +1,7 @@
 //! OpenAI's Realtime API. A session is one call: it is admitted and dispatched before the handshake is accepted, and
-//! billed per response. It ends when its budgets cannot hold another response.
+//! billed per response. Each of its [`turns`] is admitted under the current configuration.
+
+mod turns;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,10 +21,12 @@ use wire::ledger::Outcome;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::dispatch::RemainingBody;
 use crate::pipeline::routing::CallRoute;
+use crate::pipeline::routing::session::SessionUpstream;
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallState;
 use crate::pipeline::{references, respond, websocket};
 use crate::rejection::{HandlerResult, Rejection};
+use turns::SessionPolicy;
 
 /// Time for a cancelled response to report its usage; otherwise it is charged an estimate.
 const FINAL_USAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,6 +36,7 @@ struct RealtimeRelay {
     edge: Arc<Edge>,
     call: ParsedCall,
     state: CallState,
+    policy: SessionPolicy,
     body: UpstreamBody,
     uplink: Uplink,
     lines: lines::LineSplitter,
@@ -57,9 +62,16 @@ pub(crate) async fn open(
         } else {
             None
         };
-        session.ok_or_else(|| Rejection::truncated(Code::UpstreamInvalid))
+        let policy = state.view().and_then(|open| {
+            let upstream = SessionUpstream {
+                attempt: open.attempts.last.as_ref()?.0.clone(),
+                tags: call.replica_tags().clone(),
+            };
+            Some(SessionPolicy::new(open.caller.clone(), upstream))
+        });
+        session.zip(policy).ok_or_else(|| Rejection::truncated(Code::UpstreamInvalid))
     });
-    let (body, uplink) = match opened {
+    let ((body, uplink), policy) = match opened {
         Ok(opened) => opened,
         Err(rejection) => return Err(respond::settle_failure(state, rejection)),
     };
@@ -72,6 +84,7 @@ pub(crate) async fn open(
         edge: Arc::clone(edge),
         call,
         state,
+        policy,
         body,
         uplink,
         lines,
@@ -94,8 +107,11 @@ impl RealtimeRelay {
     async fn relay(&mut self, socket: &mut UpgradedSocket) -> Result<(), Rejection> {
         let (edge, uplink) = (Arc::clone(&self.edge), self.uplink.clone());
         let mut tick = pin!(edge.host.sleep(edge.node.limits.keep_alive));
-        while self.is_held {
-            self.unsent = self.unsent.take().or_else(|| self.session.next_request());
+        loop {
+            if let Some(limited) = self.admit().await? {
+                send(socket, error_event(&limited)).await?;
+                continue;
+            }
             let messages = tokio::select! {
                 biased;
                 () = edge.node.draining.requested(), if !self.session.has_unbilled_work() => return Err(websocket::draining()),
@@ -112,45 +128,30 @@ impl RealtimeRelay {
                     continue;
                 }
                 received = websocket::receive(socket), if self.unsent.is_none() => match received? {
-                    Some(event) => self.on_client_event(event).await,
+                    Some(event) => self.on_client_event(event).await?,
                     None => return Ok(()),
                 },
             };
             for message in messages {
-                socket.send(message).await.map_err(|_gone| Rejection::truncated(Code::CallerGone))?;
-            }
-            if let Some(open) = self.state.view() {
-                let key = edge.token_verifier.confirm(open.arrival.key, open.arrival.token.as_ref());
-                if super::guardrails::is_enforced_for(
-                    &edge.identify_client(key, &open.arrival.connection)?,
-                    self.call.model(),
-                ) {
-                    let why = "A guardrail now applies to this key, and it cannot check a realtime session.";
-                    return Err(Rejection::new(Code::GuardrailBlocked, why));
-                }
+                send(socket, message).await?;
             }
         }
-        Err(Rejection::new(
-            Code::BudgetExceeded,
-            "A budget of this session cannot cover another response. Open a new session to see which one.",
-        ))
     }
 
-    /// Queues a client event for the server. Returns an error event if it is rejected.
-    async fn on_client_event(&mut self, event: Bytes) -> Vec<Message> {
-        let refused = self.queue(event).await.err();
-        refused.map(|why| text(realtime::error(why.code(), why.message()))).into_iter().collect()
+    /// Queues a client event for the server. Returns an error event if only that event is rejected.
+    async fn on_client_event(&mut self, event: Bytes) -> Result<Vec<Message>, Rejection> {
+        let refusal = match self.check_event(&event)? {
+            None => self.queue(event).await.err(),
+            refusal => refusal,
+        };
+        Ok(refusal.iter().map(error_event).collect())
     }
 
     async fn queue(&mut self, event: Bytes) -> Result<(), Rejection> {
-        let served = self
-            .state
-            .view()
-            .and_then(|open| Some((&open.caller, &open.attempts.last.as_ref()?.0.candidate.model)));
-        if let Some((caller, model)) = served {
-            references::check_event(&self.edge.responses, caller, (&self.call, model), &event).await?;
-        }
-        self.unsent = self.session.on_client_event(event)?;
+        let (caller, model) = (&self.policy.caller, &self.policy.upstream.attempt.candidate.model);
+        references::check_event(&self.edge.responses, caller, (&self.call, model), &event).await?;
+        self.unsent = self.session.on_client_event(event.clone())?;
+        self.log(&event, true);
         Ok(())
     }
 
@@ -164,8 +165,13 @@ impl RealtimeRelay {
         for event in events {
             let parsed = self.session.on_server_event(&event).ok_or_else(invalid)?;
             self.state.on_chunk_sent(event.len(), self.edge.host.now());
+            self.policy.has_unrequested_turn |= parsed.is_unrequested;
+            if parsed.has_final_text {
+                self.log(&event, false);
+            }
             if parsed.is_billed {
                 self.is_held = self.state.settle_instalment(&self.call, parsed.usage).await;
+                self.move_hold().await;
             }
             messages.push(text(parsed.event));
         }
@@ -191,6 +197,14 @@ impl RealtimeRelay {
         };
         let _timed_out = host.timeout(FINAL_USAGE_TIMEOUT, winding).await;
     }
+}
+
+async fn send(socket: &mut UpgradedSocket, message: Message) -> Result<(), Rejection> {
+    socket.send(message).await.map_err(|_gone| Rejection::truncated(Code::CallerGone))
+}
+
+fn error_event(rejection: &Rejection) -> Message {
+    text(realtime::error(rejection.code(), rejection.message()))
 }
 
 impl Drop for RealtimeRelay {

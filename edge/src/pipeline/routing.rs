@@ -4,7 +4,6 @@
 //! No I/O. The only changing input is a view of the links and their round-trip times, which a task refreshes. The route
 //! is consulted again after each failure.
 
-pub(crate) mod access;
 mod affordability;
 mod announce;
 mod call_route;
@@ -26,6 +25,7 @@ mod router;
 pub(crate) mod rules;
 mod same_model;
 pub(crate) mod scores;
+pub(crate) mod session;
 pub(crate) mod standing;
 pub(crate) mod strategy;
 pub(crate) mod substitutes;
@@ -36,17 +36,20 @@ use std::sync::Arc;
 
 use base::{Code, ModelName, Name, RegionName, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
-use edge_core::plan::{FailoverPlan, InvalidName, ModelCandidate, ResolvedRoute, UpstreamPath};
+use edge_core::plan::{FailoverPlan, InvalidName, ModelCandidate, ModelRole, ResolvedRoute, UpstreamPath};
 use edge_core::score::learned::LearningContext;
+use wire::catalog::policy::provider_tools::ProviderTool;
 use wire::catalog::{Operation, Residency};
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::destination::{self, Destination, Scenario, Sender};
 use crate::pipeline::route_trace::RouteTrace;
 use crate::regions::SteeringContext;
 pub(crate) use call_route::CallRoute;
 use downgrade::DowngradeKinds;
+use filters::Candidates;
 pub(crate) use router::Router;
 use scores::ScoreContext;
 
@@ -70,6 +73,8 @@ pub(crate) enum RouteError {
     NotInPinnedRegion(RegionName),
     #[error("no replica has the tags that a routing rule requires")]
     NoTaggedReplica,
+    #[error("providers may not run `{}` tools for the caller", .0.as_str())]
+    ProviderTool(ProviderTool),
     /// The name is invalid, or no candidate is live or allowed. Holds the code and the message for the client.
     #[error("{1}")]
     Refused(Code, String),
@@ -107,6 +112,7 @@ impl RouteError {
             | Self::Forbidden
             | Self::Refused(..)
             | Self::NoTaggedReplica
+            | Self::ProviderTool(_)
             | Self::Rule(..)
             | Self::ContextTooLong { .. }
             | Self::OutsideResidency(_)
@@ -141,6 +147,22 @@ impl<'a> RoutingContext<'a> {
     ) -> Self {
         Self { router, arrival, caller, call, trace, drawn: router.node.rng.next_u64() }
     }
+
+    pub(crate) fn sender(&self) -> Sender<'a> {
+        let Self { caller, call, arrival, .. } = *self;
+        Sender {
+            caller,
+            name: call.model(),
+            scenario: Scenario::Named(arrival.attribution.scenario.as_ref()),
+            call: Some(call),
+        }
+    }
+
+    /// The role of the targets that the requested name resolves to.
+    fn target_role(&self) -> ModelRole {
+        let is_retargeted = self.call.applied_rule().is_some_and(|rule| !rule.targets.is_empty());
+        if is_retargeted { ModelRole::RuleTarget } else { ModelRole::Target }
+    }
 }
 
 /// Resolves a call's targets and paying budgets.
@@ -170,7 +192,7 @@ pub(crate) fn eligible_models(
     let resolved_route = &*substitutes::add(resolved_route, context);
     let (with_canaries, _rollouts) = rollouts::assign(resolved_route, None, context);
     Some(
-        filters::eligible(with_canaries.as_ref().unwrap_or(resolved_route), context)
+        filters::eligible(with_canaries.as_ref().unwrap_or(resolved_route), context.target_role(), context)
             .ok()?
             .models()
             .cloned()
@@ -178,16 +200,21 @@ pub(crate) fn eligible_models(
     )
 }
 
+/// The first model that a call would be offered to, whose tokenizer counts its input.
+///
+/// # Errors
+/// [`RouteError`] if there is none.
+pub(crate) fn first_model(context: &RoutingContext<'_>) -> Result<Arc<ModelCandidate>, RouteError> {
+    let named = &*resolve(context)?;
+    let own = substitutes::add(named, context);
+    let (route, role) = last_resort::or_own(&own, context.target_role(), context.caller);
+    filters::eligible(route, role, context)?.models().next().cloned().ok_or(RouteError::ModelNotFound)
+}
+
 /// The targets of the requested name, if the key and the route's rules allow the call.
 fn resolve<'a>(context: &RoutingContext<'a>) -> Result<Cow<'a, Arc<ResolvedRoute>>, RouteError> {
     let RoutingContext { caller, call, .. } = *context;
-    // The name: exact, dated or wildcard.
-    let resolved_route = caller.routes().find(call.model()).ok_or(RouteError::ModelNotFound)?;
-
-    // The key's models.
-    if !caller.principal().may_use_model(call.model()) {
-        return Err(RouteError::Forbidden);
-    }
+    let resolved_route = destination::find_name(caller, call.model())?;
 
     // The route's rule, which was selected when the body was read.
     rules::check(call)?;
@@ -197,19 +224,40 @@ fn resolve<'a>(context: &RoutingContext<'a>) -> Result<Cow<'a, Arc<ResolvedRoute
     Ok(caller.routes().filled(call.model(), resolved_route)?)
 }
 
-/// Filters and orders the models of an `resolved_route` that the client is already known to be allowed.
+/// Checks, filters and orders the models of `resolved_route`, whose own targets have `role`.
 ///
 /// # Errors
 /// [`RouteError`] if the call has no target.
 pub(crate) fn route_over(
     resolved_route: &Arc<ResolvedRoute>,
+    role: ModelRole,
+    context: &RoutingContext<'_>,
+) -> Result<CallRoute, RouteError> {
+    let resolved_route = context.call.with_chosen_apis(resolved_route);
+    route_among(filters::eligible(&resolved_route, role, context)?, Arc::clone(&resolved_route), context)
+}
+
+/// Routes a call to one model that has passed the check.
+///
+/// # Errors
+/// [`RouteError`] if the model cannot take the call.
+fn route_to(destination: Destination<'_>, context: &RoutingContext<'_>) -> Result<CallRoute, RouteError> {
+    let resolved_route = Arc::new(ResolvedRoute::of_model(Arc::clone(destination.model())));
+    route_among(
+        filters::capable(Candidates::only(destination, context.trace), context)?,
+        resolved_route,
+        context,
+    )
+}
+
+/// Bounds the cost at the `eligible` models of `resolved_route`, and orders them.
+fn route_among(
+    eligible: Candidates<'_>,
+    resolved_route: Arc<ResolvedRoute>,
     context: &RoutingContext<'_>,
 ) -> Result<CallRoute, RouteError> {
     let RoutingContext { router, arrival, caller, call, trace, drawn } = *context;
-    let (attribution, resolved_route) = (&arrival.attribution, call.with_chosen_apis(resolved_route));
-
-    // The filters.
-    let eligible = filters::eligible(&resolved_route, context)?;
+    let attribution = &arrival.attribution;
     let has_affinity =
         eligible.models().any(|candidate| candidate.is_scored || candidate.model.serving.speed.is_some());
     let (left, payers) = filters::affordable(eligible, context)?;
@@ -221,8 +269,7 @@ pub(crate) fn route_over(
     let mut demoted =
         if has_choice { standings.demoted(others(), &caller.principal().tenant) } else { Vec::new() };
     demoted.extend(&in_outage);
-    let bounds: Vec<_> =
-        left.into_vec().into_iter().map(|(candidate, bound)| (candidate.index, bound)).collect();
+    let bounds = left.into_permitted();
     let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
     let mut steering_context = SteeringContext::new(caller, attribution.priority, session);
     (steering_context.is_dry_run, steering_context.skipped) =

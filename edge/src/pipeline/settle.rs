@@ -277,10 +277,12 @@ impl CallState {
         if let Some(open) = &mut self.0 {
             open.response.status = status;
             open.times.head = Some(now);
-            // The URI and the headers would pin the connection's read buffer. Only a continuation needs headers again.
-            open.arrival.uri = http::Uri::default();
-            open.arrival.headers =
-                if open.may_continue { open.arrival.upstream_headers() } else { HeaderMap::new() };
+            // The URI and the headers would pin the connection's read buffer. Only a continuation and a session's rules need them.
+            if open.arrival.operation != wire::catalog::Operation::Realtime {
+                open.arrival.uri = http::Uri::default();
+                open.arrival.headers =
+                    if open.may_continue { open.arrival.upstream_headers() } else { HeaderMap::new() };
+            }
             open.billing.meter = CostMeter::of(open);
             open.count_output(&[]);
             if let Some((attempt, _)) = &open.attempts.last {
@@ -401,14 +403,9 @@ impl OpenCall {
         }
         let mut receipt = self.receipt(&bill, tail.outcome, tail.code);
         self.hooks.iter().for_each(|hook| hook.amend_receipt(&mut receipt));
-        let Self {
-            permit,
-            attempts: AttemptHistory { overhead, .. },
-            billing: BillingState { paid, .. },
-            ..
-        } = &mut *self;
+        let Self { permit, attempts: AttemptHistory { overhead, .. }, .. } = &mut *self;
         // Limits count overhead, too: they bound what one tenant's failing calls take from a provider's budgets.
-        let used = bill.usage.input.saturating_add(bill.usage.output).saturating_add(paid.tokens);
+        let used = bill.usage.input.saturating_add(bill.usage.output);
         permit.settle(overhead.iter().fold(used, |sum, attempt| sum.saturating_add(attempt.tokens)));
         let Some(hold) = permit.hold.take() else { return CallCharge::default() };
         let receipt = hold.settle(receipt, &bill.actual);

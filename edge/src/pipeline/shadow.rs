@@ -1,7 +1,7 @@
 //! Shadow traffic: sends a copy of a sampled call to another model, measures the response and discards it.
 //!
 //! A copy starts once the call's own response has, in a task of its own. It is a call of the mesh's principal, so it
-//! touches no limit, budget, queue share or receipt of the tenant; only the residency is the tenant's. It has a request
+//! touches no limit, budget, queue share or receipt of the tenant; it goes only where the tenant's data may. It has a request
 //! id of its own, batch priority and one attempt, and is dropped wherever a client's call would wait in a queue.
 
 mod load;
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use base::{Code, Priority, RequestId};
 use bytes::Bytes;
-use edge_core::plan::{ModelCandidate, ResolvedRoute};
+use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use wire::call::CallTail;
 use wire::catalog::Model;
 use wire::catalog::policy::shadow::ShadowTraffic;
@@ -24,6 +24,7 @@ use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::arrival::{Arrival, RequestHead};
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::{self, ParsedCall};
+use crate::pipeline::destination::{Approach, Denial, Scenario, Sender};
 use crate::pipeline::dispatch::{Dispatcher, RemainingBody, StartedResponse};
 use crate::pipeline::request::{CallRequest, RequestDetails};
 use crate::pipeline::routing::{self, CallRoute, RouteError, Router, RoutingContext};
@@ -35,7 +36,7 @@ use pair::{ShadowPair, ShadowRole};
 /// The reason why a sampled call is not copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DropReason {
-    /// The call has tools, media or stored state, or the shadow model cannot take it.
+    /// The call has tools, media or stored state, or the shadow model cannot or may not take it.
     Ineligible,
     TooLarge,
     /// The copy would take capacity from a model that the call can be routed to.
@@ -155,10 +156,17 @@ impl ShadowCopy {
         settings: &ShadowTraffic,
     ) -> Result<(Self, ShadowSlot), DropReason> {
         let (original, snapshot) = (&open.arrival, open.caller.snapshot());
-        // A rule that confines a call to some replicas must not be undone by its copy.
-        let may_leave = !open.details.has_stored_state && call.replica_tags().is_empty();
-        let body = call.body_to_copy().filter(|_body| may_leave).ok_or(DropReason::Ineligible)?;
+        let body = call
+            .body_to_copy()
+            .filter(|_body| !open.details.has_stored_state)
+            .ok_or(DropReason::Ineligible)?;
         let candidate = open.caller.routes().model(settings.model.as_str()).ok_or(DropReason::Ineligible)?;
+        let route = ResolvedRoute::of_model(Arc::clone(candidate));
+        Sender { caller: &open.caller, name: call.model(), scenario: Scenario::Exempt, call: Some(call) }
+            .check(candidate, Approach::new(&route, ModelRole::Shadow, candidate))
+            .map_err(|denial| {
+                if denial == Denial::Residency { DropReason::Residency } else { DropReason::Ineligible }
+            })?;
         if competes(open, call, &candidate.model) {
             return Err(DropReason::SharedUpstream);
         }
@@ -220,6 +228,7 @@ impl ShadowCopy {
         call.count_tokens(&sender.node.token_counter, &sender.node.host, &resolved_route).await;
         let route = routing::route_over(
             &resolved_route,
+            ModelRole::Shadow,
             &RoutingContext::new(&sender.router, arrival, caller, &call, &details.route_trace),
         )
         .map_err(|error| reason_without_route(&error))?;
@@ -249,13 +258,7 @@ fn is_busy(sender: &ShadowSender) -> bool {
 }
 
 const fn reason_without_route(error: &RouteError) -> DropReason {
-    if matches!(error, RouteError::OutsideResidency(_)) {
-        DropReason::Residency
-    } else if error.budget().is_some() {
-        DropReason::Budget
-    } else {
-        DropReason::Ineligible
-    }
+    if error.budget().is_some() { DropReason::Budget } else { DropReason::Ineligible }
 }
 
 /// Reads a copy's response to its end, counting it as a relay would, and settles the copy.

@@ -53,10 +53,11 @@ impl ModelBudgets {
         self.by_shadow.get(model).map_or(&[], Vec::as_slice)
     }
 
-    /// The budgets that pay if `candidate` serves a call of `tenant`.
+    /// The budgets that pay if `candidate` serves a call of `tenant`, as the canary of `baseline` if that is given.
     fn of<'a>(
         &'a self,
         candidate: &'a ModelCandidate,
+        baseline: Option<&'a ModelCandidate>,
         tenant: &'a TenantName,
     ) -> impl Iterator<Item = &'a Arc<Budget>> {
         let applies_to_tenant = move |budget: &&Arc<Budget>| match &budget.scope {
@@ -64,7 +65,11 @@ impl ModelBudgets {
             _any => true,
         };
         let provider = candidate.model.provider.as_ref().filter(|_| candidate.relayed);
-        let of_model = self.by_model.get(&candidate.model.name).into_iter().flatten();
+        let of_model = baseline
+            .into_iter()
+            .chain([candidate])
+            .filter_map(|one| self.by_model.get(&one.model.name))
+            .flatten();
         let of_provider = provider.and_then(|provider| self.by_provider.get(provider)).into_iter().flatten();
         of_model.filter(applies_to_tenant).chain(of_provider)
     }
@@ -124,11 +129,11 @@ impl PayingBudget {
     }
 }
 
-/// All budgets that pay for a call of `principal` that one of `candidates` serves.
+/// All budgets that pay for a call of `principal` that one of `candidates` serves. A canary comes with its baseline.
 pub(crate) fn payers<'a>(
     principal: &Principal,
     attribution: &Attribution,
-    candidates: impl Iterator<Item = &'a ModelCandidate>,
+    candidates: impl Iterator<Item = (&'a ModelCandidate, Option<&'a ModelCandidate>)>,
     of_models: &ModelBudgets,
 ) -> Vec<PayingBudget> {
     let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
@@ -136,8 +141,8 @@ pub(crate) fn payers<'a>(
     let mut payers: Vec<PayingBudget> =
         of_caller.map(|budget| PayingBudget::new(budget, attribution.user, None)).collect();
     let caller_count = payers.len();
-    for candidate in candidates {
-        for budget in of_models.of(candidate, &principal.tenant) {
+    for (candidate, baseline) in candidates {
+        for budget in of_models.of(candidate, baseline, &principal.tenant) {
             let known = payers.iter_mut().skip(caller_count).find(|payer| payer.id() == budget.id);
             match known.and_then(|payer| payer.models.as_mut()) {
                 Some(models) => models.push(candidate.index),

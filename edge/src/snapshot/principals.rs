@@ -58,6 +58,8 @@ pub struct Principal {
     pub(crate) external_key: Option<Arc<Key>>,
     /// Set if a guardrail makes the call, to this moderation model.
     pub(crate) guard_model: Option<ModelName>,
+    /// Whether the gateway makes the call for a guardrail or a shadow. Its content is checked as the client's.
+    pub(crate) is_internal: bool,
     models: Option<BTreeSet<ModelName>>,
 }
 
@@ -88,6 +90,7 @@ impl Principal {
             scenarios: Arc::default(),
             external_key: None,
             guard_model: None,
+            is_internal: true,
             models: None,
         }
     }
@@ -305,6 +308,7 @@ impl PrincipalIndex {
             scenarios: self.scenarios.get(&key.tenant).cloned().unwrap_or_default(),
             external_key: None,
             guard_model: None,
+            is_internal: false,
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
         })
     }

@@ -1,12 +1,12 @@
 //! The routing rules of a configuration: compiled conditions, and the targets of each rule.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use base::ModelName;
 use edge_core::plan::{ResolvedRoute, RouteTable};
 use prometheus_client::metrics::counter::Counter;
-use rules::{EvalError, RuleSet};
+use rules::{EvalError, MapVariable, RuleSet};
 use wire::catalog::policy::RoutePolicy;
 use wire::catalog::policy::rule::Rule;
 use wire::catalog::{Catalog, Route, RouteStrategy};
@@ -82,9 +82,23 @@ impl RuleTable {
         self.by_name.get(name).or_else(|| self.public.as_ref()?.by_name.get(name))
     }
 
+    /// Whether a condition of any route reads the entry `key` of `map`.
+    pub(crate) fn reads_entry(&self, map: MapVariable, key: &str) -> bool {
+        self.by_name.values().any(|route| route.conditions.reads_entry(map, key))
+            || self.public.as_ref().is_some_and(|public| public.reads_entry(map, key))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.by_name.is_empty() && self.public.as_ref().is_none_or(|public| public.is_empty())
     }
+}
+
+/// The models behind a route of their own name that has guardrails, prompts or rules.
+pub(super) fn wrapped_models(catalog: &Catalog) -> BTreeSet<ModelName> {
+    let binding = catalog.routes.values().filter(|Route { policy, .. }| {
+        !(policy.guardrails.is_empty() && policy.prompts.is_empty() && policy.rules.rules.is_empty())
+    });
+    binding.filter_map(|route| Some(rules::wrapped_model(catalog, route)?.name.clone())).collect()
 }
 
 /// Central has checked every condition, but it may run a release that supports more than this one.
@@ -92,7 +106,7 @@ fn compile(route: &Route) -> Arc<RuleSet> {
     let conditions = RuleSet::compile(&route.policy.rules);
     for compiled in conditions.rules() {
         if let Some(error) = compiled.error() {
-            tracing::warn!(route = %route.name, rule = %compiled.rule.name, %error, "this edge cannot compile a rule's condition, so the rule never matches; upgrade the edge");
+            tracing::warn!(route = %route.name, rule = %compiled.rule.name, %error, "this edge cannot compile a rule's condition, so it refuses the requests that the rule might restrict; upgrade the edge");
         }
     }
     Arc::new(conditions)

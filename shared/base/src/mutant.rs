@@ -117,6 +117,10 @@ mutants! {
     StandingNotRenewed,
     /// A canary replaces its baseline, instead of having it as its failover.
     CanaryWithoutFailover,
+    /// The budgets of a baseline do not pay for its canary.
+    CanaryOutsideBudget,
+    /// A realtime session keeps the budgets with which it opened.
+    SessionKeepsPayers,
     /// An aborted rollout stays in the configuration of the edges.
     AbortNotPublished,
     /// Each request of a batch is billed the usage of the whole batch.

@@ -71,6 +71,13 @@ impl TextCollector {
         self.store.is_truncated |= edit_body(kind, body, &mut self.store).is_err() || omits_texts;
     }
 
+    /// Adds one whole text.
+    pub fn add_text(&mut self, kind: TextKind, text: &str) {
+        let has_escapes = matches!(kind, TextKind::ToolArguments | TextKind::ToolResult);
+        self.store.is_truncated |=
+            self.store.edit(text, TextTraits { has_escapes, ..TextTraits::plain(kind) }).is_err();
+    }
+
     /// Adds the next bytes of the stream.
     pub fn add_events(&mut self, format: ClientFormat, bytes: &Bytes) {
         if self.store.is_truncated {

@@ -28,7 +28,7 @@ pub use collect::{CollectedTexts, TextCollector};
 pub use error::ContentError;
 pub use gate::{GateMode, StreamGate};
 pub use listing::{list_texts, replace_texts};
-pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt};
+pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt, prefix_completion_prompt};
 pub use rules::{RuleScanner, StreamFilter};
 pub use text::{Text, TextKind};
 pub use walk::{BodyKind, has_response_text};

@@ -49,6 +49,29 @@ pub fn insert_system_prompt(api: ClientApi, body: &Bytes, prompt: &str) -> Resul
     Ok(insertion.edits.apply_or_clone(body))
 }
 
+/// Returns a request to `/v1/completions` with `prompt` before each of its own prompts.
+///
+/// # Errors
+/// [`PromptError`] if those are not texts, or if the response would repeat them.
+pub fn prefix_completion_prompt(body: &Bytes, prompt: &str) -> Result<Bytes, PromptError> {
+    let mut index = JsonIndex::default();
+    let root = index.parse(body).ok().filter(|root| root.kind() == JsonKind::Object);
+    let root = root.ok_or(PromptError { field: "body", reason: "must be a JSON object" })?;
+    if non_null(find(root, &["echo"])?).is_some_and(|echo| echo.raw() != "false") {
+        return Err(PromptError { field: "echo", reason: "would reveal it; remove that field" });
+    }
+    let no_text = PromptError { field: "prompt", reason: "must be text" };
+    let own = find(root, &["prompt"])?.ok_or(no_text)?;
+    let mut insertion = Insertion { prompt, edits: Edits::default() };
+    for text in items_of(Some(own)).chain((own.kind() != JsonKind::Array).then_some(own)) {
+        if text.kind() != JsonKind::String {
+            return Err(no_text);
+        }
+        insertion.insert_in_string(text, None);
+    }
+    Ok(insertion.edits.apply_or_clone(body))
+}
+
 /// Removes `prompt` from the `instructions` that a response of the Responses API repeats. Instructions that do not begin
 /// with it, such as those of an earlier version, become null. Returns `None` if the body has no instructions.
 #[must_use]

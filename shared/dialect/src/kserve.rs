@@ -129,6 +129,16 @@ impl InferMessage {
         Some(format!("{{{}}}", self.tensors.iter().map(member).collect::<Option<Vec<_>>>()?.join(",")))
     }
 
+    /// The elements of `BYTES` tensors that are text.
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
+        let of_bytes = self.tensors.iter().filter(|tensor| tensor.datatype == Datatype::Bytes);
+        of_bytes
+            .flat_map(|tensor| {
+                elements::split_elements(tensor.datatype, &tensor.data).map_while(|element| element)
+            })
+            .filter_map(|element| str::from_utf8(element).ok())
+    }
+
     /// Whether a message-level parameter is `true`.
     #[must_use]
     pub fn flag(&self, name: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use base::ModelName;
 use wire::catalog::policy::CallerPolicy;
-use wire::catalog::{Catalog, Key, ModelRating, RouteTarget};
+use wire::catalog::{Catalog, Key, Model, ModelRating, Route, RouteTarget};
 
 /// The policies of a key, its app and its tenant. The first that sets a label or the environment decides.
 #[must_use]
@@ -31,4 +31,11 @@ pub fn rated_models<'a>(
             (name, in_group.or(own).or_else(|| scoring.map(|_scored| ModelRating::default().quality)))
         })
     })
+}
+
+/// The model that `route` wraps: it has the route's name and is among its targets, so clients know it only by the route.
+#[must_use]
+pub fn wrapped_model<'a>(catalog: &'a Catalog, route: &Route) -> Option<&'a Model> {
+    let is_target = || rated_models(catalog, &route.targets).any(|(name, _quality)| *name == route.name);
+    catalog.models.get(&route.name).filter(|_model| is_target())
 }

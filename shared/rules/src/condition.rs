@@ -155,7 +155,11 @@ impl Condition {
     /// Whether the condition reads or tests the caller's label `name`.
     #[must_use]
     pub fn reads_label(&self, name: &str) -> bool {
-        self.root.reads(&|field| matches!(field, Field::Entry(MapVariable::Labels, key) if key == name))
+        self.reads_entry(MapVariable::Labels, name)
+    }
+
+    pub(crate) fn reads_entry(&self, map: MapVariable, name: &str) -> bool {
+        self.root.reads(&|field| matches!(field, Field::Entry(own, key) if *own == map && key == name))
     }
 
     /// Whether the condition reads or tests the caller's environment.

@@ -55,8 +55,8 @@ pub(crate) struct Evaluator<'a> {
     /// The address of the zone that was used last, and the arrival time there in minutes since 1970.
     local_time: Cell<Option<(usize, u64)>>,
     work: Cell<usize>,
-    /// Whether the facts are those of a key, and of no particular call.
-    is_key_only: bool,
+    /// Set if the facts are those of a key or a tenant, and of no particular call: the fields that they decide.
+    known: Option<fn(&Field) -> bool>,
 }
 
 /// The inputs that differ between conditions, or within one.
@@ -76,14 +76,14 @@ impl<'a> Evaluator<'a> {
             fields: FieldCache::new(slots),
             local_time: Cell::new(None),
             work: Cell::new(0),
-            is_key_only: false,
+            known: None,
         }
     }
 
-    /// An evaluator that knows only what all calls of a key share. A result that depends on anything else is
+    /// An evaluator that knows only what many calls share. A result that depends on anything else is
     /// [`EvalError::Limit`], which outranks other errors.
-    pub(crate) fn for_key(facts: &'a dyn Facts, slots: usize) -> Self {
-        Self { is_key_only: true, ..Self::new(facts, &[], slots) }
+    pub(crate) fn partial(facts: &'a dyn Facts, known: fn(&Field) -> bool, slots: usize) -> Self {
+        Self { known: Some(known), ..Self::new(facts, &[], slots) }
     }
 
     pub(crate) fn holds(&self, condition: &Condition, zone: &BudgetTimeZone) -> Result<bool, EvalError> {
@@ -211,8 +211,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    const fn is_unknown(&self, field: &Field) -> bool {
-        self.is_key_only && !field.is_of_key()
+    fn is_unknown(&self, field: &Field) -> bool {
+        self.known.is_some_and(|is_known| !is_known(field))
     }
 
     #[inline]

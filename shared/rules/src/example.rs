@@ -45,6 +45,12 @@ impl ExampleFacts {
         facts
     }
 
+    pub(crate) fn of_tenant(name: &str) -> Self {
+        let mut facts = Self::default();
+        facts.variables.insert(Variable::Tenant, Value::Text(name.to_owned().into()));
+        facts
+    }
+
     /// Gives a variable its value.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ mod set;
 mod value;
 mod variable;
 
-pub use catalog::{caller_policies, rated_models};
+pub use catalog::{caller_policies, rated_models, wrapped_model};
 pub use condition::{Condition, ConditionError};
 pub use evaluate::Facts;
 pub use example::{ExampleFacts, TIME};

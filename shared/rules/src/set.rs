@@ -4,12 +4,14 @@
 //! them wins, the enclosing rule does, unless it has no action of its own and only groups them.
 
 use wire::calendar::BudgetTimeZone;
-use wire::catalog::policy::rule::{RouteRules, Rule};
+use wire::catalog::policy::rule::{RouteRules, Rule, RuleException};
 
-use crate::condition::{Condition, ConditionError};
+use crate::condition::{Condition, ConditionError, Field};
 use crate::evaluate::{Evaluator, Facts};
+use crate::example::ExampleFacts;
 use crate::field_cache::assign_slots;
 use crate::value::EvalError;
+use crate::variable::{MapVariable, Variable};
 
 /// The rules of a route, including nested ones.
 pub const MAX_RULES: usize = 200;
@@ -32,6 +34,8 @@ pub struct CompiledRule {
     is_only_group: bool,
     /// Whether it or a rule below it denies.
     may_deny: bool,
+    /// Whether it or a rule below it keeps calls to some models or replicas, and must not be skipped.
+    may_confine: bool,
 }
 
 /// The result of one rule's condition.
@@ -48,7 +52,7 @@ pub struct RuleSet {
 }
 
 impl CompiledRule {
-    /// The reason why the condition does not compile. Such a rule never matches.
+    /// The reason why the condition does not compile. Such a condition is undecided for every call.
     #[must_use]
     pub fn error(&self) -> Option<&ConditionError> {
         self.condition.as_ref()?.as_ref().err()
@@ -88,13 +92,24 @@ fn flatten(own: &Rule, parent: Option<&Rule>, flat: &mut Vec<CompiledRule>) {
     let mut below = Vec::new();
     own.rules.iter().for_each(|nested| flatten(nested, Some(&rule), &mut below));
     let may_deny = rule.deny.is_some() || below.iter().any(|nested| nested.may_deny);
-    flat.push(CompiledRule { rule, condition: None, descendants: below.len(), is_only_group, may_deny });
+    let confines = !rule.targets.is_empty() || !rule.replica_tags.is_empty();
+    let may_confine = (confines && !rule.exceptions.contains(&RuleException::NextRule))
+        || below.iter().any(|nested| nested.may_confine);
+    flat.push(CompiledRule {
+        rule,
+        condition: None,
+        descendants: below.len(),
+        is_only_group,
+        may_deny,
+        may_confine,
+    });
     flat.append(&mut below);
 }
 
 fn inherit(rule: &mut Rule, parent: &Rule) {
     if rule.targets.is_empty() {
         (rule.strategy, rule.targets) = (parent.strategy, parent.targets.clone());
+        rule.exceptions.clone_from(&parent.exceptions);
     }
     for (own, inherited) in
         [(&mut rule.parameters, &parent.parameters), (&mut rule.replica_tags, &parent.replica_tags)]
@@ -135,10 +150,27 @@ impl RuleSet {
         &self.rules
     }
 
+    /// Whether any condition reads or tests the entry `key` of `map`.
+    #[must_use]
+    pub fn reads_entry(&self, map: MapVariable, key: &str) -> bool {
+        self.rules.iter().filter_map(CompiledRule::compiled).any(|condition| condition.reads_entry(map, key))
+    }
+
     /// The rules that may apply to some call of a key. `key` gives its tenant, app, name, environment and labels.
     #[must_use]
     pub fn possible_for(&self, key: &dyn Facts) -> Vec<&Rule> {
-        let (evaluator, mut possible, mut next) = (Evaluator::for_key(key, self.slots), Vec::new(), 0);
+        self.possible(&Evaluator::partial(key, Field::is_of_key, self.slots))
+    }
+
+    /// The rules that may apply to some call of a tenant.
+    #[must_use]
+    pub fn possible_for_tenant(&self, tenant: &str) -> Vec<&Rule> {
+        let is_known = |field: &Field| *field == Field::Variable(Variable::Tenant);
+        self.possible(&Evaluator::partial(&ExampleFacts::of_tenant(tenant), is_known, self.slots))
+    }
+
+    fn possible(&self, evaluator: &Evaluator<'_>) -> Vec<&Rule> {
+        let (mut possible, mut next) = (Vec::new(), 0);
         while let Some(compiled) = self.rules.get(next) {
             let verdict =
                 compiled.compiled().map_or(Ok(true), |condition| evaluator.holds(condition, &self.zone));
@@ -152,8 +184,9 @@ impl RuleSet {
     /// Finds the rule for a call. `observe` gets the index and verdict of each rule that is tried. `accept` gets the
     /// index of a rule that would win, and returns `None` to skip it.
     ///
-    /// A condition with an error is no match. The exception is the work limit in a rule that may deny, which a client
-    /// could otherwise evade by padding its request.
+    /// A condition with an error is no match, unless it [is undecided](EvalError::is_undecided): a client could otherwise
+    /// evade a rule by padding its request. An undecided rule that denies applies. One that confines calls wins with its
+    /// error as the last verdict, and the call must be refused, since neither its targets nor later ones are safe.
     pub fn select<T>(
         &self,
         facts: &dyn Facts,
@@ -183,7 +216,10 @@ impl RuleSet {
                 Some(Err(_invalid)) => Err(EvalError::Invalid),
             };
             observe(index, verdict);
-            if !verdict.unwrap_or_else(|error| error == EvalError::Limit && compiled.may_deny) {
+            if compiled.may_confine && verdict.is_err_and(EvalError::is_undecided) {
+                return accept(index);
+            }
+            if !verdict.unwrap_or_else(|error| error.is_undecided() && compiled.may_deny) {
                 continue;
             }
             let nested = self.select_in(index + 1..next, evaluator, observe, accept);

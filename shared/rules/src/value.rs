@@ -38,6 +38,12 @@ impl EvalError {
     /// The values of [`Self::reason`].
     pub const REASONS: [&str; 5] = ["missing_field", "wrong_type", "arithmetic", "work_limit", "invalid"];
 
+    /// Whether the condition has a result that this node could not compute.
+    #[must_use]
+    pub const fn is_undecided(self) -> bool {
+        matches!(self, Self::Limit | Self::Invalid)
+    }
+
     /// An index into [`Self::REASONS`].
     #[must_use]
     pub const fn reason(self) -> usize {

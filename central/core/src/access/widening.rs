@@ -11,6 +11,7 @@ use wire::catalog::{App, Catalog, Change, Key, Model, ObjectId, Residency, Tenan
 
 use super::content;
 use crate::EpochHistory;
+use crate::plan::destinations::forbidden_tools;
 
 /// The settings that allow more after a rollback than before it, each as a phrase such as "`tenants` of model m".
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -165,6 +166,13 @@ impl WiderAccess {
         self.confirm_if(!listed.is_empty() && has_more_models, "models", id);
         self.confirm_if(are_wider_scenarios(&now.policy.scenarios, &then.policy.scenarios), "scenarios", id);
         self.confirm_if(then.policy.allows_shadow && !now.policy.allows_shadow, "allow_shadow", id);
+        let has_more_tools =
+            forbidden_tools(now).any(|tool| forbidden_tools(then).all(|other| other != tool));
+        self.confirm_if(
+            has_more_tools && now.policy.provider_tools != then.policy.provider_tools,
+            "provider_tools",
+            id,
+        );
         self.confirm_if(then.policy.caller.mcp.is_some() && now.policy.caller.mcp.is_none(), "mcp", id);
         self.confirm_if(
             then.policy.content_log.is_some() && now.policy.content_log.is_none(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{ModelName, Name};
 use rules::{ExampleFacts, RuleSet, effective_rules, rated_models};
-use wire::catalog::policy::rule::Rule;
+use wire::catalog::policy::rule::{Rule, RuleException};
 use wire::catalog::{Catalog, CatalogObject, Key, ObjectId, Route, RouteTarget};
 
 use super::warnings::list_names;
@@ -18,8 +18,8 @@ pub(super) struct RuleWarnings {
     aliases: Option<BTreeMap<ModelName, ModelName>>,
 }
 
-/// A rule that may apply to a key, with the targets that the key cannot reach, and whether those are all of them.
-type BlockedRule = (Name, Vec<ModelName>, bool);
+/// A rule that may apply to a key, with the targets that the key cannot reach, and the effect of that.
+type BlockedRule = (Name, Vec<ModelName>, &'static str);
 
 /// The rules of `next` that name a removed model or group.
 pub(super) fn broken_by(removed: &ObjectId, next: &Catalog) -> Vec<String> {
@@ -60,7 +60,7 @@ impl RuleWarnings {
         warnings
     }
 
-    fn of_route(&mut self, route: &Route, next: &Catalog) -> Vec<String> {
+    pub(super) fn of_route(&mut self, route: &Route, next: &Catalog) -> Vec<String> {
         let lists_route = |key: &&Key| {
             let mut names = std::iter::once(&route.name).chain(&route.aliases);
             key.models.as_ref().is_some_and(|listed| names.any(|name| is_listed(listed, name)))
@@ -101,26 +101,38 @@ impl RuleWarnings {
             let models = rated_models(next, &rule.targets).map(|(model, _quality)| model.clone());
             let (open, closed): (Vec<_>, Vec<_>) =
                 models.partition(|model| reached.contains(model) || is_listed(listed, model));
-            (!closed.is_empty() && rule.deny.is_none()).then(|| (rule.name.clone(), closed, open.is_empty()))
+            (!closed.is_empty() && rule.deny.is_none())
+                .then(|| (rule.name.clone(), closed, effect(rule, open.is_empty())))
         };
         compiled.possible_for(&ExampleFacts::of_key(next, key)).into_iter().filter_map(blocked).collect()
     }
 }
 
-fn is_listed(listed: &[ModelName], name: &ModelName) -> bool {
+/// What happens to a rule for a caller that may not use some of its targets.
+pub(super) fn effect(rule: &Rule, has_none_left: bool) -> &'static str {
+    match (has_none_left, rule.allows(RuleException::NextRule)) {
+        (false, _) => "has fewer targets",
+        (true, true) => "is skipped",
+        (true, false) => "refuses its requests",
+    }
+}
+
+pub(super) fn is_listed(listed: &[ModelName], name: &ModelName) -> bool {
     listed.iter().any(|one| one == name || one.covers(name.as_str()))
 }
 
-fn describe((rule, models, is_all): &BlockedRule, keys: &str) -> String {
+fn describe((rule, models, effect): &BlockedRule, keys: &str) -> String {
     let models = list_names("model", models.iter().map(ModelName::as_str));
-    let effect = if *is_all { "is skipped" } else { "has fewer targets" };
     format!("rule {rule} {effect} for {keys}, whose `models` do not lead to {models}")
 }
 
 /// Warns of the first rule after one that applies to every call, at each level.
 fn unreached(rules: &[Rule]) -> Vec<String> {
-    // A rule with targets can be skipped, and one with nested rules may only group them.
-    let is_final = |rule: &Rule| rule.when.is_none() && rule.targets.is_empty() && rule.rules.is_empty();
+    // A rule with nested rules may only group them.
+    let is_final = |rule: &Rule| {
+        let is_bare = rule.targets.is_empty() && rule.rules.is_empty();
+        rule.when.is_none() && (is_bare || !rule.allows(RuleException::NextRule))
+    };
     let is_usually_final = |rule: &Rule| rule.when.is_none() && !rule.targets.is_empty();
     let pair =
         rules.iter().zip(rules.iter().skip(1)).find(|(rule, _next)| is_final(rule) || is_usually_final(rule));

@@ -6,6 +6,7 @@ use base::{Priority, TenantName};
 use settings::{SettingValue, text, word};
 use wire::catalog::policy::certificates::CertificateTrust;
 use wire::catalog::policy::content_log::ContentLog;
+use wire::catalog::policy::provider_tools::ProviderTool;
 use wire::catalog::policy::substitutes::ScenarioModels;
 use wire::catalog::policy::{CallerPolicy, TenantPolicy};
 use wire::catalog::storage::TenantStorage;
@@ -25,6 +26,7 @@ pub(super) const LIMIT_FIELDS: [&str; 6] =
     ["requests_per_s", "concurrency", "streams", "requests_per_min", "tokens_per_min", "tokens_per_day"];
 
 pub(super) const PRIORITY: Scalar<Priority> = choice!(Priority, "a priority", either);
+const PROVIDER_TOOL: Scalar<ProviderTool> = choice!(ProviderTool, "a kind of tool", either);
 const FALLBACK: Scalar<IdempotencyFallback> =
     Scalar { shape: OneOf(&["refuse", "local"]), parse: fallback, export: |one| one.as_str().into() };
 
@@ -71,6 +73,10 @@ section! {
     prompts: distinct(prompts::REFERENCE, prompts::MAX_LISTED);
     /// Logs its redacted prompts and completions. Default: off.
     content_log: nested(ContentLog, content_log::read);
+    { fields.reject_blank(&["provider_tools"]); }
+    /// The tools that providers may run for it against other servers. Default: none under a data residency, only `web`
+    /// with an `mcp` list, and otherwise both.
+    provider_tools: custom(List(&PROVIDER_TOOL.shape), fields.list("provider_tools", PROVIDER_TOOL.parse), |tools| tools);
     cache_generation: computed(Some(0));
 }
 

@@ -12,9 +12,10 @@ use rules::{Condition, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, Parameter};
 use serde_json::{Value as Json, json};
 use settings::{FieldReader, SettingNode, SettingValue, ValueKind, decimal, dollars, text, whole, word};
 use wire::calendar::BudgetTimeZone;
-use wire::catalog::policy::rule::{RouteRules, Rule};
+use wire::catalog::policy::rule::{RouteRules, Rule, RuleException};
 use wire::catalog::{RouteStrategy, RouteTarget};
 
+use super::scalar::{Scalar, either};
 use super::section::{ExportedFields, Section};
 use super::shape::Shape::{Defined, List, Object, OneOf, Raw, Recursive, Required};
 use super::shape::{ANY_MAP, DECIMAL, Field, INTEGER, Shape, TEXT};
@@ -25,6 +26,8 @@ use crate::collect::CollectOrdered as _;
 const NO_RULE: &str = "none";
 
 const MAX_MESSAGE_BYTES: usize = 500;
+
+const EXCEPTION: Scalar<RuleException> = choice!(RuleException, "an exception", either);
 
 const RULE: Shape = Defined(
     "rule",
@@ -41,6 +44,8 @@ const RULE: Shape = Defined(
         "strategy": OneOf(&["ordered", "weighted"]);
         /// Models and groups that replace the route's targets.
         "targets": List(&routes::TARGET);
+        /// The ways in which a matching request may reach other models than `targets`. Default: none.
+        "exceptions": List(&EXCEPTION.shape);
         /// Overrides of `max_tokens`, `reasoning_effort`, `temperature`, `top_p`, `top_k`, `min_p`, `seed`,
         /// `frequency_penalty`, `presence_penalty`, `repetition_penalty`, `stop` and `verbosity`.
         "parameters": ANY_MAP;
@@ -154,6 +159,7 @@ impl RuleReader<'_> {
         let (parameters, replica_tags) = (parameters(fields), callers::labels(fields, "replica_tags"));
         let max_cost = fields.optional("max_cost", dollars);
         let min_quality = fields.optional("min_quality", groups::QUALITY.parse);
+        let exceptions = fields.list("exceptions", EXCEPTION.parse);
         let (rules, (strategy, targets)) = (self.list(fields, level + 1), targets?);
         let rule = Rule {
             name: name?,
@@ -167,7 +173,12 @@ impl RuleReader<'_> {
             max_cost: max_cost?,
             min_quality: min_quality?,
             rules: rules?,
+            exceptions: exceptions?.unwrap_or_default().into(),
         };
+        if rule.targets.is_empty() && !rule.exceptions.is_empty() {
+            fields
+                .invalid("exceptions", "applies only to the rule's own `targets`; add them or leave it out");
+        }
         let routes = !rule.targets.is_empty() || !rule.parameters.is_empty() || !rule.replica_tags.is_empty();
         if rule.deny.is_some() && (routes || rule.max_cost.is_some() || rule.min_quality.is_some()) {
             fields.invalid("deny", "a rule that denies has no other action; move those to another rule");
@@ -276,7 +287,7 @@ fn rule_json(rule: &Rule) -> Json {
         RouteStrategy::Weighted => json!({ "model": target.model, "weight": target.weight }),
     };
     let zone = |zone: &BudgetTimeZone| json!(if zone.name.is_empty() { "UTC" } else { &zone.name });
-    json!({
+    let mut exported = json!({
         "name": rule.name,
         "when": rule.when,
         "time_zone": rule.time_zone.as_ref().map(zone),
@@ -287,5 +298,10 @@ fn rule_json(rule: &Rule) -> Json {
         "max_cost": rule.max_cost.map(decimal::text),
         "min_quality": rule.min_quality,
         "rules": list_json(&rule.rules, rule_json),
-    })
+    });
+    // Audit records of rules without exceptions keep their bytes.
+    if let Some(fields) = exported.as_object_mut().filter(|_fields| !rule.exceptions.is_empty()) {
+        fields.insert("exceptions".to_owned(), json!(rule.exceptions));
+    }
+    exported
 }

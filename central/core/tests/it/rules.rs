@@ -156,9 +156,9 @@ keys:
     assert_eq!(
         found,
         [
-            "route r: rule all is skipped for this key, whose `models` do not lead to model b",
+            "route r: rule all refuses its requests for this key, whose `models` do not lead to model b",
             "route r: rule some has fewer targets for this key, whose `models` do not lead to model c",
-            "rule all is skipped for key narrow, whose `models` do not lead to model b",
+            "rule all refuses its requests for key narrow, whose `models` do not lead to model b",
             "rule some has fewer targets for key pro, whose `models` do not lead to model c",
         ]
     );

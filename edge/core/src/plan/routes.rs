@@ -268,9 +268,9 @@ impl ResolvedRoute {
 
     /// A copy with only the models that `keeps` accepts. A target without a model is removed.
     #[must_use]
-    pub fn retaining(&self, keeps: impl Fn(&ModelCandidate) -> bool) -> Self {
+    pub fn retaining(&self, keeps: impl Fn(&Arc<ModelCandidate>) -> bool) -> Self {
         let mut copy = self.clone();
-        copy.targets.iter_mut().for_each(|target| target.candidates.retain(|candidate| keeps(candidate)));
+        copy.targets.iter_mut().for_each(|target| target.candidates.retain(&keeps));
         copy.targets.retain(|target| !target.candidates.is_empty());
         copy
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use base::{Code, KeyHash, Mono, RequestId};
 use bytes::Bytes;
+use dialect::ClientApi;
 use egress::{BodyBuffer, MemoryBudget};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
@@ -21,8 +22,10 @@ use wire::stored::StoredOperation;
 
 use super::StoredObjects;
 use crate::api::EndpointRequest;
+use crate::identity::Caller;
 use crate::ingress::event_stream::{disable_buffering, is_event_stream};
 use crate::ingress::{BodyEnd, ResponseBody, headers};
+use crate::pipeline::destination::clearance::Clearance;
 use crate::pipeline::services::Edge;
 use crate::rejection::{HandlerResult, Rejection};
 
@@ -51,6 +54,7 @@ pub(super) struct ResumableStreams {
 struct ResumableStream {
     /// Prefix of the stream's event ids.
     name: String,
+    clearance: Clearance,
     source: Result<ResponseBody, BodyEnd>,
     events: VecDeque<Bytes>,
     bytes: usize,
@@ -100,10 +104,12 @@ pub(crate) fn resumable(
     let is_resumable = if shares.is_some() { "true" } else { "false" };
     response.headers_mut().insert(headers::RESUMABLE, HeaderValue::from_static(is_resumable));
     let Some((slot, memory)) = shares else { return response };
+    let clearance = response.extensions_mut().remove().unwrap_or_default();
     response.map(|source| {
         let name = format!("{}/{request}", edge.node.name);
         let stream = Arc::new(Lock::new(ResumableStream {
             name,
+            clearance,
             source: Ok(source),
             events: VecDeque::new(),
             bytes: 0,
@@ -132,7 +138,8 @@ fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(BodyBuffer, Memo
 
 /// Resumes the stream named by a request's `Last-Event-ID`.
 pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
-    endpoint.caller()?;
+    let (admission, caller) = (&endpoint.edge.admission, endpoint.caller()?);
+    admission.count_repeat(&caller).map_err(|denied| admission.reject(denied, ClientApi::Openai))?;
     let named = endpoint.head.headers.get("last-event-id").and_then(|id| {
         let mut parts = id.to_str().ok()?.splitn(3, '/');
         Some((
@@ -155,10 +162,12 @@ pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
 /// Attaches a reader to a local stream, after its first `seen` events.
 pub(super) fn attach(
     objects: &Arc<StoredObjects>,
+    caller: &Caller,
     key: StreamKey,
     seen: u64,
 ) -> Result<ResponseBody, Rejection> {
     let stream = objects.streams.all.lock().get(&key).cloned();
+    stream.iter().try_for_each(|stream| stream.lock().clearance.check(caller))?;
     let reader = stream.and_then(|stream| {
         let number = stream.lock().take_over(seen)?;
         Some(StreamReader { edge: Arc::clone(&objects.edge), stream, number, seen })

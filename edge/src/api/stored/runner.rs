@@ -13,17 +13,15 @@ use base::{Code, Mono, RequestId};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use http::{HeaderName, HeaderValue, Request};
 use prometheus_client::metrics::gauge::Gauge;
 use runtime::{DiskFile, OpenMode};
 
 use super::batch::{BatchJob, BatchProgress, BatchStatus, ResultFile};
 use super::jsonl::{self, BatchInput, BatchLine};
 use super::store::{ObjectStore, StoredEntry, StoredObject};
-use super::{StoredObjects, files};
+use super::{StoredObjects, files, submitter};
 use crate::api::EndpointRequest;
-use crate::ingress::headers::PRIORITY;
-use crate::ingress::{ClientLocation, ConnectionInfo};
+use crate::ingress::ConnectionInfo;
 use crate::rejection::Rejection;
 
 /// Concurrent calls per batch. The limit halves after each rejection and grows by one after each response.
@@ -348,19 +346,13 @@ async fn reopen(objects: &StoredObjects, results: &ResultFile) -> io::Result<Box
 }
 
 fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointRequest {
-    let (mut head, ()) = Request::new(()).into_parts();
-    let header = |(name, value): &(String, Vec<u8>)| {
-        name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value).ok())
-    };
-    head.uri = batch.order.endpoint.parse().unwrap_or_default();
-    head.headers.extend(batch.attribution.iter().filter_map(header));
-    head.headers.insert(PRIORITY, HeaderValue::from_static("batch"));
+    let (head, location) = submitter::restore(&batch.order.endpoint, &batch.attribution);
     let connection = Arc::new(ConnectionInfo {
         http: "batch",
         alt_svc: None,
         metrics: false,
         connections: Gauge::default(),
-        location: ClientLocation::Stored,
+        location,
         share: None,
         peer: None,
     });

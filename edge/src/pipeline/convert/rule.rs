@@ -24,6 +24,8 @@ const BYTES_PER_TOKEN: u64 = 4;
 pub(crate) struct RuleOutcome {
     /// The rule that applies, and the route with the targets that it leaves.
     pub(crate) applied: Option<(Arc<Rule>, Arc<ResolvedRoute>)>,
+    /// Whether the condition of that rule is undecided, so that the call is refused.
+    pub(crate) is_undecided: bool,
     /// Every model that another turn of the conversation may reach.
     pub(crate) all_targets: Arc<ResolvedRoute>,
 }
@@ -65,8 +67,12 @@ impl ParsedCall {
         self.rule_outcome.as_ref().map(|outcome| &outcome.all_targets)
     }
 
-    pub(crate) fn set_rule_outcome(&mut self, outcome: RuleOutcome) {
-        self.rule_outcome = Some(Box::new(outcome));
+    pub(crate) fn set_rule_outcome(&mut self, outcome: Option<RuleOutcome>) {
+        self.rule_outcome = outcome.map(Box::new);
+    }
+
+    pub(crate) fn is_rule_undecided(&self) -> bool {
+        self.rule_outcome.as_ref().is_some_and(|outcome| outcome.is_undecided)
     }
 
     /// The JSON in the client's API. Of a form or of tensors, it holds the other fields.
@@ -81,7 +87,9 @@ impl ParsedCall {
 
     /// Whether the OpenAI form is a placeholder without the call's content, which only its own API can express.
     pub(crate) fn has_unread_content(&self) -> bool {
-        !self.is_compaction() && self.foreign.as_ref().is_some_and(|call| call.conversion_error().is_some())
+        self.foreign.as_ref().is_some_and(|call| {
+            if call.is_compaction() { call.chat().is_none() } else { call.conversion_error().is_some() }
+        })
     }
 
     /// The tokens of the input's text, estimated without a tokenizer.
@@ -128,6 +136,6 @@ impl ParsedCall {
             continuation.call = continuation.call.rewritten(target, edit)?;
             call.set_continuation(*continuation);
         }
-        Ok(call)
+        Ok(Self { has_lost_tools: self.has_lost_tools, ..call })
     }
 }

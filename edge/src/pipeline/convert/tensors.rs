@@ -8,6 +8,7 @@ use egress::Payload;
 use http::{HeaderMap, HeaderValue};
 use wire::catalog::{Dialect, Model};
 
+use super::{Attachment, ParsedCall};
 use crate::ingress::{CallKind, CallTarget};
 use crate::pipeline::convert::write::SerializedCall;
 
@@ -21,6 +22,14 @@ pub(super) struct TensorRequest {
     is_grpc: bool,
     /// Length of the JSON part, if binary tensors follow it.
     json_length: Option<usize>,
+}
+
+impl ParsedCall {
+    /// The texts in the call's `BYTES` tensors; `None` if it has no tensors.
+    pub(crate) fn tensor_texts(&self) -> Option<impl Iterator<Item = &str>> {
+        let Some(Attachment::Tensors(tensors)) = self.attachment.as_deref() else { return None };
+        Some(tensors.request.texts())
+    }
 }
 
 impl TensorRequest {

@@ -14,6 +14,7 @@ use wire::catalog::Operation;
 use super::{CallPolicy, CallRunner, Guardrails};
 use crate::ingress::{CallKind, CallTarget};
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::destination;
 use crate::pipeline::receive::ReceivedCall;
 use crate::pipeline::references::References;
 use crate::pipeline::request::{CallRequest, PolicyReport as _};
@@ -77,7 +78,7 @@ async fn apply(
             drop(admission.check_caller_limits(caller));
         }
         let body = checked.as_ref().ok().and_then(Option::as_ref).unwrap_or_else(|| call.client_body());
-        policy.log_request(arrival.operation, call.form(), body, checked.is_err()).await;
+        policy.log_call(call, body, checked.is_err()).await;
     }
     policy.edit(&arrival.target, call, references, checked?)
 }
@@ -96,9 +97,8 @@ impl CallPolicy {
 
     /// Refuses a name that routing would refuse, before a guard is called or paid.
     fn check_access(&self, model: &str) -> Result<(), RouteError> {
-        let name = self.caller.routes().resolve(model);
-        self.caller.routes().find(name).ok_or(RouteError::ModelNotFound)?;
-        self.caller.principal().may_use_model(name).then_some(()).ok_or(RouteError::Forbidden)
+        destination::find_name(&self.caller, self.caller.routes().resolve(model))?;
+        Ok(())
     }
 
     async fn check_request(&self, operation: Operation, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
@@ -125,8 +125,12 @@ impl CallPolicy {
         let mut edited = masked;
         if let Some(prompt) = &self.prompt_text {
             let body = edited.as_ref().unwrap_or_else(|| call.client_body());
-            let prompted = content::insert_system_prompt(target.form.api, body, prompt)
-                .map_err(|error| ConversionError::new(error.field, error.reason))?;
+            let prompted = if call.operation() == Operation::Completions {
+                content::prefix_completion_prompt(body, prompt)
+            } else {
+                content::insert_system_prompt(target.form.api, body, prompt)
+            };
+            let prompted = prompted.map_err(|error| ConversionError::new(error.field, error.reason))?;
             edited = Some(self.hold(prompted)?);
         }
         let Some(edited) = edited else { return Ok(()) };

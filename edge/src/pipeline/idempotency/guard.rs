@@ -11,9 +11,11 @@ use runtime::{Elapsed, Lock, StopHandle};
 use wire::idempotency::{ClaimConclusion, ClaimResponse, KeyClaim, ReplayedResponse};
 use wire::ledger::{Outcome, Receipt};
 
+use super::responses::Replayable;
 use super::{IdempotencyStore, RESPONSE_TTL};
 use crate::ingress::{ResponseBody, headers};
 use crate::pipeline::cache::CachedResponse;
+use crate::pipeline::destination::clearance::Clearance;
 use crate::pipeline::settle::{CallHook, OpenCall};
 use crate::rejection::Rejection;
 
@@ -31,7 +33,7 @@ pub(crate) struct ClaimGuard {
     /// Whether central may have granted the claim, or may yet.
     is_sent: bool,
     conclusion: Lock<ClaimConclusion>,
-    response: Lock<Option<ReplayedResponse>>,
+    response: Lock<Option<(ReplayedResponse, Clearance)>>,
     /// Dropped once central has the conclusion.
     reported: Lock<Option<StopHandle>>,
 }
@@ -80,9 +82,10 @@ impl ClaimGuard {
             response.headers_mut().insert(headers::SCOPE_HEADER, HeaderValue::from_static("local"));
         }
         let store = Arc::clone(&self.store);
-        store
-            .responses
-            .tee(&store.node.stall_monitor, response, move |answer| *self.response.lock() = Some(answer))
+        let clearance: Clearance = response.extensions().get().cloned().unwrap_or_default();
+        store.responses.tee(&store.node.stall_monitor, response, move |answer| {
+            *self.response.lock() = Some((answer, clearance.clone()));
+        })
     }
 }
 
@@ -111,13 +114,13 @@ impl CallHook for ClaimGuard {
 impl Drop for ClaimGuard {
     fn drop(&mut self) {
         let (store, conclusion) = (&self.store, *self.conclusion.lock());
-        if let (ClaimConclusion::Keep(Outcome::Complete), Some(stored)) =
+        if let (ClaimConclusion::Keep(Outcome::Complete), Some((stored, clearance))) =
             (conclusion, self.response.lock().take())
         {
             let request = self.claim.request;
             store.responses.put(
                 (self.api_key, request),
-                CachedResponse { request, stored },
+                Replayable { response: CachedResponse { request, stored }, clearance },
                 self.store.node.host.now(),
                 RESPONSE_TTL,
             );

@@ -14,12 +14,20 @@ use wire::idempotency::ReplayedResponse;
 use crate::ingress::observer::BodyObserver;
 use crate::ingress::{ResponseBody, StallMonitor};
 use crate::pipeline::cache::{CachedResponse, MAX_BODY_BYTES, response_head};
+use crate::pipeline::destination::clearance::Clearance;
 
 /// Total bytes of one cache; the oldest entry is evicted first.
 const MAX_CACHE_BYTES: usize = 128 * 1024 * 1024;
 /// Total bytes of responses that are being copied while they stream, or were fetched from another edge and are being
 /// sent.
 const MAX_COPYING_BYTES: usize = 64 * 1024 * 1024;
+
+/// A response, and the policies under which it was first sent.
+#[derive(Clone, Debug)]
+pub(crate) struct Replayable {
+    pub(crate) response: CachedResponse,
+    pub(crate) clearance: Clearance,
+}
 
 /// Cached responses, keyed by API key and `K`.
 #[derive(Debug)]
@@ -32,7 +40,7 @@ pub(crate) struct ResponseCache<K> {
 #[derive(Debug)]
 struct CacheEntries<K> {
     /// Each response with its insertion and expiry times.
-    by_key: BTreeMap<K, (CachedResponse, Mono, Mono)>,
+    by_key: BTreeMap<K, (Replayable, Mono, Mono)>,
     by_age: BTreeSet<(Mono, K)>,
     bytes: usize,
 }
@@ -46,10 +54,10 @@ impl<K> Default for ResponseCache<K> {
 
 impl<K: Copy + Ord> ResponseCache<K> {
     /// Stores a response for at most `lifetime`, replacing any previous one.
-    pub(crate) fn put(&self, key: (KeyHash, K), cached: CachedResponse, now: Mono, lifetime: Duration) {
+    pub(crate) fn put(&self, key: (KeyHash, K), cached: Replayable, now: Mono, lifetime: Duration) {
         let mut entries = self.entries.lock();
         entries.remove(&key);
-        entries.bytes += cached.size();
+        entries.bytes += cached.response.size();
         entries.by_age.insert((now, key));
         entries.by_key.insert(key, (cached, now, now + lifetime));
         while let Some((_, oldest)) =
@@ -60,7 +68,7 @@ impl<K: Copy + Ord> ResponseCache<K> {
     }
 
     /// An unexpired response and its age.
-    pub(crate) fn get(&self, key: (KeyHash, K), now: Mono) -> Option<(CachedResponse, Duration)> {
+    pub(crate) fn get(&self, key: (KeyHash, K), now: Mono) -> Option<(Replayable, Duration)> {
         let entries = self.entries.lock();
         let (answer, since, _) = entries.by_key.get(&key).filter(|(.., until)| now < *until)?;
         Some((answer.clone(), now.since(*since)))
@@ -102,7 +110,7 @@ impl<K: Copy + Ord> CacheEntries<K> {
     fn remove(&mut self, key: &K) {
         if let Some((answer, since, _)) = self.by_key.remove(key) {
             self.by_age.remove(&(since, *key));
-            self.bytes -= answer.size();
+            self.bytes -= answer.response.size();
         }
     }
 }
@@ -145,12 +153,17 @@ mod tests {
             ReplayedResponse { status: 200, headers: Vec::new(), body: vec![0; MAX_BODY_BYTES].into() };
         let put = |key, of| {
             let replayed = CachedResponse { request: RequestId(of), stored: answer.clone() };
-            answers.put((KeyHash([1; 32]), key), replayed, Mono::ZERO, minute);
+            answers.put(
+                (KeyHash([1; 32]), key),
+                Replayable { response: replayed, clearance: Clearance::default() },
+                Mono::ZERO,
+                minute,
+            );
         };
         let get = |api_key, key, age| {
             answers
                 .get((KeyHash([api_key; 32]), key), Mono::ZERO + age)
-                .map(|(found, age)| (found.request.0, age))
+                .map(|(found, age)| (found.response.request.0, age))
         };
         (0..MAX_CACHE_BYTES / MAX_BODY_BYTES).for_each(|key| put(key, 7));
         put(2, 8);

@@ -19,11 +19,11 @@ use crate::ingress::event_stream::is_event_stream;
 use crate::pipeline::admission::AdmissionPermit;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::convert::mcp::McpMessage;
+use crate::pipeline::destination::payers;
 use crate::pipeline::mcp_servers::McpServers;
 use crate::pipeline::mcp_servers::shared_sessions::SessionUser;
 use crate::pipeline::routing::CallRoute;
 use crate::rejection::Rejection;
-use crate::snapshot::budgets::payers;
 
 impl McpRequest<'_> {
     /// Once the request is admitted it gets a receipt, whatever its outcome.
@@ -38,7 +38,7 @@ impl McpRequest<'_> {
             }
         };
         let (link, user) = (self.link(forward.server()), (self.key(), self.request.arrival.attribution.user));
-        let guard = self.guard();
+        let guard = self.guard(forward.server().as_str());
         let Self { edge, request, reply_to, method } = self;
         let (mut state, headers) = edge.settlement.open(request, &parsed, permit, Vec::new());
         state.set_tool(forward.billable_tool());
@@ -55,17 +55,11 @@ impl McpRequest<'_> {
         forward: &Forward<'_>,
         parsed: &mut ParsedCall,
     ) -> McpResult<(CallRoute, AdmissionPermit)> {
-        let (edge, caller, snapshot) = (self.edge, &self.request.caller, self.request.caller.snapshot());
-        let routes = snapshot.all_routes().mcp_server(forward.server().as_str()).ok_or_else(removed)?;
-        let resolved_route = routes.route(forward.billable_tool());
-        let candidates = resolved_route.candidates().map(Arc::as_ref);
-        let payers = payers(
-            caller.principal(),
-            &self.request.arrival.attribution,
-            candidates,
-            snapshot.model_budgets(),
-        );
-        let mut route = CallRoute::to_mcp_server(&edge.node, resolved_route, caller.residency(), payers);
+        let (edge, caller) = (self.edge, &self.request.caller);
+        let server =
+            super::destination(caller, forward.server(), forward.billable_tool()).ok_or_else(removed)?;
+        let payers = payers(caller, &self.request.arrival.attribution, std::iter::once(server));
+        let mut route = CallRoute::to_mcp_server(&edge.node, server, caller.residency(), payers);
         let permit = edge.admission.admit(&mut self.request, parsed, &mut route).await?;
         Ok((route, permit))
     }

@@ -1,4 +1,4 @@
-//! Applies a caller's guardrails to whole JSON-RPC messages, in both directions.
+//! Applies a caller's guardrails and content log to whole JSON-RPC messages, in both directions.
 
 use std::sync::Arc;
 
@@ -36,9 +36,10 @@ impl MessageGuard {
     }
 
     async fn check(&self, kind: BodyKind, message: &Bytes) -> Result<Option<Bytes>, Rejection> {
-        match self.0.as_ref().filter(|_policy| !message.is_empty()) {
-            Some(policy) => Box::pin(policy.check_body(kind, message)).await,
-            None => Ok(None),
-        }
+        let Some(policy) = self.0.as_ref().filter(|_policy| !message.is_empty()) else { return Ok(None) };
+        let checked = Box::pin(policy.check_body(kind, message)).await;
+        let sent = checked.as_ref().ok().and_then(Option::as_ref).unwrap_or(message);
+        Box::pin(policy.log_mcp_message(kind, sent, checked.is_err())).await;
+        checked
     }
 }

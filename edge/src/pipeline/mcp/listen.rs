@@ -16,6 +16,7 @@ use super::{McpRequest, access, is_offered};
 use crate::ingress::event_stream::is_event_stream;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::convert::mcp::LISTEN_MS;
+use crate::pipeline::destination::clearance::Clearance;
 use crate::pipeline::mcp_servers::link::ServerLink;
 use crate::rejection::Rejection;
 
@@ -38,7 +39,7 @@ impl McpRequest<'_> {
         let streams = streams.into_iter().map(|(server, request, relay)| {
             open(self.link(&server), request, relay).flatten_stream().boxed()
         });
-        let (mut events, guard) = (stream::select_all(streams), self.guard());
+        let (mut events, guard) = (stream::select_all(streams), self.guard(""));
         let ends = edge.host.now() + Duration::from_millis(LISTEN_MS.into());
         Ok(reply::event_stream(ResponseBody::streaming(
             &self.edge.node.stall_monitor,
@@ -78,10 +79,12 @@ impl McpRequest<'_> {
             Arc::clone(&self.request.arrival.connection),
         );
         let (key, token) = (self.request.arrival.key, self.request.arrival.token.clone());
+        let clearance = Clearance::of(&before, None);
         move || {
             edge.authenticate(edge.token_verifier.confirm(key, token.as_ref()), &connection).is_ok_and(
                 |now| {
                     access(&now) == access(&before)
+                        && clearance.check(&now).is_ok()
                         && now.residency() == before.residency()
                         && servers.iter().all(|server| is_offered(&now, server))
                 },

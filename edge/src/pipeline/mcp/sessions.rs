@@ -45,7 +45,7 @@ impl McpRequest<'_> {
 
     /// Waits briefly for the servers, so that they usually get a client's messages in order.
     pub(super) async fn notify(&mut self, requests: Vec<(ServerName, UpstreamRequest)>) -> McpResult<()> {
-        let (guard, mut sending) = (self.guard(), Vec::new());
+        let (guard, mut sending) = (self.guard(""), Vec::new());
         for (server, mut request) in requests {
             if let Some(masked) = guard.check_input(&request.body.to_bytes()).await? {
                 request.body = masked.into();

@@ -17,6 +17,7 @@ use wire::call::{McpCallKind, SessionOwner};
 use wire::catalog::Residency;
 
 use crate::pipeline::convert::mcp::{McpMessage, McpSender};
+use crate::pipeline::destination::Destination;
 use crate::pipeline::mcp_servers::McpServers;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::CallRoute;
@@ -93,16 +94,10 @@ impl ServerLink {
         request: &UpstreamRequest,
     ) -> Result<(UpstreamResponse, UpstreamPath), Box<CallError>> {
         let Self { mcp, server, sender } = self;
-        let resolved_route = mcp
-            .node
-            .snapshots
-            .load()
-            .all_routes()
-            .mcp_server(server.as_str())
-            .map(|routes| Arc::clone(routes.route(None)));
-        let resolved_route = resolved_route
+        let mut route = (mcp.node.snapshots.load().all_routes().mcp_server(server.as_str()))
+            .and_then(Destination::for_mcp_control)
+            .map(|server| CallRoute::to_mcp_server(&mcp.node, server, &sender.residency, Vec::new()))
             .ok_or_else(|| CallError::aborted(Code::NoTarget, "the server was removed", false))?;
-        let mut route = CallRoute::to_mcp_server(&mcp.node, &resolved_route, &sender.residency, Vec::new());
         let kind = match request.method {
             HttpMethod::Post => McpCallKind::Control,
             HttpMethod::Get => McpCallKind::Listen,

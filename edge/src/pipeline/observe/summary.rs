@@ -117,7 +117,7 @@ impl<'a> CallSummary<'a> {
     pub(super) fn country(&self) -> Option<String> {
         match self.arrival.connection.location {
             ClientLocation::Country(country) => Some(country.as_str().to_owned()),
-            ClientLocation::Unknown | ClientLocation::Stored => None,
+            ClientLocation::Unknown | ClientLocation::Stored | ClientLocation::StoredFrom(_) => None,
         }
     }
 

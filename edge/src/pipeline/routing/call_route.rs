@@ -16,6 +16,7 @@ use super::filters::ExclusionReason;
 use super::region_pin::serving_region;
 use super::scores::ScoreContext;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::destination::PermittedModels;
 use crate::pipeline::route_trace::RouteTrace;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::snapshot::budgets::PayingBudget;
@@ -26,7 +27,7 @@ pub(crate) struct CallRoute {
     pub(super) plan: FailoverPlan,
     pub(super) steering_context: SteeringContext,
     /// Usable models by index, with their cost bounds.
-    pub(super) bounds: Vec<(usize, CostBound)>,
+    pub(super) bounds: PermittedModels,
     /// Whether the call had several models to choose among.
     pub(super) has_choice: bool,
     /// Indices of the models that the first attempt avoids.
@@ -167,7 +168,7 @@ impl CallRoute {
 
     /// Recomputes the cost bounds for the call's current features and an optional smaller cap.
     fn recompute_bounds(&mut self, call: &ParsedCall, cap: Option<Tokens>) {
-        for (model, bound) in &mut self.bounds {
+        for (model, bound) in self.bounds.bounds_mut() {
             let candidate = self.resolved_route.candidates().find(|candidate| candidate.index == *model);
             let Some(candidate) = candidate else { continue };
             let size = call.size(&candidate.model);

@@ -2,33 +2,26 @@
 
 use std::sync::Arc;
 
-use base::{Name, RegionName, Tokens};
+use base::{Code, Name, RegionName, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
 use edge_core::decision::Reason;
-use edge_core::plan::{ModelCandidate, ResolvedRoute};
+use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use wire::catalog::{Budget, Operation};
 
 use super::{RouteError, RoutingContext, capacity, region_pin};
+use crate::pipeline::destination::{self, Approach, Denial, Destination, PermittedModels};
 use crate::pipeline::route_trace::RouteTrace;
-use crate::snapshot::budgets::{PayingBudget, payers};
+use crate::snapshot::budgets::PayingBudget;
 
 /// The reason why a model cannot serve a call. Clients read the text, so it names no other tenant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ExclusionReason {
-    #[error("is not among the models of the request's scenario")]
-    Scenario,
-    #[error("is a substitute that the key may not use")]
-    SubstituteBeyondKey,
-    #[error("{}", .0.describe())]
-    NotLive(wire::catalog::policy::lifecycle::NotLive),
+    #[error(transparent)]
+    Denied(Denial),
     #[error("cannot stream")]
     Streaming,
-    #[error("does not offer {}", .0.as_str())]
-    Operation(Operation),
     #[error("its vectors are not comparable with those of the first model")]
     EmbeddingSpace,
-    #[error("is not served within the request's data residency")]
-    Residency,
     #[error("is not served in {0}, the region that the request pins")]
     RegionPin(RegionName),
     #[error("is at its own rate or concurrency limit")]
@@ -45,16 +38,8 @@ pub(crate) enum ExclusionReason {
     Conversion,
     #[error("no region or provider that serves it is available")]
     Unavailable,
-    #[error("the request's provider ids are not granted at this model")]
-    ProviderIds,
-    #[error("has no replica with the tags that the rule requires")]
-    ReplicaTags,
     #[error("its cost has no upper bound under the budget {budget}: {}", missing_settings(*.lacks))]
     Unbounded { budget: Name, lacks: MissingBounds },
-    #[error("the key cannot reach it without the rule")]
-    KeyModels,
-    #[error("is not rated at the rule's `min_quality` of {least} or above")]
-    RuleQuality { least: u8 },
     #[error("{}", super::rules::describe_cost(*.limit, *.cost))]
     RuleCost { limit: base::NanoUsd, cost: Option<base::NanoUsd> },
     #[error("does not accept the request's images or tools")]
@@ -67,22 +52,15 @@ impl ExclusionReason {
     /// The stable name in the debug header; docs/design/routing.md lists them.
     const fn code(&self) -> &'static str {
         match self {
-            Self::Scenario => "scenario",
-            Self::NotLive(_) => "not_live",
-            Self::Operation(_) => "operation",
+            Self::Denied(denial) => denial.code(),
             Self::EmbeddingSpace => "embedding_space",
-            Self::Residency => "residency",
             Self::RegionPin(_) => "region_pin",
             Self::ModelLimit => "model_limit",
             Self::Budget(_) | Self::HoldNotRenewed => "budget",
             Self::Downgrade => "downgrade",
             Self::Conversion => "conversion",
             Self::Unavailable => "unavailable",
-            Self::ProviderIds => "provider_ids",
-            Self::ReplicaTags => "replica_tags",
             Self::Unbounded { .. } => "unbounded_cost",
-            Self::KeyModels | Self::SubstituteBeyondKey => "key_models",
-            Self::RuleQuality { .. } => "min_quality",
             Self::RuleCost { .. } => "max_cost",
             Self::Capability | Self::Streaming => "capability",
             Self::Context { .. } | Self::TooLong => "context",
@@ -106,7 +84,7 @@ fn missing_settings(lacks: MissingBounds) -> String {
 /// The models that are left, each with a `T`: nothing at first, and later the call's [`CostBound`] there.
 #[derive(Debug)]
 pub(crate) struct Candidates<'a, T = ()> {
-    left: Vec<(&'a Arc<ModelCandidate>, T)>,
+    left: Vec<(Destination<'a>, T)>,
     trace: &'a RouteTrace,
 }
 
@@ -117,7 +95,8 @@ impl<'a, T> Candidates<'a, T> {
         mut exclusion: impl FnMut(&ModelCandidate, &T) -> Option<ExclusionReason>,
     ) -> bool {
         let trace = self.trace;
-        self.left.retain(|(candidate, value)| {
+        self.left.retain(|(destination, value)| {
+            let candidate = destination.model();
             exclusion(candidate, value).inspect(|reason| trace.exclude(candidate, reason)).is_none()
         });
         !self.left.is_empty()
@@ -128,7 +107,8 @@ impl<'a, T> Candidates<'a, T> {
         &mut self,
         exclusion: impl Fn(&ModelCandidate, &T) -> Option<ExclusionReason>,
     ) -> bool {
-        let is_any = self.left.iter().any(|(candidate, value)| exclusion(candidate, value).is_none());
+        let is_any =
+            self.left.iter().any(|(destination, value)| exclusion(destination.model(), value).is_none());
         if is_any && self.left.len() > 1 {
             self.require(exclusion);
         }
@@ -136,65 +116,89 @@ impl<'a, T> Candidates<'a, T> {
     }
 
     pub(crate) fn models(&self) -> impl Iterator<Item = &'a Arc<ModelCandidate>> + Clone {
-        self.left.iter().map(|(candidate, _)| *candidate)
-    }
-
-    pub(super) fn into_vec(self) -> Vec<(&'a Arc<ModelCandidate>, T)> {
-        self.left
+        self.left.iter().map(|(destination, _)| destination.model())
     }
 }
 
-/// Runs the filters that need no cost.
+impl<'a> Candidates<'a> {
+    pub(super) fn only(destination: Destination<'a>, trace: &'a RouteTrace) -> Self {
+        Self { left: vec![(destination, ())], trace }
+    }
+}
+
+impl Candidates<'_, CostBound> {
+    pub(super) fn into_permitted(self) -> PermittedModels {
+        PermittedModels::new(self.left)
+    }
+}
+
+/// The models that the call's data may go to. The route's own targets have `role`.
+fn permitted<'a>(
+    resolved_route: &'a ResolvedRoute,
+    role: ModelRole,
+    context: &RoutingContext<'a>,
+) -> Result<Candidates<'a>, RouteError> {
+    let (sender, trace, gate) = (context.sender(), context.trace, resolved_route.substitute_gate());
+    let (mut left, mut furthest, mut is_in_scenario) = (Vec::new(), None::<Denial>, false);
+    for model in resolved_route.candidates() {
+        let checked = sender.check(model, Approach::new(resolved_route, role, model));
+        is_in_scenario |= checked.err() != Some(Denial::Scenario) && !gate.is_conditional(model.index);
+        match checked {
+            Ok(destination) => left.push((destination, ())),
+            Err(denial) => {
+                trace.exclude(model, &ExclusionReason::Denied(denial));
+                furthest = furthest.filter(|known| known.step() >= denial.step()).or(Some(denial));
+            }
+        }
+    }
+    let denial = match furthest {
+        // A scenario's refusal is no reason to use a substitute.
+        Some(_any) if !is_in_scenario => Denial::Scenario,
+        _any if !left.is_empty() => return Ok(Candidates { left, trace }),
+        Some(denial) => denial,
+        None => Denial::Operation(context.call.operation()),
+    };
+    Err(RouteError::of_denial(denial, resolved_route, context))
+}
+
+/// Checks each model as a destination, and runs the filters that need no cost.
 ///
 /// # Errors
 /// [`RouteError`] of the filter that removed the last model.
 pub(super) fn eligible<'a>(
     resolved_route: &'a ResolvedRoute,
+    role: ModelRole,
     context: &RoutingContext<'a>,
 ) -> Result<Candidates<'a>, RouteError> {
-    let RoutingContext { caller, call, trace, .. } = *context;
-    trace.offered(resolved_route);
-    let mut left =
-        Candidates { left: resolved_route.candidates().map(|candidate| (candidate, ())).collect(), trace };
+    context.trace.offered(resolved_route);
+    capable(permitted(resolved_route, role, context)?, context)
+}
 
-    super::access::retain_usable(&mut left, resolved_route, context)?;
-
-    super::rules::retain_rated(&mut left, call)?;
-
-    let (operation, first) = (call.operation(), first_embedding_model(context));
-    let space = first.as_ref().map(|first| first.model.embedding_space());
-    let is_offered = left.require(|candidate, ()| {
-        if !candidate.model.operations.contains(&operation) {
-            return Some(ExclusionReason::Operation(operation));
-        }
-        let is_other_space = space.is_some_and(|space| candidate.model.embedding_space() != space);
-        is_other_space.then_some(ExclusionReason::EmbeddingSpace)
-    });
-    if !is_offered {
-        return Err(RouteError::Unsupported(operation));
+/// Removes the models that cannot give the response that the client asks for.
+pub(super) fn capable<'a>(
+    mut left: Candidates<'a>,
+    context: &RoutingContext<'_>,
+) -> Result<Candidates<'a>, RouteError> {
+    let cannot_stream = |candidate: &ModelCandidate| candidate.model.profile.traits.streaming == Some(false);
+    if context.call.stream()
+        && !left.require(|one, ()| cannot_stream(one).then_some(ExclusionReason::Streaming))
+    {
+        let message = "The model cannot stream. Send the request without `stream`, or choose another model.";
+        return Err(RouteError::Refused(Code::Unsupported, message.to_owned()));
     }
-
-    let residency = caller.residency();
-    let is_resident = left.require(|candidate, ()| {
-        if residency.regions().is_some() && !candidate.is_within(residency) {
-            return Some(ExclusionReason::Residency);
+    if let Some(first) = first_embedding_model(context) {
+        let (space, residency) = (first.model.embedding_space(), context.caller.residency());
+        if !left.require(|one, ()| {
+            (one.model.embedding_space() != space).then_some(ExclusionReason::EmbeddingSpace)
+        }) {
+            return Err(if residency.regions().is_some() && !first.is_within(residency) {
+                RouteError::OutsideResidency(residency.clone())
+            } else {
+                RouteError::Unsupported(Operation::Embeddings)
+            });
         }
-        (!caller.may_send_ids(&candidate.model)).then_some(ExclusionReason::ProviderIds)
-    });
-    if !is_resident {
-        return Err(RouteError::OutsideResidency(residency.clone()));
-    }
-
-    let tags = call.replica_tags();
-    let is_tagged = tags.is_empty()
-        || left.require(|candidate, ()| {
-            (!candidate.has_tagged_replica(tags, residency)).then_some(ExclusionReason::ReplicaTags)
-        });
-    if !is_tagged {
-        return Err(RouteError::NoTaggedReplica);
     }
     region_pin::retain_pinned(&mut left, context)?;
-
     Ok(left)
 }
 
@@ -207,13 +211,13 @@ pub(super) fn affordable<'a>(
     context: &RoutingContext<'_>,
 ) -> Result<(Candidates<'a, CostBound>, Vec<PayingBudget>), RouteError> {
     let RoutingContext { caller, call, arrival, .. } = *context;
-    let of_models = caller.snapshot().model_budgets();
-    let payers =
-        payers(caller.principal(), &arrival.attribution, eligible.models().map(AsRef::as_ref), of_models);
-    let bounded = eligible.models().map(|candidate| {
+    let destinations = eligible.left.iter().map(|(destination, ())| *destination);
+    let payers = destination::payers(caller, &arrival.attribution, destinations.clone());
+    let bounded = destinations.map(|destination| {
+        let candidate = destination.model();
         let (model, is_paid) = (&candidate.model, payers.iter().any(|payer| payer.pays_for(candidate.index)));
         (
-            candidate,
+            destination,
             CostBound::of(
                 &call.size(model),
                 call.operation(),

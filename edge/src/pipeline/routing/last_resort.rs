@@ -3,31 +3,31 @@
 use std::sync::Arc;
 
 use base::Code;
-use edge_core::plan::ResolvedRoute;
-use wire::catalog::policy::substitutes::SubstituteWhen;
+use edge_core::plan::{ModelRole, ResolvedRoute};
 
 use super::{CallRoute, RouteError, RoutingContext};
 use crate::identity::Caller;
-
-/// Whether the caller's tenant always replaces this last resort, and so must never reach it.
-pub(crate) fn is_replaced(fallback: &ResolvedRoute, caller: &Caller) -> bool {
-    let substitutes = caller.principal().tenant_policy.substitutes.get(fallback.name());
-    substitutes.is_some_and(|substitutes| substitutes.when.contains(&SubstituteWhen::Always))
-}
+use crate::pipeline::destination::is_replaced;
 
 fn usable<'a>(resolved_route: &'a ResolvedRoute, caller: &Caller) -> Option<&'a Arc<ResolvedRoute>> {
-    resolved_route.last_resort().filter(|fallback| has_live_model(fallback) && !is_replaced(fallback, caller))
+    resolved_route
+        .last_resort()
+        .filter(|fallback| has_live_model(fallback) && !is_replaced(caller, fallback.name()))
 }
 
 fn has_live_model(resolved_route: &ResolvedRoute) -> bool {
     resolved_route.candidates().any(|candidate| candidate.not_live.is_none())
 }
 
-/// The route's last resort if only that is live, or else the route itself.
-pub(crate) fn or_own<'a>(resolved_route: &'a ResolvedRoute, caller: &Caller) -> &'a ResolvedRoute {
+/// The route's last resort if only that is live, or else the route itself, whose targets have `role`.
+pub(crate) fn or_own<'a>(
+    resolved_route: &'a ResolvedRoute,
+    role: ModelRole,
+    caller: &Caller,
+) -> (&'a ResolvedRoute, ModelRole) {
     usable(resolved_route, caller)
         .filter(|_fallback| !has_live_model(resolved_route))
-        .map_or(resolved_route, AsRef::as_ref)
+        .map_or((resolved_route, role), |fallback| (fallback, ModelRole::LastResort))
 }
 
 /// Routes a call for which `resolved_route` gave `error` to the last resort, if the cause is that no model is live.
@@ -45,7 +45,8 @@ pub(super) fn route_after(
     };
     context.trace.step("last_resort", || format!("no target is live, so {} serves", fallback.name()));
     let (with_canaries, rollouts) = super::rollouts::assign(fallback, None, context);
-    let route = super::route_over(with_canaries.as_ref().unwrap_or(fallback), context)?;
+    let route =
+        super::route_over(with_canaries.as_ref().unwrap_or(fallback), ModelRole::LastResort, context)?;
     Ok(CallRoute { is_last_resort: true, rollouts, ..route })
 }
 

@@ -11,26 +11,26 @@ use wire::catalog::{Operation, Residency};
 use super::CallRoute;
 use super::downgrade::DowngradeKinds;
 use crate::pipeline::context::NodeContext;
+use crate::pipeline::destination::{Destination, PermittedModels};
 use crate::pipeline::route_trace::RouteTrace;
 use crate::regions::SteeringContext;
 use crate::snapshot::budgets::PayingBudget;
 
 impl CallRoute {
-    /// The paths within `residency` to the server of `resolved_route`.
+    /// The paths within `residency` to the `server`.
     pub(crate) fn to_mcp_server(
         node: &NodeContext,
-        resolved_route: &Arc<ResolvedRoute>,
+        server: Destination<'_>,
         residency: &Residency,
         payers: Vec<PayingBudget>,
     ) -> Self {
         let (size, at) = (CallSize { input: Some(Tokens(0)), ..CallSize::default() }, node.host.wall());
-        let bounds = resolved_route
-            .candidates()
-            .map(|one| (one.index, CostBound::of(&size, Operation::Mcp, &one.model, true, at)));
+        let resolved_route = &Arc::new(ResolvedRoute::of_model(Arc::clone(server.model())));
+        let bound = CostBound::of(&size, Operation::Mcp, &server.model().model, true, at);
         Self {
             plan: FailoverPlan::new(Arc::clone(resolved_route), Operation::Mcp, 0).within(residency.clone()),
             steering_context: SteeringContext::within(residency.clone()),
-            bounds: bounds.collect(),
+            bounds: PermittedModels::new(vec![(server, bound)]),
             has_choice: false,
             demoted: Vec::new(),
             in_outage: Vec::new(),

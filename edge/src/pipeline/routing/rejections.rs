@@ -2,9 +2,81 @@
 
 use base::{Code, ModelName};
 use edge_core::bound::{COMPACTION, MissingBounds};
+use edge_core::plan::{ModelRole, ResolvedRoute};
 
-use crate::pipeline::routing::RouteError;
+use super::rules::RuleRefusal;
+use super::{RouteError, RoutingContext};
+use crate::ingress::headers::SCENARIO;
+use crate::pipeline::destination::{Denial, NameError};
 use crate::rejection::Rejection;
+
+impl From<NameError> for RouteError {
+    fn from(error: NameError) -> Self {
+        match error {
+            NameError::NotFound => Self::ModelNotFound,
+            NameError::Forbidden => Self::Forbidden,
+        }
+    }
+}
+
+impl RouteError {
+    /// The error of a call whose last model of `route` was denied.
+    pub(super) fn of_denial(denial: Denial, route: &ResolvedRoute, context: &RoutingContext<'_>) -> Self {
+        let refused = |code, message: &str| Self::Refused(code, message.to_owned());
+        let by_rule =
+            |refusal| context.call.rule().map_or(Self::Forbidden, |rule| Self::Rule(rule.clone(), refusal));
+        match denial {
+            Denial::Scenario => Self::Refused(Code::Forbidden, outside_scenario(context)),
+            Denial::Unlisted(ModelRole::Substitute) => refused(
+                Code::Forbidden,
+                "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the `models` of the key and of the tenant.",
+            ),
+            Denial::Unlisted(_) | Denial::Replaced => Self::Forbidden,
+            Denial::OutsideRule => by_rule(RuleRefusal::NoTarget),
+            Denial::Quality(least) => by_rule(RuleRefusal::Quality(least)),
+            Denial::NotLive(_) => Self::Refused(Code::ModelNotFound, not_live(route)),
+            Denial::Operation(operation) => Self::Unsupported(operation),
+            Denial::Residency | Denial::ProviderIds => {
+                Self::OutsideResidency(context.caller.residency().clone())
+            }
+            Denial::ReplicaTags => Self::NoTaggedReplica,
+            Denial::Wrapped => refused(
+                Code::Forbidden,
+                "This name leads to a model that has a route with policies of its own. Request the model by the name that GET /v1/models lists.",
+            ),
+            Denial::UnguardedSession => refused(
+                Code::GuardrailBlocked,
+                "A guardrail now applies to this key, and it cannot check a realtime session.",
+            ),
+            Denial::UnpromptedSession => refused(
+                Code::Unsupported,
+                "A system prompt applies to this key, and it cannot be added to a realtime session. Ask your operator to move the prompt to the routes for chat.",
+            ),
+            Denial::ProviderTool(tool) => Self::ProviderTool(tool),
+        }
+    }
+}
+
+fn outside_scenario(RoutingContext { caller, arrival, .. }: &RoutingContext<'_>) -> String {
+    let listed = &caller.principal().tenant_policy.scenarios.listed;
+    match arrival.attribution.scenario.as_ref().filter(|name| listed.contains_key(*name)) {
+        Some(name) => format!(
+            "The scenario {name} may not use this model. Choose one of its models, or ask your operator."
+        ),
+        None => format!(
+            "Your tenant allows this model only in certain scenarios. Name one in the header {SCENARIO}."
+        ),
+    }
+}
+
+fn not_live(route: &ResolvedRoute) -> String {
+    let named = route.candidates().find(|candidate| candidate.model.name == *route.name());
+    let cause = match named.and_then(|candidate| candidate.not_live) {
+        Some(reason) => format!("The model {} {}.", route.name(), reason.describe()),
+        None => format!("No model that could serve this request for {} is live.", route.name()),
+    };
+    format!("{cause} GET /v1/models lists the available names.")
+}
 
 impl From<RouteError> for Rejection {
     fn from(error: RouteError) -> Self {
@@ -14,7 +86,7 @@ impl From<RouteError> for Rejection {
                 "There is no model, alias, route or group of that name. GET /v1/models lists the available names.",
             ).with_param("model"),
             RouteError::OutsideResidency(residency) => Self::new(Code::ResidencyDenied, format!("The model is not served within your data residency ({residency}). Ask for another model.")).with_param("model"),
-RouteError::Forbidden => Self::new(
+            RouteError::Forbidden => Self::new(
                 Code::Forbidden,
                 "The API key may not use this model. GET /v1/models lists what it may use.",
             ).with_param("model"),
@@ -31,6 +103,13 @@ RouteError::Forbidden => Self::new(
                     "The header `x-portolan-region` pins {pin}, where the model is not served. Pin another region or leave the header out."
                 ),
             ),
+            RouteError::ProviderTool(tool) => Self::new(
+                Code::Forbidden,
+                format!(
+                    "The request has a tool with which the provider would call another server. Remove it, or ask your operator to add `{}` to the tenant's `provider_tools`.",
+                    tool.as_str()
+                ),
+            ).with_param("tools"),
             RouteError::NoTaggedReplica => Self::new(
                 Code::NoTarget,
                 "No server for this model has the tags that a routing rule requires. Retry later, or ask the operator.",

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use base::{Code, ModelName};
 use canary::{Assignment, Subject};
-use edge_core::plan::{ModelCandidate, ResolvedRoute, RouteTable};
+use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute, RouteTable};
 use wire::catalog::rollout::CanaryRollout;
 use wire::rollout::Arm;
 
 use super::{CallRoute, RouteError, RoutingContext};
+use crate::pipeline::destination::Approach;
 use crate::snapshot::rollouts::RolloutTracker;
 
 /// A call's place in one rollout.
@@ -84,7 +85,7 @@ pub(crate) fn route_fallback(
     let (with_canaries, rollouts) = assign(resolved_route, Some(&*failed.resolved_route), context);
     Ok(CallRoute {
         rollouts,
-        ..super::route_over(with_canaries.as_ref().unwrap_or(resolved_route), context)?
+        ..super::route_over(with_canaries.as_ref().unwrap_or(resolved_route), ModelRole::LastResort, context)?
     })
 }
 
@@ -109,14 +110,9 @@ pub(super) fn assign(
         {
             continue;
         }
-        if context
-            .call
-            .applied_rule()
-            .is_some_and(|rule| canary.model.policy.registry.quality < rule.min_quality)
-        {
-            trace.step("rollout", || {
-                format!("The canary of {} is not rated at the rule's `min_quality`.", rollout.name)
-            });
+        // A call that the canary may not get takes no part in either arm.
+        if let Err(denial) = context.sender().check(canary, Approach::to_canary(resolved_route, baseline)) {
+            trace.step("rollout", || format!("The canary of {} is left out: {denial}.", rollout.name));
             continue;
         }
         if tracker.is_stopped() {

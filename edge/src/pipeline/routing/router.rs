@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
+use edge_core::plan::ModelRole;
+use wire::catalog::policy::provider_tools::ProviderTool;
+
 use crate::budget::Budgets;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::destination;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::scores::ModelScores;
 use crate::pipeline::routing::standing::ModelStandings;
 use crate::pipeline::routing::{CallRoute, RoutingContext, last_resort, rollouts, rules, substitutes};
+use crate::pipeline::upload::body;
 use crate::regions::RegionSteering;
 use crate::regions::reachability::LinkView;
 use crate::rejection::Rejection;
@@ -45,6 +50,13 @@ impl Router {
         mut call: ParsedCall,
     ) -> Result<ParsedCall, Rejection> {
         call.measure_audio(&self.node.host, request.caller.snapshot().catalog()).await?;
+        // Agents offer web search unasked and work without it, so it is removed where another tool would be refused.
+        if !destination::may_use_tool(&request.caller, ProviderTool::Web)
+            && call.content().has(ProviderTool::Web)
+        {
+            let hold = |copy| body::hold_copy(&self.node, &request.caller, copy);
+            call = call.without_tools(&request.arrival.target, ProviderTool::Web, hold)?;
+        }
         let mut call = rules::apply(self, request, call)?;
         let CallRequest { arrival, caller, details } = request;
         details.rule = call.rule().cloned();
@@ -65,7 +77,11 @@ impl Router {
         if let Some(resolved_route) = extended.or_else(|| call.resolved_route(caller).cloned()) {
             let with_canaries = rollouts::with_canaries(&resolved_route, caller.routes()).map(Box::new);
             with_canaries.iter().for_each(|resolved_route| call.add_issuers(resolved_route));
-            let counted = last_resort::or_own(with_canaries.as_deref().unwrap_or(&resolved_route), caller);
+            let (counted, _role) = last_resort::or_own(
+                with_canaries.as_deref().unwrap_or(&resolved_route),
+                ModelRole::Target,
+                caller,
+            );
             call.count_tokens(&self.node.token_counter, &self.node.host, counted).await;
         }
         let route = super::route(&RoutingContext::new(self, arrival, caller, call, &details.route_trace))

@@ -12,9 +12,10 @@ use std::sync::Arc;
 
 use base::{Code, Name, NanoUsd};
 use edge_core::bound::CostBound;
-use edge_core::plan::{ModelCandidate, ResolvedRoute};
+use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
 use rules::{EvalError, Verdict};
 use wire::catalog::Operation;
+use wire::catalog::policy::rule::RuleException;
 
 use super::filters::{Candidates, ExclusionReason};
 use super::{RouteError, Router};
@@ -23,6 +24,7 @@ use crate::ingress::CallKind;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::convert::rule::RuleOutcome;
+use crate::pipeline::destination::{self, Approach, Denial, Scenario, Sender};
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::route_trace::RouteTrace;
 use crate::pipeline::upload::body;
@@ -35,6 +37,10 @@ use facts::CallFacts;
 pub(crate) enum RuleRefusal {
     /// With the operator's message.
     Denied(String),
+    /// The call may use none of the rule's targets.
+    NoTarget,
+    /// The rule confines calls, and its condition could not be evaluated.
+    Undecided,
     Quality(u8),
     /// The limit, and the lowest bound among the models that have one.
     Cost(NanoUsd, Option<NanoUsd>),
@@ -45,6 +51,12 @@ impl RuleRefusal {
         let dollars = settings::decimal::text;
         let message = match self {
             Self::Denied(message) => format!("The routing rule {rule} denies this request: {message}"),
+            Self::NoTarget => format!(
+                "The routing rule {rule} keeps this request to its own targets, and none of them may serve it. Ask your operator; `portolan route explain` shows why."
+            ),
+            Self::Undecided => format!(
+                "The routing rule {rule} decides where this request may go, and could not be evaluated. Shorten the request, or ask your operator."
+            ),
             Self::Quality(least) => format!(
                 "The routing rule {rule} requires a quality of {least}, which no model available to this request has. Ask your operator."
             ),
@@ -71,44 +83,49 @@ pub(crate) fn apply(
     CallRequest { arrival, caller, details }: &CallRequest,
     mut call: ParsedCall,
 ) -> Result<ParsedCall, Rejection> {
-    let (routes, rules) = (caller.routes(), caller.rules());
-    if rules.is_empty() {
-        return Ok(call);
-    }
-    let name = routes.resolve(call.model());
-    let configured = routes.pattern_of(name).map_or(name, base::ModelName::as_str);
-    let is_allowed = || routes.find(name).is_some() && caller.principal().may_use_model(name);
-    let Some(route) = rules.find(configured).filter(|_rules| is_allowed()) else {
-        return Ok(call);
-    };
-    let chosen =
-        RuleChoice { router, arrival, caller, call: &call, trace: &details.route_trace, route }.select();
-    if let Some((chosen, _resolved_route)) = &chosen
-        && !chosen.rule.parameters.is_empty()
-        && chosen.rule.deny.is_none()
+    let outcome = select(router, arrival, caller, &call, &details.route_trace);
+    if let Some((rule, _resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref())
+        && !rule.parameters.is_empty()
+        && rule.deny.is_none()
         && call.has_parameters()
         && arrival.target.verb != CallKind::CountTokens
     {
         let request = (arrival.target.form.api, call.operation());
         call = call.rewritten(&arrival.target, &|json: &[u8]| {
-            body::hold_copy(
-                &router.node,
-                caller,
-                parameters::overridden(json, request, &chosen.rule.parameters)?,
-            )
+            body::hold_copy(&router.node, caller, parameters::overridden(json, request, &rule.parameters)?)
         })?;
         details.route_trace.step("rule", || {
-            let set = chosen.rule.parameters.iter().map(|(name, value)| {
+            let set = rule.parameters.iter().map(|(name, value)| {
                 let note =
                     if parameters::is_in_api(name, request) { "" } else { " (left out: not in this API)" };
                 format!("{name} to {value}{note}")
             });
-            format!("{} sets {}", chosen.rule.name, set.collect::<Vec<_>>().join(", "))
+            format!("{} sets {}", rule.name, set.collect::<Vec<_>>().join(", "))
         });
     }
-    let applied = chosen.map(|(chosen, resolved_route)| (Arc::clone(&chosen.rule), resolved_route));
-    call.set_rule_outcome(RuleOutcome { applied, all_targets: Arc::clone(&route.all_targets) });
+    call.set_rule_outcome(outcome);
     Ok(call)
+}
+
+/// Evaluates the rules of the requested route; `None` if it has none, or the caller may not request it.
+pub(super) fn select(
+    router: &Router,
+    arrival: &Arrival,
+    caller: &Caller,
+    call: &ParsedCall,
+    trace: &RouteTrace,
+) -> Option<RuleOutcome> {
+    let (routes, rules) = (caller.routes(), Some(caller.rules()).filter(|rules| !rules.is_empty())?);
+    let name = routes.resolve(call.model());
+    let route = rules.find(routes.pattern_of(name).map_or(name, base::ModelName::as_str))?;
+    destination::find_name(caller, name).ok()?;
+    let choice = RuleChoice { router, arrival, caller, call, trace, route, is_undecided: Cell::new(false) };
+    let applied = choice.select().map(|(chosen, targets)| (Arc::clone(&chosen.rule), targets));
+    Some(RuleOutcome {
+        applied,
+        is_undecided: choice.is_undecided.get(),
+        all_targets: Arc::clone(&route.all_targets),
+    })
 }
 
 /// Refuses a call that its rule denies, or leaves without a model.
@@ -117,24 +134,13 @@ pub(crate) fn apply(
 /// [`RouteError::Rule`] with the reason.
 pub(crate) fn check(call: &ParsedCall) -> Result<(), RouteError> {
     let Some((rule, resolved_route)) = call.applied_rule().zip(call.rule_route()) else { return Ok(()) };
-    let quality = rule.min_quality.filter(|_least| resolved_route.candidates().next().is_none());
-    let refusal = rule.deny.clone().map(RuleRefusal::Denied).or_else(|| quality.map(RuleRefusal::Quality));
-    refusal.map_or(Ok(()), |refusal| Err(RouteError::Rule(rule.name.clone(), refusal)))
-}
-
-/// Applies `min_quality` to the models that joined the route after its rule was chosen: substitutes and canaries.
-///
-/// # Errors
-/// [`RouteError::Rule`] if none is left.
-pub(super) fn retain_rated(left: &mut Candidates<'_>, call: &ParsedCall) -> Result<(), RouteError> {
-    let Some((rule, targets)) = call.applied_rule().zip(call.rule_route()) else { return Ok(()) };
-    let Some(least) = rule.min_quality else { return Ok(()) };
-    let is_any = left.require(|candidate, ()| {
-        let is_rated = candidate.model.policy.registry.quality >= Some(least)
-            || targets.candidates().any(|target| target.index == candidate.index);
-        (!is_rated).then_some(ExclusionReason::RuleQuality { least })
-    });
-    if is_any { Ok(()) } else { Err(RouteError::Rule(rule.name.clone(), RuleRefusal::Quality(least))) }
+    let refusal = match &rule.deny {
+        Some(message) => RuleRefusal::Denied(message.clone()),
+        None if call.is_rule_undecided() => RuleRefusal::Undecided,
+        None if resolved_route.candidates().next().is_some() => return Ok(()),
+        None => rule.min_quality.map_or(RuleRefusal::NoTarget, RuleRefusal::Quality),
+    };
+    Err(RouteError::Rule(rule.name.clone(), refusal))
 }
 
 /// Removes the models at which the call could cost more than its rule allows.
@@ -164,30 +170,6 @@ pub(super) fn describe_cost(limit: NanoUsd, cost: Option<NanoUsd>) -> String {
     format!("the request could cost {cost}, above the rule's `max_cost` of ${}", dollars(limit))
 }
 
-/// The models to which the rules of the route `name` may send this caller's calls.
-pub(crate) fn reachable_targets<'a>(
-    caller: &'a Caller,
-    name: &str,
-) -> impl Iterator<Item = &'a Arc<ModelCandidate>> + use<'a> {
-    let targets = caller.rules().find(name).into_iter().flat_map(|rules| rules.all_targets.candidates());
-    targets.filter(move |candidate| is_reachable(caller, candidate))
-}
-
-/// Whether the caller's key and its tenant each reach a model without rules, through any name on their lists.
-pub(super) fn is_reachable(caller: &Caller, candidate: &ModelCandidate) -> bool {
-    let (snapshot, principal) = (caller.snapshot(), caller.principal());
-    let leads_to_it = |name: &base::ModelName| {
-        let resolved_route = caller.routes().find_unlisted(name.as_str());
-        resolved_route.is_some_and(|resolved_route| {
-            resolved_route.candidates().any(|other| other.index == candidate.index)
-        })
-    };
-    let listed = || principal.definition(snapshot.catalog()).and_then(|key| key.models.as_ref());
-    caller.routes().is_within_list(candidate)
-        && (principal.may_use_model(candidate.model.name.as_str())
-            || listed().is_some_and(|names| names.iter().any(leads_to_it)))
-}
-
 /// The choice of a rule for one call.
 struct RuleChoice<'a, 'r> {
     router: &'a Router,
@@ -196,19 +178,28 @@ struct RuleChoice<'a, 'r> {
     call: &'a ParsedCall,
     trace: &'a RouteTrace,
     route: &'r ResolvedRules,
+    /// Whether the chosen rule won without a result of its condition.
+    is_undecided: Cell<bool>,
 }
 
 impl<'r> RuleChoice<'_, 'r> {
     fn select(&self) -> Option<(&'r ResolvedRule, Arc<ResolvedRoute>)> {
-        let (trace, unmatched) = (self.trace, Cell::new(0_usize));
+        let (trace, unmatched, failed) = (self.trace, Cell::new(0_usize), Cell::new(None));
         let chosen = self.route.conditions.select(
             &CallFacts::new(self.router, self.arrival, self.caller, self.call),
             |index, verdict: Verdict| match verdict {
                 Ok(is_match) => unmatched.set(unmatched.get() + usize::from(!is_match)),
-                Err(error) => self.report_error(index, error),
+                Err(error) => {
+                    failed.set(Some(index));
+                    self.report_error(index, error);
+                }
             },
             |index| {
                 let resolved = self.route.rules.get(index)?;
+                if failed.get() == Some(index) {
+                    self.is_undecided.set(true);
+                    return Some((resolved, Arc::clone(&resolved.resolved_route)));
+                }
                 Some((resolved, self.targets_of(resolved)?))
             },
         );
@@ -244,17 +235,19 @@ impl<'r> RuleChoice<'_, 'r> {
         }
     }
 
-    /// The rule's targets that this call may use. `None` skips a rule whose own targets are all out of the caller's
-    /// reach. A rule whose `min_quality` leaves none is not skipped, since the next rule would ignore that limit.
+    /// The rule's targets that this call may use. `None` skips a rule that allows it and whose own targets are all out of
+    /// the caller's reach. A rule whose `min_quality` leaves none is not skipped, since the next would ignore that limit.
     fn targets_of(&self, resolved: &ResolvedRule) -> Option<Arc<ResolvedRoute>> {
         let (ResolvedRule { rule, resolved_route, below_quality, .. }, trace) = (resolved, self.trace);
         if rule.deny.is_some() {
             return Some(Arc::clone(resolved_route));
         }
-        let barrier = |candidate: &ModelCandidate| {
-            if rule.targets.is_empty() { None } else { self.barrier(candidate) }
+        let barrier = |candidate: &Arc<ModelCandidate>| {
+            if rule.targets.is_empty() { None } else { self.barrier(resolved_route, candidate) }
         };
-        if resolved_route.candidates().all(|candidate| barrier(candidate).is_some()) {
+        if rule.allows(RuleException::NextRule)
+            && resolved_route.candidates().all(|candidate| barrier(candidate).is_some())
+        {
             trace.step("rule", || {
                 let reasons = resolved_route.candidates().filter_map(|candidate| {
                     Some(format!("{}: {}", candidate.model.name, barrier(candidate)?))
@@ -263,30 +256,30 @@ impl<'r> RuleChoice<'_, 'r> {
             });
             return None;
         }
-        let exclusion = |candidate: &ModelCandidate| {
+        let exclusion = |candidate: &Arc<ModelCandidate>| {
             let least = rule.min_quality.filter(|_least| below_quality.contains(&candidate.model.name));
-            barrier(candidate).or_else(|| least.map(|least| ExclusionReason::RuleQuality { least }))
+            barrier(candidate).or_else(|| least.map(|least| ExclusionReason::Denied(Denial::Quality(least))))
         };
         if resolved_route.candidates().all(|candidate| exclusion(candidate).is_none()) {
             return Some(Arc::clone(resolved_route));
         }
-        let keeps = |candidate: &ModelCandidate| {
+        let keeps = |candidate: &Arc<ModelCandidate>| {
             exclusion(candidate).inspect(|reason| trace.exclude(candidate, reason)).is_none()
         };
         Some(Arc::new(resolved_route.retaining(keeps)))
     }
 
     /// The reason why no rule may send this call to a model.
-    fn barrier(&self, candidate: &ModelCandidate) -> Option<ExclusionReason> {
-        let (operation, residency) = (self.call.operation(), self.caller.residency());
-        if !is_reachable(self.caller, candidate) {
-            Some(ExclusionReason::KeyModels)
-        } else if residency.regions().is_some() && !candidate.is_within(residency) {
-            Some(ExclusionReason::Residency)
-        } else if !candidate.model.operations.contains(&operation) {
-            Some(ExclusionReason::Operation(operation))
-        } else {
-            self.is_other_space(candidate).then_some(ExclusionReason::EmbeddingSpace)
+    fn barrier(&self, targets: &ResolvedRoute, model: &Arc<ModelCandidate>) -> Option<ExclusionReason> {
+        let Self { caller, call, .. } = *self;
+        let name = caller.routes().resolve(call.model());
+        let sender = Sender { caller, name, scenario: Scenario::Exempt, call: Some(call) };
+        match sender.check(model, Approach::new(targets, ModelRole::RuleTarget, model)) {
+            Err(denial @ (Denial::Unlisted(_) | Denial::Residency | Denial::Operation(_))) => {
+                Some(ExclusionReason::Denied(denial))
+            }
+            // Other denials do not skip a rule. Routing finds them again.
+            Ok(_) | Err(_) => self.is_other_space(model).then_some(ExclusionReason::EmbeddingSpace),
         }
     }
 

@@ -58,14 +58,14 @@ pub(super) fn route_over(
     resolved_route: &Arc<ResolvedRoute>,
     context: &RoutingContext<'_>,
 ) -> Result<CallRoute, RouteError> {
-    let routed = super::route_over(resolved_route, context);
+    let routed = super::route_over(resolved_route, context.target_role(), context);
     let can_serve = |route: &CallRoute| route.bounds.iter().any(|(model, _)| route.gate.admits(*model, None));
     if routed.as_ref().is_ok_and(can_serve) {
         return routed;
     }
     resolved_route
         .without_conditional_substitutes()
-        .map_or(routed, |own| super::route_over(&Arc::new(own), context))
+        .map_or(routed, |own| super::route_over(&Arc::new(own), context.target_role(), context))
 }
 
 /// The gate of a call whose filters have left the models in `bounds`.

@@ -7,11 +7,11 @@ use wire::ledger::{Outcome, Receipt};
 use super::{CallBill, CallState};
 use crate::pipeline::admission::thresholds;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::routing::session::SessionRoute;
 
 /// The totals that a session's earlier receipts cover.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PaidInstalments {
-    pub(super) tokens: Tokens,
     pub(super) busy_ms: u32,
     /// The end time and input tokens of the last response. The next response reads that input again.
     pub(super) last: Option<(Mono, Tokens)>,
@@ -38,8 +38,10 @@ impl CallState {
             ..open.receipt(&bill, Outcome::Complete, None)
         };
         open.report(&receipt, ended);
-        open.billing.paid.tokens =
-            open.billing.paid.tokens.saturating_add(bill.usage.input).saturating_add(bill.usage.output);
+        if let Some((attempt, _bound)) = &open.attempts.last {
+            let tokens = bill.usage.input.saturating_add(bill.usage.output);
+            services.admission.count_tokens(&open.caller, &attempt.candidate.model.name, tokens);
+        }
         open.billing.paid.last = Some((ended, bill.usage.input));
         open.billing.paid.busy_ms = open.billing.paid.busy_ms.saturating_add(bill.usage.busy_ms);
         let payers: Vec<_> = open.payers().cloned().collect();
@@ -54,6 +56,36 @@ impl CallState {
         hold.settle_part(receipt, &bill.actual);
         thresholds::evaluate(call, &payers, open.caller.principal(), &services.budgets).refused.is_none()
             && (amounts.is_empty() || hold.renew(&amounts).await)
+            && open.record_intent(true)
+    }
+
+    /// Moves a session between two responses to the budgets and prices of `next`. A hold that it has (`is_held`) stays if
+    /// its amounts do. Returns whether the budgets hold for another response.
+    pub(crate) async fn readmit(&mut self, call: &mut ParsedCall, next: SessionRoute, is_held: bool) -> bool {
+        let SessionRoute { caller, model, mut route } = next;
+        let Some((open, bound)) = self.0.as_deref_mut().zip(route.bound(&model).copied()) else {
+            return false;
+        };
+        if base::mutant!(SessionKeepsPayers) {
+            return is_held;
+        }
+        if let Some((attempt, own)) = &mut open.attempts.last {
+            (attempt.candidate, *own) = (model, bound);
+        }
+        (open.caller, open.details.rule) = (caller, call.rule().cloned());
+        if is_held && route.hold_amounts() == open.permit.hold_amounts {
+            open.permit.payers = route.payers().to_vec();
+            return thresholds::evaluate(
+                call,
+                route.payers(),
+                open.caller.principal(),
+                &open.services.budgets,
+            )
+            .refused
+            .is_none();
+        }
+        open.end_intent();
+        open.permit.exchange_hold(&open.services.admission, &open.caller, call, &mut route).await
             && open.record_intent(true)
     }
 }

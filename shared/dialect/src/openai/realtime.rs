@@ -39,6 +39,10 @@ pub struct MeteredServerEvent {
     pub event: Bytes,
     /// Whether the event ends billable work.
     pub is_billed: bool,
+    /// Whether the event begins a response that the client did not request, as voice activity detection does.
+    pub is_unrequested: bool,
+    /// Whether the event holds the whole text of a response or a transcription.
+    pub has_final_text: bool,
     /// The usage of that work, if reported.
     pub usage: Option<Usage>,
 }
@@ -101,6 +105,17 @@ impl RealtimeSession {
         Ok(None)
     }
 
+    /// Whether [`Self::next_request`] has one.
+    #[must_use]
+    pub fn has_next_request(&self) -> bool {
+        !self.is_busy() && !self.queued.is_empty()
+    }
+
+    /// Discards the next queued `response.create`.
+    pub fn refuse_next_request(&mut self) {
+        self.queued.pop_front();
+    }
+
     /// Returns the next queued `response.create`, if the session is idle.
     pub fn next_request(&mut self) -> Option<Bytes> {
         if self.is_busy() {
@@ -117,10 +132,16 @@ impl RealtimeSession {
         let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
         let (response, item) = (response.unwrap_or_default(), item_id.unwrap_or_default());
         let usage = response.usage.or(usage).and_then(|raw| results::usage(raw, self.tokens_per_s));
-        let mut metered = MeteredServerEvent { event: event.clone(), is_billed: false, usage };
+        let mut metered = MeteredServerEvent {
+            event: event.clone(),
+            is_billed: false,
+            is_unrequested: false,
+            has_final_text: false,
+            usage,
+        };
         match r#type.as_str() {
             "response.created" => {
-                self.pending_request = None;
+                metered.is_unrequested = self.pending_request.take().is_none();
                 self.active.push(Some(response.id).filter(|id| id.len() <= 256 && self.active.len() < 64)?);
             }
             "response.done" => {
@@ -128,7 +149,7 @@ impl RealtimeSession {
                     self.pending_request = None;
                 }
                 self.active.retain(|id| *id != response.id);
-                metered.is_billed = true;
+                (metered.is_billed, metered.has_final_text) = (true, true);
             }
             "conversation.item.input_audio_transcription.delta" => {
                 self.transcribing
@@ -137,7 +158,7 @@ impl RealtimeSession {
             "conversation.item.input_audio_transcription.completed"
             | "conversation.item.input_audio_transcription.failed" => {
                 self.transcribing.remove(&item);
-                metered.is_billed = usage.is_some();
+                (metered.is_billed, metered.has_final_text) = (usage.is_some(), true);
             }
             "error" if memchr::memmem::find(event, self.request_marker.as_bytes()).is_some() => {
                 let (ours, theirs) = (

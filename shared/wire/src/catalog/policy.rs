@@ -14,6 +14,7 @@ pub mod model;
 pub mod overrides;
 pub mod prefill;
 pub mod provider;
+pub mod provider_tools;
 pub mod registration;
 pub mod registry;
 pub mod replica;

@@ -1,5 +1,7 @@
 //! Collects the texts of a call for the content log: the request after its guardrails, and the response as it is sent.
 
+mod protocols;
+
 use std::sync::{Arc, LazyLock};
 
 use base::TenantName;
@@ -77,6 +79,9 @@ impl CallPolicy {
     pub(crate) async fn log_response(self: Arc<Self>, result: &mut HandlerResult) {
         let Ok(response) = result else { return };
         let call = self.logged.lock().as_ref().map(|call| (call.operation, call.form));
+        if matches!(call, Some((Operation::Infer, _))) {
+            return self.log_output_tensors(response);
+        }
         let Some((operation, form)) = call.filter(|call| response::has_text(call.0)) else { return };
         let is_stream = is_event_stream(response.headers()) || form.framing == ResponseFraming::Array;
         match response.body().as_buffered().cloned() {

@@ -76,11 +76,12 @@ impl<'a> CallFacts<'a> {
     fn modalities(&self) -> &[Value<'static>] {
         self.modalities.get_or_init(|| {
             let (size, operation) = (&self.call.scanned().facts, self.call.operation());
+            let more = self.call.unconverted_content();
             let present = [
                 ("text", !operation.takes_audio() && operation != Operation::Infer),
-                ("image", size.images > 0 || operation == Operation::ImageEdits),
-                ("audio", size.audio.parts > 0 || operation.takes_audio()),
-                ("file", size.files > 0),
+                ("image", more.image || size.images > 0 || operation == Operation::ImageEdits),
+                ("audio", more.audio || size.audio.parts > 0 || operation.takes_audio()),
+                ("file", more.file || size.files > 0),
             ];
             present
                 .into_iter()
@@ -127,14 +128,9 @@ impl Facts for CallFacts<'_> {
                 Value::count(self.tokens.get_or_init(|| call.estimated_text_tokens()).0)
             }
             Variable::PromptBytes => Value::count(call.len()),
-            Variable::PromptMessages | Variable::Modalities | Variable::HasTools
-                if call.has_unread_content() =>
-            {
-                return None;
-            }
-            Variable::PromptMessages => Value::count(call.scanned().facts.messages),
+            Variable::PromptMessages => Value::count(call.message_count()),
             Variable::Modalities => Value::List(self.modalities()),
-            Variable::HasTools => Value::Bool(call.scanned().uses.tools),
+            Variable::HasTools => Value::Bool(call.scanned().uses.tools || call.unconverted_content().tools),
             Variable::Tenant => principal.tenant.as_str().into(),
             Variable::App => principal.app.as_str().into(),
             Variable::Key => principal.key.as_str().into(),
@@ -143,7 +139,9 @@ impl Facts for CallFacts<'_> {
                 self.policies().find_map(|policy| policy.environment.as_ref())?.as_str().into()
             }
             Variable::Country => match &arrival.connection.location {
-                ClientLocation::Country(country) => country.as_str().into(),
+                ClientLocation::Country(country) | ClientLocation::StoredFrom(country) => {
+                    country.as_str().into()
+                }
                 ClientLocation::Unknown | ClientLocation::Stored => return None,
             },
             Variable::RemainingUsd => {
@@ -174,6 +172,8 @@ impl Facts for CallFacts<'_> {
     }
 
     fn time(&self) -> Option<WallMs> {
-        Some(self.arrival.at)
+        // A session's rules are evaluated again for each turn.
+        let is_session = self.call.operation() == Operation::Realtime && !self.arrival.is_dry_run();
+        Some(if is_session { self.router.node.host.wall() } else { self.arrival.at })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Name, NanoUsd};
+use base::{Name, NanoUsd, Since};
 use serde::{Deserialize, Serialize};
 
 use crate::calendar::BudgetTimeZone;
@@ -33,6 +33,42 @@ pub struct Rule {
     pub min_quality: Option<u8>,
     /// Rules for the calls that match this one, in order.
     pub rules: Vec<Self>,
+    /// The ways in which a matching call may reach other models than `targets`. Inherited only together with them.
+    pub exceptions: Since<3, Vec<RuleException>>,
+}
+
+/// A way in which a call may leave the targets of its rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleException {
+    /// The rule is skipped if the call may use none of its targets, or if its condition is undecided.
+    NextRule,
+    /// The route's last resort.
+    LastResort,
+    /// The tenant's substitutes.
+    Substitutes,
+    /// The canaries of the targets.
+    Canaries,
+    /// The shadow of the route or of a target.
+    Shadow,
+}
+
+impl RuleException {
+    /// All exceptions.
+    pub const ALL: [Self; 5] =
+        [Self::NextRule, Self::LastResort, Self::Substitutes, Self::Canaries, Self::Shadow];
+
+    /// The name in configuration files.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NextRule => "next_rule",
+            Self::LastResort => "last_resort",
+            Self::Substitutes => "substitutes",
+            Self::Canaries => "canaries",
+            Self::Shadow => "shadow",
+        }
+    }
 }
 
 impl Rule {
@@ -51,7 +87,14 @@ impl Rule {
             max_cost: None,
             min_quality: None,
             rules: Vec::new(),
+            exceptions: Since(Vec::new()),
         }
+    }
+
+    /// Whether a matching call may reach other models than the rule's own targets in this way.
+    #[must_use]
+    pub fn allows(&self, exception: RuleException) -> bool {
+        self.targets.is_empty() || self.exceptions.contains(&exception)
     }
 }
 

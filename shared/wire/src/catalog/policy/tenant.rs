@@ -25,4 +25,6 @@ pub struct TenantPolicy {
     pub content_log: Option<std::sync::Arc<super::content_log::ContentLog>>,
     /// A part of its cache keys, which a purge raises. Central maintains it; files do not contain it.
     pub cache_generation: u64,
+    /// The tools that providers may run for it. If `None`, its residency and MCP lists decide.
+    pub provider_tools: base::Since<3, Option<Vec<super::provider_tools::ProviderTool>>>,
 }

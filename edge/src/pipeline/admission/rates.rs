@@ -1,0 +1,68 @@
+//! Rate limits for work that takes no concurrency slot of its own: a replay, a resumed stream and a session's turn.
+
+use base::{ModelName, Tokens};
+use edge_core::limits::{Cost, LimitExceeded};
+
+use super::{Admission, AdmissionError, LimitLevel};
+use crate::identity::Caller;
+use crate::limits::{LimitRefusal, RateLimitStatus};
+use crate::pipeline::request::CallRequest;
+use crate::rejection::Rejection;
+use crate::snapshot::SharedLimiter;
+
+impl Admission {
+    pub(crate) fn admit_replay(&self, request: &mut CallRequest) -> Result<(), Rejection> {
+        self.count_repeat(&request.caller).map_err(|denied| self.refuse(request, denied))
+    }
+
+    /// Counts a request for an earlier response. Token rates do not apply, since that response may have used them up.
+    pub(crate) fn count_repeat(&self, caller: &Caller) -> Result<(), AdmissionError> {
+        self.count_request(caller, None)
+    }
+
+    /// Counts a further response in a session with `model`.
+    pub(crate) fn count_turn(&self, caller: &Caller, model: &ModelName) -> Result<(), AdmissionError> {
+        self.count_request(caller, Some(model))
+    }
+
+    /// Counts the tokens of a session's response.
+    pub(crate) fn count_tokens(&self, caller: &Caller, model: &ModelName, Tokens(tokens): Tokens) {
+        for limiter in limiters(caller, Some(model)).map(|(_level, limiter)| limiter).chain([&self.limiter]) {
+            limiter.lock().charge(self.node.host.now(), Cost { tokens, ..Cost::default() });
+        }
+    }
+
+    fn count_request(&self, caller: &Caller, model: Option<&ModelName>) -> Result<(), AdmissionError> {
+        let (now, cost) = (self.node.host.now(), Cost { is_new_call: true, ..Cost::default() });
+        let mut locked: Vec<_> =
+            limiters(caller, model).map(|(level, limiter)| (level, limiter.lock())).collect();
+        let exceeded = locked.iter().flat_map(|(level, limiter)| {
+            limiter
+                .exceeded_rates(now, cost)
+                .filter(|(kind, _until)| model.is_some() || !kind.counts_tokens())
+                .map(|(kind, until)| (*level, LimitExceeded::Rate(kind, until)))
+        });
+        let longest = exceeded.max_by_key(|(_level, exceeded)| exceeded.until());
+        if let Some(refusal) = LimitRefusal::of(None, longest, RateLimitStatus::default()) {
+            return Err(AdmissionError::Limit(refusal));
+        }
+        locked.iter_mut().for_each(|(_level, limiter)| limiter.charge(now, cost));
+        Ok(())
+    }
+}
+
+/// In locking order.
+fn limiters<'a>(
+    caller: &'a Caller,
+    model: Option<&ModelName>,
+) -> impl Iterator<Item = (LimitLevel, &'a SharedLimiter)> + use<'a> {
+    let principal = caller.principal();
+    let of_model = model.and_then(|model| caller.snapshot().model_limiter(model));
+    [
+        (LimitLevel::Tenant, &principal.tenant_limiter),
+        (LimitLevel::App, &principal.app_limiter),
+        (LimitLevel::Key, &principal.key_limiter),
+    ]
+    .into_iter()
+    .chain(of_model.map(|limiter| (LimitLevel::Model, limiter)))
+}

@@ -1,0 +1,88 @@
+//! The guardrails and system prompts that bind a call.
+//!
+//! A route *wraps* the model of its own name. Its guardrails then belong to that model, whichever name leads there.
+
+use std::sync::Arc;
+
+use edge_core::plan::ModelCandidate;
+use wire::catalog::{Model, PromptRef, Route};
+
+use crate::identity::Caller;
+use crate::snapshot::guardrails::CompiledGuardrail;
+
+/// The guardrails of the tenant, the app, the key, the route `name` and its models, in that order, each once.
+pub(crate) fn guardrails(caller: &Caller, name: Option<&str>) -> Vec<Arc<CompiledGuardrail>> {
+    let (snapshot, principal, mut all) = (caller.snapshot(), caller.principal(), Vec::new());
+    if snapshot.catalog().guardrails.is_empty() {
+        return all;
+    }
+    let app = snapshot.catalog().apps.get(&(principal.tenant.clone(), principal.app.clone()));
+    let of_caller = [
+        Some(&principal.tenant_policy.caller.guardrails),
+        app.and_then(|app| Some(&app.policy.0.as_ref()?.guardrails)),
+        principal.definition(snapshot.catalog()).and_then(|key| Some(&key.policy.0.as_ref()?.guardrails)),
+    ];
+    let wrappers = name.and_then(|name| wrappers_behind(caller, name)).unwrap_or_default();
+    let routes = name.and_then(|name| caller.route(name)).into_iter().chain(wrappers);
+    let lists = of_caller.into_iter().flatten().chain(routes.map(|route| &route.policy.guardrails));
+    for guardrail in lists.flatten().filter_map(|name| snapshot.guardrails().get(name)) {
+        if !all.iter().any(|known| Arc::ptr_eq(known, guardrail)) {
+            all.push(Arc::clone(guardrail));
+        }
+    }
+    all
+}
+
+/// The prompts of a call and their texts. The route's come first, so that its tenants share a cached prefix.
+pub(crate) fn prompts(caller: &Caller, name: &str) -> (Vec<PromptRef>, Vec<Arc<str>>) {
+    let (mut versions, mut texts) = (Vec::<PromptRef>::new(), Vec::new());
+    let of_route = caller.route(name).into_iter().flat_map(|route| &route.policy.prompts);
+    for reference in of_route.chain(&caller.principal().tenant_policy.prompts) {
+        if versions.iter().all(|known| known.name != reference.name)
+            && let Some((version, text)) = caller.snapshot().catalog().prompt_text(reference)
+        {
+            versions.push(PromptRef { name: reference.name.clone(), version: Some(version) });
+            texts.push(Arc::clone(text));
+        }
+    }
+    (versions, texts)
+}
+
+/// The routes with guardrails, prompts or rules that wrap a model for the caller's tenant.
+pub(super) fn wrappers<'a>(caller: &'a Caller, candidate: &ModelCandidate) -> Vec<&'a Route> {
+    let (catalog, wrapped, model) =
+        (caller.snapshot().catalog(), caller.snapshot().wrapped_models(), &candidate.model);
+    let similar = candidate.matched.iter().flat_map(|_matched| wrapped);
+    let similar =
+        similar.filter(|name| catalog.models.get(*name).is_some_and(|other| is_variant(model, other)));
+    let routes =
+        wrapped.get(&model.name).into_iter().chain(similar).filter_map(|name| catalog.routes.get(name));
+    routes.filter(|route| catalog.offers_route(route, Some(&caller.principal().tenant))).collect()
+}
+
+/// The wrappers of every model that may serve a call for `name`, since guardrails run before one is chosen. Canaries and
+/// shadows must not change a call, so they add none, and get only the calls that have their guardrails.
+fn wrappers_behind<'a>(caller: &'a Caller, name: &str) -> Option<Vec<&'a Route>> {
+    caller.snapshot().wrapped_models().first()?;
+    let routes = caller.routes();
+    let name = routes.resolve(name);
+    let own = routes.find(name)?;
+    let rules = caller.rules().find(routes.pattern_of(name).map_or(name, base::ModelName::as_str));
+    let route = routes.filled(name, rules.map_or(own, |rules| &rules.all_targets)).ok()?;
+    let substituted = routes.substituted(name, &route, &caller.principal().tenant_policy.substitutes);
+    let last_resort = own.last_resort().into_iter().flat_map(|fallback| fallback.candidates());
+    let models = substituted.as_ref().unwrap_or(&route).candidates().chain(last_resort);
+    Some(models.flat_map(|model| wrappers(caller, model)).collect())
+}
+
+/// Whether a filled wildcard model is `other` in another spelling, or with a date or a tag.
+fn is_variant(filled: &Model, other: &Model) -> bool {
+    let is_date = |rest: &str| {
+        rest.starts_with("-20") && rest.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit())
+    };
+    filled.upstream_name().split_at_checked(other.upstream_name().len()).is_some_and(|(start, rest)| {
+        start.eq_ignore_ascii_case(other.upstream_name())
+            && (rest.is_empty() || rest.starts_with(':') || is_date(rest))
+            && filled.shares_upstream(other)
+    })
+}
