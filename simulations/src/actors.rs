@@ -15,6 +15,7 @@ mod observer;
 mod operator;
 mod registrant;
 mod rollouts;
+mod sessions;
 mod webhooks;
 
 pub use agent::{AgentClient, AgentKind};
@@ -30,3 +31,4 @@ pub use model::ModelServer;
 pub use observer::{MeshObserver, observation};
 pub use operator::ConfigOperator;
 pub use registrant::{HEARTBEAT_TIMEOUT, Registrant, watch_registrations};
+pub use sessions::{SessionClient, session_objects};

@@ -8,6 +8,7 @@ mod keys;
 mod registers;
 mod registrations;
 mod rollouts;
+mod sessions;
 mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
 pub use rollouts::{ObservedRollout, RolloutRead};
+pub use sessions::{SESSION_BUDGET_CENTS, SESSION_MODEL, SessionResponse};
 pub use webhooks::ReceivedEvent;
 
 /// All observations of the actors in one run.
@@ -56,6 +58,8 @@ pub struct History {
     pub tokens: Vec<ObservedSecret>,
     /// Reads of the minted keys.
     pub key_listings: Vec<KeyListing>,
+    /// Responses that model servers gave in realtime sessions.
+    pub session_responses: Vec<SessionResponse>,
     /// Embeddings requests of clients.
     pub embeddings: Vec<EmbeddingsCall>,
     /// Embeddings requests that model servers answered.

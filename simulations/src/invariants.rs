@@ -49,6 +49,7 @@ mod registration_liveness;
 mod rollout_safety;
 mod scenario_expectations;
 mod serving_model_price;
+mod session_budget;
 mod settlement_matches_records;
 mod shadow_isolation;
 mod single_outcome;
@@ -139,6 +140,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("registered", registration_liveness::judge),
     ("minted", minted_key_validity::judge),
     ("tokens", jwt_validity::judge),
+    ("sessions", session_budget::judge),
     ("canary", rollout_safety::judge),
     ("verified", verification_before_traffic::judge),
     ("notified", webhook_delivery::judge),

@@ -166,6 +166,9 @@ impl ModelServer {
         by: Option<String>,
     ) -> io::Result<Response<Body>> {
         let path = request.uri().path().to_owned();
+        if path == "/v1/realtime" {
+            return super::sessions::accept(host, &self.0.recorder, request);
+        }
         if path.starts_with("/mcp/") {
             return self.answer_mcp(host, request, by).await;
         }

@@ -73,7 +73,9 @@ fn amount(evidence: &Evidence, level: &BudgetSpec, call: &ObservedCall) -> Optio
         | BudgetOwner::Scenario
         | BudgetOwner::User => call.strict,
         BudgetOwner::Model(model) => {
-            call.strict && !whole.is_empty() && whole.iter().all(|served| served.model == *model)
+            call.strict
+                && !whole.is_empty()
+                && whole.iter().all(|served| is_covered(evidence, model, &served.model))
         }
         BudgetOwner::Provider(name) => !whole.is_empty() && whole.iter().all(|served| served.server == *name),
         BudgetOwner::Overhead(_) | BudgetOwner::Shadow(_) => false,
@@ -87,6 +89,12 @@ fn amount(evidence: &Evidence, level: &BudgetSpec, call: &ObservedCall) -> Optio
     pays.then_some(amount)
 }
 
+/// Whether the budget of `model` pays for a call at `served`: that model, or its canary, which no client requests by name.
+fn is_covered(evidence: &Evidence, model: &str, served: &str) -> bool {
+    served == model
+        || evidence.history.rollouts.iter().any(|one| one.baseline == model && one.canary == served)
+}
+
 /// What a budget settled differs from what the records of its calls say.
 fn differs(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {
     let settled = rows(evidence, level, |row| row.receipts.0) + rows(evidence, level, |row| row.settling.0);
@@ -97,7 +105,8 @@ fn differs(evidence: &Evidence, level: &BudgetSpec) -> Option<Violation> {
         | BudgetOwner::Scenario
         | BudgetOwner::User => record.tenant.as_deref() == Some("strict"),
         BudgetOwner::Model(model) => {
-            record.tenant.as_deref() == Some("strict") && record.paid.model.as_ref() == Some(model)
+            record.tenant.as_deref() == Some("strict")
+                && record.paid.model.as_ref().is_some_and(|paid| is_covered(evidence, model, paid))
         }
         BudgetOwner::Provider(provider) => record.paid.provider.as_ref() == Some(provider),
         BudgetOwner::Overhead(_) | BudgetOwner::Shadow(_) => false,

@@ -8,14 +8,16 @@ use base::Mono;
 
 use super::{Violation, violation};
 use crate::evidence::{EdgeRecord, Evidence};
-use crate::history::CallOutcome;
+use crate::history::{CallOutcome, SESSION_MODEL};
 
 /// Records wait at most this long for the disk.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut by_request: BTreeMap<&str, Vec<&EdgeRecord>> = BTreeMap::new();
-    for record in &evidence.records {
+    // A realtime session has a record for each response.
+    for record in evidence.records.iter().filter(|record| record.paid.model.as_deref() != Some(SESSION_MODEL))
+    {
         by_request.entry(&record.request).or_default().push(record);
     }
     let mut found = Vec::new();

@@ -3,7 +3,7 @@
 use runtime::{StopToken, Task};
 
 use super::{PlayError, RunEnvironment};
-use crate::actors::{AgentClient, AgentKind, KeyOperator};
+use crate::actors::{AgentClient, AgentKind, KeyOperator, SessionClient, session_objects};
 use crate::scenario::Scenario;
 
 impl RunEnvironment {
@@ -15,6 +15,10 @@ impl RunEnvironment {
             let budgets = kind.tenants().into_iter().map(|(name, _limit)| (name.to_owned(), name.to_owned()));
             self.recorder.write(|history| history.tenant_budgets.extend(budgets));
         }
+        if scenario.load.sessions > 0 {
+            let catalog = session_objects(&scenario.topology, self.field.ground());
+            self.operations.operator.apply_when_led(node, &catalog).await.map_err(PlayError::Apply)?;
+        }
         Ok(())
     }
 
@@ -24,7 +28,7 @@ impl RunEnvironment {
             KeyOperator { operations: self.operations.clone(), edges: Vec::new(), stop: stop.clone() }
                 .start_purging();
         }
-        let mut tasks = Vec::new();
+        let mut tasks = self.start_sessions(scenario, stop);
         for (kind, count) in AgentKind::of(&scenario.load) {
             for edge in scenario.topology.edge_spots() {
                 let Some(host) = self.hosts.get(&edge.region) else { continue };
@@ -36,6 +40,21 @@ impl RunEnvironment {
                     tasks.push(host.spawn("agent", agent.run(stop.clone())));
                 }
             }
+        }
+        tasks
+    }
+
+    fn start_sessions(&self, scenario: &Scenario, stop: &StopToken) -> Vec<Task<()>> {
+        if scenario.load.sessions > 0 {
+            self.operations.start_limiting_sessions(stop.clone());
+        }
+        let mut tasks = Vec::new();
+        for edge in scenario.topology.edge_spots() {
+            let Some(host) = self.hosts.get(&edge.region) else { continue };
+            let client = || SessionClient { host: host.clone(), edge: edge.name.clone() };
+            tasks.extend(
+                (0..scenario.load.sessions).map(|_| host.spawn("session", client().run(stop.clone()))),
+            );
         }
         tasks
     }

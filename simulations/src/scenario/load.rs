@@ -14,6 +14,8 @@ pub struct LoadSpec {
     pub callers: CountRange,
     /// Clients per edge of an embeddings model that declares batching.
     pub embedders: u64,
+    /// Clients per edge that keep a realtime session open, and whose tenant gets a budget meanwhile.
+    pub sessions: u64,
     /// Clients per edge that call priced MCP tools.
     pub tool_agents: u64,
     /// Clients per edge of a route with a cache and guardrails.
@@ -86,6 +88,7 @@ impl Default for LoadSpec {
         Self {
             callers: CountRange::exactly(2),
             embedders: 0,
+            sessions: 0,
             tool_agents: 0,
             cache_agents: 0,
             pause: DurationRange::ms(200, 800),
