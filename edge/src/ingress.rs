@@ -42,9 +42,10 @@ pub(crate) use client_certificate::{CertificateRefusal, ClientCertificate};
 pub(crate) use decompress::ContentCoding;
 pub use listener::BindError;
 pub(crate) use listener::Listeners;
+pub use paths::{CallKind, Endpoint};
 pub(crate) use paths::{
-    CallKind, CallTarget, Endpoint, MCP_METADATA, PathError, PathMatch, check_header_size, form,
-    match_endpoint, match_path, parameter, query,
+    CallTarget, MCP_METADATA, PathError, PathMatch, check_header_size, form, match_endpoint, match_path,
+    parameter, query,
 };
 pub(crate) use response::{BodyAbortedError, BodyEnd, BodySender, ResponseBody};
 pub(crate) use stalls::StallMonitor;

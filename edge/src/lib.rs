@@ -32,6 +32,7 @@ pub mod snapshot;
 mod tokenize;
 
 pub use edge_core::decision;
+pub use ingress::{CallKind, Endpoint};
 
 #[cfg(test)]
 mod tests;

@@ -41,7 +41,7 @@ pub(crate) enum PathMatch {
 
 /// An endpoint that handles its own protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Endpoint {
+pub enum Endpoint {
     ChatSocket,
     Realtime,
     Kserve,
@@ -78,7 +78,7 @@ impl CallTarget {
 
 /// The kind of call that a path selects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum CallKind {
+pub enum CallKind {
     /// A chat completion; the body may request streaming.
     #[default]
     Chat,

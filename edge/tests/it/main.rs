@@ -35,6 +35,7 @@ mod operations;
 mod overhead;
 mod overrides;
 mod peering;
+mod policies;
 mod pressure;
 mod prices;
 mod private_models;

@@ -26,7 +26,7 @@ groups:
   - {{name: own-group, tenants: [other], models: [tiny]}}
 routes:
   - {{name: own-route, aliases: [own-alias], tenants: [other], targets: [tiny]}}
-  - {{name: ruled, targets: [tiny], rules: [{{name: all, when: 'true', targets: [secret]}}]}}
+  - {{name: ruled, targets: [tiny], rules: [{{name: all, when: 'true', targets: [secret], exceptions: [next_rule]}}]}}
   - {{name: resort, targets: [tiny], last_resort: secret}}"
     );
     let world = TestEdge::start(&server.url, |_, catalog| *catalog = stage::catalog(&yaml)).await;

@@ -215,7 +215,7 @@ async fn a_denial_has_the_shape_of_the_clients_api_and_reaches_no_upstream() {
 
 #[tokio::test]
 async fn a_rule_sends_a_key_only_to_models_that_it_reaches_without_rules() {
-    let rules = "rules: [{name: best, targets: [good]}, {name: next, targets: [both, cheap]}]";
+    let rules = "rules: [{name: best, targets: [good], exceptions: [next_rule]}, {name: next, targets: [both, cheap]}]";
     for (listed, expected) in [(&["r"][..], "cheap"), (&["r", "spare"], "spare"), (&["r", "both"], "good")] {
         let models = Some(listed.iter().map(|name| name.parse().unwrap()).collect());
         let setup = Setup::start(rules, |catalog| catalog.keys.get_mut("k1").unwrap().models = models).await;
@@ -228,7 +228,8 @@ async fn a_rule_sends_a_key_only_to_models_that_it_reaches_without_rules() {
 
 #[tokio::test]
 async fn a_rule_leaves_neither_the_residency_nor_the_embedding_space() {
-    let rules = "rules: [{name: far, targets: [abroad]}, {name: near, targets: [good]}]";
+    let rules = "rules: [{name: far, targets: [abroad], exceptions: [next_rule]},
+        {name: near, targets: [good], exceptions: [next_rule]}]";
     let setup = Setup::start(rules, |catalog| {
         let source = stage::catalog("---\ntenants: [{name: acme, residency: [here]}]");
         catalog.tenants = source.tenants;
@@ -245,9 +246,9 @@ async fn constraints_exclude_targets_and_the_last_resort() {
         format!("{{name: {name}, when: 'request.headers.x == \"{name}\"', {action}}}")
     };
     let rules = [
-        rule("quality", "targets: [cheap, good], min_quality: 80"),
+        rule("quality", "targets: [cheap, good], min_quality: 80, exceptions: [last_resort]"),
         rule("perfect", "min_quality: 100"),
-        rule("cost", "targets: [good, cheap], max_cost: 0.01"),
+        rule("cost", "targets: [good, cheap], max_cost: 0.01, exceptions: [last_resort]"),
         rule("free", "max_cost: 0"),
     ];
     let setup = Setup::start(&format!("last_resort: spare, rules: [{}]", rules.join(", ")), |_| {}).await;
@@ -373,13 +374,24 @@ async fn a_rule_follows_the_remaining_budget() {
 }
 
 #[tokio::test]
-async fn an_edge_that_cannot_compile_a_rule_serves_the_others() {
-    let setup =
-        Setup::start("rules: [{name: newer, targets: [spare]}, {name: next, targets: [good]}]", |catalog| {
+async fn an_edge_that_cannot_compile_a_rule_skips_it_only_if_that_is_allowed() {
+    for (action, expected) in [
+        ("targets: [spare], exceptions: [next_rule]", Some("good")),
+        ("targets: [spare]", None),
+        ("deny: Closed.", None),
+    ] {
+        let rules = format!("rules: [{{name: newer, {action}}}, {{name: next, targets: [good]}}]");
+        let setup = Setup::start(&rules, |catalog| {
             let policy = std::sync::Arc::make_mut(&mut catalog.routes.get_mut("r").unwrap().policy.0);
             policy.rules.rules[0].when = Some("request.future()".to_owned());
         })
         .await;
-    assert_eq!(setup.served(&[]).await, "good");
-    assert!(setup.metrics().await.contains(r#"rule="newer",reason="invalid"} 1"#));
+        match expected {
+            Some(model) => assert_eq!(setup.served(&[]).await, model),
+            None => {
+                assert_eq!(setup.post(PATH, REQUESTS[0].1, &[]).await.error(), (403, "rule_denied".into()))
+            }
+        }
+        assert!(setup.metrics().await.contains(r#"rule="newer",reason="invalid"} 1"#));
+    }
 }

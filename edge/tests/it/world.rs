@@ -186,13 +186,20 @@ impl TestEdge {
 
     /// Acts as central for one budget: grants what the node requests while the guard lives.
     pub(super) fn fund(&self, budget: &Budget) -> AbortOnDrop<()> {
+        self.fund_all(std::slice::from_ref(budget))
+    }
+
+    /// Like [`Self::fund`], for several budgets.
+    pub(super) fn fund_all(&self, all: &[Budget]) -> AbortOnDrop<()> {
         let edge: Name = "edge-here".parse().unwrap();
         let mut ledger = Ledger::default();
-        ledger.set_budget(budget);
+        for budget in all {
+            ledger.set_budget(budget);
+        }
         let registered = ledger.register(&edge, 1, None, None);
         let RegisterOutcome::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
         let (host, budgets) = (self.host.clone(), self.edge.budgets.clone());
-        budgets.install(&BTreeMap::from([(budget.name.clone(), budget.clone())]));
+        budgets.install(&all.iter().map(|one| (one.name.clone(), one.clone())).collect::<BTreeMap<_, _>>());
         budgets.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
         let granting = async move {
             loop {

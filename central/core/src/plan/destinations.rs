@@ -94,7 +94,7 @@ impl<'a> DestinationWarnings<'a> {
     }
 
     fn of_route(&self, route: &Route) -> Vec<String> {
-        let mut warnings: Vec<_> = self.inherited_guardrails(route).collect();
+        let mut warnings = self.inherited_guardrails(route);
         let is_realtime = |model: &Model| model.operations.contains(&Operation::Realtime);
         if !route.policy.prompts.is_empty() && self.models(&route.targets).any(is_realtime) {
             warnings.push(NO_SESSIONS.to_owned());
@@ -149,7 +149,7 @@ impl<'a> DestinationWarnings<'a> {
     }
 
     /// Warns of each target whose wrapping route has guardrails that `route` lacks.
-    fn inherited_guardrails(&self, route: &Route) -> impl Iterator<Item = String> {
+    fn inherited_guardrails(&self, route: &Route) -> Vec<String> {
         let names = self.models(&route.targets).map(|model| &model.name).chain(&route.last_resort);
         let wrappers = names.filter_map(|name| self.catalog.routes.get(name));
         wrappers
@@ -163,6 +163,7 @@ impl<'a> DestinationWarnings<'a> {
                     other.name
                 )
             })
+            .collect()
     }
 
     /// Whether the rule's requests would reach other models than its targets with this exception.

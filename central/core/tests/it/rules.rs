@@ -165,6 +165,35 @@ keys:
 }
 
 #[test]
+fn a_plan_names_the_tenants_and_fallbacks_that_a_rule_shuts_out() {
+    let rules = route(
+        "    last_resort: c\n    rules: [{name: own, when: \"caller.tenant != 'exempt'\", targets: [b]}]",
+    );
+    let file = format!(
+        "{rules}\ntenants: [{{name: narrow, models: [r]}}, {{name: wide, models: [r, b]}}, {{name: exempt, models: [r]}}]"
+    );
+    let starts = |file: &str| {
+        let found = warnings(&Catalog::default(), file, false);
+        let mut starts: Vec<_> =
+            found.iter().map(|one| one.split(": its").next().unwrap().to_owned()).collect();
+        starts.sort();
+        starts
+    };
+    assert_eq!(
+        starts(&file),
+        [
+            "route r: rule own refuses its requests for this tenant",
+            "rule own keeps its requests to its own targets; if they may go to others, give it `exceptions: [last_resort]`",
+            "rule own refuses its requests for tenant narrow",
+        ]
+    );
+    assert_eq!(
+        starts(&file.replace("targets: [b]", "targets: [b], exceptions: [next_rule, last_resort]")),
+        ["route r: rule own is skipped for this tenant", "rule own is skipped for tenant narrow"]
+    );
+}
+
+#[test]
 fn a_plan_warns_of_rules_that_cannot_work() {
     let rules = "    rules: [{name: x, min_quality: 1}, {name: y, replica_tags: {gpu: h100}}]";
     assert_eq!(

@@ -113,6 +113,15 @@ fn padding_stops_costly_conditions_but_evades_no_denial() {
 }
 
 #[test]
+fn padding_does_not_skip_a_rule_that_confines_calls() {
+    let padded = RawBody(format!(r#"{{"text":"{}"}}"#, "a".repeat(3 << 20)));
+    let inner =
+        Rule { replica_tags: [("zone".to_owned(), "safe".to_owned())].into(), ..rule("inner", "true") };
+    let outer = Rule { rules: vec![inner], ..rule("outer", "request.body.text.matches('b')") };
+    assert_eq!(chosen(&compile(vec![outer, rule("rest", "true")]), &padded, &[]), Some("outer"));
+}
+
+#[test]
 fn rules_that_share_fields_have_the_verdicts_that_each_has_alone() {
     let long = vec!["word"; 100];
     let call = facts(&json!({

@@ -1,0 +1,129 @@
+//! Every policy, at every entry point, on every path to another model, as that model's server sees it.
+//!
+//! The rows of the three tables come from the product's own types through [`variants`] and [`fields`], so a new variant or
+//! setting does not compile until it has one. [`Policy::None`] is the control: it shows that each path does reach the model.
+
+/// The rows of all variants of an enum.
+macro_rules! variants {
+    ($type:ty { $($variant:pat => $rows:expr,)* }) => {{
+        let _is_exhaustive = |value: $type| match value { $($variant => {})* };
+        [$(&$rows[..]),*].concat()
+    }};
+}
+
+/// The rows of all fields of a struct.
+macro_rules! fields {
+    ($type:ident { $($($field:ident)|+ => $rows:expr,)* }) => {{
+        let _is_exhaustive = |$type { $($($field: _,)+)* }: $type| ();
+        [$(&$rows[..]),*].concat()
+    }};
+}
+
+mod cases;
+mod entries;
+mod mesh;
+mod rows;
+mod upstream;
+
+use std::collections::BTreeSet;
+
+use wire::edge_query::{ContentEntry, ContentLogQuery, ContentReply, EdgeQuery};
+
+use crate::stage::until;
+use entries::{Entry, Family};
+use mesh::PolicyEdge;
+use rows::{Outcome, Path, Policy};
+
+const MAIL: &str = "ann@example.com";
+const PROMPT: &str = "House style";
+
+/// One test for each path, so that they run in parallel.
+macro_rules! paths {
+    ($($test:ident: $path:ident,)*) => {
+        $(#[tokio::test]
+        async fn $test() {
+            Box::pin(run(Path::$path)).await;
+        })*
+
+        #[test]
+        fn every_role_of_a_model_has_a_path_that_is_run() {
+            assert_eq!(Path::all(), BTreeSet::from([$(Path::$path),*]));
+        }
+    };
+}
+
+paths! {
+    policies_hold_at_a_named_model: Named,
+    policies_hold_behind_a_wildcard: Wildcard,
+    policies_hold_at_a_later_target: Failover,
+    policies_hold_after_a_downgrade: Downgrade,
+    policies_hold_at_a_rules_target: Rule,
+    policies_hold_at_a_substitute: Substitute,
+    policies_hold_at_a_last_resort: LastResort,
+    policies_hold_at_a_canary: Canary,
+    policies_hold_at_a_shadow: Shadow,
+}
+
+async fn run(path: Path) {
+    let mut wrong = Vec::new();
+    for family in Entry::all()
+        .into_iter()
+        .filter(|entry| path.serves(*entry))
+        .map(Entry::family)
+        .collect::<BTreeSet<Family>>()
+    {
+        let mut entries = Entry::all();
+        entries.retain(|entry| entry.family() == family && path.serves(*entry));
+        let (edge, mut cells) = (PolicyEdge::start(family, path).await, Vec::new());
+        for policy in Policy::all() {
+            let mut sockets = edge.open_sockets(&entries).await;
+            edge.apply(policy, |_config| {}).await;
+            for entry in entries.iter().copied() {
+                let (cell, expected) = (format!("<{policy:?} at {entry:?}>"), policy.outcome(entry, path));
+                let response =
+                    edge.send(entry, policy, &format!("{cell} {MAIL}"), sockets.remove(&entry)).await;
+                if path == Path::Shadow && expected != Outcome::Withheld {
+                    until(async || edge.other.received(&cell).pop()).await;
+                }
+                if policy == Policy::ContentLog && expected != Outcome::Withheld {
+                    wait_for_log(&edge, &cell).await;
+                }
+                cells.push((cell, expected, response));
+            }
+        }
+        // The count comes last, so that it includes what a batch or a shadow sends late.
+        for (cell, expected, response) in cells {
+            let received = edge.other.received(&cell);
+            let outcome = match received.as_slice() {
+                [] => Some(Outcome::Withheld),
+                [body] if body.contains(PROMPT) => Some(Outcome::Prompted),
+                [body] if body.contains(MAIL) => Some(Outcome::Sent),
+                [_body] => Some(Outcome::Masked),
+                _repeated => None,
+            };
+            if outcome != Some(expected) {
+                wrong.push(format!("{cell}: {outcome:?} instead of {expected:?}; the client got {response}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Waits until the content log has the redacted input of a cell.
+async fn wait_for_log(edge: &PolicyEdge, cell: &str) -> ContentEntry {
+    let query = ContentLogQuery {
+        tenant: "acme".parse().unwrap(),
+        request: None,
+        key: None,
+        since: None,
+        until: None,
+        limit: 4,
+    };
+    until(async || {
+        let reply: ContentReply =
+            edge.world.queries.query("here", &EdgeQuery::ContentLog(query.clone())).await;
+        let redacted = format!("{cell} [EMAIL]");
+        reply.entries.into_iter().find(|entry| entry.input.iter().any(|one| one.text.contains(&redacted)))
+    })
+    .await
+}

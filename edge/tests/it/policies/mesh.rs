@@ -1,0 +1,169 @@
+//! An edge with the model `own` at a replica, and the model `other` at a provider abroad.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use base::{Amount, BudgetId, ModelName, Unit};
+use central_core::yaml::{self, SourceFile};
+use runtime::{AbortOnDrop, Host};
+use serde_json::{Value, json};
+use test_kit::fixtures;
+use wire::catalog::rollout::{CanaryRollout, CheckSettings};
+use wire::catalog::{Budget, BudgetScope, Catalog, Change, Operation, Window};
+
+use super::PROMPT;
+use super::entries::{Entry, Family};
+use super::rows::{Path, Policy};
+use super::upstream::RecordingServer;
+use crate::stage::until;
+use crate::world::TestEdge;
+
+pub(super) struct PolicyEdge {
+    pub(super) world: TestEdge,
+    pub(super) own: RecordingServer,
+    pub(super) other: RecordingServer,
+    pub(super) path: Path,
+    family: Family,
+    _central: AbortOnDrop<()>,
+}
+
+impl PolicyEdge {
+    pub(super) async fn start(family: Family, path: Path) -> Self {
+        let host = Host::real();
+        host.formats().raise(base::level::NEWEST_LEVEL);
+        let (own, other) = (RecordingServer::start().await, RecordingServer::start().await);
+        let world = TestEdge::start_on(host, &own.url, |_config, _catalog| {}).await;
+        let edge = Self { _central: world.fund_all(&budgets()), world, own, other, path, family };
+        edge.apply(Policy::None, |_config| {}).await;
+        edge.world.install_provider_keys().await;
+        let first = Entry::all().into_iter().find(|entry| entry.family() == family).unwrap();
+        until(async || {
+            edge.send(first, Policy::None, "warm", None).await;
+            edge.other.received("warm").pop()
+        })
+        .await;
+        edge
+    }
+
+    /// Replaces the configuration by that of the path and `policy`, as `adjust` leaves its objects.
+    pub(super) async fn apply(&self, policy: Policy, adjust: fn(&mut Value)) {
+        let mut config = self.objects();
+        self.path.configure(&mut config);
+        policy.configure(self.path, &mut config);
+        adjust(&mut config);
+        let mut catalog = self.read(&config);
+        let [spent, of_own, copies] = budgets();
+        let spent = policy.spent_budget().map(|scope| Budget { scope, ..spent });
+        for budget in
+            [spent, (self.path == Path::Downgrade).then_some(of_own), Some(copies)].into_iter().flatten()
+        {
+            catalog.budgets.insert(budget.name.clone(), budget);
+        }
+        if self.path == Path::Canary {
+            Arc::make_mut(&mut catalog.models.get_mut("own").unwrap().policy.0).rollouts =
+                vec![Arc::new(rollout())];
+        }
+        self.world.install(self.world.edge.snapshots.load().stamp().revision.0 + 1, catalog).await;
+        self.world.edge.pools_installed().await;
+    }
+
+    /// The objects that paths and policies edit.
+    fn objects(&self) -> Value {
+        let (mut own, mut other) = (self.model("own", "0.000001"), self.model("other", "0.000002"));
+        own["replicas"] =
+            json!([{"name": "a", "region": "here", "url": self.own.url, "tags": {"zone": "safe"}}]);
+        (own["quality"], other["provider"]) = (json!(90), json!("vendor"));
+        json!({
+            "own": own,
+            "other": other,
+            "front": {"name": "front", "targets": ["own"]},
+            "wrapper": {"name": "other", "targets": ["other"]},
+            "key": {"name": "k", "tenant": "acme", "app": "web", "secret": "x".repeat(40)},
+            "tenant": {
+                "name": "acme", "allow_shadow": true, "idempotency_fallback": "local",
+                "mcp": {"tools": ["*/*"]}, "provider_tools": ["mcp", "web"],
+            },
+        })
+    }
+
+    fn model(&self, name: &str, per_call: &str) -> Value {
+        let price = json!({"input": 0, "output": 0, "call": per_call});
+        match self.family {
+            Family::Openai => {
+                let operations: Vec<_> =
+                    Operation::ALL.into_iter().filter(|one| one.openai_path().is_some()).collect();
+                json!({"name": name, "dialect": "openai", "operations": operations, "price": price, "context": 9000, "output_cap": 64, "embedding_space": "one"})
+            }
+            Family::Responses => {
+                json!({"name": name, "dialect": "responses", "price": price, "context": 9000, "output_cap": 64})
+            }
+            Family::Tensors => {
+                let tensor = |name| json!([{"name": name, "datatype": "BYTES", "shape": [1]}]);
+                json!({
+                    "name": name, "dialect": "triton", "price": price,
+                    "schema": {"inputs": tensor("IN"), "outputs": tensor("OUT")},
+                    "tensors": {"inputs": {"IN": {"parameter": "text"}}, "outputs": {"label": "OUT"}},
+                })
+            }
+            Family::Mcp => {
+                json!({"name": name, "dialect": "mcp", "mcp": {"approval": "any", "default_price": per_call}})
+            }
+        }
+    }
+
+    fn read(&self, config: &Value) -> Catalog {
+        let list =
+            |names: &[&str]| names.iter().filter_map(|name| config.get(name)).cloned().collect::<Value>();
+        let guardrail = |action| json!({"name": action, "rules": [{"name": "mail", "detect": "email", "action": action}]});
+        let file = json!({
+            "providers": [{
+                "name": "vendor", "dialect": config["other"]["dialect"], "base_url": self.other.url,
+                "credential": "secret", "region": "abroad", "direct": ["here"],
+            }],
+            "models": list(&["own", "other", "wildcard"]),
+            "routes": list(if self.family == Family::Mcp { &[] } else { &["front", "wrapper"] }),
+            "tenants": [config["tenant"], {"name": "stranger"}],
+            "apps": [{"tenant": "acme", "name": "web"}],
+            "keys": [config["key"]],
+            "guardrails": [guardrail("mask"), guardrail("block")],
+            "prompts": [{"name": "house", "current": 1, "versions": {"1": PROMPT}}],
+        });
+        let (files, mut catalog) =
+            ([SourceFile { name: "test".into(), text: file.to_string() }], Catalog::default());
+        let parsed =
+            yaml::read(&files, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-test")).unwrap();
+        parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
+        catalog
+    }
+}
+
+/// A spent budget whose scope a policy sets, a spent one of `own`, and an ample one for shadow copies.
+fn budgets() -> [Budget; 3] {
+    let name = |name: &str| name.parse::<ModelName>().unwrap();
+    [
+        (1, 1, BudgetScope::Model(None, name("other"))),
+        (2, 1, BudgetScope::Model(None, name("own"))),
+        (3, 1 << 40, BudgetScope::Shadow(name("other").into())),
+    ]
+    .map(|(id, limit, scope)| Budget {
+        id: BudgetId(id),
+        scope,
+        limit: Amount(limit),
+        window: Window::Total,
+        ..fixtures::budget(&format!("b{id}"), Unit::NanoUsd)
+    })
+}
+
+fn rollout() -> CanaryRollout {
+    CanaryRollout {
+        name: "next".parse().unwrap(),
+        seed: 7,
+        canary: "other".parse().unwrap(),
+        scope: None,
+        tenants: vec!["acme".parse().unwrap()],
+        share: 0,
+        period: 0,
+        is_promoted: false,
+        checks: CheckSettings { is_observe_only: true, ..CheckSettings::default() },
+    }
+}
