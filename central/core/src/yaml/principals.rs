@@ -78,6 +78,7 @@ section! {
     /// with an `mcp` list, and otherwise both.
     provider_tools: custom(List(&PROVIDER_TOOL.shape), fields.list("provider_tools", PROVIDER_TOOL.parse), |tools| tools);
     cache_generation: computed(Some(0));
+    generation: computed(Some(0));
 }
 
 /// The tenant that `{name: NAME}` defines.

@@ -84,6 +84,7 @@ impl McpRequest<'_> {
             edge.authenticate(edge.token_verifier.confirm(key, token.as_ref()), &connection).is_ok_and(
                 |now| {
                     access(&now) == access(&before)
+                        && now.principal().tenant_id == before.principal().tenant_id
                         && clearance.check(&now).is_ok()
                         && now.residency() == before.residency()
                         && servers.iter().all(|server| is_offered(&now, server))

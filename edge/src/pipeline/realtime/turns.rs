@@ -119,7 +119,7 @@ impl RealtimeRelay {
             return Ok(());
         }
         let (now, before) = (caller.principal(), policy.caller.principal());
-        if now.tenant != before.tenant {
+        if now.tenant_id != before.tenant_id {
             return Err(AuthError::NoSuchKey.into());
         }
         policy.log.take_if(|_log| now.tenant_policy.content_log != before.tenant_policy.content_log);

@@ -154,7 +154,7 @@ impl Policy {
                 prompts => [Self::Prompt],
                 content_log => [Self::ContentLog],
                 provider_tools => [Self::ProviderTools],
-                caller | certificates | max_objects | cache_generation => [],
+                caller | certificates | max_objects | cache_generation | generation => [],
             }),
             fields!(TenantSteering {
                 residency | countries => [Self::EdgeResidency, Self::ModelResidency],

@@ -34,6 +34,7 @@ pub struct Rule {
     /// Rules for the calls that match this one, in order.
     pub rules: Vec<Self>,
     /// The ways in which a matching call may reach other models than `targets`. Inherited only together with them.
+    #[serde(default)]
     pub exceptions: Since<3, Vec<RuleException>>,
 }
 
