@@ -6,7 +6,6 @@
 mod builder;
 mod matches;
 mod request;
-mod table;
 
 use std::time::Duration;
 
@@ -18,7 +17,6 @@ use matches::TargetMatch;
 pub(crate) use matches::weighted_draw;
 pub use matches::{AffinityRank, PrefixMatches};
 pub use request::{describe_prompt, tenant_seed};
-pub use table::AffinityTable;
 
 /// Entries per set, and so the most targets that are known for one prefix.
 const WAYS: usize = 8;

@@ -156,11 +156,40 @@ keys:
     assert_eq!(
         found,
         [
-            "route r: rule all is skipped for this key, whose `models` do not lead to model b",
+            "route r: rule all refuses its requests for this key, whose `models` do not lead to model b",
             "route r: rule some has fewer targets for this key, whose `models` do not lead to model c",
-            "rule all is skipped for key narrow, whose `models` do not lead to model b",
+            "rule all refuses its requests for key narrow, whose `models` do not lead to model b",
             "rule some has fewer targets for key pro, whose `models` do not lead to model c",
         ]
+    );
+}
+
+#[test]
+fn a_plan_names_the_tenants_and_fallbacks_that_a_rule_shuts_out() {
+    let rules = route(
+        "    last_resort: c\n    rules: [{name: own, when: \"caller.tenant != 'exempt'\", targets: [b]}]",
+    );
+    let file = format!(
+        "{rules}\ntenants: [{{name: narrow, models: [r]}}, {{name: wide, models: [r, b]}}, {{name: exempt, models: [r]}}]"
+    );
+    let starts = |file: &str| {
+        let found = warnings(&Catalog::default(), file, false);
+        let mut starts: Vec<_> =
+            found.iter().map(|one| one.split(": its").next().unwrap().to_owned()).collect();
+        starts.sort();
+        starts
+    };
+    assert_eq!(
+        starts(&file),
+        [
+            "route r: rule own refuses its requests for this tenant",
+            "rule own keeps its requests to its own targets; if they may go to others, give it `exceptions: [last_resort]`",
+            "rule own refuses its requests for tenant narrow",
+        ]
+    );
+    assert_eq!(
+        starts(&file.replace("targets: [b]", "targets: [b], exceptions: [next_rule, last_resort]")),
+        ["route r: rule own is skipped for this tenant", "rule own is skipped for tenant narrow"]
     );
 }
 

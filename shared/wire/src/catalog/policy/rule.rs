@@ -36,6 +36,43 @@ pub struct Rule {
     /// Overrides for single `targets`, which take precedence over `parameters`.
     #[serde(default)]
     pub target_parameters: Since<3, BTreeMap<ModelName, BTreeMap<String, String>>>,
+    /// The ways in which a matching call may reach other models than `targets`. Inherited only together with them.
+    #[serde(default)]
+    pub exceptions: Since<3, Vec<RuleException>>,
+}
+
+/// A way in which a call may leave the targets of its rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleException {
+    /// The rule is skipped if the call may use none of its targets, or if its condition is undecided.
+    NextRule,
+    /// The route's last resort.
+    LastResort,
+    /// The tenant's substitutes.
+    Substitutes,
+    /// The canaries of the targets.
+    Canaries,
+    /// The shadow of the route or of a target.
+    Shadow,
+}
+
+impl RuleException {
+    /// All exceptions.
+    pub const ALL: [Self; 5] =
+        [Self::NextRule, Self::LastResort, Self::Substitutes, Self::Canaries, Self::Shadow];
+
+    /// The name in configuration files.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NextRule => "next_rule",
+            Self::LastResort => "last_resort",
+            Self::Substitutes => "substitutes",
+            Self::Canaries => "canaries",
+            Self::Shadow => "shadow",
+        }
+    }
 }
 
 impl Rule {
@@ -55,7 +92,14 @@ impl Rule {
             min_quality: None,
             rules: Vec::new(),
             target_parameters: Since(BTreeMap::new()),
+            exceptions: Since(Vec::new()),
         }
+    }
+
+    /// Whether a matching call may reach other models than the rule's own targets in this way.
+    #[must_use]
+    pub fn allows(&self, exception: RuleException) -> bool {
+        self.targets.is_empty() || self.exceptions.contains(&exception)
     }
 }
 
