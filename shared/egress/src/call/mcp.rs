@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use json::framing::sse::{EventAction, SseSplitter};
 use mcp::MAX_MESSAGE_BYTES;
 use upstream::{HealthSignal, UpstreamFault};
-use wire::call::{CallHead, McpCall, McpCallKind};
+use wire::call::{McpCall, McpCallKind};
 use wire::catalog::{Dialect, Operation, RequestOverrides};
 
 use super::opaque::{BodyReadError, BodyReader, OpaqueStream};
