@@ -202,6 +202,7 @@ impl BoundEdge {
             tracer,
             trace_sampler,
             rng: Rng::new(&host),
+            masking_keys: Default::default(),
             body_memory: serving.bodies.clone(),
             stall_monitor: StallMonitor::default(),
             lame_duck: AtomicBool::new(false),
@@ -381,6 +382,7 @@ async fn apply_snapshots(
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
             let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
+            edge.node.masking_keys.install(credentials.mcp_secrets());
             edge.guardrails.credentials.store(Arc::clone(&credentials));
             discovery.install(&edge.host, catalog, &edge.node.region).await;
             egress.install(upstreams::replicas(

@@ -75,6 +75,7 @@ fn stored_responses() {
         input: vec!["1".into()],
         response: "2".into(),
         held_by: Some("m".parse().unwrap()),
+        sealed: None.into(),
     };
     let record = StoreRecord {
         tenant: "t".parse().unwrap(),
@@ -103,7 +104,7 @@ fn owners_of_stored_objects() {
         app: "a".parse().unwrap(),
         user,
     };
-    let owners = vec![owner("t", None), owner("t@7", Some((5, base::UserHash(6))))];
+    let owners = vec![owner("t", None), owner("t@7", Some((5, UserHash(6))))];
     golden("object-owners", &Some(base::Since::<3, _>(owners)));
 }
 
