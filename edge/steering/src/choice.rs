@@ -98,18 +98,26 @@ impl PoolRouter {
     /// Fails if no site can take the call.
     pub fn decide_nearest_first(
         &self,
-        mut sites: impl Iterator<Item = Site>,
+        sites: impl Iterator<Item = Site> + Clone,
         call: &SteeringRequest,
         schedule: &PlanState,
         now: Mono,
         random: u128,
     ) -> Result<SiteDecision, NoSiteError> {
         let [sample, _, explore, ..] = fractions(random);
-        let open = self.available(call, self.eligible(call)?, schedule, sample, now)?;
-        let target = sites
-            .find(|site| open.contains(*site))
-            .and_then(|site| self.target(site))
-            .ok_or(NoSiteError::Down)?;
+        let eligible = self.eligible(call)?;
+        let open = self.available(call, eligible, schedule, sample, now)?;
+        let targets = || sites.clone().filter_map(|site| self.target(site));
+        let regions = || targets().filter(|target| target.profile.rates.is_none());
+        let is_open = |target: &&SiteTarget| open.contains(target.site);
+        // A region that is suspect or recovering still comes before a provider, which costs money.
+        let is_usable = |target: &&SiteTarget| {
+            (eligible - call.tried).contains(target.site)
+                && target.breaker.status() != SiteStatus::Latched
+                && !schedule.has_active_order(target.site, now)
+        };
+        let target = regions().find(is_open).or_else(|| regions().find(is_usable));
+        let target = target.or_else(|| targets().find(is_open)).ok_or(NoSiteError::Down)?;
         let holder = call.cached.holder().filter(|site| open.contains(*site));
         let reason = if holder == Some(target.site) { ChoiceReason::Affinity } else { ChoiceReason::Nearest };
         let mut nearest = target.score(call, reason, now);

@@ -33,6 +33,9 @@ fn a_provider_gets_calls_only_while_the_queue_is_worth_its_price() {
     let rates = Some(Rates { call: NanoUsd(10_000_000), ..Rates::default() });
     edge.router.configure(&[(site(0), profile(0)), (site(1), SiteProfile { rates, ..profile(1) })].into());
     assert_eq!(edge.near_calls(1), 0);
+    edge.fail(0, BreakerOutcome::Unreachable);
+    edge.pass(10);
+    assert_eq!(edge.near_calls(1), 0, "a recovering region comes first");
     edge.queue(0, 500);
     assert_eq!(edge.near_calls(1), 0);
     edge.queue(0, 2_000);

@@ -274,7 +274,7 @@ impl InstancePermit {
             && request.call.serve_at == wire::call::ServeAt::Replicas
             && request.call.wildcard_match.is_none()
             && !request.call.is_verification()
-            && replicas.in_flight().nth(1).is_some();
+            && replicas.in_flight(now).nth(1).is_some();
         let is_prompt = request.call.responds_early();
         if !is_prompt {
             replicas.mark_non_streaming(&mut replica_ticket, now);
