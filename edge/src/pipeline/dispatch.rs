@@ -199,7 +199,7 @@ impl Dispatcher {
                     return Ok(started);
                 }
                 Err(mut failed) => {
-                    quotes::remove(&mut failed.notes, call.json());
+                    quotes::remove(&mut failed.notes, call);
                     failed
                 }
             };
@@ -282,7 +282,7 @@ impl Dispatcher {
         };
         let mut started = match sent {
             Ok(mut reply) => {
-                quotes::remove(&mut reply.notes, call.json());
+                quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
                 self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
                 state.set_provider_key(reply.provider_key.take());
