@@ -172,7 +172,7 @@ impl Policy {
                 replica_tags => [Self::RuleTags],
                 min_quality => [Self::RuleQuality],
                 max_cost => [Self::RuleCost],
-                name | when | time_zone | strategy | parameters | rules => [],
+                name | when | target_parameters | time_zone | strategy | parameters | rules => [],
             }),
             variants!(BudgetScope {
                 BudgetScope::Tenant(_) | BudgetScope::App(..) | BudgetScope::Key(_) => [Self::TenantBudget],
