@@ -227,7 +227,9 @@ impl OptionalStages {
         }
         result = result.map(|response| self.cache.finish(response));
         if let Some(policy) = self.policy {
-            policy.log_response(&mut result).boxed().await;
+            Arc::clone(&policy).log_response(&mut result).boxed().await;
+            // The cache and the log keep placeholders. A replay passes no guardrail, so its claim keeps the values.
+            result = policy.restore_response(result).boxed().await;
         }
         if let Some((response, clearance)) = result.as_mut().ok().zip(self.clearance) {
             response.extensions_mut().insert(clearance);

@@ -6,6 +6,7 @@
 //! are offered here.
 
 mod billing;
+mod conversations;
 mod in_flight;
 mod neighbours;
 mod pick;
@@ -14,6 +15,7 @@ pub(crate) mod reachability;
 mod reasons;
 mod registrations;
 mod routers;
+mod siblings;
 mod ticker;
 mod traffic;
 
@@ -22,10 +24,12 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use base::{Name, RegionName};
+use egress::SharedPrefixes;
 use runtime::{Host, Lock};
 use telemetry::metrics::SteeringMetrics;
 use tokio::sync::watch;
 use wire::catalog::policy::discovery::DiscoveredReplicas;
+use wire::prompt::PrefixNote;
 use wire::regions::{EdgeObservations, Fleet};
 
 use crate::rng::Rng;
@@ -45,6 +49,10 @@ pub(crate) struct RegionSteering {
     home: RegionName,
     rng: Rng,
     routers: ArcSwap<Routers>,
+    /// The node's prefix index.
+    pub(crate) prefixes: SharedPrefixes,
+    /// Prompts that other regions will be told of.
+    announcements: Lock<Vec<(conversations::Audience, PrefixNote)>>,
     audit: Lock<OverbillingAudit>,
     /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
@@ -65,12 +73,19 @@ pub(crate) struct RegionSteering {
 }
 
 impl RegionSteering {
-    pub(crate) fn new(host: &Host, home: RegionName, metrics: SteeringMetrics) -> Self {
+    pub(crate) fn new(
+        host: &Host,
+        home: RegionName,
+        prefixes: SharedPrefixes,
+        metrics: SteeringMetrics,
+    ) -> Self {
         Self {
             host: host.clone(),
             home,
             rng: Rng::new(host),
             routers: ArcSwap::default(),
+            prefixes,
+            announcements: Lock::default(),
             audit: Lock::default(),
             silent: watch::Sender::default(),
             neighbours: Lock::default(),

@@ -193,13 +193,19 @@ impl ReplicatedState {
         if requested > self.level() {
             self.level = requested;
             effects.push(StateEffect::LevelRaised(requested));
+            if requested >= 3 {
+                self.renumber(now);
+            }
         }
         CommandReply::Done
     }
 
     fn renumber(&mut self, now: ApplyTime) {
-        let next =
-            self.regions.renumbered(&self.catalog, self.registry.edges.values().map(|edge| &edge.region));
+        let next = self.regions.renumbered(
+            &self.catalog,
+            self.registry.edges.values().map(|edge| &edge.region),
+            self.level(),
+        );
         if next != *self.regions {
             self.regions = Arc::new(RegionsState { at: now.at, stamp: now.stamp, ..next });
         }

@@ -276,7 +276,7 @@ fn silent_mesh() -> MeshSnapshot {
         catalog.apply(Change::Put(object));
     }
     let mut agreed = RegionsState::default();
-    agreed.ids.reassign(&catalog, [name("eu"), name("us")].iter());
+    agreed.ids.reassign(&catalog, [name("eu"), name("us")].iter(), wire::LEVEL);
     let member = |(id, region): (u64, &str)| MemberStatus {
         id: NodeId(id),
         node: NodeAddr {
@@ -305,6 +305,7 @@ fn silent_mesh() -> MeshSnapshot {
         edges: EDGES.map(edge).into(),
         reports: EdgeReports::default(),
         listening: SECOND * 60,
+        config_problems: crate::config_health::ConfigProblems::default(),
         checks: CheckResults::default(),
     }
 }

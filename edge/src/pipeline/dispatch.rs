@@ -71,13 +71,14 @@ impl Dispatcher {
     pub(crate) fn new(
         node: &NodeContext,
         router: &Arc<Router>,
+        egress: Egress,
         options: egress::EgressOptions,
         links: mesh::PeerLinks,
     ) -> Self {
         let host = &node.host;
         Self {
             host: host.clone(),
-            egress: Egress::new(host, options.clone()),
+            egress,
             pool_sync: PoolSync::new(host, &node.snapshots),
             providers: Egress::new(host, options),
             links,
@@ -196,7 +197,7 @@ impl Dispatcher {
                     return Ok(started);
                 }
                 Err(mut failed) => {
-                    quotes::remove(&mut failed.notes, call.json());
+                    quotes::remove(&mut failed.notes, call);
                     failed
                 }
             };
@@ -276,7 +277,7 @@ impl Dispatcher {
         };
         let mut started = match sent {
             Ok(mut reply) => {
-                quotes::remove(&mut reply.notes, call.json());
+                quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
                 state.set_provider_key(reply.provider_key.take());
                 first_byte::read_start(
@@ -338,14 +339,7 @@ impl Dispatcher {
         let open = state.view().ok_or(OutboundError::DeadlineExceeded)?;
         let number = open.attempts.count + 1;
         let elapsed = self.host.now().since(open.times.fallback_started.unwrap_or(open.arrival.started));
-        let attempt = AttemptParams {
-            number,
-            trace: open.span_of(number),
-            elapsed,
-            queue_timeout,
-            session: route.steering_context().session,
-            repair,
-        };
+        let attempt = AttemptParams { number, trace: open.span_of(number), elapsed, queue_timeout, repair };
         let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt)?;
         let since_arrival = self.host.now().since(open.arrival.started);
         open.arrival.overrides.apply_timeouts(&mut outbound.head, since_arrival)?;

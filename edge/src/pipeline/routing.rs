@@ -258,8 +258,7 @@ fn route_among(
 ) -> Result<CallRoute, RouteError> {
     let RoutingContext { router, arrival, caller, call, trace, drawn } = *context;
     let attribution = &arrival.attribution;
-    let has_affinity =
-        eligible.models().any(|candidate| candidate.is_scored || candidate.model.serving.speed.is_some());
+    let prompt = call.prompt_chain_among(eligible.models().map(|candidate| &**candidate), arrival, caller);
     let (left, payers) = filters::affordable(eligible, context)?;
 
     // The order: health, then strategy or score.
@@ -270,8 +269,7 @@ fn route_among(
         if has_choice { standings.demoted(others(), &caller.principal().tenant) } else { Vec::new() };
     demoted.extend(&in_outage);
     let bounds = left.into_permitted();
-    let session = has_affinity.then(|| attribution.session.or_else(|| call.prefix_hash())).flatten();
-    let mut steering_context = SteeringContext::new(caller, attribution.priority, session);
+    let mut steering_context = SteeringContext::new(caller, attribution.priority, prompt);
     (steering_context.is_dry_run, steering_context.skipped) =
         (arrival.is_dry_run(), trace.is_recording().then(Vec::new));
     let replacement = strategy::replacement(context);

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::{Mono, Name};
+use egress::SharedPrefixes;
 use mesh::{MeshConnection, PeerLinks};
+use wire::catalog::SpeedProfile;
 use wire::control::NodeAddr;
 use wire::regions::{LoadDatagram, LoadSignal, PoolId, PoolLoadReport};
 
@@ -40,6 +42,8 @@ struct Neighbour {
     deaf_since: Option<Mono>,
     /// Loads not yet passed to routers, with their arrival times.
     loads: BTreeMap<PoolId, (PoolLoadReport, Mono)>,
+    /// Speeds not yet passed to routers.
+    speeds: BTreeMap<PoolId, SpeedProfile>,
     in_flight: BTreeMap<u64, (u32, Duration, Mono)>,
 }
 
@@ -50,14 +54,24 @@ impl RegionSteering {
     }
 
     /// Receives a connection's load reports until it ends.
-    pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection) {
+    pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection, prefixes: &SharedPrefixes) {
         let (peer, mut newest) = (connection.peer(), 0);
         while let Some(report) = connection.datagram::<LoadDatagram>().await {
-            if report.sequence >= newest
-                && let Some(neighbour) = self.neighbours.lock().all.get_mut(&peer.node)
-            {
+            let (is_sibling, now, mut changed) = (peer.region == self.home, self.host.now(), Vec::new());
+            let mut neighbours = self.neighbours.lock();
+            let Some(neighbour) = neighbours.all.get_mut(&peer.node) else { continue };
+            report.prefixes.iter().for_each(|note| prefixes.apply(note, now));
+            if is_sibling {
+                changed.extend(report.signals.iter().filter_map(|signal| {
+                    if let LoadSignal::InFlight { replica, .. } = signal { Some(*replica) } else { None }
+                }));
+            }
+            if report.sequence >= newest {
                 newest = report.sequence;
-                neighbour.apply_report(report, peer.region == self.home, self.host.now());
+                neighbour.apply_report(report, is_sibling, now);
+            }
+            for replica in changed {
+                prefixes.set_remote_load(replica, neighbours.in_flight(replica).unwrap_or_default(), now);
             }
         }
     }
@@ -73,6 +87,7 @@ impl Neighbour {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
                 LoadSignal::InFlight { .. } => {}
+                LoadSignal::Speed(speed) => self.speeds.extend([speed.0]),
             }
         }
     }
@@ -126,6 +141,11 @@ impl Neighbours {
             ..load
         };
         loads.into_iter().map(|(pool, (load, at))| (pool, aged(load, at))).collect()
+    }
+
+    /// Takes the speeds that an edge has reported since the last call.
+    pub(super) fn take_speeds(&mut self, edge: &Name) -> BTreeMap<PoolId, SpeedProfile> {
+        self.all.get_mut(edge).map(|neighbour| std::mem::take(&mut neighbour.speeds)).unwrap_or_default()
     }
 
     /// The calls and the pending prefill time that this region's other edges have at a replica; `None` if none of them

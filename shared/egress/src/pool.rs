@@ -11,6 +11,7 @@ pub(crate) mod pauses;
 pub(crate) mod provider;
 mod scrape;
 mod server;
+pub(crate) mod siblings;
 pub(crate) mod waiting;
 mod wildcards;
 
@@ -193,6 +194,7 @@ pub(crate) struct EgressState {
     pub(crate) retired: Lock<Vec<Arc<UpstreamInstance>>>,
     accounts: ArcSwap<Accounts>,
     pub(crate) batches: crate::batching::BatchLanes,
+    pub(crate) prefixes: siblings::SharedPrefixes,
     pauses: PauseFeed,
     served_names: wildcards::ServedNames,
     rotation: AtomicU32,
@@ -227,6 +229,7 @@ impl Egress {
             retired: Lock::default(),
             accounts: ArcSwap::default(),
             batches: crate::batching::BatchLanes::default(),
+            prefixes: siblings::SharedPrefixes::default(),
             pauses: PauseFeed::default(),
             served_names: wildcards::ServedNames::default(),
             rotation: AtomicU32::new(0),
@@ -280,6 +283,7 @@ impl Egress {
         let gone: Vec<_> =
             old.values().flat_map(|group| &group.instances).filter(|member| !stays(member)).collect();
         self.shared.retired.lock().extend(gone.iter().copied().cloned());
+        self.shared.prefixes.set_replicas(&groups);
         self.shared.groups.store(Arc::new(groups));
         gone.into_iter().for_each(|member| member.retire());
         self.shared.accounts.store(Arc::new(accounts));

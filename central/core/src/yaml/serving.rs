@@ -26,7 +26,7 @@ section! {
     pub(super) fn steering(fields) -> TenantSteering;
     /// Data residency: its requests never leave these regions. Default: all.
     residency: custom(TEXTS, regions(fields, "residency"), |regions| regions);
-    /// What the tenant would pay a provider to cut time to first token (TTFT) by one second. 0 prefers the cheapest
+    /// The price that the tenant would pay a provider to cut time to first token (TTFT) by one second. 0 prefers the cheapest
     /// site. Default: `0.01`.
     second_worth: optional(DOLLARS);
     /// Replaces the `score` of every group that has one.
@@ -98,9 +98,9 @@ const ALARM: Scalar<LatchAlarm> = choice!(LatchAlarm, "an alarm", one_of);
 section! {
     pub(super) fn read(fields) -> ServingPolicy as "serving";
     [export_first: speed balance slow_ms hedge probe latch_after_s latch_on metrics_path metrics_port]
-    /// Measured speed of one replica. Without it, requests go to the nearest healthy region that has a free slot.
+    /// Overrides the learned speed of one replica, and turns on hedging.
     speed: nested(SpeedProfile, speed);
-    /// Lets the mesh start and stop the model's replicas. Requires `speed`.
+    /// Lets the mesh start and stop the model's replicas.
     placement: nested(ResourceProfile, resources);
     /// Choice among a region's replicas. `affinity` prefers the one that has the prompt's prefix cached,
     /// `least_outstanding` the fewest requests in flight, and `headroom` the most free GPU memory. `weighted` is
@@ -129,9 +129,6 @@ section! {
     /// Port of those metrics. Default: the API's port.
     metrics_port: optional(INTEGER.parsed_by(whole::<u16>));
     {
-        if matches!((&speed, &placement), (Some(None), Some(Some(_)))) {
-            fields.missing("speed", "is required with `placement`: it defines the capacity of a replica");
-        }
         if matches!((&metrics_path, metrics_port), (Some(None), Some(Some(_)))) {
             fields.missing("metrics_path", "is required with `metrics_port`");
         }
@@ -148,9 +145,9 @@ section! {
     decode_tokens_per_s: required(POSITIVE);
     /// Requests served at once.
     slots: required(POSITIVE);
-    /// Input tokens of a typical request.
+    /// Uncached input tokens of a typical request, until they are learned.
     input_tokens: or_shown(POSITIVE, 1_000);
-    /// Output tokens of a typical request.
+    /// Output tokens of a typical request, until they are learned.
     output_tokens: or_shown(U32, 200);
 }
 
@@ -164,7 +161,7 @@ section! {
     load_s: or_shown(POSITIVE, 60);
     /// Provisions enough capacity to survive the loss of any one region.
     critical: or_shown(FLAG, false);
-    /// Where replicas may run. Default: all.
+    /// The regions where replicas may run. Default: all.
     regions: custom(TEXTS, regions(fields, "regions"), |regions| regions);
     /// Passed to the driver. Changing it replaces the replicas one by one. Default: `v1`.
     version: custom(TEXT, fields.or("version", NAME.parse, "v1".parse().ok()?), |version| version);

@@ -12,6 +12,7 @@ use upstream::{
     Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason,
     ModelSpeed, ProviderQuota, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
 };
+use wire::call::ServeAt;
 
 use crate::pool::EgressState;
 use crate::pool::adapters::{self, AdapterState};
@@ -273,7 +274,7 @@ impl InstancePermit {
             && request.call.serve_at == wire::call::ServeAt::Replicas
             && request.call.wildcard_match.is_none()
             && !request.call.is_verification()
-            && replicas.in_flight().nth(1).is_some();
+            && replicas.in_flight(now).nth(1).is_some();
         let is_prompt = request.call.responds_early();
         if !is_prompt {
             replicas.mark_non_streaming(&mut replica_ticket, now);
@@ -466,7 +467,9 @@ impl InstancePermit {
     pub(crate) fn record_response(&mut self, now: Mono) {
         let outcome = self.success_outcome(now);
         if let Some(replica_ticket) = &mut self.replica_ticket {
-            self.instance.runtime.replicas.lock().record(replica_ticket, outcome, now, jitter(now));
+            let mut replicas = self.instance.runtime.replicas.lock();
+            self.shared.prefixes.backlog_changed(replica_ticket);
+            replicas.record(replica_ticket, outcome, now, jitter(now));
         }
         self.has_response = true;
         if let Some(key) = &self.key {
@@ -474,9 +477,20 @@ impl InstancePermit {
         }
     }
 
+    /// Lets the balancer learn the replica's speed, if this is a client's call that has succeeded.
+    fn learn(&mut self, usage: Option<&Usage>, now: Mono) {
+        let is_sample =
+            self.health == HealthSignal::Good && !self.is_probe && self.instance.spec.at == ServeAt::Replicas;
+        if let Some(ticket) = self.replica_ticket.as_mut().filter(|_| is_sample) {
+            self.instance.runtime.replicas.lock().learn(ticket, usage, now);
+        }
+    }
+
     /// Replaces the call's reserved token estimate with its actual usage, if known.
     pub(crate) fn settle(&mut self, usage: Option<Usage>) {
-        let elapsed = self.shared.host.now().since(self.started);
+        let now = self.shared.host.now();
+        self.learn(usage.as_ref(), now);
+        let elapsed = now.since(self.started);
         self.first_token = ModelSpeed::from_measured(self.instance.spec.serving.speed)
             .estimate_first_token(elapsed, usage.as_ref());
         if let Some(usage) = usage {
@@ -505,6 +519,7 @@ impl Drop for InstancePermit {
         }
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
+        self.learn(None, now);
         self.release_replica(health, now);
         if !self.is_probe {
             self.instance.note_call(health, now);

@@ -75,6 +75,7 @@ fn stored_responses() {
         input: vec!["1".into()],
         response: "2".into(),
         held_by: Some("m".parse().unwrap()),
+        sealed: None.into(),
     };
     let record = StoreRecord {
         tenant: "t".parse().unwrap(),
@@ -117,6 +118,7 @@ fn regions() {
     let load = PoolLoadReport { sequence: 1, age_ms: 2, replicas: 3, calls: 4, waits_ms: [5, 6, 7, 8] };
     let replica = replica_key(&"m".parse().unwrap(), &"r".parse().unwrap());
     let beacon = LoadDatagram {
+        prefixes: base::Since::default(),
         sequence: 9,
         receives_nothing: true,
         signals: vec![
@@ -130,7 +132,7 @@ fn regions() {
         ..EdgeObservations::default()
     };
     let mut notice = PlanMetadata::default();
-    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter());
+    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter(), 1);
     golden(
         "regions",
         &(
@@ -491,6 +493,7 @@ fn call_head() -> CallHead {
         residency: wire::catalog::Residency::default(),
         input: Tokens(1),
         session: None,
+        prompt: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),
