@@ -99,7 +99,7 @@ struct CheckedRequest {
     attribution: Attribution,
     trace: TraceContext,
     is_dry_run: bool,
-    operation: wire::catalog::Operation,
+    operation: Operation,
     form: dialect::ClientFormat,
     /// The headers that external guards may see.
     headers: BTreeMap<String, String>,
