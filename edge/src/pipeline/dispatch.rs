@@ -176,8 +176,7 @@ impl Dispatcher {
                 continue;
             }
             let repair = repairs.at(&attempt.candidate);
-            let outbound = match self.outbound(state, (call, route), (attempt, &bound), queue_timeout, repair)
-            {
+            let outbound = match self.outbound(state, call, (attempt, &bound), queue_timeout, repair) {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
@@ -192,7 +191,7 @@ impl Dispatcher {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) = self.outbound(state, (call, route), target, queue_timeout, repair)
+                        && let Ok(again) = self.outbound(state, call, target, queue_timeout, repair)
                     {
                         self.send_duplicate(again);
                     }
@@ -338,7 +337,7 @@ impl Dispatcher {
     fn outbound(
         &self,
         state: &CallState,
-        (call, route): (&ParsedCall, &CallRoute),
+        call: &ParsedCall,
         target: (&TargetAttempt, &CostBound),
         queue_timeout: Duration,
         repair: HistoryRepair,

@@ -24,8 +24,6 @@ use crate::identity::Caller;
 #[derive(Debug)]
 pub(crate) struct SteeringContext {
     pub(crate) residency: Residency,
-    /// A hash of the tenant and the conversation.
-    pub(crate) session: Option<u64>,
     /// Empty if the call has only one possible target.
     pub(crate) prompt: PromptChain,
     /// A message for the client about why a site with its model was excluded.
@@ -66,7 +64,6 @@ impl SteeringContext {
         let (principal, defaults) = (caller.principal(), SteeringPreferences::default());
         Self {
             residency: caller.residency().clone(),
-            session: prompt.key(),
             prompt,
             unavailable_reason: None,
             is_dry_run: false,
@@ -84,7 +81,6 @@ impl SteeringContext {
     pub(crate) fn within(residency: Residency) -> Self {
         Self {
             residency,
-            session: None,
             prompt: PromptChain::default(),
             unavailable_reason: None,
             is_dry_run: false,
