@@ -5,6 +5,8 @@ use upstream::ModelSpeed;
 use crate::region::{DEFAULT, Hardware, Setup, USUAL, simulate};
 use crate::workloads::{Random, Workload, agents, chats, documents, manuals};
 
+/// A p95 below this is that of cache hits, with at most one other hit ahead.
+const NEGLIGIBLE_S: f64 = 0.09;
 const IRREGULAR: Hardware = Hardware { lanes: 2, is_irregular: true, ..USUAL };
 
 #[derive(Debug)]
@@ -33,7 +35,8 @@ fn compare(setup: Setup, p95_ratio: f64, workload: fn(&mut Random) -> Workload) 
     let baseline = measure(Setup { is_baseline: true, ..setup }, &workloads);
     for edges in [1, 4] {
         let ours = measure(Setup { edges, ..setup }, &workloads);
-        let is_as_fast = ours.p50 <= baseline.p50 * 1.1 && ours.p95 <= baseline.p95 * p95_ratio * 1.1;
+        let is_as_fast =
+            ours.p50 <= baseline.p50 * 1.1 && ours.p95 <= (baseline.p95 * p95_ratio * 1.1).max(NEGLIGIBLE_S);
         assert!(
             is_as_fast && ours.cached >= baseline.cached * 0.95 && ours.ejections == 0,
             "{edges} edges: {ours:.3?}, baseline {baseline:.3?}"
