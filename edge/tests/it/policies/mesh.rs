@@ -92,7 +92,7 @@ impl PolicyEdge {
             Family::Openai => {
                 let operations: Vec<_> =
                     Operation::ALL.into_iter().filter(|one| one.openai_path().is_some()).collect();
-                json!({"name": name, "dialect": "openai", "operations": operations, "price": price, "context": 9000, "output_cap": 64, "embedding_space": "one"})
+                json!({"name": name, "dialect": "openai", "operations": operations, "price": price, "context": 9000, "output_cap": 64, "response": {"embedding_space": "one"}})
             }
             Family::Responses => {
                 json!({"name": name, "dialect": "responses", "price": price, "context": 9000, "output_cap": 64})
