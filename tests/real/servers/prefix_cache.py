@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from processes import KEY, Json, check, fetch, model, processes
 
-CONVERSATIONS, TURNS, CLIENTS = 6, 4, 2
+CONVERSATIONS, TURNS = 6, 4
 FIRST_WORDS, LATER_WORDS = 200, 40
 TEXT = "harbor vessel current weather island captain journey compass anchor signal morning distance"
 
@@ -19,11 +19,11 @@ def processed_tokens(url: str) -> int:
     return int(float(re.findall(r"^llamacpp:prompt_tokens_total (\S+)", fetch(f"{url}/metrics"), re.MULTILINE)[0]))
 
 
-def play(title: str, settings: Json) -> tuple[float, float, int]:
+def play(title: str, at_once: int, settings: Json) -> tuple[float, float, int]:
     """Returns the cached share, the share that repeats the previous turn, and the number of servers used."""
     draw, prompts = random.Random(1), list[int]()
     conversations: list[list[Json]] = [[{"role": "system", "content": "Continue."}] for _ in range(CONVERSATIONS)]
-    with processes() as run, ThreadPoolExecutor(CLIENTS) as clients:
+    with processes() as run, ThreadPoolExecutor(at_once) as clients:
         urls = [run.start_llama("--model", os.environ["MODEL"], "--ctx-size", "4096") for _ in range(3)]
         run.start_gateway([model("m", urls, {"credential": KEY}, preset="llama.cpp", **settings)])
 
@@ -43,15 +43,17 @@ def play(title: str, settings: Json) -> tuple[float, float, int]:
         processed = [processed_tokens(url) for url in urls]
     cached, repeated = 1 - sum(processed) / sum(prompts), sum(prompts[:-1]) / sum(prompts)
     print(
-        f"{title}: {cached:.1%} of {sum(prompts)} input tokens cached, {repeated:.1%} repeated; processed {processed}"
+        f"{title}, {at_once} at once: {cached:.1%} of {sum(prompts)} tokens cached, {repeated:.1%} repeated: {processed}"
     )
     return cached, repeated, sum(tokens > FIRST_WORDS for tokens in processed)
 
 
 def main() -> None:
-    cached, repeated, used = play("defaults", {})
-    in_turn, _, _ = play("round robin", {"serving": {"balance": "round_robin"}})
+    cached, repeated, _ = play("defaults", 1, {})
     check("the defaults find nine tenths of the repeated input cached", cached >= 0.9 * repeated)
+    # A conversation may leave a busy replica for an idle one.
+    cached, _, used = play("defaults", 2, {})
+    in_turn, _, _ = play("round robin", 2, {"serving": {"balance": "round_robin"}})
     check("they process at most 0.7 of round robin's tokens", 1 - cached <= 0.7 * (1 - in_turn))
     check("they spread the conversations", used > 1)
 
