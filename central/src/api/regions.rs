@@ -66,7 +66,7 @@ pub struct DiscoveredRow {
     pub addresses: Vec<String>,
 }
 
-/// A model's demand and capacity over all regions. Rates are absent if the model has no `speed`.
+/// A model's demand and capacity over all regions. Rates are absent until its speed is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PoolRow {
     pub demand: Option<u64>,

@@ -7,6 +7,7 @@
 
 mod apis;
 mod checks;
+mod content;
 pub(crate) mod continuation;
 mod copy;
 mod foreign;
@@ -18,12 +19,14 @@ mod media;
 mod prefill;
 mod prefix;
 pub(crate) mod probe;
+mod provider_tools;
 mod recording;
 pub(crate) mod repair;
 pub(crate) mod response;
 pub(crate) mod rule;
 mod tensors;
 mod timeouts;
+pub(crate) mod variants;
 mod write;
 
 use std::collections::BTreeSet;
@@ -106,9 +109,13 @@ pub(crate) struct ParsedCall {
     disabled_features: BTreeSet<CallFeature>,
     /// See [`Arrival::native_responses`].
     native_responses: bool,
+    content: OnceLock<content::ContentKinds>,
+    /// Whether providers' tools that the caller may not use were removed.
+    has_lost_tools: bool,
     /// Whether the models of the call's route belong to several signature families.
     has_several_issuers: bool,
     rule_outcome: Option<Box<rule::RuleOutcome>>,
+    variants: Vec<variants::CallVariant>,
     prompt_chain: OnceLock<PromptChain>,
 }
 
@@ -215,8 +222,11 @@ impl ParsedCall {
             continuation: None,
             disabled_features: BTreeSet::new(),
             native_responses: false,
+            content: OnceLock::new(),
+            has_lost_tools: false,
             has_several_issuers: false,
             rule_outcome: None,
+            variants: Vec::new(),
             prompt_chain: OnceLock::new(),
         }
     }
@@ -243,6 +253,7 @@ impl ParsedCall {
             .all_rule_targets()
             .or(named)
             .is_some_and(|all| self.mixes_issuers(with_canaries(all, routes).as_ref().unwrap_or(all)));
+        self.update_variants();
         let Some(unfit) = self.foreign.as_ref().and_then(ForeignCall::conversion_error) else {
             return Ok(());
         };
@@ -357,6 +368,7 @@ impl ParsedCall {
         resolved_route: &ResolvedRoute,
     ) {
         self.input_tokens = token_counter.count_input(host, self.operation, &self.json, resolved_route).await;
+        self.update_variants();
     }
 
     /// How the call uses a feature, if it does.
@@ -380,13 +392,14 @@ impl ParsedCall {
             | CallFeature::Choices
             | CallFeature::Reasoning
             | CallFeature::Images
-            | CallFeature::Audio => None,
+            | CallFeature::Audio => self.variants.iter().find_map(|variant| variant.call.uses(feature)),
         }
     }
 
     /// Disables these features for the rest of the call.
     pub(crate) fn disable_features(&mut self, features: &BTreeSet<CallFeature>) {
         self.disabled_features.extend(features);
+        self.update_variants();
     }
 
     pub(crate) const fn disabled_features(&self) -> &BTreeSet<CallFeature> {
@@ -395,6 +408,9 @@ impl ParsedCall {
 
     /// The call's input and output size at a model.
     pub(crate) fn size(&self, model: &Model) -> CallSize {
+        if let Some(variant) = self.variant_at(model) {
+            return variant.size(model);
+        }
         if let Some(size) = self.size_as_tensors(model) {
             return size;
         }
@@ -529,11 +545,15 @@ pub(crate) fn outbound(
     let AttemptParams { number, trace, elapsed, queue_timeout, repair } = params;
     let prompt = call.prompt_chain_among([&*attempt.candidate].into_iter(), arrival, caller);
     let model = &attempt.candidate.model;
+    let call = call.variant_at(model).unwrap_or(call);
     let timeouts = timeouts::for_attempt(model.timeouts, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
-    let SerializedCall { body, losses, names, encoding, content_headers } =
+    let SerializedCall { body, mut losses, names, encoding, content_headers } =
         call.serialize_repaired(BoundedModel { model, bound }, repair).map_err(OutboundError::Unsupported)?;
+    if call.has_lost_tools {
+        losses.drop("tools", "the tenant's `provider_tools` do not allow web access");
+    }
     let mut headers = egress::call::headers::for_upstream(&arrival.headers);
     headers.retain(|(name, _value)| {
         name != dialect::kserve::rest::JSON_LENGTH_HEADER
@@ -590,6 +610,7 @@ pub(crate) fn outbound(
         retries: base::Since::default(),
         batch: batching.map(|limits| BatchTerms { limits, held_input: bound.input }).into(),
         replica_tags: call.replica_tags().clone().into(),
+        keys: base::Since::default(),
         shortened: base::Since::default(),
         purpose: base::Since::default(),
     };

@@ -36,6 +36,7 @@ mod operations;
 mod overhead;
 mod overrides;
 mod peering;
+mod policies;
 mod pressure;
 mod prices;
 mod private_models;

@@ -30,7 +30,7 @@ pub use collect::{CollectedTexts, TextCollector};
 pub use error::ContentError;
 pub use gate::{GateMode, StreamGate};
 pub use listing::{ListedCall, ListedImage, Listing, Origin, list_texts, replace_texts};
-pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt};
+pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt, prefix_completion_prompt};
 pub use restore::{StreamRestorer, mask_known_values, restore_body};
 pub use rules::{RuleScanner, ScanOptions, StreamFilter};
 pub use text::{BLOCKED_NOTICE, Place, Text, TextKind};

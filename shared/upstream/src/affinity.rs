@@ -6,7 +6,6 @@
 mod builder;
 mod matches;
 mod request;
-mod table;
 
 use std::time::Duration;
 
@@ -18,7 +17,6 @@ use matches::TargetMatch;
 pub(crate) use matches::weighted_draw;
 pub use matches::{AffinityRank, PrefixMatches};
 pub use request::{describe_prompt, tenant_seed};
-pub use table::AffinityTable;
 
 /// Entries per set, and so the most targets that are known for one prefix.
 const WAYS: usize = 8;
@@ -131,6 +129,7 @@ impl PrefixIndex {
         }
         if let Some(session) = chain.session {
             let last = find(session).next();
+            matches.session_uses = last.map_or(0, |last| last.uses);
             let prompt_decides = bytes > 0 && !(chain.has_history && matches.holders.is_empty());
             if !(prompt_decides && last.is_some_and(|last| last.uses > BUSY_SESSION_USES)) {
                 (matches.key, matches.has_session) = (Some(session), true);
@@ -151,12 +150,18 @@ impl PrefixIndex {
         if chain.is_empty() {
             return None;
         }
+        let note = Self::note(scope, target, chain);
+        self.apply(&note, now);
+        Some(note)
+    }
+
+    /// The note that `chain` was sent to `target`.
+    #[must_use]
+    pub fn note(scope: AffinityId, target: AffinityId, chain: &PromptChain) -> PrefixNote {
         let prefixes = chain.prefixes.iter().rev().take(PromptChain::MAX_PREFIXES).map(|prefix| prefix.hash);
         // Hash 0 stands for the empty prefix, whose uses are all calls of the scope.
         let keys = prefixes.chain(chain.session).chain([0]).map(|hash| scope.key(hash)).collect();
-        let note = PrefixNote { target: target.short(), keys };
-        self.apply(&note, now);
-        Some(note)
+        PrefixNote { target: target.short(), keys }
     }
 
     /// Records what another edge sent.

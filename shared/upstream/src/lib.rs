@@ -14,6 +14,7 @@ mod keys;
 mod limits;
 mod queue;
 mod quota;
+mod regional_speeds;
 pub mod registration;
 mod replicas;
 mod retry_after;
@@ -23,7 +24,6 @@ mod tenant_failures;
 mod verdict;
 mod window;
 
-pub use affinity::AffinityTable;
 pub use affinity::{
     AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
 };
@@ -40,6 +40,7 @@ pub use queue::{
     Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
 };
 pub use quota::{ProviderQuota, QuotaRemainder};
+pub use regional_speeds::RegionalSpeeds;
 pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket, planned_replicas};
 pub use retry_after::retry_after;
 pub use slow_model::SlowModelBreaker;

@@ -13,6 +13,15 @@ pub(super) fn target(client: ClientApi, model: &Model) -> HistoryTarget<'_> {
 }
 
 impl ParsedCall {
+    /// The family of the signatures and encrypted items that `model` may return for this call.
+    pub(crate) fn signature_family<'a>(&self, model: &'a Model) -> Option<&'a str> {
+        let target = target(self.form.api, model);
+        let signs = target.takes_reasoning()
+            || target.traits.signature_family.is_some()
+            || model.dialect == Dialect::Responses;
+        (signs && self.operation == Operation::Chat).then(|| target.issuer())
+    }
+
     /// Whether the response is already a chat completion, but can hold signatures of the model's own API, which must be
     /// tagged.
     pub(super) fn has_adapted_signatures(&self, model: &Model) -> bool {
@@ -46,6 +55,7 @@ impl ParsedCall {
     /// Takes the families of a route into account that has more models than the one of the requested name.
     pub(crate) fn add_issuers(&mut self, resolved_route: &ResolvedRoute) {
         self.has_several_issuers |= self.mixes_issuers(resolved_route);
+        self.update_variants();
     }
 
     /// A tagger for the response of `model` in the client's own API, if the route's other families would mistake its

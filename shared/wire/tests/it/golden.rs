@@ -132,7 +132,7 @@ fn regions() {
         ..EdgeObservations::default()
     };
     let mut notice = PlanMetadata::default();
-    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter());
+    notice.ids.reassign(&wire::catalog::Catalog::default(), ["eu".parse().unwrap()].iter(), 1);
     golden(
         "regions",
         &(
@@ -494,6 +494,7 @@ fn call_head() -> CallHead {
         input: Tokens(1),
         session: None,
         prompt: base::Since::default(),
+        keys: base::Since::default(),
         native_responses: false.into(),
         is_compaction: false.into(),
         wildcard_match: None.into(),

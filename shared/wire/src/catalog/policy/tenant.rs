@@ -31,6 +31,9 @@ pub struct TenantPolicy {
     /// See [`TenantId::generation`]. Central assigns it; files do not contain it.
     #[serde(default)]
     pub generation: base::Since<3, u64>,
+    /// The tools that providers may run for it. If `None`, its residency and MCP list decide.
+    #[serde(default)]
+    pub provider_tools: base::Since<3, Option<Vec<super::provider_tools::ProviderTool>>>,
 }
 
 impl Tenant {
