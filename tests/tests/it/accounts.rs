@@ -152,7 +152,8 @@ async fn weights_divide_conversations_and_usage_shows_what_caches_save() {
 
     // Each of 30 requests saved 8 tokens at $9 a million.
     until("the savings", async || {
-        let report = setup.mesh.operate(&["usage", "--by", "tenant", "--model", "keys", "--csv"]).ok()?;
+        let report =
+            setup.mesh.operate(&["usage", "--by", "tenant", "--model", "keys", "--format", "csv"]).ok()?;
         report.trim_end().ends_with(",0.8000,0.00216").then_some(())
     })
     .await;
