@@ -10,6 +10,7 @@ mod placer;
 mod problem;
 mod registrations;
 mod reports;
+mod trend;
 mod views;
 
 use std::path::{Path, PathBuf};

@@ -12,6 +12,8 @@ use upstream::{ModelSpeed, RegionalSpeeds};
 use wire::catalog::{Catalog, Model, SpeedProfile};
 use wire::regions::{ClassId, EdgeObservations, IdMap, PoolId, PoolLoadReport, Site, SiteSet};
 
+use super::trend::DemandTrend;
+
 /// How long a digest stays valid.
 const DIGEST_TTL: Duration = Duration::from_secs(3);
 /// Interval at which the layout is rebuilt from the catalog.
@@ -28,6 +30,8 @@ pub(super) struct MeshObservations {
     pub(super) layout: MeshLayout,
     pub(super) forecasts: Forecasts,
     pub(super) speeds: RegionalSpeeds,
+    /// Of the pools that are placed automatically.
+    pub(super) trends: BTreeMap<PoolId, DemandTrend>,
     monitor: MeshMonitor,
     /// Pools with a known speed, and whether it is configured.
     planned: BTreeMap<PoolId, bool>,
@@ -57,6 +61,7 @@ impl MeshObservations {
             forecasts: BTreeMap::new(),
             monitor: MeshMonitor::new(SiteSet::NONE, now),
             speeds: RegionalSpeeds::default(),
+            trends: BTreeMap::new(),
             planned: BTreeMap::new(),
             placed: BTreeSet::new(),
             closed: BTreeSet::new(),
@@ -128,6 +133,18 @@ impl MeshObservations {
             {
                 self.add_to_layout(model, pool, catalog, ids, at);
             }
+            self.update_trends(now);
+        }
+    }
+
+    fn update_trends(&mut self, now: Mono) {
+        self.trends.retain(|pool, _| self.placed.contains(pool));
+        if self.placed.is_empty() {
+            return;
+        }
+        for (id, pool) in self.conditions(now).pools.iter().filter(|(id, _)| self.placed.contains(id)) {
+            let loads = self.edges.values().filter_map(|edge| edge.digest.pools.get(id)?.load);
+            self.trends.entry(*id).or_default().observe(&pool.demands, loads);
         }
     }
 

@@ -14,6 +14,7 @@ use wire::catalog::Catalog;
 use wire::regions::{Fleet, ReplicaStage};
 
 use super::observations::MeshObservations;
+use super::trend::DemandTrend;
 use super::{PLAN_INTERVAL, RegionScheduler};
 use crate::api;
 
@@ -46,10 +47,11 @@ impl RegionScheduler {
             }
             let (now, inputs) = (self.host.now(), (catalog.epoch, agreed.plan.down, agreed.orders.clone()));
             let is_short = || {
-                agreed.ids.pools().any(|(model, pool)| {
-                    catalog.is_placed(model)
-                        && agreed.plan.headroom.get(&pool).is_some_and(|spare| spare.now < 0)
-                })
+                self.observations.lock().trends.values().any(DemandTrend::is_queueing)
+                    || agreed.ids.pools().any(|(model, pool)| {
+                        catalog.is_placed(model)
+                            && agreed.plan.headroom.get(&pool).is_some_and(|spare| spare.now < 0)
+                    })
             };
             let is_due = solved.as_ref().is_none_or(|(at, then)| {
                 now >= *at + if *then != inputs || is_short() { URGENT_INTERVAL } else { NORMAL_INTERVAL }

@@ -110,7 +110,8 @@ impl MeshObservations {
                         .and_modify(|goal| *goal.replicas.entry(name.clone()).or_default() += 1);
                 }
             }
-            let seen = conditions.pools.remove(&pool).unwrap_or_default().demands;
+            let mut seen = conditions.pools.remove(&pool).unwrap_or_default().demands;
+            self.trends.get(&pool).copied().unwrap_or_default().limit(&mut seen);
             let rates = match speed {
                 Some(_) => self.rates(pool, &seen, model.load_time, at),
                 None => steady_rates(&model, agreed.ids.class(pool, &Residency::default())),
