@@ -48,9 +48,10 @@ impl SentPrompt {
             || call.cached.at(site).0.checked_ilog2() < call.input.0.checked_ilog2();
         let audience = || {
             let speed = ModelSpeed::from_measured(Some(*speed));
-            let saved =
-                speed.prefill(call.input, Tokens(0)).saturating_sub(speed.prefill(call.input, call.input));
-            Audience { allowed: call.allowed, prefill: saved }
+            Audience {
+                allowed: call.allowed,
+                prefill: steering::saved_prefill(&speed, Tokens(0), call.input),
+            }
         };
         (*has_choice && !prompt.is_empty()).then(|| Self {
             prompt: prompt.clone(),

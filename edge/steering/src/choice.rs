@@ -151,7 +151,8 @@ impl PoolRouter {
     }
 
     /// The sites that accept this call. A site that gets only a share of its traffic accepts it if `sample` is below
-    /// that share. A drain moves whole conversations, new ones first, and a returning site keeps those that it has got.
+    /// that share. A drain moves whole conversations, new ones first. A slow or returning site keeps its own, whose
+    /// cache misses would overload the next site.
     ///
     /// Panic threshold: when less than half of the capacity is healthy, the suspect state is ignored and only
     /// unreachable sites are excluded. An edge that suspects its own connectivity tries even those as a last resort.
@@ -188,7 +189,10 @@ impl PoolRouter {
                 holds || sample < order
             };
             add(&mut ordered, stays && now >= target.paced_until);
-            add(&mut trusted, sample < share || (holds && target.breaker.status() == SiteStatus::Ramping));
+            add(
+                &mut trusted,
+                sample < share || (holds && target.breaker.is_responding() && !target.is_silent),
+            );
         }
         if down * 2.0 > all && call.priority == Priority::Batch && !live.is_empty() {
             return Err(NoSiteError::Shed);

@@ -152,6 +152,12 @@ impl SiteBreaker {
         }
     }
 
+    /// Whether the site is in service and its last call or probe did not fail, however slow it was.
+    pub(crate) fn is_responding(&self) -> bool {
+        matches!(self.status, SiteStatus::Up | SiteStatus::Suspect | SiteStatus::Ramping)
+            && self.window.consecutive_failures() == 0
+    }
+
     fn evaluate(&mut self, outcome: BreakerOutcome, now: Mono, random: u64) {
         let trip = self.window.record(outcome, now);
         if self.window.consecutive_failures() == 0 {

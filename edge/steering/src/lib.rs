@@ -22,7 +22,7 @@ pub use call::{ChoiceReason, NoSiteError, SiteDecision, SteeringPreferences, Ste
 pub use load::report;
 pub use router::{PoolRouter, RouterActions, RouterOptions, SiteAttempt};
 pub use schedule::{PlanFreshness, PlanState};
-pub use target::SiteProfile;
+pub use target::{SiteProfile, saved_prefill};
 pub use wire::regions::SiteStatus;
 
 #[cfg(test)]

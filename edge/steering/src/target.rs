@@ -17,6 +17,10 @@ const PROXIMITY_SCALE_S: f64 = 0.060;
 /// Extra weight of the prefill time that a conversation saves at its site, because other calls would have queued behind it.
 const CACHE_HIT_WEIGHT: f64 = 4.0;
 
+/// The least prefill time that a cached token saves. The learned speed of a server that prefills in parallel is its
+/// throughput, and one call takes longer than that suggests.
+const MIN_SAVED_NS: u32 = 40_000;
+
 /// Slot utilization from which a site has a congestion cost: another call slows its batches and takes capacity that the
 /// next burst needs. At full utilization the cost is a fiftieth of a call's duration, and at most
 /// [`MAX_CONGESTION_COST_S`]. Tuned in the planet simulation.
@@ -26,6 +30,12 @@ const MAX_CONGESTION_COST_S: f64 = 0.2;
 /// A site becomes suspect when its slowdown exceeds this for [`SLOW_FOR`].
 const MAX_SLOWDOWN: f64 = 3.0;
 const SLOW_FOR: Duration = Duration::from_secs(2);
+
+/// The prefill time that is saved if a site has `cached` tokens of an input instead of only `common`.
+#[must_use]
+pub fn saved_prefill(speed: &ModelSpeed, common: Tokens, cached: Tokens) -> Duration {
+    ModelSpeed { prefill_us: 0, token_ns: speed.token_ns.max(MIN_SAVED_NS), ..*speed }.prefill(cached, common)
+}
 
 /// The configured and measured properties of a pool at a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +135,7 @@ impl SiteTarget {
         let traffic = call.input.saturating_add(call.output).0 as f64 * egress.0 as f64 / 1e6;
         let common =
             if call.cached.holder() == Some(self.site) { call.cached.shared().min(cached) } else { cached };
-        let saved = speed.prefill(call.input, common).saturating_sub(prefill).as_secs_f64();
+        let saved = saved_prefill(speed, common, cached).as_secs_f64();
         let congestion = (self.load.utilization(speed, now) - CONGESTION_THRESHOLD).max(0.0)
             / (1.0 - CONGESTION_THRESHOLD);
         let cost = first_byte - CACHE_HIT_WEIGHT * saved

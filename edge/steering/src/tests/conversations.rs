@@ -104,6 +104,16 @@ fn a_recovering_site_keeps_the_conversations_that_it_has_got() {
     assert_eq!(edge.percent(0), 100);
 }
 
+#[test]
+fn a_suspect_site_keeps_its_conversations_while_it_is_only_slow() {
+    let mut edge = Edge::new();
+    edge.call.cached = held_at(Some(site(0)), 1, edge.call.input);
+    (0..100).for_each(|_| edge.fail(0, BreakerOutcome::Responded(Duration::from_secs(5))));
+    assert_eq!((edge.router.status(site(0)), edge.percent(0)), (Some(SiteStatus::Suspect), 100));
+    edge.router.record_probe(site(0), BreakerOutcome::Failed, edge.now, edge.now, 0);
+    assert!(edge.percent(0) < 30);
+}
+
 /// A conversation whose whole input is cached at `holder`, if there is one.
 pub(super) fn held_at(holder: Option<Site>, conversation: u64, input: Tokens) -> CachedInput {
     let (mut index, scope) = (PrefixIndex::default(), AffinityId::default());
