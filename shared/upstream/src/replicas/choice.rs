@@ -186,11 +186,13 @@ impl ReplicaBalancer {
             (member.intake.get(now) / f64::from(member.weight.get()) / inputs.even_intake).min(MAX_CROWDING);
         let call = Duration::from_millis(speed.call_ms.into()).max(MIN_CALL);
         let load = self.wait(member, now) + call.mul_f64(RUNNING_CALL_SHARE * f64::from(member.calls(now)));
-        let leaves_session = matches.has_session() && matches.has_holder() && !matches.holds(member.id);
+        // A conversation moves only for a gain that noise in the measurements cannot explain.
+        let noise = Duration::from_secs_f64(2.0 * self.estimate.error);
+        let moving = if matches.has_session() { noise.max(self.stickiness) } else { noise };
         weights.scale(load, member.weight)
             + speed.prefill(input, cached)
             + reading(matches.longest(input)).mul_f64(inputs.repeat_factor)
             + reading(input).mul_f64(CROWDING_FACTOR * crowding.powi(2))
-            + if leaves_session { self.stickiness } else { Duration::ZERO }
+            + if matches.has_holder() && !matches.holds(member.id) { moving } else { Duration::ZERO }
     }
 }

@@ -16,6 +16,8 @@ const ASSUMED_SAMPLES: f64 = 0.05;
 const POOL_SAMPLES: f64 = 0.5;
 /// Means are over about this many calls.
 const MEAN_CALLS: u32 = 64;
+/// The limit on one call's part in the mean error.
+const MAX_ERROR_S: f64 = 2.0;
 /// After this long without a call, a replica's own speed is no longer used.
 const SPEED_TTL: Duration = Duration::from_secs(30);
 /// A replica is full after this many signs of waiting without a new peak of running calls.
@@ -53,6 +55,8 @@ pub(crate) struct PoolEstimate {
     pub(crate) uncached: f64,
     /// The mean output.
     pub(crate) output: f64,
+    /// The mean error of the fit for a call's first response, in seconds.
+    pub(crate) error: f64,
 }
 
 impl PoolEstimate {
@@ -143,6 +147,11 @@ impl ReplicaEstimate {
             Some(first) => (([1.0, uncached, 0.0, blocked], first), Some(total.saturating_sub(first))),
             None => (([1.0, uncached, output, blocked], total), None),
         };
+        if !call.lacked_slot {
+            let error = (first.1.as_secs_f64() - dot(first.0, self.coefficients(pool, now))).abs();
+            pool.error +=
+                (error.min(MAX_ERROR_S) - pool.error) / f64::from((pool.calls + 1).min(MEAN_CALLS / 4));
+        }
         let decode = rest.filter(|_| output > 1.0).map(|rest| ([0.0, 0.0, output - 1.0, 0.0], rest));
         for (terms, took) in (!call.lacked_slot).then_some(first).into_iter().chain(decode) {
             // One stall, as when a model is loaded, must not outweigh all other calls.

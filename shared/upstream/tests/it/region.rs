@@ -37,13 +37,21 @@ pub(crate) struct Setup {
     /// Whether servers have metrics, and report cached tokens.
     pub(crate) has_reports: bool,
     pub(crate) streams: bool,
+    /// A first token takes up to this many seconds to reach its edge; less than any decode time.
+    pub(crate) jitter: f64,
     /// Replaces the balancer's choice: the server that really has most of the prompt if that is over a third, and
     /// otherwise the one with the fewest calls.
     pub(crate) is_baseline: bool,
 }
 
-pub(crate) const DEFAULT: Setup =
-    Setup { hardware: [USUAL; 6], edges: 1, has_reports: true, streams: true, is_baseline: false };
+pub(crate) const DEFAULT: Setup = Setup {
+    hardware: [USUAL; 6],
+    edges: 1,
+    has_reports: true,
+    streams: true,
+    jitter: 0.0,
+    is_baseline: false,
+};
 
 #[derive(Default)]
 pub(crate) struct Outcome {
@@ -62,6 +70,7 @@ struct Call<'a> {
     edge: usize,
     ticket: ReplicaTicket,
     sent: Mono,
+    delay: f64,
     cached: u64,
 }
 
@@ -189,7 +198,14 @@ impl<'a> Region<'a> {
         }
         let (note, server) = (index.record(scope, ticket.id(), chain, now), ticket.replica());
         self.after(SIBLING_DELAY, Event::Update(edge, note));
-        self.servers[server].waiting.push_back(Call { turns, edge, ticket, sent: now, cached: 0 });
+        self.servers[server].waiting.push_back(Call {
+            turns,
+            edge,
+            ticket,
+            sent: now,
+            delay: 0.0,
+            cached: 0,
+        });
         self.admit(server);
     }
 
@@ -209,12 +225,16 @@ impl<'a> Region<'a> {
         }
         let lane = server.lanes.iter_mut().min().unwrap();
         *lane = (*lane).max(self.now) + Duration::from_secs_f64(seconds);
-        self.events.insert((*lane, self.random.next()), Event::FirstToken(call));
+        self.outcome.first_tokens.push(lane.since(call.sent).as_secs_f64());
+        call.delay = self.setup.jitter * Random(lane.as_nanos()).between(0.0, 1.0);
+        self.events.insert(
+            (*lane + Duration::from_secs_f64(call.delay), self.random.next()),
+            Event::FirstToken(call),
+        );
     }
 
     fn first_token(&mut self, mut call: Call<'a>) {
         let (took, server) = (self.now.since(call.sent), call.ticket.replica());
-        self.outcome.first_tokens.push(took.as_secs_f64());
         if self.setup.streams && !self.setup.is_baseline {
             self.edges[call.edge].balancer.record(
                 &mut call.ticket,
@@ -227,7 +247,7 @@ impl<'a> Region<'a> {
         let hardware = self.setup.hardware[server];
         let batch =
             if hardware.is_irregular { 1.0 + f64::from(self.servers[server].running) / 4.0 } else { 1.0 };
-        self.after(OUTPUT_TOKENS as f64 * 0.02 * batch / hardware.speed, Event::End(call));
+        self.after(OUTPUT_TOKENS as f64 * 0.02 * batch / hardware.speed - call.delay, Event::End(call));
     }
 
     fn end(&mut self, Call { turns, edge, mut ticket, cached, .. }: Call<'a>) {

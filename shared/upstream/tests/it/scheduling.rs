@@ -87,6 +87,13 @@ fn a_replica_need_not_follow_the_latency_model() {
 }
 
 #[test]
+fn noisy_measurements_move_few_conversations() {
+    let workloads = [1, 2, 3].map(|seed| agents(&mut Random(seed), 12));
+    let [exact, noisy] = [0.0, 0.79].map(|jitter| measure(Setup { edges: 4, jitter, ..DEFAULT }, &workloads));
+    assert!(noisy.cached >= exact.cached * 0.99, "{noisy:.3?}, {exact:.3?}");
+}
+
+#[test]
 fn overload_does_not_scatter_conversations() {
     compare(Setup { hardware: [Hardware { speed: 0.1, slots: 4, ..USUAL }; 6], ..DEFAULT }, 1.0, |random| {
         agents(random, 12)
