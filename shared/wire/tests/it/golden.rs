@@ -109,6 +109,16 @@ fn owners_of_stored_objects() {
 }
 
 #[test]
+fn choices_of_level_3() {
+    use wire::catalog::policy::discovery::DnsRecords::{A, Aaaa, Ip, Srv};
+    use wire::catalog::policy::provider_tools::ProviderTool::{Mcp, Web};
+    use wire::catalog::policy::rule::RuleException::{Canaries, LastResort, NextRule, Shadow, Substitutes};
+
+    let exceptions = [NextRule, LastResort, Substitutes, Canaries, Shadow];
+    golden("level-3-choices", &([A, Aaaa, Ip, Srv], [Mcp, Web], exceptions));
+}
+
+#[test]
 fn regions() {
     use wire::regions::{
         EdgeObservations, Fleet, LoadDatagram, LoadSignal, PlanMetadata, PlanUpdate, PoolId, PoolLoadReport,
