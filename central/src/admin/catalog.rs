@@ -334,7 +334,7 @@ impl AdminState {
             if let count @ 1.. = replaced.len() {
                 clauses = format!("; replaced secrets stay invalid (keys affected: {count}){clauses}");
             }
-            if let count @ 1.. = current.tenants_missing_in(&content).len() {
+            if let count @ 1.. = current.tenants.diff(&content.tenants).filter(|one| one.new.is_none()).count() {
                 clauses = format!("; edges erase the content of the tenants that it lacks ({count}){clauses}");
             }
             Ok(Some((content, clauses)))
