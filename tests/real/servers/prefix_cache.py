@@ -42,9 +42,7 @@ def play(title: str, at_once: int, settings: Json) -> tuple[float, float, int]:
             prompts.append(sum(clients.map(ask, conversations)))
         processed = [processed_tokens(url) for url in urls]
     cached, repeated = 1 - sum(processed) / sum(prompts), sum(prompts[:-1]) / sum(prompts)
-    print(
-        f"{title}, {at_once} at once: {cached:.1%} of {sum(prompts)} tokens cached, {repeated:.1%} repeated: {processed}"
-    )
+    print(f"{title}, clients {at_once}: {cached:.1%} of {sum(prompts)} cached, {repeated:.1%} repeated: {processed}")
     return cached, repeated, sum(tokens > FIRST_WORDS for tokens in processed)
 
 

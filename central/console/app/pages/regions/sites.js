@@ -135,7 +135,7 @@ function SiteDrawer({ name, site, models, onOrder }) {
           ["State", state(found)],
           found.live && ["Reporting edges", found.edges.join(", ") || "None"],
           found.live?.members.length && ["Central nodes", found.live.members.map((member) => member.name + (member.leader ? " (leader)" : "")).join(", ")],
-          ...(found.discovered ?? []).map(({ model, replica, addresses }) => [`${replica} of ${model}`, addresses.join(", ") || "No address in DNS"]),
+          ...(found.discovered ?? []).map(({ model, replica, addresses }) => /** @type {[string, string]} */ ([`${replica} of ${model}`, addresses.join(", ") || "No address in DNS"])),
           found.silent_at.length && ["Unreachable from", found.silent_at.join(", ")],
           found.live && ["Received", `${fmt.rate(found.live.traffic?.rate)} requests/s`],
           ["Served", `${fmt.rate(found.served)} requests/s`],
