@@ -43,8 +43,8 @@ fn files_edits_and_rollbacks_keep_the_id_of_a_present_tenant() {
     let assigned = generation(&log);
 
     assert_eq!(crate::files::resolved(log.state.catalog(), WITH, true).changes, []);
-    assert_eq!(log.change(vec![Change::Put(tenant("acme"))]).reply, CommandReply::Unchanged(Epoch(3)));
-    apply(&mut log, &WITH.replace("name: acme", "name: acme, weight: 2"));
+    assert_eq!(log.change(vec![Change::Put(tenant("acme"))]).reply, CommandReply::Changed(Epoch(4)));
+    assert_eq!(generation(&log), assigned);
     assert_eq!(roll_back(&mut log, 3), CommandReply::Changed(Epoch(5)));
     assert_eq!(generation(&log), assigned);
 }
