@@ -41,7 +41,7 @@ export function SpendStats({ report: { total, previous, currency }, period }) {
     <${Stat} label="Requests" value=${fmt.count(total.calls)} hint=${requests} />
     <${Stat} label="Tokens" value=${fmt.compact(Number(total.input) + Number(total.output))} hint="${fmt.compact(total.input)} in, ${fmt.compact(total.output)} out" />
     <${Stat} label="Cached input" value=${fmt.percent(total.cached_share)} hint="${fmt.compact(total.cached_input)} tokens from caches" />
-    ${!!total.prompt_cache_saved && html`<${Stat} label="Cache savings" value=${money(total.prompt_cache_saved)} hint="By prompt caches, less their writes" />`}
+    ${!!total.prompt_cache_saved && html`<${Stat} label="Prompt cache savings" value=${money(total.prompt_cache_saved)} hint="Net of cache writes" />`}
     ${!!total.saved && html`<${Stat} label="Saved" value=${money(total.saved)} hint="By hits of the response cache" />`}
   <//>`;
 }
