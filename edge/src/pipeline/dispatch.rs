@@ -12,6 +12,7 @@
 //! interrupted stream may be dispatched again with its text as a prefill (`respond::continuer`).
 //! Dropping the future cancels the attempt in progress at every hop.
 
+mod accounts;
 mod failure;
 mod first_byte;
 mod hedge;
@@ -48,6 +49,7 @@ use crate::pipeline::settle::CallState;
 use crate::regions::reachability::LinkView;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
+use accounts::IssuerSearch;
 use failure::{ReportedFailure, exclude_culprit};
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
 pub(crate) use pool_sync::PoolSync;
@@ -174,8 +176,7 @@ impl Dispatcher {
                 continue;
             }
             let repair = repairs.at(&attempt.candidate);
-            let outbound = match self.outbound(state, (call, route), (attempt, &bound), queue_timeout, repair)
-            {
+            let outbound = match self.outbound(state, call, (attempt, &bound), queue_timeout, repair) {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
@@ -190,7 +191,7 @@ impl Dispatcher {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) = self.outbound(state, (call, route), target, queue_timeout, repair)
+                        && let Ok(again) = self.outbound(state, call, target, queue_timeout, repair)
                     {
                         self.send_duplicate(again);
                     }
@@ -202,7 +203,20 @@ impl Dispatcher {
                 }
             };
             state.on_attempt_failed(&failed);
+            match self.search_issuer(&planned, &failed, call, route, state) {
+                Some(IssuerSearch::Next(other)) => {
+                    next = Some((*other, queue_timeout));
+                    continue;
+                }
+                // The issuer is among the targets that failed, so the call waits for it or ends with its error.
+                Some(IssuerSearch::Exhausted) if last.is_set() => {
+                    next = self.retry_same_target(planned, None, full.take(), &mut tries).await;
+                    continue;
+                }
+                Some(IssuerSearch::Exhausted) | None => {}
+            }
             if repairs.add(call, &planned.attempt.candidate, &bound, &failed.failure) {
+                route.forget_refusals();
                 next = Some((planned, queue_timeout));
                 continue;
             }
@@ -215,19 +229,8 @@ impl Dispatcher {
             let to_baseline = route.fall_back_to_baseline(&planned.attempt.candidate, tried.code);
             let again = if to_baseline { Some(None) } else { self.decide_retry(&mut tries, &tried, is_free) };
             last.update(failed.failure, &planned.attempt.candidate, tries.has_backed_off());
-            next = match again {
-                None => None,
-                Some(again) => {
-                    let again = again.filter(|_| route.bound(&planned.attempt.candidate).is_some());
-                    if again == Some(SameTargetRetry::Queue) {
-                        full.get_or_insert_with(|| planned.clone());
-                    }
-                    match self.next_after_failure(route) {
-                        Some(other) => Some((other, Duration::ZERO)),
-                        None => self.retry_same_target(planned, again, full.take(), &mut tries).await,
-                    }
-                }
-            };
+            let Some(again) = again else { break };
+            next = self.retry(planned, again, route, &mut full, &mut tries).await;
         }
         let limit_error =
             limit_error.map(|limited: Box<LimitRefusal>| limit_rejection(&limited, self.host.now()));
@@ -249,7 +252,7 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> Result<StartedResponse, Box<CallError>> {
-        let OutboundCall { mut head, body, losses, translation } = outbound;
+        let OutboundCall { mut head, body, losses, mut translation } = outbound;
         head.retries.0 = route.retries_left(&planned.attempt.candidate);
         state.begin_attempt(&planned.attempt, bound, losses);
         route.trace_attempt(planned);
@@ -257,6 +260,7 @@ impl Dispatcher {
             let why = "This node cannot record the request on its disk. Retry shortly.";
             return Err(CallError::aborted(Code::StorageFull, why, false));
         }
+        let account = self.choose_account(&mut head, &planned.attempt, call, route, state);
         let mut in_flight = self.regions.begin(planned, &head);
         state.set_outstanding(self.router.scores.count(
             &planned.attempt.candidate,
@@ -279,7 +283,9 @@ impl Dispatcher {
             Ok(mut reply) => {
                 quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
+                self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
                 state.set_provider_key(reply.provider_key.take());
+                account.tag_response(&mut translation, &planned.attempt, call, route, state);
                 first_byte::read_start(
                     reply,
                     call.streams_response(),
@@ -331,7 +337,7 @@ impl Dispatcher {
     fn outbound(
         &self,
         state: &CallState,
-        (call, route): (&ParsedCall, &CallRoute),
+        call: &ParsedCall,
         target: (&TargetAttempt, &CostBound),
         queue_timeout: Duration,
         repair: HistoryRepair,
@@ -421,6 +427,25 @@ impl Dispatcher {
                 (is_free || attempt_result.is_refusal() || self.retry_budget.lock().try_withdraw(now))
                     .then_some(same_target)
             }
+        }
+    }
+
+    /// The attempt that follows a `failed` one: at another target if there is one, and else `again` at the same.
+    async fn retry(
+        &self,
+        failed: PlannedAttempt,
+        again: Option<SameTargetRetry>,
+        route: &mut CallRoute,
+        full: &mut Option<PlannedAttempt>,
+        tries: &mut RetryState,
+    ) -> Option<(PlannedAttempt, Duration)> {
+        let again = again.filter(|_| route.bound(&failed.attempt.candidate).is_some());
+        if again == Some(SameTargetRetry::Queue) {
+            full.get_or_insert_with(|| failed.clone());
+        }
+        match self.next_after_failure(route) {
+            Some(other) => Some((other, Duration::ZERO)),
+            None => self.retry_same_target(failed, again, full.take(), tries).await,
         }
     }
 

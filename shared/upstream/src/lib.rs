@@ -24,7 +24,6 @@ mod tenant_failures;
 mod verdict;
 mod window;
 
-pub use affinity::AffinityTable;
 pub use affinity::{
     AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
 };

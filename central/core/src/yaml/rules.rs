@@ -7,7 +7,7 @@ mod position;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Name;
+use base::{ModelName, Name};
 use rules::{Condition, MAX_NESTING, MAX_ROUTE_COST, MAX_RULES, Parameter};
 use serde_json::{Value as Json, json};
 use settings::{FieldReader, SettingNode, SettingValue, ValueKind, decimal, dollars, text, whole, word};
@@ -17,7 +17,7 @@ use wire::catalog::{RouteStrategy, RouteTarget};
 
 use super::scalar::{Scalar, either};
 use super::section::{ExportedFields, Section};
-use super::shape::Shape::{Defined, List, Object, OneOf, Raw, Recursive, Required};
+use super::shape::Shape::{AnyOf, Defined, List, Object, OneOf, Raw, Recursive, Required};
 use super::shape::{ANY_MAP, DECIMAL, Field, INTEGER, Shape, TEXT};
 use super::{budgets, callers, groups, routes, values};
 use crate::collect::CollectOrdered as _;
@@ -26,6 +26,21 @@ use crate::collect::CollectOrdered as _;
 const NO_RULE: &str = "none";
 
 const MAX_MESSAGE_BYTES: usize = 500;
+
+/// Values as JSON, by the names of their parameters.
+type Overrides = BTreeMap<String, String>;
+
+const TARGET: Shape = AnyOf(&[
+    TEXT,
+    Object(fields! {
+        /// A model or a group.
+        "model": Required(&TEXT);
+        /// Share of conversations under `weighted`. Range: from 1. Default: `1`.
+        "weight": INTEGER;
+        /// Overrides for this target, which take precedence over the rule's `parameters`.
+        "parameters": ANY_MAP;
+    }),
+]);
 
 const EXCEPTION: Scalar<RuleException> = choice!(RuleException, "an exception", either);
 
@@ -43,7 +58,7 @@ const RULE: Shape = Defined(
         /// The order of the rule's targets. Default: `weighted` if one has a weight, else `ordered`.
         "strategy": OneOf(&["ordered", "weighted"]);
         /// Models and groups that replace the route's targets.
-        "targets": List(&routes::TARGET);
+        "targets": List(&TARGET);
         /// The ways in which a matching request may reach other models than `targets`. Default: none.
         "exceptions": List(&EXCEPTION.shape);
         /// Overrides of `max_tokens`, `reasoning_effort`, `temperature`, `top_p`, `top_k`, `min_p`, `seed`,
@@ -160,7 +175,7 @@ impl RuleReader<'_> {
         let max_cost = fields.optional("max_cost", dollars);
         let min_quality = fields.optional("min_quality", groups::QUALITY.parse);
         let exceptions = fields.list("exceptions", EXCEPTION.parse);
-        let (rules, (strategy, targets)) = (self.list(fields, level + 1), targets?);
+        let (rules, (strategy, targets, target_parameters)) = (self.list(fields, level + 1), targets?);
         let rule = Rule {
             name: name?,
             when: when?,
@@ -173,6 +188,7 @@ impl RuleReader<'_> {
             max_cost: max_cost?,
             min_quality: min_quality?,
             rules: rules?,
+            target_parameters: target_parameters.into(),
             exceptions: exceptions?.unwrap_or_default().into(),
         };
         if rule.targets.is_empty() && !rule.exceptions.is_empty() {
@@ -219,12 +235,15 @@ fn message(value: &SettingValue) -> Result<String, String> {
     })
 }
 
-/// A rule's targets and their order, which is weighted if a target has a weight.
-fn targets(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrategy, Vec<RouteTarget>)> {
+/// The order of a rule's targets, which is weighted if one has a weight; the targets; and their own parameters.
+fn targets(
+    fields: &mut FieldReader<'_, '_>,
+) -> Option<(RouteStrategy, Vec<RouteTarget>, BTreeMap<ModelName, Overrides>)> {
     let strategy = fields.optional("strategy", values::variant::<RouteStrategy>);
-    let named =
-        routes::named_items(fields, "targets", None, |target| target.optional("weight", whole::<u32>))?;
-    let is_weighted = named.iter().any(|(_model, weight)| weight.is_some());
+    let named = routes::named_items(fields, "targets", (None, Overrides::new()), |target| {
+        target.optional("weight", whole::<u32>).zip(parameters(target))
+    })?;
+    let is_weighted = named.iter().any(|(_model, (weight, _own))| weight.is_some());
     let strategy = match (strategy?, is_weighted) {
         (Some(_any), _) if named.is_empty() => {
             Err("applies only to the rule's own `targets`; add them or leave it out")
@@ -237,11 +256,23 @@ fn targets(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrategy, Vec<Route
         (None, false) => Ok(RouteStrategy::Ordered),
     };
     let strategy = strategy.map_err(|message| fields.invalid("strategy", message)).ok()?;
-    let target = |(model, weight): (_, Option<u32>)| RouteTarget { model, weight: weight.unwrap_or(1) };
-    Some((strategy, named.into_iter().map(target).collect()))
+    let (mut targets, mut overrides) = (Vec::new(), BTreeMap::new());
+    for (model, (weight, own)) in named {
+        if !own.is_empty() {
+            overrides.insert(model.clone(), own);
+        }
+        targets.push(RouteTarget { model, weight: weight.unwrap_or(1) });
+    }
+    if let Some(model) =
+        overrides.keys().find(|model| targets.iter().filter(|one| one.model == **model).count() > 1)
+    {
+        fields.invalid("targets", format!("{model} is listed twice, and can have only one set of `parameters`; define a second model with the same `upstream_model`"));
+        return None;
+    }
+    Some((strategy, targets, overrides))
 }
 
-fn parameters(fields: &mut FieldReader<'_, '_>) -> Option<BTreeMap<String, String>> {
+fn parameters(fields: &mut FieldReader<'_, '_>) -> Option<Overrides> {
     let name = |name: &SettingValue| Ok(Parameter::named(&text(name)?)?.name().to_owned());
     let given = fields.entries("parameters", name, values::json)?;
     let mut is_valid = true;
@@ -282,9 +313,16 @@ fn values_json(values: &BTreeMap<String, String>) -> Json {
 }
 
 fn rule_json(rule: &Rule) -> Json {
-    let target = |target: &RouteTarget| match rule.strategy {
-        RouteStrategy::Ordered => json!(target.model),
-        RouteStrategy::Weighted => json!({ "model": target.model, "weight": target.weight }),
+    let target = |target: &RouteTarget| match (
+        rule.strategy,
+        rule.target_parameters.get(&target.model).map(values_json),
+    ) {
+        (RouteStrategy::Ordered, None) => json!(target.model),
+        (RouteStrategy::Ordered, Some(own)) => json!({ "model": target.model, "parameters": own }),
+        (RouteStrategy::Weighted, None) => json!({ "model": target.model, "weight": target.weight }),
+        (RouteStrategy::Weighted, Some(own)) => {
+            json!({ "model": target.model, "weight": target.weight, "parameters": own })
+        }
     };
     let zone = |zone: &BudgetTimeZone| json!(if zone.name.is_empty() { "UTC" } else { &zone.name });
     let mut exported = json!({

@@ -5,6 +5,7 @@
 //! gets its first response whatever the rules say now.
 
 mod facts;
+mod overrides;
 mod parameters;
 
 use std::cell::Cell;
@@ -20,14 +21,12 @@ use wire::catalog::policy::rule::RuleException;
 use super::filters::{Candidates, ExclusionReason};
 use super::{RouteError, Router};
 use crate::identity::Caller;
-use crate::ingress::CallKind;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::convert::rule::RuleOutcome;
 use crate::pipeline::destination::{self, Approach, Denial, Scenario, Sender};
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::route_trace::RouteTrace;
-use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
 use crate::snapshot::rules::{ResolvedRule, ResolvedRules};
 use facts::CallFacts;
@@ -80,28 +79,12 @@ impl RuleRefusal {
 /// [`Rejection`] if the body cannot take the overrides, or its copy exceeds the memory budget.
 pub(crate) fn apply(
     router: &Router,
-    CallRequest { arrival, caller, details }: &CallRequest,
+    request @ CallRequest { arrival, caller, details }: &CallRequest,
     mut call: ParsedCall,
 ) -> Result<ParsedCall, Rejection> {
     let outcome = select(router, arrival, caller, &call, &details.route_trace);
-    if let Some((rule, _resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref())
-        && !rule.parameters.is_empty()
-        && rule.deny.is_none()
-        && call.has_parameters()
-        && arrival.target.verb != CallKind::CountTokens
-    {
-        let request = (arrival.target.form.api, call.operation());
-        call = call.rewritten(&arrival.target, &|json: &[u8]| {
-            body::hold_copy(&router.node, caller, parameters::overridden(json, request, &rule.parameters)?)
-        })?;
-        details.route_trace.step("rule", || {
-            let set = rule.parameters.iter().map(|(name, value)| {
-                let note =
-                    if parameters::is_in_api(name, request) { "" } else { " (left out: not in this API)" };
-                format!("{name} to {value}{note}")
-            });
-            format!("{} sets {}", rule.name, set.collect::<Vec<_>>().join(", "))
-        });
+    if let Some((rule, resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref()) {
+        call = overrides::apply(router, request, call, rule, resolved_route)?;
     }
     call.set_rule_outcome(outcome);
     Ok(call)
