@@ -26,6 +26,7 @@ mod rows;
 mod upstream;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use wire::edge_query::{ContentEntry, ContentLogQuery, ContentReply, EdgeQuery};
 
@@ -35,6 +36,7 @@ use mesh::PolicyEdge;
 use rows::{Outcome, Path, Policy};
 
 const MAIL: &str = "ann@example.com";
+const PATIENCE: Duration = Duration::from_secs(20);
 const PROMPT: &str = "House style";
 
 /// One test for each path, so that they run in parallel.
@@ -83,10 +85,16 @@ async fn run(path: Path) {
                 let response =
                     edge.send(entry, policy, &format!("{cell} {MAIL}"), sockets.remove(&entry)).await;
                 if path == Path::Shadow && expected != Outcome::Withheld {
-                    until(async || edge.other.received(&cell).pop()).await;
+                    let copied = until(async || edge.other.received(&cell).pop());
+                    edge.world
+                        .host
+                        .timeout(PATIENCE, copied)
+                        .await
+                        .unwrap_or_else(|_late| panic!("{cell} is not copied: {response}"));
                 }
                 if policy == Policy::ContentLog && expected != Outcome::Withheld {
-                    wait_for_log(&edge, &cell).await;
+                    let logged = edge.world.host.timeout(PATIENCE, wait_for_log(&edge, &cell)).await;
+                    wrong.extend(logged.err().map(|_late| format!("{cell} is not logged: {response}")));
                 }
                 cells.push((cell, expected, response));
             }

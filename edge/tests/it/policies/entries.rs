@@ -302,7 +302,10 @@ impl PolicyEdge {
     /// The number of batches' lines that have a record.
     async fn batch_calls(&self) -> usize {
         let records = self.world.host.disk().read(&self.world.dir.path().join("calls/calls-0.jsonl")).await;
-        String::from_utf8_lossy(&records.unwrap_or_default()).matches(r#""http":"batch""#).count()
+        String::from_utf8_lossy(&records.unwrap_or_default())
+            .lines()
+            .filter(|line| line.contains(r#""http":"batch""#) && line.contains("acme"))
+            .count()
     }
 }
 
