@@ -100,11 +100,12 @@ pub(super) fn members(own: &mut RoleBinding, wanted: &RoleBinding) {
     own.tokens = intersection(&own.tokens, &wanted.tokens, PartialEq::eq);
 }
 
+/// No list stands for no tenant, so a list without any of the old tenants replaces them.
 fn audience(own: &mut Audience, wanted: &Audience) {
-    if !own.is_private() {
-        own.clone_from(wanted);
-    } else if !own.0.is_disjoint(&wanted.0) {
+    if !own.0.is_disjoint(&wanted.0) {
         own.0.retain(|tenant| wanted.0.contains(tenant));
+    } else if wanted.is_private() {
+        own.clone_from(wanted);
     }
 }
 
@@ -136,7 +137,7 @@ fn policy(own: &mut CallerPolicy, wanted: &CallerPolicy) {
 }
 
 /// The names that both lists allow. An empty `own` allows all.
-fn models(own: &[ModelName], wanted: &[ModelName]) -> Vec<ModelName> {
+pub(super) fn models(own: &[ModelName], wanted: &[ModelName]) -> Vec<ModelName> {
     if own.is_empty() {
         return wanted.to_vec();
     }

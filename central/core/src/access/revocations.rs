@@ -13,7 +13,7 @@ use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId, Owner, RoleBi
 
 use super::narrowing::{self, NO_ADDRESS};
 use super::{Grants, Principal};
-use crate::catalog::{IndexedCatalog, references};
+use crate::catalog::{IndexedCatalog, is_allowable_name, references};
 use crate::collect::CollectOrdered as _;
 use crate::yaml::{ParsedConfig, RevokedSecrets};
 
@@ -151,7 +151,9 @@ impl<'a> FileObjects<'a> {
             {
                 Arc::make_mut(&mut own.policy).certificates.clone_from(&wanted.policy.certificates);
             }
-            (CatalogObject::Issuer(Only(own)), CatalogObject::Issuer(wanted)) => return issuers(own, wanted),
+            (CatalogObject::Issuer(Only(own)), CatalogObject::Issuer(wanted)) => {
+                return issuers(self.context.current, own, wanted);
+            }
             (CatalogObject::RoleBinding(Only(own)), CatalogObject::RoleBinding(wanted)) => {
                 narrowing::members(own, wanted);
                 (own.role, own.tenant) = (wanted.role, wanted.tenant.clone());
@@ -187,7 +189,7 @@ impl<'a> FileObjects<'a> {
 
     /// Ignores an allow-list that names a model which only the files have: its caller would be left without any.
     fn without_renamed_models(&self, mut wanted: CatalogObject) -> CatalogObject {
-        let is_new = |name: &base::ModelName| !crate::catalog::is_allowable_name(self.context.current, name);
+        let is_new = |name: &base::ModelName| !is_allowable_name(self.context.current, name);
         match &mut wanted {
             CatalogObject::Key(key) if key.models.iter().flatten().any(is_new) => key.models = None,
             CatalogObject::Tenant(tenant) if tenant.policy.models.iter().any(is_new) => {
@@ -240,13 +242,20 @@ impl<'a> FileObjects<'a> {
 }
 
 /// The issuer as the files trust it, without their new mappings and tenants; and then with only their deny list.
-fn issuers(own: &Issuer, wanted: &Issuer) -> Vec<CatalogObject> {
+fn issuers(current: &Catalog, own: &Issuer, wanted: &Issuer) -> Vec<CatalogObject> {
     let kept = |mapping: &ClientMapping| {
         let named = wanted.clients.iter().find(|other| other.name == mapping.name);
         let other = named.or_else(|| wanted.clients.iter().find(|other| other.claims == mapping.claims))?;
         let tenants = &mapping.tenants & &other.tenants;
+        let models = match &other.models {
+            Some(listed) if listed.iter().all(|name| is_allowable_name(current, name)) => {
+                Some(narrowing::models(mapping.models.as_deref().unwrap_or_default(), listed))
+            }
+            _wider_or_renamed => mapping.models.clone(),
+        };
         (!tenants.is_empty()).then(|| ClientMapping {
             tenants,
+            models,
             claims: other.claims.clone(),
             ..mapping.clone()
         })

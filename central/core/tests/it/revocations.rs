@@ -52,6 +52,7 @@ fn a_restriction_takes_effect_as_the_file_states_it() {
         ("name: old,", "name: old, tenants: [b],"),
         ("audiences:", "deny: {subjects: [eve]}, audiences:"),
         (", clients: [{name: all, tenant: a, app: web}]", ""),
+        ("name: all,", "name: all, models: [m],"),
         ("[one, two]", "[two]"),
         ("ci, role: admin", "ci, role: viewer"),
         ("{name: ci, role: admin, tokens: [one, two]}, ", ""),

@@ -145,6 +145,12 @@ impl<'a> Reloader<'a> {
         };
         if revoked.is_err() {
             why.push_str("\nany revocations in the files are not in force either");
+        } else {
+            why = why.replacen(
+                "nothing was changed",
+                "only revocations take effect, because of these errors",
+                1,
+            );
         }
         self.report(Some(why));
         revoked.ok()
