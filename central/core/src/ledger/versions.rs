@@ -204,11 +204,13 @@ mod tests {
 
     #[test]
     fn after_a_change_of_time_zone_a_spent_day_ends_at_the_nearest_new_midnight() {
-        // At +13, the old day lies mostly before the new one, and ends at its own midnight.
-        for (offset_h, free_after_h) in [(1, 11), (-5, 17), (13, 12)] {
-            let zone =
-                BudgetTimeZone { name: "z".into(), offsets: vec![(WallMs::default(), offset_h * 3_600)] };
-            let (old, new) = (version(10, Window::Day), Budget { zone, ..version(11, Window::Day) });
+        // From +10 to +13, the old day lies mostly before the new one, and ends at its own midnight.
+        for (old_offset_h, offset_h, free_after_h) in [(0, 1, 11), (0, -5, 17), (10, 13, 2)] {
+            let [old, new] = [(10, old_offset_h), (11, offset_h)].map(|(id, hours)| {
+                let zone =
+                    BudgetTimeZone { name: "z".into(), offsets: vec![(WallMs::default(), hours * 3_600)] };
+                Budget { zone, ..version(id, Window::Day) }
+            });
             let mut ledger = start(&old);
             spend(&mut ledger, old.id, NOON, 100);
             edit(&mut ledger, &old, &new);

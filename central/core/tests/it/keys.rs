@@ -391,7 +391,7 @@ fn a_tenants_admin_adds_objects_up_to_the_quota_and_can_always_rotate_and_revoke
     );
     assert_eq!(of_file(&mesh, "apps: [{tenant: acme, name: fourth}]"), "");
     let labels: Vec<String> = (0..32).map(|number| format!("l{number}: {}", "x".repeat(128))).collect();
-    let large = format!("apps: [{{tenant: acme, name: web, labels: {{{}}}}}]", labels.join(", "));
+    let large = format!("apps: [{{tenant: acme, name: large, labels: {{{}}}}}]", labels.join(", "));
     assert!(of_file(&mesh, &large).contains("bytes of objects, and its quota is 4096"));
 
     mesh.apply("tenants: [{name: acme, max_objects: 0}]", false);
