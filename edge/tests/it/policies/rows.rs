@@ -268,7 +268,9 @@ impl Policy {
             | Self::ModelBudget
             | Self::ProviderBudget
             | Self::Block => Outcome::Withheld,
-            Self::UnlistedName | Self::Replaced | Self::DenyRule | Self::ConfiningRule | Self::RuleTags => {
+            // A substitute has no substitutes.
+            Self::Replaced => withheld_if(is_model && path != Substitute),
+            Self::UnlistedName | Self::DenyRule | Self::ConfiningRule | Self::RuleTags => {
                 withheld_if(is_model)
             }
             // The tenant neither pays for a copy nor gets its answer.

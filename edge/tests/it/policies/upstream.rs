@@ -63,7 +63,8 @@ fn answer(request: Request<Bytes>, received: &Received) -> Response<Body> {
         "embeddings" => {
             json!({"data": [{"index": 0, "embedding": [0.5]}], "usage": {"prompt_tokens": 2, "total_tokens": 2}})
         }
-        "moderations" | "rerank" => json!({"results": []}),
+        "moderations" => json!({"results": [{"flagged": false}]}),
+        "rerank" => json!({"results": []}),
         "generations" | "edits" => json!({"data": [{"b64_json": "AAAA"}]}),
         "transcriptions" | "translations" => json!({"text": "hello"}),
         "infer" => {
