@@ -21,8 +21,8 @@ fn the_level_rises_after_the_last_upgrade_and_reaches_every_node() {
     let outcome = play(&scenario, &schedule, &PlayOptions::default());
     assert_eq!(outcome.violations, []);
 
-    let raised =
-        outcome.evidence.log.iter().filter(|line| line.text.starts_with("the mesh uses a new level"));
+    let newest = format!("the mesh uses a new level level={}", wire::LEVEL);
+    let raised = outcome.evidence.log.iter().filter(|line| line.text.starts_with(&newest));
     let raised: Vec<_> = raised.map(|line| (line.at, line.machine.as_str())).collect();
     // The scenario asks for the level from 14 s on, and stops the last old edge after 24 s.
     let last_upgrade = Mono::default() + Duration::from_secs(24);
