@@ -168,6 +168,8 @@ impl RealtimeRelay {
             self.policy.has_unrequested_turn |= parsed.is_unrequested;
             if parsed.has_final_text {
                 self.log(&event, false);
+            } else {
+                self.log_delta(&event);
             }
             if parsed.is_billed {
                 self.is_held = self.state.settle_instalment(&self.call, parsed.usage).await;

@@ -30,11 +30,21 @@ pub(super) struct SessionPolicy {
     is_first_turn: bool,
     /// Collects the turn's texts, and submits them to the content log when it is dropped.
     log: Option<Arc<CallPolicy>>,
+    /// The text of the response in progress, if the tenant has a content log.
+    streamed: String,
 }
 
 impl SessionPolicy {
     pub(super) const fn new(caller: Caller, upstream: SessionUpstream) -> Self {
-        Self { caller, upstream, next: None, has_unrequested_turn: false, is_first_turn: true, log: None }
+        Self {
+            caller,
+            upstream,
+            next: None,
+            has_unrequested_turn: false,
+            is_first_turn: true,
+            log: None,
+            streamed: String::new(),
+        }
     }
 }
 
@@ -96,15 +106,28 @@ impl RealtimeRelay {
 
     /// Adds an event to the turn's entry in the content log. A server's event ends the entry, unless a response goes on.
     pub(super) fn log(&mut self, event: &[u8], is_from_client: bool) {
-        let SessionPolicy { caller, log, .. } = &mut self.policy;
+        let SessionPolicy { caller, log, streamed, .. } = &mut self.policy;
         if log.is_none()
             && caller.principal().tenant_policy.content_log.is_some()
             && let Some(open) = self.state.view()
         {
             *log = CallPolicy::for_log(&self.edge.guardrails, &open.arrival, caller, self.call.model());
         }
-        log.iter().for_each(|log| log.log_session_event(event, is_from_client));
-        log.take_if(|_log| !is_from_client && !self.session.is_busy());
+        let has_output = log.as_ref().is_some_and(|log| log.log_session_event(event, is_from_client));
+        if is_from_client || self.session.is_busy() {
+            return;
+        }
+        let streamed = std::mem::take(streamed);
+        if let Some(log) = log.take().filter(|_log| !has_output && !streamed.is_empty()) {
+            log.log_session_deltas(&streamed);
+        }
+    }
+
+    /// Keeps the text of a server's event in the middle of a response.
+    pub(super) fn log_delta(&mut self, event: &[u8]) {
+        if self.policy.caller.principal().tenant_policy.content_log.is_some() {
+            CallPolicy::add_session_delta(event, &mut self.policy.streamed);
+        }
     }
 
     /// Authenticates the client again. Checks the destination if that `is_due`, or if the configuration has changed.

@@ -224,12 +224,15 @@ async fn the_content_log_has_the_answers_of_sessions_tensors_and_tools() {
     {
         let edge = PolicyEdge::start(entry.family(), Path::Named).await;
         edge.apply(Policy::ContentLog, |_config| {}).await;
-        edge.send(entry, Policy::None, &format!("question {MAIL}"), None).await;
-        let logged = super::wait_for_log(&edge, "question").await;
-        assert!(
-            logged.output.iter().any(|one| one.text == "hello") && !logged.truncated,
-            "{entry:?}: {logged:?}"
-        );
-        assert_eq!(logged.model, "other");
+        for question in ["question", "only deltas"] {
+            edge.send(entry, Policy::None, &format!("{question} {MAIL}"), None).await;
+            let logged = super::wait_for_log(&edge, question).await;
+            let output: Vec<_> = logged.output.iter().map(|one| one.text.as_str()).collect();
+            assert_eq!(
+                (logged.model.as_str(), output, logged.truncated),
+                ("other", vec!["hello"], false),
+                "{entry:?}"
+            );
+        }
     }
 }

@@ -89,8 +89,15 @@ async fn converse(request: Request<Bytes>, received: Received) -> Option<()> {
         received.lock().push(event.to_string());
         // A commit stands for the end of speech, after which a server responds unasked.
         if event.contains("response.create") || event.contains("input_audio_buffer.commit") {
-            for kind in ["response.created", "response.done"] {
-                socket.send(json!({"type": kind, "response": response}).to_string().into()).await.ok()?;
+            let mut response = response.clone();
+            if event.contains("only deltas") {
+                response["output"] = json!([]);
+            }
+            for kind in ["response.created", "response.output_text.delta", "response.done"] {
+                socket
+                    .send(json!({"type": kind, "delta": "hello", "response": response}).to_string().into())
+                    .await
+                    .ok()?;
             }
         }
     }

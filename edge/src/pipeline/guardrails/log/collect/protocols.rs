@@ -66,7 +66,9 @@ impl CallPolicy {
     }
 
     /// Adds the texts of a client's realtime event, or of a server's event that ends a response or a transcription.
-    pub(crate) fn log_session_event(&self, event: &[u8], is_from_client: bool) {
+    /// Returns whether the event has output.
+    pub(crate) fn log_session_event(&self, event: &[u8], is_from_client: bool) -> bool {
+        let mut has_output = false;
         json::for_each_string(event, |keys, string| {
             let is_output = !is_from_client && keys.len() > 1;
             let kind = match keys.last().map(AsRef::as_ref) {
@@ -80,10 +82,30 @@ impl CallPolicy {
                 }
                 _other => return,
             };
+            has_output |= is_output;
             self.edit_entry(Operation::Realtime, |entry| {
                 add_string(if is_output { &mut entry.output } else { &mut entry.input }, kind, string);
             });
         });
+        has_output
+    }
+
+    /// Appends the text of a server's delta event to `streamed`, until that is longer than an entry keeps.
+    pub(crate) fn add_session_delta(event: &[u8], streamed: &mut String) {
+        let Some(fields) = RawObject::parse(event).filter(|_fields| streamed.len() <= MAX_TEXT_BYTES) else {
+            return;
+        };
+        if fields
+            .string("type")
+            .is_some_and(|kind| kind.contains("text.delta") || kind.contains("transcript.delta"))
+        {
+            streamed.extend(fields.string("delta"));
+        }
+    }
+
+    /// Adds the deltas of a response whose last event does not repeat them.
+    pub(crate) fn log_session_deltas(&self, streamed: &str) {
+        self.edit_entry(Operation::Realtime, |entry| entry.output.add_text(TextKind::Assistant, streamed));
     }
 
     pub(super) fn log_output_tensors(&self, response: &Response<ResponseBody>) {
@@ -103,7 +125,9 @@ impl CallPolicy {
                     message.texts().for_each(|text| entry.output.add_text(TextKind::Assistant, text))
                 }
                 // The response of the generic endpoint has the shape that the model's mapping gives it.
-                None => add_strings(&mut entry.output, body, |_key| Some(TextKind::Assistant)),
+                None => add_strings(&mut entry.output, body, |key| {
+                    (key != b"model").then_some(TextKind::Assistant)
+                }),
             }
         });
     }
