@@ -345,7 +345,8 @@ impl Setup {
         let response =
             self.world.caller().chat(format!(r#"{{"model":"old","messages":{turns}{more}}}"#)).await;
         assert_eq!(response.status, 200);
-        self.new.asked().len() > before
+        // The server also gets health checks.
+        self.new.asked()[before..].iter().any(|asked| asked["messages"] == turns)
     }
 }
 
