@@ -332,6 +332,13 @@ async fn a_canary_must_have_the_quality_that_a_rule_requires() {
     }
 }
 
+/// Gives half of all users to a canary at the baseline's price. An edge without central would abort a dearer one.
+fn split_evenly(rollout: &mut CanaryRollout, catalog: &mut Catalog) {
+    (rollout.tenants, rollout.share) = (Vec::new(), 5_000);
+    let price = catalog.models.get("old").unwrap().price.clone();
+    catalog.models.get_mut("new").unwrap().price = price;
+}
+
 impl Setup {
     /// Whether the canary serves a chat of these turns, of which the first is the user's.
     async fn gets_canary(&self, turns: &[&str], more: &str) -> bool {
@@ -352,7 +359,7 @@ impl Setup {
 
 #[tokio::test]
 async fn conversations_that_share_examples_or_a_cache_key_are_split_and_keep_their_arms() {
-    let setup = Setup::start(|rollout, _| (rollout.tenants, rollout.share) = (Vec::new(), 5_000)).await;
+    let setup = Setup::start(split_evenly).await;
     for (examples, more) in [(&[][..], ""), (&["1+1", "2"], ""), (&[], r#","prompt_cache_key":"app""#)] {
         let mut canaries = 0;
         for question in (0..40).map(|number| format!("question {number}")) {
@@ -373,7 +380,7 @@ async fn conversations_that_share_examples_or_a_cache_key_are_split_and_keep_the
 async fn one_keys_requests_without_a_conversation_are_assigned_one_by_one() {
     const RANKED: &str = r#"{"results":[{"index":0,"relevance_score":0.5}],"usage":{"total_tokens":5}}"#;
     let setup = Setup::start(|rollout, catalog| {
-        (rollout.tenants, rollout.share) = (Vec::new(), 5_000);
+        split_evenly(rollout, catalog);
         for name in ["old", "new"] {
             catalog.models.get_mut(name).unwrap().operations.extend([wire::catalog::Operation::Rerank]);
         }
