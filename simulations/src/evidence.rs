@@ -184,7 +184,9 @@ impl Evidence {
     #[must_use]
     pub fn is_own(&self, row: &LedgerRow) -> bool {
         let name = row.budget.as_str();
-        self.level(name).is_none() && !self.history.tenant_budgets.contains_key(name)
+        name != crate::history::SESSION_BUDGET
+            && self.level(name).is_none()
+            && !self.history.tenant_budgets.contains_key(name)
     }
 
     /// The rows of the final ledger that belong to populations, by tenant.

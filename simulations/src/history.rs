@@ -28,7 +28,7 @@ pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
 pub use rollouts::{ObservedRollout, RolloutRead};
-pub use sessions::{SESSION_BUDGET_CENTS, SESSION_MODEL, SessionResponse};
+pub use sessions::{SESSION_BUDGET, SESSION_BUDGET_CENTS, SESSION_MODEL, SessionResponse};
 pub use webhooks::ReceivedEvent;
 
 /// All observations of the actors in one run.

@@ -96,9 +96,15 @@ impl MockServer {
         self.state.go_on.send_replace(true);
     }
 
-    /// The request bodies received.
+    /// The request bodies received. A request for the list of models has none.
     pub(super) fn asked(&self) -> Vec<serde_json::Value> {
-        self.state.asked.lock().iter().map(|body| serde_json::from_slice(body).unwrap()).collect()
+        self.state
+            .asked
+            .lock()
+            .iter()
+            .filter(|body| !body.is_empty())
+            .map(|body| serde_json::from_slice(body).unwrap())
+            .collect()
     }
 
     /// The request bodies received, unparsed.

@@ -20,7 +20,9 @@ use super::ConfigOperator;
 use super::operator::outcome;
 use crate::backend::Backend;
 use crate::deployment::{CALLS, MODELS};
-use crate::history::{HistoryRecorder, SESSION_BUDGET_CENTS, SESSION_MODEL, SessionResponse, WriteOutcome};
+use crate::history::{
+    HistoryRecorder, SESSION_BUDGET, SESSION_BUDGET_CENTS, SESSION_MODEL, SessionResponse, WriteOutcome,
+};
 use crate::scenario::Topology;
 
 const KEY: &str = "sk-of-a-speaker-0123456789abcdef0123456789abcdef";
@@ -55,7 +57,7 @@ impl ConfigOperator {
     pub fn start_limiting_sessions(&self, stop: StopToken) {
         let limit = format!("0.{SESSION_BUDGET_CENTS:02}");
         let change = json!({
-            "budgets": [{"name": "voice", "tenant": "voice", "unit": "usd", "window": "total", "limit": limit}],
+            "budgets": [{"name": SESSION_BUDGET, "tenant": "voice", "unit": "usd", "window": "total", "limit": limit}],
             "keys": [{"name": "witness", "tenant": "voice", "app": "web", "secret": WITNESS_KEY}],
         });
         let this = self.clone();

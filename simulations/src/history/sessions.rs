@@ -5,7 +5,10 @@ use base::Mono;
 /// The model that only sessions use.
 pub const SESSION_MODEL: &str = "live";
 
-/// The limit of the budget that is added while sessions are open, below 100. A response costs one cent.
+/// The budget that is added while sessions are open.
+pub const SESSION_BUDGET: &str = "voice";
+
+/// Its limit, below 100. A response costs one cent.
 pub const SESSION_BUDGET_CENTS: usize = 60;
 
 /// A response that a model server has sent whole.

@@ -21,7 +21,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 }
 
 fn phases(ObservedRollout { canary, reaches, reads, .. }: &ObservedRollout) -> Option<Finding> {
-    let reached = reads.iter().find(|read| !read.phase.is_judged());
+    let reached = reads.iter().find(|read| !read.phase.is_judged()).or_else(|| reads.last());
     if reached.is_none_or(|read| read.phase != *reaches) {
         return Some((
             None,
