@@ -135,7 +135,7 @@ impl EffectPublisher {
 const fn affects_upstreams(change: &Change) -> bool {
     matches!(
         change,
-        Change::Put(CatalogObject::Provider(_) | CatalogObject::Model(_))
+        Change::Put(CatalogObject::Provider(_) | CatalogObject::Model(_) | CatalogObject::Guardrail(_))
             | Change::Remove(ObjectId::Provider(_) | ObjectId::Model(_))
     )
 }

@@ -58,9 +58,8 @@ impl ProviderRelay {
         };
         self.shared.egress.install(catalog.providers.values().flat_map(upstreams).collect());
         let mut issued = RegionCredentials::new(stamp, &catalog, &sealed, open);
-        // Responses that were stored under a reversible mask need the secrets after that guardrail is gone.
-        let may_mask = self.shared.consensus.read(|state| state.level() >= 3);
-        if may_mask || catalog.models.values().any(|model| model.policy.mcp.is_some()) {
+        let masks_reversibly = catalog.guardrails.values().any(|guardrail| guardrail.options.reversible);
+        if masks_reversibly || catalog.models.values().any(|model| model.policy.mcp.is_some()) {
             issued.add_mcp_secrets(self.shared.keys.as_deref().map_or(&[], SealKeys::mcp_secrets));
         }
         self.shared.issued.send_replace(issued);

@@ -14,7 +14,7 @@ use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, StopToken};
 use tokio::sync::watch;
 use wire::control::StreamPurpose;
-use wire::credentials::CredentialSet;
+use wire::credentials::{CredentialSet, UpstreamId};
 use wire::frame::FrameKind;
 
 use super::sealed_file::{SealedContent, SealedFile};
@@ -115,7 +115,7 @@ impl CredentialSubscriber {
         loop {
             let set: CredentialSet = receiver.expect(FrameKind::RPC_REPLY).await?;
             self.held.send_if_modified(|held| {
-                let merged = held.merge(&set);
+                let merged = updated(held, &set);
                 let differs = merged.upstreams != held.upstreams;
                 if differs {
                     tracing::info!(upstreams = merged.upstreams.len(), "upstream credentials changed");
@@ -124,5 +124,40 @@ impl CredentialSubscriber {
                 differs
             });
         }
+    }
+}
+
+/// The set in force after `received`. The mesh's own secrets stay when central stops sending them, because responses that
+/// were stored under a reversible mask outlast its guardrail.
+fn updated(held: &CredentialSet, received: &CredentialSet) -> CredentialSet {
+    let mut merged = held.merge(received);
+    if let Some(secrets) = held.upstreams.get(&UpstreamId::McpSessions) {
+        merged.upstreams.entry(UpstreamId::McpSessions).or_insert_with(|| secrets.clone());
+    }
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    use base::{Era, Revision, Stamp};
+    use wire::catalog::Auth;
+    use wire::credentials::UpstreamCredentials;
+
+    use super::*;
+
+    #[test]
+    fn a_providers_credentials_are_withdrawn_and_the_meshs_secrets_stay() {
+        let issued = UpstreamCredentials { url: String::new(), auth: Auth::Dialect, keys: BTreeMap::new() };
+        let ids = [UpstreamId::McpSessions, UpstreamId::Provider("vendor".parse().unwrap())];
+        let held = CredentialSet {
+            upstreams: ids.map(|id| (id, issued.clone())).into(),
+            ..CredentialSet::default()
+        };
+        let empty =
+            CredentialSet { stamp: Stamp { era: Era(1), revision: Revision(9) }, ..CredentialSet::default() };
+        assert_eq!(
+            updated(&held, &empty).upstreams.into_keys().collect::<Vec<_>>(),
+            [UpstreamId::McpSessions]
+        );
     }
 }

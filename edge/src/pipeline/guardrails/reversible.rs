@@ -23,7 +23,7 @@ use crate::rejection::{HandlerResult, Rejection};
 use crate::snapshot::guardrails::CompiledGuardrail;
 
 const KEY_PURPOSE: &str = "portolan placeholders 1";
-/// A new edge may get its configuration just before its secrets.
+/// An edge may get the first reversible guardrail just before the secrets.
 const KEY_TIMEOUT: Duration = Duration::from_secs(2);
 const TOO_MANY_VALUES: ContentError =
     ContentError::Uninspectable("it has more than 100,000 distinct values to mask reversibly");
