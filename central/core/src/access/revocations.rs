@@ -229,7 +229,7 @@ impl<'a> FileObjects<'a> {
                 Arc::make_mut(app.policy.get_or_insert_default()).allowed_ips = vec![NO_ADDRESS];
             }
             CatalogObject::Tenant(tenant) => {
-                Arc::make_mut(&mut tenant.policy).caller.allowed_ips = vec![NO_ADDRESS]
+                Arc::make_mut(&mut tenant.policy).caller.allowed_ips = vec![NO_ADDRESS];
             }
             CatalogObject::Issuer(Only(issuer)) => (issuer.clients, issuer.sign_in) = (Arc::default(), None),
             CatalogObject::RoleBinding(Only(binding)) => {

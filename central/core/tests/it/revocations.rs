@@ -1,5 +1,7 @@
 //! The revocations of files that cannot be applied, and the models that keys of the API list.
 
+#![expect(clippy::unwrap_used, reason = "test helpers panic on failure")]
+
 use std::collections::BTreeSet;
 
 use base::WallMs;

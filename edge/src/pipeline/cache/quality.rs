@@ -116,7 +116,7 @@ impl ExpectedAnswer {
                     return false;
                 }
                 ContentPart::ToolCall(_) | ContentPart::ToolResult(_) | ContentPart::Media(_) => {
-                    has_other_output = true
+                    has_other_output = true;
                 }
                 ContentPart::Reasoning { .. } | ContentPart::EncryptedReasoning { .. } => {}
             }
