@@ -41,7 +41,7 @@ impl UpstreamInstance {
             HealthSignal::Good if self.has_probe() => self.set_problem(ReplicaProblemKind::Probe, None),
             HealthSignal::Good => self.server().lock().check.record_served(now),
             HealthSignal::Failed | HealthSignal::ModelMissing | HealthSignal::AuthRejected => {
-                self.server().lock().check.mark_suspect()
+                self.server().lock().check.mark_suspect();
             }
             _other => {}
         }

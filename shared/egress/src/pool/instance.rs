@@ -271,7 +271,7 @@ impl InstancePermit {
         };
         // An adapter's or a wildcard's answers say nothing of the replica's other names.
         let watches_output = request.call.operation.is_capped()
-            && request.call.serve_at == wire::call::ServeAt::Replicas
+            && request.call.serve_at == ServeAt::Replicas
             && request.call.wildcard_match.is_none()
             && !request.call.is_verification()
             && replicas.in_flight(now).nth(1).is_some();

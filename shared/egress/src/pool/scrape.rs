@@ -50,7 +50,7 @@ impl EgressState {
         let is_partial = |load: &ServerLoad| load.calls.is_some_and(|calls| calls < own - own / 4);
         match load {
             Ok(load) if configured.is_some() || !is_partial(&load) => {
-                member.report_load(load, self.host.now())
+                member.report_load(load, self.host.now());
             }
             Err(error) if configured.is_none() && error.is_refusal() => {
                 member.health_checks().lock().pause_scrapes(self.host.now() + UNUSED_PAUSE);
