@@ -389,7 +389,7 @@ async fn an_edge_that_cannot_compile_a_rule_skips_it_only_if_that_is_allowed() {
         match expected {
             Some(model) => assert_eq!(setup.served(&[]).await, model),
             None => {
-                assert_eq!(setup.post(PATH, REQUESTS[0].1, &[]).await.error(), (403, "rule_denied".into()))
+                assert_eq!(setup.post(PATH, REQUESTS[0].1, &[]).await.error(), (403, "rule_denied".into()));
             }
         }
         assert!(setup.metrics().await.contains(r#"rule="newer",reason="invalid"} 1"#));

@@ -45,7 +45,7 @@ fn filter_value<'a>(
     let [open, close] = match json.as_bytes().first().filter(|_first| depth < MAX_DEPTH) {
         Some(b'[') => {
             json::for_each_element(json, |element| {
-                add(None, element, filter_value(element, place, depth + 1, removes))
+                add(None, element, filter_value(element, place, depth + 1, removes));
             });
             ['[', ']']
         }

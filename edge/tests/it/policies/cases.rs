@@ -52,7 +52,7 @@ async fn a_rule_without_a_usable_target_refuses_unless_it_may_be_skipped() {
 async fn a_batch_keeps_the_query_that_a_rule_reads() {
     let edge = PolicyEdge::start(Family::Openai, Path::Named).await;
     edge.apply(Policy::ConfiningRule, |config| {
-        config["wrapper"]["rules"][0]["when"] = json!("request.query.class == 'top secret'")
+        config["wrapper"]["rules"][0]["when"] = json!("request.query.class == 'top secret'");
     })
     .await;
     edge.run_batch(&PLAIN.body("other", "plans"), "?other=1&class=top+secret").await;
@@ -206,7 +206,7 @@ async fn a_session_outlasts_a_change_of_its_route_and_pays_the_new_price() {
     let edge = PolicyEdge::start(Family::Openai, Path::Rule).await;
     let mut socket = edge.connect(Entry::OpenSession).await.unwrap();
     edge.apply(Policy::None, |config| {
-        (config["front"]["rules"], config["other"]["price"]["call"]) = (json!([]), json!(1))
+        (config["front"]["rules"], config["other"]["price"]["call"]) = (json!([]), json!(1));
     })
     .await;
     assert_eq!(turn(&mut socket, json!({"type": "response.create"})).await, "response.done");

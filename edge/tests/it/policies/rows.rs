@@ -80,7 +80,7 @@ impl Path {
             Self::Failover | Self::Downgrade => config["front"]["targets"] = json!(["own", "other"]),
             Self::Rule => config["front"]["rules"] = json!([{"name": "all", "targets": ["other"]}]),
             Self::Substitute => {
-                config["tenant"]["substitutes"] = json!([{"model": "own", "with": ["other"]}])
+                config["tenant"]["substitutes"] = json!([{"model": "own", "with": ["other"]}]);
             }
             Self::LastResort => config["front"]["last_resort"] = json!("other"),
             Self::Shadow => config["front"]["shadow"] = json!({"model": "other", "share": 1}),

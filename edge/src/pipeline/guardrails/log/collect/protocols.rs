@@ -42,7 +42,7 @@ impl CallPolicy {
                     None => add_strings(&mut entry.input, body, |key| {
                         (!matches!(key, b"model" | b"user")).then_some(TextKind::User)
                     }),
-                })
+                });
             }
             operation => self.log_request(operation, call.form(), body, is_refused).await,
         }
@@ -122,7 +122,7 @@ impl CallPolicy {
             };
             match message.ok().filter(|message| !message.tensors.is_empty()) {
                 Some(message) => {
-                    message.texts().for_each(|text| entry.output.add_text(TextKind::Assistant, text))
+                    message.texts().for_each(|text| entry.output.add_text(TextKind::Assistant, text));
                 }
                 // The response of the generic endpoint has the shape that the model's mapping gives it.
                 None => add_strings(&mut entry.output, body, |key| {
