@@ -251,7 +251,7 @@ fn edit_leaves(value: Value<'_>, edits: &mut Edits, edit: &mut impl FnMut(&str) 
     let is_integer = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);
     match edited {
         Some(edited) if value.kind() == JsonKind::Number && is_integer(&edited) => {
-            edits.replace(value.span(), &edited)
+            edits.replace(value.span(), &edited);
         }
         Some(edited) => edits.replace_with_string(value.span(), &edited),
         None => {}

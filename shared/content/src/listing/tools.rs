@@ -23,13 +23,13 @@ pub(super) fn definitions(request: &[u8]) -> Vec<Value> {
 
 fn add(tool: Value, all: &mut Vec<Value>) {
     let Value::Object(mut tool) = tool else { return };
-    if let Some(Value::Array(members)) = GROUPS.iter().find_map(|name| tool.remove(*name)) {
+    if let Some(Value::Array(members)) = GROUPS.iter().find_map(|name| tool.shift_remove(*name)) {
         return members.into_iter().for_each(|member| add(member, all));
     }
-    if let Some(name) = tool.remove("name") {
-        let schema = SCHEMAS.iter().find_map(|name| tool.remove(*name));
+    if let Some(name) = tool.shift_remove("name") {
+        let schema = SCHEMAS.iter().find_map(|name| tool.shift_remove(*name));
         let fields =
-            [("name", Some(name)), ("description", tool.remove("description")), ("parameters", schema)];
+            [("name", Some(name)), ("description", tool.shift_remove("description")), ("parameters", schema)];
         let function: Map<_, _> =
             fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
         return all.push(json!({"type": "function", "function": function}));

@@ -160,7 +160,7 @@ impl ValueJoiner {
         let [name, delta, block] = root.fields(["type", "delta", "content_block"])?;
         match &*text_of(name) {
             "content_block_start" | "content_block_delta" => {
-                self.add_text(field_of(delta.or(block), "text")?)
+                self.add_text(field_of(delta.or(block), "text")?);
             }
             "response.output_text.delta" => self.add_text(delta),
             "content_block_stop" | "response.output_text.done" => self.add_break(),

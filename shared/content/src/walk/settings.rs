@@ -23,7 +23,7 @@ impl<E: TextEditor> Walker<'_, E> {
                 // The provider needs these to reach a remote MCP server, and the model does not see them.
                 "authorization" | "headers" | "server_url" if is_mcp() => {}
                 "description" | "title" | "pattern" | "$comment" if member.has_text() => {
-                    self.string(member, scope)?
+                    self.string(member, scope)?;
                 }
                 // The names of properties are no keywords.
                 "properties" if member.kind() == JsonKind::Object => {

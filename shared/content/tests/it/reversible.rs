@@ -36,7 +36,7 @@ proptest! {
         let (seen, placeholders) = mask_text("user", &text, 1);
         let call = |text: &str| json!({"to": text}).to_string();
         let parts = [Part::Reasoning(pieces(&seen, &lengths), "EqQB"), Part::Text(pieces(&seen, &lengths)), Part::Call(pieces(&call(&seen), &lengths))];
-        let expected = [seen.clone(), text.clone(), call(&text)];
+        let expected = [seen, text.clone(), call(&text)];
         for format in FORMATS {
             let events = client_events(format, &parts);
             let output = restore(format, &events, &placeholders);

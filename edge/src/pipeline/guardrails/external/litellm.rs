@@ -141,7 +141,7 @@ impl GuardCheck<'_> {
                     known.rewritten.insert(at, changed.as_ref().to_owned());
                 }
                 Some(ItemVerdict::Analyzed(_) | ItemVerdict::Unread) | None => {
-                    new.texts.push((at, text, origin))
+                    new.texts.push((at, text, origin));
                 }
             }
         }
