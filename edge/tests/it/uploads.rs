@@ -34,6 +34,21 @@ async fn the_model_may_follow_a_large_file_which_is_sent_again_where_an_attempt_
 }
 
 #[tokio::test]
+async fn the_fields_of_a_form_must_match_the_models_schema() {
+    let schema = "schema: {request: {required: [file], properties: {language: {enum: [zh, en]}}}}";
+    let stage = TwoEdgeSetup::start(&format!("{HEARS}, {schema}")).await;
+    for samples in [8_000, 2_000_000] {
+        let file = wav(&vec![7; samples]);
+        let form =
+            |language: &[u8]| stage.form(PATH, &[("model", b"m"), (FILE, &file), ("language", language)]);
+        let refused = stage.ask(form(b"xx")).await;
+        assert!(refused.status == 400 && refused.text().contains("/language"), "{refused:?}");
+        let (told, sent) = stage.exchange(form(b"en"), "text/plain", "hi").await;
+        assert!(told.status == 200 && find(sent.body(), &file).is_some(), "{told:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_recording_is_converted_and_without_usage_charged_by_its_length() {
     let stage = TwoEdgeSetup::start(&format!("{HEARS}, schema: {{wav: {{sample: s16}}}}")).await;
     let request = stage

@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 pub(crate) mod events;
+mod form;
 pub mod headers;
 pub(crate) mod mcp;
 pub(crate) mod opaque;

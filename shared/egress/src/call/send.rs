@@ -8,15 +8,17 @@ use std::time::Duration;
 use base::{Code, Mono, Name};
 use bytes::Bytes;
 use dialect::framing::msgpack;
+use dialect::framing::multipart::MultipartParser;
 use futures_util::{TryStreamExt as _, stream};
 use http::{Request, Response, StatusCode};
 use runtime::ByteStream;
+use schema::SchemaValidator;
 use upstream::UpstreamFault;
 use wire::catalog::{Operation, Transport};
 
 use super::{AttemptProgress, ExchangeError, UpstreamAttempt};
-use crate::call::request;
 use crate::call::source::{DeadlineTimer, RawBody};
+use crate::call::{form, request};
 use crate::credential::{AccessTokenError, RequestAuth};
 use crate::forward::DEADLINE_GRACE;
 use crate::payload::{OutgoingBody, UploadProgress};
@@ -33,6 +35,17 @@ struct OutgoingRequest<'a> {
     permit: &'a InstancePermit,
     auth: Option<&'a RequestAuth>,
     body: &'a Payload,
+}
+
+fn invalid_input(why: &dyn std::fmt::Display) -> ExchangeError {
+    ExchangeError::without_health_signal(
+        Code::InvalidRequest,
+        format!("the request does not match the model's input format, {why}"),
+    )
+}
+
+fn unreadable_upload() -> ExchangeError {
+    ExchangeError::without_health_signal(Code::Internal, "the upload could not be read again")
 }
 
 impl UpstreamAttempt<'_> {
@@ -69,7 +82,13 @@ impl UpstreamAttempt<'_> {
     async fn prepare_body(&self, permit: &InstancePermit) -> Result<Payload, ExchangeError> {
         let (upstream, operation) = (&permit.instance().spec, self.call.operation);
         let is_json = upstream.adapter.is_some() || (operation.uses_sse() && !operation.is_multipart());
-        let validator = permit.instance().validators.request.as_ref().filter(|_validator| is_json);
+        let validator = permit.instance().validators.request.as_ref();
+        if let Some(validator) = validator
+            && let Some(parser) = self.form_parser()
+        {
+            return Box::pin(self.validate_form(permit, validator, parser)).await;
+        }
+        let validator = validator.filter(|_validator| is_json);
         let transport = upstream.origin.transport();
         let selection = permit.instance().adapter_selection(self.call);
         let is_read = operation == Operation::Chat
@@ -90,23 +109,37 @@ impl UpstreamAttempt<'_> {
         if let Some(selection) = selection {
             body = dialect::apply_overrides(&body, &selection);
         }
-        let invalid = |why: &dyn std::fmt::Display| {
-            ExchangeError::without_health_signal(
-                Code::InvalidRequest,
-                format!("the request does not match the model's input format, {why}"),
-            )
-        };
         validator
             .map_or(Ok(()), |validator| validator.check(&body))
-            .map_err(|violation| invalid(&violation))?;
+            .map_err(|violation| invalid_input(&violation))?;
         if is_json && transport == Transport::Grpc {
             return grpc::request_from_json(&body, upstream, upstream.streams(self.call))
-                .map_err(|why| invalid(&why));
+                .map_err(|why| invalid_input(&why));
         }
         if upstream.uses_msgpack() {
-            body = msgpack::from_json(&body).ok_or_else(|| invalid(&"because it is nested too deeply"))?;
+            body =
+                msgpack::from_json(&body).ok_or_else(|| invalid_input(&"because it is nested too deeply"))?;
         }
         Ok(body.into())
+    }
+
+    /// A parser for the body, if it is a form.
+    fn form_parser(&self) -> Option<MultipartParser> {
+        let (_name, value) = self.call.headers.iter().find(|(name, _value)| name == "content-type")?;
+        MultipartParser::new(str::from_utf8(value).ok()?)
+    }
+
+    async fn validate_form(
+        &self,
+        permit: &InstancePermit,
+        validator: &SchemaValidator,
+        parser: MultipartParser,
+    ) -> Result<Payload, ExchangeError> {
+        let needs_buffer = self.body.is_one_shot() || permit.credential().is_some_and(Credential::signs_body);
+        let body = if needs_buffer { self.buffer_body().await?.into() } else { self.body.clone() };
+        let fields = form::read_fields(parser, &body).await.ok_or_else(unreadable_upload)?;
+        validator.check_form(&fields).map_err(|violation| invalid_input(&violation))?;
+        Ok(body)
     }
 
     async fn buffer_body(&self) -> Result<Bytes, ExchangeError> {
@@ -124,9 +157,7 @@ impl UpstreamAttempt<'_> {
         let mut all = options.bodies.for_tenant(&self.call.tenant).buffer();
         all.reserve(size).map_err(ExchangeError::out_of_memory)?;
         while all.len() < size {
-            let piece = pieces.try_next().await.ok().flatten().ok_or_else(|| {
-                ExchangeError::without_health_signal(Code::Internal, "the upload could not be read again")
-            })?;
+            let piece = pieces.try_next().await.ok().flatten().ok_or_else(unreadable_upload)?;
             all.push(piece).map_err(ExchangeError::out_of_memory)?;
         }
         Ok(all.finish())
