@@ -67,6 +67,11 @@ impl PrefixMatches {
         self.share(self.popular_bytes, input)
     }
 
+    /// All of `input` if the prompt has prefixes that later calls can follow, and otherwise none.
+    pub(crate) fn cacheable(&self, input: Tokens) -> Tokens {
+        self.share(self.bytes, input)
+    }
+
     /// The popular prefix of `input`, if fewer of `targets` targets use it than its share of calls needs.
     pub(crate) fn spreading(&self, input: Tokens, targets: usize) -> Tokens {
         let uses_it = |found: &&TargetMatch| found.bytes >= self.popular_bytes && found.age < IN_USE;

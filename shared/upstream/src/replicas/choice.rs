@@ -25,9 +25,9 @@ const INTAKE_SPAN_S: f64 = 30.0;
 const INTAKE_SLACK_TOKENS: f64 = 5_000.0;
 /// When every replica has a queue, repeated work delays this many more calls.
 const SATURATED_REPEAT_FACTOR: f64 = 6.0;
-/// Each call in flight costs this share of a mean call's time, or of [`MIN_CALL`].
-const RUNNING_CALL_SHARE: f64 = 0.03;
-const MIN_CALL: Duration = Duration::from_millis(500);
+/// The cost of the first call in flight. That of one more is half as high at [`BATCH_CALLS`] calls, and falls further.
+const RUNNING_CALL: Duration = Duration::from_millis(30);
+const BATCH_CALLS: f64 = 8.0;
 /// Costs that differ by less count as equal.
 const EQUAL_COST: Duration = Duration::from_millis(25);
 
@@ -133,7 +133,9 @@ impl ReplicaBalancer {
         let scored: Vec<_> = candidates.map(score).collect();
         let (tier, lowest) = scored.iter().map(|(score, ..)| *score).min()?;
         // The learned fixed latency is noisy, so a quarter of it is no difference either.
-        let limit = (tier, lowest + EQUAL_COST + inputs.common.prefill(Tokens(0), Tokens(0)) / 4);
+        let margin = EQUAL_COST + inputs.common.prefill(Tokens(0), Tokens(0)) / 4;
+        let is_exact = self.configured.is_some() && !matches.has_preference();
+        let limit = (tier, if is_exact { lowest } else { lowest + margin });
         let order = |index, member: &ReplicaState| {
             let (weight, unranked) = (member.weight, AffinityRank::default());
             match self.balance {
@@ -184,15 +186,16 @@ impl ReplicaBalancer {
             |tokens| common.prefill(tokens, cached).saturating_sub(common.prefill(Tokens(0), Tokens(0)));
         let crowding =
             (member.intake.get(now) / f64::from(member.weight.get()) / inputs.even_intake).min(MAX_CROWDING);
-        let call = Duration::from_millis(speed.call_ms.into()).max(MIN_CALL);
-        let load = self.wait(member, now) + call.mul_f64(RUNNING_CALL_SHARE * f64::from(member.calls(now)));
+        let calls =
+            f64::from(member.calls(now)) * weights.scale(Duration::from_secs(1), member.weight).as_secs_f64();
         // A conversation moves only for a gain that noise in the measurements cannot explain.
         let noise = Duration::from_secs_f64(2.0 * self.estimate.error);
         let moving = if matches.has_session() { noise.max(self.stickiness) } else { noise };
-        weights.scale(load, member.weight)
+        weights.scale(self.wait(member, now), member.weight)
+            + RUNNING_CALL.mul_f64(BATCH_CALLS * (calls / BATCH_CALLS).ln_1p())
             + speed.prefill(input, cached)
             + reading(matches.longest(input)).mul_f64(inputs.repeat_factor)
-            + reading(input).mul_f64(CROWDING_FACTOR * crowding.powi(2))
+            + reading(matches.cacheable(input)).mul_f64(CROWDING_FACTOR * crowding.powi(2))
             + if matches.has_holder() && !matches.holds(member.id) { moving } else { Duration::ZERO }
     }
 }
