@@ -67,7 +67,7 @@ impl SharedPrefixes {
         if !chain.is_empty() {
             let note = self.0.index.lock().record(scope, target, chain, now);
             self.announce(|unsent| {
-                unsent.notes.extend(note.filter(|_| unsent.notes.len() < MAX_UNSENT_NOTES))
+                unsent.notes.extend(note.filter(|_| unsent.notes.len() < MAX_UNSENT_NOTES));
             });
         }
     }
