@@ -1,5 +1,5 @@
-//! Visits the texts of tool definitions, schemas and other settings: their prose and their values, but not their names
-//! and keywords.
+//! Visits the texts of tool definitions, schemas and other settings: their prose and their values, but not their keywords,
+//! nor names that look like identifiers.
 
 use json::index::{JsonKind, Value, items_of, text_of};
 
@@ -25,9 +25,9 @@ impl<E: TextEditor> Walker<'_, E> {
                 "description" | "title" | "pattern" | "$comment" if member.has_text() => {
                     self.string(member, scope)?;
                 }
-                // The names of properties are no keywords.
+                // The names of properties are no keywords. They are masked like their repeats in `required`.
                 "properties" if member.kind() == JsonKind::Object => {
-                    member.members().try_for_each(|(_name, schema)| self.setting(schema, scope))?;
+                    member.children().try_for_each(|name_or_schema| self.setting(name_or_schema, scope))?;
                 }
                 "enum" | "const" | "default" | "example" | "examples" | "input_examples"
                 | "stopSequences" => {
@@ -51,7 +51,15 @@ impl<E: TextEditor> Walker<'_, E> {
                 Ok(())
             }
             JsonKind::Array => value.children().try_for_each(|item| self.values(item, scope)),
-            JsonKind::Object => value.members().try_for_each(|(_name, member)| self.values(member, scope)),
+            JsonKind::Object => value.children().enumerate().try_for_each(|(position, child)| {
+                let is_key = position % 2 == 0;
+                // A key in an echo may be a placeholder, which looks like an identifier.
+                if is_key && !self.editor.edits_echoes() {
+                    self.setting(child, scope)
+                } else {
+                    self.values(child, scope)
+                }
+            }),
             JsonKind::Null | JsonKind::Bool => Ok(()),
         }
     }

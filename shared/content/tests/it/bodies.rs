@@ -62,6 +62,17 @@ fn values_among_settings_are_masked_though_they_look_like_identifiers() {
 }
 
 #[test]
+fn names_of_properties_and_keys_of_metadata_are_masked() {
+    for template in [
+        r#"{"tools":[{"input_schema":{"properties":{"$":{"type":"string"}},"required":["$"]}}]}"#,
+        r#"{"response_format":{"json_schema":{"schema":{"examples":[{"$":"owner"}]}}}}"#,
+        r#"{"metadata":{"$":"owner"}}"#,
+    ] {
+        check(REQUEST, template);
+    }
+}
+
+#[test]
 fn a_secret_is_known_by_its_name_in_a_structured_result() {
     let body =
         |key: &str| format!(r#"{{"contents":[{{"response":{{"SecretAccessKey":"{key}","Key":"a"}}}}]}}"#);
