@@ -104,9 +104,11 @@ impl PrefixIndex {
         // An opening without a hash of its own is shorter than every prefix.
         let opening_bytes =
             opening.map_or(if chain.has_history { 0 } else { bytes }, |opening| opening.bytes);
+        // Many prompts can share so short an opening, and the index does not count its uses.
+        let first_prefix = chain.prefixes.first().filter(|_| opening_bytes == 0);
         let mut matches = PrefixMatches {
             bytes,
-            key: chain.opening,
+            key: first_prefix.map(|prefix| prefix.hash).or(chain.opening),
             has_history: chain.has_history,
             ..PrefixMatches::default()
         };

@@ -40,6 +40,20 @@ fn weights_divide_conversations_that_share_a_long_prefix_an_opening_or_a_cache_k
 }
 
 #[test]
+fn weights_divide_conversations_that_share_a_short_opening_and_nodes_agree() {
+    let greeting = Prompt::system(0, 0).then(Speaker::User, 0, 1);
+    let [mut one, mut other] = [(); 2].map(|()| PrefixIndex::default());
+    let mut counts = [0_u32; 2];
+    for id in 1..=400 {
+        let prompt = greeting.clone().reply(id, 2);
+        let first = send(&mut one, &prompt.chain(), &[1, 3], id);
+        assert_eq!(send(&mut other, &prompt.reply(id, 20).chain(), &[1, 3], !id), first);
+        counts[first] += 1;
+    }
+    assert!(counts[0].abs_diff(100) < 30, "{counts:?}");
+}
+
+#[test]
 fn a_long_conversation_stays_where_a_failover_took_it() {
     for session in [None, Some(7)] {
         let (mut index, mut prompt) =
