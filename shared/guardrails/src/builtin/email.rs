@@ -46,12 +46,14 @@ pub(super) const DEFINITION: Definition = Definition {
 fn pattern() -> String {
     let rest = MAX_LOCAL_PART_CHARS - 1;
     let top_level = r"[A-Za-z]{2,24}|xn--[0-9a-z]{2,24}|[\u{430}-\u{44F}]{2,8}";
-    format!(r"[{LETTERS}][{LETTERS}._%+\-]{{0,{rest}}}@(?:[{LETTERS}][{LETTERS}\-]*\.)+(?:{top_level})")
+    // An apostrophe counts in names such as O'Brien and D'Angelo. After other letters, it more often opens a string.
+    let local_part = format!(r"(?:[DOdo]'|[{LETTERS}])(?:[DOdo]'|[{LETTERS}._%+\-]){{0,{rest}}}");
+    format!(r"{local_part}@(?:[{LETTERS}][{LETTERS}\-]*\.)+(?:{top_level})")
 }
 
 /// The number of bytes at the end of `text` that could belong to a local part.
 pub(crate) fn local_part_len(text: &[u8]) -> usize {
-    let may_be_local = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'%' | b'+' | b'-' | 0x80..);
+    let may_be_local = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'%' | b'+' | b'-' | b'\'' | 0x80..);
     text.iter().rev().take(MAX_LOCAL_PART_BYTES).take_while(may_be_local).count()
 }
 

@@ -1,9 +1,10 @@
 //! Made-up values that the built-in detectors find. Secrets are assembled here so that scanners do not flag the source.
 
-pub(crate) const EMAILS: [&str; 11] = [
+pub(crate) const EMAILS: [&str; 12] = [
     "al@shop.technology",
     "al@acme.internal",
     "ann.lee@acme.headoffice",
+    "siobhan.o'brien@example.com",
     "alice@example.com",
     "Bob.Smith+news@mail.example.co.uk",
     "a_b%c-d@my-host.example.org",
