@@ -160,7 +160,7 @@ async fn conditions_read_the_request_and_a_missing_field_is_counted() {
         let request =
             with(caller.post("/v1/messages?p&q=x+y%2F", body.clone()), "x-portolan-scenario", "eval");
         let mut request = with(request, "x-portolan-priority", "batch");
-        for tier in ["a", "b"].into_iter().filter(|_tier| has_tier) {
+        for tier in ["a", "a", "b"].into_iter().filter(|_tier| has_tier) {
             request.headers_mut().append("x-tier", tier.parse().unwrap());
         }
         assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);

@@ -91,11 +91,12 @@ impl<'a> CallFacts<'a> {
         })
     }
 
-    /// The values of a repeated header are joined by commas (RFC 9110, section 5.3).
+    /// The values of a repeated header are joined by commas (RFC 9110, section 5.3). A value that both the client and a
+    /// proxy have added counts once, so that a comparison still matches.
     fn header(&self, name: &str) -> Option<Cow<'a, str>> {
         let values = self.arrival.headers.get_all(name).into_iter();
         let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()));
-        values.reduce(|joined, next| format!("{joined}, {next}").into())
+        values.reduce(|joined, next| if joined == next { joined } else { format!("{joined}, {next}").into() })
     }
 
     /// The first value of a query parameter, decoded as in a form.
