@@ -53,7 +53,7 @@ pub(crate) fn status(report: &ReportArgs, all: bool) -> CliResult {
 }
 
 pub(crate) fn plan(files: &args::FileArgs, report: &ReportArgs) -> CliResult {
-    with_admin(&report.reach, |admin| async move { catalog::plan(&admin, files, report.json).await })
+    with_admin(&report.reach, |admin| async move { catalog::plan(&admin, files, report).await })
 }
 
 pub(crate) fn apply(

@@ -7,6 +7,7 @@
 pub(crate) mod directory;
 mod metrics;
 mod nodes;
+pub(crate) mod preview;
 mod reconcile;
 mod reload;
 pub(crate) mod state;

@@ -261,6 +261,39 @@ fn role_bindings_never_keep_a_gateway_from_starting() {
 }
 
 #[test]
+fn plan_warns_of_what_a_reload_removes() {
+    let site = Site::new();
+    site.write("config.yaml", "tenants: [{name: kept}, {name: old}]");
+    let gateway = site.serve("");
+    site.write("more.yaml", "tenants: [{name: applied}]");
+    site.json("apply -f more.yaml --json --mesh data");
+    let warning = |flags: &str| {
+        let planned = site.run(&format!("plan -f config.yaml {flags}"));
+        assert!(planned.status.success(), "{planned:?}");
+        stderr(&planned)
+    };
+    assert_eq!(warning("--mesh data"), "");
+
+    site.write("config.yaml", "tenants: [{name: kept}, {name: new}]");
+    let said = warning("--mesh data");
+    let listed: Vec<_> = said.lines().filter(|line| line.starts_with("- ")).collect();
+    assert_eq!(
+        listed,
+        ["- tenant old: its files, batches, stored responses and logs are erased permanently"]
+    );
+    assert!(!site.json("plan -f config.yaml --json --mesh data").to_string().contains("tenant old"));
+    let admin = site.info()["admin"][0].as_str().unwrap().to_owned();
+    let remote = warning(&format!("--admin {admin} --credentials data/credentials/operator"));
+    assert!(remote.contains("needs --mesh"), "{remote}");
+
+    let exists = |name: &str| site.run(&format!("get tenant {name} --mesh data")).status.success();
+    assert!(exists("old"));
+    gateway.signal("HUP");
+    until(|| exists("new"));
+    assert_eq!(["kept", "applied", "old"].map(exists), [true, true, false]);
+}
+
+#[test]
 fn node_settings_are_checked_with_their_own_line_numbers() {
     let site = Site::new();
     for (flag, text, expected) in [

@@ -14,12 +14,26 @@ use crate::args;
 use crate::client::AdminClient;
 use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out::utc;
+use crate::serve::preview::warn_of_removals;
 use crate::{files, out, sources};
 
-pub(super) async fn plan(admin: &AdminClient, options: &args::FileArgs, as_json: bool) -> CliResult {
-    let planned: PlanResponse = admin.post("/v1/plan", &request(options, "", None)?).await?;
+pub(super) async fn plan(
+    admin: &AdminClient,
+    options: &args::FileArgs,
+    report: &args::ReportArgs,
+) -> CliResult {
+    let request = request(options, "", None)?;
+    let planned: PlanResponse = admin.post("/v1/plan", &request).await?;
+    let outcome = report_plan(&planned, report.json);
+    // Also after errors: a renamed key conflicts with its old name only until a reload removes that.
+    Box::pin(warn_of_removals(admin, &report.reach, &request)).await;
+    outcome
+}
+
+/// Prints a plan, and fails if it has errors.
+fn report_plan(planned: &PlanResponse, as_json: bool) -> CliResult {
     if as_json {
-        super::print_json(&planned)?;
+        super::print_json(planned)?;
     }
     let text = if as_json { "" } else { planned.text.trim_end() };
     if planned.faults.is_empty() {

@@ -29,10 +29,13 @@ const MAX_ATTEMPTS: usize = 5;
 /// Removed objects that the log names.
 const MAX_LOGGED_NAMES: usize = 20;
 
+/// The note of the epochs that apply the files.
+pub(super) const EPOCH_NOTE: &str = "portolan serve";
+
 const NO_OBJECTS: &str = "the configuration files define nothing";
 
 /// Objects, named as plans name them: `key ci`, `app acme/chat`.
-type ObjectNames = BTreeSet<String>;
+pub(super) type ObjectNames = BTreeSet<String>;
 
 /// The content of the configuration files.
 pub(super) struct ConfigFiles {
@@ -44,7 +47,7 @@ pub(super) struct ConfigFiles {
 
 impl ConfigFiles {
     pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
-        let (files, note) = (catalog::read_sources(paths)?, "portolan serve".to_owned());
+        let (files, note) = (catalog::read_sources(paths)?, EPOCH_NOTE.to_owned());
         let request =
             ApplyRequest { files, prune: false, note, base: None, secrets: ResolvedSecrets::default() };
         let mut config = Self { request: (!paths.is_empty()).then_some(request), unresolved: Vec::new() };
@@ -146,9 +149,27 @@ impl ConfigFiles {
                 }
             }
         }
-        Err(CliError::new(ExitReason::Refused, "other changes of the configuration kept intervening")
-            .hint("try again"))
+        Err(too_many_changes())
     }
+}
+
+/// The objects among `owned` that a reload with `files` would remove. Changes nothing.
+pub(super) async fn removals(
+    admin: &AdminClient,
+    files: &ApplyRequest,
+    owned: &ObjectNames,
+) -> Result<ObjectNames, CliError> {
+    for _attempt in 0..MAX_ATTEMPTS {
+        if let Some(change) = FileChange::plan(admin, files, owned).await? {
+            return Ok(change.removed);
+        }
+    }
+    Err(too_many_changes())
+}
+
+fn too_many_changes() -> CliError {
+    CliError::new(ExitReason::Refused, "other changes of the configuration kept intervening")
+        .hint("try again")
 }
 
 fn invalid(faults: &[SettingError]) -> CliError {
