@@ -221,6 +221,7 @@ impl Dispatcher {
                 continue;
             }
             let mut failed = *failed;
+            accounts::demote_keys(&planned.attempt, &failed, route, state);
             // The error body is in the target's API, which the client would not understand.
             failed.failure.body.take_if(|_| is_translated);
             let tried = exclude_culprit(route, &planned.attempt, &failed, &mut tries);

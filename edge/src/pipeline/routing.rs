@@ -312,6 +312,7 @@ fn route_among(
         trace: trace.clone(),
         rollouts: Vec::new(),
         failed_canaries: Vec::new(),
+        failed_keys: Vec::new(),
         issuers,
     })
 }

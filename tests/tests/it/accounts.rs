@@ -27,6 +27,7 @@ struct Provider {
     /// The account of each request.
     asked: Vec<char>,
     limited: Option<char>,
+    failing: Option<char>,
 }
 
 impl Provider {
@@ -39,6 +40,9 @@ impl Provider {
             body["input"].as_array().unwrap().iter().filter_map(|item| item["encrypted_content"].as_str());
         if self.limited == Some(account) {
             return (429, json!({"error": {"message": "Slow down."}}));
+        }
+        if self.failing == Some(account) {
+            return (500, json!({"error": {"message": "Internal error."}}));
         }
         if encrypted.any(|content| content != own) {
             return (
@@ -192,5 +196,18 @@ async fn a_compaction_returns_to_its_issuer_from_every_edge_and_after_a_restart(
     setup.provider.lock().limited = Some('c');
     for model in ["keys", "group"] {
         assert_eq!(setup.try_call("us", model, &untagged).await.unwrap().code(), "upstream_rate_limited");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_leaves_the_failing_key_that_has_its_prompt() {
+    let setup = Setup::start().await;
+    for region in ["eu", "us"] {
+        let input = [said("user", &format!("task in {region} ").repeat(300))];
+        setup.provider.lock().failing = None;
+        let holder = setup.call(region, "keys", &input).await.1[0];
+        setup.provider.lock().failing = Some(holder);
+        let (_item, asked) = setup.call(region, "keys", &input).await;
+        assert_eq!((asked[0], asked.len()), (holder, 2), "{region}: {asked:?}");
     }
 }

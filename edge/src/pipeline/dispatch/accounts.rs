@@ -111,3 +111,17 @@ impl ExpectedAccount {
         }
     }
 }
+
+/// Makes retries prefer other keys than those of a `failed` attempt.
+pub(super) fn demote_keys(
+    attempt: &TargetAttempt,
+    failed: &CallError,
+    route: &mut CallRoute,
+    state: &CallState,
+) {
+    // A response that breaks before its first content has named its key, but may report no hops.
+    let responded = state.view().and_then(|open| open.attempts.provider_key.clone());
+    for key in responded.iter().chain(failed.tail.hops.iter().filter_map(|hop| hop.key.as_ref())) {
+        route.demote_key(&attempt.candidate, key);
+    }
+}

@@ -80,7 +80,8 @@ impl Router {
 
 impl CallRoute {
     /// Orders the provider's keys for an attempt: the issuer of the call's encrypted items, the key that has its
-    /// conversation, and then the others by weighted rendezvous hashing.
+    /// conversation, and then the others by weighted rendezvous hashing. Except for the issuer, keys with which the call
+    /// has failed come last.
     pub(crate) fn choose_keys(
         &self,
         router: &Router,
@@ -91,25 +92,42 @@ impl CallRoute {
         let (candidate, prompt) = (&attempt.candidate, &self.steering_context.prompt);
         let keys = provider_keys(caller, candidate);
         let has_prompt = matches!(call.operation(), Operation::Chat | Operation::Completions);
-        if keys.len() < 2 || !has_prompt || !attempt.path.is_provider() {
+        let last_failure = |key: &ProviderKey| {
+            self.failed_keys.iter().rposition(|(provider, name)| {
+                candidate.model.provider.as_ref() == Some(provider) && *name == key.name
+            })
+        };
+        let is_retry = keys.iter().any(|key| last_failure(key).is_some());
+        if keys.len() < 2 || !(has_prompt || is_retry) || !attempt.path.is_provider() {
             return KeyChoice::default();
         }
         let excluded = self.issuers.refusing_keys(candidate);
         let is_issuer = |key: &ProviderKey| self.issuers.is_issuer(candidate, key.name.as_str());
         let mut ranked: Vec<_> = keys
             .iter()
-            .filter(|key| !excluded.contains(&key.name) && (!prompt.is_empty() || is_issuer(key)))
+            .filter(|key| !excluded.contains(&key.name) && (is_retry || !prompt.is_empty() || is_issuer(key)))
             .collect();
         if ranked.len() > 1 {
             let (matches, random) =
                 (router.look_up(key_scope(candidate), prompt), router.node.rng.next_u64());
             ranked.sort_by_cached_key(|key| {
-                (!is_issuer(key), matches.rank(key_id(&key.name), key.weight.max(1), random))
+                (
+                    !is_issuer(key),
+                    last_failure(key),
+                    matches.rank(key_id(&key.name), key.weight.max(1), random),
+                )
             });
         }
         KeyChoice {
             preferred: ranked.into_iter().take(MAX_PREFERRED_KEYS).map(|key| key.name.clone()).collect(),
             excluded,
+        }
+    }
+
+    /// Makes later attempts at any model of this provider prefer its other keys.
+    pub(crate) fn demote_key(&mut self, candidate: &ModelCandidate, key: &Name) {
+        if let Some(provider) = &candidate.model.provider {
+            self.failed_keys.push((provider.clone(), key.clone()));
         }
     }
 

@@ -57,6 +57,8 @@ pub(crate) struct CallRoute {
     pub(super) rollouts: Vec<super::rollouts::RolloutCall>,
     /// Indices of the canaries that have had their free retry at the baseline.
     pub(super) failed_canaries: Vec<usize>,
+    /// The provider and the key of each failed attempt, oldest first.
+    pub(super) failed_keys: Vec<(base::Name, base::Name)>,
     pub(super) issuers: super::issuers::IssuerState,
 }
 

@@ -50,6 +50,7 @@ impl CallRoute {
             trace: RouteTrace::default(),
             rollouts: Vec::new(),
             failed_canaries: Vec::new(),
+            failed_keys: Vec::new(),
             issuers: super::issuers::IssuerState::default(),
         }
     }
