@@ -130,13 +130,15 @@ impl ReplicaBalancer {
             let cost = if has_cost { self.cost(member, &inputs, now) } else { Duration::ZERO };
             ((tier, cost), index, member)
         };
-        let scored: Vec<_> = candidates.map(score).collect();
+        let mut scored: Vec<_> = candidates.map(score).collect();
         let (tier, lowest) = scored.iter().map(|(score, ..)| *score).min()?;
         // The learned fixed latency is noisy, so a quarter of it is no difference either.
         let margin = EQUAL_COST + inputs.common.prefill(Tokens(0), Tokens(0)) / 4;
         let is_exact = self.configured.is_some() && !matches.has_preference();
         let limit = (tier, if is_exact { lowest } else { lowest + margin });
-        let order = |index, member: &ReplicaState| {
+        scored.retain(|(score, ..)| *score <= limit);
+        let count = scored.len();
+        let order = |position, index, member: &ReplicaState| {
             let (weight, unranked) = (member.weight, AffinityRank::default());
             match self.balance {
                 BalancePolicy::RoundRobin(_) => (unranked, 0, weight.turn(self.turn)),
@@ -144,13 +146,17 @@ impl ReplicaBalancer {
                 BalancePolicy::Affinity if matches.has_preference() => {
                     (matches.rank(member.id, weight.get(), random), 0, 0)
                 }
-                BalancePolicy::Affinity | BalancePolicy::LeastOutstanding | BalancePolicy::Headroom => {
-                    (unranked, weight.load(member.calls(now)), weights.tiebreak(index, weight, random))
-                }
+                BalancePolicy::Affinity | BalancePolicy::LeastOutstanding | BalancePolicy::Headroom => (
+                    unranked,
+                    weight.load(member.calls(now)),
+                    weights.tiebreak(position, count, weight, random),
+                ),
             }
         };
-        let equal = scored.into_iter().filter(|(score, ..)| *score <= limit);
-        equal.min_by_key(|(_, index, member)| order(*index, member)).map(|(_, index, _)| index)
+        let equal = scored.into_iter().enumerate();
+        equal
+            .min_by_key(|(position, (_, index, member))| order(*position, *index, member))
+            .map(|(_, (_, index, _))| index)
     }
 
     fn cost_inputs<'a>(&self, input: Tokens, matches: &'a PrefixMatches, now: Mono) -> CostInputs<'a> {

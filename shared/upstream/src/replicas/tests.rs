@@ -194,6 +194,18 @@ fn a_standby_is_not_ejected_for_being_slower() {
     assert_eq!(all.breaker(1).unwrap().tripped(), None);
 }
 
+#[test]
+fn the_others_share_the_turns_of_an_ejected_replica_evenly() {
+    let (mut all, mut counts) = (replicas(3), [0_u32; 3]);
+    all.breaker(1).unwrap().open(TripReason::Broken, NOW, 0);
+    for turn in 0..30_u64 {
+        let ticket = all.acquire(Tokens(10), &PrefixMatches::default(), |_| true, NOW, turn << 32).unwrap();
+        counts[ticket.replica()] += 1;
+        all.end(ticket);
+    }
+    assert_eq!(counts, [15, 0, 15]);
+}
+
 fn weighted(balance: BalancePolicy, weights: &[u32]) -> ReplicaBalancer {
     let mut all = replicas(weights.len());
     all.configure(replicas(0), balance, BreakerOptions::default());

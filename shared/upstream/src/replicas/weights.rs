@@ -63,7 +63,6 @@ pub(super) struct WeightSummary {
     pub(super) has_standby: bool,
     lowest: u32,
     is_even: bool,
-    count: u64,
 }
 
 impl WeightSummary {
@@ -73,7 +72,7 @@ impl WeightSummary {
             (lowest, highest) = (lowest.min(member.weight.weight), highest.max(member.weight.weight));
             has_standby |= member.is_standby;
         }
-        Self { has_standby, lowest, is_even: lowest >= highest, count: members.len() as u64 }
+        Self { has_standby, lowest, is_even: lowest >= highest }
     }
 
     /// The wait at a replica that works off its backlog faster in proportion to its weight.
@@ -81,9 +80,14 @@ impl WeightSummary {
         if self.is_even { wait } else { wait.saturating_mul(self.lowest) / of.weight }
     }
 
-    /// Orders equally loaded replicas: in rotation, or at random by weight if the weights differ.
-    pub(super) fn tiebreak(self, index: usize, of: ReplicaWeight, random: u64) -> u64 {
-        if self.is_even { ((random >> 32) + index as u64) % self.count } else { of.draw(index, random) }
+    /// Orders equally loaded replicas: in rotation, or at random by weight if the weights differ. The rotation covers
+    /// only the `count` replicas that the call may go to, among which this one has `position`.
+    pub(super) fn tiebreak(self, position: usize, count: usize, of: ReplicaWeight, random: u64) -> u64 {
+        if self.is_even {
+            ((random >> 32) + position as u64) % count as u64
+        } else {
+            of.draw(position, random)
+        }
     }
 }
 
