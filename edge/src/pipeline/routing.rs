@@ -280,9 +280,15 @@ fn route_among(
         Some(_strategy) => (Arc::clone(&resolved_route), None),
         None => rank_by_score(&resolved_route, &bounds, context, &matches),
     };
-    let ranked = strategy::arrange(ranked, &bounds, replacement, &matches, context);
+    let arrange = |takes_turn| {
+        strategy::arrange(Arc::clone(&ranked), &bounds, replacement, &matches, takes_turn, context)
+    };
     let issuers = issuers::IssuerState::of(&resolved_route, context);
-    issuers.demote_others(&ranked, &bounds, &mut demoted, context);
+    // A call that returns to its issuer leaves the turn of round robin to the next call.
+    let ranked = match issuers.has_issuer().then(|| arrange(false)) {
+        Some(order) if issuers.demote_others(&order, &bounds, &mut demoted, context) => order,
+        Some(_) | None => arrange(true),
+    };
     trace.ordered((&resolved_route, &ranked, drawn), &bounds, &demoted);
 
     // The region and the replica are chosen for each attempt.

@@ -211,3 +211,14 @@ async fn a_retry_leaves_the_failing_key_that_has_its_prompt() {
         assert_eq!((asked[0], asked.len()), (holder, 2), "{region}: {asked:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_returns_to_its_issuer_takes_no_turn_of_round_robin() {
+    let (setup, mut used) = (Setup::start().await, BTreeSet::<char>::new());
+    for _conversation in ACCOUNTS {
+        let (item, issuer) = setup.call("eu", "turns", &[said("user", "hi")]).await;
+        assert_eq!(setup.call("eu", "turns", &[item, said("user", "go on")]).await.1, issuer);
+        used.extend(issuer);
+    }
+    assert_eq!(used, BTreeSet::from(ACCOUNTS));
+}

@@ -49,17 +49,15 @@ impl IssuerState {
     }
 
     /// Makes the first attempt avoid other deployments than the issuer's. If the route's first choice is a different
-    /// model, it stays: a conversation returns from a fallback when its own model has recovered.
+    /// model, it stays: a conversation returns from a fallback when its own model has recovered. Returns whether the
+    /// call goes to the issuer.
     pub(super) fn demote_others(
         &self,
         ranked: &ResolvedRoute,
         bounds: &[(usize, CostBound)],
         demoted: &mut Vec<usize>,
         RoutingContext { caller, call, trace, drawn, .. }: &RoutingContext<'_>,
-    ) {
-        if self.issuer.is_none() {
-            return;
-        }
+    ) -> bool {
         let usable: Vec<_> = ranked
             .in_order(*drawn)
             .filter(|one| bound_at(bounds, one).is_some() && !demoted.contains(&one.index))
@@ -69,14 +67,14 @@ impl IssuerState {
             keys.chain([DEFAULT_KEY]).any(|key| self.is_issuer(candidate, key))
         };
         let Some((first, issuer)) = usable.first().zip(usable.iter().find(|one| has_issued(one))) else {
-            return;
+            return false;
         };
         let families =
             first.model.profile.traits.family.as_ref().zip(issuer.model.profile.traits.family.as_ref());
         if families.is_some_and(|(one, other)| one != other)
             || call.signature_family(&first.model) != call.signature_family(&issuer.model)
         {
-            return;
+            return false;
         }
         trace.step("account", || {
             format!("An account of {} issued the request's encrypted items.", issuer.model.name)
@@ -87,6 +85,11 @@ impl IssuerState {
                 report.demoted = Some("did not issue the request's encrypted items".to_owned())
             });
         }
+        true
+    }
+
+    pub(super) const fn has_issuer(&self) -> bool {
+        self.issuer.is_some()
     }
 
     pub(super) fn is_issuer(&self, candidate: &ModelCandidate, key: &str) -> bool {

@@ -55,12 +55,14 @@ pub(super) fn replacement(context: &RoutingContext<'_>) -> Option<Strategy> {
     context.arrival.overrides.strategy.filter(|strategy| *strategy != Strategy::Score)
 }
 
-/// The route in the order of its strategies, or of the `replacement`. `bounds` has the usable models.
+/// The route in the order of its strategies, or of the `replacement`. `bounds` has the usable models. Round robin
+/// advances only if the call `takes_turn`.
 pub(super) fn arrange(
     route: Arc<ResolvedRoute>,
     bounds: &[(usize, CostBound)],
     replacement: Option<Strategy>,
     matches: &PrefixMatches,
+    takes_turn: bool,
     RoutingContext { router, arrival, call, trace, drawn, .. }: &RoutingContext<'_>,
 ) -> Arc<ResolvedRoute> {
     trace.record(|decision| {
@@ -84,7 +86,7 @@ pub(super) fn arrange(
         strategy: replacement,
         random: *drawn,
         conversation: matches.key(),
-        is_dry_run: arrival.is_dry_run(),
+        is_dry_run: arrival.is_dry_run() || !takes_turn,
     };
     route.arranged(request, figures).map_or(route, Arc::new)
 }
