@@ -44,7 +44,7 @@ impl DialectServer {
             log.lock().push(DialectRequest { path, key, body });
             answer
         });
-        Self { asked, server: TestServer::start(&Host::real(), handler).await }
+        Self { asked, server: TestServer::start(&Host::real(), handler.without_polls()).await }
     }
 
     /// Its base address, without a path.

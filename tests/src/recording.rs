@@ -29,7 +29,7 @@ impl RecordingServer {
             remembered.lock().push((head.headers, sent));
             response(200, content_type, body::full(body))
         });
-        let server = TestServer::start(&Host::real(), handler).await;
+        let server = TestServer::start(&Host::real(), handler.without_polls()).await;
         Self { url: server.url(), asked, _server: server }
     }
 

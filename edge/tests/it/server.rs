@@ -73,7 +73,7 @@ impl MockServer {
         });
         let shared = Arc::clone(&state);
         let handler = Handler::new(move |request| serve(Arc::clone(&shared), request));
-        let server = Arc::new(TestServer::start(host, handler).await.detached());
+        let server = Arc::new(TestServer::start(host, handler.without_polls()).await.detached());
         Self { url: server.url(), server, state }
     }
 
@@ -96,7 +96,7 @@ impl MockServer {
         self.state.go_on.send_replace(true);
     }
 
-    /// The request bodies received. A request for the list of models has none.
+    /// The request bodies received. A health check may have none.
     pub(super) fn asked(&self) -> Vec<serde_json::Value> {
         self.state
             .asked
@@ -245,4 +245,21 @@ fn events(
         let _open = &open;
     });
     response(200, "text/event-stream", body::chunked(counted))
+}
+
+#[tokio::test]
+async fn polls_get_404_and_are_not_recorded() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let host = Host::real();
+    let mock = MockServer::start(&host, Behaviour::Complete).await;
+    for path in ["/v1/models", "/api/ps", "/metrics"] {
+        let mut socket = host.connect("127.0.0.1", mock.server.address().port()).await.unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut status = [0_u8; 12];
+        socket.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 404");
+    }
+    assert!(mock.headers().is_empty());
 }

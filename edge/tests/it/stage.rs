@@ -244,5 +244,8 @@ async fn serve(host: &Host) -> (SocketAddr, mpsc::UnboundedReceiver<UpstreamRequ
         async move { replied.await.map_err(io::Error::other) }
     });
     let options = HttpOptions { allows_http2: true, ..HttpOptions::default() };
-    (TestServer::on(host, listen(host).await, options, handler).detached().address(), received)
+    (
+        TestServer::on(host, listen(host).await, options, handler.without_polls()).detached().address(),
+        received,
+    )
 }

@@ -41,6 +41,23 @@ impl Handler {
         Self::new(move |request| std::future::ready(Ok(respond(request))))
     }
 
+    /// Answers an edge's periodic requests for a replica's models and metrics with 404, unseen by this handler. A test
+    /// then counts the same requests however slowly it runs.
+    #[must_use]
+    pub fn without_polls(self) -> Self {
+        Self::new(move |request: Request<Bytes>| -> ResponseFuture {
+            let is_poll = request.method() == http::Method::GET
+                && ["/v1/models", "/api/ps", "/metrics"]
+                    .into_iter()
+                    .any(|path| request.uri().path().ends_with(path));
+            if is_poll {
+                Box::pin(std::future::ready(Ok(response(404, "text/plain", crate::body::full("")))))
+            } else {
+                self.0(request)
+            }
+        })
+    }
+
     async fn respond(self, request: Request<Incoming>) -> io::Result<Response<Body>> {
         let (head, body) = request.into_parts();
         let body = body.collect().await.map_err(io::Error::other)?.to_bytes();

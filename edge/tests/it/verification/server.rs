@@ -53,7 +53,7 @@ impl FaultyServer {
         let state = Arc::new(Lock::new((Fault::None, 0)));
         let shared = Arc::clone(&state);
         let handler = Handler::immediate(move |request| Self::serve(&shared, request));
-        Self { url: TestServer::start(&Host::real(), handler).await.detached().url(), state }
+        Self { url: TestServer::start(&Host::real(), handler.without_polls()).await.detached().url(), state }
     }
 
     pub(super) fn has(&self, fault: Fault) {
