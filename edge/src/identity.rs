@@ -22,6 +22,7 @@ use percent_encoding::percent_decode_str;
 use ring::digest;
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
+use wire::responses::Confinement;
 use wire::stored::ObjectOwner;
 
 use crate::ingress::{CertificateRefusal, ClientLocation};
@@ -100,6 +101,8 @@ pub(crate) struct Caller {
     residency: Residency,
     /// Provider ids in the call that only a grant allows.
     granted_ids: Vec<String>,
+    /// Where the stored items in the call may go.
+    confinements: Vec<Confinement>,
     /// Set if the client has no API key.
     external: Option<ExternalCaller>,
 }
@@ -137,9 +140,23 @@ impl Caller {
         (self.residency, self.granted_ids) = (self.residency.intersect(residency), granted_ids);
     }
 
+    /// Narrows the call to the destinations that its stored items may go to.
+    pub(crate) fn confine(&mut self, confinements: Vec<Confinement>) {
+        self.confinements = confinements;
+    }
+
+    pub(crate) fn confinements(&self) -> &[Confinement] {
+        &self.confinements
+    }
+
     /// Another `principal` with this caller's configuration and residency.
     pub(crate) fn replaced_by(&self, principal: Principal) -> Self {
-        Self { principal: Arc::new(principal), granted_ids: Vec::new(), ..self.clone() }
+        Self {
+            principal: Arc::new(principal),
+            granted_ids: Vec::new(),
+            confinements: Vec::new(),
+            ..self.clone()
+        }
     }
 
     /// Whether the call's provider ids may be sent to `model`.
@@ -233,6 +250,7 @@ pub(crate) fn identify(
             principal,
             snapshot,
             granted_ids: Vec::new(),
+            confinements: Vec::new(),
         }),
     }
 }

@@ -33,6 +33,8 @@ pub(crate) enum Denial {
     Replaced,
     #[error("is not a target of the request's rule")]
     OutsideRule,
+    #[error("is not where a rule keeps the request's stored turns")]
+    StoredHistory,
     #[error("{}", .0.describe())]
     NotLive(NotLive),
     #[error("is not rated at the rule's `min_quality` of {0} or above")]
@@ -133,6 +135,7 @@ impl Sender<'_> {
             self.check_role(model, route, role)?;
         }
         self.check_model(model)?;
+        require(self.may_send_history(model), Denial::StoredHistory)?;
         if !self.caller.principal().is_internal && model.model.dialect != Dialect::Mcp {
             self.check_content(model, role)?;
         }
@@ -221,6 +224,17 @@ impl Sender<'_> {
         })
     }
 
+    /// Whether the call's stored items may go to `model`. Dispatch selects replicas by the tags of the call's own rule, so
+    /// those must include the stored ones.
+    fn may_send_history(&self, model: &ModelCandidate) -> bool {
+        self.caller.confinements().iter().all(|one| {
+            one.models.as_ref().is_none_or(|models| models.contains(&model.model.name))
+                && one.replica_tags.iter().all(|(name, value)| {
+                    self.rule().is_some_and(|rule| rule.replica_tags.get(name) == Some(value))
+                })
+        })
+    }
+
     fn rule(&self) -> Option<&Rule> {
         self.call?.applied_rule()
     }
@@ -256,6 +270,7 @@ impl Denial {
             Self::Unlisted(_) => (1, "key_models"),
             Self::Replaced => (2, "replaced"),
             Self::OutsideRule => (3, "rule_targets"),
+            Self::StoredHistory => (3, "stored_history"),
             Self::Quality(_) => (4, "min_quality"),
             Self::NotLive(_) => (5, "not_live"),
             Self::Operation(_) => (6, "operation"),

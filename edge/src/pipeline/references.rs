@@ -22,6 +22,8 @@ use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::continuation::Continuation;
 use crate::pipeline::convert::{self, ParsedCall};
 use crate::pipeline::request::CallRequest;
+use crate::pipeline::routing::Router;
+use crate::pipeline::routing::rules::confinement;
 use crate::pipeline::store::ResponseStore;
 use crate::rejection::Rejection;
 use expand::Expansion;
@@ -110,6 +112,13 @@ impl References {
         let mut caller = caller.clone();
         caller.restrict(&expansion.residency, Vec::new());
         Some(caller)
+    }
+
+    /// Keeps the call where rules have confined its stored items, and has its own rule's confinement stored.
+    pub(crate) fn confine(&mut self, router: &Router, request: &mut CallRequest, call: &ParsedCall) {
+        if let Some(expansion) = &mut self.expansion {
+            confinement::apply(router, request, call, &mut expansion.confinements);
+        }
     }
 
     /// The number of stored items that precede the request's own.

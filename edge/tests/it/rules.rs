@@ -422,3 +422,33 @@ async fn the_cost_bound_at_a_target_has_that_targets_cap() {
         {model: cheap, parameters: {max_tokens: 5000000}}, {model: good, parameters: {max_tokens: 20}}]}]";
     assert_eq!(Setup::start(rules, |_| {}).await.served(&[]).await, "good");
 }
+
+#[tokio::test]
+async fn stored_turns_stay_where_a_rule_confined_them() {
+    let rules = "rules: [
+        {name: secret, when: 'has(request.headers.s)', targets: [good]},
+        {name: liked, when: 'has(request.headers.l)', targets: [good], exceptions: [next_rule]},
+        {name: short, when: 'prompt.messages < 2', targets: [spare]}]";
+    let next = |model: &str, earlier: &TestResponse| {
+        assert_eq!(earlier.status, 200, "{}", earlier.text());
+        json!({"model": model, "input": "more", "previous_response_id": earlier.json()["id"]}).to_string()
+    };
+    let (setup, (path, body)) = (Setup::start(rules, |_| {}).await, REQUESTS[1]);
+    setup.world.host.formats().raise(3);
+    let first = setup.post(path, body, &[("s", "1")]).await;
+    let second = setup.post(path, &next("good", &first), &[]).await;
+    let item = json!({"type": "item_reference", "id": second.json()["output"][0]["id"]});
+    let by_item = json!({"model": "cheap", "input": [item, {"role": "user", "content": "more"}]});
+    for later in [next("r", &first), next("cheap", &second), by_item.to_string()] {
+        assert_eq!(setup.post(path, &later, &[]).await.error(), (403, "rule_denied".into()), "{later}");
+    }
+    assert_eq!(setup.post(path, &next("r", &second), &[("s", "1")]).await.status, 200);
+    assert!(setup.server.asked().iter().all(|asked| asked["model"] == "good"));
+
+    for (header, model) in [("l", "good"), ("other", "spare")] {
+        let earlier = setup.post(path, body, &[(header, "1")]).await;
+        assert_eq!(setup.last()["model"], model);
+        assert_eq!(setup.post(path, &next("r", &earlier), &[]).await.status, 200);
+        assert_eq!(setup.last()["model"], "cheap");
+    }
+}

@@ -162,6 +162,12 @@ impl RuleSet {
         self.rules.iter().filter_map(CompiledRule::compiled).any(|condition| condition.reads_entry(map, key))
     }
 
+    /// Whether any condition reads this top-level member of the body.
+    #[must_use]
+    pub fn reads_member(&self, name: &str) -> bool {
+        self.body_members.iter().any(|member| member == name)
+    }
+
     /// The rules that may apply to some call of a key. `key` gives its tenant, app, name, environment and labels.
     #[must_use]
     pub fn possible_for(&self, key: &dyn Facts) -> Vec<&Rule> {

@@ -2,7 +2,9 @@
 //!
 //! A [`StoreRequest`] is answered with an encoded [`StoreReply`] in data frames.
 
-use base::{ModelName, Since, TenantId, TenantName, WallMs};
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{ModelName, Name, Since, TenantId, TenantName, WallMs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,8 @@ pub struct StoreRecord {
     pub turn: Option<StoredTurn>,
     /// `None` if it was stored below level 3. It then belongs to all apps of the name's first tenant.
     pub owner: Since<3, Option<ObjectOwner>>,
+    /// Where its content may go, including that of the stored items that its call used.
+    pub confinements: Since<3, Vec<Confinement>>,
 }
 
 impl StoreRecord {
@@ -38,6 +42,30 @@ impl StoreRecord {
     #[must_use]
     pub fn belongs_to(&self, caller: &ObjectOwner) -> bool {
         self.owner.as_ref().map_or_else(|| self.tenant_id() == caller.tenant, |owner| owner == caller)
+    }
+}
+
+/// The models and replicas to which a routing rule has confined stored content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confinement {
+    /// The rule's name.
+    pub rule: Name,
+    /// `None` allows any model.
+    pub models: Option<BTreeSet<ModelName>>,
+    /// Tags that the serving replica must have.
+    pub replica_tags: BTreeMap<String, String>,
+    /// A digest of the route and of the request's attributes that its rules read; `None` if turns differed in them.
+    pub attributes: Option<[u8; 32]>,
+}
+
+impl Confinement {
+    /// Adds it to a list that has one entry per set of destinations, however long a conversation is.
+    pub fn add_to(&self, all: &mut Vec<Self>) {
+        match all.iter_mut().find(|one| one.models == self.models && one.replica_tags == self.replica_tags) {
+            Some(known) if known.attributes == self.attributes => {}
+            Some(known) => known.attributes = None,
+            None => all.push(self.clone()),
+        }
     }
 }
 

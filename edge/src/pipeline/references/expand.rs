@@ -12,7 +12,7 @@ use json::RawObject;
 use serde_json::json;
 use wire::call::CallFailure;
 use wire::catalog::Residency;
-use wire::responses::{StoreRecord, StoredTurn};
+use wire::responses::{Confinement, StoreRecord, StoredTurn};
 
 use crate::identity::Caller;
 use crate::ingress::BodyError;
@@ -77,6 +77,8 @@ pub(super) struct Expansion {
     pub(super) input: Vec<Bytes>,
     /// The regions that all stored items must stay in.
     pub(super) residency: Residency,
+    /// Those of all stored items, and later that of the request's own rule.
+    pub(super) confinements: Vec<Confinement>,
     /// The request's reversibly masked values.
     pub(super) placeholders: Option<Arc<guardrails::Placeholders>>,
     pub(super) losses: Vec<(String, &'static str)>,
@@ -123,6 +125,8 @@ impl<'a> Request<'a> {
         let mut expansion = Expansion {
             store: members.get("store") != Some(b"false"),
             residency: chain.iter().fold(Residency::default(), |all, one| all.intersect(&one.residency)),
+            // A turn holds those of its predecessors too.
+            confinements: chain.last().map(|last| last.confinements.0.clone()).unwrap_or_default(),
             has_references: items.iter().any(|item| item.is_bare),
             chain,
             input: Vec::with_capacity(items.len()),
@@ -234,6 +238,9 @@ impl Expansion {
                 None => Some(json.clone()),
                 Some((id, Some(record))) => {
                     self.residency = self.residency.intersect(&record.residency);
+                    for confinement in &record.confinements.0 {
+                        confinement.add_to(&mut self.confinements);
+                    }
                     match record.turn.as_ref().filter(|_turn| is_bare) {
                         Some(turn) => {
                             outputs.entry(record.ids.first()).or_insert_with(|| by_id(turn)).get(id).cloned()

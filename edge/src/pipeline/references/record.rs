@@ -211,6 +211,7 @@ impl ResponseRecorder {
         // Edges of earlier releases could not read the record.
         let has_owner =
             self.store.node.host.formats().in_force() >= TenantId::LEVEL || owner.tenant.generation != 0;
+        let expansion = self.expansion.as_ref().filter(|_expansion| has_owner);
         self.store.insert(Arc::new(StoreRecord {
             tenant,
             residency,
@@ -218,6 +219,7 @@ impl ResponseRecorder {
             ids,
             turn,
             owner: has_owner.then_some(owner).into(),
+            confinements: expansion.map(|one| one.confinements.clone()).unwrap_or_default().into(),
         }))
     }
 }

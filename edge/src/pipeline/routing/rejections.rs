@@ -32,6 +32,7 @@ impl RouteError {
                 "Your tenant replaces this model with others that the API key may not use. Ask your operator to add them to the `models` of the key and of the tenant.",
             ),
             Denial::Unlisted(_) | Denial::Replaced => Self::Forbidden,
+            Denial::StoredHistory => Self::Refused(Code::RuleDenied, confined_history(context)),
             Denial::OutsideRule => by_rule(RuleRefusal::NoTarget),
             Denial::Quality(least) => by_rule(RuleRefusal::Quality(least)),
             Denial::NotLive(_) => Self::Refused(Code::ModelNotFound, not_live(route)),
@@ -55,6 +56,14 @@ impl RouteError {
             Denial::ProviderTool(tool) => Self::ProviderTool(tool),
         }
     }
+}
+
+fn confined_history(context: &RoutingContext<'_>) -> String {
+    let names: Vec<_> = context.caller.confinements().iter().map(|one| one.rule.as_str()).collect();
+    format!(
+        "This request uses stored turns that a routing rule ({}) keeps to other models or replicas. Send it with the model, headers and metadata of those turns, or start a new conversation.",
+        names.join(", ")
+    )
 }
 
 fn outside_scenario(RoutingContext { caller, arrival, .. }: &RoutingContext<'_>) -> String {

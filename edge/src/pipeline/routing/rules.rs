@@ -4,6 +4,7 @@
 //! all see the rule's targets and parameters. A denial waits for [`check`], because the retry of an idempotent call
 //! gets its first response whatever the rules say now.
 
+pub(crate) mod confinement;
 mod facts;
 mod overrides;
 mod parameters;

@@ -272,6 +272,7 @@ mod tests {
                 sealed: None.into(),
             }),
             owner: None.into(),
+            confinements: Vec::new().into(),
         })
     }
 

@@ -84,6 +84,7 @@ fn stored_responses() {
         ids: vec!["i".to_owned()],
         turn: Some(turn),
         owner: None.into(),
+        confinements: Vec::new().into(),
     };
     let id = || "i".to_owned();
     let queries = [
