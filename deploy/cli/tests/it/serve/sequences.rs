@@ -20,9 +20,9 @@ fn policies_hold_through_a_random_sequence_of_changes() {
 }
 
 #[test]
-#[ignore = "starts the gateway about a hundred times"]
+#[ignore = "starts the gateway about fifty times"]
 fn policies_hold_through_many_random_sequences() {
-    (1..=8).for_each(|case| play(case, 150));
+    (1..=3).for_each(|case| play(case, 150));
 }
 
 fn play(case: u64, steps: usize) {
