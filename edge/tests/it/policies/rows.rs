@@ -76,7 +76,9 @@ impl Path {
         }
         match self {
             Self::Named | Self::Canary => {}
-            Self::Wildcard => config["wildcard"] = json!({"name": "any-*", "provider": "vendor"}),
+            Self::Wildcard => {
+                config["wildcard"] = json!({"name": "any-*", "upstream_model": "*", "provider": "vendor"});
+            }
             Self::Failover | Self::Downgrade => config["front"]["targets"] = json!(["own", "other"]),
             Self::Rule => config["front"]["rules"] = json!([{"name": "all", "targets": ["other"]}]),
             Self::Substitute => {
