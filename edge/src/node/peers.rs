@@ -143,9 +143,8 @@ async fn serve_feedback(
 async fn serve_connection(host: Host, connection: MeshConnection, server: PeerServer) {
     let (regions, link) = (Arc::clone(server.edge.dispatcher.regions()), connection.clone());
     let prefixes = server.edge.dispatcher.egress().prefixes().clone();
-    let _listening = host
-        .spawn("beacons", async move { regions.receive_load_reports(&link, &prefixes).await })
-        .abort_on_drop();
+    let reports = async move { regions.receive_load_reports(&link, &prefixes).await };
+    let _listening = host.spawn("beacons", reports).abort_on_drop();
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
         match opening {
@@ -196,12 +195,8 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 drop(host.spawn("feedback", serve_feedback(edge, origin, sender, receiver)));
             }
             StreamPurpose::Health => {
-                let reporting = dns::report_health(
-                    host.clone(),
-                    Arc::downgrade(&server.edge),
-                    sender,
-                    server.edge.node.draining.clone(),
-                );
+                let draining = edge.node.draining.clone();
+                let reporting = dns::report_health(host.clone(), Arc::downgrade(&edge), sender, draining);
                 drop(host.spawn("vitals", reporting));
             }
             // Dropping both directions resets the stream.
