@@ -3,12 +3,13 @@
 import itertools
 import json
 import os
+import random
 import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
@@ -25,6 +26,7 @@ CLIENT = {
 }
 PRICED = {"price": {"input": 3, "cached_input": 0.3, "output": 15}, "context": 200_000, "output_cap": 4096}
 _numbers = itertools.count()
+_ports = iter(random.sample(range(10_000, 18_000), 8000))
 
 
 def unique(prefix: str) -> str:
@@ -33,10 +35,12 @@ def unique(prefix: str) -> str:
 
 
 def free_port(kind: socket.SocketKind = socket.SOCK_STREAM) -> int:
-    """A loopback port that nothing is bound to."""
-    with socket.socket(type=kind) as unused:
-        unused.bind(("127.0.0.1", 0))
-        return int(unused.getsockname()[1])
+    """An unused loopback port, below the range from which the clients' connections could take it meanwhile."""
+    for port in _ports:
+        with socket.socket(type=kind) as unused, suppress(OSError):
+            unused.bind(("127.0.0.1", port))
+            return port
+    raise RuntimeError("no loopback port is free")
 
 
 def self_hosted(name: str, servers: list[Server], regions: tuple[str, ...] = ("local",)) -> Json:

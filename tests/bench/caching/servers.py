@@ -6,7 +6,7 @@ import random
 import re
 import threading
 import time
-from collections import defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Coroutine
 from dataclasses import dataclass
 from typing import TypeVar
@@ -50,7 +50,7 @@ class Server:
 
     def __init__(self, hardware: Hardware = USUAL, port: int = 0) -> None:
         self._hardware, self._rng = hardware, random.Random(0)
-        self._caches: dict[str, dict[int, None]] = defaultdict(dict)
+        self._caches: dict[str, OrderedDict[int, None]] = defaultdict(OrderedDict)
         self._slots = asyncio.Semaphore(hardware.slots)
         self._prefill_ends = [0.0] * hardware.prefills
         self._accepted = self._running = self._context = 0
@@ -104,7 +104,7 @@ class Server:
         for key in reversed(keys):
             cache[key] = cache.pop(key, None)
         while len(cache) * BLOCK_TOKENS > self._hardware.cache_tokens:
-            del cache[next(iter(cache))]
+            cache.popitem(last=False)
         return found * BLOCK_TOKENS
 
     def _schedule_prefill(self, tokens: int, cached: int) -> float:
