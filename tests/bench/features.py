@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the edge's CPU time per request with affinity, the cache, masking and MCP tools to that of a proxied request.
+"""Compares the edge's CPU per request with affinity, the cache, masking and MCP tools to that of a proxied request.
 
 tests/bench/features.py target/release/portolan [--quick]
 

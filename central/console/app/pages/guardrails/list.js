@@ -20,7 +20,7 @@ const resultColumns = (stagesOf) =>
     align: "right",
     wide: result === "passed" || result === "unread",
     cell(row) {
-      const count = sum(stagesOf(row), (stage) => stage[result]);
+      const count = sum(stagesOf(row), (stage) => stage[result] ?? 0);
       return result === "errors" && count ? html`<${Status} tone="warn">${fmt.count(count)}<//>` : fmt.count(count);
     },
   }));
