@@ -393,7 +393,7 @@ async fn one_keys_requests_without_a_conversation_are_assigned_one_by_one() {
     for _request in 0..60 {
         let request =
             caller.post("/v1/rerank", r#"{"model":"old","query":"q","documents":["a"]}"#.to_owned());
-        assert_eq!(caller.over(super::caller::Transport::Plain1, request).await.status, 200);
+        assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
     }
     assert!((10..=50).contains(&setup.new.asked().len()));
 }

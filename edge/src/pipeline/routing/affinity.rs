@@ -35,7 +35,7 @@ pub(super) fn among_models(
                 .max((longest(key_scope(candidate)), ", with one of its keys"))
                 .max((longest(AffinityId::replicas(candidate.pool_name())), ", at one of its replicas"));
             trace.candidate(candidate, |report| {
-                report.terms.extend([("matched_prefix".to_owned(), tokens.0 as f64)])
+                report.terms.extend([("matched_prefix".to_owned(), tokens.0 as f64)]);
             });
             if tokens.0 > 0 {
                 trace.step("prefix", || {

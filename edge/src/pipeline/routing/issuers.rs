@@ -82,7 +82,7 @@ impl IssuerState {
         for other in usable.iter().take_while(|one| one.index != issuer.index) {
             demoted.push(other.index);
             trace.candidate(other, |report| {
-                report.demoted = Some("did not issue the request's encrypted items".to_owned())
+                report.demoted = Some("did not issue the request's encrypted items".to_owned());
             });
         }
         true
