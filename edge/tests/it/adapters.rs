@@ -26,7 +26,9 @@ async fn an_adapter_is_loaded_before_its_first_call_replaced_and_unloaded() {
     has(Some("/v1")).await;
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
     let record = &world.records(1).await[0];
-    assert_eq!((&record["model"], &record["hops"][0]["upstream"]), (&json!("sql"), &json!("a")));
+    // The call is queued, which adds a hop, if it arrives before the edge has seen the adapter in the server's list.
+    let answered = record["hops"].as_array().unwrap().last().unwrap();
+    assert_eq!((&record["model"], &answered["upstream"]), (&json!("sql"), &json!("a")));
 
     world.install(2, config(&url, Some("/v2"))).await;
     has(Some("/v2")).await;
