@@ -51,6 +51,9 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// Takes a machine's power away; `torn`: a part of what was not synced survives.
     fn power_off(&self, name: &str, torn: bool);
 
+    /// Empties the data directory of a node without power. Its certificate and its call records stay.
+    fn erase_data(&self, name: &str);
+
     /// Lets a process stand still.
     fn pause(&self, name: &str);
 

@@ -76,6 +76,8 @@ pub struct DeploymentPlan {
     pub spares: Vec<NodeLocation>,
     /// Edges.
     pub edges: Vec<NodeLocation>,
+    /// The names of those edges that are not started, because an autoscaler adds them later.
+    pub later: Vec<String>,
     /// The longest round trip between central nodes.
     pub round_trip: Duration,
     /// Where edges keep a record of every call; nowhere when absent.
@@ -208,7 +210,7 @@ impl Deployment {
         if plan.previous_level {
             nodes.values().for_each(|node| node.machine.set_build(0));
         }
-        let first: Vec<String> = nodes.keys().cloned().collect();
+        let first: Vec<String> = nodes.keys().filter(|name| !plan.later.contains(name)).cloned().collect();
         for (id, spot) in (members.len() as u64 + 1..).zip(&plan.spares) {
             let machine = world.machine(&spot.name);
             // Without a list of members it waits until somebody adds it.

@@ -120,6 +120,18 @@ pub enum Fault {
         /// Who is asked first.
         target: FaultTarget,
     },
+    /// An autoscaler starts a new edge.
+    AddEdge {
+        /// Its region.
+        region: String,
+    },
+    /// An edge ends, and its disk is never read again.
+    EndEdge {
+        /// Which.
+        target: FaultTarget,
+        /// In which way.
+        how: EdgeEnd,
+    },
     /// An operator lets another central node lead.
     Transfer {
         /// Which.
@@ -130,6 +142,18 @@ pub enum Fault {
         /// Whose.
         target: FaultTarget,
     },
+}
+
+/// The ways in which an edge and its disk end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EdgeEnd {
+    /// It shuts down gracefully, and never returns.
+    RemoveEdge,
+    /// It loses its power, and never returns.
+    DestroyEdge,
+    /// It loses its power, and returns under its name with an empty disk when the fault heals.
+    LoseDisk,
 }
 
 /// The way a partition cuts links, as seen from its first side.
@@ -201,6 +225,20 @@ impl Fault {
             Self::RaiseLevel { .. } => "raise_level",
             Self::Transfer { .. } => "transfer",
             Self::Replace { .. } => "replace",
+            Self::AddEdge { .. } => "add_edge",
+            Self::EndEdge { how: EdgeEnd::RemoveEdge, .. } => "remove_edge",
+            Self::EndEdge { how: EdgeEnd::DestroyEdge, .. } => "destroy_edge",
+            Self::EndEdge { how: EdgeEnd::LoseDisk, .. } => "lose_disk",
+        }
+    }
+
+    /// Its kind in the history, where the end of an edge is what it does to the process.
+    #[must_use]
+    pub const fn effect(&self) -> &'static str {
+        match self {
+            Self::EndEdge { how: EdgeEnd::RemoveEdge, .. } => "drain",
+            Self::EndEdge { .. } => "power_off",
+            _ => self.kind(),
         }
     }
 
@@ -209,8 +247,10 @@ impl Fault {
     #[must_use]
     pub const fn lasts(&self, at: u64, until: FaultEnd) -> FaultEnd {
         match self {
-            Self::Transfer { .. } | Self::RaiseLevel { .. } => FaultEnd::At(at + 1),
-            Self::Replace { .. } => FaultEnd::Never,
+            Self::Transfer { .. } | Self::RaiseLevel { .. } | Self::AddEdge { .. } => FaultEnd::At(at + 1),
+            Self::Replace { .. } | Self::EndEdge { how: EdgeEnd::RemoveEdge | EdgeEnd::DestroyEdge, .. } => {
+                FaultEnd::Never
+            }
             _ => until,
         }
     }
@@ -230,11 +270,12 @@ impl Fault {
             | Self::RaiseLevel { target }
             | Self::Transfer { target }
             | Self::Replace { target }
+            | Self::EndEdge { target, .. }
             | Self::Disk { target, .. } => vec![target.clone()],
             Self::Partition { target, other, .. }
             | Self::Degrade { target, other, .. }
             | Self::Flap { target, other, .. } => vec![target.clone(), other.clone()],
-            Self::CutRegion { region, .. } | Self::LoseRegion { region, .. } => {
+            Self::CutRegion { region, .. } | Self::LoseRegion { region, .. } | Self::AddEdge { region } => {
                 vec![FaultTarget::Region(region.clone())]
             }
         }

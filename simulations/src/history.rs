@@ -4,6 +4,7 @@ mod adjustments;
 mod agents;
 mod details;
 mod embeddings;
+mod fleet;
 mod keys;
 mod registers;
 mod registrations;
@@ -24,6 +25,7 @@ pub use agents::{
 };
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use embeddings::{EmbeddingsCall, ServedEmbeddings};
+pub use fleet::FleetHistory;
 pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
@@ -76,6 +78,8 @@ pub struct History {
     pub webhooks: Vec<ReceivedEvent>,
     /// Faults that struck.
     pub struck: Vec<InjectedFault>,
+    /// The edges that were added and taken away.
+    pub fleet: FleetHistory,
     /// What came of what operators did to nodes.
     pub operated: Vec<NodeOperation>,
     /// What central nodes said of the mesh.

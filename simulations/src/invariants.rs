@@ -48,6 +48,7 @@ mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
 mod rollout_safety;
+mod scaling_transparency;
 mod scenario_expectations;
 mod serving_model_price;
 mod session_budget;
@@ -104,6 +105,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("upstream", no_retry_after_first_byte::judge),
     ("epochs", monotonic_epochs::judge),
     ("era", no_spurious_fencing::judge),
+    ("scaled", scaling_transparency::judge),
     ("healed", convergence::judge),
     ("fresh", liveness_after_faults::judge),
     ("balanced", ledger_balance::judge),

@@ -71,6 +71,12 @@ marks! {
     MemberReplaced,
     /// A node was stopped in good order and came back.
     NodeDrained,
+    /// An edge that was added during the run served a call.
+    AddedEdgeServed,
+    /// An edge was stopped for good.
+    EdgeRemoved,
+    /// An edge lost its disk.
+    DiskLost,
     /// A key was refused a model that it may not ask for.
     ModelForbidden,
     /// A provider was asked with another credential than at first.
@@ -163,6 +169,9 @@ fn is_hit(mark: Mark, evidence: &Evidence) -> bool {
             .struck
             .iter()
             .any(|struck| struck.what == "drain" && struck.healed.is_some() && !struck.machines.is_empty()),
+        Mark::AddedEdgeServed => history.served_at_an_added_edge(),
+        Mark::EdgeRemoved => !history.fleet.removed.is_empty(),
+        Mark::DiskLost => !history.fleet.lost_disks.is_empty(),
         Mark::ModelForbidden => any_call(|call| call.code.as_deref() == Some("forbidden")),
         Mark::CredentialChanged => history
             .served

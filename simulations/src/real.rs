@@ -242,6 +242,8 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
             | Fault::RaiseLevel { .. }
             | Fault::Transfer { .. }
             | Fault::Replace { .. }
+            | Fault::AddEdge { .. }
+            | Fault::EndEdge { .. }
             | Fault::Flap { .. } => return true,
         };
         skipped.push(format!("{} at {} ms: {why}", dated.fault.kind(), dated.at));
@@ -293,7 +295,7 @@ impl RealRun<'_> {
         }
         provisions.lay_out(&plan, &directory, &seats)?;
         let credentials = provisions.enrol("operator", "operator/eu/operator")?;
-        for name in &first {
+        for name in first.iter().filter(|name| !plan.later.contains(name)) {
             guard.0.start(name);
         }
         let ground: Arc<dyn crate::backend::Backend> = Arc::<RealBackend>::clone(&guard.0);

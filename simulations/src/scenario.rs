@@ -3,6 +3,7 @@
 //! The same file runs in the simulator and against real processes. Ranges are sampled separately for each seed (see
 //! [`crate::schedule`]). Unknown fields are rejected with their location in the file.
 
+mod autoscaler;
 mod crowd;
 mod expectations;
 mod fault;
@@ -22,12 +23,13 @@ use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
 
+pub use autoscaler::Autoscaler;
 pub use crowd::{Crowd, LimitsSpec};
 pub use expectations::{ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
 pub(crate) use levels::dollars;
 pub use levels::{AccountKey, BudgetOwner, BudgetSpec, BudgetUnit, SCENARIO, ThresholdSpec};
-pub use load::{DisconnectRates, LoadSpec};
+pub use load::{Balance, DisconnectRates, LoadSpec};
 pub use population::{Population, PopulationTenant};
 pub use range::{CountRange, DurationRange, Probability};
 pub use rollout::RolloutPlan;
@@ -69,6 +71,8 @@ pub struct Scenario {
     pub fault: Vec<Spanned<FaultSpec>>,
     /// Faults drawn beside them.
     pub swarm: Option<Swarm>,
+    /// Adds and ends edges. A scenario without `topology.edges` has one by default.
+    pub autoscaler: Option<Autoscaler>,
     /// How long each part of a run takes.
     #[serde(default)]
     pub phases: Phases,
@@ -128,6 +132,8 @@ pub struct Expectations {
     pub share: Vec<ExpectedShare>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
+    /// Whether every call must succeed, except those in progress at an edge that is destroyed.
+    pub unnoticed_scaling: bool,
     /// Types of events that a webhook must receive; with none, central has no webhook.
     pub webhooks: Vec<String>,
 }
@@ -146,6 +152,7 @@ impl Default for Expectations {
             logged: Vec::new(),
             share: Vec::new(),
             audit: false,
+            unnoticed_scaling: false,
             webhooks: Vec::new(),
             converge_within: DurationRange::exactly(Duration::from_secs(20)),
         }
@@ -207,6 +214,7 @@ impl Scenario {
         let scenario: Self = toml::from_str(text).map_err(|error| {
             wrong(line(error.span().map_or(0, |span| span.start)), error.message().to_owned())
         })?;
+        let scenario = scenario.with_default_fleet();
         for spec in &scenario.fault {
             let checked = spec.get_ref().check(&scenario);
             checked.map_err(|what| wrong(line(spec.span().start), what))?;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use simulation_hooks::Random;
 
+use crate::deployment::NodeLocation;
 use crate::faults::Fault;
-use crate::scenario::{DurationRange, LinkSpec, Scenario};
+use crate::scenario::{DurationRange, LinkSpec, Scenario, Topology};
 
 /// One way inside a region, where the file says nothing.
 const INSIDE: Duration = Duration::from_millis(1);
@@ -122,6 +123,19 @@ impl Schedule {
         self.faults.iter().any(|dated| matches!(dated.fault, Fault::Replace { .. }))
     }
 
+    /// The edges that its faults add, numbered after those of `topology`.
+    #[must_use]
+    pub fn added_edges(&self, topology: &Topology) -> Vec<NodeLocation> {
+        let mut grown = topology.clone();
+        for dated in &self.faults {
+            if let Fault::AddEdge { region } = &dated.fault {
+                *grown.edges.entry(region.clone()).or_default() += 1;
+            }
+        }
+        let initial = topology.edge_spots();
+        grown.edge_spots().into_iter().filter(|spot| !initial.contains(spot)).collect()
+    }
+
     /// The scenario without what the schedule leaves out.
     #[must_use]
     pub fn fit(&self, scenario: &Scenario) -> Scenario {
@@ -151,6 +165,14 @@ impl Schedule {
         }
         if let Some(swarm) = &scenario.swarm {
             faults.extend(swarm.draw(faults.len(), &mut stream("swarm"), chaos));
+        }
+        if let Some(autoscaler) = &scenario.autoscaler {
+            faults.extend(autoscaler.draw(
+                &scenario.topology,
+                faults.len(),
+                &mut stream("autoscaler"),
+                chaos,
+            ));
         }
         faults.sort_by_key(|dated| (dated.at, dated.id));
         Self {

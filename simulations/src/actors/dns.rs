@@ -1,72 +1,109 @@
-//! Stands in for name servers and load balancers. It probes each edge's port once per second and lists edges for
-//! clients, the nearest reachable one first.
+//! Stands in for name servers and load balancers. It probes each edge's readiness once per second and lists edges for
+//! clients, the nearest ready one first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Request;
+use http_body_util::Full;
 use runtime::{Host, Lock, StopToken};
 
 use crate::deployment::{CALLS, NodeLocation};
+use crate::http::exchange;
+use crate::scenario::Balance;
 
 /// Between two probes of an edge.
 const EVERY: Duration = Duration::from_secs(1);
-/// An edge that takes longer to accept is not there.
+/// An edge that takes longer to accept, or to answer, is not ready.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Chooses edges for clients. Clones share state.
 #[derive(Clone, Debug)]
 pub struct EdgeResolver {
-    edges: Arc<Vec<NodeLocation>>,
     /// One way in microseconds, between two regions.
     distances: Arc<Vec<(String, String, u64)>>,
-    away: Arc<Lock<BTreeSet<String>>>,
+    balance: Balance,
+    targets: Arc<Lock<Targets>>,
+}
+
+#[derive(Debug, Default)]
+struct Targets {
+    /// Oldest first. An added edge is listed once it has been ready.
+    edges: Vec<NodeLocation>,
+    unready: BTreeSet<String>,
+    /// The edges that leave the list at their next failed probe.
+    retired: BTreeSet<String>,
 }
 
 impl EdgeResolver {
     /// Names all of `edges`.
     #[must_use]
-    pub fn new(edges: Vec<NodeLocation>, distances: Vec<(String, String, u64)>) -> Self {
-        Self { edges: Arc::new(edges), distances: Arc::new(distances), away: Arc::default() }
+    pub fn new(edges: Vec<NodeLocation>, distances: Vec<(String, String, u64)>, balance: Balance) -> Self {
+        let targets = Arc::new(Lock::new(Targets { edges, ..Targets::default() }));
+        Self { distances: Arc::new(distances), balance, targets }
     }
 
     /// Probes all edges from `host` until `stop`.
     pub fn start(&self, host: &Host, stop: &StopToken) {
-        for edge in self.edges.iter() {
-            let (dns, host, name, stop) = (self.clone(), host.clone(), edge.name.clone(), stop.clone());
-            let probing = {
-                let host = host.clone();
-                async move {
-                    while !stop.is_requested() {
-                        let answered = host.timeout(PATIENCE, host.connect(&name, CALLS)).await;
-                        if matches!(answered, Ok(Ok(_stream))) {
-                            dns.away.lock().remove(&name);
-                        } else {
-                            dns.away.lock().insert(name.clone());
-                        }
-                        host.sleep(EVERY).await;
-                    }
-                }
-            };
-            drop(host.spawn("dns probe", probing));
+        let edges = self.targets.lock().edges.clone();
+        for edge in edges {
+            self.watch(edge, host, stop);
         }
     }
 
-    /// The edges for a caller in `region`: those that answer first, the nearest first; `turn` spreads callers over
+    /// Probes one edge from `host` until `stop`.
+    pub fn watch(&self, edge: NodeLocation, host: &Host, stop: &StopToken) {
+        let (dns, prober, stop) = (self.clone(), host.clone(), stop.clone());
+        drop(host.spawn("dns probe", async move {
+            while !stop.is_requested() {
+                let is_ready = probe(&prober, &edge.name).await == Some(true);
+                if !dns.record(&edge, is_ready) {
+                    break;
+                }
+                prober.sleep(EVERY).await;
+            }
+        }));
+    }
+
+    /// Says that an edge will not return. It gets calls until a probe fails.
+    pub fn retire(&self, edge: &str) {
+        self.targets.lock().retired.insert(edge.to_owned());
+    }
+
+    /// The edges for a caller in `region`: the ready ones first, the nearest first; `turn` spreads callers over
     /// edges that are as near.
     #[must_use]
     pub fn edges(&self, region: &str, turn: u64) -> Vec<String> {
-        let away = self.away.lock().clone();
-        let count = (self.edges.len() as u64).max(1);
-        let mut ranked: Vec<(bool, u64, u64, &str)> = (0..)
-            .zip(self.edges.iter())
-            .map(|(at, edge)| {
-                let spread = (at + turn) % count;
-                (away.contains(&edge.name), self.distance(region, &edge.region), spread, edge.name.as_str())
-            })
-            .collect();
-        ranked.sort_unstable();
-        ranked.into_iter().map(|(.., name)| name.to_owned()).collect()
+        let targets = self.targets.lock();
+        let rank =
+            |edge: &NodeLocation| (targets.unready.contains(&edge.name), self.distance(region, &edge.region));
+        let mut ranked = targets.edges.clone();
+        ranked.sort_by_key(rank);
+        if self.balance == Balance::Even {
+            for equals in ranked.chunk_by_mut(|one, other| rank(one) == rank(other)) {
+                let first = usize::try_from(turn).unwrap_or(0) % equals.len();
+                equals.rotate_left(first);
+            }
+        }
+        ranked.into_iter().map(|edge| edge.name).collect()
+    }
+
+    /// Records a probe. Returns whether the edge is probed again.
+    fn record(&self, edge: &NodeLocation, is_ready: bool) -> bool {
+        let mut targets = self.targets.lock();
+        if is_ready {
+            targets.unready.remove(&edge.name);
+            if !targets.edges.contains(edge) {
+                targets.edges.push(edge.clone());
+            }
+        } else if targets.retired.contains(&edge.name) {
+            targets.edges.retain(|other| other != edge);
+            return false;
+        } else {
+            targets.unready.insert(edge.name.clone());
+        }
+        true
     }
 
     fn distance(&self, one: &str, other: &str) -> u64 {
@@ -79,6 +116,13 @@ impl EdgeResolver {
             self.distances.iter().find(|ends| joins(ends)).map_or(u64::MAX, |ends| ends.2)
         }
     }
+}
+
+/// Whether an edge is ready; `None` if it does not answer.
+async fn probe(host: &Host, edge: &str) -> Option<bool> {
+    let stream = host.timeout(PATIENCE, host.connect(edge, CALLS)).await.ok()?.ok()?;
+    let request = Request::get("/readyz").header("host", edge).body(Full::default()).ok()?;
+    Some(exchange(host, stream, request, PATIENCE).await.ok()?.status().is_success())
 }
 
 #[cfg(test)]
@@ -94,10 +138,18 @@ mod tests {
         let dns = EdgeResolver::new(
             edges,
             vec![distance("eu", "us", 40), distance("ap", "eu", 90), distance("us", "ap", 80)],
+            Balance::Even,
         );
         assert_eq!(dns.edges("eu", 0), ["a", "b", "c"]);
-        dns.away.lock().insert("a".to_owned());
+        dns.record(&spot("a", "eu"), false);
         assert_eq!(dns.edges("eu", 0), ["b", "c", "a"]);
         assert_eq!(dns.edges("ap", 5), ["c", "b", "a"]);
+
+        dns.record(&spot("d", "us"), false);
+        dns.retire("a");
+        dns.record(&spot("a", "eu"), false);
+        assert_eq!(dns.edges("us", 1), ["b", "c"], "neither a retired edge nor one that was never ready");
+        dns.record(&spot("d", "us"), true);
+        assert_eq!([0, 1].map(|turn| dns.edges("us", turn).remove(0)), ["b", "d"]);
     }
 }

@@ -10,7 +10,7 @@ use runtime::{BoxFuture, Host};
 use simulation_hooks::Random;
 
 use super::Backend;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, configs};
 use crate::engine::{DiskFaults, Link, LogLine, Machine, PowerLoss, World};
 
 /// The machines of a world, some of which run mesh nodes.
@@ -82,6 +82,10 @@ impl Backend for SimulatedBackend {
     fn power_off(&self, name: &str, torn: bool) {
         let loss = if torn { PowerLoss::Torn } else { PowerLoss::Unsynced };
         self.with(name, |machine| machine.power_off(loss));
+    }
+
+    fn erase_data(&self, name: &str) {
+        self.with(name, |machine| machine.erase(Path::new(configs::DATA)));
     }
 
     fn pause(&self, name: &str) {

@@ -106,6 +106,12 @@ impl SimDisk {
         state.forget_unnamed();
     }
 
+    pub(super) fn erase(&self, directory: &Path) {
+        let mut state = self.0.lock();
+        state.names.erase(directory);
+        state.forget_unnamed();
+    }
+
     fn write_delay(&self) -> Duration {
         self.0.lock().faults.write_takes
     }

@@ -183,6 +183,11 @@ impl Machine {
         self.0.disk.power_off(loss);
     }
 
+    /// Empties a directory of a machine without power.
+    pub fn erase(&self, directory: &std::path::Path) {
+        self.0.disk.erase(directory);
+    }
+
     /// Stops the process where it stands (`SIGSTOP`), until [`Machine::resume`].
     pub fn pause(&self) {
         self.0.state.lock().paused.get_or_insert_default();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use runtime::Lock;
 
-use super::{Degrade, DiskFault, Fault, FaultTarget, PartitionMode};
+use super::{Degrade, DiskFault, EdgeEnd, Fault, FaultTarget, PartitionMode};
 use crate::actors::ModelServer;
 use crate::backend::Backend;
 use crate::engine::{CutMode, DiskFaults, Link, Reorder};
@@ -168,7 +168,10 @@ impl FaultInjector {
                 self.0.places.get(name).is_some_and(|place| place.kind != MachineKind::Callers)
             });
         }
-        if matches!(fault, Fault::Drain { .. } | Fault::Upgrade { .. }) {
+        if matches!(
+            fault,
+            Fault::Drain { .. } | Fault::Upgrade { .. } | Fault::EndEdge { how: EdgeEnd::RemoveEdge, .. }
+        ) {
             machines.retain(|name| self.is_node(name) && !self.is_down(name));
         }
         let others = match (&fault, targets.get(1)) {
@@ -243,7 +246,11 @@ impl FaultInjector {
                 ground.power_off(name, *torn);
             }
             Fault::Replace { .. } => ground.power_off(name, false),
-            Fault::Drain { .. } => ground.stop(name),
+            Fault::Drain { .. } | Fault::EndEdge { how: EdgeEnd::RemoveEdge, .. } => ground.stop(name),
+            Fault::EndEdge { .. } => {
+                ground.power_off(name, false);
+                ground.erase_data(name);
+            }
             Fault::Upgrade { ahead, .. } => {
                 ground.stop(name);
                 ground.set_build(name, *ahead);
@@ -261,6 +268,7 @@ impl FaultInjector {
             | Fault::Disk { .. }
             | Fault::Slow { .. }
             | Fault::RaiseLevel { .. }
+            | Fault::AddEdge { .. }
             | Fault::Transfer { .. }
             | Fault::Flap { .. } => {}
         }
@@ -274,6 +282,7 @@ impl FaultInjector {
             | Fault::LoseRegion { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
+            | Fault::EndEdge { .. }
                 if !self.is_down(name) =>
             {
                 self.start(name);
@@ -305,6 +314,8 @@ impl FaultInjector {
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
             | Fault::RaiseLevel { .. }
+            | Fault::AddEdge { .. }
+            | Fault::EndEdge { .. }
             | Fault::Transfer { .. }
             | Fault::Replace { .. }
             | Fault::Flap { .. } => {}
@@ -399,6 +410,9 @@ impl FaultInjector {
             FaultTarget::Followers => followers(),
             FaultTarget::AnyCentral => self.one_of(self.names(MachineKind::Central), pick),
             FaultTarget::AnyEdge => self.one_of(self.names(MachineKind::Edge), pick),
+            FaultTarget::AnyEdgeOf(name) => {
+                self.one_of(self.resolve(&FaultTarget::Edges(name.clone()), pick), pick)
+            }
             FaultTarget::AnyModel => self.one_of(self.names(MachineKind::Model), pick),
             FaultTarget::AllCentrals => self.names(MachineKind::Central),
             FaultTarget::AllEdges => self.names(MachineKind::Edge),
@@ -445,6 +459,8 @@ impl ActiveFault {
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
             | Fault::RaiseLevel { .. }
+            | Fault::AddEdge { .. }
+            | Fault::EndEdge { .. }
             | Fault::Transfer { .. }
             | Fault::Replace { .. }
             | Fault::Disk { .. } => false,
@@ -461,6 +477,7 @@ impl ActiveFault {
                 | Fault::Drain { .. }
                 | Fault::Upgrade { .. }
                 | Fault::Replace { .. }
+                | Fault::EndEdge { .. }
         );
         takes_down && self.machines.iter().any(|machine| machine == name)
     }
@@ -500,6 +517,8 @@ impl ActiveFault {
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
             | Fault::RaiseLevel { .. }
+            | Fault::AddEdge { .. }
+            | Fault::EndEdge { .. }
             | Fault::Transfer { .. }
             | Fault::Replace { .. }
             | Fault::Disk { .. } => {}

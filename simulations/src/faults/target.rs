@@ -23,6 +23,8 @@ pub enum FaultTarget {
     AnyCentral,
     /// `any:edge`
     AnyEdge,
+    /// `any-edge:eu`: one edge of the region.
+    AnyEdgeOf(String),
     /// `any:model`: a model server.
     AnyModel,
     /// `all:central`
@@ -79,7 +81,9 @@ impl FaultTarget {
                     words.join(", ")
                 ))
             }
-            Self::Region(region) | Self::Edges(region) if !scenario.regions().contains(region) => {
+            Self::Region(region) | Self::Edges(region) | Self::AnyEdgeOf(region)
+                if !scenario.regions().contains(region) =>
+            {
                 Err(format!("no region is called {region:?}; there are {}", scenario.regions().join(", ")))
             }
             _ => Ok(()),
@@ -88,6 +92,15 @@ impl FaultTarget {
 }
 
 impl FaultTarget {
+    /// Whether it is one or more edges.
+    pub(crate) fn is_edges(&self, scenario: &Scenario) -> bool {
+        match self {
+            Self::AnyEdge | Self::AnyEdgeOf(_) | Self::AllEdges | Self::Edges(_) => true,
+            Self::Machine(name) => scenario.topology.edge_spots().iter().any(|spot| spot.name == *name),
+            _ => false,
+        }
+    }
+
     /// Whether it is one central node.
     pub(crate) fn is_central(&self, scenario: &Scenario) -> bool {
         match self {
@@ -108,6 +121,7 @@ impl FromStr for FaultTarget {
         match text.split_once(':') {
             Some(("region", region)) => Ok(Self::Region(region.to_owned())),
             Some(("edges", region)) => Ok(Self::Edges(region.to_owned())),
+            Some(("any-edge", region)) => Ok(Self::AnyEdgeOf(region.to_owned())),
             Some(_) => {
                 Err(format!("{text:?} is no target; write a machine's name, leader, any:edge, region:eu"))
             }
@@ -122,6 +136,7 @@ impl fmt::Display for FaultTarget {
             Self::Machine(name) => f.write_str(name),
             Self::Region(region) => write!(f, "region:{region}"),
             Self::Edges(region) => write!(f, "edges:{region}"),
+            Self::AnyEdgeOf(region) => write!(f, "any-edge:{region}"),
             other => {
                 let word = WORDS.iter().find(|(_, target)| target == other).map(|(word, _)| *word);
                 f.write_str(word.unwrap_or_default())
@@ -150,7 +165,9 @@ mod tests {
 
     #[test]
     fn every_word_reads_back_as_it_was_written() {
-        for text in WORDS.iter().map(|(word, _)| *word).chain(["edge-eu-2", "region:us", "edges:us"]) {
+        for text in
+            WORDS.iter().map(|(word, _)| *word).chain(["edge-eu-2", "region:us", "edges:us", "any-edge:us"])
+        {
             assert_eq!(text.parse::<FaultTarget>().unwrap().to_string(), text);
         }
         assert!("all:cats".parse::<FaultTarget>().is_err());

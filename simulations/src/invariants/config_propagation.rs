@@ -45,8 +45,9 @@ pub(super) fn is_well(evidence: &Evidence, machine: &str, from: Mono, to: Mono) 
     let struck =
         evidence.history.struck.iter().filter(|struck| struck.machines.iter().any(|name| name == machine));
     let mut around = struck.filter(|struck| struck.at < to);
+    let is_new = evidence.history.fleet.added.get(machine).is_some_and(|added| *added + WITHIN > from);
     // Whoever was ill a moment ago may still be finding its way.
-    !around.any(|struck| struck.healed.is_none_or(|healed| healed + WITHIN > from))
+    !is_new && !around.any(|struck| struck.healed.is_none_or(|healed| healed + WITHIN > from))
 }
 
 #[cfg(test)]

@@ -13,9 +13,12 @@ use crate::history::StatusObservation;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
-    let mut last: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut last: BTreeMap<(&str, usize), u64> = BTreeMap::new();
     for in_force in &evidence.epochs {
-        let before = last.entry(&in_force.edge).or_default();
+        // With a new disk, an edge starts from nothing.
+        let lost = evidence.history.fleet.lost_disks.iter();
+        let disk = lost.filter(|(edge, at)| *edge == in_force.edge && *at < in_force.at).count();
+        let before = last.entry((in_force.edge.as_str(), disk)).or_default();
         if in_force.epoch < *before {
             let what = format!("{} went from epoch {before} back to {}", in_force.edge, in_force.epoch);
             found.push(violation("epochs", Some(in_force.at), what));

@@ -5,7 +5,8 @@ use std::time::Duration;
 use runtime::StopToken;
 
 use super::RunEnvironment;
-use crate::faults::Fault;
+use crate::deployment::NodeLocation;
+use crate::faults::{EdgeEnd, Fault, MachineKind};
 use crate::history::InjectedFault;
 use crate::schedule::{FaultEnd, Schedule, ScheduledFault};
 
@@ -38,9 +39,12 @@ impl RunEnvironment {
     }
 
     fn strike(&self, dated: &ScheduledFault, stop: &StopToken) {
-        let (id, at, what) = (dated.id, self.field.ground().now(), dated.fault.kind());
+        if let Fault::AddEdge { region } = &dated.fault {
+            return self.add_edge(region, stop);
+        }
+        let (id, at, what) = (dated.id, self.field.ground().now(), dated.fault.effect());
         let machines = self.field.strike(dated);
-        tracing::info!(?at, ?machines, fault = what, "struck");
+        tracing::info!(?at, ?machines, fault = dated.fault.kind(), "struck");
         for name in &machines {
             match dated.fault {
                 Fault::Transfer { .. } => self.operations.start_transfer(name.clone()),
@@ -48,11 +52,36 @@ impl RunEnvironment {
                 Fault::Replace { .. } => {
                     self.operations.start_replacing(&self.field, name.clone(), stop.clone());
                 }
+                Fault::EndEdge { how, .. } => self.record_end(name, how),
                 _ => {}
             }
         }
         self.recorder
             .write(|history| history.struck.push(InjectedFault { id, at, healed: None, what, machines }));
+    }
+
+    /// Starts the next edge of a region, and tells the load balancer.
+    fn add_edge(&self, region: &str, stop: &StopToken) {
+        let next = self.field.places().iter().find(|(name, place)| {
+            place.kind == MachineKind::Edge && place.region == region && self.field.is_absent(name)
+        });
+        let Some((name, _place)) = next else { return };
+        let at = self.field.ground().now();
+        self.field.appear(name);
+        let edge = NodeLocation { name: name.clone(), region: region.to_owned() };
+        self.dns.watch(edge, self.operations.operator.host(), stop);
+        self.recorder.write(|history| history.fleet.added.insert(name.clone(), at));
+    }
+
+    fn record_end(&self, edge: &str, how: EdgeEnd) {
+        let ended = (edge.to_owned(), self.field.ground().now());
+        if how != EdgeEnd::LoseDisk {
+            self.dns.retire(edge);
+        }
+        self.recorder.write(|history| match how {
+            EdgeEnd::RemoveEdge => history.fleet.removed.extend([ended]),
+            EdgeEnd::DestroyEdge | EdgeEnd::LoseDisk => history.fleet.lost_disks.push(ended),
+        });
     }
 
     fn heal(&self, id: usize) {

@@ -9,7 +9,7 @@ use central::api::LedgerResponse;
 use super::setup::{RECORDS, REVOKED, RunEnvironment};
 use crate::actors::{CallerSetup, observation};
 use crate::evidence::{AppliedConfig, EdgeRecord, Evidence, RecordedCharge, ScenarioFacts};
-use crate::faults::MachineKind;
+use crate::faults::{Fault, MachineKind};
 use crate::history::{CallOutcome, ObservedCall, StatusObservation};
 use crate::scenario::{Scenario, ServerSpec};
 use crate::schedule::{FaultEnd, Schedule};
@@ -129,7 +129,11 @@ impl RunEnvironment {
             let wrong = (call.outcome != CallOutcome::Complete).then(|| format!("{call:?}"));
             fresh.push((format!("a call at {edge}"), wrong));
         }
-        if schedule.faults.iter().all(|dated| dated.until != FaultEnd::Never) {
+        if schedule
+            .faults
+            .iter()
+            .all(|dated| dated.until != FaultEnd::Never || matches!(dated.fault, Fault::EndEdge { .. }))
+        {
             fresh.extend(self.try_models(scenario).await);
         }
         if self.recorder.write(|history| history.revoked).is_some() {
@@ -218,7 +222,12 @@ impl RunEnvironment {
             schedule.faults.iter().filter(|dated| dated.until == FaultEnd::Never).map(|dated| dated.id);
         let never: BTreeSet<usize> = never.collect();
         let struck = self.recorder.write(|history| history.struck.clone());
-        let broken = struck.iter().filter(|struck| never.contains(&struck.id));
+        // An edge that stops undisturbed leaves no credit and no receipt behind.
+        let is_calm = struck.iter().all(|struck| {
+            struck.what == "drain"
+                && struck.machines.iter().all(|name| self.edge_regions().contains_key(name))
+        });
+        let broken = struck.iter().filter(|struck| never.contains(&struck.id) && !is_calm);
         let servers = scenario.topology.server.iter();
         let room = |server: &ServerSpec| Some((server.name.clone(), server.concurrency?));
         let crowds = scenario.crowd.iter().map(|crowd| (crowd.tenant.clone(), crowd.clone()));

@@ -1,7 +1,7 @@
 //! Sets up a run: machines, links, the mesh, model servers, the initial configuration, and a first successful call at
 //! every edge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +99,7 @@ impl RunEnvironment {
             ..DiskFaults::default()
         };
         let field = FaultInjector::new(ground, places(topology, schedule), servers.clone(), disk);
-        field.set_absent(spares(topology, schedule).into_iter().map(|spot| spot.name).collect());
+        field.set_absent(absent(topology, schedule));
         lay_links(&field, schedule);
         let operations = ConfigOperator {
             operator: operator.clone(),
@@ -108,7 +108,7 @@ impl RunEnvironment {
         };
         let distances =
             schedule.links.iter().map(|wire| (wire.one.clone(), wire.other.clone(), wire.delay_us));
-        let dns = EdgeResolver::new(topology.edge_spots(), distances.collect());
+        let dns = EdgeResolver::new(topology.edge_spots(), distances.collect(), scenario.load.balance);
         let model = topology.models().first().cloned().unwrap_or_default();
         let centrals = operations.centrals.clone();
         let rivals = ConcurrentOperators::new(operator.clone(), centrals.clone(), recorder.clone(), &model);
@@ -245,10 +245,25 @@ pub(crate) fn plan(scenario: &Scenario, schedule: &Schedule) -> DeploymentPlan {
         previous_level: false,
         centrals: topology.centrals(),
         spares: spares(topology, schedule),
-        edges: topology.edge_spots(),
+        edges: all_edges(topology, schedule),
+        later: schedule.added_edges(topology).into_iter().map(|spot| spot.name).collect(),
         round_trip: Duration::from_millis(schedule.round_trip),
         records: Some(RECORDS),
     }
+}
+
+/// The initial edges, and those that are added later.
+fn all_edges(topology: &Topology, schedule: &Schedule) -> Vec<NodeLocation> {
+    [topology.edge_spots(), schedule.added_edges(topology)].concat()
+}
+
+/// The nodes that do not run at the start.
+fn absent(topology: &Topology, schedule: &Schedule) -> BTreeSet<String> {
+    spares(topology, schedule)
+        .into_iter()
+        .chain(schedule.added_edges(topology))
+        .map(|spot| spot.name)
+        .collect()
 }
 
 /// Machines that stand ready to take the places of central nodes.
@@ -273,7 +288,9 @@ fn places(topology: &Topology, schedule: &Schedule) -> BTreeMap<String, MachineI
     let place = |region: &str, kind| MachineInfo { region: region.to_owned(), kind };
     let mut places = BTreeMap::new();
     let centrals = topology.centrals().into_iter().chain(spares(topology, schedule)).collect();
-    for (spots, kind) in [(centrals, MachineKind::Central), (topology.edge_spots(), MachineKind::Edge)] {
+    for (spots, kind) in
+        [(centrals, MachineKind::Central), (all_edges(topology, schedule), MachineKind::Edge)]
+    {
         places.extend(spots.into_iter().map(|spot| (spot.name, place(&spot.region, kind))));
     }
     let servers = topology.server.iter();

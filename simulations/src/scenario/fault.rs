@@ -6,7 +6,7 @@ use serde::Deserialize;
 use simulation_hooks::Random;
 
 use super::{CountRange, DurationRange, Probability, Scenario};
-use crate::faults::{Degrade, DiskFault, Fault, FaultTarget, PartitionMode};
+use crate::faults::{Degrade, DiskFault, EdgeEnd, Fault, FaultTarget, PartitionMode};
 use crate::schedule::{FaultEnd, ScheduledFault, millis};
 
 /// One `[[fault]]` of a file.
@@ -89,6 +89,10 @@ enum FaultKind {
     RaiseLevel,
     Transfer,
     Replace,
+    AddEdge,
+    RemoveEdge,
+    DestroyEdge,
+    LoseDisk,
 }
 
 /// Settings for random faults in addition to those that the file lists.
@@ -157,7 +161,15 @@ impl FaultSpec {
                 "{target} is no single node of central; write leader, follower or any:central"
             ));
         }
-        Ok(())
+        match &fault {
+            Fault::AddEdge { region } if !scenario.topology.edges.contains_key(region) => {
+                Err(format!("{region:?} has no edges to add to; list it in topology.edges"))
+            }
+            Fault::EndEdge { target, .. } if !target.is_edges(scenario) => {
+                Err(format!("{target} is not only edges; write an edge's name, any:edge or any-edge:REGION"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The fault as `random` has it; `chaos` long is the phase in which it strikes.
@@ -223,6 +235,10 @@ impl FaultSpec {
             FaultKind::RaiseLevel => Fault::RaiseLevel { target: FaultTarget::Leader },
             FaultKind::Transfer => Fault::Transfer { target: target()? },
             FaultKind::Replace => Fault::Replace { target: target()? },
+            FaultKind::AddEdge => Fault::AddEdge { region: region()? },
+            FaultKind::RemoveEdge => Fault::EndEdge { target: target()?, how: EdgeEnd::RemoveEdge },
+            FaultKind::DestroyEdge => Fault::EndEdge { target: target()?, how: EdgeEnd::DestroyEdge },
+            FaultKind::LoseDisk => Fault::EndEdge { target: target()?, how: EdgeEnd::LoseDisk },
         })
     }
 

@@ -12,6 +12,8 @@ use super::{CountRange, DurationRange, Probability};
 pub struct LoadSpec {
     /// Callers per region with edges.
     pub callers: CountRange,
+    /// How the load balancer spreads their calls.
+    pub balance: Balance,
     /// Clients per edge of an embeddings model that declares batching.
     pub embedders: u64,
     /// Clients per edge that keep a realtime session open, and whose tenant gets a budget meanwhile.
@@ -69,6 +71,16 @@ pub struct LoadSpec {
     pub rollout: Vec<super::RolloutPlan>,
 }
 
+/// How a load balancer chooses among the ready edges of a region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Balance {
+    /// At random.
+    Even,
+    /// Always the oldest.
+    First,
+}
+
 /// The fractions of clients that disconnect at each point of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -89,6 +101,7 @@ impl Default for LoadSpec {
     fn default() -> Self {
         Self {
             callers: CountRange::exactly(2),
+            balance: Balance::Even,
             embedders: 0,
             sessions: 0,
             tool_agents: 0,

@@ -14,7 +14,9 @@ use crate::deployment::NodeLocation;
 pub struct Topology {
     /// Regions with a central node, called `central-REGION`.
     pub central: Vec<String>,
-    /// Edges per region, called `edge-REGION`, `edge-REGION-2` and so on.
+    /// Edges per region, called `edge-REGION`, `edge-REGION-2` and so on; absent: two in each region with a model
+    /// server, and an autoscaler.
+    #[serde(default)]
     pub edges: BTreeMap<String, u64>,
     /// Model servers.
     #[serde(default)]

@@ -89,6 +89,13 @@ impl DirectoryTree {
         self.live = self.durable.clone();
     }
 
+    /// Removes everything below `dir`. No change may be pending.
+    pub(super) fn erase(&mut self, dir: &Path) {
+        self.dirs.retain(|path| path.as_path() == dir || !path.starts_with(dir));
+        self.live.retain(|path, _file| !path.starts_with(dir));
+        self.durable.retain(|path, _file| !path.starts_with(dir));
+    }
+
     pub(super) fn live_files(&self) -> BTreeSet<u64> {
         self.live.values().copied().collect()
     }
