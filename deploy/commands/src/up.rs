@@ -1,4 +1,4 @@
-//! `portolan up`: runs a real mesh on this machine, one process per node: three central nodes, one edge per region,
+//! `portolan up`: runs a real mesh on this machine, one process per node: three central nodes, edges in each region,
 //! regional demo model servers, and one demo provider behind central.
 //!
 //! Children are started by re-running this executable. `up` waits until the mesh is ready, prints example commands, and
@@ -35,6 +35,7 @@ pub(crate) fn run(arguments: &Up) -> CliResult {
         let signals = node::signals(&host, false)?;
         let mut home = MeshDir::open(&host, arguments.data.as_deref()).await?;
         let layout = LocalMeshLayout::choose(&host, home.path(), arguments.port, &arguments.regions).await?;
+        let layout = layout.with_edges(&host, arguments.edges).await?;
         let layout = if arguments.wan { layout.with_link_emulator(&host)? } else { layout };
         // The emulator must outlive the nodes, which use it while they drain.
         let _links = arguments.wan.then(|| wan::start(&layout)).transpose()?;

@@ -56,6 +56,9 @@ pub(crate) struct Up {
     /// Three to eight regions (eu,us,ap,sa), each with an edge and a demo model; the first three run central
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) regions: Vec<RegionName>,
+    /// Edges in each region, at most 10; all but the first get free ports [default: 1, or the number saved in --data]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=10))]
+    pub(crate) edges: Option<u8>,
     /// Emulate intercontinental network latency between regions
     #[arg(long)]
     pub(crate) wan: bool,

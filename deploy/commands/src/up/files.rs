@@ -210,7 +210,7 @@ fn catalog(
         text.push_str(&upstream.provider());
     }
     // Traffic is planned only if every region has a replica.
-    let serving = if regional.len() == layout.edges.len() { DEMO_SPEED } else { "" };
+    let serving = if regional.len() == layout.regions.len() { DEMO_SPEED } else { "" };
     let replica = |DemoLayout { name, region, listen }: &DemoLayout| {
         format!("{{name: {name}, region: \"{region}\", url: \"http://{listen}\"}}")
     };

@@ -4,6 +4,8 @@
 //! because the Raft log identifies members by address. Every port is checked before anything starts, so that an error
 //! can name the one in use.
 
+mod more_edges;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -73,9 +75,10 @@ pub(super) struct DemoLayout {
 #[derive(Clone, Debug)]
 pub(super) struct LocalMeshLayout {
     home: PathBuf,
-    _claim: Option<PortBlockGuard>,
+    claims: Vec<PortBlockGuard>,
     pub(super) regions: Vec<RegionName>,
     pub(super) centrals: Vec<CentralLayout>,
+    /// The first edge of each region, then the second of each, and so on.
     pub(super) edges: Vec<EdgeLayout>,
     pub(super) demos: Vec<DemoLayout>,
 }
@@ -118,7 +121,7 @@ impl LocalMeshLayout {
         };
         // Suggest other ports only for a new mesh: a saved mesh cannot move.
         let base = saved.is_none().then(|| base.unwrap_or(DEFAULT_BASE_PORT));
-        let layout = Self { _claim: claim, ..Self::new(home, &ports) };
+        let layout = Self { claims: Vec::from_iter(claim), ..Self::new(home, &ports) };
         layout.check(host, base).await?;
         let text = serde_json::to_string(&ports).map_err(CliError::local)?;
         files::write(&home.join(PORTS_FILE), &text, ReadAccess::All)?;
@@ -156,7 +159,7 @@ impl LocalMeshLayout {
         });
         Self {
             home: home.to_owned(),
-            _claim: None,
+            claims: Vec::new(),
             centrals: centrals.collect(),
             edges: edges.collect(),
             demos: demos.collect(),

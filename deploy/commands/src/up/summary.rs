@@ -87,7 +87,7 @@ pub(super) fn print_next_steps(
     out::line(format_args!(
         "A mesh of {} central nodes and {} regions is ready ({:.1} s).\n\n{}",
         layout.centrals.len(),
-        layout.edges.len(),
+        layout.regions.len(),
         took.as_secs_f64(),
         table.text(2)
     ));

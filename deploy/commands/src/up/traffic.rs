@@ -41,8 +41,9 @@ struct ClientEdge {
 /// The clients of all regions.
 struct TrafficGenerator {
     host: Host,
-    /// In the order of the regions.
+    /// The first edge of each region, then the second of each, and so on.
     edges: Vec<ClientEdge>,
+    regions: usize,
     /// The demo tenant's key, from which the customers' keys derive.
     key: String,
     /// The mean of the whole mesh, in requests per second.
@@ -52,9 +53,15 @@ struct TrafficGenerator {
 /// Sends a mean of `rate` requests per second until the task is dropped.
 pub(super) fn start(host: &Host, layout: &LocalMeshLayout, key: &str, rate: u16) -> AbortOnDrop<()> {
     let edges = layout.edges.iter().filter_map(|edge| ClientEdge::new(edge.plain)).collect();
-    let generator = TrafficGenerator { host: host.clone(), edges, key: key.to_owned(), rate: rate.into() };
+    let generator = TrafficGenerator {
+        host: host.clone(),
+        edges,
+        regions: layout.regions.len(),
+        key: key.to_owned(),
+        rate: rate.into(),
+    };
     let run = async move {
-        let clients = join_all((0..generator.edges.len()).map(|region| generator.run_clients(region)));
+        let clients = join_all((0..generator.regions).map(|region| generator.run_clients(region)));
         let probes = join_all(generator.edges.iter().map(|edge| edge.probe(&generator.host)));
         join(clients, probes).await;
     };
@@ -80,7 +87,7 @@ impl TrafficGenerator {
         let slots = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         loop {
             let seconds = Duration::from_nanos(self.host.now().as_nanos()).as_secs_f64();
-            let rate = self.rate * share(region, self.edges.len(), seconds);
+            let rate = self.rate * share(region, self.regions, seconds);
             let gap = -unit_interval(self.host.random_u64()).ln() / rate;
             self.host.sleep(Duration::try_from_secs_f64(gap).unwrap_or(PROBE_INTERVAL)).await;
             let (Some(edge), Ok(slot)) = (self.entry(region), Arc::clone(&slots).try_acquire_owned()) else {
@@ -98,10 +105,14 @@ impl TrafficGenerator {
         }
     }
 
-    /// The edge of `region`, or the next one that is ready.
+    /// Any ready edge of `region`, or of the next region that has one.
     fn entry(&self, region: usize) -> Option<&ClientEdge> {
-        let mut in_order = self.edges.iter().cycle().skip(region).take(self.edges.len());
-        in_order.find(|edge| edge.is_ready.load(Ordering::Relaxed))
+        (0..self.regions).find_map(|step| {
+            let edges = self.edges.iter().skip((region + step) % self.regions).step_by(self.regions);
+            edges
+                .filter(|edge| edge.is_ready.load(Ordering::Relaxed))
+                .max_by_key(|_edge| self.host.random_u64())
+        })
     }
 }
 
@@ -135,8 +146,13 @@ mod tests {
     #[tokio::test]
     async fn clients_use_the_next_ready_edge() {
         let edges = [1, 2, 3].map(|port| ClientEdge::new(([127, 0, 0, 1], port).into()).unwrap());
-        let generator =
-            TrafficGenerator { host: Host::real(), edges: edges.into(), key: String::new(), rate: 1.0 };
+        let generator = TrafficGenerator {
+            host: Host::real(),
+            edges: edges.into(),
+            regions: 3,
+            key: String::new(),
+            rate: 1.0,
+        };
         let entry = || {
             let entry = generator.entry(2)?;
             generator.edges.iter().position(|edge| std::ptr::eq(edge, entry))
