@@ -165,7 +165,13 @@ async fn counted(
         Granularity::Day => format!("{}T00:00:00Z", grain.format(at)),
     };
     let (mut counted, mut from) = (BTreeMap::<LineKey, RecordedUsage>::new(), since);
-    while from < until {
+    let per_day = if grain == Granularity::Day { 1 } else { 24 };
+    let days = days_with_usage(admin, &options.provider, (instant(since), instant(until))).await;
+    for day in days {
+        from = from.max(day.saturating_mul(per_day));
+        if from >= until.min(day.saturating_add(1).saturating_mul(per_day)) {
+            continue;
+        }
         let to = from.saturating_add(PERIODS_PER_QUERY).min(until);
         let mut query = QueryString::default();
         query.put("by", &format!("{},model,provider_key,outcome,kind", grain.as_str()));
@@ -176,6 +182,24 @@ async fn counted(
         from = to;
     }
     Ok(counted)
+}
+
+/// The days of a range on which the provider may have usage, in order, so that empty years take no queries.
+async fn days_with_usage(admin: &AdminClient, provider: &Name, (since, until): (String, String)) -> Vec<i64> {
+    let mut query = QueryString::default();
+    query.put("by", "day");
+    query.put("provider", provider.as_str());
+    query.put("since", &since);
+    query.put("until", &until);
+    let listed = usage::fetch(admin, &query, usize::MAX).await.ok().and_then(|report| {
+        let days = report.rows.into_iter().map(|mut row| row.values.remove(&Dimension::Day).flatten());
+        days.map(|day| Granularity::Day.parse(&day?).ok()).collect::<Option<Vec<i64>>>()
+    });
+    // The range may be too large for one query. Any other error recurs in the queries of its days.
+    listed.unwrap_or_else(|| {
+        let today = i64::try_from(runtime::Host::real().wall().as_millis() / 86_400_000).unwrap_or_default();
+        (0..=today + 1).collect()
+    })
 }
 
 fn add(
