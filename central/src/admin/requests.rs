@@ -1,9 +1,10 @@
-//! The admin handler that searches the recent requests of all edges, and merges their replies.
+//! The admin handler that searches requests: in the edges' memory and failure logs, and in the receipts.
 
 mod lookup;
+mod merge;
+mod receipts;
 mod summary;
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -15,7 +16,7 @@ use http::StatusCode;
 use telemetry::recent::{
     FilterField, RecentQuery, RequestFilter, SearchCursor, SearchQuery, SearchReply, TenantScope,
 };
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::StreamPurpose;
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
@@ -24,9 +25,12 @@ use super::http::routes::Routes;
 use super::http::signature::SchemaSource;
 use super::{ActorExtension, ApiResult, SharedState, usage};
 use crate::api;
+use merge::MergedSearch;
 
 /// The time for an edge to answer a search, including a new connection.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for the usage store to answer.
+const RECEIPTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The range of a search without `from`, in milliseconds.
 const DEFAULT_RANGE_MS: u64 = 3_600_000;
 
@@ -36,7 +40,10 @@ pub(super) fn routes(routes: &mut Routes) {
     const TIME: &str = "Unix milliseconds, an RFC 3339 time, or an age such as `15m`";
     routes
         .get("/v1/requests", search, Permission::ReadUsage)
-        .describe("search_requests", "Searches the edges' recent requests, newest first; needs no majority.")
+        .describe(
+            "search_requests",
+            "Searches requests at the edges and in the receipts, newest first; needs no majority.",
+        )
         .query::<String>("q", "Terms that must all match, such as `tenant:acme outcome:failed`.")
         .query::<String>(
             "from",
@@ -72,19 +79,22 @@ async fn search(
     let query = parse_query(pairs, &reach, admin.host.wall())?;
     let _permit = admin.begin_fan_out(FEATURE)?;
     // One more row shows whether there is another page.
-    let sent = RecentQuery::Search(SearchQuery { limit: query.limit + 1, ..query.clone() });
+    let sought = SearchQuery { limit: query.limit + 1, ..query.clone() };
+    let sent = RecentQuery::Search(sought.clone());
     let mut replies = admin.fan_out_unless_silent::<SearchReply>(
         admin.edge_nodes(),
         StreamPurpose::Requests(Only(())),
         &sent,
         SEARCH_TIMEOUT,
     );
-    let mut response = empty_response(&query);
-    while let Some((edge, reply)) = replies.next().await {
-        merge(&mut response, edge, reply, query.limit);
-    }
-    finish(&mut response, &reach, query.limit);
-    Ok(Json(response))
+    let mut merged = MergedSearch::new(&query);
+    let merging = async {
+        while let Some((edge, reply)) = replies.next().await {
+            merged.add_edge(edge, reply);
+        }
+    };
+    let ((), matches) = futures_util::future::join(merging, receipts::search(&admin, &sought)).await;
+    Ok(Json(merged.finish(matches, &reach)))
 }
 
 fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Result<SearchQuery, AdminError> {
@@ -129,65 +139,8 @@ fn tenant_scope(reach: &Reach) -> TenantScope {
     }
 }
 
-fn empty_response(query: &SearchQuery) -> api::RequestsResponse {
-    api::RequestsResponse {
-        from: query.from,
-        to: query.to,
-        histogram: query.empty_histogram(),
-        bucket_ms: query.bucket_ms(),
-        ..api::RequestsResponse::default()
-    }
-}
-
-/// Adds one edge's reply, and keeps the newest `limit` rows and one more.
-fn merge(response: &mut api::RequestsResponse, edge: NodeAddr, reply: Option<SearchReply>, limit: usize) {
-    let Some(reply) = reply else {
-        response.unresponsive.push(edge.name);
-        return;
-    };
-    response.requests.extend(reply.rows);
-    // Request ids have a fixed width, so their text sorts as the edges' numbers do.
-    response.requests.sort_by_cached_key(|row| Reverse((row.ended, row.request.clone())));
-    response.requests.truncate(limit + 1);
-    for (sum, bucket) in response.histogram.iter_mut().zip(reply.histogram) {
-        sum.complete = sum.complete.saturating_add(bucket.complete);
-        sum.refused = sum.refused.saturating_add(bucket.refused);
-        sum.failed = sum.failed.saturating_add(bucket.failed);
-    }
-    response.sampled |= reply.sampled;
-    if reply.kept_from > response.from {
-        response.kept_from = response.kept_from.max(Some(reply.kept_from));
-    }
-    if reply.withheld > 0 {
-        response.withheld.push(api::WithheldRequests {
-            node: edge.name,
-            region: edge.region,
-            count: reply.withheld,
-        });
-    }
-}
-
-/// Cuts the page, and removes what a tenant's members may not see.
-fn finish(response: &mut api::RequestsResponse, reach: &Reach, limit: usize) {
-    if response.requests.len() > limit {
-        response.requests.truncate(limit);
-        let last = response.requests.last();
-        let cursor =
-            last.and_then(|row| Some(SearchCursor { ended: row.ended, request: row.request.parse().ok()? }));
-        response.next = cursor.map(|cursor| cursor.to_string());
-    }
-    if *reach != Reach::Mesh {
-        response.requests.iter_mut().for_each(|row| row.provider = None);
-    }
-    response.unresponsive.sort();
-    response.withheld.sort_by(|one, other| one.node.cmp(&other.node));
-}
-
 #[cfg(test)]
 mod tests {
-    use base::{RequestId, Role};
-    use telemetry::recent::RequestRow;
-
     use super::*;
 
     const NOW: WallMs = WallMs::from_millis(1_700_000_000_000);
@@ -199,11 +152,6 @@ mod tests {
     fn parse(pairs: &[(&str, &str)], reach: &Reach) -> Result<SearchQuery, String> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         parse_query(pairs, reach, NOW).map_err(|error| error.message())
-    }
-
-    fn edge(name: &str) -> NodeAddr {
-        let (name, region) = (name.parse().unwrap(), "eu".parse().unwrap());
-        NodeAddr { name, role: Role::Edge, region, mesh: ([127, 0, 0, 1], 1).into() }
     }
 
     #[test]
@@ -225,41 +173,5 @@ mod tests {
         assert!(!scope.includes("globex".parse().ok().as_ref()) && !scope.includes(None));
         assert!(parse(&[("q", "-provider:p")], &acme()).unwrap_err().contains("whole mesh"));
         assert!(parse(&[("q", "-provider:p")], &Reach::Mesh).is_ok());
-    }
-
-    #[test]
-    fn replies_are_merged_into_one_page_that_names_what_is_missing() {
-        let query = parse(&[("limit", "3")], &acme()).unwrap();
-        let reply = |ends: &[u64], withheld| {
-            let row = |end: &u64| RequestRow {
-                provider: "p".parse().ok(),
-                ..RequestRow::new(
-                    RequestId((*end).into()),
-                    WallMs::from_millis(*end),
-                    edge("e").name,
-                    edge("e").region,
-                )
-            };
-            let mut histogram = query.empty_histogram();
-            histogram[0].failed = ends.len() as u64;
-            Some(SearchReply {
-                rows: ends.iter().map(row).collect(),
-                histogram,
-                withheld,
-                ..SearchReply::default()
-            })
-        };
-        let mut response = empty_response(&query);
-        merge(&mut response, edge("a"), reply(&[9, 4, 1], 0), 3);
-        merge(&mut response, edge("b"), None, 3);
-        merge(&mut response, edge("c"), reply(&[7, 2], 5), 3);
-        finish(&mut response, &acme(), 3);
-
-        let rows: Vec<_> =
-            response.requests.iter().map(|row| (row.ended.as_millis(), row.provider.is_some())).collect();
-        assert_eq!(rows, [(9, false), (7, false), (4, false)]);
-        assert_eq!(response.next, Some(format!("4.{}", RequestId(4))));
-        assert_eq!((response.histogram[0].failed, response.unresponsive), (5, vec![edge("b").name]));
-        assert_eq!((response.withheld[0].node.as_str(), response.withheld[0].count), ("c", 5));
     }
 }

@@ -1,4 +1,4 @@
-//! Admin API types for the search of recent requests. Both routes need `read_usage`, and work without a majority.
+//! Admin API types for the request search. Both routes need `read_usage`, and work without a majority.
 //!
 //! `GET /v1/requests?q&from&to&limit&cursor` returns a [`RequestsResponse`]. Rows and timelines are defined in
 //! `shared/telemetry/src/recent/record.rs`.
@@ -25,7 +25,7 @@ use super::{ReceiptRow, RefusalResponse};
 pub struct RequestsResponse {
     /// Newest first, by end time.
     pub requests: Vec<RequestRow>,
-    /// The `cursor` for the next page; `None` on the last page.
+    /// The `cursor` for the next page; `None` on the last page. A page may be short, or empty, and still not be the last.
     pub next: Option<String>,
     /// The start of the searched range.
     pub from: WallMs,
@@ -35,11 +35,15 @@ pub struct RequestsResponse {
     pub histogram: Vec<HistogramBucket>,
     /// The length of each interval in milliseconds.
     pub bucket_ms: u64,
-    /// Whether a match stands for several requests, so that rows are missing and the histogram is an estimate.
+    /// Whether a match stands for several requests, so that rows may be missing and the histogram may be an estimate.
     pub sampled: bool,
-    /// Set if an edge has dropped records of the range, or started within it: results before this time are partial.
+    /// Set if records of the range are no longer kept: results before this time are partial.
     pub kept_from: Option<WallMs>,
-    /// The edges that did not respond; their requests are missing.
+    /// Set if there were too many requests to count: the histogram is partial up to this time.
+    pub counted_from: Option<WallMs>,
+    /// The reason why the receipts were not searched, if they were not.
+    pub notice: Option<String>,
+    /// The edges that did not respond; only their requests with a receipt are listed.
     pub unresponsive: Vec<Name>,
     /// Matches that may not be sent to this central node's region.
     pub withheld: Vec<WithheldRequests>,

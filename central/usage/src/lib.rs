@@ -18,6 +18,7 @@ mod packs;
 mod prune;
 mod query;
 mod schema;
+mod search;
 mod spend;
 mod store;
 mod sums;
@@ -32,6 +33,7 @@ pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry, last_posit
 pub use listing::{ListingCursor, ReceiptPage, ReceiptQuery};
 pub use prune::{PrunePolicy, UnexportedReceipts};
 pub use query::{GroupTotal, TotalsPage, UsageFilter, UsageQuery};
+pub use search::{MatchCounts, ReceiptMatches, ReceiptSearch, SearchCondition, SearchTerm};
 pub use spend::{PeriodTotals, SpendGroup, SpendPage, SpendQuery};
 pub use store::{StoreLocation, UsageReader, UsageStore};
 pub use sums::ReceiptTotal;

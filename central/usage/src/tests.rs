@@ -7,6 +7,7 @@ mod export;
 mod model;
 mod packs;
 mod queries;
+mod search;
 mod spend;
 
 use base::{Amount, BudgetId, ModelName, NanoUsd, RequestId, Tokens, UserHash, WindowId};

@@ -87,5 +87,15 @@ async fn neither_a_recent_record_nor_the_failure_log_leaves_the_tenants_regions(
         let at_home = find(&world, &response).await;
         assert_eq!((at_home.recent.is_some(), at_home.refusal.is_some()), (bytes > 0, true));
         assert_eq!(find_from(&world, &response, "there").await, FindReply::withheld());
+
+        let all = SearchQuery { to: WallMs::from_millis(u64::MAX), limit: 10, ..SearchQuery::default() };
+        let of_globex =
+            SearchQuery { tenants: TenantScope(Some(["globex".parse().unwrap()].into())), ..all.clone() };
+        for (reader, query, expected) in
+            [("here", &all, (1, 0)), ("there", &all, (0, 1)), ("here", &of_globex, (0, 0))]
+        {
+            let found: SearchReply = world.queries.recent(reader, &RecentQuery::Search(query.clone())).await;
+            assert_eq!((found.rows.len(), found.withheld), expected, "{bytes} bytes, {reader}: {found:?}");
+        }
     }
 }

@@ -3,8 +3,10 @@
 //! Records are buffered in memory and appended in batches, without a sync. Each [`FailureClass`] has its own files, so
 //! that a flood of one class evicts no record of another.
 
+mod details;
 mod erase;
 mod record;
+mod search;
 
 use std::io;
 use std::path::PathBuf;
@@ -17,8 +19,11 @@ use prometheus_client::metrics::counter::Counter;
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::{Mutex, Notify};
 
+use crate::recent::RequestRow;
 use crate::rotating::{PartialWrite, RotatingLog, Segment};
+use details::{LoggedLine, RowDetails};
 pub use record::{FailureAttempt, FailureRecord};
+pub use search::TenantCheck;
 
 /// Longest time that a record stays in memory only.
 const FLUSH_DELAY: Duration = Duration::from_millis(200);
@@ -113,11 +118,24 @@ impl FailureLog {
 
     /// Buffers a record without blocking. `build` is not called if the log is off.
     pub fn record(&self, class: FailureClass, build: impl FnOnce() -> FailureRecord) {
+        if self.0.is_some() {
+            self.buffer(class, &LoggedLine { record: &build(), details: None });
+        }
+    }
+
+    /// The same for a request that has a row in the request search.
+    pub fn record_with_row(&self, class: FailureClass, build: impl FnOnce() -> (FailureRecord, RequestRow)) {
+        if self.0.is_some() {
+            let (record, row) = build();
+            self.buffer(class, &LoggedLine { record: &record, details: Some(RowDetails::of(row)) });
+        }
+    }
+
+    fn buffer(&self, class: FailureClass, logged: &LoggedLine<'_>) {
         let Some(state) = &self.0 else { return };
         let Some(buffer) = state.classes.iter().find(|buffer| buffer.class == class) else { return };
-        let record = build();
         // A record has only strings, numbers and lists, so serialization cannot fail.
-        let Ok(line) = serde_json::to_vec(&record) else { return };
+        let Ok(line) = serde_json::to_vec(logged) else { return };
         let mut lines = buffer.lines.lock();
         if lines.len() + line.len() >= buffer.buffer_bytes {
             state.dropped.inc();
@@ -128,7 +146,7 @@ impl FailureLog {
         }
         lines.extend_from_slice(&line);
         lines.push(b'\n');
-        state.tenants.lock().ids.extend(record.tenant_id());
+        state.tenants.lock().ids.extend(logged.record.tenant_id());
     }
 
     /// Writes the buffered records.
@@ -150,7 +168,7 @@ impl FailureLog {
             let skipped = segments.iter().skip(1).take_while(closed_earlier).count();
             for segment in segments.into_iter().skip(skipped) {
                 let Ok(text) = state.host.disk().read(&segment.path).await else { continue };
-                if let Ok(Some(found)) = state.host.compute(move || search(&text, request)).await {
+                if let Ok(Some(found)) = state.host.compute(move || find_in(&text, request)).await {
                     return Some(found);
                 }
             }
@@ -223,7 +241,7 @@ impl LogState {
 }
 
 /// Finds a request's record in a file. It may follow a torn write on the same line.
-fn search(file: &[u8], request: RequestId) -> Option<FailureRecord> {
+fn find_in(file: &[u8], request: RequestId) -> Option<FailureRecord> {
     let (text, opening) = (String::from_utf8_lossy(file), format!("{{\"request\":\"{request}\""));
     let mut found = text.match_indices(opening.as_str());
     found.find_map(|(at, _opening)| serde_json::from_str(text.get(at..)?.lines().next()?).ok())

@@ -9,15 +9,16 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use base::{Mono, RegionName, RequestId, TenantName, WallMs};
 use runtime::Lock;
 use wire::catalog::Residency;
 
+use crate::failures::FailureClass;
 use crate::sampling::AdaptiveSampler;
-pub use filter::{FilterField, RequestFilter};
+pub use filter::{Condition, FilterField, FilterTerm, RequestFilter};
 pub use query::{FindQuery, FindReply, RecentQuery, SearchCursor, SearchQuery, SearchReply, TenantScope};
 pub use record::{
     HistogramBucket, RequestMark, RequestRow, RequestTimeline, TimelineAttempt, TimelineHold, TimelineHop,
@@ -73,6 +74,26 @@ impl RecentClass {
 /// An edge's recent requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct RecentRequests(Option<Arc<[ClassRing; 4]>>);
+
+/// The part of the failure log that a search can skip, because memory has it.
+#[derive(Debug, Default)]
+pub struct MemoryCoverage {
+    /// The time after which each class has lost no record.
+    kept_from: Vec<(FailureClass, WallMs)>,
+    /// The kept requests that are no later than one of those times.
+    earlier: BTreeSet<RequestId>,
+}
+
+impl MemoryCoverage {
+    pub(crate) fn kept_from(&self, class: FailureClass) -> WallMs {
+        let found = self.kept_from.iter().find(|(of, _from)| *of == class);
+        WallMs::from_millis(found.map_or(u64::MAX, |(_class, from)| from.as_millis()))
+    }
+
+    pub(crate) fn has(&self, request: RequestId) -> bool {
+        self.earlier.contains(&request)
+    }
+}
 
 /// The records of one class.
 #[derive(Debug)]
@@ -201,6 +222,22 @@ impl RecentRequests {
         page.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.position()));
         reply.rows = page.into_iter().take(query.limit).map(|entry| entry.row.clone()).collect();
         reply
+    }
+
+    /// The part of the failure log that memory has. It reads every record, so it belongs on a compute thread.
+    #[must_use]
+    pub fn coverage(&self) -> MemoryCoverage {
+        let mut kept_from: Vec<(FailureClass, WallMs)> = Vec::new();
+        for (logged, class) in [
+            (FailureClass::Admitted, RecentClass::Trouble),
+            (FailureClass::Refused, RecentClass::Refused),
+            (FailureClass::Anonymous, RecentClass::Anonymous),
+        ] {
+            kept_from.extend(self.ring(class).map(|ring| (logged, ring.state.lock().kept_from)));
+        }
+        let latest: Option<WallMs> = kept_from.iter().map(|(_class, from)| *from).max();
+        let earlier = self.snapshot().0.into_iter().filter(|entry| Some(entry.row.ended) <= latest);
+        MemoryCoverage { kept_from, earlier: earlier.map(|entry| entry.id).collect() }
     }
 
     /// Looks a request up for a node in `reader`'s region. It reads every record, so it belongs on a compute thread.

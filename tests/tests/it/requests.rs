@@ -31,6 +31,7 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
 
     let far = served(&mesh, "ap", &key, "near").await;
     let refused = ask(&mesh, "eu", &key, "nonsense").await.1;
+    let refused_far = ask(&mesh, "ap", &key, "nonsense").await.1;
     let ids = |terms: &[&str]| -> Vec<String> {
         let found = report(&mesh, &[&["requests", "search", "tenant:acme"], terms].concat());
         found["requests"]
@@ -54,6 +55,7 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
 
     mesh::kill(mesh.edge("ap").pid);
     assert_eq!(report(&mesh, &["requests", "search"])["unresponsive"], json!(["edge-ap"]));
+    assert_eq!(ids(&["edge:edge-ap", "served_by:peer", "status:2xx", "--since", "30d"]), [far.as_str()]);
     mesh.restart("edge-ap");
     let forgotten = until("the edge answers again", async || {
         Some(report(&mesh, &["requests", "show", &far])).filter(|shown| shown["unresponsive"] == json!([]))
@@ -61,6 +63,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     .await;
     assert_eq!((&forgotten["source"], &forgotten["request"]["input"]), (&json!("receipt"), &json!(7)));
     assert!(forgotten["notice"].as_str().unwrap().contains("not sampled"), "{forgotten}");
+    assert_eq!(ids(&["country:jp", "region:ap", "model:nonsense"]), [refused_far.as_str()]);
+    assert!(ids(&["model:nonsense", "outcome:failed"]).is_empty());
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-// The Requests page: a search across the edges' recent requests, a live tail, and one request's timeline.
+// The Requests page: a search across the edges and the receipts, a live tail, and one request's timeline.
 import { html, useEffect } from "../vendor.js";
 import { command, fmt, go, href, route, setQuery, timeRange, usePaged } from "../lib.js";
 import { Badge, Button, CopyCommand, Empty, Filters, Notice, Page, TimeChart, TimeRange } from "../ui.js";
@@ -28,7 +28,7 @@ function openPasted({ target, clipboardData }) {
 }
 
 /** @param {{result: Api.RequestsResponse}} props */
-function Histogram({ result: { histogram, sampled, kept_from, from } }) {
+function Histogram({ result: { histogram, sampled, kept_from, counted_from, from } }) {
   const series = SERIES.map(([field, label, color]) => ({ label, color, values: histogram.map((bucket) => Number(bucket[field])) }));
   /** @param {number} from @param {number} to */
   const narrow = (from, to) => setQuery({ from, to, range: undefined, live: undefined });
@@ -41,8 +41,9 @@ function Histogram({ result: { histogram, sampled, kept_from, from } }) {
         )}
       </ul>
       <div class="row small muted">
-        ${sampled && html`<${Badge} title="Under load, edges keep a sample of successful requests.">Sampled: counts are estimates<//>`}
-        ${kept_from != null && kept_from > from && html`<${Badge} title="Edges keep a bounded number of requests, in memory. Spend has every receipt.">Partial before ${fmt.dateTime(kept_from)}<//>`}
+        ${sampled && html`<${Badge} title="Under load, edges keep a sample. Requests with a receipt are all listed.">Sampled: counts are estimates<//>`}
+        ${kept_from != null && kept_from > from && html`<${Badge} title="Some older records are no longer kept.">Partial before ${fmt.dateTime(kept_from)}<//>`}
+        ${counted_from != null && html`<${Badge} title="There are too many requests to count. The list has them all.">Counts are partial before ${fmt.dateTime(counted_from)}<//>`}
         <span class="wide-only">Drag to narrow the time</span>
       </div>
     </div>
@@ -60,9 +61,10 @@ function Histogram({ result: { histogram, sampled, kept_from, from } }) {
 }
 
 /** @param {{result: Api.RequestsResponse}} props */
-function Gaps({ result: { unresponsive, withheld } }) {
+function Gaps({ result: { unresponsive, withheld, notice } }) {
   return html`${unresponsive.length > 0 &&
-  html`<${Notice} tone="warn" title="These results are partial">${unresponsive.join(", ")} did not answer. Requests that arrived there are missing.<//>`}
+  html`<${Notice} tone="warn" title="These results are partial">${unresponsive.join(", ")} did not answer. Requests that arrived there are missing, unless they have a receipt.<//>`}
+  ${notice && html`<${Notice}>${notice}<//>`}
   ${withheld.map(
     ({ count, node, region }) => html`<${Notice}>Data residency keeps ${fmt.plural(count, "matching request")} at ${node}. The console of a central node in ${region} shows them.<//>`,
   )}`;
@@ -88,13 +90,15 @@ export default function Requests() {
   const toggleLive = () => setQuery({ live: live ? undefined : 1, from: undefined, to: undefined });
   const actions = html`<${Button} icon="refresh" label="Search again" onClick=${found.reload} />
     <${Button} icon=${live ? "pause" : "play"} kind=${live ? "primary" : undefined} aria-pressed=${live} onClick=${toggleLive}>Live tail<//>`;
-  const empty = html`<${Empty} icon="requests" title=${q ? "No request matches" : "No requests in this time"}>
-    ${q ? "Widen the time, or remove a term." : "Requests appear here as soon as they end."} Older ones have <a href=${href("spend", { view: "receipts", range: "30d" })}>receipts</a>.
-  <//>`;
-  return html`<${Page} title="Requests" subtitle=${live && id ? "The live tail is paused while a request is open" : "Recent requests at every edge"} actions=${actions}>
+  const empty = found.next
+    ? html`<${Empty} icon="requests" title="No match so far">The next page searches older requests.<//>`
+    : html`<${Empty} icon="requests" title=${q ? "No request matches" : "No requests in this time"}>
+        ${q ? "Widen the time, or remove a term." : "Requests appear here as soon as they end."}
+      <//>`;
+  return html`<${Page} title="Requests" subtitle=${live && id ? "The live tail is paused while a request is open" : "Requests at every edge"} actions=${actions}>
     <${Filters}>
       <${RequestSearch} value=${q} rows=${found.rows} onSearch=${search} />
-      <${TimeRange} fallback=${DEFAULT_RANGE} ranges=${["15m", "1h", "6h", "24h"]} />
+      <${TimeRange} fallback=${DEFAULT_RANGE} />
     <//>
     ${found.data && html`<${Gaps} result=${found.data} />`}
     ${!!found.rows?.length && html`<${Histogram} result=${found.data} />`}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Name, Only, RequestId, WallMs};
+use base::{Name, Only, RequestId};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use futures_util::StreamExt as _;
@@ -125,11 +125,7 @@ fn best_row(reply: &FindReply, own: Option<&(Name, Receipt)>) -> Option<(Request
     if let Some((row, _timeline)) = &reply.recent {
         return Some((RequestSource::Recent, row.clone()));
     }
-    let billed = own.map(|(edge, receipt)| {
-        // A request id starts with its arrival time.
-        let arrived = u64::try_from(receipt.request.0 >> 80).map_or(receipt.at, WallMs::from_millis);
-        RequestRow::from_receipt(receipt, arrived, edge.clone())
-    });
+    let billed = own.map(|(edge, receipt)| RequestRow::from_stored_receipt(receipt, edge.clone()));
     match &reply.failure {
         Some(failure) => Some((RequestSource::FailureLog, logged_row(failure, billed)?)),
         None => billed.map(|row| (RequestSource::Receipt, row)),
@@ -138,25 +134,7 @@ fn best_row(reply: &FindReply, own: Option<&(Name, Receipt)>) -> Option<(Request
 
 /// The row of a record in the failure log, with the facts of its receipt if there is one.
 fn logged_row(failure: &FailureRecord, billed: Option<RequestRow>) -> Option<RequestRow> {
-    let mut row = match billed {
-        Some(row) => row,
-        None => RequestRow {
-            tenant: failure.tenant.clone(),
-            app: failure.app.clone(),
-            key: failure.key.clone(),
-            requested_model: failure.asked.clone(),
-            outcome: failure.outcome,
-            code: failure.code.clone(),
-            attempts: u16::try_from(failure.attempts.len()).unwrap_or(u16::MAX),
-            marks: Vec::from_iter(failure.message.is_some().then_some(RequestMark::Refused)),
-            ..RequestRow::new(
-                failure.request.parse().ok()?,
-                failure.at,
-                failure.edge.clone(),
-                failure.region.clone(),
-            )
-        },
-    };
+    let Some(mut row) = billed else { return failure.row() };
     row.status = Some(failure.status).filter(|status| *status != 0);
     row.marks.extend(failure.replay_of.is_some().then_some(RequestMark::Replay));
     Some(row)

@@ -7,9 +7,9 @@ use super::ReportArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RequestsCommand {
-    /// Search the recent requests of all edges, newest first
+    /// Search requests at all edges and in the receipts, newest first
     #[command(
-        after_help = "Examples:\n  portolan requests search tenant:acme outcome:failed\n  portolan requests search --since 15m slower:2s -is:stream"
+        after_help = "Examples:\n  portolan requests search tenant:acme outcome:failed --since 7d\n  portolan requests search --since 15m slower:2s -is:stream"
     )]
     Search(SearchArgs),
     /// Show one request: its stages, attempts and holds
@@ -27,7 +27,7 @@ pub(crate) struct SearchArgs {
     /// Terms that must all match, such as tenant:acme or status:5xx; a leading - excludes the matches
     #[arg(value_name = "TERM")]
     pub(crate) terms: Vec<String>,
-    /// Earliest end of a request: an RFC 3339 time, or an age such as 30s or 15m [default: 1h]
+    /// Earliest end of a request: an RFC 3339 time, or an age such as 15m or 7d [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = time_or_age)]
     pub(crate) since: Option<String>,
     /// Latest end of a request [default: now]

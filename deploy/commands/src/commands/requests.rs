@@ -1,4 +1,4 @@
-//! `portolan requests`: the search of recent requests, and one request's timeline.
+//! `portolan requests`: the request search, and one request's timeline.
 
 use base::Name;
 use central::api::{RequestResponse, RequestsResponse, WithheldRequests};
@@ -11,9 +11,12 @@ use super::usage::QueryString;
 use super::{explain, print_json, refusal, with_admin};
 use crate::args::requests::{RequestsCommand, SearchArgs};
 use crate::client::AdminClient;
-use crate::failure::CliResult;
+use crate::failure::{CliError, CliResult};
 use crate::import::bills::as_rfc3339;
 use crate::out::{self, Table, utc};
+
+/// The most pages that one search fetches.
+const MAX_PAGES: usize = 100;
 
 pub(crate) fn run(command: &RequestsCommand) -> CliResult {
     match command {
@@ -31,14 +34,42 @@ pub(crate) fn run(command: &RequestsCommand) -> CliResult {
     }
 }
 
-async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
-    let mut query = QueryString::default();
-    query.put("q", &options.terms.join(" "));
-    query.put("limit", &options.limit.to_string());
+/// Fetches pages until `--limit` requests are found. Central ends a page early after a long scan.
+async fn fetch(admin: &AdminClient, options: &SearchArgs) -> Result<RequestsResponse, CliError> {
+    let limit = usize::from(options.limit);
+    let page_query = |wanted: usize| {
+        let mut query = QueryString::default();
+        query.put("q", &options.terms.join(" "));
+        query.put("limit", &wanted.to_string());
+        query
+    };
+    let mut query = page_query(limit);
     for (name, time) in [("from", &options.since), ("to", &options.until)] {
         time.iter().for_each(|time| query.put(name, &as_rfc3339(time)));
     }
-    let found: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
+    let mut found: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
+    for _page in 1..MAX_PAGES {
+        let Some(cursor) = found.next.as_ref().filter(|_next| found.requests.len() < limit) else { break };
+        let mut query = page_query(limit - found.requests.len());
+        query.put("cursor", cursor);
+        query.put("from", &found.from.as_millis().to_string());
+        query.put("to", &found.to.as_millis().to_string());
+        let page: RequestsResponse = admin.get(&query.path("/v1/requests")).await?;
+        found.requests.extend(page.requests);
+        found.unresponsive.extend(page.unresponsive);
+        found.notice = found.notice.or(page.notice);
+        found.next = page.next;
+    }
+    found.unresponsive.sort();
+    found.unresponsive.dedup();
+    Ok(found)
+}
+
+async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
+    let found = fetch(admin, options).await?;
+    if let Some(notice) = &found.notice {
+        out::stderr_line(format_args!("warning: {notice}"));
+    }
     warn_of_gaps(&found.unresponsive, &found.withheld);
     if options.report.json {
         return print_json(&found);
@@ -48,16 +79,17 @@ async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
         false => requests_table(&found.requests).print(0),
     }
     if found.next.is_some() {
-        out::stderr_line("hint: more requests match; raise --limit or narrow the search");
+        out::stderr_line(match found.requests.len() < usize::from(options.limit) {
+            true => "hint: the search stopped before --since; add terms, or give an earlier --until",
+            false => "hint: more requests match; raise --limit or narrow the search",
+        });
     }
-    if found.sampled {
-        out::stderr_line(
-            "hint: edges sampled some of these requests; `portolan receipts` lists all that were admitted",
-        );
+    if found.requests.iter().any(|row| row.weight > 1) {
+        out::stderr_line("hint: edges sampled some of these requests, so similar ones may be missing");
     }
     if let Some(from) = found.kept_from {
         out::stderr_line(format_args!(
-            "hint: not every edge keeps requests from before {}",
+            "hint: some requests from before {} are no longer kept",
             utc(from.as_millis())
         ));
     }

@@ -1,13 +1,13 @@
-//! Builds the records of the failure log, which `portolan explain` reads. A call that succeeds at its first attempt has
-//! none, because its receipt tells everything.
+//! Builds the records of the failure log, which `portolan explain` and the request search read. A call that succeeds at
+//! its first attempt has none, because its receipt tells everything.
 
 use base::{Code, RequestId};
 use telemetry::failures::{FailureClass, FailureRecord};
 use wire::refusal::RefusalRecord;
 
 use crate::identity::Caller;
-use crate::pipeline::observe::CallReporter;
 use crate::pipeline::observe::summary::{CallEnd, CallSummary, outcome};
+use crate::pipeline::observe::{CallReporter, recent};
 use crate::rejection::Rejection;
 
 /// Longest stored message of a rejection that no caller is known for, in characters.
@@ -18,7 +18,11 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
     let (CallSummary { arrival, details, response, .. }, node) = (*summary, &reporter.node);
     let class = match summary.end {
         CallEnd::Rejected(rejection) if summary.caller.is_none() => {
-            return reporter.log_failure(arrival.request, rejection);
+            let record =
+                || FailureRecord { at: arrival.at, ..reporter.anonymous_record(arrival.request, rejection) };
+            return reporter
+                .failures
+                .record_with_row(FailureClass::Anonymous, || (record(), recent::row(node, summary, 1)));
         }
         CallEnd::Rejected(_) | CallEnd::Replayed => FailureClass::Refused,
         CallEnd::Settled(_) if summary.is_instalment() || arrival.shadow_of().is_some() => return,
@@ -30,7 +34,7 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
     }
     let principal = summary.caller.map(Caller::principal);
     let attempts = summary.settled().into_iter().flat_map(|settled| settled.attempts.records());
-    reporter.failures.record(class, || FailureRecord {
+    let record = || FailureRecord {
         tenant: principal.map(|principal| principal.tenant.clone()),
         tenant_generation: principal
             .map(|one| one.tenant_id.generation)
@@ -47,7 +51,8 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
         replay_of: response.replay_of.map(|request| request.to_string()),
         attempts: attempts.map(Into::into).collect(),
         ..FailureRecord::new(arrival.request, arrival.at, node.name.clone(), node.region.clone())
-    });
+    };
+    reporter.failures.record_with_row(class, || (record(), recent::row(node, summary, 1)));
 }
 
 impl CallReporter {
@@ -57,9 +62,13 @@ impl CallReporter {
         found.filter(|record| record.tenant_id().is_none_or(|id| self.node.snapshots.has_tenant(&id)))
     }
 
-    /// Records a request that was rejected before authentication, or outside the pipeline.
+    /// Records a request that was rejected outside the pipeline.
     pub(crate) fn log_failure(&self, request: RequestId, rejection: &Rejection) {
-        self.failures.record(FailureClass::Anonymous, || FailureRecord {
+        self.failures.record(FailureClass::Anonymous, || self.anonymous_record(request, rejection));
+    }
+
+    fn anonymous_record(&self, request: RequestId, rejection: &Rejection) -> FailureRecord {
+        FailureRecord {
             status: rejection.status(),
             outcome: outcome(rejection.code()),
             code: Some(public_name(rejection.code())),
@@ -74,7 +83,7 @@ impl CallReporter {
                 self.node.name.clone(),
                 self.node.region.clone(),
             )
-        });
+        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use base::{RegionName, RequestId, Role};
+use base::{RegionName, RequestId, Role, TenantId, TenantName};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
-use telemetry::recent::{FindQuery, FindReply, RecentQuery, RequestMark};
+use telemetry::recent::{FindQuery, FindReply, RecentQuery, RequestMark, SearchQuery, SearchReply};
 use wire::frame::FrameKind;
 
+use crate::pipeline::context::NodeContext;
 use crate::pipeline::observe::CallReporter;
 
 impl CallReporter {
@@ -57,9 +58,7 @@ async fn answer(
     let json: String = receiver.expect(FrameKind::RPC_REQUEST).await?;
     let reply = match serde_json::from_str::<RecentQuery>(&json) {
         Ok(RecentQuery::Search(query)) => {
-            let recent = reporter.recent.clone();
-            let searching = move || serde_json::to_string(&recent.search(&query, &reader)).ok();
-            reporter.node.host.compute(searching).await.ok().flatten()
+            search(reporter, query, reader).await.and_then(|reply| serde_json::to_string(&reply).ok())
         }
         Ok(RecentQuery::Find(query)) => serde_json::to_string(&find(reporter, &query, &reader).await).ok(),
         Err(_unreadable) => None,
@@ -68,6 +67,28 @@ async fn answer(
     let Some(reply) = reply else { return Ok(()) };
     sender.send(FrameKind::RPC_REPLY, &reply).await?;
     sender.finish()
+}
+
+/// Searches the recent requests, and the failure log for the time before them.
+async fn search(reporter: &CallReporter, query: SearchQuery, reader: RegionName) -> Option<SearchReply> {
+    let (recent, sought, region) = (reporter.recent.clone(), query.clone(), reader.clone());
+    let searching = move || (recent.search(&sought, &region), recent.coverage());
+    let in_memory = reporter.node.host.compute(searching).await.ok()?;
+    let node = Arc::clone(&reporter.node);
+    let may_send =
+        move |id: &TenantId| node.snapshots.has_tenant(id).then(|| may_leave(&node, &id.name, &reader));
+    reporter.failures.search(query, in_memory, Arc::new(may_send)).await
+}
+
+/// Whether a tenant's logged records may go to `reader`. The log does not say which country's rule applied, so all that
+/// may have are respected.
+fn may_leave(node: &NodeContext, tenant: &TenantName, reader: &RegionName) -> bool {
+    let snapshot = node.snapshots.load();
+    snapshot
+        .catalog()
+        .tenants
+        .get(tenant)
+        .is_none_or(|tenant| tenant.steering.of_work_in(&node.region).allows(reader))
 }
 
 /// Looks a request up among the recent ones, and else in the failure log, which also has the reason for a rejection.
@@ -87,12 +108,8 @@ pub(crate) async fn find(reporter: &CallReporter, query: &FindQuery, reader: &Re
     let Some(mut failure) = logged.filter(|failure| query.tenants.includes(failure.tenant.as_ref())) else {
         return reply;
     };
-    // The log does not say which country's rule applied, so all that may have are respected.
-    let snapshot = reporter.node.snapshots.load();
-    let tenant = failure.tenant.as_ref().and_then(|name| snapshot.catalog().tenants.get(name));
-    let may_leave =
-        tenant.is_none_or(|tenant| tenant.steering.of_work_in(&reporter.node.region).allows(reader));
-    if reply.recent.is_none() && !may_leave {
+    let must_stay = failure.tenant.as_ref().is_some_and(|name| !may_leave(&reporter.node, name, reader));
+    if reply.recent.is_none() && must_stay {
         return FindReply::withheld();
     }
     FindReply { refusal: failure.refusal.take(), failure: Some(failure), ..reply }

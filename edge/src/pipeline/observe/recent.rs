@@ -49,8 +49,7 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     if reporter.has_outlived_tenant(summary) {
         return;
     }
-    let (mut row, timeline) = (row(&reporter.node, summary, weight), timeline(summary));
-    add_marks(&mut row, summary, &timeline);
+    let (row, timeline) = (row(&reporter.node, summary, weight), timeline(summary));
     let residency = summary.caller.map(Caller::residency).cloned().unwrap_or_default();
     reporter.recent.record(class, row, timeline, residency);
 }
@@ -73,7 +72,7 @@ fn class_and_weight(reporter: &CallReporter, summary: &CallSummary<'_>) -> Optio
     }
 }
 
-fn row(node: &NodeContext, summary: &CallSummary<'_>, weight: u32) -> RequestRow {
+pub(super) fn row(node: &NodeContext, summary: &CallSummary<'_>, weight: u32) -> RequestRow {
     let (CallSummary { arrival, details, .. }, principal) = (*summary, summary.caller.map(Caller::principal));
     let row = match summary.settled() {
         Some(SettledCall { receipt, attempts, times, .. }) => {
@@ -99,7 +98,7 @@ fn row(node: &NodeContext, summary: &CallSummary<'_>, weight: u32) -> RequestRow
             ..RequestRow::new(arrival.request, arrival.at, node.name.clone(), node.region.clone())
         },
     };
-    RequestRow {
+    let mut row = RequestRow {
         country: summary.country(),
         requested_model: details.requested_model.clone(),
         model: summary.target().map(|target| target.candidate.served_name().clone()),
@@ -107,7 +106,9 @@ fn row(node: &NodeContext, summary: &CallSummary<'_>, weight: u32) -> RequestRow
         total_us: Some(micros(summary.duration())),
         weight,
         ..row
-    }
+    };
+    add_marks(&mut row, summary);
+    row
 }
 
 fn timeline(summary: &CallSummary<'_>) -> RequestTimeline {
@@ -152,16 +153,22 @@ fn timeline(summary: &CallSummary<'_>) -> RequestTimeline {
 }
 
 /// Adds what a receipt does not show, such as the serving node's own retries.
-fn add_marks(row: &mut RequestRow, summary: &CallSummary<'_>, timeline: &RequestTimeline) {
+fn add_marks(row: &mut RequestRow, summary: &CallSummary<'_>) {
     let is_refused = matches!(summary.end, CallEnd::Rejected(why) if why.code() != Code::CallerGone);
-    let (first, last) = (timeline.attempts.first(), timeline.attempts.last());
+    let is_fallback = summary.settled().is_some_and(|settled| {
+        let mut models = settled.attempts.finished().map(|(target, _times)| target.candidate.served_name());
+        let first = models.next();
+        models.last().is_some_and(|last| first != Some(last))
+    });
+    let is_downgraded =
+        summary.settled().is_some_and(|settled| settled.permit.downgrade.names().next().is_some());
     for (applies, mark) in [
         (summary.details.stream, RequestMark::Stream),
         (is_refused, RequestMark::Refused),
         (row.attempts > 1, RequestMark::Retry),
-        (first.map(|attempt| &attempt.model) != last.map(|attempt| &attempt.model), RequestMark::Fallback),
-        (timeline.replay_of.is_some(), RequestMark::Replay),
-        (!timeline.downgrade.is_empty(), RequestMark::Downgrade),
+        (is_fallback, RequestMark::Fallback),
+        (summary.response.replay_of.is_some(), RequestMark::Replay),
+        (is_downgraded, RequestMark::Downgrade),
         (summary.response.continuations > 0, RequestMark::Continued),
     ] {
         if applies && !row.marks.contains(&mark) {

@@ -11,7 +11,7 @@ use super::{FailureClass, FailureLog, LogState};
 use crate::rotating::or_absent;
 
 /// The start of a record. Quotes within strings are escaped, so no text can imitate it or the fields below.
-const OPENING: &str = r#"{"request":""#;
+pub(super) const OPENING: &str = r#"{"request":""#;
 
 /// The tenants that have records, so that files are read only when there is something to erase.
 #[derive(Debug, Default)]

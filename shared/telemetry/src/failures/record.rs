@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use wire::ledger::Outcome;
 use wire::refusal::RefusalRecord;
 
+use crate::recent::{RequestMark, RequestRow};
 use crate::record::AttemptRecord;
 
 /// A request that was rejected, failed, was replayed or had a failed attempt.
@@ -71,6 +72,28 @@ impl FailureRecord {
     #[must_use]
     pub fn tenant_id(&self) -> Option<TenantId> {
         Some(TenantId { name: self.tenant.clone()?, generation: self.tenant_generation.unwrap_or(0) })
+    }
+
+    /// The request's row, as far as this record tells it; `None` if the id is damaged.
+    #[must_use]
+    pub fn row(&self) -> Option<RequestRow> {
+        let marks = [
+            (self.message.is_some(), RequestMark::Refused),
+            (self.attempts.len() > 1, RequestMark::Retry),
+            (self.replay_of.is_some(), RequestMark::Replay),
+        ];
+        Some(RequestRow {
+            tenant: self.tenant.clone(),
+            app: self.app.clone(),
+            key: self.key.clone(),
+            requested_model: self.asked.clone(),
+            status: Some(self.status).filter(|status| *status != 0),
+            outcome: self.outcome,
+            code: self.code.clone(),
+            attempts: u16::try_from(self.attempts.len()).unwrap_or(u16::MAX),
+            marks: marks.into_iter().filter_map(|(applies, mark)| applies.then_some(mark)).collect(),
+            ..RequestRow::new(self.request.parse().ok()?, self.at, self.edge.clone(), self.region.clone())
+        })
     }
 
     /// The record of a failed request about which nothing else is known.

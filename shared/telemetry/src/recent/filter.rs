@@ -46,19 +46,22 @@ pub enum FilterField {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestFilter(Vec<FilterTerm>);
 
+/// One term of a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct FilterTerm {
-    is_negated: bool,
+pub struct FilterTerm {
+    pub is_negated: bool,
     /// One of them must hold.
-    alternatives: Vec<Condition>,
+    pub alternatives: Vec<Condition>,
 }
 
+/// A property of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Condition {
+pub enum Condition {
     Text(FilterField, String),
     /// The lowest and the highest status.
     Status(u16, u16),
+    /// A refused request has none.
     Outcome(Outcome),
     Mark(RequestMark),
     SlowerThanUs(u64),
@@ -84,6 +87,12 @@ impl RequestFilter {
             return Err(format!("must have at most {MAX_VALUES} values"));
         }
         Ok(Self(terms))
+    }
+
+    /// The terms, all of which must hold.
+    #[must_use]
+    pub fn terms(&self) -> &[FilterTerm] {
+        &self.0
     }
 
     /// Whether a term compares `field`.
@@ -140,7 +149,7 @@ impl Condition {
             Self::Status(lowest, highest) => {
                 row.status.is_some_and(|sent| (*lowest..=*highest).contains(&sent))
             }
-            Self::Outcome(outcome) => row.outcome == *outcome,
+            Self::Outcome(outcome) => row.outcome == *outcome && !row.marks.contains(&RequestMark::Refused),
             Self::Mark(mark) => row.marks.contains(mark),
             Self::SlowerThanUs(limit) => row.total_us.is_some_and(|total| total > *limit),
         }

@@ -68,10 +68,16 @@ pub struct SearchReply {
     pub histogram: Vec<HistogramBucket>,
     /// Whether a match has a weight above 1.
     pub sampled: bool,
-    /// The time from which the edge has dropped no record.
+    /// The time from which the edge has dropped no record from memory.
     pub kept_from: WallMs,
     /// The number of matches whose residency excludes the reader's region.
     pub withheld: u64,
+    /// The time from which the failure log has dropped no file of refusals; `None` if no log was searched.
+    pub logged_from: Option<WallMs>,
+    /// Set if the page is short because the edge stopped reading its log here.
+    pub searched_to: Option<SearchCursor>,
+    /// Set if matches up to this time may be missing from the histogram.
+    pub counted_from: Option<WallMs>,
 }
 
 /// A look-up of one request.
@@ -126,14 +132,14 @@ impl SearchQuery {
             .collect()
     }
 
-    pub(super) fn matches(&self, row: &RequestRow) -> bool {
+    pub(crate) fn matches(&self, row: &RequestRow) -> bool {
         (self.from..=self.to).contains(&row.ended)
             && self.tenants.includes(row.tenant.as_ref())
             && self.filter.matches(row)
     }
 
     /// Adds a matching row to its interval.
-    pub(super) fn count(&self, histogram: &mut [HistogramBucket], row: &RequestRow) {
+    pub(crate) fn count(&self, histogram: &mut [HistogramBucket], row: &RequestRow) {
         let after = histogram.partition_point(|bucket| bucket.from <= row.ended.max(self.from));
         let Some(bucket) = after.checked_sub(1).and_then(|index| histogram.get_mut(index)) else { return };
         let count = match row.outcome {

@@ -5,6 +5,7 @@ use base::{Amount, ModelName, Name, NanoUsd, RegionName, RequestId, TenantName, 
 use serde::{Deserialize, Serialize};
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
+use super::SearchCursor;
 use crate::record::GuardrailRecord;
 
 /// The searchable fields of a request.
@@ -243,6 +244,24 @@ impl RequestRow {
             output: Tokens(0),
             cost: None,
             weight: 1,
+        }
+    }
+
+    /// The row's position in the order of results.
+    #[must_use]
+    pub fn position(&self) -> SearchCursor {
+        SearchCursor { ended: self.ended, request: self.request.parse().unwrap_or_default() }
+    }
+
+    /// The row of a request of which only the receipt is known.
+    #[must_use]
+    pub fn from_stored_receipt(receipt: &Receipt, edge: Name) -> Self {
+        // A request id starts with its arrival time.
+        let arrived = u64::try_from(receipt.request.0 >> 80).map_or(receipt.at, WallMs::from_millis);
+        let total_ms = receipt.at.as_millis().checked_sub(arrived.as_millis());
+        Self {
+            total_us: total_ms.map(|ms| ms.saturating_mul(1_000)),
+            ..Self::from_receipt(receipt, arrived, edge)
         }
     }
 

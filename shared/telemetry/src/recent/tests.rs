@@ -70,10 +70,11 @@ fn terms_select_by_every_kind_of_field() {
         RecentClass::Trouble,
         RequestRow { outcome: Outcome::Failed, status: Some(502), ..row(3, "globex") },
     );
-    let cases: [(&str, &[u64]); 14] = [
+    let cases: [(&str, &[u64]); 15] = [
         ("", &[3, 2, 1]),
         ("tenant:acme", &[2, 1]),
-        ("tenant:acme outcome:failed", &[2]),
+        ("outcome:failed", &[3]),
+        ("tenant:acme outcome:failed,refused", &[2]),
         ("tenant:acme,globex -outcome:refused", &[3, 1]),
         ("status:5xx,200", &[3, 1]),
         ("code:rate_limited is:refused", &[2]),
