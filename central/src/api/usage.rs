@@ -127,6 +127,15 @@ pub struct ReceiptRow {
     /// The nano-dollars that the upstream's prompt cache saved, less the surcharge for writing to it.
     #[serde(default)]
     pub prompt_cache_saved: i64,
+    /// The environment of the key, or else of its app or tenant.
+    #[serde(default)]
+    pub environment: Option<Name>,
+    /// The labels of the key, its app and its tenant at the time of the request.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// The request's tags, sorted.
+    #[serde(default)]
+    pub tags: Vec<String>,
     /// The value of every other dimension except time; `None` if the call has none.
     pub values: BTreeMap<Dimension, Option<String>>,
     /// Number of upstream attempts.
@@ -183,10 +192,12 @@ impl ReceiptRow {
             Dimension::Arm,
             Dimension::Tool,
             Dimension::Cache,
+            Dimension::Environment,
+            Dimension::Tag,
         ];
         let timeless = Dimension::ALL.iter().filter(|one| !one.is_time() && !own_fields.contains(one));
         let value = |one| Some(dimensions.text(one)).filter(|text| !text.is_empty()).map(str::to_owned);
-        let ReceiptRouting { rule, rollout, saved, tool, prompt_cache_saved } = receipt.routing.0;
+        let ReceiptRouting { rule, rollout, saved, tool, prompt_cache_saved, attributes } = receipt.routing.0;
         Self {
             request: receipt.request.to_string(),
             at: receipt.at,
@@ -198,6 +209,9 @@ impl ReceiptRow {
             saved,
             prompt_cache_saved: prompt_cache_saved.0,
             tool,
+            labels: attributes.label_map(),
+            tags: attributes.tags.to_vec(),
+            environment: attributes.0.environment,
             arm: rollout.as_ref().map(|of| of.arm),
             rollout: rollout.map(|of| of.rollout),
             attempts: receipt.attempts,

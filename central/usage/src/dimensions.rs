@@ -1,20 +1,19 @@
 //! The dimensions that totals can be grouped by, and a receipt's values for them.
 
-use std::fmt;
 use std::str::FromStr;
 
 use base::{Code, ModelName, Name, NanoUsd, RegionName, Since, TenantId};
 use rusqlite::Row;
 use serde::{Deserialize, Serialize};
+use wire::attributes::{Attributes, TextSet};
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Receipt, ReceiptKind, ReceiptRouting};
 use wire::rollout::{Arm, RolloutArm};
 
-use crate::UsageStoreError;
+use crate::{AttributeName, UsageStoreError};
 
 /// A dimension that totals can be grouped by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dimension {
     /// The paying tenant.
     Tenant,
@@ -64,10 +63,18 @@ pub enum Dimension {
     Tool,
     /// `hit` for a call that the response cache served.
     Cache,
+    /// The environment of the key, or else of its app or tenant.
+    Environment,
+    /// Each tag of the request. A request counts in the group of each, and matches a filter if it has the tag.
+    Tag,
+    /// The value of the request's first tag of the form `NAME:VALUE`.
+    NamedTag(AttributeName),
+    /// The value of a label of the key, or else of its app or tenant.
+    Label(AttributeName),
 }
 
 impl Dimension {
-    /// Every dimension.
+    /// Every dimension but those of single labels and tags.
     pub const ALL: &'static [Self] = &[
         Self::Tenant,
         Self::App,
@@ -88,6 +95,8 @@ impl Dimension {
         Self::Arm,
         Self::Tool,
         Self::Cache,
+        Self::Environment,
+        Self::Tag,
         Self::Hour,
         Self::Day,
         Self::Week,
@@ -113,7 +122,7 @@ impl Dimension {
         }
     }
 
-    /// The dimension's name in the admin API.
+    /// The dimension's name in the admin API, without the name of a label or tag, which `Display` adds.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -141,25 +150,10 @@ impl Dimension {
             Self::Arm => "arm",
             Self::Tool => "tool",
             Self::Cache => "cache",
+            Self::Environment => "environment",
+            Self::Tag | Self::NamedTag(_) => "tag",
+            Self::Label(_) => "label",
         }
-    }
-}
-
-impl fmt::Display for Dimension {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl FromStr for Dimension {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.iter().copied().find(|one| one.as_str() == text);
-        found.ok_or_else(|| {
-            let all: Vec<_> = Self::ALL.iter().map(|one| one.as_str()).collect();
-            format!("there is no dimension {text:?}; there are {}", all.join(", "))
-        })
     }
 }
 
@@ -186,10 +180,10 @@ pub struct Dimensions {
 
 /// The columns of [`Dimensions`], in the order in which they are written and read.
 pub(crate) const COLUMNS: &str = "kind, tenant, app, key, model, provider, region, served_by, operation, outcome, code, provider_key, scenario, \
-     requested_model, rule, rollout, arm, tool, cache";
+     requested_model, rule, rollout, arm, tool, cache, environment, labels, tags";
 
 /// The number of columns in [`COLUMNS`].
-pub(crate) const COUNT: usize = 19;
+pub(crate) const COUNT: usize = 22;
 
 impl Dimensions {
     /// Extracts a receipt's dimensions.
@@ -243,6 +237,9 @@ impl Dimensions {
             self.text(Dimension::Arm),
             self.text(Dimension::Tool),
             self.text(Dimension::Cache),
+            self.text(Dimension::Environment),
+            self.routing.attributes.labels.as_str(),
+            self.routing.attributes.tags.as_str(),
         ]
     }
 
@@ -275,13 +272,35 @@ impl Dimensions {
                 })?,
                 tool: optional(&text(17)?, |text| Ok(text.to_owned()))?,
                 saved: (text(18)? == CACHE_HIT).then_some(NanoUsd(0)),
+                attributes: Since(Attributes {
+                    environment: optional(&text(19)?, parsed)?,
+                    labels: TextSet::from_lines(&text(20)?),
+                    tags: TextSet::from_lines(&text(21)?),
+                }),
             }),
         })
     }
 
-    /// The dimension's value. Empty if it is absent, and for time and the end user, which are not stored here.
+    /// The dimension's first value. Empty if it is absent, and for time and the end user, which are not stored here.
     #[must_use]
     pub fn text(&self, dimension: Dimension) -> &str {
+        self.values(dimension).next().unwrap_or_default()
+    }
+
+    /// The dimension's values, as [`Dimension::values_in`] gives them.
+    pub fn values(&self, dimension: Dimension) -> impl Iterator<Item = &str> {
+        dimension.values_in(self.stored(dimension))
+    }
+
+    /// Whether `value` is among the dimension's values.
+    #[must_use]
+    pub fn has(&self, dimension: Dimension, value: &str) -> bool {
+        self.values(dimension).any(|one| one == value)
+    }
+
+    /// The text of the dimension's column.
+    #[must_use]
+    pub fn stored(&self, dimension: Dimension) -> &str {
         match dimension {
             Dimension::Tenant => self.tenant.name.as_str(),
             Dimension::App => self.app.as_str(),
@@ -302,6 +321,9 @@ impl Dimensions {
             Dimension::Arm => self.routing.rollout.as_ref().map_or("", |of| of.arm.as_str()),
             Dimension::Tool => self.routing.tool.as_deref().unwrap_or(""),
             Dimension::Cache => self.routing.saved.map_or("", |_zero| CACHE_HIT),
+            Dimension::Environment => self.routing.attributes.environment.as_ref().map_or("", Name::as_str),
+            Dimension::Tag | Dimension::NamedTag(_) => self.routing.attributes.tags.as_str(),
+            Dimension::Label(_) => self.routing.attributes.labels.as_str(),
             Dimension::Hour | Dimension::Day | Dimension::Week | Dimension::Month | Dimension::User => "",
         }
     }

@@ -8,6 +8,7 @@
 //! This crate reads no clock, starts no thread and uses no network. All calls block on the disk, so do not make them on
 //! async tasks.
 
+mod attributes;
 mod coverage;
 mod dimensions;
 mod error;
@@ -24,6 +25,7 @@ mod sums;
 #[cfg(test)]
 mod tests;
 
+pub use attributes::AttributeName;
 pub use coverage::RevisionRange;
 pub use dimensions::{Dimension, Dimensions};
 pub use error::UsageStoreError;

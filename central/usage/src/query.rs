@@ -26,7 +26,7 @@ pub struct UsageFilter {
     pub since: Option<WallMs>,
     /// Calls that ended before this time.
     pub until: Option<WallMs>,
-    /// Required values, at most one per dimension and none for time. An empty string matches an absent value.
+    /// Required values, none for time. An empty string matches an absent value.
     pub equal: Vec<(Dimension, String)>,
     /// Calls of this end user.
     pub user: Option<UserHash>,
@@ -36,7 +36,7 @@ pub struct UsageFilter {
 
 impl UsageFilter {
     pub(crate) fn matches(&self, dims: &Dimensions) -> bool {
-        self.equal.iter().all(|(dimension, value)| dims.text(*dimension) == value)
+        self.equal.iter().all(|(dimension, value)| dims.has(*dimension, value))
             && self.tenants.as_ref().is_none_or(|tenants| tenants.contains(&dims.tenant))
     }
 }
@@ -102,6 +102,7 @@ impl UsageReader {
                 sums::COLUMNS
             )
         })?;
+        let rows_per_sum = if query.by.contains(&Dimension::Tag) { usize::MAX } else { 1 };
         let (mut rows, mut seen) = (select.query((first, end, to_sql_int(MAX_SUMS as u64 + 1), user))?, 0);
         while let Some(row) = rows.next()? {
             seen += 1;
@@ -110,8 +111,11 @@ impl UsageReader {
             }
             let Some(dims) = dims.get(&row.get(1)?) else { continue };
             let (hour, user): (i64, Option<i64>) = (row.get(0)?, row.get(2)?);
-            let values = query.by.iter().map(|by| value(*by, dims, hour, user)).collect();
-            groups.entry(values).or_default().add(&ReceiptTotal::read(row, 3)?);
+            let total = ReceiptTotal::read(row, 3)?;
+            for tag in dims.values(Dimension::Tag).take(rows_per_sum) {
+                let values = query.by.iter().map(|by| value(*by, dims, hour, user, tag)).collect();
+                groups.entry(values).or_default().add(&total);
+            }
             if groups.len() > MAX_GROUPS {
                 return Err(UsageStoreError::QueryTooLarge { what: "groups", most: MAX_GROUPS });
             }
@@ -133,7 +137,7 @@ impl UsageReader {
         filter: &UsageFilter,
     ) -> Result<BTreeSet<String>, UsageStoreError> {
         let all = matching_dims(&self.0, filter)?;
-        let values = all.values().map(|dims| dims.text(dimension));
+        let values = all.values().flat_map(|dims| dims.values(dimension));
         Ok(values.filter(|value| !value.is_empty()).map(str::to_owned).collect())
     }
 }
@@ -159,7 +163,7 @@ fn page(groups: BTreeMap<Vec<String>, ReceiptTotal>, query: &UsageQuery) -> Tota
     TotalsPage { groups, more, kept_from: None }
 }
 
-fn value(by: Dimension, dims: &Dimensions, hour: i64, user: Option<i64>) -> String {
+fn value(by: Dimension, dims: &Dimensions, hour: i64, user: Option<i64>, tag: &str) -> String {
     let day = hour.div_euclid(HOURS_PER_DAY);
     match by {
         Dimension::Hour => format!("{hour:010}"),
@@ -172,6 +176,7 @@ fn value(by: Dimension, dims: &Dimensions, hour: i64, user: Option<i64>) -> Stri
             format!("{:010}", start.0 / HOUR_MS / HOURS_PER_DAY.unsigned_abs())
         }
         Dimension::User => user.map(|user| UserHash(user.cast_unsigned()).to_string()).unwrap_or_default(),
+        Dimension::Tag => tag.to_owned(),
         other => dims.text(other).to_owned(),
     }
 }

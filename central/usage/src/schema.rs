@@ -168,7 +168,23 @@ ALTER TABLE incoming ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
 ";
 
 /// Migration from format 8 to 9: the savings of upstreams' prompt caches, which are 0 for older receipts. Packs stay valid.
+/// The environment, labels and tags become dimensions.
 const PROMPT_CACHES: &str = "
+ALTER TABLE dims RENAME TO dims_8;
+CREATE TABLE dims (
+    id INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL, tenant TEXT NOT NULL, app TEXT NOT NULL, key TEXT NOT NULL, model TEXT NOT NULL,
+    provider TEXT NOT NULL, region TEXT NOT NULL, served_by TEXT NOT NULL, operation TEXT NOT NULL,
+    outcome TEXT NOT NULL, code TEXT NOT NULL, provider_key TEXT NOT NULL, scenario TEXT NOT NULL,
+    requested_model TEXT NOT NULL, rule TEXT NOT NULL, rollout TEXT NOT NULL, arm TEXT NOT NULL,
+    tool TEXT NOT NULL, cache TEXT NOT NULL, environment TEXT NOT NULL, labels TEXT NOT NULL, tags TEXT NOT NULL,
+    UNIQUE (
+        tenant, app, key, model, provider, region, served_by, operation, outcome, code, kind, provider_key, scenario,
+        requested_model, rule, rollout, arm, tool, cache, environment, labels, tags
+    )
+);
+INSERT INTO dims SELECT *, '', '', '' FROM dims_8;
+DROP TABLE dims_8;
 ALTER TABLE receipts ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE hours ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE base ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;

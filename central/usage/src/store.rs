@@ -174,7 +174,8 @@ impl IdCache {
         let mut find = connection.prepare_cached(
             "SELECT id FROM dims WHERE kind = ? AND tenant = ? AND app = ? AND key = ? AND model = ? AND provider = ?
              AND region = ? AND served_by = ? AND operation = ? AND outcome = ? AND code = ? AND provider_key = ?
-             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ? AND tool = ? AND cache = ?",
+             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ? AND tool = ? AND cache = ?
+             AND environment = ? AND labels = ? AND tags = ?",
         )?;
         let tenant = dims.tenant.to_string();
         let found = find.query_row(dims.columns(&tenant), |row| row.get(0));

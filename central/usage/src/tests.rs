@@ -2,6 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "these tests damage a database's files")]
 
+mod attributes;
 mod crash;
 mod export;
 mod model;
@@ -50,6 +51,11 @@ fn receipt(seed: u64) -> Receipt {
             saved: (seed % 4 == 1).then_some(NanoUsd(seed % 3 * 500)),
             tool: (seed % 8 == 3).then(|| "get_issue".to_owned()),
             prompt_cache_saved: base::Since((seed % 5).cast_signed() * 300 - 300),
+            attributes: base::Since(wire::attributes::Attributes {
+                environment: seed.is_multiple_of(2).then(|| word("production")),
+                labels: wire::attributes::TextSet::from_lines(["", "team=a\nunit=b"][(seed % 2) as usize]),
+                tags: wire::attributes::TextSet::from_lines(["", "job:a", "beta"][(seed % 3) as usize]),
+            }),
         }),
         operation: Some(Operation::Chat),
         region: word("eu"),

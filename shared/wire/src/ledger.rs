@@ -225,7 +225,7 @@ pub struct Receipt {
     pub tenant_generation: Since<3, u64>,
 }
 
-/// The routing decisions that applied to a call.
+/// The routing decisions that applied to a call, its savings and its attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReceiptRouting {
     /// The routing rule that matched.
@@ -239,6 +239,9 @@ pub struct ReceiptRouting {
     /// The nano-dollars that the upstream's prompt cache saved, less the surcharge for writing to it.
     #[serde(default)]
     pub prompt_cache_saved: Since<3, i64>,
+    /// The caller's environment and labels, and the request's tags.
+    #[serde(default)]
+    pub attributes: Since<3, crate::attributes::Attributes>,
 }
 
 impl Receipt {

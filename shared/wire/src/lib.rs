@@ -5,6 +5,7 @@
 //! that it can be replaced in one file. Nothing here does I/O.
 
 pub mod acme;
+pub mod attributes;
 pub mod calendar;
 pub mod call;
 pub mod capture;

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use base::UserHash;
 use foldhash::fast::RandomState;
-use rusqlite::{Connection, params_from_iter};
+use rusqlite::{Connection, Row, params_from_iter};
 
 use super::SpendQuery;
 use crate::packs::{Source, UsageRow};
@@ -59,20 +59,23 @@ impl Groups {
         source: Source,
     ) -> Result<Self, UsageStoreError> {
         let filter = &query.filter;
-        // Every dimension but time and the end user is a column of the same name.
+        // Every dimension but time and the end user has a column.
         let column = |dimension: Dimension| match dimension {
             // The column has the tenant's id, which begins with its name.
             Dimension::Tenant => "substr(tenant, 1, instr(tenant || '@', '@') - 1)",
-            stored if !stored.is_time() && stored != Dimension::User => stored.as_str(),
+            stored if !stored.is_time() && stored != Dimension::User => stored.column(),
             _absent => "''",
         };
         let counts_calls = if source == Source::Receipts { sums::IS_CALL } else { "1" };
-        let mut sql = format!("SELECT id, {}, {counts_calls} FROM dims WHERE 1", column(query.by));
-        sql.extend(filter.equal.iter().map(|(dimension, _value)| format!(" AND {} = ?", column(*dimension))));
+        let (in_sets, equal): (Vec<_>, Vec<_>) =
+            filter.equal.iter().partition(|(dimension, _value)| dimension.is_in_set());
+        let sets = if in_sets.is_empty() { "" } else { ", labels, tags" };
+        let mut sql = format!("SELECT id, {}, {counts_calls}{sets} FROM dims WHERE 1", column(query.by));
+        sql.extend(equal.iter().map(|(dimension, _value)| format!(" AND {} = ?", column(*dimension))));
         sql.extend(
             filter.tenants.iter().map(|all| format!(" AND tenant IN ({})", vec!["?"; all.len()].join(","))),
         );
-        let values = filter.equal.iter().map(|(_dimension, value)| value.clone());
+        let values = equal.iter().map(|(_dimension, value)| value.clone());
         let tenants = filter.tenants.iter().flatten().map(ToString::to_string);
         let lowest: Option<i64> = connection.query_row("SELECT min(id) FROM dims", (), |row| row.get(0))?;
         let highest: Option<i64> = connection.query_row("SELECT max(id) FROM dims", (), |row| row.get(0))?;
@@ -84,7 +87,14 @@ impl Groups {
         let mut select = connection.prepare(&sql)?;
         let mut rows = select.query(params_from_iter(values.chain(tenants)))?;
         while let Some(row) = rows.next()? {
-            let text = row.get_ref(1)?.as_str().map_err(rusqlite::Error::from)?;
+            if !matches_sets(row, &in_sets)? {
+                continue;
+            }
+            let mut text = row.get_ref(1)?.as_str().map_err(rusqlite::Error::from)?;
+            // Sets of tags are summed whole, and split afterwards.
+            if query.by != Dimension::Tag {
+                text = query.by.values_in(text).next().unwrap_or_default();
+            }
             let group = match texts.get(text) {
                 Some(known) => *known,
                 None => {
@@ -126,9 +136,33 @@ impl Groups {
         Ok(Some(found))
     }
 
+    /// Replaces the values, which are sets of tags, by the single tags. Returns the new groups of each old one.
+    pub(super) fn split_tags(&mut self) -> Vec<Vec<usize>> {
+        let mut known: HashMap<Box<str>, usize, RandomState> = HashMap::default();
+        let sets = std::mem::take(&mut self.values);
+        let mut group_of = |tag: &str| {
+            *known.entry(tag.into()).or_insert_with(|| {
+                self.values.push(GroupValue::Text(tag.into()));
+                self.values.len() - 1
+            })
+        };
+        sets.iter().map(|set| Dimension::Tag.values_in(&set.text()).map(&mut group_of).collect()).collect()
+    }
+
     fn slot(&self, id: i64) -> usize {
         usize::try_from(id.wrapping_sub(self.lowest_id)).unwrap_or(usize::MAX)
     }
+}
+
+/// Whether the labels and tags of a row have all the required values.
+fn matches_sets(row: &Row<'_>, required: &[&(Dimension, String)]) -> Result<bool, rusqlite::Error> {
+    for (dimension, value) in required {
+        let stored = row.get_ref(dimension.column())?.as_str()?;
+        if !dimension.values_in(stored).any(|one| one == value) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Adds a value and returns its index.

@@ -11,7 +11,7 @@ use super::{PeriodTotals, SpendGroup, SpendPage, SpendQuery, Steps};
 use crate::packs::{self, Part, Source, UsageRow};
 use crate::query::MAX_SUMS;
 use crate::sums::to_sql_int;
-use crate::{HOUR_MS, ReceiptTotal, UsageStoreError};
+use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageStoreError};
 
 /// The sums of a scan in progress.
 pub(super) struct SpendScan<'a> {
@@ -146,7 +146,24 @@ impl<'a> SpendScan<'a> {
         Some(PeriodTotals { current: current.unwrap_or_default(), previous: previous.unwrap_or_default() })
     }
 
-    pub(super) fn finish(self, query: &SpendQuery) -> SpendPage {
+    /// Turns the totals of sets of tags into those of single tags. Returns the groups of each set.
+    fn split_tags(&mut self) -> Vec<Vec<usize>> {
+        let of_sets = self.groups.split_tags();
+        for totals in [&mut self.current, &mut self.previous] {
+            let whole = std::mem::replace(totals, vec![None; self.groups.values.len()]);
+            for (total, tags) in whole.iter().zip(&of_sets) {
+                for tag in tags {
+                    if let (Some(total), Some(sum)) = (total, totals.get_mut(*tag)) {
+                        sum.get_or_insert_default().add(total);
+                    }
+                }
+            }
+        }
+        of_sets
+    }
+
+    pub(super) fn finish(mut self, query: &SpendQuery) -> SpendPage {
+        let of_sets = if query.by == Dimension::Tag { self.split_tags() } else { Vec::new() };
         // Ties are in the order of their values.
         let sort_key = |(group, value)| {
             let PeriodTotals { current, previous } = self.totals_of(group)?;
@@ -169,9 +186,12 @@ impl<'a> SpendScan<'a> {
             groups.push(SpendGroup { value: value.text(), totals, costs });
         }
         for (group, step, cost) in self.costs {
-            let charted = rank_of_group.get(group as usize).and_then(|rank| groups.get_mut(*rank));
-            if let Some(sum) = charted.and_then(|charted| charted.costs.get_mut(usize::from(step))) {
-                *sum = sum.saturating_add(cost);
+            let own = [group as usize];
+            for group in of_sets.get(group as usize).map_or(&own[..], Vec::as_slice) {
+                let charted = rank_of_group.get(*group).and_then(|rank| groups.get_mut(*rank));
+                if let Some(sum) = charted.and_then(|charted| charted.costs.get_mut(usize::from(step))) {
+                    *sum = sum.saturating_add(cost);
+                }
             }
         }
         let mut totals = PeriodTotals::default();
