@@ -216,6 +216,7 @@ impl CentralNode {
         let (trace_stopper, until) = StopHandle::new();
         let tracer = tracer(host, &config, &credentials.identity(), &metrics, until).await?;
         let serving = egress_options(&credentials, &config, host).await?;
+        let serving = serving.with_queues(host, |name| metrics.queue(name));
         let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme(), config.acme.is_some());

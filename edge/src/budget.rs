@@ -255,6 +255,13 @@ impl Budgets {
         &self.shared.intents
     }
 
+    /// Whether calls are refused because they could not be recorded.
+    pub(crate) fn lacks_storage(&self) -> bool {
+        let BudgetsInner { spool_full, journal_full, backlogged, intents, .. } = &*self.shared;
+        [spool_full, journal_full, backlogged].iter().any(|flag| flag.load(Ordering::Relaxed))
+            || intents.is_failing()
+    }
+
     /// Whether a session with central is established.
     pub(crate) fn is_attached(&self) -> bool {
         self.shared.state.lock().wallet.is_attached()
@@ -309,7 +316,7 @@ impl Budgets {
             }
             HoldDecision::Wait { id, until } => {
                 let (answer, receiver) = oneshot::channel();
-                state.waiting.insert(id, tenant, answer);
+                state.waiting.insert(id, tenant, answer, now);
                 let waiting = PendingHold::new(self.clone(), id, until, receiver);
                 Ok(HoldAttempt::Waiting { waiting, for_credit: state.wallet.lacks_credit(id) })
             }
@@ -398,7 +405,7 @@ impl BudgetsState {
                 return;
             }
             for (id, answer) in decided {
-                let undelivered = match self.waiting.remove(id) {
+                let undelivered = match self.waiting.remove(id, answer.is_ok()) {
                     Some(caller) => caller.send(answer).err(),
                     None => Some(answer),
                 };

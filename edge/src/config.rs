@@ -179,8 +179,8 @@ impl NodeLimits {
 impl Default for NodeLimits {
     fn default() -> Self {
         Self {
-            limits: Limits { concurrency: Some(8_192), streams: Some(8_192), ..Limits::default() },
-            connections: 16_384,
+            limits: Limits { concurrency: Some(16_384), streams: Some(16_384), ..Limits::default() },
+            connections: 32_768,
             streams_per_connection: 128,
             header_bytes: 32 * 1024,
             body_bytes: 32 * 1024 * 1024,

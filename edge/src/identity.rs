@@ -108,6 +108,14 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// The environment and the labels of the caller's key, app and tenant.
+    pub(crate) fn attributes(&self) -> wire::attributes::Attributes {
+        let catalog = self.snapshot().catalog();
+        let policies = self.principal().definition(catalog).map(|key| rules::caller_policies(catalog, key));
+        let [key, app, tenant] = policies.unwrap_or_default();
+        wire::attributes::Attributes::of_caller([tenant, app, key])
+    }
+
     /// The regions that the call must stay in; always includes this edge's.
     pub(crate) const fn residency(&self) -> &Residency {
         &self.residency

@@ -24,6 +24,7 @@ pub(crate) mod quic;
 mod response;
 mod shares;
 mod stalls;
+pub(crate) mod tags;
 mod unread;
 
 use std::future::Future;

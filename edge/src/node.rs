@@ -12,6 +12,7 @@ mod handle;
 pub(crate) mod peers;
 mod placement;
 mod queries;
+mod readiness;
 mod sealed_file;
 mod start_gate;
 mod traces;
@@ -278,6 +279,7 @@ async fn start_background_tasks(
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
     erasure::start(edge, objects, &config.data, background.clone());
     dns::start(geo, edge, edge.dispatcher.mesh(), background);
+    drop(host.spawn("readiness", readiness::watch(Arc::clone(edge), background.clone())));
     watch_tokenizers(edge, config.tokenizers.clone(), background.clone());
     drop(host.spawn(
         "flows",
@@ -346,9 +348,8 @@ async fn egress_options(
     };
     let tls = egress::UpstreamTls::new(host, &pem).map_err(|error| refused(&error))?;
     let memory = || MemoryBudget::new(config.node_limits.held_bytes);
-    let queue = metrics.queue("server");
-    let defaults = EgressOptions::new(identity.node.clone());
-    Ok(EgressOptions { tls: Some(tls), bodies: memory(), responses: memory(), queue, ..defaults })
+    let defaults = EgressOptions::new(identity.node.clone()).with_queues(host, |name| metrics.queue(name));
+    Ok(EgressOptions { tls: Some(tls), bodies: memory(), responses: memory(), ..defaults })
 }
 
 /// Serves clients until `drain`.

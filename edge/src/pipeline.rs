@@ -26,6 +26,7 @@
 //! | [`destination`] | Decides whether the caller's data may go to a model, and under which budgets and guardrails. |
 //! | [`convert`] | Parses the body in the client's dialect, and later writes it in the target's. |
 //! | [`upload`], [`store`], [`websocket`] | Bodies within their limits; stored responses; the WebSocket protocol. |
+//! | [`pacing`] | Holds a request back, or sheds it, while the node's processors are saturated. |
 //! | [`request`] | An authenticated request and the stages' findings about it. |
 //! | [`arrival`] | The request head and its origin. |
 //! | [`overrides`] | The timeouts, strategy and region that a request sets. |
@@ -46,6 +47,7 @@ pub(crate) mod mcp;
 pub(crate) mod mcp_servers;
 pub(crate) mod observe;
 pub(crate) mod overrides;
+pub(crate) mod pacing;
 pub(crate) mod realtime;
 pub(crate) mod receive;
 pub(crate) mod references;
@@ -89,6 +91,7 @@ use settle::{CallHook, CallHooks};
 pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) -> HandlerResult {
     // Authentication comes before the body is read, so that an unauthenticated client cannot upload much.
     let mut request = edge.authenticate_call(arrival)?;
+    edge.pacer.wait(&request).await?;
     request.attribute_to_token_user();
     edge.reporter.sample(&mut request);
 
@@ -111,8 +114,9 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) 
         }
         // A guard's time is not part of the upload, and a replay does not pay for a guard again.
         optional.policy = edge.guardrails.check(request, &mut received, || call_runner(edge)).await?;
-        let mut call = edge.router.apply_rules(request, received.call).await?;
+        let call = edge.router.apply_rules(request, received.call).await?;
         received.references.confine(&edge.router, request, &call);
+        let mut call = receive::remove_tags(&edge.node, request, call)?;
         optional.clearance = Clearance::if_repeatable(request, call.model());
         let digest = cache::stale_digest(request, &call, received.content);
         let recorder = received.references.authorize(&edge.responses, request, &call).await?;

@@ -57,6 +57,7 @@ pub(crate) struct RegionSteering {
     /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
     pub(crate) neighbours: Lock<Neighbours>,
+    pub(crate) readiness: Lock<edge_core::readiness::Readiness>,
     /// The latest plan from central.
     pub(crate) plan: watch::Sender<CurrentPlan>,
     /// This edge's latest report to central.
@@ -89,6 +90,7 @@ impl RegionSteering {
             audit: Lock::default(),
             silent: watch::Sender::default(),
             neighbours: Lock::default(),
+            readiness: Lock::default(),
             plan: watch::Sender::default(),
             digest: watch::Sender::default(),
             fleet: Lock::default(),

@@ -150,7 +150,7 @@ impl TokenCounter {
             return self.0.count_input(operation, json, tokenizers);
         }
         let (shared, json) = (Arc::clone(&self.0), json.clone());
-        let counting = host.compute(move || shared.count_input(operation, &json, tokenizers));
+        let counting = host.compute_for_request(move || shared.count_input(operation, &json, tokenizers));
         // Without a count, the byte length bounds the input.
         counting.await.unwrap_or_default()
     }

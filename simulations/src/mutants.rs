@@ -77,6 +77,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         }
         Mutant::ToolCallRetried | Mutant::FailedToolCallFree => &["mcp-tools"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
+        Mutant::OverloadIgnored => &["overload"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]
         }

@@ -11,8 +11,9 @@ pub(crate) fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// Returns the host of a node, and logs the settings that cannot be used.
+/// Returns the host of a node, raises its limit of open files, and logs the settings that cannot be used.
 pub(crate) fn node_host() -> Host {
+    runtime::open_files::raise();
     #[expect(clippy::disallowed_methods, reason = "the executable reads the environment here")]
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));

@@ -134,6 +134,7 @@ pub(crate) fn with_logging(filter: &str, as_json: bool, run: impl FnOnce() -> Cl
 
 /// Runs a demo model server until it receives a shutdown signal.
 pub(crate) fn demo(arguments: Demo) -> CliResult {
+    runtime::open_files::raise();
     let options = DemoOptions {
         listen: arguments.listen,
         name: arguments.name,

@@ -10,6 +10,7 @@ pub mod estimate;
 pub mod generation;
 pub mod limits;
 pub mod plan;
+pub mod readiness;
 pub mod retry;
 pub mod score;
 pub mod spending;

@@ -88,7 +88,8 @@ impl FailedAttempt {
     }
 
     /// Whether the target had no free slot, so that no upstream was called.
-    const fn is_full(&self) -> bool {
+    #[must_use]
+    pub const fn is_full(&self) -> bool {
         matches!(self.code, Code::ModelOverloaded) && !self.reached_upstream
     }
 }

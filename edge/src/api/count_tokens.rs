@@ -29,6 +29,7 @@ pub(crate) async fn handle(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let mut request = edge.authenticate_call(arrival)?;
+    edge.pacer.wait(&request).await?;
     let counted = count(edge, &mut request, body).await;
     counted.map_err(|rejection| edge.reporter.reject(&request, rejection))
 }

@@ -1,8 +1,5 @@
 //! Informational endpoints: the model list, health checks and metrics.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
 use base::{Code, KeyHash};
 use bytes::Bytes;
 use dialect::{ClientApi, ListedModel, anthropic, gemini, openai};
@@ -114,15 +111,7 @@ pub(crate) fn health() -> Response<ResponseBody> {
 
 /// Readiness check; the body gives the reason if the node is not ready.
 pub(crate) fn ready(edge: &Edge) -> Response<ResponseBody> {
-    let why = if edge.node.draining.is_requested() || edge.node.lame_duck.load(Ordering::Relaxed) {
-        "draining"
-    } else if edge.snapshots.age(edge.host.now()) == Duration::MAX {
-        "no configuration yet"
-    } else if !edge.warm.load(Ordering::Relaxed) {
-        "warming up"
-    } else {
-        return text(StatusCode::OK, "ready\n".to_owned());
-    };
+    let Some(why) = edge.why_not_ready() else { return text(StatusCode::OK, "ready\n".to_owned()) };
     text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
 }
 

@@ -177,7 +177,14 @@ impl PendingHold {
                 return self.stop_waiting().map_err(|_short| BudgetError::StorageFull);
             }
             let now = self.budgets.shared.host.now();
-            let Some(next) = self.budgets.update(|state| state.wallet.review(self.id, queue, now)) else {
+            let Some(next) = self.budgets.update(|state| {
+                let sheds = state.wallet.is_attached() && state.waiting.is_shedding(self.id);
+                state.wallet.review(
+                    self.id,
+                    if sheds { queue.min(upstream::TARGET_DELAY) } else { queue },
+                    now,
+                )
+            }) else {
                 break;
             };
             self.until = next;
@@ -193,7 +200,7 @@ impl PendingHold {
             return answered.map_err(|refused| self.budgets.reject_waiter(refused));
         }
         let refused = self.budgets.update(|state| {
-            state.waiting.remove(self.id);
+            state.waiting.abandon(self.id);
             state.wallet.cancel_wait(self.id)
         });
         match refused {

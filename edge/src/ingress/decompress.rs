@@ -85,7 +85,7 @@ impl ContentCoding {
             let _window = window;
             work.decode_up_to(usize::MAX).map(|_ended| work.output.finish())
         };
-        host.compute(finish).await.map_err(|_shutting_down| BodyError::Truncated)?
+        host.compute_for_request(finish).await.map_err(|_shutting_down| BodyError::Truncated)?
     }
 
     fn decoder(self, body: Bytes) -> Result<Decoder, BodyError> {

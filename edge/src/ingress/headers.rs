@@ -3,8 +3,9 @@
 use base::{Name, Priority, UserHash};
 use http::{HeaderMap, HeaderName, Uri};
 use ring::digest;
+use wire::attributes::TextSet;
 
-use super::query;
+use super::{query, tags};
 
 /// Identifies the conversation, so that its calls reach a warm prompt cache.
 const SESSION: &str = "x-portolan-session";
@@ -59,10 +60,12 @@ pub(crate) const UNREACHED_HEADER: &str = "x-portolan-unreached";
 /// Carries the usage charged for a non-streaming response, if that is an estimate.
 pub(crate) const USAGE_HEADER: HeaderName = HeaderName::from_static("x-portolan-usage");
 
-/// Values of the attribution headers: scenario, end user, priority and session.
+/// Values of the attribution headers: scenario, tags, end user, priority and session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attribution {
     pub(crate) scenario: Option<Name>,
+    /// The tags of the headers and, once it is read, of the body.
+    pub(crate) tags: TextSet,
     /// Hash of the end user; calls that name none count as one user.
     pub(crate) user: u64,
     /// Requested priority; the key's priority caps it.
@@ -90,6 +93,7 @@ impl Attribution {
 pub(crate) fn parse_attribution(headers: &HeaderMap) -> Result<Attribution, InvalidHeaderError> {
     Ok(Attribution {
         scenario: scenario(headers)?,
+        tags: tags::from_headers(headers).map_err(InvalidHeaderError)?,
         user: user(headers)?,
         priority: priority(headers)?,
         session: headers.get(SESSION).map(|name| crc32c::crc32c(name.as_bytes()).into()),

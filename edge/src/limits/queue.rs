@@ -162,16 +162,13 @@ impl LimitQueue {
     }
 }
 
-/// The limiter that a call competes for with other tenants: that of its first model. All others belong to its own
-/// tenant.
+/// The full limiter that a call waits for. That of its first model takes precedence, since other tenants compete for it.
 fn contended_limiter(candidates: &[ModelLimitRequest], now: Mono) -> ResourceId {
-    let mut limit_requests =
-        candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
-    let full = |limit_request: &&LimitRequest| {
-        limit_request.level == LimitLevel::Model
-            && limit_request.limiter.lock().check(now, &limit_request.cost).is_err()
-    };
-    limit_requests.find(full).map_or_else(ResourceId::default, |limit_request| {
+    let all = || candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
+    let full =
+        |limit_request: &&LimitRequest| limit_request.limiter.lock().check(now, &limit_request.cost).is_err();
+    let of_model = all().filter(|limit_request| limit_request.level == LimitLevel::Model);
+    of_model.chain(all()).find(full).map_or_else(ResourceId::default, |limit_request| {
         ResourceId(Arc::as_ptr(&limit_request.limiter).addr() as u64)
     })
 }

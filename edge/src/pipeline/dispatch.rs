@@ -424,10 +424,11 @@ impl Dispatcher {
             RetryDecision::Failover { same_target: Some(SameTargetRetry::Queue) } => {
                 Some(Some(SameTargetRetry::Queue))
             }
-            RetryDecision::Failover { same_target } => {
-                (is_free || attempt_result.is_refusal() || self.retry_budget.lock().try_withdraw(now))
-                    .then_some(same_target)
-            }
+            RetryDecision::Failover { same_target } => (is_free
+                || attempt_result.is_refusal()
+                || attempt_result.is_full()
+                || self.retry_budget.lock().try_withdraw(now))
+            .then_some(same_target),
         }
     }
 

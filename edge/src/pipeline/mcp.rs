@@ -67,6 +67,9 @@ pub(crate) async fn handle(
         Ok(request) => request,
         Err(rejection) => return rejection_response(&edge.node, rejection, &reply_to),
     };
+    if let Err(rejection) = edge.pacer.wait(&request).await {
+        return rejection_response(&edge.node, rejection, &reply_to);
+    }
     request.attribute_to_token_user();
     let (headers, caller, now) =
         (std::mem::take(&mut request.arrival.headers), request.caller.clone(), request.arrival.at);

@@ -5,6 +5,7 @@ use std::pin::pin;
 use base::UserHash;
 use bytes::Bytes;
 use json::OutlinedJson;
+use wire::attributes::TextSet;
 use wire::catalog::Operation;
 
 use crate::identity::Caller;
@@ -19,7 +20,7 @@ use crate::pipeline::request::{CallRequest, RequestDetails};
 use crate::pipeline::store::ResponseStore;
 use crate::pipeline::upload::body::{hold_copy, read_body};
 use crate::pipeline::upload::infer::InferUpload;
-use crate::pipeline::upload::{MultipartForm, Uploads, end_user, json_text, media_type};
+use crate::pipeline::upload::{MultipartForm, Uploads, body_tags, end_user, json_text, media_type};
 use crate::rejection::Rejection;
 
 /// A parsed request that has not passed its guardrails yet.
@@ -30,6 +31,8 @@ pub(crate) struct ReceivedCall {
     pub(crate) content: Bytes,
     /// The end user that the body names.
     pub(crate) user: Option<UserHash>,
+    /// The tags of the headers and the body.
+    tags: TextSet,
 }
 
 /// Reads a call. If its body is slow to arrive, the upload counts against the caller's limits.
@@ -45,6 +48,7 @@ pub(crate) async fn read(
         admission.read_under_limits(caller, arrival.target.form.api, reading).await?
     };
     arrival.attribution.default_user(received.user);
+    arrival.attribution.tags = received.tags.clone();
     Ok(received)
 }
 
@@ -59,6 +63,7 @@ pub(crate) async fn read_call(
 ) -> Result<ReceivedCall, Rejection> {
     let (node, target, headers) = (&*uploads.node, &arrival.target, &arrival.headers);
     let user;
+    let mut tags = arrival.attribution.tags.clone();
     let ((call, references), content) = if target.verb == CallKind::MappedInfer {
         let upload = Box::pin(InferUpload::read(uploads, arrival, caller, body)).await?;
         details.bytes_in = upload.size;
@@ -71,6 +76,7 @@ pub(crate) async fn read_call(
             form.set_text("model", deployment);
         }
         details.bytes_in = form.size();
+        body_tags::take_from_form(&mut form, &mut tags)?;
         user = form.text("user").ok().flatten().and_then(|name| user_hash(name.as_bytes()));
         let content = Bytes::copy_from_slice(form.digest());
         ((Box::pin(convert::read_multipart(target, form)).await?, References::default()), content)
@@ -85,6 +91,7 @@ pub(crate) async fn read_call(
             json = convert::outline(target, replace(node, caller, json, copy)?);
         }
         user = end_user::from_json(target.form.api, json.outline());
+        details.has_body_tags = is_text && body_tags::read_json(target.form.api, json.outline(), &mut tags)?;
         if let Some(deployment) = target.deployment() {
             let copy =
                 dialect::openai::with_model(json.body(), deployment).map_err(convert::ParseError::Body)?;
@@ -95,7 +102,20 @@ pub(crate) async fn read_call(
     if arrival.idempotency_key.is_some() {
         (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
     }
-    Ok(ReceivedCall { call, references, content, user })
+    Ok(ReceivedCall { call, references, content, user, tags })
+}
+
+/// Removes the tags from a call's body. Routing rules may read them, so this follows those.
+pub(crate) fn remove_tags(
+    node: &NodeContext,
+    request: &CallRequest,
+    call: ParsedCall,
+) -> Result<ParsedCall, Rejection> {
+    if !request.details.has_body_tags {
+        return Ok(call);
+    }
+    let edit = |body: &[u8]| hold_copy(node, &request.caller, body_tags::without_tags(body));
+    Ok(call.rewritten(&request.arrival.target, &edit)?.with_rule_of(call))
 }
 
 /// Replaces a body by its edited copy, also in the memory budget.

@@ -29,6 +29,8 @@ pub(crate) struct RequestDetails {
     pub(crate) requested_model: Option<ModelName>,
     pub(crate) stream: bool,
     pub(crate) bytes_in: u64,
+    /// Whether the body has tags that must not reach an upstream.
+    pub(crate) has_body_tags: bool,
     /// The routing rule that applies.
     pub(crate) rule: Option<Name>,
     /// Whether the request reads or creates stored objects.

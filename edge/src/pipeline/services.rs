@@ -1,7 +1,8 @@
 //! Builds the service of each stage, and authenticates callers. Only the modules that run stages see [`Edge`].
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use base::KeyHash;
 use egress::EgressOptions;
@@ -23,6 +24,7 @@ use crate::pipeline::guardrails::Guardrails;
 use crate::pipeline::idempotency::{IdempotencyClient, IdempotencyStore};
 use crate::pipeline::mcp_servers::McpServers;
 use crate::pipeline::observe::CallReporter;
+use crate::pipeline::pacing::RequestPacer;
 use crate::pipeline::request::{CallRequest, RequestDetails};
 use crate::pipeline::routing::Router;
 use crate::pipeline::settle::Settlement;
@@ -43,6 +45,7 @@ pub(crate) struct Edge {
     pub(crate) cors: CorsOrigins,
     /// Set once mesh links and upstream pools are connected, or warm-up has timed out.
     pub(crate) warm: AtomicBool,
+    pub(crate) pacer: RequestPacer,
     pub(crate) uploads: Uploads,
     /// Stored responses of the Responses API, and the ids that providers have given to tenants.
     pub(crate) responses: Arc<ResponseStore>,
@@ -70,6 +73,7 @@ impl Edge {
         stop: &StopToken,
     ) -> Self {
         let node = Arc::new(node);
+        let pacer = RequestPacer::new(&node, &egress.cpu_gate);
         let replicas = egress::Egress::new(&node.host, egress.clone());
         let router = Arc::new(Router::new(&node, &budgets, replicas.prefixes()));
         let admission = Arc::new(Admission::new(&node, &router.view, &budgets));
@@ -84,6 +88,7 @@ impl Edge {
             token_verifier: TokenVerifier::new(&node.host, &node.snapshots),
             cors: config.cors.clone(),
             warm: AtomicBool::new(false),
+            pacer,
             uploads: Uploads::new(&node, config),
             responses: ResponseStore::start(&node, config, links, reply_memory, stop.clone()),
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
@@ -99,6 +104,23 @@ impl Edge {
             settlement,
             reporter,
         }
+    }
+
+    /// The stage of its start or shutdown in which the edge takes no clients.
+    pub(crate) fn why_not_serving(&self) -> Option<&'static str> {
+        if self.node.draining.is_requested() || self.node.lame_duck.load(Ordering::Relaxed) {
+            Some("draining")
+        } else if self.snapshots.age(self.host.now()) == Duration::MAX {
+            Some("no configuration yet")
+        } else {
+            (!self.warm.load(Ordering::Relaxed)).then_some("warming up")
+        }
+    }
+
+    /// The reason why load balancers and DNS should send clients elsewhere.
+    pub(crate) fn why_not_ready(&self) -> Option<&'static str> {
+        let withdrawn = self.dispatcher.regions().readiness.lock().withdrawn();
+        self.why_not_serving().or_else(|| Some(withdrawn?.reason()))
     }
 
     /// Starts a call: takes a slot of the node's limiter before any of the body is read.

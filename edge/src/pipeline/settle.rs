@@ -34,6 +34,7 @@ mod risk;
 mod rollout;
 mod segments;
 mod service;
+mod tags;
 pub(crate) mod wait_group;
 
 use std::sync::Arc;
@@ -486,6 +487,7 @@ impl OpenCall {
                 rule: self.details.rule.clone(),
                 rollout: self.rollout_arm(),
                 tool: self.billing.tool.clone(),
+                attributes: Since(self.attributes()),
                 prompt_cache_saved: Since(
                     self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
                 ),

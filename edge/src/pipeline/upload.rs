@@ -2,6 +2,7 @@
 //! the size, and each attempt reads the form again (decision 0018).
 
 pub(crate) mod body;
+pub(crate) mod body_tags;
 pub(crate) mod end_user;
 mod generated;
 pub(crate) mod infer;

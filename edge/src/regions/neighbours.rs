@@ -68,6 +68,9 @@ impl RegionSteering {
             }
             if report.sequence >= newest {
                 newest = report.sequence;
+                if let Some(LoadSignal::Impairments(theirs)) = report.signals.last().filter(|_| is_sibling) {
+                    self.readiness.lock().on_report(&peer.node, theirs.0, now);
+                }
                 neighbour.apply_report(report, is_sibling, now);
             }
             for replica in changed {
@@ -86,7 +89,7 @@ impl Neighbour {
                 LoadSignal::InFlight { replica, calls, prefill_us } if is_sibling => {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
-                LoadSignal::InFlight { .. } => {}
+                LoadSignal::InFlight { .. } | LoadSignal::Impairments(_) => {}
                 LoadSignal::Speed(speed) => self.speeds.extend([speed.0]),
             }
         }

@@ -246,7 +246,10 @@ impl RegionTicker {
             pool.router.lock().apply_load_report(home, load, now, self.regions.rng.next_u64());
             loads.push(LoadSignal::Load(pool.id, load));
         }
-        let in_flight = siblings::in_flight_signals(egress.in_flight());
+        let mut in_flight = siblings::in_flight_signals(egress.in_flight());
+        if self.edge.host.formats().in_force() >= 3 {
+            in_flight.push(LoadSignal::Impairments(base::Only(self.regions.readiness.lock().report())));
+        }
         for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
             let signals = if edge.region == self.edge.region { &in_flight } else { &loads };
             for signals in

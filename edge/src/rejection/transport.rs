@@ -6,7 +6,7 @@ use dialect::framing::multipart::MultipartError;
 
 use crate::ingress::headers::{InvalidHeaderError, PRIORITY, USER};
 use crate::ingress::idempotency_key::IDEMPOTENCY_KEY;
-use crate::ingress::{BodyAbortedError, BodyError, PathError};
+use crate::ingress::{BodyAbortedError, BodyError, PathError, tags};
 use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 
 impl Rejection {
@@ -49,6 +49,7 @@ impl From<InvalidHeaderError> for Rejection {
             USER => "1 to 256 bytes, once",
             IDEMPOTENCY_KEY => "1 to 255 printable ASCII characters, once",
             PRIORITY => "`interactive` or `batch`, once",
+            _ if tags::HEADERS.contains(&name) => tags::EXPECTED,
             _scenario => "one name of letters, digits, `-`, `_` and `.`",
         };
         Self::new(

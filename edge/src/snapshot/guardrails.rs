@@ -3,10 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use base::{Name, SharedMap};
-use egress::FetchPool;
+use egress::{FairSemaphore, FetchPool};
 use guardrails::{Action, RuleSet, RuleSpec};
 use ring::digest::{self, Digest, SHA256};
-use tokio::sync::Semaphore;
 use wire::catalog::guardrail::{GuardrailMode, GuardrailOptions};
 use wire::catalog::{Catalog, Guardrail};
 
@@ -23,7 +22,7 @@ pub(crate) struct CompiledGuardrail {
     pub(crate) rules: Option<RuleSet>,
     redaction: OnceLock<Option<RuleSet>>,
     /// Limits the concurrent calls of an external guard.
-    pub(crate) slots: Semaphore,
+    pub(crate) slots: OnceLock<Arc<FairSemaphore>>,
     pub(crate) connections: FetchPool,
 }
 
@@ -47,7 +46,6 @@ impl GuardrailTable {
 
 impl CompiledGuardrail {
     fn new(definition: &Guardrail) -> Self {
-        let concurrency = definition.external().map_or(0, |guard| guard.concurrency);
         Self {
             digest: digest::digest(&SHA256, &serde_json::to_vec(definition).unwrap_or_default()),
             rules: compile(
@@ -55,7 +53,7 @@ impl CompiledGuardrail {
                 (definition.mode == GuardrailMode::Observe).then_some(Action::Observe),
             ),
             redaction: OnceLock::new(),
-            slots: Semaphore::new((concurrency as usize).min(Semaphore::MAX_PERMITS)),
+            slots: OnceLock::new(),
             connections: FetchPool::default(),
             definition: definition.clone(),
         }

@@ -103,6 +103,8 @@ mutants! {
     PaceIgnored,
     /// A call stays in the queue after its client disconnects.
     WaiterKept,
+    /// An overloaded queue serves its oldest call first, and sheds nothing.
+    OverloadIgnored,
     /// Queues ignore tenant weights.
     WeightIgnored,
     /// Batch calls have the same queue priority as interactive ones.

@@ -211,6 +211,18 @@ impl ExchangeError {
         )
     }
 
+    /// Takes the blame for a failure to connect off the upstream, if this node can open no socket.
+    fn unless_local(self, host: &runtime::Host) -> Self {
+        if !host.lacks_sockets() {
+            return self;
+        }
+        let local = Self::without_health_signal(
+            Code::Overloaded,
+            "this node cannot open more connections; try again shortly",
+        );
+        Self { wait_ms: Some(RETRY_AFTER_MS), upstream_message: self.upstream_message, ..local }
+    }
+
     /// A reused connection closed after the request was written. Healthy servers close idle connections at any moment.
     fn stale_connection() -> Self {
         Self {

@@ -74,6 +74,8 @@ pub struct EgressOptions {
     pub queue_limits: QueueLimits,
     /// Metrics of those queues.
     pub queue: QueueMetrics,
+    /// Paces the requests that the node starts.
+    pub cpu_gate: Arc<crate::CpuGate>,
     /// Metrics of provider keys.
     pub keys: KeyMetrics,
     /// Exports spans.
@@ -103,10 +105,18 @@ impl EgressOptions {
             min_idle: 1,
             queue_limits: QueueLimits { total: 256, per_tenant: 128, batch_aging: Duration::from_secs(10) },
             queue: QueueMetrics::default(),
+            cpu_gate: Arc::default(),
             keys: KeyMetrics::default(),
             tracer: Tracer::default(),
             captures: crate::CaptureStore::default(),
         }
+    }
+
+    /// These options with a gate that follows the processors of `host`, and with each queue's `metrics`.
+    #[must_use]
+    pub fn with_queues(self, host: &Host, metrics: impl Fn(&'static str) -> QueueMetrics) -> Self {
+        let cpu_gate = Arc::new(crate::CpuGate::new(host, crate::ThreadPool::Async, metrics("cpu")));
+        Self { queue: metrics("server"), cpu_gate, ..self }
     }
 }
 

@@ -23,6 +23,7 @@ use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamRespon
 /// The attempts of one call so far.
 struct AttemptHistory<'a> {
     shared: &'a EgressState,
+    call: &'a CallHead,
     /// Set if this node traces the call.
     trace: Option<TraceContext>,
     tried: TriedTargets,
@@ -142,9 +143,10 @@ impl Egress {
 }
 
 impl<'a> AttemptHistory<'a> {
-    fn new(shared: &'a EgressState, call: &CallHead, progress: Option<&'a mut CallProgress>) -> Self {
+    fn new(shared: &'a EgressState, call: &'a CallHead, progress: Option<&'a mut CallProgress>) -> Self {
         Self {
             shared,
+            call,
             trace: shared.options.tracer.sampled_context(call.traceparent.as_deref()),
             tried: TriedTargets::excluded_for(shared, call),
             current: None,
@@ -271,6 +273,11 @@ impl Drop for AttemptHistory<'_> {
             usage = attempt_progress.usage.as_deref().copied();
             self.reached |= attempt_progress.reached_upstream();
             self.record_hop(&attempt_progress, None, Code::CallerGone, usage);
+            if self.call.queue_timeout_ms > 0
+                && let Some(queue) = self.shared.queue(&self.call.model)
+            {
+                queue.record_abandoned(&self.call.tenant, self.call.priority);
+            }
         }
         if let Some(progress) = self.progress.take() {
             *progress = CallProgress::Known(CallTail {

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::work::{Reporting, Timed};
-use crate::{ByteStream, Disk, Environment, FormatLevels, HostParts, StreamListener};
+use crate::{ByteStream, Disk, Environment, FormatLevels, HostParts, SchedulerLoad, StreamListener};
 
 tokio::task_local! {
     static CURRENT: Host;
@@ -148,6 +148,34 @@ impl Host {
         let (done, result) = oneshot::channel();
         self.parts.tasks.compute(Box::new(move || drop(done.send(work()))));
         result.await.map_err(|_dropped| JoinError)
+    }
+
+    /// As [`Host::compute`], for work that grows with the number of requests. New ones wait while there is too much of it.
+    ///
+    /// # Errors
+    /// [`JoinError`] if the work panicked or the process is shutting down.
+    pub async fn compute_for_request<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let job = self.parts.tasks.count_request_job();
+        self.compute(move || {
+            let _counted = job;
+            work()
+        })
+        .await
+    }
+
+    /// The load on the host's threads; `None` if work takes no time, as in a simulation.
+    #[must_use]
+    pub fn scheduler_load(&self) -> Option<SchedulerLoad> {
+        self.parts.tasks.load()
+    }
+
+    /// See [`crate::HostNetwork::lacks_sockets`].
+    #[must_use]
+    pub fn lacks_sockets(&self) -> bool {
+        self.parts.net.lacks_sockets()
     }
 
     /// Binds a datagram socket for QUIC. Port 0 picks a free port.

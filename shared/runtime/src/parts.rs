@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::{Mono, WallMs};
 use tokio::task::AbortHandle;
 
-use crate::{Disk, HostNetwork};
+use crate::{Disk, HostNetwork, SchedulerLoad};
 
 /// A boxed future, as object-safe traits require.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -29,6 +29,16 @@ pub trait TaskSpawner: fmt::Debug + Send + Sync {
 
     /// Runs blocking or CPU-heavy `work` off the async worker threads, or inline in a simulation.
     fn compute(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// A token that counts in [`SchedulerLoad::request_jobs`] until it is dropped.
+    fn count_request_job(&self) -> Option<Arc<()>> {
+        None
+    }
+
+    /// The current load; `None` if work takes no time, as in a simulation.
+    fn load(&self) -> Option<SchedulerLoad> {
+        None
+    }
 }
 
 /// A source of cryptographically secure random bytes.

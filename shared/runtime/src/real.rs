@@ -12,12 +12,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base::{Mono, WallMs};
 use tokio::task::AbortHandle;
 
-use crate::{BoxFuture, Entropy, HostClock, HostParts, TaskSpawner};
+use crate::{BoxFuture, Entropy, HostClock, HostParts, SchedulerLoad, TaskSpawner};
 
 pub(crate) fn parts() -> HostParts {
     HostParts {
         clock: Arc::new(SystemClock { start: tokio::time::Instant::now() }),
-        tasks: Arc::new(TokioTasks),
+        tasks: Arc::new(TokioTasks { request_jobs: Arc::new(()) }),
         net: Arc::new(net::SystemNet),
         disk: Arc::new(disk::SystemDisk),
         entropy: Arc::new(SystemEntropy),
@@ -43,7 +43,10 @@ impl HostClock for SystemClock {
 
 /// Spawns a host's tasks on the tokio runtime.
 #[derive(Debug)]
-struct TokioTasks;
+struct TokioTasks {
+    /// Each job holds a reference.
+    request_jobs: Arc<()>,
+}
 
 impl TaskSpawner for TokioTasks {
     fn spawn(&self, _name: &'static str, task: BoxFuture<'static, ()>) -> AbortHandle {
@@ -52,6 +55,19 @@ impl TaskSpawner for TokioTasks {
 
     fn compute(&self, work: Box<dyn FnOnce() + Send>) {
         drop(tokio::task::spawn_blocking(work));
+    }
+
+    fn count_request_job(&self) -> Option<Arc<()>> {
+        Some(Arc::clone(&self.request_jobs))
+    }
+
+    fn load(&self) -> Option<SchedulerLoad> {
+        let metrics = tokio::runtime::Handle::try_current().ok()?.metrics();
+        Some(SchedulerLoad {
+            workers: metrics.num_workers(),
+            shared_tasks: metrics.global_queue_depth(),
+            request_jobs: Arc::strong_count(&self.request_jobs) - 1,
+        })
     }
 }
 

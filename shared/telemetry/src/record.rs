@@ -69,6 +69,12 @@ pub struct CallRecord {
     pub upstream_request_id: Option<String>,
     /// The scenario that the client named.
     pub scenario: Option<Name>,
+    /// The environment of the key, or else of its app or tenant.
+    pub environment: Option<Name>,
+    /// The labels of the key, its app and its tenant.
+    pub labels: std::collections::BTreeMap<String, String>,
+    /// The tags that the client sent.
+    pub tags: Vec<String>,
     /// The routing rule that matched.
     pub rule: Option<Name>,
     /// The result of each guardrail at each stage.
@@ -515,6 +521,9 @@ mod tests {
             provider_key: None,
             upstream_request_id: None,
             scenario: None,
+            environment: None,
+            labels: Default::default(),
+            tags: Vec::new(),
             rule: None,
             guardrails: Vec::new(),
             prompts: Vec::new(),

@@ -12,6 +12,7 @@ mod gauges;
 mod instance;
 mod keys;
 mod limits;
+mod overload;
 mod queue;
 mod quota;
 mod regional_speeds;
@@ -36,6 +37,7 @@ pub use keys::{
     KeySettings, KeyStatus, KeyTicket,
 };
 pub use limits::UpstreamLimits;
+pub use overload::{OverloadDetector, TARGET_DELAY};
 pub use queue::{
     Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
 };

@@ -1,7 +1,7 @@
 //! A weighted fair queue: fair between tenants, interactive before batch, and free of starvation.
 //!
 //! The algorithm is start-time fair queueing. Each served call advances its tenant's tag by 1/weight, and the tenant
-//! with the lowest tag is next; within a tenant the order is FIFO. Backlogged tenants are therefore served in
+//! with the lowest tag is next; within a tenant the order is FIFO, or LIFO under overload (`shedding`). Backlogged tenants are therefore served in
 //! proportion to their weights, to within one call each, and an occasional tenant is served quickly. A cancelled call
 //! advances no tag. Batch calls are served only if no interactive call can be. After [`QueueLimits::batch_aging`] a
 //! batch call counts as an interactive call of its tenant.
@@ -11,11 +11,15 @@
 //! resource, and serving one resource does not affect the order for another. The queue reads no clock, wakes no task
 //! and treats resources as opaque.
 
-use std::collections::{BTreeMap, VecDeque};
+mod shedding;
+
+use std::collections::{BTreeMap, VecDeque, vec_deque};
 use std::time::Duration;
 
 use base::{Mono, Priority, TenantName};
 use wire::catalog::policy::replica::QueueSettings;
+
+use crate::overload::OverloadDetector;
 
 /// The tag increment for a call of weight 1.
 const STRIDE: u64 = 1 << 32;
@@ -94,6 +98,7 @@ struct ResourceState {
     waiting: usize,
     /// Virtual time: the last served tag of each priority.
     clocks: [u64; 2],
+    detector: OverloadDetector,
 }
 
 /// The queued calls of one tenant.
@@ -103,6 +108,7 @@ struct TenantFlow<T> {
     queues: [VecDeque<QueueEntry<T>>; 2],
     /// The next start tag, per resource and priority.
     tags: BTreeMap<ResourceId, [u64; 2]>,
+    detectors: BTreeMap<(ResourceId, Priority), OverloadDetector>,
 }
 
 /// A queued item with its arrival time, its deadline and the resource that it waits for.
@@ -119,8 +125,12 @@ struct QueueEntry<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     tag: u64,
+    /// If the resource is overloaded, the tenant with the fewest calls is first, and then that with the newest.
+    among_tenants: (usize, u64),
     /// The tenant's index in name order.
     flow: usize,
+    /// The order within the tenant.
+    position: u64,
     id: QueueEntryId,
     /// The priority with which the call was enqueued.
     priority: Priority,
@@ -188,8 +198,7 @@ impl<T> WeightedFairQueue<T> {
         if base::mutant!(BatchUnyielding) {
             priority = Priority::Interactive;
         }
-        let of_tenant = self.flows.get(&tenant).map_or(0, TenantFlow::len);
-        if self.depths.iter().sum::<usize>() >= self.limits.total || of_tenant >= self.limits.per_tenant {
+        if self.is_full_for(&tenant) {
             return Err(QueueFullError { after: self.waited.max(MIN_RETRY_AFTER) });
         }
         self.last_id += 1;
@@ -202,21 +211,26 @@ impl<T> WeightedFairQueue<T> {
         Ok(id)
     }
 
-    /// Removes a call. Returns true if it was queued.
+    fn is_full_for(&self, tenant: &TenantName) -> bool {
+        let of_tenant = self.flows.get(tenant).map_or(0, TenantFlow::len);
+        self.depths.iter().sum::<usize>() >= self.limits.total || of_tenant >= self.limits.per_tenant
+    }
+
+    /// Removes a call that was abandoned. Returns true if it was queued.
     pub fn remove(&mut self, id: QueueEntryId) -> bool {
         if base::mutant!(WaiterKept) {
             return false;
         }
-        let removed = self.flows.values_mut().find_map(|flow| {
+        let removed = self.flows.iter_mut().find_map(|(tenant, flow)| {
             let mut queues = Priority::ALL.into_iter();
-            queues.find_map(|priority| Some((priority, flow.take(priority, id)?.resource)))
+            queues.find_map(|priority| Some((priority, flow.take(priority, id)?.resource, tenant.clone())))
         });
-        if let Some((priority, resource)) = removed {
-            self.count(priority, false);
-            decrement_waiting(&mut self.resources, resource);
-            self.prune();
-        }
-        removed.is_some()
+        let Some((priority, resource, tenant)) = removed else { return false };
+        self.record_abandoned(&tenant, priority, resource);
+        self.count(priority, false);
+        decrement_waiting(&mut self.resources, resource);
+        self.prune();
+        true
     }
 
     /// Dequeues the first call, in fair order, for which `try_acquire` succeeds. For the others it returns the resource
@@ -226,7 +240,19 @@ impl<T> WeightedFairQueue<T> {
         now: Mono,
         mut try_acquire: impl FnMut(&T) -> Result<S, ResourceId>,
     ) -> Option<Dequeued<T, S>> {
-        let served = Priority::ALL.into_iter().find_map(|class| self.next_of(class, now, &mut try_acquire));
+        let served = Priority::ALL.into_iter().find_map(|class| {
+            // The first call can usually be served, which spares sorting the others.
+            let first = (self.resources.len() == 1).then(|| self.candidates(class, now, 1).into_iter().min());
+            let served = match first {
+                Some(first) => self.next_of(&[first?], class, now, &mut try_acquire),
+                None => None,
+            };
+            served.or_else(|| {
+                let mut all = self.candidates(class, now, usize::MAX);
+                all.sort_unstable();
+                self.next_of(&all, class, now, &mut try_acquire)
+            })
+        });
         if let Some(served) = &served {
             self.count(served.priority, false);
             self.waited = served.waited;
@@ -235,16 +261,16 @@ impl<T> WeightedFairQueue<T> {
         served
     }
 
-    /// Dequeues the next call of `class`.
+    /// Dequeues the first of the `candidates` of `class` that can be served.
     fn next_of<S>(
         &mut self,
+        candidates: &[Candidate],
         class: Priority,
         now: Mono,
         try_acquire: &mut impl FnMut(&T) -> Result<S, ResourceId>,
     ) -> Option<Dequeued<T, S>> {
-        let candidates = self.candidates(class, now);
         let mut flows: Vec<_> = self.flows.values_mut().collect();
-        for Candidate { tag, flow, id, priority } in candidates {
+        for &Candidate { tag, flow, id, priority, .. } in candidates {
             let Some(flow) = flows.get_mut(flow) else { continue };
             let Some(entry) = flow.entry(priority, id) else { continue };
             let resource = entry.resource;
@@ -257,9 +283,12 @@ impl<T> WeightedFairQueue<T> {
                 Ok(granted) => {
                     let QueueEntry { item, since, .. } = flow.take(priority, id)?;
                     flow.advance_tag(resource, class, tag);
-                    if let Some(clock) =
-                        self.resources.entry(resource).or_default().clocks.get_mut(class as usize)
-                    {
+                    if let Some(detector) = flow.detectors.get_mut(&(resource, priority)) {
+                        detector.on_served(now);
+                    }
+                    let state = self.resources.entry(resource).or_default();
+                    state.detector.on_served(now);
+                    if let Some(clock) = state.clocks.get_mut(class as usize) {
                         *clock = tag;
                     }
                     decrement_waiting(&mut self.resources, resource);
@@ -270,24 +299,31 @@ impl<T> WeightedFairQueue<T> {
         None
     }
 
-    /// Returns the unexpired calls of `class` in serving order.
-    fn candidates(&self, class: Priority, now: Mono) -> Vec<Candidate> {
+    /// Returns the unexpired calls of `class`: of each tenant's queues, the last call and up to `most` from the front.
+    fn candidates(&self, class: Priority, now: Mono, most: usize) -> Vec<Candidate> {
         let batch_aging = self.limits.batch_aging;
         let mut candidates = Vec::new();
         for (at, flow) in self.flows.values().enumerate() {
-            for (priority, entry) in flow.of_class(class, |since| now.since(since) >= batch_aging) {
-                if entry.until > now {
-                    let clock = self
-                        .resources
-                        .get(&entry.resource)
-                        .map_or(0, |resource_state| for_class(&resource_state.clocks, class));
-                    let tag =
-                        flow.tags.get(&entry.resource).map_or(0, |tags| for_class(tags, class)).max(clock);
-                    candidates.push(Candidate { tag, flow: at, id: entry.id, priority });
+            let newest =
+                flow.queues.iter().filter_map(|queue| Some(queue.back()?.id.0)).max().unwrap_or_default();
+            for (priority, entries) in flow.of_class(class, |since| now.since(since) >= batch_aging) {
+                let mut live = entries.filter(|entry| entry.until > now);
+                let last = live.next_back();
+                for &QueueEntry { id, resource, .. } in live.take(most).chain(last) {
+                    let state = self.resources.get(&resource);
+                    let clock = state.map_or(0, |state| for_class(&state.clocks, class));
+                    let is_overloaded = state.is_some_and(|state| state.detector.is_overloaded());
+                    candidates.push(Candidate {
+                        tag: flow.tags.get(&resource).map_or(0, |tags| for_class(tags, class)).max(clock),
+                        among_tenants: if is_overloaded { (flow.len(), !newest) } else { (0, 0) },
+                        flow: at,
+                        position: if flow.is_overloaded(resource, priority) { !id.0 } else { id.0 },
+                        id,
+                        priority,
+                    });
                 }
             }
         }
-        candidates.sort_unstable();
         candidates
     }
 
@@ -304,6 +340,7 @@ impl<T> WeightedFairQueue<T> {
         for flow in self.flows.values_mut() {
             let is_ahead =
                 |tags: &[u64; 2], clocks: &[u64; 2]| tags.iter().zip(clocks).any(|(tag, clock)| tag > clock);
+            flow.detectors.retain(|(resource, _priority), _detector| resources.contains_key(resource));
             flow.tags.retain(|resource, tags| {
                 resources.get(resource).is_some_and(|resource_state| is_ahead(tags, &resource_state.clocks))
             });
@@ -328,11 +365,20 @@ const fn for_class(pair: &[u64; 2], class: Priority) -> u64 {
 
 impl<T> TenantFlow<T> {
     const fn new() -> Self {
-        Self { weight: 1, queues: [VecDeque::new(), VecDeque::new()], tags: BTreeMap::new() }
+        Self {
+            weight: 1,
+            queues: [VecDeque::new(), VecDeque::new()],
+            tags: BTreeMap::new(),
+            detectors: BTreeMap::new(),
+        }
     }
 
     fn len(&self) -> usize {
         self.queues.iter().map(VecDeque::len).sum()
+    }
+
+    fn is_overloaded(&self, resource: ResourceId, priority: Priority) -> bool {
+        self.detectors.get(&(resource, priority)).is_some_and(OverloadDetector::is_overloaded)
     }
 
     const fn queue(&mut self, priority: Priority) -> &mut VecDeque<QueueEntry<T>> {
@@ -368,16 +414,14 @@ impl<T> TenantFlow<T> {
         &self,
         class: Priority,
         aged: impl Fn(Mono) -> bool,
-    ) -> impl Iterator<Item = (Priority, &QueueEntry<T>)> {
+    ) -> [(Priority, vec_deque::Iter<'_, QueueEntry<T>>); 2] {
         let [interactive, batch] = &self.queues;
-        let old = batch.iter().take_while(|entry| aged(entry.since)).count();
+        let old = batch.partition_point(|entry| aged(entry.since));
         let (first, from, until) = match class {
             Priority::Interactive => (interactive.len(), 0, old),
             Priority::Batch => (0, old, batch.len()),
         };
-        let first = interactive.iter().take(first).map(|entry| (Priority::Interactive, entry));
-        let batch = batch.iter().take(until).skip(from).map(|entry| (Priority::Batch, entry));
-        first.chain(batch)
+        [(Priority::Interactive, interactive.range(..first)), (Priority::Batch, batch.range(from..until))]
     }
 }
 

@@ -82,6 +82,11 @@ impl IntentLog {
         self.0.is_some()
     }
 
+    /// Whether the last write failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.0.as_ref().is_some_and(|log| !log.lock().in_sync)
+    }
+
     /// Records an attempt in place of the request's previous one. Returns whether it may be dispatched.
     pub(crate) fn begin(&self, intent: AttemptIntent) -> bool {
         let Some(log) = &self.0 else { return true };

@@ -55,7 +55,7 @@ impl UploadedFile {
             && let Some(chunk) = chunks.try_next().await?
         {
             let scan = move || scanned.and_then(|mut scanner| scanner.push(&chunk).map(|()| scanner));
-            scanned = host.compute(scan).await.map_err(interrupted)?;
+            scanned = host.compute_for_request(scan).await.map_err(interrupted)?;
         }
         (self.recording, self.is_mp3) =
             (Recording::from_mp3(scanned.and_then(Mp3Scanner::finish), self.size()), true);
@@ -114,7 +114,7 @@ fn transcode(source: ChunkStream, plan: Transcoding, host: Option<Host>) -> Chun
                 };
                 let output;
                 (output, started) = match &host {
-                    Some(host) => host.compute(step).await.map_err(interrupted)?,
+                    Some(host) => host.compute_for_request(step).await.map_err(interrupted)?,
                     None => step(),
                 };
                 if !output.is_empty() {

@@ -72,6 +72,11 @@ impl ParsedCall {
         self.rule_outcome = outcome.map(Box::new);
     }
 
+    /// This call under the rule that was chosen for `original`.
+    pub(crate) fn with_rule_of(self, original: Self) -> Self {
+        Self { rule_outcome: original.rule_outcome, ..self }
+    }
+
     pub(crate) fn is_rule_undecided(&self) -> bool {
         self.rule_outcome.as_ref().is_some_and(|outcome| outcome.is_undecided)
     }

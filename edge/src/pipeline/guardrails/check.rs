@@ -46,7 +46,7 @@ impl CallPolicy {
         if size <= MAX_INLINE_BYTES {
             return Ok(work());
         }
-        self.services.node.host.compute(work).await.map_err(|_stopped| results::interrupted())
+        self.services.node.host.compute_for_request(work).await.map_err(|_stopped| results::interrupted())
     }
 
     /// Counts an edited body in the tenant's memory.

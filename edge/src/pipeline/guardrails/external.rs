@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use base::Code;
 use content::{BLOCKED_NOTICE, Listing, Place, Text};
+use egress::{FairPermit, FairSemaphore, QueueRequest, ResourceId};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use guardrails::external::ResponseError;
 use guardrails::external::presidio::AnalyzeRequest;
@@ -152,6 +153,21 @@ impl GuardCheck<'_> {
         }
         node.metrics.guardrails.observe_duration(self.guardrail.name(), node.host.now().since(started));
         verdict
+    }
+
+    /// Waits until the guard has room for another call. Being shed counts as the timeout that it forestalls.
+    async fn acquire_slot(&self) -> Result<FairPermit, GuardError> {
+        let (node, principal) = (&self.policy.services.node, self.policy.caller.principal());
+        let create =
+            || FairSemaphore::new(&node.host, self.guard.concurrency as usize, node.metrics.queue("guard"));
+        let waiter = QueueRequest {
+            tenant: principal.tenant.clone(),
+            weight: principal.weight,
+            priority: principal.priority.max(self.policy.origin.attribution.priority),
+            until: node.host.now() + Duration::from_millis(self.guard.timeout_ms.into()),
+            resource: ResourceId::default(),
+        };
+        self.guardrail.slots.get_or_init(create).acquire(waiter).await.ok_or(GuardError::Timeout)
     }
 
     async fn in_time<T>(

@@ -32,6 +32,7 @@ fn call_record(node: &NodeContext, summary: &CallSummary<'_>, weight: f64) -> Ca
     let times = settled.map(|settled| *settled.times).unwrap_or_default();
     let rollout = receipt.and_then(|receipt| receipt.routing.rollout.as_ref());
     let since = |at: Option<Mono>| at.map(|at| micros(at.since(arrival.started)));
+    let attributes = summary.caller.map(Caller::attributes).unwrap_or_default();
     CallRecord {
         request: arrival.request.to_string(),
         at: arrival.at,
@@ -54,6 +55,9 @@ fn call_record(node: &NodeContext, summary: &CallSummary<'_>, weight: f64) -> Ca
         provider_key: receipt.and_then(|receipt| receipt.provider_key.clone()),
         upstream_request_id: attempts.and_then(|attempts| attempts.upstream_request_id.clone()),
         scenario: receipt.map_or(&arrival.attribution.scenario, |receipt| &receipt.scenario).clone(),
+        labels: attributes.label_map(),
+        environment: attributes.environment,
+        tags: arrival.attribution.tags.to_vec(),
         rule: details.rule.clone(),
         guardrails: summary.guardrails(),
         prompts: summary.prompts(),

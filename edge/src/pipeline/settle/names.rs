@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base::{ModelName, Mono, Name, TenantName};
 use runtime::Lock;
+use wire::attributes::Attributes;
 
 use super::OpenCall;
 
@@ -40,6 +41,15 @@ impl OpenCall {
             requested,
             services.node.host.now(),
         )
+    }
+
+    /// The environment, labels and tags for receipts.
+    pub(super) fn attributes(&self) -> Attributes {
+        let (tenant, sent) = (&self.caller.principal().tenant, &self.arrival.attribution.tags);
+        Attributes {
+            tags: self.services.tags.receipt_tags(tenant, sent, self.services.now()),
+            ..self.caller.attributes()
+        }
     }
 
     /// The receipt's `model` and `requested_model`.

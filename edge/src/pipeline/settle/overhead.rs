@@ -42,7 +42,7 @@ impl OpenCall {
 
     /// Charges overhead of the last attempt to its provider's budgets, with a receipt of its own.
     pub(super) fn pay_overhead(&mut self, bill: &CallBill, outcome: Outcome, code: Option<Code>) {
-        let receipt = Receipt {
+        let mut receipt = Receipt {
             kind: ReceiptKind::Overhead,
             tenant: TenantName::mesh(),
             tenant_generation: base::Since(0),
@@ -53,6 +53,7 @@ impl OpenCall {
             attempts: 1,
             ..self.receipt(bill, outcome, code)
         };
+        receipt.routing.attributes = base::Since::default();
         self.services.reporter.metrics.charged_at_provider(&receipt);
         let tokens = bill.usage.input.saturating_add(bill.usage.output);
         let (cost, remainder) = (bill.cost, outcome != Outcome::Failed);

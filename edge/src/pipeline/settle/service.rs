@@ -32,6 +32,8 @@ pub(crate) struct Settlement {
     pub(super) reporter: Arc<CallReporter>,
     pub(super) budgets: Budgets,
     pub(super) model_names: ModelNameLimiter,
+    /// Bounds the variety of tags in receipts.
+    pub(super) tags: super::tags::TagLimiter,
     /// Cancelled calls that wait for the serving node's usage report before they settle.
     pub(crate) pending: WaitGroup,
 }
@@ -68,6 +70,7 @@ impl Settlement {
             reporter: Arc::clone(reporter),
             budgets: admission.budgets.clone(),
             model_names: ModelNameLimiter::default(),
+            tags: Default::default(),
             pending: WaitGroup::new(),
         }
     }

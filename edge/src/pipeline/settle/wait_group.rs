@@ -6,7 +6,7 @@ use runtime::StopToken;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Capacity of a [`WaitGroup`]. Further calls of other nodes wait at their senders, which the mesh also bounds.
-const MAX_CALLS: usize = 8_192;
+const MAX_CALLS: usize = 32_768;
 
 /// Counts calls that no client connection keeps alive, so that a drain can wait for them: other nodes' calls, or
 /// cancelled calls that await settlement.

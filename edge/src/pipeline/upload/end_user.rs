@@ -87,7 +87,7 @@ fn without_session(name: &str) -> Option<String> {
 }
 
 /// Whether the `quoted` name occurs as a key at any depth.
-fn has_key(body: &[u8], quoted: &str) -> bool {
+pub(super) fn has_key(body: &[u8], quoted: &str) -> bool {
     memmem::find_iter(body, quoted)
         .any(|at| body.get(at + quoted.len()..).is_some_and(|rest| rest.trim_ascii_start().starts_with(b":")))
 }

@@ -187,7 +187,7 @@ impl UpstreamAttempt<'_> {
         proof.map(Some).map_err(|why| {
             let (provider, key) = (&permit.instance().spec.name, permit.key().map(Name::as_str));
             tracing::warn!(%provider, key, %why, "failed to authenticate to the upstream");
-            ExchangeError::from_token_error(&why)
+            ExchangeError::from_token_error(&why).unless_local(&self.shared.host)
         })
     }
 
@@ -393,9 +393,9 @@ impl UpstreamAttempt<'_> {
         let is_callers = shortened.connect || (shortened.total && remaining < self.timeouts.connect);
         match self.shared.host.timeout(self.timeouts.connect.min(remaining), Box::pin(connecting)).await {
             Err(_elapsed) if is_callers => Err(ExchangeError::from_fault(UpstreamFault::Deadline)),
-            connected => connected
-                .unwrap_or_else(|_elapsed| Err(DialError::timed_out()))
-                .map_err(|why| ExchangeError::from_dial_error(&why, upstream)),
+            connected => connected.unwrap_or_else(|_elapsed| Err(DialError::timed_out())).map_err(|why| {
+                ExchangeError::from_dial_error(&why, upstream).unless_local(&self.shared.host)
+            }),
         }
     }
 }

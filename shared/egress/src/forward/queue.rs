@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base::Mono;
+use base::{Mono, Priority, TenantName};
 use runtime::{Host, Lock};
 use telemetry::metrics::QueueMetrics;
 use tokio::sync::oneshot;
@@ -52,7 +52,7 @@ pub struct NotReady {
 pub enum WaitResult<S> {
     /// The call received its resource.
     Served(S),
-    /// The call's deadline passed.
+    /// The call's deadline passed, or the queue shed it earlier.
     TimedOut,
     /// The queue was full, so the call did not wait.
     QueueFull(QueueFullError),
@@ -108,8 +108,22 @@ impl<T, S> FairQueue<T, S> {
 
     /// Serves queued calls in order until `try_acquire` succeeds for none. On failure it names the missing resource and
     /// optionally a retry time. Returns the earliest retry time, unless a dispatch is already scheduled by then.
-    pub fn dispatch(&self, mut try_acquire: impl FnMut(&T, Mono) -> Result<S, NotReady>) -> Option<Mono> {
-        while !self.is_empty() {
+    pub fn dispatch(&self, try_acquire: impl FnMut(&T, Mono) -> Result<S, NotReady>) -> Option<Mono> {
+        self.dispatch_while(|| true, try_acquire)
+    }
+
+    /// Records that a client left after its call had waited for the default resource and been served.
+    pub(crate) fn record_abandoned(&self, tenant: &TenantName, priority: Priority) {
+        self.state.lock().queue.record_abandoned(tenant, priority, ResourceId::default());
+    }
+
+    /// As [`Self::dispatch`], but stops without trying every call once `has_room` is false.
+    pub(crate) fn dispatch_while(
+        &self,
+        has_room: impl Fn() -> bool,
+        mut try_acquire: impl FnMut(&T, Mono) -> Result<S, NotReady>,
+    ) -> Option<Mono> {
+        while !self.is_empty() && has_room() {
             let now = self.host.now();
             let mut due: Option<Mono> = None;
             let mut state = self.state.lock();
@@ -137,7 +151,12 @@ impl<T, S> FairQueue<T, S> {
         waiting: QueuedCall<T, S>,
         now: Mono,
     ) -> Result<QueueGuard<'_, T, S>, QueueFullError> {
-        let id = self.state.lock().queue.enqueue(waiter, waiting, now)?;
+        let mut state = self.state.lock();
+        let (shed, entered) = (state.queue.shed(&waiter, now), state.queue.enqueue(waiter, waiting, now));
+        drop(state);
+        // A shed call wakes when its channel is dropped.
+        self.metrics.record_shed(shed.len() + usize::from(entered.is_err()));
+        let id = entered?;
         self.waiting.fetch_add(1, Ordering::SeqCst);
         Ok(QueueGuard { queue: self, id })
     }

@@ -66,7 +66,7 @@ async fn serve(
         error = given_up => return Err(error),
         () = stopped => return Err(MeshError::Stopped),
         error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress).await,
-        exchange = egress.serve(call, body, Some(&mut progress)) => exchange,
+        exchange = serve_in_turn(egress, call, body, &mut progress) => exchange,
     };
     match exchange {
         Ok(reply) => {
@@ -75,6 +75,23 @@ async fn serve(
         }
         Err(failed) => send_failure(sender, *failed).await,
     }
+}
+
+/// Serves a call when the node has processor time for it. Its body is read before that, because unread data would use up the
+/// flow control window that it shares with control traffic.
+async fn serve_in_turn(
+    egress: &Egress,
+    call: CallHead,
+    body: Payload,
+    progress: &mut CallProgress,
+) -> crate::CallResult {
+    let gate = &egress.shared.options.cpu_gate;
+    if !(gate.try_pass() || gate.wait(&call.tenant, call.weight, call.priority).await) {
+        let message =
+            "the node that serves the model has no processor time for more requests; try again shortly";
+        return Err(Box::new(rejection(Code::Overloaded, message, Some(RETRY_AFTER_MS))));
+    }
+    egress.serve(call, body, Some(progress)).await
 }
 
 /// Rejects a forwarded call because this node is draining. Nothing was served, so the sender can retry elsewhere.

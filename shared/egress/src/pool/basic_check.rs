@@ -52,6 +52,9 @@ impl EgressState {
     pub(super) async fn run_basic_check(self: Arc<Self>, member: Arc<UpstreamInstance>) {
         let Some(check) = &member.spec.basic_check else { return };
         let failure = self.check(&member, check).await.err();
+        if failure.is_some() && self.host.lacks_sockets() {
+            return;
+        }
         member.set_problem(ReplicaProblemKind::Probe, failure.as_ref().map(|(_outcome, why)| why.as_str()));
         let (outcome, now) =
             (failure.map_or(CheckOutcome::Passed, |(outcome, _why)| outcome), self.host.now());

@@ -103,6 +103,17 @@ impl Egress {
             .collect()
     }
 
+    /// Whether more than half of the replicas are out of service and fail their health checks, which go on without traffic.
+    #[must_use]
+    pub fn most_replicas_fail_checks(&self) -> bool {
+        let groups = self.shared.groups.load();
+        let all = || groups.values().flat_map(|group| &group.instances);
+        let out = all().filter(|member| !member.is_in_service());
+        let failing =
+            out.filter(|member| member.server().lock().problems.contains_key(&ReplicaProblemKind::Probe));
+        failing.count() * 2 > all().count()
+    }
+
     /// Returns the highest memory utilization, in percent, of each model whose replicas report it.
     #[must_use]
     pub fn replica_memory(&self) -> Vec<(ModelName, u8)> {
@@ -287,7 +298,9 @@ impl EgressState {
                 Box::pin(shared.identify(&member)).await;
             }
             let sent = if member.has_probe() { shared.send_probe(permit, &call, body).await } else { Ok(()) };
-            let failure = sent.err().filter(|(code, _why)| *code != Code::UpstreamRateLimited);
+            let failure = sent
+                .err()
+                .filter(|(code, _why)| !matches!(code, Code::UpstreamRateLimited | Code::Overloaded));
             member.set_problem(ReplicaProblemKind::Probe, failure.as_ref().map(|(_code, why)| why.as_str()));
         }))
     }

@@ -30,7 +30,7 @@ pub(crate) struct ServerFacts {
     pub(super) kind: Option<ServerKind>,
     pub(super) adapters: AdapterStates,
     pub(super) check: upstream::CheckTracker,
-    problems: BTreeMap<ReplicaProblemKind, String>,
+    pub(super) problems: BTreeMap<ReplicaProblemKind, String>,
 }
 
 /// How a server keeps its models.

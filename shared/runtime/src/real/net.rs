@@ -3,14 +3,15 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quinn::Runtime as _;
-use socket2::{SockRef, TcpKeepalive};
+use rustix::io::Errno;
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::happy_eyeballs;
-use crate::{BoxFuture, ByteStream, HostNetwork, StreamListener};
+use crate::{BoxFuture, ByteStream, HostNetwork, Lock, StreamListener};
 
 /// TCP keep-alive of outbound connections. It keeps NAT entries alive while a model computes, and detects a dead peer
 /// after a minute.
@@ -18,6 +19,12 @@ const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
+
+/// How long a shortage of sockets counts after its last error.
+const SHORTAGE_MEMORY: Duration = Duration::from_secs(1);
+
+/// The last error of such a shortage, which affects the whole process.
+static LAST_SHORTAGE: Lock<Option<Instant>> = Lock::new(None);
 
 #[derive(Debug)]
 pub(super) struct SystemNet;
@@ -34,20 +41,52 @@ impl HostNetwork for SystemNet {
     }
 
     fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(tokio::net::lookup_host((host, port)).await?.collect()) })
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((host, port)).await;
+            // A resolver that can open no file reports an unknown name.
+            if found.is_err() {
+                Socket::new(Domain::UNIX, Type::DGRAM, None)
+                    .err()
+                    .iter()
+                    .for_each(|error| note_shortage(error, false));
+            }
+            Ok(found?.collect())
+        })
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move { Ok(Box::new(self.connect_tcp(host, port).await?) as ByteStream) })
     }
+
+    fn lacks_sockets(&self) -> bool {
+        LAST_SHORTAGE.lock().is_some_and(|at| at.elapsed() < SHORTAGE_MEMORY)
+    }
 }
 
 impl SystemNet {
     async fn connect_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let stream = happy_eyeballs::connect(self.lookup(host, port).await?, TcpStream::connect).await?;
+        let stream = happy_eyeballs::connect(self.lookup(host, port).await?, connect_to).await?;
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
         Ok(stream)
+    }
+}
+
+async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    TcpStream::connect(address).await.inspect_err(|error| note_shortage(error, address.is_ipv4()))
+}
+
+/// `EADDRNOTAVAIL` means that no local port is free only for IPv4. A host without IPv6 gives it too.
+fn note_shortage(error: &io::Error, is_ipv4: bool) {
+    let errno = Errno::from_io_error(error);
+    if matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM))
+        || (is_ipv4 && errno == Some(Errno::ADDRNOTAVAIL))
+    {
+        let before = LAST_SHORTAGE.lock().replace(Instant::now());
+        if before.is_none_or(|at| at.elapsed() >= SHORTAGE_MEMORY) {
+            let open_files = crate::open_files::hard_limit();
+            tracing::warn!(%error, open_files, "this node cannot open more sockets; raise its hard limit of open files, or add nodes");
+        }
     }
 }
 
@@ -57,7 +96,7 @@ struct SystemListener(TcpListener);
 impl StreamListener for SystemListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(async move {
-            let (stream, peer) = self.0.accept().await?;
+            let (stream, peer) = self.0.accept().await.inspect_err(|error| note_shortage(error, false))?;
             stream.set_nodelay(true)?;
             Ok((Box::new(stream) as ByteStream, peer))
         })

@@ -49,6 +49,9 @@ metrics! {
         pub committed: Gauge = "portolan_raft_committed_index", "Index of the last committed log entry";
         pub applied: Gauge = "portolan_raft_applied_index", "Index of the last applied log entry";
         pub log_entries: Gauge = "portolan_raft_log_entries", "Entries in the log that are not purged";
+        relay_shed: Counter[queue] = "portolan_relay_shed",
+            "Relayed calls that a queue dropped, by queue (server: waiting for a provider's key; cpu: for the \
+             node's processors)";
         pub sessions: Gauge = "portolan_edge_sessions", "Edges connected to this node";
         pub receipts_applied: Counter = "portolan_receipts_applied", "Receipts applied";
         pub usage_head: Gauge = "portolan_usage_head_index",
@@ -89,6 +92,12 @@ impl CentralMetrics {
     #[must_use]
     pub fn exporter(&self) -> &MetricsExporter {
         self.exporter.get_or_init(|| MetricsExporter::new(|registry| self.register(registry)))
+    }
+
+    /// The metrics of the relay's queue named `what`: `server` or `cpu`.
+    #[must_use]
+    pub fn queue(&self, what: &'static str) -> super::QueueMetrics {
+        super::QueueMetrics { shed: self.relay_shed.with([what]), ..Default::default() }
     }
 
     /// Records the time from a proposal to its application.

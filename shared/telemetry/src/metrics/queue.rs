@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::Priority;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
@@ -17,12 +18,18 @@ pub struct QueueMetrics {
     pub(super) depth: [Gauge; 2],
     pub(super) wait: [Histogram; 2],
     pub(super) batch_sizes: Histogram,
+    pub(super) shed: Counter,
 }
 
 impl Default for QueueMetrics {
     /// Creates handles that are not registered for export.
     fn default() -> Self {
-        Self { depth: Default::default(), wait: [SECONDS(), SECONDS()], batch_sizes: BATCH_SIZES() }
+        Self {
+            depth: Default::default(),
+            wait: [SECONDS(), SECONDS()],
+            batch_sizes: BATCH_SIZES(),
+            shed: Counter::default(),
+        }
     }
 }
 
@@ -42,6 +49,11 @@ impl QueueMetrics {
     /// Records an upstream request that several calls share.
     pub fn record_batch(&self, calls: usize) {
         self.batch_sizes.observe(calls as f64);
+    }
+
+    /// Counts calls that an overloaded or full queue dropped.
+    pub fn record_shed(&self, calls: usize) {
+        self.shed.inc_by(calls as u64);
     }
 
     /// Records how long a served call waited.

@@ -40,6 +40,8 @@ pub enum LoadSignal {
     },
     /// Sent to all edges once a second, in datagrams without other signals: the learned speed of a pool's replicas.
     Speed(base::Only<3, (PoolId, SpeedProfile)>),
+    /// Sent within the region, as the last signal: one bit for each cause that keeps this edge from serving.
+    Impairments(base::Only<3, u8>),
 }
 
 /// A compact identifier of a replica (FNV-1a).

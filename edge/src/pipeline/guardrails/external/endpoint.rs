@@ -35,7 +35,7 @@ impl GuardCheck<'_> {
             .filter(|one| caller.residency().allows(one.region(catalog)))
             .collect();
         endpoints.sort_by_key(|endpoint| endpoint.region(catalog) != home);
-        let _slot = self.guardrail.slots.acquire().await;
+        let _slot = self.acquire_slot().await?;
         let mut first_error = None;
         for endpoint in endpoints {
             match self.post_to(endpoint, path, &body).await {

@@ -99,7 +99,7 @@ impl GuardCheck<'_> {
         call: ModerationRequest<'_>,
         input: Input,
     ) -> Result<Vec<ItemVerdict>, GuardError> {
-        let _slot = self.guardrail.slots.acquire().await;
+        let _slot = self.acquire_slot().await?;
         let request = if input == Input::Image { call.image_body() } else { call.body() };
         let verdicts = match self.call_model(model, request.into()).await {
             // Many moderation models read only text.

@@ -1,0 +1,42 @@
+//! The tags that a client puts on a request, and their bounds.
+
+use http::HeaderMap;
+use wire::attributes::TextSet;
+
+/// The headers that list tags, separated by commas. Clients of `LiteLLM` send the second.
+pub(crate) const HEADERS: [&str; 2] = ["x-portolan-tags", "x-litellm-tags"];
+
+/// The bounds below, for error messages.
+pub(crate) const EXPECTED: &str =
+    "a list of at most 16 tags in all, each one line of at most 128 bytes of UTF-8";
+pub(crate) const MAX_TAGS: usize = 16;
+const MAX_TAG_BYTES: usize = 128;
+
+/// Reads the tags of all headers.
+///
+/// # Errors
+/// The name of the header that exceeds a bound.
+pub(crate) fn from_headers(headers: &HeaderMap) -> Result<TextSet, &'static str> {
+    let mut tags = TextSet::default();
+    for name in HEADERS {
+        for value in headers.get_all(name) {
+            let text = str::from_utf8(value.as_bytes()).ok();
+            tags = text.and_then(|text| extended(&tags, text.split(','))).ok_or(name)?;
+        }
+    }
+    Ok(tags)
+}
+
+/// Adds tags without their surrounding whitespace. Returns `None` if the result exceeds a bound.
+pub(crate) fn extended<'a>(tags: &'a TextSet, more: impl Iterator<Item = &'a str>) -> Option<TextSet> {
+    let mut all: Vec<&str> = tags.iter().collect();
+    for tag in more.map(str::trim).filter(|tag| !tag.is_empty()) {
+        if !all.contains(&tag) {
+            all.push(tag);
+        }
+        if all.len() > MAX_TAGS || tag.len() > MAX_TAG_BYTES || tag.contains(char::is_control) {
+            return None;
+        }
+    }
+    Some(TextSet::new(all))
+}

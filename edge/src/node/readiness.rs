@@ -1,0 +1,46 @@
+//! Samples what keeps this edge from serving, for [`edge_core::readiness`]. Each cause also ends without traffic, since an
+//! unready edge gets none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use edge_core::readiness::Impairment;
+use runtime::StopToken;
+
+use crate::pipeline::services::Edge;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Central confirms a current configuration much more often.
+const MAX_CONFIGURATION_AGE: Duration = Duration::from_secs(10);
+
+pub(super) async fn watch(edge: Arc<Edge>, stop: StopToken) {
+    while edge.host.timeout(INTERVAL, stop.requested()).await.is_err() {
+        update(&edge);
+    }
+}
+
+fn update(edge: &Edge) {
+    let present = Impairment::ALL.into_iter().filter(|impairment| has(edge, *impairment));
+    let own = edge.why_not_serving().is_none().then(|| present.fold(0, |all, one| all | one as u8));
+    let mut readiness = edge.dispatcher.regions().readiness.lock();
+    let before = readiness.withdrawn();
+    readiness.update(own, edge.host.now());
+    edge.node.metrics.withdrawn.set(i64::from(readiness.withdrawn().is_some()));
+    match (before, readiness.withdrawn()) {
+        (None, Some(cause)) => {
+            tracing::warn!(why = cause.reason(), "reporting not ready while other edges can serve")
+        }
+        (Some(_), None) if own.is_some() => tracing::info!("reporting ready again"),
+        (_, _) => {}
+    }
+}
+
+fn has(edge: &Edge, impairment: Impairment) -> bool {
+    match impairment {
+        Impairment::Storage => edge.budgets.lacks_storage(),
+        Impairment::Sockets => edge.host.lacks_sockets(),
+        Impairment::NoCentral => !edge.budgets.is_attached(),
+        Impairment::StaleConfiguration => edge.snapshots.age(edge.host.now()) > MAX_CONFIGURATION_AGE,
+        Impairment::Replicas => edge.dispatcher.egress().most_replicas_fail_checks(),
+    }
+}

@@ -1,0 +1,64 @@
+//! Holds a request back while the node's processors are saturated. This comes before the body is read, so that shedding costs
+//! little; for the same reason a shed request is only counted, and has no record.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Code;
+use egress::{CpuGate, ThreadPool};
+use http::HeaderMap;
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
+
+use crate::pipeline::arrival::origin::CallOrigin;
+use crate::pipeline::context::NodeContext;
+use crate::pipeline::request::CallRequest;
+use crate::rejection::Rejection;
+
+/// A smaller body is decoded, scanned and counted on the async threads.
+const MIN_COMPUTE_BYTES: usize = 1_024;
+
+/// The gates of the node's two pools of threads.
+#[derive(Debug)]
+pub(crate) struct RequestPacer {
+    /// The calls that other edges forward pass it too.
+    workers: Arc<CpuGate>,
+    compute: CpuGate,
+}
+
+impl RequestPacer {
+    pub(crate) fn new(node: &NodeContext, workers: &Arc<CpuGate>) -> Self {
+        Self {
+            workers: Arc::clone(workers),
+            compute: CpuGate::new(&node.host, ThreadPool::Compute, node.metrics.queue("cpu")),
+        }
+    }
+
+    /// Waits until the node has time for a client's request. Calls that the edge makes itself do not wait.
+    pub(crate) async fn wait(
+        &self,
+        CallRequest { arrival, caller, .. }: &CallRequest,
+    ) -> Result<(), Rejection> {
+        if !matches!(arrival.origin, CallOrigin::Client | CallOrigin::Endpoint) {
+            return Ok(());
+        }
+        let principal = caller.principal();
+        let priority = principal.priority.max(arrival.attribution.priority);
+        for (gate, applies) in [(&self.compute, may_need_compute(&arrival.headers)), (&*self.workers, true)] {
+            if !applies || gate.try_pass() {
+                continue;
+            }
+            // A waiting request has one of the node's slots, so it counts against its tenant's share of them.
+            let _share = arrival.connection.count_call(caller)?;
+            if !gate.wait(&principal.tenant, principal.weight, priority).await {
+                let why = "This node has no processor time for more requests. Retry shortly.";
+                return Err(Rejection::new(Code::Overloaded, why).retry_after(Duration::from_secs(1)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn may_need_compute(headers: &HeaderMap) -> bool {
+    let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    length.is_none_or(|length| length > MIN_COMPUTE_BYTES) || headers.contains_key(CONTENT_ENCODING)
+}

@@ -1,0 +1,84 @@
+//! Tells an overloaded queue from one that absorbs a burst.
+//!
+//! As in controlled delay (RFC 8289), only a delay that stays above a target counts. In addition the backlog must keep growing,
+//! or clients must give up: a burst, or a fixed pool of patient workers, can wait long at a slow model and lose nothing.
+//! The first sign of overload reverses the order of service (adaptive LIFO), which refuses nobody. Shedding starts when the
+//! signs have lasted for three more seconds.
+
+use std::time::Duration;
+
+use base::Mono;
+
+/// A queue whose oldest call is younger is healthy. Also the least time between two signs of overload.
+pub const TARGET_DELAY: Duration = Duration::from_secs(1);
+/// The growth, or the number of abandoned calls, that makes a sign.
+const CALLS_PER_SIGN: usize = 3;
+const SIGNS_TO_SHED: u32 = 4;
+/// Overload ends after this time and this many served calls without a sign. The count adapts the time to a slow model.
+const CALM: (Duration, usize) = (Duration::from_secs(3), 8);
+
+/// The state of one queue since it was last empty.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OverloadDetector {
+    signs: u32,
+    /// The time of the last sign, or of the end of the last calm period.
+    since: Mono,
+    /// The calls that were served, and that were abandoned, after `since`.
+    served: usize,
+    abandoned: usize,
+    /// Calls that left without a response. With the waiting ones they are the backlog.
+    lost: usize,
+    /// The backlog from which growth is measured.
+    mark: usize,
+}
+
+impl OverloadDetector {
+    /// Records an arrival behind `waiting` calls, the oldest of which has waited for `delay`. Returns whether to shed the calls
+    /// that are late. Only arrivals shed, so whatever waits when the load ends is served.
+    pub fn on_arrival(&mut self, waiting: usize, delay: Duration, now: Mono) -> bool {
+        let backlog = waiting + 1 + self.lost;
+        if self.signs == 0 && delay < TARGET_DELAY {
+            self.mark = self.mark.max(backlog);
+        }
+        let is_growing = backlog > self.mark;
+        let is_deserted = self.abandoned >= CALLS_PER_SIGN && self.abandoned * 4 > self.served;
+        if (backlog >= self.mark + CALLS_PER_SIGN || is_deserted)
+            && (self.signs == 0 || now.since(self.since) >= TARGET_DELAY)
+            && !base::mutant!(OverloadIgnored)
+        {
+            let signs = self.signs.saturating_add(1);
+            *self = Self { signs, since: now, mark: backlog, lost: self.lost, ..Self::default() };
+        }
+        is_growing && self.is_shedding()
+    }
+
+    pub fn on_served(&mut self, now: Mono) {
+        self.served += 1;
+        if now.since(self.since) >= CALM.0 && self.served >= CALM.1 {
+            let mark = self.mark.saturating_sub(if self.signs > 0 { self.lost } else { 0 });
+            *self = Self { since: now, mark, ..Self::default() };
+        }
+    }
+
+    /// Records a call that the queue refused or shed.
+    pub const fn on_shed(&mut self) {
+        self.lost += 1;
+    }
+
+    /// Records a call whose client left, or whose deadline passed.
+    pub const fn on_abandoned(&mut self) {
+        self.lost += 1;
+        self.abandoned += 1;
+    }
+
+    /// Whether the newest call goes first, since its client is the most likely to wait for the response.
+    #[must_use]
+    pub const fn is_overloaded(&self) -> bool {
+        self.signs > 0
+    }
+
+    #[must_use]
+    pub const fn is_shedding(&self) -> bool {
+        self.signs >= SIGNS_TO_SHED
+    }
+}

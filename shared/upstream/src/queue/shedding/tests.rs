@@ -1,0 +1,144 @@
+//! Drives the queue in front of a modelled server, and counts what its clients get.
+
+use std::time::Duration;
+
+use super::*;
+use crate::QueueLimits;
+
+const LIMITS: QueueLimits = QueueLimits { total: 256, per_tenant: 128, batch_aging: Duration::from_secs(10) };
+const IMPATIENT: Setup = Setup { slots: 8, service_ms: 1_000, timeout_ms: 5_000, repeat_until_ms: 0 };
+
+#[test]
+fn goodput_stays_near_capacity_and_a_quiet_tenant_loses_nothing() {
+    for (slots, per_s, tenants) in [(8, 10, 1), (8, 16, 1), (8, 80, 1), (8, 80, 3), (1, 2, 1), (1, 10, 1)] {
+        let mut calls = steady(per_s, tenants);
+        calls.extend((1..8).map(|nth| (nth * 5_000, QUIET)));
+        let answered = Setup { slots, ..IMPATIENT }.run(calls);
+        let good = answered.iter().filter(|(at, _tenant)| *at <= 40_500).count();
+        assert!(
+            good >= slots * 36,
+            "{good} answers from {slots} slots in 40 s, at {per_s}/s of {tenants} tenants"
+        );
+        assert_eq!(
+            answered.iter().filter(|(_at, tenant)| *tenant == QUIET).count(),
+            7,
+            "{slots} {per_s} {tenants}"
+        );
+    }
+}
+
+#[test]
+fn goodput_stays_near_capacity_when_no_single_tenant_sends_much() {
+    for per_s in [16, 80] {
+        let good = IMPATIENT.run(steady(per_s, 100)).iter().filter(|(at, _tenant)| *at <= 40_500).count();
+        assert!(good >= 8 * 36, "{good} answers in 40 s at {per_s}/s");
+    }
+}
+
+#[test]
+fn a_burst_at_a_slow_model_is_served_whole() {
+    for gap_ms in [0, 20, 100] {
+        let burst = (0..32).map(|nth| (nth * gap_ms, 0)).chain([(8_000, 0), (12_000, 0)]).collect();
+        let setup = Setup { service_ms: 4_000, timeout_ms: 60_000, ..IMPATIENT };
+        assert_eq!(setup.run(burst).len(), 34, "{gap_ms} ms apart");
+    }
+}
+
+#[test]
+fn a_pool_of_patient_workers_is_never_shed() {
+    let setup = Setup { timeout_ms: 60_000, repeat_until_ms: 40_000, ..IMPATIENT };
+    let answered = setup.run((0..64).map(|nth| (nth * 30, 0)).collect());
+    assert_eq!(answered.iter().filter(|(at, _tenant)| *at >= 40_000).count(), 64);
+}
+
+#[test]
+fn lasting_overload_is_refused_after_the_target_delay() {
+    let (mut queue, mut last) = (WeightedFairQueue::new(LIMITS), Vec::new());
+    for ms in (0..=6_000).step_by(100) {
+        last = queue.shed(&request(0, ms), at(ms));
+        assert!(ms > 4_000 || last.is_empty(), "shed at {ms} ms");
+        queue.enqueue(request(0, ms), ms, at(ms)).unwrap();
+    }
+    assert_eq!(last, [5_000]);
+}
+
+#[test]
+fn a_full_queue_drops_batch_work_and_then_the_longest_tenants_calls() {
+    let mut queue = WeightedFairQueue::new(QueueLimits { total: 4, ..LIMITS });
+    let mut arrive = |tenant, priority, name| {
+        let waiter = QueueRequest { priority, ..request(tenant, 0) };
+        (queue.shed(&waiter, at(0)), queue.enqueue(waiter, name, at(0)).is_ok())
+    };
+    for name in ["first", "second", "third"] {
+        arrive(0, Priority::Interactive, name);
+    }
+    arrive(1, Priority::Batch, "batch");
+    assert_eq!(arrive(2, Priority::Batch, "more batch"), (vec![], false));
+    assert_eq!(arrive(2, Priority::Interactive, "quiet"), (vec!["batch"], true));
+    assert_eq!(arrive(3, Priority::Interactive, "quiet"), (vec!["third"], true));
+    assert_eq!(arrive(0, Priority::Interactive, "fourth"), (vec![], false));
+}
+
+const QUIET: u64 = 999;
+
+/// A server, and the behaviour of its clients.
+struct Setup {
+    slots: usize,
+    service_ms: u64,
+    timeout_ms: u64,
+    /// Until then, a client sends another call when it has its answer.
+    repeat_until_ms: u64,
+}
+
+impl Setup {
+    /// Takes the time and tenant of each call, and returns those of each answer.
+    fn run(&self, mut calls: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+        calls.sort_unstable_by(|one, other| other.cmp(one));
+        let (mut queue, mut answered) = (WeightedFairQueue::new(LIMITS), Vec::new());
+        let mut running: Vec<(u64, (u64, u64))> = Vec::new();
+        let mut deadlines = std::collections::VecDeque::new();
+        for ms in (0..60_000).step_by(10) {
+            running.retain(|(end, (sent, tenant))| {
+                if *end <= ms {
+                    answered.push((ms, *tenant));
+                    calls.extend((ms < self.repeat_until_ms).then_some((ms, *tenant)));
+                }
+                *end > ms && sent + self.timeout_ms > ms
+            });
+            while let Some((_sent, tenant)) = calls.pop_if(|call| call.0 <= ms) {
+                queue.shed(&request(tenant, ms), at(ms));
+                let id = queue.enqueue(request(tenant, ms), (ms, tenant), at(ms));
+                deadlines.extend(id.ok().map(|id| (ms + self.timeout_ms.min(20_000), id)));
+            }
+            while deadlines.front().is_some_and(|first: &(u64, QueueEntryId)| first.0 <= ms) {
+                queue.remove(deadlines.pop_front().unwrap().1);
+            }
+            while running.len() < self.slots
+                && let Some(next) = queue.next(at(ms), |_call| Ok(()))
+            {
+                running.push((ms + self.service_ms, next.item));
+            }
+        }
+        answered
+    }
+}
+
+/// Calls for 40 s, of tenants in turn.
+fn steady(per_s: u64, tenants: u64) -> Vec<(u64, u64)> {
+    (0..per_s * 40).map(|nth| (nth * 1_000 / per_s, nth % tenants)).collect()
+}
+
+fn request(tenant: u64, ms: u64) -> QueueRequest {
+    let tenant = format!("t{tenant}").parse().unwrap();
+    QueueRequest {
+        tenant,
+        weight: 1,
+        priority: Priority::Interactive,
+        until: at(ms + 20_000),
+        resource: ResourceId(0),
+    }
+}
+
+fn at(ms: u64) -> Mono {
+    Mono::ZERO + Duration::from_millis(ms)
+}
