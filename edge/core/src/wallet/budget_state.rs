@@ -283,7 +283,7 @@ impl BudgetState {
         self.collect();
         self.crowded = crowded;
         self.idle = self.demand.is_idle(now, IDLE_TIMEOUT) && self.waiting.smallest().is_none();
-        self.demand.tick(now);
+        self.demand.tick(now, self.status().held);
         self.update_target(now, latency);
     }
 

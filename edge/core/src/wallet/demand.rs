@@ -1,6 +1,9 @@
 //! Measures how fast one budget is held and spent at this edge, and derives how much credit to lease.
 //!
 //! Rates are exponentially weighted moving averages over ticks of about 250 ms. A new sample has weight 0.3.
+//!
+//! The credit of a lost edge stays reserved for the rest of its window. Beyond a negligible share of the limit, credit
+//! therefore follows sustained spending and the holds that were open at once, not a burst or the sum of worst cases.
 
 use std::time::Duration;
 
@@ -19,6 +22,14 @@ const BURST: (u128, u128) = (2, 16);
 const BRIDGE_FADE_PERCENT: (u128, u128) = (20, 3);
 /// Minimum and maximum averaging period of the spending rate that sizes standing credit.
 const AVERAGING_PERIOD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
+/// Credit that no measurement justifies is at most the limit divided by this.
+const SPECULATIVE_DIVISOR: u64 = 4_000;
+/// Spending counts as sustained once it has lasted this long.
+const SUSTAINED_AFTER: Duration = Duration::from_secs(30);
+/// Until then it is extrapolated over at most this time, times the square of the fraction that has passed.
+const MAX_EARLY_FORECAST_MS: u128 = 600_000;
+/// The holds of this long fit under the ceiling.
+const HEADROOM_MS: u128 = 500;
 
 /// The demand for one budget.
 #[derive(Debug, Default)]
@@ -36,6 +47,12 @@ pub(super) struct BudgetDemand {
     latest: Amount,
     /// The largest hold of the last minutes of use. It does not decay while no calls come.
     peak: Amount,
+    /// Like `peak`, for the charge of a call.
+    peak_charge: Amount,
+    /// The sum of the open holds at the last tick.
+    open: Amount,
+    /// Like `peak`, for `open`.
+    peak_open: Amount,
     spending: ChargeAverage,
     /// The standing credit of an earlier incarnation, and when it was taken over. It applies until the first call.
     inherited: Option<(Amount, Mono)>,
@@ -58,9 +75,17 @@ impl ChargeAverage {
         self.sum = saturate(kept.saturating_add(charged)).0;
     }
 
-    /// The charges of `time` at this rate.
-    fn over(&self, time: Duration) -> u128 {
-        u128::from(self.sum).saturating_mul(time.as_millis()) / self.span.max(AVERAGING_PERIOD.0).as_millis()
+    /// The part of `ms` over which the spending so far may be extrapolated.
+    fn forecast(&self, ms: u128) -> u128 {
+        if self.span >= SUSTAINED_AFTER {
+            return ms;
+        }
+        ms.min(MAX_EARLY_FORECAST_MS * self.span.as_millis().pow(2) / SUSTAINED_AFTER.as_millis().pow(2))
+    }
+
+    /// The charges of `ms` at this rate.
+    fn over(&self, ms: u128) -> u128 {
+        u128::from(self.sum).saturating_mul(ms) / self.span.max(AVERAGING_PERIOD.0).as_millis()
     }
 }
 
@@ -89,15 +114,17 @@ impl BudgetDemand {
         self.charged = self.charged.saturating_add(u128::from(amount.0));
     }
 
-    /// Ends a measurement interval and updates the rates.
-    pub(super) fn tick(&mut self, now: Mono) {
+    /// Ends a measurement interval and updates the rates. `open` is the sum of the open holds.
+    pub(super) fn tick(&mut self, now: Mono, open: Amount) {
+        self.open = open;
         let ns = self.measured.replace(now).map_or(TICK, |since| now.since(since).max(TICK)).as_nanos();
         if self.charged > 0 {
             self.spending.add(self.charged, now);
+            self.peak_charge = next_peak(self.peak_charge, saturate(self.charged).min(self.peak));
         }
         if self.held > 0 {
-            // The peak halves in three minutes of steady use.
-            self.peak = Amount(self.peak.0 - self.peak.0 / 1_024).max(self.latest);
+            self.peak = next_peak(self.peak, self.latest);
+            self.peak_open = next_peak(self.peak_open, open);
         }
         let rate = |sum: u128| sum.saturating_mul(1_000_000_000) / ns;
         self.holds = ewma(self.holds, rate(self.held));
@@ -122,9 +149,9 @@ impl BudgetDemand {
         self.noticed.or_else(|| self.inherited.map(|(_amount, since)| since))
     }
 
-    /// Credit to keep between calls, up to `max`: a burst of holds plus twice the charges during an `outage` of
+    /// Credit to keep between calls, up to `max`: room for holds plus twice the charges during an `outage` of
     /// central. Zero if `max` does not cover one call.
-    pub(super) fn standing_credit(&self, max: Amount, outage: Duration) -> Amount {
+    pub(super) fn standing_credit(&self, limit: Amount, max: Amount, outage: Duration) -> Amount {
         if outage.is_zero() || max < self.latest {
             return Amount::ZERO;
         }
@@ -132,7 +159,17 @@ impl BudgetDemand {
             return amount.min(max);
         }
         let burst = u128::from(self.peak.0) * BURST.1;
-        saturate(burst.saturating_add(self.spending.over(outage).saturating_mul(2))).min(max)
+        let charges = |ms| self.spending.over(ms).saturating_mul(2);
+        let ample = burst.saturating_add(charges(outage.as_millis()));
+        let room = self.spare_holds(self.peak) + u128::from(self.peak_charge.0) * BURST.1;
+        let measured = room.min(burst).saturating_add(charges(self.spending.forecast(outage.as_millis())));
+        restrain(ample, measured, limit).min(max)
+    }
+
+    /// Room for two holds of this size, or for one beyond the most that were open at once.
+    fn spare_holds(&self, hold: Amount) -> u128 {
+        let hold = u128::from(hold.0);
+        (u128::from(self.peak_open.saturating_sub(self.open).0) + hold).clamp(hold * BURST.0, hold * BURST.1)
     }
 
     /// Whether no call has arrived for `time`.
@@ -156,7 +193,11 @@ impl BudgetDemand {
         let burst = if percent > none { burst } else { 0 };
         let held = u128::from(self.holds).saturating_mul(ahead) / 1_000;
         let charged = u128::from(self.charges).saturating_mul(beyond) / 1_000;
-        saturate(held.saturating_add(charged).saturating_add(burst))
+        let ample = held.saturating_add(charged).saturating_add(burst);
+        // A call that ends frees its hold for the next, so only its charge needs new credit.
+        let arriving = u128::from(self.holds).saturating_mul(latency.as_millis() + HEADROOM_MS) / 1_000;
+        let spent = u128::from(self.charges).saturating_mul(self.spending.forecast(span).max(bridge)) / 1_000;
+        restrain(ample, arriving.max(self.spare_holds(self.largest)).saturating_add(spent), limit)
     }
 
     /// The desired and minimum headroom of the ceiling above use. The desired headroom is half a second of demand or
@@ -165,6 +206,16 @@ impl BudgetDemand {
         let most = (self.holds / 2).max(self.largest.0.saturating_mul(calls));
         (Amount(most), Amount((most / 2).max(self.largest.0)))
     }
+}
+
+/// The `ample` amount, as far as it is `measured` or negligible beside the `limit`.
+fn restrain(ample: u128, measured: u128, limit: Amount) -> Amount {
+    saturate(ample.min(measured.max((limit.0 / SPECULATIVE_DIVISOR).into())))
+}
+
+/// Updates a peak, which halves in three minutes of steady use.
+fn next_peak(peak: Amount, sample: Amount) -> Amount {
+    Amount(peak.0 - peak.0 / 1_024).max(sample)
 }
 
 /// Updates a moving average. The first sample has full weight.
@@ -195,9 +246,27 @@ mod tests {
             demand.record_hold(Amount(25), now);
             demand.charged(Amount(25));
             now = now + Duration::from_millis(250);
-            demand.tick(now);
+            demand.tick(now, Amount::ZERO);
         }
         demand
+    }
+
+    /// The standing credit after calls that hold 1,000 and cost 10, four a second and one at a time.
+    fn standing_after(seconds: u32) -> u64 {
+        let mut demand = BudgetDemand::default();
+        for tick in 0..seconds * 4 {
+            let now = Mono::ZERO + TICK * tick;
+            demand.record_hold(Amount(1_000), now);
+            demand.charged(Amount(10));
+            demand.tick(now, Amount(1_000));
+        }
+        demand.standing_credit(Amount(10_000_000), Amount(500_000), Duration::from_secs(600)).0
+    }
+
+    #[test]
+    fn a_burst_earns_a_few_holds_and_sustained_spending_earns_twice_an_outage() {
+        assert_eq!(standing_after(2), 2_500);
+        assert_eq!(standing_after(30), 2 * 1_000 + 16 * 10 + 2 * 600 * 40);
     }
 
     #[test]
@@ -210,7 +279,7 @@ mod tests {
     fn credit_bridges_a_failover_and_shrinks_to_one_round_trip_at_the_end() {
         let demand = steady();
         let bridge = demand.target(LATENCY, Amount(10_000), Amount(5_000), HORIZON).0;
-        assert!((600..=900).contains(&bridge), "{bridge} is about 4.2 s of 100 a second and a burst");
+        assert!((450..=900).contains(&bridge), "{bridge} is about 4.2 s of 100 a second and a burst");
         let end = demand.target(LATENCY, Amount(10_000), Amount(200), HORIZON).0;
         assert!((15..=35).contains(&end), "{end} is about 0.3 s of 100 a second");
     }

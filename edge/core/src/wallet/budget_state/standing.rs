@@ -29,8 +29,11 @@ impl BudgetState {
             return Amount::ZERO;
         }
         let remaining = self.balance.map_or(terms.limit, |balance| balance.left.saturating_add(self.own()));
-        self.demand
-            .standing_credit(standing_limit(terms.limit, remaining.min(terms.limit)), terms.standing_outage())
+        self.demand.standing_credit(
+            terms.limit,
+            standing_limit(terms.limit, remaining.min(terms.limit)),
+            terms.standing_outage(),
+        )
     }
 
     /// Reports again, and requests missing standing credit although no call is waiting.
