@@ -247,7 +247,7 @@ pub struct LedgerRow {
     pub settling: Amount,
     /// Held or available at edges.
     pub outstanding: Amount,
-    /// The part of `outstanding` at incarnations that ended without a final report.
+    /// Reserved at incarnations that expired, or ended without a final report.
     pub orphaned: Amount,
     /// Credit that lost incarnations may have spent; counts as spent.
     #[serde(default)]
@@ -429,6 +429,9 @@ pub struct EdgeRow {
     pub draining: bool,
     /// Whether the edge has shut down gracefully.
     pub left: bool,
+    /// Whether the edge fell silent, and the mesh no longer waits for it.
+    #[serde(default)]
+    pub expired: bool,
     /// The software version.
     pub build: String,
     /// Round-trip times that the edge measured.
@@ -479,6 +482,12 @@ pub struct BudgetRow {
     pub held: Amount,
     /// Credit that may still be granted.
     pub left: Amount,
+    /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
+    #[serde(default)]
+    pub reserved: Amount,
+    /// The limit less spending, shown as "remaining". A rolling budget counts only what it has not refilled.
+    #[serde(default)]
+    pub unspent: Option<Amount>,
 }
 
 /// Request body of `POST /v1/members`. The node joins as a learner and becomes a voter once it has caught up.

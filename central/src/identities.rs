@@ -6,19 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only, Stamp, WallMs};
+use base::{Mono, Name, Only, Stamp, WallMs};
 use central_core::identities::{IdentityCommand, IdentityRejection};
 use central_core::{Command, CommandRejection, CommandReply, CredentialId};
 use mesh::join::{JoinAttempt, hash, token_id};
 use mesh::pki::{self, IssuedCertificate};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, NodeIdentity};
-use runtime::Host;
+use runtime::{Host, Lock};
 use tokio::sync::watch;
 use wire::frame::FrameKind;
 use wire::identity::{IdentityRequest, JoinRequest, JoinResponse};
 
 use crate::consensus::Consensus;
 use crate::seal::SealKeys;
+
+/// How long a refused request for a name shows that new edges can reach this node.
+const NAME_REQUEST_TTL: Duration = Duration::from_secs(30);
 
 /// The name under which the CA key is sealed.
 pub(crate) fn issuer_key_id() -> CredentialId {
@@ -32,6 +35,8 @@ pub(crate) struct NodeIssuer {
     pub(crate) consensus: Consensus,
     pub(crate) endpoint: MeshEndpoint,
     keys: Option<Arc<SealKeys>>,
+    /// When the holder of a valid token last asked for a name that was taken.
+    name_requested: Arc<Lock<Option<Mono>>>,
 }
 
 /// The CA with its key unsealed.
@@ -55,7 +60,18 @@ impl NodeIssuer {
         endpoint: &MeshEndpoint,
         keys: Option<Arc<SealKeys>>,
     ) -> Self {
-        Self { host: host.clone(), consensus: consensus.clone(), endpoint: endpoint.clone(), keys }
+        Self {
+            host: host.clone(),
+            consensus: consensus.clone(),
+            endpoint: endpoint.clone(),
+            keys,
+            name_requested: Arc::default(),
+        }
+    }
+
+    /// Whether a node with a valid token has recently asked for a name that was taken.
+    pub(crate) fn was_name_requested(&self) -> bool {
+        self.name_requested.lock().is_some_and(|at| self.host.now().since(at) < NAME_REQUEST_TTL)
     }
 
     /// Answers requests to join until the endpoint closes.
@@ -88,6 +104,9 @@ impl NodeIssuer {
         // Checked here too, so that a client without a valid token cannot write to the log.
         let (now, key) = (self.consensus.wall(), hash(&request.public_key));
         if let Err(why) = self.consensus.read(|state| state.check_join(now, token, &name, key)) {
+            if matches!(why, IdentityRejection::NameTaken(_)) {
+                *self.name_requested.lock() = Some(self.host.now());
+            }
             return refused(&why);
         }
         if self.consensus.read(|state| state.identities().issuer.is_none()) {

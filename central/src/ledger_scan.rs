@@ -21,6 +21,7 @@ pub(crate) async fn of_budget(consensus: &Consensus, budget: BudgetId) -> (Vec<L
 }
 
 async fn scan_rows(consensus: &Consensus, mut check: BalanceScan) -> Vec<LedgerRow> {
+    check.now = consensus.wall();
     while !consensus.read(|state| state.ledger().scan_balances(&mut check, BATCH_SIZE)) {
         tokio::task::yield_now().await;
     }

@@ -135,7 +135,7 @@ impl LiveView {
         let (at, raft, identity) =
             (consensus.wall(), consensus.status(), self.status.links.endpoint().identity());
         let (catalog, agreed, edges, due_epoch) = consensus.read(|state| {
-            let running = state.registry().edges.iter().filter(|(_name, edge)| !edge.left);
+            let running = state.registry().expected_edges();
             let edges = running.map(|(name, edge)| {
                 (name.clone(), RunningEdge { region: edge.region.clone(), registered: edge.registered })
             });

@@ -120,9 +120,10 @@ impl EdgeSessions {
         }
     }
 
-    /// Ends the session of a process whose incarnation was declared lost. It registers again and gets a new one.
+    /// Ends the session of a process that expired or was declared lost, so that it registers again.
     pub(crate) fn end_lost_session(&self, edge: &Name, boot: u64) {
-        if let Some(last) = encoded(&unavailable("an operator declared this edge lost; attach again")) {
+        if let Some(last) = encoded(&unavailable("this edge has expired or was declared lost; attach again"))
+        {
             self.shared.table.lock().end(edge, boot, last);
         }
     }
@@ -175,6 +176,10 @@ impl EdgeSessions {
         let unavailable = encoded(&unavailable("this node caught up from a snapshot; attach again"));
         if let (Some(superseded), Some(unavailable)) = (superseded, unavailable) {
             self.shared.table.lock().end_outdated(&boots, &superseded, &unavailable);
+        }
+        let edges = self.shared.consensus.read(|state| state.registry().edges.clone());
+        for (name, edge) in edges.iter().filter(|(_name, edge)| edge.expiry.is_some()) {
+            self.end_lost_session(name, edge.boot);
         }
         self.shared.table.lock().send_full_config(&ConfigUpdate::Whole(catalog, stamp));
         self.nodes_changed();

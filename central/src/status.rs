@@ -387,7 +387,8 @@ fn edge_row(name: &Name, edge: &EdgeNode, attached: Option<(Name, EdgeView)>) ->
         epoch: seen.as_ref().and_then(|seen| seen.epoch),
         in_flight: seen.as_ref().map(|seen| seen.health.in_flight),
         draining: seen.as_ref().is_some_and(|seen| seen.health.draining),
-        left: edge.left,
+        left: edge.left && !edge.has_failed(),
+        expired: edge.has_failed(),
         build: edge.build.clone(),
         links: seen.as_ref().map(|seen| links(&seen.health.links)).unwrap_or_default(),
         missing_tokenizers: seen
@@ -435,6 +436,8 @@ fn budget_row(budget: &Budget, row: Option<&LedgerRow>) -> api::BudgetRow {
         held: row.map(|row| row.outstanding.saturating_add(row.orphaned)).unwrap_or_default(),
         // A window without any credit request yet has its whole limit left.
         left: row.map_or(budget.limit, |row| row.left),
+        reserved: row.map(|row| row.orphaned).unwrap_or_default(),
+        unspent: Some(row.map_or(budget.limit, |row| row.unspent)),
     }
 }
 

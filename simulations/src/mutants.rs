@@ -33,6 +33,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         | Mutant::ReturnsSummed
         | Mutant::GrantsSummed
         | Mutant::NewLifeNotNoted => &["last-cent-partition"],
+        Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
         Mutant::WindowReopened => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],

@@ -164,7 +164,7 @@ pub enum StateEffect {
     CredentialsChanged,
     /// Entries and messages of a new format level may follow. A build that does not support it must stop.
     LevelRaised(u16),
-    /// An operator declared an incarnation lost. If its process is still running, it must register again.
+    /// An edge expired, or an operator declared its incarnation lost. If its process is still running, it must register again.
     Lost {
         edge: Name,
         /// Boot ID of the process.

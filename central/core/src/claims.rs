@@ -5,11 +5,15 @@
 //! Messages may be duplicated and reordered. A repeated claim is granted again. A release is remembered for a while, so
 //! that a claim that it overtook does not take the key. A charged call takes its key even if its claim never arrived.
 //! Each step visits a bounded number of keys.
+//!
+//! From level 3 on, a table that is nearly full moves its oldest finished claims to the `archive`.
+
+mod archive;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use base::{Name, RequestId, TenantName};
+use base::{Name, Only, RequestId, Since, TenantName};
 use serde::{Deserialize, Serialize};
 use wire::idempotency::{
     ClaimConclusion, ClaimHolder, ClaimRequest, ClaimResponse, IdempotencyKey, KEY_LIFETIME, KeyClaim,
@@ -17,10 +21,11 @@ use wire::idempotency::{
 use wire::ledger::Outcome;
 
 use crate::LogMs;
+use archive::ClaimArchive;
 
-/// Maximum number of keys per tenant.
+/// Maximum number of keys per tenant, without an archive.
 const MAX_TENANT_KEYS: usize = 100_000;
-/// Maximum number of keys of all tenants. Each adds about 120 bytes to every snapshot.
+/// Maximum number of keys of all tenants, outside the archive. Each adds about 120 bytes to every snapshot.
 const MAX_TOTAL_KEYS: usize = 250_000;
 /// Maximum number of remembered releases. Early eviction is safe: at worst a late claim takes an unused key.
 const MAX_RELEASES: usize = 65_536;
@@ -30,6 +35,8 @@ const RELEASE_LIFETIME: Duration = Duration::from_secs(600);
 const LOST_AFTER: Duration = Duration::from_secs(3_600);
 /// Maximum number of expired keys, and of expired releases, removed in one step.
 const SWEEP_BATCH: usize = 256;
+/// Maximum number of claims examined to find a batch for the archive.
+const ARCHIVE_SCAN: usize = 8_192;
 
 /// The claimed idempotency keys: at most `TENANT` per tenant and `ALL` in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +48,7 @@ pub(crate) struct ClaimTable<const TENANT: usize = MAX_TENANT_KEYS, const ALL: u
     per_tenant: BTreeMap<TenantName, usize>,
     released: BTreeSet<RequestId>,
     released_by_age: VecDeque<(LogMs, RequestId)>,
+    archive: Since<3, Option<ClaimArchive>>,
 }
 
 /// The request that holds an idempotency key, and the log time of its claim.
@@ -50,6 +58,14 @@ struct ClaimEntry {
     since: LogMs,
     /// Boot ID of the process that was registered for the holder's edge at the time of the claim.
     boot: Option<u64>,
+}
+
+impl ClaimEntry {
+    /// `None` while the call is in progress.
+    fn outcome(&self, now: LogMs, boot: &impl Fn(&Name) -> Option<u64>) -> Option<Outcome> {
+        let is_lost = || boot(&self.holder.edge) != self.boot || age(self.since, now) >= LOST_AFTER;
+        self.holder.outcome.or_else(|| is_lost().then_some(Outcome::Lost))
+    }
 }
 
 impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
@@ -86,6 +102,13 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
         }
         let old = self.released_by_age.iter().take_while(|(since, _)| age(*since, now) >= RELEASE_LIFETIME);
         self.evict_releases(old.take(SWEEP_BATCH).count());
+        if let Some(archive) = &mut *self.archive {
+            archive.sweep(now);
+        }
+    }
+
+    pub(crate) fn start_archive(&mut self) {
+        self.archive.get_or_insert_default();
     }
 
     /// The log clock at the last request.
@@ -106,14 +129,37 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
             self.remove(&claim.key);
         }
         match self.taken.get(&claim.key) {
-            None => self.insert(edge, claim, boot(edge)),
+            None => {
+                if let Some(first) = self.archive.as_ref().and_then(|archive| archive.find(claim)) {
+                    return ClaimResponse::Archived(Only(first));
+                }
+                self.archive_oldest(boot);
+                self.insert(edge, claim, boot(edge))
+            }
             Some(taken) if taken.holder.request == claim.request => ClaimResponse::Granted,
             Some(taken) => {
-                let is_lost =
-                    boot(&taken.holder.edge) != taken.boot || age(taken.since, self.clock) >= LOST_AFTER;
-                let outcome = taken.holder.outcome.or_else(|| is_lost.then_some(Outcome::Lost));
+                let outcome = taken.outcome(self.clock, boot);
                 ClaimResponse::Taken(ClaimHolder { outcome, ..taken.holder.clone() })
             }
+        }
+    }
+
+    /// Moves a batch of finished claims to the archive, if the table is nearly full.
+    fn archive_oldest(&mut self, boot: &impl Fn(&Name) -> Option<u64>) {
+        let Some(archive) = self.archive.as_mut().filter(|_archive| self.taken.len() >= ALL - ALL / 5) else {
+            return;
+        };
+        let finished = self.taken_by_age.iter().take(ARCHIVE_SCAN).filter_map(|(_since, key)| {
+            let taken = self.taken.get(key)?;
+            Some((key, taken, taken.outcome(self.clock, boot)?))
+        });
+        let mut moved = Vec::new();
+        for (key, taken, outcome) in finished.take(SWEEP_BATCH) {
+            archive.add(taken.since, key, taken.holder.fingerprint, outcome);
+            moved.push(key.clone());
+        }
+        for key in &moved {
+            self.remove(key);
         }
     }
 
@@ -144,9 +190,11 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
     fn insert(&mut self, edge: &Name, claim: &KeyClaim, boot: Option<u64>) -> ClaimResponse {
         let KeyClaim { key, fingerprint, request } = claim.clone();
         let of_tenant = self.per_tenant.get(&key.tenant).copied().unwrap_or(0);
-        // The last fifth is reserved for tenants with few keys, so that large tenants cannot lock them out.
-        let capacity = if of_tenant < TENANT / 100 { ALL } else { ALL - ALL / 5 };
-        if of_tenant >= TENANT || self.taken.len() >= capacity {
+        let fits = match &*self.archive {
+            Some(archive) => self.taken.len() < ALL && archive.has_room(&key.tenant),
+            None => has_room(of_tenant, self.taken.len(), TENANT, ALL),
+        };
+        if !fits {
             return ClaimResponse::Full;
         }
         let holder = ClaimHolder { request, fingerprint, edge: edge.clone(), outcome: None };
@@ -169,6 +217,12 @@ impl<const TENANT: usize, const ALL: usize> ClaimTable<TENANT, ALL> {
             self.released.remove(&request);
         }
     }
+}
+
+/// Whether a tenant with `own` keys may add one to `all`. The last fifth is reserved for tenants with few keys, so that
+/// large tenants cannot lock them out.
+const fn has_room(own: usize, all: usize, max_own: usize, max_all: usize) -> bool {
+    own < max_own && all < if own < max_own / 100 { max_all } else { max_all - max_all / 5 }
 }
 
 const fn age(since: LogMs, now: LogMs) -> Duration {

@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{KeyHash, Name, RegionName, Role, SharedMap, WallMs};
+use base::{KeyHash, Name, Only, RegionName, Role, SharedMap, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::identity::{IssuerTerms, NodeDirectory, Revocation};
 
 use crate::SealedSecret;
 
+/// The format level from which edges expire, and the state is compacted.
+pub const EXPIRY_LEVEL: u16 = 3;
 /// Maximum number of join tokens. Expired and used-up ones make room for new ones.
 pub const MAX_TOKENS: usize = 1_024;
 /// Maximum number of identities with revoked certificates. Every node holds the whole list.
@@ -67,7 +69,7 @@ pub struct NameRecord {
     pub region: RegionName,
     /// `None` for a node whose certificate was issued offline.
     pub joined: Option<JoinRecord>,
-    /// The time of its deregistration. From then on another edge of the region may join under the name.
+    /// The time of its deregistration or expiry. From then on another edge of the region may join under the name.
     pub released: Option<WallMs>,
 }
 
@@ -120,6 +122,8 @@ pub enum IdentityCommand {
     SetHost(Name, (String, u16)),
     /// Releases the name of an edge that joined and never registered.
     Release(Name),
+    /// Expires an edge, unless it has registered again since its registration at this time.
+    Expire(Only<3, (Name, WallMs)>),
 }
 
 /// The reason why an [`IdentityCommand`] was rejected.
@@ -138,7 +142,7 @@ pub enum IdentityRejection {
     #[error("the token is only for the node {0}; use that name, or create another token")]
     OtherName(Name),
     #[error(
-        "the name {0} belongs to another node; choose another name, or free it with `portolan nodes remove {0}` if that edge is gone"
+        "the name {0} belongs to another node; choose another name, or free it with `portolan nodes remove {0}` if that edge is gone. The name of a silent edge becomes free by itself, so a replacement can try again in 15 s"
     )]
     NameTaken(Name),
     #[error("{0} was revoked after this token was created; create a new token with `portolan tokens create`")]

@@ -35,15 +35,18 @@
 //! # Failures
 //!
 //! Credit counts as used from the moment its grant is applied until the incarnation that holds it returns it. Leases
-//! never time out, so clock skew cannot cause overspending: an unreachable edge keeps its credit until the window ends
-//! or an operator declares the edge lost (see `decisions`). Counters are cumulative and merged by maximum, so lost,
+//! never time out, so clock skew cannot cause overspending: an unreachable edge keeps its credit until the window ends.
+//! That credit is reserved, not spent (see `expiry`). Counters are cumulative and merged by maximum, so lost,
 //! duplicated and reordered messages are harmless. The ledger reads no clock. An entry's wall time selects windows, and
 //! the ledger's time never goes back.
 
 mod account;
+mod compaction;
 mod crashes;
 mod decisions;
 mod edges;
+mod expiry;
+mod idle;
 mod leases;
 mod recovery;
 mod report;
@@ -76,7 +79,7 @@ const SEAL_AFTER_MS: u64 = 24 * 3_600_000;
 /// Sealed windows retained per budget for [`Ledger::check`].
 const MAX_SEALED_WINDOWS: usize = 8;
 const SWEEP_INTERVAL_MS: u64 = 3_600_000;
-/// Maximum number of accounts of a per-user budget. Further users get no credit.
+/// Maximum number of accounts of a per-user budget, without those of idle users. Further users get no credit.
 const MAX_USER_ACCOUNTS: usize = 1_000_000;
 
 /// The accounts of all budgets and the incarnations of all edges.
@@ -96,6 +99,8 @@ pub struct Ledger {
     /// Crashes that were charged, oldest first.
     crashes: base::Since<2, VecDeque<CrashRecord>>,
     recovery: base::Since<2, recovery::LedgerRecovery>,
+    /// Present from level 3 on.
+    compaction: base::Since<3, Option<Box<compaction::Compaction>>>,
 }
 
 /// A budget with its accounts.
@@ -107,6 +112,7 @@ struct BudgetAccounts {
     removed: bool,
     accounts: BTreeMap<AccountSlot, LedgerAccount>,
     versions: base::Since<3, versions::BudgetVersions>,
+    removal: base::Since<3, compaction::BudgetRemoval>,
 }
 
 /// The key of an account within a budget: the end user's hash (0 unless the budget is per user) and the window.
@@ -150,6 +156,7 @@ impl Ledger {
         if let Some(budget_accounts) = self.budgets.get_mut(&budget.id) {
             budget_accounts.budget.clone_from(budget);
             budget_accounts.removed = false;
+            budget_accounts.removal = base::Since::default();
         } else {
             self.budgets.insert(
                 budget.id,
@@ -158,6 +165,7 @@ impl Ledger {
                     removed: false,
                     accounts: BTreeMap::new(),
                     versions: base::Since::default(),
+                    removal: base::Since::default(),
                 },
             );
         }
@@ -179,6 +187,8 @@ impl Ledger {
         resume: Option<Incarnation>,
         last: Option<Incarnation>,
     ) -> RegisterOutcome {
+        let last =
+            if self.edges.contains_key(edge) { last } else { last.max(self.last_dropped_incarnation()) };
         self.edges.entry(edge.clone()).or_default().register(boot, resume, last)
     }
 
@@ -245,12 +255,13 @@ impl Ledger {
         self.refresh_inherited(charge.budget);
     }
 
-    /// The budget of an account, if both are per-user or both are not.
+    /// The budget of an account, if both are per-user or both are not. Restores the account of an idle user.
     fn accounts_of(&mut self, account: BudgetId) -> Option<&mut BudgetAccounts> {
         let is_per_user = account.user() != 0;
-        self.budgets
-            .get_mut(&account.budget())
-            .filter(|budget_accounts| budget_accounts.budget.is_per_user() == is_per_user)
+        let of =
+            self.budgets.get_mut(&account.budget()).filter(|of| of.budget.is_per_user() == is_per_user)?;
+        of.restore_user(account.user());
+        Some(of)
     }
 
     fn account(&mut self, budget: BudgetId, window: WindowId) -> Option<&mut LedgerAccount> {
@@ -264,14 +275,12 @@ impl Ledger {
             report.rows.iter().map(|(budget, window, spent)| ((*budget, *window), *spent)).collect_map();
         let holder_id = HolderId::new(edge, incarnation);
         let mut crash = Vec::new();
-        for (id, budget_accounts) in self.budgets.iter_mut() {
-            for ((user, window), account) in &mut budget_accounts.accounts {
-                let id = id.of_user(*user);
-                let reported = spent.get(&(id, *window)).copied().unwrap_or_default();
-                let (amount, overrun) = account.close(&holder_id, reported);
-                if amount > base::Amount::ZERO || overrun > base::Amount::ZERO {
-                    crash.push(Charge { budget: id, window: *window, amount, overrun });
-                }
+        for (budget, window) in self.take_leased_accounts(&holder_id) {
+            let Some(account) = self.account(budget, window) else { continue };
+            let reported = spent.get(&(budget, window)).copied().unwrap_or_default();
+            let (amount, overrun) = account.close(&holder_id, reported);
+            if amount > base::Amount::ZERO || overrun > base::Amount::ZERO {
+                crash.push(Charge { budget, window, amount, overrun });
             }
         }
         for (budget, _window) in spent.keys() {
@@ -334,7 +343,7 @@ impl BudgetAccounts {
         if self.budget.is_per_user() {
             let open = self.open_window(now);
             return self.accounts.retain(|(user, window), account| {
-                let over = *user != 0 && open != Some(*window);
+                let over = (*user != 0 || account.idle.is_some()) && open != Some(*window);
                 !(account.is_sealed() || (over && account.is_settled()))
             });
         }

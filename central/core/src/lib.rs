@@ -45,7 +45,7 @@ pub use command::{
 pub use credentials::ReplicaOrigin;
 pub use history::{EpochHistory, EpochKind, EpochRecord, MAX_RETAINED_EPOCHS};
 pub use key_set::KeySetFetch;
-pub use registry::{EdgeNode, NodeRegistry};
+pub use registry::{EdgeExpiry, EdgeNode, NodeRegistry};
 pub use shipping::Shipment;
 pub use state::{ReplicatedState, RevocationList};
 pub use usage::{UsageKey, UsageTotal, UsageTotals};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use base::{Incarnation, Name, NodeId, RegionName, Role, WallMs};
+use base::{Incarnation, Name, NodeId, RegionName, Role, Since, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::control::NodeAddr;
 
-use crate::Registration;
+use crate::{LogMs, Registration};
 
 /// The nodes of the mesh.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,8 +36,26 @@ pub struct EdgeNode {
     /// The version of its build.
     pub build: String,
     pub registered: WallMs,
-    /// Whether it shut down gracefully.
+    /// Whether it is unlisted: it shut down gracefully, expired, was revoked or was declared lost.
     pub left: bool,
+    /// Present once it has expired. A replacement may then take its name.
+    pub expiry: Since<3, Option<EdgeExpiry>>,
+}
+
+/// The expiry of an edge that no node has heard from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EdgeExpiry {
+    pub at: LogMs,
+    /// False for an edge that had shut down gracefully.
+    pub was_listed: bool,
+}
+
+impl EdgeNode {
+    /// Whether it expired without having shut down.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.expiry.is_some_and(|expiry| expiry.was_listed)
+    }
 }
 
 impl NodeRegistry {
@@ -52,6 +70,15 @@ impl NodeRegistry {
             mesh: edge.mesh,
         });
         self.members.values().cloned().chain(edges).collect()
+    }
+
+    /// The listed edges, and the failed ones of regions that have no other: an outage of a region does not end by expiry.
+    pub fn expected_edges(&self) -> impl Iterator<Item = (&Name, &EdgeNode)> {
+        let mut served: BTreeSet<&RegionName> = BTreeSet::new();
+        served.extend(self.edges.values().filter(|edge| !edge.left).map(|edge| &edge.region));
+        self.edges
+            .iter()
+            .filter(move |(_name, edge)| !edge.left || (edge.has_failed() && !served.contains(&edge.region)))
     }
 
     /// Records an edge's registration. Returns whether the list of nodes changed.
@@ -71,6 +98,7 @@ impl NodeRegistry {
             build: registration.hello.build.clone(),
             registered: at,
             left: false,
+            expiry: Since(None),
         };
         match self.edges.insert(registration.edge.clone(), now) {
             None => true,

@@ -6,6 +6,7 @@ mod audit;
 mod catalog;
 mod console;
 mod crash;
+mod expiry;
 mod identities;
 mod issuers;
 mod keys;
@@ -73,6 +74,8 @@ pub struct ReplicatedState {
     console_sessions: Since<2, crate::access::ConsoleSessions>,
     events: Since<2, crate::events::EventState>,
     used_names: Since<3, crate::tenants::UsedNames>,
+    /// The log clock at the last step of compaction.
+    compacted: Since<3, Option<LogMs>>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -110,6 +113,7 @@ impl ReplicatedState {
             single => self.apply_audited(now, single, &mut effects, &mut records),
         };
         self.merge_published(&mut effects);
+        self.compact(now);
         ApplyOutcome { reply, effects, records }
     }
 

@@ -1,6 +1,8 @@
 //! Usage totals, summed from receipts when they are first applied. There is at most one total per key and model, plus
 //! one per key for crash charges.
 
+mod deleted;
+
 use base::{ModelName, Name, NanoUsd, SharedMap, TenantId, Tokens};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
@@ -35,6 +37,7 @@ pub struct UsageTotal {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageTotals {
     totals: SharedMap<UsageKey, UsageTotal>,
+    deleted: base::Since<3, deleted::DeletedKeys>,
 }
 
 impl UsageTotals {
@@ -65,7 +68,7 @@ impl UsageTotals {
     }
 
     /// The wildcard model that a new total is counted under, if its API key has too many. Callers choose these names,
-    /// and totals are never removed.
+    /// and totals last as long as their key.
     fn overflow_pattern<'a>(&self, key: &UsageKey, catalog: &'a Catalog) -> Option<&'a ModelName> {
         let name = key.model.as_ref().filter(|name| !catalog.models.contains_key(*name))?;
         let patterns = catalog.models.keys().filter(|pattern| pattern.covers(name.as_str()));

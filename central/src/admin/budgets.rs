@@ -207,6 +207,8 @@ fn account(
         held: of(|row| row.outstanding.saturating_add(row.orphaned)),
         // A window without any credit request yet has its whole limit left.
         remaining: row.map_or(untouched, |row| row.left),
+        reserved: of(|row| row.orphaned),
+        unspent: Some(row.map_or(untouched, |row| row.unspent)),
         debt: of(|row| row.overrun),
         written_off: of(|row| row.written_off),
         corrected: row.map(|row| row.corrected).unwrap_or_default(),

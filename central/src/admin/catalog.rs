@@ -391,7 +391,7 @@ impl AdminState {
 }
 
 pub(super) fn known(state: &central_core::ReplicatedState) -> PlanContext {
-    let edges = state.registry().edges.values().filter(|edge| !edge.left);
+    let edges = state.registry().expected_edges().map(|(_name, edge)| edge);
     PlanContext {
         regions: edges.map(|edge| edge.region.clone()).collect(),
         sealed: state.credentials().keys().cloned().collect(),

@@ -272,9 +272,10 @@ impl AdminState {
             self.read_current(|state| (state.registry().clone(), state.identities().clone())).await?;
         let mut known: BTreeMap<(Role, &Name), (Option<&RegionName>, &str)> = BTreeMap::new();
         for (name, edge) in &registry.edges {
+            let unlisted = if edge.has_failed() { "expired" } else { "left" };
             known.insert(
                 (Role::Edge, name),
-                (Some(&edge.region), if edge.left { "left" } else { "registered" }),
+                (Some(&edge.region), if edge.left { unlisted } else { "registered" }),
             );
         }
         known.extend(

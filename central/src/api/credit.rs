@@ -44,6 +44,12 @@ pub struct BudgetAccount {
     pub held: Amount,
     /// Credit that may still be granted.
     pub remaining: Amount,
+    /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
+    #[serde(default)]
+    pub reserved: Amount,
+    /// The limit less spending, shown as "remaining". A rolling budget counts only what it has not refilled.
+    #[serde(default)]
+    pub unspent: Option<Amount>,
     /// Cost of calls beyond their holds. Part of `spent`, and deducted before any new grant.
     pub debt: Amount,
     /// Credit that lost edges may have spent; part of `spent`.

@@ -79,7 +79,7 @@ impl NodeTasks {
             overview: overview.clone(),
             usage: usage.clone(),
             regions: Arc::clone(&regions),
-            issuer,
+            issuer: issuer.clone(),
             acme: node.acme,
             calls: calls.clone(),
             draining: stop.clone(),
@@ -116,7 +116,8 @@ impl NodeTasks {
         ];
         others.extend(node.kafka.map(|exporter| host.spawn("kafka", exporter.run()).abort_on_drop()));
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
-        others.extend(identity_tasks.into_iter().chain(start_services(&admin_state, &node.config, stop)));
+        others.extend(start_services(&admin_state, issuer, &node.config, stop));
+        others.extend(identity_tasks);
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
@@ -185,7 +186,12 @@ async fn serve(
 }
 
 /// Starts the background work of the services that the admin API uses.
-fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) -> Vec<AbortOnDrop<()>> {
+fn start_services(
+    admin: &AdminState,
+    issuer: NodeIssuer,
+    config: &CentralConfig,
+    stop: &StopToken,
+) -> Vec<AbortOnDrop<()>> {
     let AdminState { host, consensus, overview, .. } = admin;
     let pauses = overview.relay.clone().share_pauses(host.clone(), overview.links.clone());
     let mut tasks = vec![
@@ -196,6 +202,8 @@ fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) 
     tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());
     let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
+    let expiry = crate::expiry::run(overview.clone(), Arc::clone(&admin.regions), issuer);
+    tasks.push(host.spawn("edge-expiry", expiry).abort_on_drop());
     tasks.extend(start_upstream_tasks(admin));
     tasks.extend(admin.webhooks.tasks());
     tasks.extend(admin.usage.tasks(consensus, &overview.links));

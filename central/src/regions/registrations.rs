@@ -162,8 +162,10 @@ impl RegionScheduler {
 impl ExpectedEdges {
     fn update(&mut self, registry: &NodeRegistry, now: Mono) {
         let before = std::mem::take(self).left;
+        let expected: Vec<&Name> = registry.expected_edges().map(|(name, _edge)| name).collect();
         for (name, edge) in &registry.edges {
-            let left = edge.left.then(|| before.get(name).copied().unwrap_or(now));
+            let left =
+                (edge.left && !expected.contains(&name)).then(|| before.get(name).copied().unwrap_or(now));
             self.left.extend(left.map(|at| (name.clone(), at)));
             if left.is_none_or(|at| now < at + RESTART_GRACE) {
                 self.by_region.entry(edge.region.clone()).or_default().push(name.clone());

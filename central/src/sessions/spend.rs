@@ -16,10 +16,11 @@ pub(crate) async fn serve(
     mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
     let accounts: Vec<BudgetId> = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let now = consensus.wall();
     let reply: SpendReply = sessions.has_quorum().then(|| {
         consensus.read(|state| {
             // An account has no row until it asks for credit in the open window.
-            let spend = |&account: &BudgetId| match state.ledger().current_row(account) {
+            let spend = |&account: &BudgetId| match state.ledger().utilization(account, now) {
                 Some(row) => AccountSpend { account, window: row.window, spent: row.spent },
                 None => AccountSpend { account, ..AccountSpend::default() },
             };

@@ -136,10 +136,10 @@ fn added_interval(count: usize) -> Duration {
     Duration::from_secs((count / BUDGETS_PER_INTERVAL) as u64)
 }
 
-/// The health of each region that has replicas, or edges that have not left.
+/// The health of each region that has replicas, or expected edges.
 fn region_health(state: &ReplicatedState, attached: &BTreeSet<Name>) -> BTreeMap<RegionName, RegionHealth> {
     let mut regions = BTreeMap::new();
-    for (name, edge) in state.registry().edges.iter().filter(|(_name, edge)| !edge.left) {
+    for (name, edge) in state.registry().expected_edges() {
         let health = regions.entry(edge.region.clone()).or_insert(RegionHealth::Detached);
         if attached.contains(name) {
             *health = RegionHealth::Up;

@@ -96,6 +96,9 @@ impl Budgets {
         let cached = self.shared.spend.known.lock().get(&account).copied();
         let cached = cached.map(|(at, spend)| (at, spend.window, spend.spent));
         let granted = self.shared.state.lock().wallet.status(account).and_then(|status| status.last_grant);
+        // A grant has all that a rolling budget has ever spent.
+        let granted =
+            granted.filter(|_balance| !matches!(budget.window, wire::catalog::Window::Rolling { .. }));
         let granted = granted.map(|balance| {
             let age_ms = u64::try_from(now.since(balance.at).as_millis()).unwrap_or(u64::MAX);
             let then = WallMs::from_millis(wall.as_millis().saturating_sub(age_ms));

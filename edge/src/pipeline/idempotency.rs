@@ -20,7 +20,7 @@ use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{Lock, StopToken};
 use wire::frame::FrameKind;
 use wire::idempotency::{
-    ClaimHolder, ClaimResponse, IdempotencyFallback, IdempotencyKey, KeyClaim, ReplayRequest,
+    ArchivedClaim, ClaimHolder, ClaimResponse, IdempotencyFallback, IdempotencyKey, KeyClaim, ReplayRequest,
     ReplayedResponse, ShortDigest,
 };
 use wire::ledger::Outcome;
@@ -78,6 +78,8 @@ pub(crate) enum IdempotencyError {
     /// The first request has finished, and its response is unavailable.
     #[error("{0} used the key")]
     Used(RequestId, Outcome),
+    #[error("an earlier request used the key")]
+    Archived(ArchivedClaim),
     #[error("there are too many keys")]
     Full,
     #[error("central is unavailable")]
@@ -122,6 +124,7 @@ async fn claim_key(
             drop(guard);
             return repeat(store, &claim, api_key, first).await;
         }
+        (Some(ClaimResponse::Archived(first)), _) => return Err(IdempotencyError::Archived(first.0)),
         (Some(ClaimResponse::Full), _) => return Err(IdempotencyError::Full),
         (Some(ClaimResponse::Concluded), _) | (None, IdempotencyFallback::Refuse) => {
             return Err(IdempotencyError::Unavailable);

@@ -377,6 +377,7 @@ impl RegionTicker {
             plan: routers.schedule.table().stamp,
             rtts_us: self.rtts.iter().map(|(site, rtt)| (*site, micros(*rtt))).collect(),
             silent: self.silent,
+            silent_nodes: base::Since(BTreeSet::clone(&self.regions.silent.borrow())),
             pools,
             outages: own.into_values().flat_map(|load| load.outages).collect(),
             overbilling: self

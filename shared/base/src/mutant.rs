@@ -37,6 +37,8 @@ mutants! {
     GrantBeforeCommit,
     /// Credit of an edge's earlier incarnations is granted again.
     LapsedCreditGranted,
+    /// The credit of an expired edge is granted again.
+    ExpiredCreditGranted,
     /// The cumulative `returned` counter is treated as an increment.
     ReturnsSummed,
     /// A clock that is behind takes the ledger back into a window that ended.

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use base::{KeyHash, Name, RequestId, TenantName};
+use base::{KeyHash, Name, Only, RequestId, TenantName};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +74,16 @@ pub enum ClaimResponse {
     Full,
     /// The conclusions are recorded. In response to a claim: its request has already released the key.
     Concluded,
+    /// Another request used the key, and central no longer knows which.
+    Archived(Only<3, ArchivedClaim>),
+}
+
+/// What central retains of an old claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivedClaim {
+    /// Whether its request is known to have had another path or body.
+    pub is_mismatch: bool,
+    pub outcome: Outcome,
 }
 
 /// The request that holds a key.

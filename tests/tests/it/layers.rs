@@ -27,7 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
-    &["live", "audit"],
+    &["live", "audit", "expiry"],
     &["status", "regions", "rollouts", "metrics", "config", "backup", "webhooks"],
     &[
         "sessions",

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use wire::idempotency::ShortDigest;
+use wire::idempotency::{ArchivedClaim, ShortDigest};
 
 use super::*;
 
@@ -69,6 +69,36 @@ fn a_large_tenant_leaves_room_for_a_small_one() {
     let mut ask = |n| table.apply(LogMs(0), &edge(), &ClaimRequest::Claim(claim(n, n)), |_| None);
     assert_eq!((0..20).filter(|n| ask(n * 2) == ClaimResponse::Granted).count(), 8);
     assert_eq!([ask(1), ask(3)], [ClaimResponse::Granted, ClaimResponse::Full]);
+}
+
+#[test]
+fn a_full_table_archives_finished_claims_which_stay_taken_for_a_day() {
+    let mut table = ClaimTable::<4, 10>::default();
+    table.start_archive();
+    let mut ask = |request| table.apply(LogMs(0), &edge(), &request, |_| None);
+    assert_eq!(ask(ClaimRequest::Claim(claim(0, 0))), ClaimResponse::Granted);
+    for n in 1..3_000 {
+        assert_eq!(ask(ClaimRequest::Claim(claim(n, n))), ClaimResponse::Granted, "key {n}");
+        ask(ClaimRequest::Conclude(vec![(claim(n, n), ClaimConclusion::Keep(Outcome::Cut))]));
+    }
+    let running = ask(ClaimRequest::Claim(claim(9_000, 0)));
+    assert!(matches!(running, ClaimResponse::Taken(ClaimHolder { outcome: None, .. })), "{running:?}");
+
+    let bytes = wire::codec::encode(&table).unwrap();
+    assert!(bytes.len() < 3_000 * 12, "{} bytes", bytes.len());
+    table = wire::codec::decode(&bytes).unwrap();
+    let mut ask = |now, claim| table.apply(LogMs(now), &edge(), &ClaimRequest::Claim(claim), |_| None);
+    let used =
+        |is_mismatch| ClaimResponse::Archived(Only(ArchivedClaim { is_mismatch, outcome: Outcome::Cut }));
+    for n in 1..2_990 {
+        assert_eq!(
+            ask(DAY - 1, KeyClaim { request: RequestId(9_000), ..claim(n, n) }),
+            used(false),
+            "key {n}"
+        );
+    }
+    assert_eq!(ask(DAY - 1, KeyClaim { fingerprint: ShortDigest([7; 16]), ..claim(9_000, 1) }), used(true));
+    assert_eq!(ask(DAY + 60 * MINUTE, claim(9_000, 1)), ClaimResponse::Granted);
 }
 
 impl Model {

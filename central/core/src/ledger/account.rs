@@ -75,7 +75,8 @@ pub(super) struct AccountTotals {
     pub(super) crash: u128,
     /// Costs beyond holds.
     pub(super) overrun: u128,
-    /// Credit that was unsettled when the window was sealed; counts as spent.
+    /// Credit that was unsettled when the window was sealed, or whose lease was dropped. Until the window is sealed, it
+    /// is reserved and not spent.
     pub(super) unsettled: u128,
     /// Operators' manual charges minus their credits.
     pub(super) corrected: i128,
@@ -104,6 +105,10 @@ pub(super) struct LedgerAccount {
     /// The token bucket of a rolling budget.
     bucket: Option<RollingBucket>,
     pub(super) inherited: base::Since<3, Option<Box<InheritedAmounts>>>,
+    /// The end user's spending before it was last idle, which `totals` does not include.
+    pub(super) carried: base::Since<3, Amount>,
+    /// In a per-user budget, the otherwise empty account of user 0 holds the window's idle users.
+    pub(super) idle: base::Since<3, Option<Box<super::idle::IdleUsers>>>,
 }
 
 /// The amounts of a budget's earlier versions that count against an account's limit.
@@ -195,7 +200,7 @@ impl LedgerAccount {
     fn committed(&self) -> u128 {
         let out = self.totals.granted.saturating_sub(self.totals.returned);
         let InheritedAmounts { spent, held, .. } = self.inherited();
-        out.saturating_add(self.totals.overrun + u128::from(held.0))
+        out.saturating_add(self.totals.overrun + u128::from(held.0) + u128::from(self.carried.0.0))
             .saturating_add_signed(self.totals.corrected + spent)
     }
 
@@ -207,8 +212,10 @@ impl LedgerAccount {
     pub(super) fn own_amounts(&self) -> InheritedAmounts {
         let holders = self.holders.values().filter(|holder| !holder.lost);
         InheritedAmounts {
-            spent: self.totals.corrected.saturating_add_unsigned(self.totals.spent(&self.holders)),
-            held: holders.fold(Amount::ZERO, |sum, holder| sum.saturating_add(holder.unspent())),
+            spent: self.totals.corrected.saturating_add_unsigned(self.own_spending() - self.totals.unsettled),
+            held: holders.fold(saturating_amount(self.totals.unsettled), |sum, holder| {
+                sum.saturating_add(holder.unspent())
+            }),
             returnable: Amount::ZERO,
         }
     }
@@ -224,7 +231,13 @@ impl LedgerAccount {
     /// corrections, and the spending of earlier versions.
     pub(super) fn spent(&self) -> Amount {
         let adjustment = self.totals.corrected + self.inherited().spent;
-        saturating_amount(self.totals.spent(&self.holders).saturating_add_signed(adjustment))
+        let reserved = if self.sealed { 0 } else { self.totals.unsettled };
+        saturating_amount((self.own_spending() - reserved).saturating_add_signed(adjustment))
+    }
+
+    /// Includes the unsettled credit.
+    fn own_spending(&self) -> u128 {
+        self.totals.spent(&self.holders) + u128::from(self.carried.0.0)
     }
 
     /// Adds to a holder's grant, and returns its lease if it has one. The caller must stay within [`Self::pool`].

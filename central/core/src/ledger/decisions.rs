@@ -264,6 +264,7 @@ impl BudgetAccounts {
             (false, 1..) => return Err(DecisionError::NotPerUser),
             (true, 1..) | (false, 0) => {}
         }
+        self.restore_user(user);
         let open = self.budget.window_at(now);
         let window = window.unwrap_or(open);
         let fresh = LedgerAccount::default();

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::ledger::FinalReport;
 
 use super::RegisterOutcome;
+use crate::LogMs;
 
 /// Superseded processes are remembered, so that one that missed the message cannot take its identity back.
 const MAX_SUPERSEDED: usize = 32;
@@ -20,6 +21,10 @@ pub(super) struct EdgeIncarnations {
     superseded_boots: Vec<u64>,
     /// Incarnations that are not closed. Any other was closed or never existed.
     open: BTreeMap<Incarnation, OpenIncarnation>,
+    /// The edge has expired. Its current incarnation gets no grants until it registers again.
+    pub(super) expired: base::Since<3, bool>,
+    /// The log clock since which none of its incarnations may spend.
+    inactive_since: base::Since<3, Option<LogMs>>,
 }
 
 /// Ledger state of an incarnation that may still send receipts or a final report.
@@ -33,6 +38,8 @@ struct OpenIncarnation {
     /// The highest sequence number at which the edge evicted an end user. Earlier rows of unknown users are stale and
     /// ignored.
     last_eviction: u64,
+    /// The log clock since which it may not spend.
+    inactive_since: base::Since<3, Option<LogMs>>,
 }
 
 impl EdgeIncarnations {
@@ -55,6 +62,10 @@ impl EdgeIncarnations {
             self.superseded_boots.drain(..over);
         }
         self.boot = boot;
+        (*self.expired, *self.inactive_since) = (false, None);
+        if let Some(spool) = self.open.get_mut(&self.current) {
+            *spool.inactive_since = None;
+        }
         if !(self.may_spend(self.current) && (same || resumes)) {
             self.begin_above(resume.max(last).unwrap_or_default());
         }
@@ -69,7 +80,9 @@ impl EdgeIncarnations {
     /// Whether grants may go to this incarnation.
     pub(super) fn may_spend(&self, incarnation: Incarnation) -> bool {
         let spool = self.open.get(&incarnation);
-        incarnation == self.current && spool.is_some_and(|spool| spool.final_report.is_none() && !spool.lost)
+        !*self.expired
+            && incarnation == self.current
+            && spool.is_some_and(|spool| spool.final_report.is_none() && !spool.lost)
     }
 
     pub(super) fn last_eviction(&self, incarnation: Incarnation) -> u64 {
@@ -101,9 +114,39 @@ impl EdgeIncarnations {
         self.open.get(&self.current).filter(|spool| spool.lost).map(|_spool| self.boot)
     }
 
-    /// Whether every incarnation is closed or declared lost.
+    /// Whether every incarnation is closed or lost, or the edge has expired.
     pub(super) fn is_settled(&self) -> bool {
-        self.open.values().all(|spool| spool.lost)
+        *self.expired || self.open.values().all(|spool| spool.lost)
+    }
+
+    /// Marks as lost the open incarnations after `last`, the newest one on the edge's disk, except the current one.
+    pub(super) fn abandon_after(&mut self, last: Option<Incarnation>) {
+        for (incarnation, spool) in &mut self.open {
+            spool.lost |= Some(*incarnation) > last && *incarnation != self.current;
+        }
+    }
+
+    pub(super) const fn current(&self) -> Incarnation {
+        self.current
+    }
+
+    /// Notes since when the edge and its incarnations may not spend, and returns that time for the edge.
+    pub(super) fn note_inactivity(&mut self, clock: LogMs) -> Option<LogMs> {
+        let active = self.may_spend(self.current).then_some(self.current);
+        for (_incarnation, spool) in self.open.iter_mut().filter(|(one, _spool)| Some(**one) != active) {
+            spool.inactive_since.get_or_insert(clock);
+        }
+        active.is_none().then(|| *self.inactive_since.get_or_insert(clock))
+    }
+
+    /// The open incarnations that may not spend, each after the time since when.
+    pub(super) fn inactive(&self) -> impl Iterator<Item = (LogMs, Incarnation)> {
+        self.open.iter().filter_map(|(incarnation, spool)| Some((spool.inactive_since.0?, *incarnation)))
+    }
+
+    /// Closes an incarnation without its final report.
+    pub(super) fn drop_incarnation(&mut self, incarnation: Incarnation) {
+        self.open.remove(&incarnation);
     }
 
     /// Whether the edge has a later incarnation, or more acknowledged receipts, than this record.

@@ -118,14 +118,19 @@ impl Ledger {
         }
     }
 
-    /// Opens the incarnations that an edge still has, and writes off those that it has seen closed in lost entries.
+    /// Opens the incarnations that an edge still has. The credit of the others stays reserved, or is written off below
+    /// level 3.
     pub(crate) fn adopt_incarnations(
         &mut self,
         edge: &Name,
         last: Option<Incarnation>,
         open: &[(Incarnation, u64)],
     ) {
-        for forgotten in self.edges.entry(edge.clone()).or_default().adopt(last, open) {
+        let others = self.edges.entry(edge.clone()).or_default().adopt(last, open);
+        if self.compaction.is_some() {
+            return;
+        }
+        for forgotten in others {
             let holder_id = HolderId::new(edge, forgotten);
             for account in self.budgets.values_mut().flat_map(|of| of.accounts.values_mut()) {
                 account.write_off(&holder_id, false);
@@ -137,6 +142,7 @@ impl Ledger {
     pub(crate) fn adopt_leases(&mut self, edge: &Name, leases: &[LeaseRecord]) {
         for lease in leases {
             self.refresh_inherited(lease.budget);
+            self.index_lease(&HolderId::new(edge, lease.incarnation), lease.budget, lease.window);
             let (key, slot) = ((lease.budget, lease.window), (lease.budget.user(), lease.window));
             let is_open = self.edges.get(edge).is_some_and(|of| of.is_open(lease.incarnation));
             let unattributed = self.recovery.unattributed.get(&key).copied().unwrap_or_default();

@@ -74,7 +74,11 @@ impl Ledger {
         let named: BTreeSet<_> = report.rows.iter().map(|row| (row.budget, row.window)).collect();
         for row in &report.rows {
             let (user, now) = (row.budget.user(), self.now);
-            let Some(budget_accounts) = self.accounts_of(row.budget) else { continue };
+            let Some(budget_accounts) = self.accounts_of(row.budget) else {
+                // The budget may have been dropped, and the edge repeats a row until it is answered.
+                rows.extend((self.compaction.is_some() && !row.evicted).then_some((row.budget, row.window)));
+                continue;
+            };
             let known = budget_accounts.merge(&holder_id, row);
             if row.evicted {
                 budget_accounts.mark_evicted(&holder_id, row);
@@ -109,6 +113,9 @@ impl Ledger {
             }
             requested.insert(row.budget);
             budget_accounts.evict_if_settled(now, (user, row.window));
+            if let Some(open) = open.filter(|open| !known || *open != row.window) {
+                self.index_lease(&holder_id, row.budget, open);
+            }
         }
         let evictions = report.rows.iter().filter(|row| row.evicted);
         if let (Some(last), Some(of)) = (evictions.map(|row| row.sequence).max(), self.edges.get_mut(edge)) {
@@ -126,20 +133,40 @@ impl Ledger {
         let holder_id = HolderId::new(&edge, incarnation);
         let live = is_live(&holder_id, &self.edges);
         let row = |(budget, window): &(BudgetId, WindowId)| {
-            let budget_accounts = self.budgets.get(&budget.budget())?;
+            let Some(budget_accounts) = self.budgets.get(&budget.budget()) else {
+                return settled_row(*budget, *window);
+            };
             let sums = sums
                 .entry((*budget, *window))
                 .or_insert_with(|| budget_accounts.sums((budget.user(), *window), &self.edges));
-            Some(budget_accounts.grant_row(
+            budget_accounts.grant_row(
                 *budget,
                 *window,
                 self.now,
                 Reporter { holder_id: &holder_id, live },
                 *sums,
-            ))
+            )
         };
-        let rows = rows.iter().filter_map(row).collect();
+        let rows = rows.iter().map(row).collect();
         (edge, CreditGrants { era: self.era, incarnation, rows })
+    }
+}
+
+/// The response about a budget that the ledger no longer has.
+const fn settled_row(budget: BudgetId, window: WindowId) -> GrantRow {
+    GrantRow {
+        budget,
+        window,
+        granted: Amount::ZERO,
+        acked_sequence: u64::MAX,
+        acked_spent: Amount::ZERO,
+        acked_returned: Amount::ZERO,
+        state: WindowState::Settled,
+        keep: None,
+        limit: Amount::ZERO,
+        spent: Amount::ZERO,
+        remaining: Amount::ZERO,
+        exhausted: true,
     }
 }
 
@@ -169,7 +196,7 @@ impl BudgetAccounts {
         true
     }
 
-    fn has_lease(&self, slot: AccountSlot, holder_id: &HolderId) -> bool {
+    pub(super) fn has_lease(&self, slot: AccountSlot, holder_id: &HolderId) -> bool {
         self.accounts.get(&slot).is_some_and(|account| account.holders.contains_key(holder_id))
     }
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use base::{Amount, BudgetId, Name, Unit, WindowId};
+use base::{Amount, BudgetId, Name, Unit, WallMs, WindowId};
 use serde::{Deserialize, Serialize};
 
 use super::account::{LedgerAccount, saturating_amount};
 use super::edges::EdgeIncarnations;
+use super::idle::IdleUsers;
 use super::{AccountSlot, BudgetAccounts, Ledger};
+use crate::LogMs;
 
 /// The balance of one budget and window, in the budget's unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,8 +38,8 @@ pub struct LedgerRow {
     pub settling: Amount,
     /// Held by calls in progress, or available, at active incarnations.
     pub outstanding: Amount,
-    /// Neither settled nor returned by incarnations that ended without a final report, or unsettled when the window was
-    /// sealed.
+    /// Reserved: neither settled nor returned by incarnations that expired or ended without a final report, or unsettled
+    /// when the window was sealed.
     pub orphaned: Amount,
     /// Credit of lost incarnations that no receipt or final report covers; counts as spent.
     pub written_off: Amount,
@@ -47,6 +49,8 @@ pub struct LedgerRow {
     pub corrected: i128,
     /// The total that counts as spent.
     pub spent: Amount,
+    /// The limit less the spending that counts against it.
+    pub unspent: Amount,
     /// Credit that may still be granted.
     pub left: Amount,
     /// Whether ΣG − ΣR = receipts + crash + settling + outstanding + orphaned + written off, exactly.
@@ -62,6 +66,8 @@ pub struct BalanceScan {
     /// Restricts the scan to one budget.
     only: Option<BudgetId>,
     after: Option<ScanCursor>,
+    /// The time up to which rolling budgets count as refilled, if it is later than the ledger's.
+    pub now: WallMs,
     /// Rows by budget and window, summed over all users' accounts.
     rows: BTreeMap<(BudgetId, WindowId), LedgerRow>,
 }
@@ -104,7 +110,7 @@ impl Ledger {
         {
             let (_budget, (_user, window)) = cursor;
             let open = budget_accounts.open_window(self.now) == Some(window);
-            check.add(row(budget_accounts, window, open, account, &self.edges));
+            check.add(row(budget_accounts, window, open, account, &self.edges, self.clock_at(check.now)));
             (visited, after) = (visited + 1, Some(cursor));
         }
         check.after = after;
@@ -139,12 +145,21 @@ impl Ledger {
     pub fn current_row(&self, account: BudgetId) -> Option<LedgerRow> {
         let budget_accounts = self.budgets.get(&account.budget())?;
         let window = budget_accounts.open_window(self.now)?;
-        let standing = budget_accounts.accounts.get(&(account.user(), window))?;
-        Some(row(budget_accounts, window, true, standing, &self.edges))
+        let standing = budget_accounts.read((account.user(), window))?;
+        Some(row(budget_accounts, window, true, &standing, &self.edges, self.clock))
     }
 }
 
 impl LedgerRow {
+    /// Turns the row of the account that holds idle users into their sum.
+    fn set_idle_users(&mut self, idle: &IdleUsers) {
+        self.accounts = idle.users.len() as u64;
+        self.limit = Amount(self.limit.0.saturating_mul(self.accounts));
+        self.spent = saturating_amount(idle.spent);
+        self.unspent = self.limit.saturating_sub(self.spent);
+        self.left = if self.open { self.unspent.saturating_sub(self.orphaned) } else { Amount::ZERO };
+    }
+
     fn add(&mut self, other: &Self) {
         let parts = [
             (&mut self.limit, other.limit),
@@ -156,6 +171,7 @@ impl LedgerRow {
             (&mut self.written_off, other.written_off),
             (&mut self.overrun, other.overrun),
             (&mut self.spent, other.spent),
+            (&mut self.unspent, other.unspent),
             (&mut self.left, other.left),
         ];
         for (sum, part) in parts {
@@ -175,8 +191,9 @@ fn row(
     open: bool,
     account: &LedgerAccount,
     edges: &BTreeMap<Name, EdgeIncarnations>,
+    clock: LogMs,
 ) -> LedgerRow {
-    let totals = account.totals;
+    let totals = account.idle.as_ref().map_or(account.totals, |idle| idle.totals);
     let (mut settling, mut outstanding, mut orphaned, mut written_off) =
         (0u128, 0u128, totals.unsettled, 0u128);
     for (holder_id, holder) in &account.holders {
@@ -191,7 +208,7 @@ fn row(
         *category += unspent;
     }
     let parts = totals.receipts + totals.crash + settling + outstanding + orphaned + written_off;
-    LedgerRow {
+    let mut row = LedgerRow {
         budget: budget_accounts.budget.id,
         name: budget_accounts.budget.name.clone(),
         unit: budget_accounts.budget.unit,
@@ -210,7 +227,15 @@ fn row(
         overrun: saturating_amount(totals.overrun),
         corrected: totals.corrected,
         spent: account.spent(),
+        unspent: budget_accounts
+            .budget
+            .limit
+            .saturating_sub(budget_accounts.counted_spending(account, clock)),
         left: if open { account.pool(account.limit(&budget_accounts.budget)) } else { Amount::ZERO },
         balanced: totals.granted.checked_sub(totals.returned) == Some(parts),
+    };
+    if let Some(idle) = &*account.idle {
+        row.set_idle_users(idle);
     }
+    row
 }

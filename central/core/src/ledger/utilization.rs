@@ -24,12 +24,12 @@ pub struct Utilization {
 }
 
 impl Ledger {
-    /// The utilization of a budget that is not per user; `None` if no credit was requested in its open window.
+    /// The utilization of one account; `None` if no credit was requested in its open window.
     #[must_use]
     pub fn utilization(&self, budget: BudgetId, now: WallMs) -> Option<Utilization> {
-        let accounts = self.budgets.get(&budget)?;
-        let slot = (0, accounts.open_window(self.now)?);
-        Some(self.utilization_of(accounts, slot, accounts.accounts.get(&slot)?, now))
+        let accounts = self.budgets.get(&budget.budget())?;
+        let slot = (budget.user(), accounts.open_window(self.now)?);
+        Some(self.utilization_of(accounts, slot, accounts.read(slot)?.as_ref(), now))
     }
 
     /// Reads up to `max_accounts` accounts of a per-user budget, starting at `from`. Returns those of the open window,
@@ -43,14 +43,29 @@ impl Ledger {
         now: WallMs,
     ) -> (Vec<Utilization>, Option<(u64, WindowId)>) {
         let Some(accounts) = self.budgets.get(&budget) else { return (Vec::new(), None) };
-        let (open, mut unread) = (accounts.open_window(self.now), accounts.accounts.range(from..));
-        let page = unread
-            .by_ref()
+        let open = accounts.open_window(self.now);
+        let count = max_accounts.saturating_add(1);
+        let mut slots: Vec<AccountSlot> =
+            accounts.accounts.range(from..).map(|(slot, _account)| *slot).take(count).collect();
+        for (window, idle) in accounts.idle_users() {
+            let of_idle = idle.users.iter_from(&from.0).map(|(user, _amounts)| (*user, window));
+            slots.extend(of_idle.filter(|slot| *slot >= from).take(count));
+        }
+        slots.sort_unstable();
+        let page = slots
+            .iter()
             .take(max_accounts)
-            .filter(|(slot, _account)| slot.0 != 0 && Some(slot.1) == open)
-            .map(|(slot, account)| self.utilization_of(accounts, *slot, account, now))
+            .filter(|slot| slot.0 != 0 && Some(slot.1) == open)
+            .filter_map(|slot| {
+                Some(self.utilization_of(accounts, *slot, accounts.read(*slot)?.as_ref(), now))
+            })
             .collect();
-        (page, unread.next().map(|(slot, _account)| *slot))
+        (page, slots.get(max_accounts).copied())
+    }
+
+    /// The log clock at the wall time `now`. An idle mesh writes no entries, so it is extended by the time since the last.
+    pub(super) const fn clock_at(&self, now: WallMs) -> LogMs {
+        LogMs(self.clock.0.saturating_add(now.as_millis().saturating_sub(self.now.as_millis())))
     }
 
     fn utilization_of(
@@ -61,15 +76,24 @@ impl Ledger {
         now: WallMs,
     ) -> Utilization {
         let budget = &accounts.budget;
-        let (spent, capacity) = if let Window::Rolling { seconds } = budget.window {
-            // An idle mesh writes no entries, so the log clock is extended by the wall time since the last one.
-            let idle_ms = now.as_millis().saturating_sub(self.now.as_millis());
-            let roll = RollingLimit { limit: budget.limit, seconds };
-            (account.unrefilled(roll, LogMs(self.clock.0.saturating_add(idle_ms))), Amount(roll.bucket()))
+        let capacity = if let Window::Rolling { seconds } = budget.window {
+            Amount(RollingLimit { limit: budget.limit, seconds }.bucket())
         } else {
-            (account.spent(), budget.limit)
+            budget.limit
         };
+        let spent = accounts.counted_spending(account, self.clock_at(now));
         Utilization { account: budget.id.of_user(user), window, spent, capacity }
+    }
+}
+
+impl BudgetAccounts {
+    /// The spending that counts against the limit: for a rolling budget, only what has not been refilled by `clock`.
+    pub(super) fn counted_spending(&self, account: &LedgerAccount, clock: LogMs) -> Amount {
+        if let Window::Rolling { seconds } = self.budget.window {
+            account.unrefilled(RollingLimit { limit: self.budget.limit, seconds }, clock)
+        } else {
+            account.spent()
+        }
     }
 }
 

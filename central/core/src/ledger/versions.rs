@@ -17,6 +17,8 @@ use crate::collect::CollectOrdered as _;
 
 /// Maximum number of earlier versions that a budget counts. The oldest is dropped first.
 const MAX_VERSIONS: usize = 64;
+/// Idle users whose spending a new version shows at once. That of the others counts from their next call.
+const MAX_RESTORED_USERS: usize = 100_000;
 
 /// The links between the versions of one budget.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +45,16 @@ impl BudgetVersions {
 }
 
 impl Ledger {
+    /// Lets a removed budget and its earlier versions be dropped with their spending.
+    pub(crate) fn discard_budget(&mut self, id: BudgetId) {
+        let earlier = self.budgets.get(&id).map(|of| of.versions.earlier.clone()).unwrap_or_default();
+        for id in earlier.iter().map(|version| version.id).chain([id]) {
+            if let Some(of) = self.budgets.get_mut(&id).filter(|of| of.removed) {
+                of.removal.is_final = true;
+            }
+        }
+    }
+
     /// Makes `new` the next version of the removed budget `old`.
     pub(crate) fn inherit(&mut self, (at, clock): (WallMs, LogMs), old: BudgetId, new: &Budget) {
         self.now = self.now.max(at);
@@ -61,6 +73,14 @@ impl Ledger {
             let Some(of) = self.budgets.get_mut(&version.id) else { continue };
             of.versions.successor = Some((new.id, until));
             version.of_all_users = 0;
+            let counted = of.idle_users().filter(|(window, _idle)| of.counts_in(*window, open, self.now));
+            for (_window, idle) in counted {
+                if new.is_per_user() {
+                    users.extend(idle.users.keys().take(MAX_RESTORED_USERS));
+                } else if !idle.users.is_empty() {
+                    version.of_all_users = version.of_all_users.saturating_add_unsigned(idle.spent);
+                }
+            }
             for ((user, window), account) in &of.accounts {
                 if *user == 0 || !of.counts_in(*window, open, self.now) {
                     continue;
@@ -116,6 +136,11 @@ impl Ledger {
             for (_slot, account) in accounts.filter(|(slot, _account)| of.counts_in(slot.1, open, self.now)) {
                 sum.add(self.amounts_of(&of.budget, account));
             }
+            for (_window, account) in
+                of.idle_accounts(user).filter(|idle| of.counts_in(idle.0, open, self.now))
+            {
+                sum.add(account.own_amounts());
+            }
         }
         sum
     }
@@ -135,7 +160,7 @@ impl Ledger {
     /// Takes the spending of the version `old` out of a rolling account's burst.
     fn drain_bucket(&mut self, old: BudgetId, account: BudgetId, roll: RollingLimit) -> Option<()> {
         let (user, clock, of) = (account.user(), self.clock, self.budgets.get(&old)?);
-        let (unit, before) = (of.budget.unit, of.accounts.get(&(user, of.budget.window_at(self.now)))?);
+        let (unit, before) = (of.budget.unit, of.read((user, of.budget.window_at(self.now)))?.into_owned());
         let used = match of.budget.window {
             Window::Rolling { seconds } => {
                 before.unrefilled(RollingLimit { limit: of.budget.limit, seconds }, clock)

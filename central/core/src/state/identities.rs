@@ -1,16 +1,21 @@
 //! Applies commands about identities: tokens, joins, revocations and deregistration.
 //!
 //! A name has one holder. A token gets a name only if nobody holds it, its holder was revoked, or its holder was an edge
-//! of the same region that has deregistered. In the last two cases the former holder's certificates stay or become revoked.
+//! of the same region that has deregistered or expired. In the last two cases the former holder's certificates stay or become revoked.
 
-use base::{KeyHash, Name, Only, Role, WallMs};
+use std::time::Duration;
+
+use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
 
 use super::{ApplyTime, ReplicatedState};
 use crate::identities::{
-    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord, RevokedIdentity,
-    TokenRecord, TokenTerms,
+    EXPIRY_LEVEL, Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord,
+    RevokedIdentity, TokenRecord, TokenTerms,
 };
 use crate::{CommandRejection, CommandReply, StateEffect};
+
+/// The name of an edge that joined and never registered is free after this long.
+const REGISTRATION_GRACE: Duration = Duration::from_secs(300);
 
 /// The result of a command: whether the list of nodes or the directory changed.
 type Changed = Result<bool, IdentityRejection>;
@@ -52,6 +57,9 @@ impl ReplicatedState {
             IdentityCommand::Revoke { role, name } => self.revoke_identity(now.at, *role, name),
             IdentityCommand::Deregister { edge, boot } => self.deregister(now.at, edge, *boot),
             IdentityCommand::Release(name) => self.release(now.at, name),
+            IdentityCommand::Expire(Only((edge, registered))) => {
+                self.expire_edge(now, edge, *registered, effects)
+            }
             IdentityCommand::SetHost(name, host) => {
                 Ok(self.identities.hosts.insert(name.clone(), host.clone()).as_ref() != Some(host))
             }
@@ -101,6 +109,9 @@ impl ReplicatedState {
         let (role, region) = (token.terms.role, token.terms.region.clone());
         let joined = Some(JoinRecord { token: hash, key, issued });
         self.identities.record_name(name, NameRecord { role, region, joined, released: None })?;
+        if replaces && self.registry.edges.get(name).is_some_and(|former| former.expiry.is_some()) {
+            self.registry.edges.remove(name);
+        }
         if replaces {
             self.identities
                 .revoked
@@ -145,7 +156,7 @@ impl ReplicatedState {
             }
             Some(_) | None => {}
         }
-        if own.is_none() && !self.is_name_free(name, &token.terms) {
+        if own.is_none() && !self.is_name_free(at, name, &token.terms) {
             return Err(IdentityRejection::NameTaken(name.clone()));
         }
         let replaces =
@@ -158,13 +169,19 @@ impl ReplicatedState {
         Ok(JoinPlan { token: TokenRecord { used, ..token }, issued, replaces })
     }
 
-    fn is_name_free(&self, name: &Name, terms: &TokenTerms) -> bool {
+    fn is_name_free(&self, at: WallMs, name: &Name, terms: &TokenTerms) -> bool {
         let is_revoked = |role| self.identities.revocation(role, name).is_some();
         let is_released = |record: &NameRecord| {
-            record.released.is_some() && record.role == terms.role && record.region == terms.region
+            let is_unused = self.level() >= EXPIRY_LEVEL
+                && record.role == Role::Edge
+                && record.joined.is_some_and(|joined| at.since(joined.issued) >= REGISTRATION_GRACE);
+            (record.released.is_some() || is_unused)
+                && record.role == terms.role
+                && record.region == terms.region
         };
         !self.is_member(name)
-            && (!self.registry.edges.contains_key(name) || is_revoked(Role::Edge))
+            && (self.registry.edges.get(name).is_none_or(|edge| edge.expiry.is_some())
+                || is_revoked(Role::Edge))
             && self
                 .identities
                 .names
@@ -201,7 +218,6 @@ impl ReplicatedState {
         Ok(true)
     }
 
-    /// The ledger keeps its record of the edge, so that incarnation numbers are never reused under the name.
     fn deregister(&mut self, at: WallMs, edge: &Name, boot: u64) -> Changed {
         let Some(node) = self.registry.edges.get(edge).filter(|node| node.boot == boot || node.left) else {
             return Ok(false);
@@ -209,15 +225,30 @@ impl ReplicatedState {
         if !self.ledger.is_settled(edge) {
             return Err(IdentityRejection::Unsettled(edge.clone()));
         }
-        let known = self.identities.names.get(edge);
-        // A record of another role or region belongs to a node that joined after this edge was revoked.
-        if known.is_none_or(|record| record.role == Role::Edge && record.region == node.region) {
-            let (region, joined) = (node.region.clone(), known.and_then(|record| record.joined));
-            self.identities
-                .record_name(edge, NameRecord { role: Role::Edge, region, joined, released: Some(at) })?;
+        let (region, is_expired) = (node.region.clone(), node.expiry.is_some());
+        self.release_registered(at, edge, region)?;
+        if is_expired {
+            self.ledger.stop_awaiting(edge);
         }
         self.registry.edges.remove(edge);
         Ok(true)
+    }
+
+    /// Lets another edge of `region` join under the name of a registered edge.
+    pub(super) fn release_registered(
+        &mut self,
+        at: WallMs,
+        edge: &Name,
+        region: RegionName,
+    ) -> Result<(), IdentityRejection> {
+        let known = self.identities.names.get(edge);
+        // A record of another role or region belongs to a node that joined after this edge was revoked.
+        if known.is_none_or(|record| record.role == Role::Edge && record.region == region) {
+            let joined = known.and_then(|record| record.joined);
+            self.identities
+                .record_name(edge, NameRecord { role: Role::Edge, region, joined, released: Some(at) })?;
+        }
+        Ok(())
     }
 
     /// An edge that has registered in the meantime keeps its name.

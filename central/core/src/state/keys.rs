@@ -48,6 +48,15 @@ impl ReplicatedState {
         self.budgets = budget_ids;
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(now, &old);
+        if self.level() >= crate::identities::EXPIRY_LEVEL {
+            // No later key gets the spending of a deleted one.
+            let removed = old.budgets.diff(&self.catalog.budgets).filter_map(|budget| budget.old);
+            for budget in removed {
+                if matches!(&budget.scope, BudgetScope::Key(key) if !self.catalog.keys.contains_key(key)) {
+                    self.ledger.discard_budget(budget.id);
+                }
+            }
+        }
         self.key_records.follow(&old, &self.catalog);
         self.key_records.record_change(now.stamp, touched.into_iter());
         effects.push(StateEffect::Published { stamp: now.stamp, from: epoch, epoch, changes });

@@ -36,6 +36,9 @@ impl ReplicatedState {
                 if let Some(boot) = superseded {
                     effects.push(StateEffect::Superseded { edge: edge.clone(), boot });
                 }
+                if self.level() >= crate::identities::EXPIRY_LEVEL {
+                    self.ledger.abandon_after(edge, hello.last.max(hello.resume));
+                }
                 let level = hello.level.min(self.level());
                 let welcome = Welcome { level, era: self.era, incarnation };
                 effects.push(StateEffect::Welcome { edge: edge.clone(), boot: hello.boot, welcome });

@@ -12,6 +12,7 @@ mod admin_tokens;
 mod audit;
 mod crashes;
 mod deleted_tenants;
+mod expiry;
 mod identities;
 mod issuers;
 mod maintained;

@@ -23,8 +23,18 @@ pub(super) async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool
     if as_json {
         return super::print_json(&budgets);
     }
-    let heading =
-        ["budget", "pays for", "window", "limit", "spent", "at edges", "remaining", "debt", "held by"];
+    let heading = [
+        "budget",
+        "pays for",
+        "window",
+        "limit",
+        "spent",
+        "at edges",
+        "remaining",
+        "reserved",
+        "debt",
+        "held by",
+    ];
     let mut table = out::Table::new(&heading);
     for row in &budgets.budgets {
         table.row(cells(row));
@@ -48,8 +58,9 @@ fn cells(row: &BudgetAccount) -> Vec<String> {
         span,
         if row.accounts > 1 { format!("{} × {}", row.accounts, of(row.limit)) } else { of(row.limit) },
         of(row.spent),
-        of(row.held),
-        of(row.remaining),
+        of(row.held.saturating_sub(row.reserved)),
+        of(row.unspent.unwrap_or(row.remaining)),
+        of(row.reserved),
         of(row.debt),
         holders.join(", "),
     ]

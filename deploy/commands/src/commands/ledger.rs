@@ -37,11 +37,11 @@ fn show(ledger: &LedgerResponse) {
         "crash",
         "settling",
         "at edges",
-        "orphaned",
+        "reserved",
         "written off",
         "overrun",
         "corrected",
-        "remaining",
+        "grantable",
         "",
     ];
     let mut table = out::Table::new(&heading);

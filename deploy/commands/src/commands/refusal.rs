@@ -71,7 +71,7 @@ fn table(budgets: &[RefusalBudget]) -> out::Table {
             row.last_grant.map(|said| of(said.spent)).unwrap_or_default(),
             now.map(|now| of(now.spent)).unwrap_or_default(),
             now.map(|now| of(now.limit)).unwrap_or_default(),
-            now.map(|now| of(now.remaining)).unwrap_or_default(),
+            now.map(|now| of(now.unspent.unwrap_or(now.remaining))).unwrap_or_default(),
         ]);
     }
     table
@@ -98,5 +98,14 @@ fn shortfall_note(row: &RefusalBudget) -> Option<String> {
     } else {
         format!("credit is leased to {}", holders.join(", "))
     };
-    Some(format!("{}: less remains than the call needed, and {credit}{until}", row.budget))
+    if now.reserved > Amount::ZERO && now.unspent.is_some_and(|unspent| row.needed <= unspent) {
+        let reserved = of(now.reserved);
+        return Some(format!(
+            "{}: {reserved} of what remains is reserved for lost edges, and {credit}{until}",
+            row.budget
+        ));
+    }
+    let what =
+        if now.unspent.is_some_and(|unspent| row.needed <= unspent) { "can be granted" } else { "remains" };
+    Some(format!("{}: less {what} than the call needed, and {credit}{until}", row.budget))
 }

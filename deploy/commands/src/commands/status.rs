@@ -91,6 +91,7 @@ fn edges_table(edges: &[EdgeRow]) -> Table {
     for edge in edges {
         let state = match (edge.left, &edge.attached_to, edge.draining) {
             (true, _attached, _draining) => "left",
+            (false, None, _draining) if edge.expired => "expired",
             (false, None, _draining) => "unavailable",
             (false, Some(_central), true) => "draining",
             (false, Some(_central), false) => "serving",
@@ -212,7 +213,7 @@ fn window_name(window: wire::catalog::Window) -> String {
 }
 
 fn budgets_table(budgets: &[BudgetRow]) -> Table {
-    let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining"];
+    let heading = ["budget", "scope", "window", "limit", "spent", "at edges", "remaining", "reserved"];
     let mut table = Table::new(&heading);
     for budget in budgets {
         let of = |value: base::Amount| amount(budget.unit, value.0.into());
@@ -222,8 +223,9 @@ fn budgets_table(budgets: &[BudgetRow]) -> Table {
             window_name(budget.window),
             of(budget.limit),
             of(budget.spent),
-            of(budget.held),
-            of(budget.left),
+            of(budget.held.saturating_sub(budget.reserved)),
+            of(budget.unspent.unwrap_or(budget.left)),
+            of(budget.reserved),
         ]);
     }
     table

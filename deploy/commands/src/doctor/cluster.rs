@@ -150,9 +150,15 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         format!("edges attached to central: {}", attached.len()),
         "start an edge",
     );
-    for edge in detached {
+    reserved_credit(status, findings);
+    // An expired edge needs no operator while another serves its region.
+    for edge in detached
+        .into_iter()
+        .filter(|edge| !edge.expired || attached.iter().all(|other| other.region != edge.region))
+    {
+        let command = if status.level >= 3 { "nodes remove" } else { "leases lost" };
         let fix = format!(
-            "run `portolan doctor --config` there; if it is gone for good, `portolan leases lost {}`",
+            "run `portolan doctor --config` there; if it is gone for good, `portolan {command} {}`",
             edge.name
         );
         findings.problem(Area::Reachability, format!("{} is not attached to central", edge.name), fix);
@@ -170,6 +176,23 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         let message = format!("provider {} rejected its key {} at {}", key.provider, key.key, key.node);
         findings.problem(Area::Configuration, message, "apply the provider with a valid `credential`");
     }
+}
+
+/// Reports the budgets of which more than a twentieth is reserved.
+fn reserved_credit(status: &StatusResponse, findings: &mut Findings) {
+    let fixed =
+        status.budgets.iter().filter(|row| !matches!(row.window, wire::catalog::Window::Rolling { .. }));
+    // The amounts of a per-user budget are sums, and its limit is not.
+    let mut affected = fixed
+        .filter(|row| row.reserved.0 > row.spent.saturating_add(row.unspent.unwrap_or(row.limit)).0 / 20);
+    let Some(first) = affected.next() else { return };
+    let message = format!(
+        "budgets with over 5 % reserved for lost edges: {}, such as {}",
+        affected.count() + 1,
+        first.name
+    );
+    let fix = "see `portolan leases`; for an edge that is destroyed, run `portolan leases lost EDGE --refund --reason WHY`";
+    findings.warning(Area::Configuration, message, fix);
 }
 
 async fn clocks(host: &Host, admin: &AdminClient, status: &StatusResponse, findings: &mut Findings) {

@@ -26,6 +26,14 @@ impl From<IdempotencyError> for Rejection {
                 Code::IdempotencyKeyUsed,
                 format!("Request {first} used this Idempotency-Key and {}. Use a new key to send the request again.", describe_outcome(outcome)),
             ),
+            IdempotencyError::Archived(first) if first.is_mismatch => Self::new(
+                Code::IdempotencyMismatch,
+                "An earlier request used this Idempotency-Key with another path or body. Use a new key for a new request.",
+            ),
+            IdempotencyError::Archived(first) => Self::new(
+                Code::IdempotencyKeyUsed,
+                format!("An earlier request used this Idempotency-Key and {}. Use a new key to send the request again.", describe_outcome(first.outcome)),
+            ),
             IdempotencyError::Full => Self::new(
                 Code::IdempotencyKeysFull,
                 "Your tenant, or the mesh, has reached its limit of idempotency keys; each expires after 24 hours. Retry later, or without an Idempotency-Key.",

@@ -42,6 +42,8 @@ pub struct EdgeObservations {
     pub problems: base::Since<3, Vec<super::ReplicaProblem>>,
     /// The replicas in its region that it found in DNS.
     pub discovered: base::Since<3, Vec<DiscoveredReplicas>>,
+    /// The listed nodes from which it receives nothing.
+    pub silent_nodes: base::Since<3, BTreeSet<Name>>,
 }
 
 /// One edge's view of one pool.

@@ -61,13 +61,16 @@ export const isPerUser = (account) => account.scope.startsWith("each user");
 /** The limits of all of a budget's accounts together. @param {Api.BudgetAccount} account */
 export const capacity = (account) => BigInt(account.limit) * (isPerUser(account) ? BigInt(account.accounts) : 1n);
 
+/** The spending that counts against the limit. The `spent` of a rolling budget includes what it has refilled. @param {Api.BudgetAccount} account */
+export const counted = (account) => (typeof account.window === "object" && account.unspent != null ? capacity(account) - BigInt(account.unspent) : BigInt(account.spent));
+
 /**
  * Whether a budget lasts until its reset. `perMs` is its rate of spending; by default the average since its window began.
  * @param {Api.BudgetAccount} account @param {number} now @param {number} [perMs] @returns {{tone: Tone, text: string}}
  */
 export function outlook(account, now, perMs) {
   if (isPerUser(account)) return { tone: "idle", text: fmt.plural(account.accounts, "user") };
-  const [limit, spent, since] = [account.limit, account.spent, account.since].map(Number);
+  const [limit, spent, since] = [account.limit, counted(account), account.since].map(Number);
   if (spent >= limit) return { tone: "bad", text: account.soft ? "Over its limit" : "Exhausted" };
   if (spent === 0) return { tone: "idle", text: "Unused" };
   const rate = perMs ?? (since > 0 && now > since ? spent / (now - since) : 0);

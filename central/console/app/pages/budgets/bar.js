@@ -1,26 +1,27 @@
-// A budget as one bar: spent, debt, the credit that each edge holds, and the free rest.
+// A budget as one bar: spent, debt, the credit that each edge holds, reserved credit, and the rest.
 import { html } from "../../vendor.js";
 import { fmt, href, loadStyles, now } from "../../lib.js";
 import { Badge, Icon, Status, Table } from "../../ui.js";
-import { amount, capacity, figure, isPerUser, outlook, windowName } from "./amounts.js";
+import { amount, capacity, counted, figure, isPerUser, outlook, windowName } from "./amounts.js";
 
 await loadStyles("pages/budgets.css");
 
 /** The parts of the bar, in order. `spent` includes `debt`, which is drawn apart. @param {Api.BudgetAccount} account */
-function parts({ spent, debt, held, holders, remaining }) {
+function parts({ spent, debt, held, holders, remaining, reserved = 0 }) {
   const owed = BigInt(debt) < BigInt(spent) ? BigInt(debt) : BigInt(spent);
-  const atEdges = holders.length ? holders.map((holder) => ({ label: `Held by ${holder.edge}`, value: holder.held })) : [{ label: "Held by edges", value: held }];
+  const atEdges = holders.length ? holders.filter((holder) => holder.lives).map((holder) => ({ label: `Held by ${holder.edge}`, value: holder.held })) : [{ label: "Held by edges", value: BigInt(held) - BigInt(reserved) }];
   return [
     { kind: "spent", label: "Spent", value: BigInt(spent) - owed },
     { kind: "debt", label: "Debt", value: owed },
     ...atEdges.map((part) => ({ kind: "held", ...part })),
-    { kind: "free", label: "Free", value: remaining },
+    { kind: "reserved", label: "Reserved for lost edges", value: reserved },
+    { kind: "free", label: "Not leased", value: remaining },
   ].filter((part) => part.value > 0);
 }
 
 /** @param {{account: Api.BudgetAccount, large?: boolean}} props */
 export function BudgetBar({ account, large }) {
-  const drawn = parts(account).map((part) => ({ ...part, text: `${part.label}: ${amount(part.value, account.unit)}` }));
+  const drawn = parts({ ...account, spent: counted(account) }).map((part) => ({ ...part, text: `${part.label}: ${amount(part.value, account.unit)}` }));
   const whole = Math.max(Number(capacity(account)), drawn.reduce((sum, part) => sum + Number(part.value), 0));
   const { tone } = outlook(account, Date.now());
   return html`<span class="budget-bar ${tone} ${large ? "large" : ""}" role="img" aria-label=${drawn.map((part) => part.text).join(", ") || "Unused"}>
@@ -29,7 +30,7 @@ export function BudgetBar({ account, large }) {
 }
 
 export function BudgetLegend() {
-  const kinds = { spent: "Spent", held: "Held by an edge", free: "Free", debt: "Debt" };
+  const kinds = { spent: "Spent", held: "Held by an edge", reserved: "Reserved", free: "Not leased", debt: "Debt" };
   return html`<ul class="legend budget-legend">${Object.entries(kinds).map(([kind, label]) => html`<li><i class="swatch ${kind}" />${label}</li>`)}</ul>`;
 }
 
@@ -53,7 +54,7 @@ function Use({ account }) {
   const { tone, text } = outlook(account, Date.now());
   const sign = (tone === "warn" || tone === "bad") && html`<span class="budget-sign ${tone}" role="img" aria-label=${text} title=${text}><${Icon} name=${tone} size=${12} /></span>`;
   return html`<div class="budget-use">
-    <div class="clip small">${sign}<b>${figure(account.spent, account.unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
+    <div class="clip small">${sign}<b>${figure(counted(account), account.unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
     <${BudgetBar} account=${account} />
   </div>`;
 }
@@ -65,7 +66,7 @@ const COLUMNS = [
     cell: (account) => html`<span class="budget-name"><span class="clip">${account.budget}</span><span class="clip muted small">${account.scope}</span></span>`,
   },
   { title: "Spent", width: "40%", cell: (account) => html`<${Use} account=${account} />` },
-  { title: "Free", align: "right", wide: true, cell: (account) => figure(account.remaining, account.unit) },
+  { title: "Remaining", align: "right", wide: true, cell: (account) => figure(account.unspent, account.unit) },
   { title: "Outlook", wide: true, cell: (account) => html`<${Outlook} account=${account} /> ${account.soft && html`<${Badge}>Soft<//>`}` },
   { title: "Resets", wide: true, cell: (account) => html`<${Reset} account=${account} />` },
 ];
@@ -94,7 +95,7 @@ export function BudgetList({ accounts, linked }) {
         </div>
         <${BudgetBar} account=${account} />
         <div class="spread small muted">
-          <span><b>${figure(account.spent, account.unit)}</b> of ${limitText(account)}</span>
+          <span><b>${figure(counted(account), account.unit)}</b> of ${limitText(account)}</span>
           ${account.until && html`<span>Resets <${Reset} account=${account} /></span>`}
         </div>
       </li>`,

@@ -3,7 +3,7 @@ import { html, useState } from "../../vendor.js";
 import { fmt, href, isOperator, path, useApi } from "../../lib.js";
 import { Age, Button, Drawer, Facts, Loaded, Notice, Section, Status, Table } from "../../ui.js";
 import { DeleteDialog, FilesNotice, isInFiles } from "../tenants/objects.js";
-import { amount, figure, isPerUser } from "./amounts.js";
+import { amount, counted, figure, isPerUser } from "./amounts.js";
 import { BudgetBar, BudgetLegend, Outlook, Reset, limitText } from "./bar.js";
 import { ChangeLimit, Correction, isChangeable } from "./forms.js";
 
@@ -29,7 +29,7 @@ function Holders({ account: { holders, unit } }) {
   /** @type {Column<Api.BudgetHolder>[]} */
   const columns = [
     { title: "Edge", cell: (holder) => holder.edge },
-    { title: "Lease", cell: ({ lives, life }) => html`<${Status} tone=${lives ? "ok" : "warn"}>${lives ? "Active" : `Incarnation ${life} has ended`}<//>` },
+    { title: "Lease", cell: ({ lives, life }) => html`<${Status} tone=${lives ? "ok" : "warn"}>${lives ? "Active" : `Reserved for incarnation ${life}`}<//>` },
     { title: "Granted", align: "right", cell: (holder) => figure(holder.granted, unit) },
     { title: "Held", align: "right", cell: (holder) => figure(holder.held, unit) },
   ];
@@ -40,21 +40,22 @@ function Holders({ account: { holders, unit } }) {
 
 /** @param {{account: Api.BudgetAccount, budget: Api.ConfigBudget, perMs?: number}} props */
 function Balance({ account, budget, perMs }) {
-  const { unit, tenant } = account;
+  const { unit, tenant, reserved = 0 } = account;
   const filters = usageFilters(budget);
   const period = account.since ? { from: account.since, to: account.until } : { range: "30d" };
   const isForecast = account.spent > 0 && account.spent < account.limit && !isPerUser(account);
   const basis = isForecast && (perMs === undefined ? account.since > 0 && "at this window's average rate" : "at the last 7 days' rate");
   const thresholds = budget.thresholds?.map((threshold) => `${threshold.do} at ${fmt.percent(Number(threshold.at))}`).join(", ");
   return html`<div class="stack tight">
-      <div class="budget-headline"><b>${figure(account.spent, unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
+      <div class="budget-headline"><b>${figure(counted(account), unit)}</b> <span class="muted">of ${limitText(account)}</span></div>
       <${BudgetBar} account=${account} large /><${BudgetLegend} />
     </div>
     <${Facts}
       items=${[
         ["Outlook", html`<${Outlook} account=${account} perMs=${perMs} /> ${basis && html`<span class="muted small">${basis}</span>`}`],
-        ["Free", amount(account.remaining, unit)],
-        ["Held by edges", amount(account.held, unit)],
+        ["Remaining", amount(account.unspent ?? account.remaining, unit)],
+        ["Held by edges", amount(BigInt(account.held) - BigInt(reserved), unit)],
+        reserved > 0 && ["Reserved for lost edges", `${amount(reserved, unit)}, neither spent nor billed`],
         account.debt > 0 && ["Debt", `${amount(account.debt, unit)}, included in the spending`],
         account.written_off > 0 && ["Written off", amount(account.written_off, unit)],
         Number(account.corrected) !== 0 && ["Corrections", amount(account.corrected, unit)],

@@ -21,7 +21,7 @@ function BudgetCause({ cause: { needed, said, free }, account }) {
   const { data: budget, error } = useApi(path`/v1/catalog/budgets/${account.budget}`);
   const [raising, setRaising] = useState(false);
   const { unit } = account;
-  const covers = BigInt(account.limit) - BigInt(account.spent) >= BigInt(needed);
+  const covers = BigInt(account.unspent ?? account.remaining) - BigInt(account.reserved ?? 0) >= BigInt(needed);
   /** @param {Api.ConfigBudget} of */
   const remedy = (of) => {
     if (!isChangeable(of)) return html`<${Notice}>This budget limits the whole tenant. Ask an operator to raise it.<//>`;

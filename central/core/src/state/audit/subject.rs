@@ -235,6 +235,7 @@ fn identity_subject(command: &IdentityCommand) -> AuditSubject {
         IdentityCommand::Deregister { edge: name, .. } | IdentityCommand::Release(name) => {
             ("node.remove", name.to_string())
         }
+        IdentityCommand::Expire(Only((name, _registered))) => ("node.expire", name.to_string()),
         IdentityCommand::SetHost(name, (host, port)) => ("node.address", format!("{name} at {host}:{port}")),
     };
     AuditSubject::new(action, target, false)

@@ -25,7 +25,7 @@ fn terms(role: Role, region: &str) -> TokenTerms {
 
 impl Log {
     /// A state with a CA, the member `c1`, the edge `e1`, and token 1 for edges in `eu`.
-    fn issuing() -> Self {
+    pub(super) fn issuing() -> Self {
         let mut log = Self::new();
         let token = IdentityCommand::CreateToken(KeyHash([1; 32]), terms(Role::Edge, "eu"));
         assert_eq!(log.identity(token.clone()), Err(IdentityRejection::NoIssuer));
@@ -42,7 +42,7 @@ impl Log {
     }
 
     /// Also checks that a rejected command changes nothing.
-    fn identity(&mut self, command: IdentityCommand) -> Result<(), IdentityRejection> {
+    pub(super) fn identity(&mut self, command: IdentityCommand) -> Result<(), IdentityRejection> {
         let before = (self.state.identities().clone(), self.state.registry().clone());
         let CommandReply::Refused(CommandRejection::Identity(Only(why))) =
             self.apply(Command::Identity(Only(command))).reply
@@ -57,7 +57,7 @@ impl Log {
         self.identity(IdentityCommand::CreateToken(KeyHash([token; 32]), terms)).unwrap();
     }
 
-    fn join(&mut self, token: u8, node: &str, key: u8) -> Result<(), IdentityRejection> {
+    pub(super) fn join(&mut self, token: u8, node: &str, key: u8) -> Result<(), IdentityRejection> {
         self.identity(IdentityCommand::Join {
             token: KeyHash([token; 32]),
             name: name(node),
@@ -65,7 +65,7 @@ impl Log {
         })
     }
 
-    fn refuses(&self, role: Role, node: &str, issued: WallMs) -> bool {
+    pub(super) fn refuses(&self, role: Role, node: &str, issued: WallMs) -> bool {
         self.state
             .identities()
             .directory()
