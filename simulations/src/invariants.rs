@@ -47,6 +47,7 @@ mod provider_work_charged;
 mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
+mod reserved_credit;
 mod rollout_safety;
 mod scaling_transparency;
 mod scenario_expectations;
@@ -114,6 +115,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("charged", partial_response_charged::judge),
     ("current", config_propagation::judge),
     ("held", no_leaked_holds::judge),
+    ("reserved", reserved_credit::judge),
     ("overrun", cost_within_hold::judge),
     ("priced", serving_model_price::judge),
     ("stale", bounded_staleness::judge),

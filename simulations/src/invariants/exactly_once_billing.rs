@@ -19,7 +19,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     }
     let owed: u128 = evidence.history.calls.iter().map(|call| owed(evidence, call)).sum();
     // What an edge owes that is cut off for ever stays taken from the budget.
-    let kept = if an_edge_is_cut_off(evidence) { outstanding(evidence, ledger) } else { 0 };
+    let kept = if an_edge_is_lost(evidence) { outstanding(evidence, ledger) } else { 0 };
     if receipts + crash + settling + kept < owed {
         let what = format!("{receipts} settled, {crash} as crash charges, and {owed} is owed at least");
         found.push(violation("billed", None, what));
@@ -50,6 +50,11 @@ fn settled(evidence: &Evidence, ledger: &LedgerResponse) -> (u128, u128, u128) {
 fn recorded(evidence: &Evidence) -> u128 {
     let strict = evidence.records.iter().filter(|record| record.tenant.as_deref() == Some("strict"));
     strict.map(|record| u128::from(record.cost)).sum()
+}
+
+/// Whether an edge can never settle: it is cut off for ever, or has lost its disk.
+pub(super) fn an_edge_is_lost(evidence: &Evidence) -> bool {
+    an_edge_is_cut_off(evidence) || !evidence.history.fleet.lost_disks.is_empty()
 }
 
 fn an_edge_is_cut_off(evidence: &Evidence) -> bool {

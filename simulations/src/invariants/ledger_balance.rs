@@ -1,5 +1,5 @@
 //! The ledger balances at every observation: granted minus returned credit is settled, charged, in transit or
-//! outstanding. At the end of the run nothing is in transit.
+//! outstanding. At the end of the run nothing is in transit or reserved, except at lost edges.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
@@ -17,7 +17,10 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             if !ledger.balanced {
                 found.push(violation("balanced", None, format!("the books do not balance: {ledger:?}")));
             }
-            for row in ledger.rows.iter().filter(|row| row.settling.0 > 0 || row.orphaned.0 > 0) {
+            let all_settle = !super::exactly_once_billing::an_edge_is_lost(evidence);
+            for row in
+                ledger.rows.iter().filter(|row| all_settle && (row.settling.0 > 0 || row.orphaned.0 > 0))
+            {
                 found.push(violation("balanced", None, format!("something is still on its way: {row:?}")));
             }
         }

@@ -14,7 +14,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         let rolls =
             |name: &str| evidence.level(name).is_some_and(|level| level.window.starts_with("rolling"));
         for row in ledger.rows.iter().filter(|row| !rolls(row.budget.as_str())) {
-            let parts = [row.receipts, row.crash, row.settling, row.outstanding];
+            let parts = [row.receipts, row.crash, row.settling, row.outstanding, row.orphaned];
             let taken: u128 = parts.iter().map(|part| u128::from(part.0)).sum();
             let most = u128::from(row.limit.0) + u128::from(row.overrun.0);
             if taken > most {

@@ -16,6 +16,8 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// Unused credit goes back after 2 s without demand, and a lost report is repeated every 2 s. Credit that is not back after
 /// this long never comes.
 const SETTLED_WITHIN: Duration = Duration::from_secs(20);
+/// The receipts of running edges arrive within this time. Those of lost edges never do.
+const DELIVERED_WITHIN: Duration = Duration::from_secs(4);
 
 impl RunEnvironment {
     /// The books once edges keep no more than standing credit, or as they are after a while.
@@ -45,8 +47,11 @@ impl RunEnvironment {
         let ground = self.field.ground();
         let began = ground.now();
         let mut last: Option<LedgerResponse> = None;
+        let has_arrived = |row: &LedgerRow| {
+            row.settling.0 == 0 || (row.orphaned.0 > 0 && ground.now().since(began) >= DELIVERED_WITHIN)
+        };
         let is_settled =
-            |ledger: &LedgerResponse| ledger.rows.iter().all(|row| row.settling.0 == 0 && test(row));
+            |ledger: &LedgerResponse| ledger.rows.iter().all(|row| has_arrived(row) && test(row));
         while ground.now().since(began) < SETTLED_WITHIN {
             last = self.ledger().await.or(last);
             if last.as_ref().is_some_and(is_settled) {
