@@ -73,6 +73,21 @@ groups:
         annotations:
           summary: 'Requests in region {{ $labels.region }} wait {{ $value | humanizeDuration }} for a model server'
           runbook: docs/operate/monitoring.md#portolanqueuewaithigh
+      - alert: PortolanShedding
+        expr: |
+          sum by (region, queue) (rate(portolan_queue_shed_total{queue!="limit"}[5m]) or rate(portolan_relay_shed_total[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning, signal: errors}
+        annotations:
+          summary: 'The {{ $labels.queue }} queues of region {{ $labels.region }} shed {{ $value | humanize }} requests a second'
+          runbook: docs/operate/monitoring.md#portolanshedding
+      - alert: PortolanEdgeWithdrawn
+        expr: sum by (region) (portolan_edge_withdrawn) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} edges of region {{ $labels.region }} cannot serve, and leave their clients to the others'
+          runbook: docs/operate/monitoring.md#portolanedgewithdrawn
 
   - name: portolan.traffic
     rules:

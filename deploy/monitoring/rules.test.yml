@@ -211,6 +211,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="PortolanQueueWaitHigh", region="eu"}', value: 1}
 
+  - name: a model is overloaded, an edge withdraws, and a tenant exceeds its own limit
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_queue_shed_total{region="eu", queue="server"}', values: 0+60x30}
+      - {series: 'portolan_queue_shed_total{region="us", queue="limit"}', values: 0+60x30}
+      - {series: 'portolan_edge_withdrawn{region="eu"}', values: 1x30}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanShedding", region="eu", queue="server"}', value: 1}
+          - {labels: '{alertname="PortolanEdgeWithdrawn", region="eu"}', value: 1}
+
   - name: traffic drops
     interval: 1m
     input_series:

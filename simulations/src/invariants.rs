@@ -21,6 +21,7 @@ mod data_residency;
 mod dequeue_on_disconnect;
 mod edited_budget_limit;
 mod exactly_once_billing;
+mod goodput;
 mod guardrail_enforcement;
 mod idempotency;
 mod interactive_priority;
@@ -127,6 +128,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("features", threshold_enforcement::judge),
     ("places", concurrency_limits::judge),
     ("waited", queue_timeout::judge),
+    ("goodput", goodput::judge),
     ("crowded", queue_capacity::judge),
     ("left", dequeue_on_disconnect::judge),
     ("yields", interactive_priority::judge),

@@ -28,6 +28,7 @@ use crate::usage::missing_entries;
 const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
 /// Default and maximum number of receipts per page.
 const RECEIPT_LIMITS: (usize, usize) = (100, 1_000);
+const MAX_DIMENSIONS: usize = 64;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// The dimensions that a tenant's members may not see, group by or filter by.
 const MESH_DIMENSIONS: [Dimension; 2] = [Dimension::Provider, Dimension::ProviderKey];
@@ -76,6 +77,7 @@ fn describe_filters(route: &mut Route) {
         .query::<String>("until", &format!("The latest end of a request: {TIME}."))
         .query::<String>("user", "Only this end user, by name.")
         .query::<String>("user_hash", "Only this end user, by the 16 hexadecimal digits of the hash.")
+        .query::<String>("label", "Only this label, as NAME=VALUE. It may be repeated, as may `tag`.")
         .query::<String>("cursor", "The `next` of the previous page.")
         .query::<bool>("partial", "Whether to respond even if this node lacks receipts.");
     for dimension in Dimension::ALL.iter().filter(|one| !one.is_time() && **one != Dimension::User) {
@@ -189,6 +191,11 @@ impl UsageParams {
                 .set(name, value, now)
                 .map_err(|why| AdminError::bad_request(format!("{name}={value}: {why}")))?;
         }
+        if params.by.len().max(params.filter.equal.len()) > MAX_DIMENSIONS {
+            return Err(AdminError::bad_request(format!(
+                "a query has at most {MAX_DIMENSIONS} dimensions and as many filters"
+            )));
+        }
         Ok(params)
     }
 
@@ -226,6 +233,10 @@ impl UsageParams {
                 self.request = Some(value.parse().map_err(|error: base::IdError| error.to_string())?);
             }
             "limit" => self.limit = Some(value.parse().map_err(|_bad| "must be a whole number")?),
+            "label" => {
+                let (name, value) = value.split_once('=').ok_or("must be NAME=VALUE")?;
+                self.filter.equal.push((Dimension::Label(name.parse()?), value.to_owned()));
+            }
             "cursor" => self.cursor = Some(value.to_owned()),
             "user" => self.filter.user = Some(user(value)?),
             "user_hash" => {
@@ -354,6 +365,9 @@ mod tests {
         };
         assert!(read("by", "tenant,colour").unwrap_err().contains("no dimension \"colour\""));
         assert!(read("colour", "red").unwrap_err().contains("no such parameter"));
+        assert!(read("by", "label:").unwrap_err().contains("1 to 64 bytes"));
+        assert!(read("label", "team").unwrap_err().contains("NAME=VALUE"));
+        assert_eq!(read("label", "a=b=c").unwrap().filter, read("label:a", "b=c").unwrap().filter);
         assert!(read("hour", "1").unwrap_err().contains("since and until"));
         assert!(read("user", " ").unwrap_err().contains("1 to 256 bytes"));
         assert_eq!(read("user", "ann").unwrap().filter.user, read("user", " ann ").unwrap().filter.user);

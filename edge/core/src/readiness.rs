@@ -41,7 +41,7 @@ impl Impairment {
     const fn grace(self) -> Duration {
         match self {
             Self::Storage | Self::Sockets => Duration::from_millis(750),
-            Self::NoCentral | Self::StaleConfiguration => Duration::from_secs(5),
+            Self::NoCentral | Self::StaleConfiguration => Duration::from_secs(7),
             Self::Replicas => Duration::from_secs(15),
         }
     }

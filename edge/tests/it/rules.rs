@@ -1,5 +1,7 @@
 //! Routing rules, from the client's request to the model server.
 
+mod tags;
+
 use std::collections::BTreeSet;
 
 use base::{Amount, Unit};

@@ -2,9 +2,6 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The limit that a node needs to reach its default limits of connections and requests.
-pub const RECOMMENDED: u64 = 65_536;
-
 /// The soft limit to ask for if the hard one is unlimited, which not every kernel accepts as a soft limit.
 const WITHOUT_HARD_LIMIT: u64 = 1 << 20;
 

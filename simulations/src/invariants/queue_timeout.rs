@@ -1,5 +1,6 @@
 //! A queued call is served or rejected within 20 s. No call is admitted later, a streaming call rejected by a
-//! concurrency limit has waited the full time, and a non-streaming call over a limit is rejected immediately.
+//! concurrency limit has waited the full time or was shed by a later arrival, and a
+//! non-streaming call over a limit is rejected immediately.
 
 use std::time::Duration;
 
@@ -16,13 +17,13 @@ const AROUND: Duration = Duration::from_millis(1_000);
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let waits = waits(evidence).into_iter().filter(|wait| wait.call.crowd.is_some());
     let wrong = |wait: CallWait<'_>| {
-        let wrong = wrong(&wait)?;
+        let wrong = wrong(evidence, &wait)?;
         Some(violation("waited", Some(wait.ended), format!("a call {wrong}: {:?}", wait.call)))
     };
     waits.filter_map(wrong).collect()
 }
 
-fn wrong(wait: &CallWait<'_>) -> Option<&'static str> {
+fn wrong(evidence: &Evidence, wait: &CallWait<'_>) -> Option<&'static str> {
     if let Some(asked) = wait.asked() {
         return (asked.since(wait.sent) > LONGEST + AROUND).then_some("waited for too long and was let in");
     }
@@ -34,7 +35,17 @@ fn wrong(wait: &CallWait<'_>) -> Option<&'static str> {
         "concurrency_limited" if !wait.call.stream => {
             (took > AROUND).then_some("that may not wait was not refused at once")
         }
-        "concurrency_limited" if took < LONGEST => Some("was refused before its time was over"),
+        "concurrency_limited" if took < LONGEST => {
+            let rivals = evidence
+                .history
+                .calls
+                .iter()
+                .filter(|other| other.id != wait.call.id && other.edge == wait.call.edge);
+            let is_shed = rivals
+                .filter_map(|other| other.sent)
+                .any(|sent| (sent..sent + AROUND).contains(&(wait.sent + took)));
+            (!is_shed).then_some("was refused before its time was over")
+        }
         "concurrency_limited" | "model_overloaded" => {
             (took > LONGEST + AROUND).then_some("was refused later than it may wait")
         }

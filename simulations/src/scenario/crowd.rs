@@ -50,6 +50,12 @@ pub struct Crowd {
     /// Callers who hang up.
     #[serde(default)]
     pub hang_up: DisconnectRates,
+    /// The least share of its calls that must be answered.
+    #[serde(default)]
+    pub min_answered: Probability,
+    /// The same, of its calls that reach a model server.
+    #[serde(default)]
+    pub min_useful: Probability,
 }
 
 /// Limits, as in the product's configuration. An absent limit means unlimited.

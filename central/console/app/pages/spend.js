@@ -1,7 +1,7 @@
 // The Spend page: cost by any dimension against the period before. A click on a row narrows it, down to receipts.
 import { html, useState } from "../vendor.js";
 import { apiUrl, command, fmt, href, isOperator, ownTenants, route, setQuery, timeRange, usePaged } from "../lib.js";
-import { Button, Chip, CopyCommand, Empty, Filters, Meter, Page, SelectChip, Table, Tabs, TimeRange } from "../ui.js";
+import { Button, Chip, CopyCommand, Empty, Filters, Meter, Page, SearchBox, SelectChip, Table, Tabs, TimeRange } from "../ui.js";
 import { BillCheck, CurrencyDialog } from "./spend/dialogs.js";
 import { Receipts } from "./spend/receipts.js";
 import { CHARTED_ROWS, SpendChart, SpendGaps, SpendStats, changeText, moneyIn } from "./spend/report.js";
@@ -22,6 +22,9 @@ const DIMENSIONS = {
   served_by: "Path",
   user: "End user",
   scenario: "Scenario",
+  environment: "Environment",
+  label: "Label",
+  tag: "Tag",
   operation: "Operation",
   outcome: "Outcome",
   code: "Error code",
@@ -36,6 +39,34 @@ const VIEWS = [
   { value: "", label: "Breakdown" },
   { value: "receipts", label: "Receipts" },
 ];
+
+/** Splits `label:team` into its kind and its name, which is empty for other dimensions. @param {string} dimension */
+function partsOf(dimension) {
+  const [kind = "", ...name] = dimension.split(":");
+  return { kind, name: name.join(":") };
+}
+
+/** @param {string} dimension */
+function titleOf(dimension) {
+  const { kind, name } = partsOf(dimension);
+  return `${DIMENSIONS[kind] ?? kind} ${name}`.trim();
+}
+
+/** The command's option for a parameter. @param {string} parameter @param {string} value */
+function optionOf(parameter, value) {
+  const { kind, name } = partsOf(parameter);
+  return [`--${kind.replace("_", "-")}`, name ? `${name}${kind === "label" ? "=" : ":"}${value}` : value];
+}
+
+/** Chooses the dimension of the rows, and the name of a label or tag. @param {{by: string, dimensions: string[]}} props */
+function GroupBy({ by, dimensions }) {
+  const { kind, name } = partsOf(by);
+  /** @param {string} by */
+  const choose = (by) => setQuery({ by, view: "" });
+  return html`<${SelectChip} label="By" all=${null} value=${kind} options=${dimensions.map((value) => ({ value, label: DIMENSIONS[value] }))} onValue=${choose} />
+    ${["label", "tag"].includes(kind) &&
+    html`<${SearchBox} label="Name, such as team" value=${name} onValue=${(/** @type {string} */ name) => choose(name ? `${kind}:${name}` : kind)} />`}`;
+}
 
 /** The next dimension to narrow by; undefined when only receipts are left. @param {Query} filters */
 function nextDimension(filters) {
@@ -64,7 +95,7 @@ function Breakdown({ source, filters }) {
   };
   /** @type {Column<Api.SpendRow>[]} */
   const columns = [
-    { title: DIMENSIONS[by] ?? by, cell: name },
+    { title: titleOf(by), cell: name },
     { title: "Spend", align: "right", cell: (row) => money(row.total.cost) },
     { title: "Share", wide: true, width: "20%", cell: (row) => html`<span class="spend-share"><${Meter} value=${share(row)} label="Share of spend" />${fmt.percent(share(row))}</span>` },
     { title: "Change", align: "right", cell: (row) => html`<span title="Before: ${money(row.previous?.cost)}">${changeText(row.total.cost, row.previous?.cost)}</span>` },
@@ -99,8 +130,11 @@ function periodText({ since, until, currency }) {
 export default function Spend() {
   const { query } = route.value;
   const dimensions = Object.keys(DIMENSIONS).filter((name) => isOperator() || !name.startsWith("provider"));
-  const filters = Object.fromEntries(dimensions.filter((name) => query[name]).map((name) => [name, query[name]]));
-  const { by = nextDimension(filters) ?? "model", view = "" } = query;
+  const filters = Object.fromEntries(Object.entries(query).filter(([name, value]) => value && dimensions.includes(partsOf(name).kind)));
+  const fallback = nextDimension(filters) ?? "model";
+  const { by: chosen = fallback, view = "" } = query;
+  // A label groups nothing until it has a name.
+  const by = chosen === "label" ? fallback : chosen;
   // Totals cover whole hours. Receipts get the same bounds, so that they add up to the totals.
   const { from, to } = timeRange(DEFAULT_RANGE);
   const [since, until] = [Math.floor(from / HOUR), Math.floor((to - 1) / HOUR) + 1].map((hours) => new Date(hours * HOUR).toISOString());
@@ -109,18 +143,20 @@ export default function Spend() {
   /** @type {Paged<Api.SpendRow, Api.SpendReport>} */
   const source = usePaged("/v1/spend", { ...selection, by }, { items: "rows", every: 15_000 });
   const report = source.data;
-  const options = Object.entries({ ...named, user_hash, by, since, until }).flatMap(([name, value]) => (value ? [`--${name.replace("_", "-")}`, value] : []));
+  const options = Object.entries({ ...named, user_hash, by, since, until }).flatMap(([name, value]) => (value ? optionOf(name, value) : []));
   return html`<${Page} title="Spend" subtitle=${report ? periodText(report) : "Cost by any dimension"} actions=${html`<${Actions} query=${{ ...selection, by }} currency=${report?.currency} />`}>
     <${Filters}>
-      <${SelectChip} label="By" all=${null} value=${by} options=${dimensions.map((value) => ({ value, label: DIMENSIONS[value] }))} onValue=${(/** @type {string} */ by) => setQuery({ by, view: "" })} />
-      ${Object.entries(filters).map(([name, value]) => html`<${Chip} label=${DIMENSIONS[name]} value=${value} onRemove=${() => setQuery({ [name]: undefined })} />`)}
+      <${GroupBy} by=${chosen} dimensions=${dimensions} />
+      ${Object.entries(filters).map(([name, value]) => html`<${Chip} label=${titleOf(name)} value=${value} onRemove=${() => setQuery({ [name]: undefined })} />`)}
       <span class="grow" /><${TimeRange} fallback=${DEFAULT_RANGE} ranges=${["6h", "24h", "7d", "30d", "90d"]} />
     <//>
     ${report && html`<${SpendGaps} report=${report} /><${SpendStats} report=${report} />`}
-    ${!!report?.rows.length && !filters.cache && html`<${SpendChart} report=${report} height=${220} onSelect=${(/** @type {number} */ from, /** @type {number} */ to) => setQuery({ from, to, range: undefined })} />`}
+    ${!!report?.rows.length && !filters.cache && by !== "tag" && html`<${SpendChart} report=${report} height=${220} onSelect=${(/** @type {number} */ from, /** @type {number} */ to) => setQuery({ from, to, range: undefined })} />`}
     <${Tabs} label="Views" value=${view} options=${VIEWS} onValue=${(/** @type {string} */ view) => setQuery({ view, request: undefined })} />
     ${view === "receipts"
       ? html`<${Receipts} query=${selection} currency=${report?.currency} onClose=${() => setQuery({ request: undefined })} />`
-      : html`<${Breakdown} source=${source} filters=${filters} /><div><${CopyCommand} command=${command("portolan", "usage", ...options)} /></div>`}
+      : html`<${Breakdown} source=${source} filters=${filters} />
+          ${by === "tag" && html`<p class="muted">A request counts in the row of each of its tags, so the rows can exceed the total.</p>`}
+          <div><${CopyCommand} command=${command("portolan", "usage", ...options)} /></div>`}
   <//>`;
 }

@@ -23,10 +23,10 @@ pub(super) const LABELS: Shape =
 
 section! {
     pub(super) fn read(fields) -> CallerPolicy;
-    /// Attributes for routing rules, each of up to 128 bytes. A key's label overrides its app's, and that its tenant's.
+    /// Attributes for routing rules and spend reports, each of up to 128 bytes. A key's label overrides its app's, and that its tenant's.
     /// Range: 0 to 32.
     labels: custom(LABELS, labels(fields, "labels"), |labels| (!labels.is_empty()).then_some(labels));
-    /// The deployment stage, such as `production`, for routing rules. A key's overrides its app's, and that its
+    /// The deployment stage, such as `production`, for routing rules and spend reports. A key's overrides its app's, and that its
     /// tenant's.
     environment: optional(NAME);
     /// Addresses and CIDR ranges of clients. A request must be within the lists of its tenant, app and key. Default:

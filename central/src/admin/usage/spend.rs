@@ -163,9 +163,10 @@ fn csv(report: &api::SpendReport, currency: Option<&DisplayCurrency>) -> String 
     let savings = if has_savings { ",saved_usd" } else { "" };
     let has_caching = report.rows.iter().any(|row| row.total.sums.prompt_cache_saved.0 != 0);
     let caching = if has_caching { ",cached_share,prompt_cache_saved_usd" } else { "" };
+    let by = report.by.to_string();
     let mut text = format!(
         "{},calls,attempts,estimated,input,cached_input,output,cost,cost_usd,previous_cost_usd{converted}{savings}{caching}\n",
-        report.by
+        if by.contains(['"', ';']) { text_cell(&by) } else { by }
     );
     text.extend(report.rows.iter().map(|row| {
         let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved, .. } = row.total.sums;
@@ -197,7 +198,7 @@ fn convert(cost: u64, currency: &DisplayCurrency) -> String {
 
 /// Quotes a cell, and keeps spreadsheets from reading it as a formula.
 fn text_cell(value: &str) -> String {
-    let is_formula = value.trim_start().starts_with(['=', '+', '-', '@']);
+    let is_formula = value.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     format!("\"{}{}\"", if is_formula { "'" } else { "" }, value.replace('"', "\"\""))
 }
 

@@ -145,7 +145,7 @@ pub(crate) struct RotateKeyArgs {
     pub(crate) report: ReportArgs,
 }
 
-fn label(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as team=sales")?;
     Ok((name.to_owned(), value.to_owned()))
 }

@@ -26,7 +26,8 @@ impl UsageFilterArgs {
 #[derive(Debug, Args)]
 pub(crate) struct Usage {
     /// Group by these dimensions: tenant, app, key, scenario, model, `requested_model`, provider, `provider_key`,
-    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, hour, day, week, month
+    /// region, `served_by`, operation, outcome, code, kind, rule, rollout, arm, tool, cache, user, hour, day, week, month,
+    /// environment, `label:NAME`, tag, `tag:NAME`
     #[arg(long, value_name = "DIMENSION", value_delimiter = ',')]
     pub(crate) by: Vec<String>,
     #[command(flatten)]
@@ -62,6 +63,15 @@ pub(crate) struct UsageFilterArgs {
     /// Only calls that the client tagged with this scenario
     #[arg(long)]
     pub(crate) scenario: Option<String>,
+    /// Only calls whose key, application or tenant had this environment
+    #[arg(long)]
+    pub(crate) environment: Option<String>,
+    /// Only calls whose key, application or tenant had this label; repeatable
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::keys::label)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// Only calls with this tag; repeatable
+    #[arg(long = "tag", value_name = "TAG")]
+    pub(crate) tags: Vec<String>,
     /// Only calls for this end user, as named by the application; totals cover retained receipts only
     #[arg(long)]
     pub(crate) user: Option<String>,

@@ -84,6 +84,7 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
     let has_routing = receipts.iter().any(|receipt| receipt.rule.is_some() || receipt.rollout.is_some());
     let has_tools = receipts.iter().any(|receipt| receipt.tool.is_some());
     let has_hits = receipts.iter().any(|receipt| receipt.saved.is_some());
+    let has_attributes = receipts.iter().flat_map(attribute_cells).any(|cell| !cell.is_empty());
     let shown = COLUMNS.iter().map(|one| one.as_str());
     let heading: Vec<&str> = ["ended", "request", "edge", "user"]
         .into_iter()
@@ -93,6 +94,7 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
         .chain(["rule", "rollout", "arm"].into_iter().filter(|_| has_routing))
         .chain(has_tools.then_some("tool"))
         .chain(has_hits.then(|| saved_heading(format)))
+        .chain(["environment", "labels", "tags"].into_iter().filter(|_| has_attributes))
         .collect();
     let mut table = out::Table::new(&heading).text_columns(heading.len());
     for receipt in receipts {
@@ -110,10 +112,23 @@ fn table(receipts: &[ReceiptRow], format: OutputFormat) -> out::Table {
         let tool = has_tools.then(|| receipt.tool.clone().unwrap_or_default());
         let saved =
             has_hits.then(|| receipt.saved.map(|saved| saved_cell(format, saved)).unwrap_or_default());
-        let optional = routing.chain(tool).chain(saved);
+        let optional = routing
+            .chain(tool)
+            .chain(saved)
+            .chain(attribute_cells(receipt).into_iter().filter(|_| has_attributes));
         table.row(
             who.into_iter().chain([user]).chain(values).chain(sums).chain(cost).chain(optional).collect(),
         );
     }
     table
+}
+
+/// The environment, the labels and the tags.
+fn attribute_cells(receipt: &ReceiptRow) -> [String; 3] {
+    let labels: Vec<_> = receipt.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    [
+        receipt.environment.as_ref().map(ToString::to_string).unwrap_or_default(),
+        labels.join(","),
+        receipt.tags.join(","),
+    ]
 }

@@ -125,10 +125,10 @@ fn table(report: &UsageReport, format: OutputFormat) -> out::Table {
         report.rows.iter().any(|row| row.total.cached_input > 0 || row.total.prompt_cache_saved.0 != 0);
     let saved = if format == OutputFormat::Csv { "prompt_cache_saved_usd" } else { "prompt_cache_saved" };
     let sums = ["calls", "attempts", "estimated", "input", "cached_input", "output"];
-    let heading: Vec<&str> = report
-        .by
+    let names: Vec<String> = report.by.iter().map(ToString::to_string).collect();
+    let heading: Vec<&str> = names
         .iter()
-        .map(|by| by.as_str())
+        .map(String::as_str)
         .chain(sums)
         .chain(cost_headings(format))
         .chain(has_savings.then(|| saved_heading(format)))
@@ -208,6 +208,7 @@ impl QueryString {
             ("app", &filter.app),
             ("key", &filter.key),
             ("scenario", &filter.scenario),
+            ("environment", &filter.environment),
             ("user", &filter.user),
             ("user_hash", &filter.user_hash),
             ("model", &filter.model),
@@ -228,6 +229,12 @@ impl QueryString {
             if let Some(value) = value {
                 query.put(name, value);
             }
+        }
+        for (name, value) in &filter.labels {
+            query.put("label", &format!("{name}={value}"));
+        }
+        for tag in &filter.tags {
+            query.put("tag", tag);
         }
         if filter.partial {
             query.put("partial", "true");

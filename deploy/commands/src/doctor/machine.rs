@@ -22,6 +22,8 @@ const EXPIRY_WARNING: Duration = pki::days_to_duration(14);
 /// Below this much free space, in MiB, a node soon cannot write its logs.
 const MIN_FREE_MIB: u64 = 256;
 const LOW_FREE_MIB: u64 = 2_048;
+/// A lower limit of open files allows fewer than 8,192 streams.
+const LOW_OPEN_FILES: u64 = 16_384;
 
 /// The transport of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,6 +188,16 @@ pub(super) fn data_directory(dir: &Path, findings: &mut Findings) {
         };
         let fix = "free or add space: a node that cannot write its logs refuses requests";
         findings.add(severity, Area::Disk, format!("{shown} has {free_mib} MiB free"), fix);
+    }
+}
+
+/// Warns if the hard `limit` of open files of `who` is low. Nodes raise the soft limit themselves.
+pub(super) fn open_files(who: &str, limit: u64, findings: &mut Findings) {
+    if limit < LOW_OPEN_FILES {
+        let message =
+            format!("{who} has a hard limit of {limit} open files, enough for about {} streams", limit / 2);
+        let fix = "raise it to 65536 or more: `LimitNOFILE=` in a systemd unit, `--ulimit nofile=` for a container, or `nofile` in /etc/security/limits.conf";
+        findings.warning(Area::Ports, message, fix);
     }
 }
 

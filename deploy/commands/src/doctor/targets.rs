@@ -41,6 +41,7 @@ async fn edge(host: &Host, file: &Path, findings: &mut Findings) -> CliResult {
     findings.ok(Area::Configuration, format!("{} describes an edge", file.display()));
     let is_running = machine::is_locked(host, &config.data.join("journal/lock")).await;
     machine::data_directory(&config.data, findings);
+    machine::open_files("a node that starts from this shell", runtime::open_files::hard_limit(), findings);
     machine::port(host, ("mesh", Protocol::Udp, config.mesh.listen), is_running, findings).await;
     let summaries: Vec<_> = config.ingress.iter().map(ListenerSummary::of).collect();
     listeners(host, &summaries, is_running, findings).await;
@@ -75,6 +76,7 @@ async fn central(host: &Host, file: &Path, findings: &mut Findings) -> CliResult
     findings.ok(Area::Configuration, format!("{} describes central node {}", file.display(), config.id));
     let is_running = machine::is_locked(host, &config.data.join("log/lock")).await;
     machine::data_directory(&config.data, findings);
+    machine::open_files("a node that starts from this shell", runtime::open_files::hard_limit(), findings);
     let ports = [("mesh", Protocol::Udp, config.mesh.listen), ("admin API", Protocol::Tcp, config.admin)];
     for port in ports.into_iter().chain(config.metrics.map(|at| ("metrics", Protocol::Tcp, at))) {
         machine::port(host, port, is_running, findings).await;
@@ -104,6 +106,7 @@ pub(super) async fn serve_directory(
     findings: &mut Findings,
 ) {
     machine::data_directory(dir.path(), findings);
+    machine::open_files("a node that starts from this shell", runtime::open_files::hard_limit(), findings);
     let shown = dir.path().display();
     let state = match ServeState::load(dir) {
         Ok(Some(state)) => state,

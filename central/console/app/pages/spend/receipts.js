@@ -26,6 +26,7 @@ export function Receipts({ query, currency, onClose }) {
     { title: "Outcome", wide: true, cell: outcome },
     { title: "Model", cell: (receipt) => [valuesOf(receipt).model, receipt.tool].filter(Boolean).join("/") },
     !request && { title: "Key", wide: true, cell: (receipt) => valuesOf(receipt).key },
+    !request && !!receipts.rows?.some(({ tags }) => tags?.length) && { title: "Tags", wide: true, cell: (receipt) => html`<span class="clip">${receipt.tags?.join(", ")}</span>` },
     !request && { title: "Input", align: "right", wide: true, cell: (receipt) => fmt.count(receipt.input) },
     !request && { title: "Cached", align: "right", wide: true, cell: (receipt) => fmt.count(receipt.cached_input) },
     !request && { title: "Output", align: "right", wide: true, cell: (receipt) => fmt.count(receipt.output) },
