@@ -8,9 +8,10 @@ import asyncio
 import json
 import re
 import threading
+import uuid
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from .catalog import INPUT_NANO_USD, OUTPUT_NANO_USD
 from .cluster import Json
@@ -28,6 +29,7 @@ class Work:
 
     input: int
     output: int = 0
+    id: str = field(default_factory=lambda: uuid.uuid4().hex)
 
     @property
     def cost(self) -> int:
@@ -43,13 +45,13 @@ def _openai_usage(work: Work) -> Json:
     return {"prompt_tokens": work.input, "completion_tokens": work.output, "total_tokens": work.input + work.output}
 
 
-def _openai_frame(kind: str, choices: list[Json]) -> Json:
-    return {"id": "chatcmpl-1", "object": kind, "created": 1, "model": "m", "choices": choices}
+def _openai_frame(work: Work, kind: str, choices: list[Json]) -> Json:
+    return {"id": f"chatcmpl-{work.id}", "object": kind, "created": 1, "model": "m", "choices": choices}
 
 
 def _anthropic_message(work: Work, content: list[Json], stop: str | None) -> Json:
     usage = {"input_tokens": work.input, "output_tokens": work.output}
-    frame = {"id": "msg_1", "type": "message", "role": "assistant", "model": "m", "stop_sequence": None}
+    frame = {"id": f"msg_{work.id}", "type": "message", "role": "assistant", "model": "m", "stop_sequence": None}
     return {**frame, "content": content, "stop_reason": stop, "usage": usage}
 
 
@@ -57,36 +59,36 @@ def _whole(anthropic: bool, work: Work, text: str) -> Json:
     if anthropic:
         return _anthropic_message(work, [{"type": "text", "text": text}], "end_turn")
     choice = {"index": 0, "message": {"role": "assistant", "content": text}, "finish_reason": "stop"}
-    return {**_openai_frame("chat.completion", [choice]), "usage": _openai_usage(work)}
+    return {**_openai_frame(work, "chat.completion", [choice]), "usage": _openai_usage(work)}
 
 
 def _anthropic_events(*events: Json) -> Iterator[str]:
     return (_event(event, event["type"]) for event in events)
 
 
-def _openai_chunk(delta: Json, finish: str | None = None) -> str:
-    return _event(_openai_frame("chat.completion.chunk", [{"index": 0, "delta": delta, "finish_reason": finish}]))
+def _openai_chunk(work: Work, delta: Json, finish: str | None = None) -> str:
+    return _event(_openai_frame(work, "chat.completion.chunk", [{"index": 0, "delta": delta, "finish_reason": finish}]))
 
 
 def _opening(anthropic: bool, work: Work) -> Iterator[str]:
     if not anthropic:
-        return iter([_openai_chunk({"role": "assistant", "content": ""})])
+        return iter([_openai_chunk(work, {"role": "assistant", "content": ""})])
     return _anthropic_events(
         {"type": "message_start", "message": _anthropic_message(work, [], None)},
         {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
     )
 
 
-def _delta(anthropic: bool, text: str) -> Iterator[str]:
+def _delta(anthropic: bool, work: Work, text: str) -> Iterator[str]:
     if not anthropic:
-        return iter([_openai_chunk({"content": text})])
+        return iter([_openai_chunk(work, {"content": text})])
     return _anthropic_events({"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": text}})
 
 
 def _closing(anthropic: bool, work: Work) -> Iterator[str]:
     if not anthropic:
-        usage = _event({**_openai_frame("chat.completion.chunk", []), "usage": _openai_usage(work)})
-        return iter([_openai_chunk({}, "stop"), usage, "data: [DONE]\n\n"])
+        usage = _event({**_openai_frame(work, "chat.completion.chunk", []), "usage": _openai_usage(work)})
+        return iter([_openai_chunk(work, {}, "stop"), usage, "data: [DONE]\n\n"])
     stop = {"stop_reason": "end_turn", "stop_sequence": None}
     return _anthropic_events(
         {"type": "content_block_stop", "index": 0},
@@ -146,7 +148,7 @@ class ModelServer:
                 send(_opening(anthropic, work))
             piece = "".join(f" {WORDS[(work.output + n) % len(WORDS)]}" for n in range(TOKENS_PER_CHUNK))
             work.output, text = work.output + TOKENS_PER_CHUNK, text + piece
-            send(_delta(anthropic, piece))
+            send(_delta(anthropic, work, piece))
         if body.get("stream"):
             send(_closing(anthropic, work))
             await asyncio.sleep(BODY_END_DELAY_S)
