@@ -166,6 +166,16 @@ groups:
         annotations:
           summary: 'Budget {{ $labels.budget }} is used up'
           runbook: docs/operate/monitoring.md#portolanbudgetexhausted
+      - alert: PortolanBudgetReserved
+        expr: |
+          max by (budget) (
+            portolan_budget_stranded / (portolan_budget_limit > 0) and on (job, instance) portolan_raft_is_leader == 1
+          ) > 0.05 and budget:portolan_budget_window_left:seconds > 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of budget {{ $labels.budget }} is reserved for lost edges'
+          runbook: docs/operate/monitoring.md#portolanbudgetreserved
       - alert: PortolanSpendBurnRateHigh
         expr: |
           tenant:portolan_spend_usd:per_hour > 10

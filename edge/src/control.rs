@@ -84,7 +84,7 @@ pub enum ControlError {
     /// A final stop timed out.
     #[error(
         "central did not receive all credit and receipts within `deregister_timeout_ms`; keep the data directory and start the edge \
-         once more, or write the credit off with `portolan leases lost`"
+         once more, or its credit stays reserved (see `portolan leases lost`)"
     )]
     Unsettled,
 }

@@ -154,7 +154,7 @@ pub enum IdentityRejection {
     #[error("{0} is a member of central; remove it first with `portolan members remove`")]
     Member(Name),
     #[error(
-        "{0} may still hold credit or receipts; start it and stop it gracefully, or write them off with `portolan leases lost {0}`"
+        "{0} may still hold credit or receipts; start it and stop it gracefully, wait until it has expired, or write them off with `portolan leases lost {0}`"
     )]
     Unsettled(Name),
     #[error("the limit of {MAX_TOKENS} valid tokens is reached; revoke one with `portolan tokens revoke`")]

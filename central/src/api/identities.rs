@@ -94,7 +94,7 @@ pub struct NodeRow {
     pub role: Role,
     /// `None` for an identity that central knows only from its revocation.
     pub region: Option<RegionName>,
-    /// `member`, `registered`, `left`, `joined`, `deregistered` or `revoked`.
+    /// `member`, `registered`, `left`, `expired`, `joined`, `deregistered` or `revoked`.
     pub state: String,
     /// The id of the token that the node joined with.
     pub token: Option<String>,

@@ -100,7 +100,7 @@ fn wrong_total(evidence: &Evidence, tenant: &str, (least, most): (u64, u64)) -> 
     let rows = evidence.ledger.as_ref()?.rows.iter().filter(|row| row.budget.as_str() == tenant);
     let settled: u64 = rows.clone().map(|row| row.receipts.0 + row.settling.0).sum();
     // Only an edge that never returns has credit at the end; `held` checks that.
-    let taken: u64 = rows.map(|row| row.crash.0 + row.outstanding.0).sum();
+    let taken: u64 = rows.map(|row| row.crash.0 + row.outstanding.0 + row.orphaned.0).sum();
     (settled + taken < least || settled > most).then(|| {
         format!("{tenant} owes {least}..={most}, and paid {settled} by receipts and {taken} without")
     })

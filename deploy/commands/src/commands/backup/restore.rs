@@ -233,7 +233,9 @@ fn show(report: &RestoreReport, arguments: &RestoreArgs) {
             "\nStrict budgets grant no credit until these edges attach: {}.",
             names.join(", ")
         ));
-        out::line("For one that is gone, run `portolan leases lost EDGE --reason WHY`.");
+        out::line(
+            "For one that is gone, run `portolan nodes remove EDGE` once it has expired, or else `portolan leases lost EDGE --reason WHY`.",
+        );
     }
     if arguments.data.is_some() {
         return out::line(
