@@ -369,6 +369,23 @@ tests:
           - {labels: '{alertname="PortolanBudgetNearlyUsed", budget="day"}', value: 1}
           - {labels: '{alertname="PortolanBudgetExhausted", budget="day"}', value: 1}
 
+  - name: reserved credit is reported above a twentieth of the limit
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_raft_is_leader{instance="c1"}', values: 1x100}
+      - {series: 'portolan_budget_limit{instance="c1", budget="day"}', values: 1000x100}
+      - {series: 'portolan_budget_stranded{instance="c1", budget="day"}', values: 40x50 60x50}
+      - {series: 'portolan_budget_window_end_timestamp_seconds{instance="c1", budget="day"}', values: 86400x100}
+    promql_expr_test:
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 90m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanBudgetReserved", budget="day"}', value: 1}
+
   - name: a budget whose window ends first, or lasts a minute, raises nothing; one without a window does
     interval: 1m
     input_series:

@@ -300,7 +300,7 @@ fn overspent(evidence: &Evidence) -> u64 {
     let rolls = |name: &str| evidence.level(name).is_some_and(|level| level.window.starts_with("rolling"));
     let rows = seen.flat_map(|ledger| &ledger.rows).filter(|row| !rolls(row.budget.as_str()));
     let over = rows.map(|row| {
-        let parts = [row.receipts, row.crash, row.settling, row.outstanding];
+        let parts = [row.receipts, row.crash, row.settling, row.outstanding, row.orphaned];
         let taken = parts.iter().fold(0_u64, |sum, part| sum.saturating_add(part.0));
         taken.saturating_sub(row.limit.0.saturating_add(row.overrun.0))
     });
