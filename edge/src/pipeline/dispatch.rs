@@ -382,26 +382,22 @@ impl Dispatcher {
         (head, body): (CallHead, Payload),
         mut state: Option<&mut CallState>,
     ) -> CallResult {
-        let connection = match self.links.live(link.first_hop()) {
-            Some(connection) if link.via.is_some() => {
-                self.regions.metrics.record_move("detoured");
-                connection.toward(link.node.clone())
-            }
-            Some(connection) => connection,
-            None if link.via.is_some() => return Err(unreachable(link, false)),
-            None => {
-                let timeout = egress::link_timeout(&head);
-                let address = link.address();
-                match self.host.timeout(timeout, self.links.connect(&address)).await {
-                    Ok(Ok(connection)) => connection,
-                    Ok(Err(error)) => {
-                        tracing::debug!(node = %link.node, %error, "failed to connect to a mesh node");
-                        return Err(unreachable(link, false));
-                    }
-                    Err(_late) => return Err(unreachable(link, false)),
-                }
-            }
+        let connecting = async {
+            let first = match self.links.live(link.first_hop()) {
+                Some(connection) => connection,
+                None if link.via.is_some() => return None,
+                None => self.links.connect(&link.address()).await.ok()?,
+            };
+            Some(self.links.with_room(first).await)
         };
+        let Ok(Some(mut connection)) = self.host.timeout(egress::link_timeout(&head), connecting).await
+        else {
+            return Err(unreachable(link, false));
+        };
+        if link.via.is_some() {
+            self.regions.metrics.record_move("detoured");
+            connection = connection.toward(link.node.clone());
+        }
         if let Some(state) = &mut state {
             state.on_connected(self.host.now());
         }

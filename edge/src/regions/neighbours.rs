@@ -53,6 +53,15 @@ impl RegionSteering {
         self.neighbours.lock().is_deaf_to(node, self.host.now())
     }
 
+    /// How long the link to a node has not worked both ways, at least.
+    pub(crate) fn silence(&self, node: &Name) -> Duration {
+        let now = self.host.now();
+        self.neighbours.lock().all.get(node).map_or(Duration::ZERO, |neighbour| {
+            let unheard = neighbour.deaf_since.map(|since| now.since(since) + ONE_WAY_TIMEOUT);
+            now.since(neighbour.last_seen).max(unheard.unwrap_or_default())
+        })
+    }
+
     /// Receives a connection's load reports until it ends.
     pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection, prefixes: &SharedPrefixes) {
         let (peer, mut newest) = (connection.peer(), 0);

@@ -139,7 +139,8 @@ impl RegionTicker {
         }
         self.probe_sites(now);
         if **self.regions.silent.borrow() != silent {
-            self.regions.silent.send_replace(Arc::new(silent));
+            let before = self.regions.silent.send_replace(Arc::new(silent.clone()));
+            silent.difference(&before).for_each(|node| self.edge.mesh.close_if_gone(node));
         }
         if let Some(own) = own.filter(|_| digests) {
             self.regions.digest.send_replace(Arc::new(self.digest(own, now)));

@@ -70,15 +70,16 @@ async fn open_onward(
             });
         }
     };
-    // After a pause of this process the origin has already sent the call elsewhere.
+    // After a pause of this process the origin may have sent the call elsewhere.
+    origin.wait_for_cancellations().await;
     origin.check_alive()?;
     let (call, own): (CallHead, _) = (head.decode()?, links.endpoint().identity());
     let is_resident = |connection: &MeshConnection| {
         call.residency.allows(&own.region) && call.residency.allows(&connection.peer().region)
     };
-    // The origin's pings keep this connection open, so a call never waits for a dial.
+    // The origin's pings keep this connection open, so a call waits for a dial only if it is full.
     match links.live(&to).filter(is_resident) {
-        Some(connection) => Ok(open_call(&connection, head).await.ok()),
+        Some(connection) => Ok(open_call(&links.with_room(connection).await, head).await.ok()),
         None => Ok(None),
     }
 }

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use wire::control::{Detour, StreamPurpose};
 use wire::frame::FrameKind;
 
+use crate::liveness::Liveness;
 use crate::stall::StallDetector;
 use crate::transport::{CLOSED, STREAM_LIMIT_RAISE_AT};
 use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshError, NodeIdentity};
@@ -24,6 +25,8 @@ use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshError, NodeIdenti
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Streams whose first frame is awaited concurrently, so that packet loss on one does not block the others.
 const MAX_PENDING_OPENINGS: usize = 64;
+/// Time after a pause of this process in which its peers' cancellations arrive, including lost ones.
+const CANCELLATION_DELAY: Duration = Duration::from_millis(400);
 
 type OpeningFuture =
     Pin<Box<dyn Future<Output = Option<(StreamPurpose, FrameSender, FrameReceiver)>> + Send>>;
@@ -59,6 +62,7 @@ struct ConnectionInner {
     openings: Mutex<FuturesUnordered<OpeningFuture>>,
     /// Number of streams that the peer has opened.
     accepted: AtomicU32,
+    liveness: Arc<Liveness>,
 }
 
 impl MeshConnection {
@@ -82,6 +86,7 @@ impl MeshConnection {
                 stall_detector,
                 openings,
                 accepted,
+                liveness: Arc::default(),
             }),
             onward: None,
         }
@@ -150,6 +155,31 @@ impl MeshConnection {
         self.shared.quinn.close_reason().is_none()
     }
 
+    /// Whether the connection is open and has had a packet in the last three seconds.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.shared.liveness.is_stale() && self.is_open()
+    }
+
+    pub(crate) fn liveness(&self) -> &Liveness {
+        &self.shared.liveness
+    }
+
+    /// Updates the failure detector.
+    pub(crate) fn tick(&self) {
+        if let Some(reason) = self.shared.liveness.tick(self.received()) {
+            self.close(reason);
+        }
+    }
+
+    /// Waits briefly if this process has just resumed. A call that lay in the socket during the pause may have gone to
+    /// another node since, and its cancellation is behind it.
+    pub async fn wait_for_cancellations(&self) {
+        let until = self.shared.stall_detector.paused_until().map(|resumed| resumed + CANCELLATION_DELAY);
+        if let Some(until) = until.filter(|until| *until > self.shared.host.now()) {
+            Box::pin(self.shared.host.sleep_until(until)).await;
+        }
+    }
+
     /// Checks that the peer may still be waiting for responses. If this node stalled for longer than the idle timeout,
     /// the peer has abandoned the connection, so it is closed here too.
     ///
@@ -209,6 +239,7 @@ impl MeshConnection {
     /// # Errors
     /// [`MeshError`] if the connection is closed.
     pub async fn open(&self, opening: StreamPurpose) -> Result<(FrameSender, FrameReceiver), MeshError> {
+        let call = (opening == StreamPurpose::Call).then(|| self.shared.liveness.begin_call());
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|lost| MeshError::closed(&lost))?;
         let mut sender = FrameSender::new(send, self.shared.host.formats().clone());
         match &self.onward {
@@ -218,7 +249,14 @@ impl MeshConnection {
                 sender.send(FrameKind::RPC_REQUEST, &Detour { to: to.clone(), opening }).await?;
             }
         }
-        Ok((sender, FrameReceiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats())))
+        let mut receiver = self.receiver(receive);
+        receiver.call = call;
+        Ok((sender, receiver))
+    }
+
+    fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {
+        let shared = &self.shared;
+        FrameReceiver::new(stream, shared.quinn.clone(), shared.host.formats(), Arc::clone(&shared.liveness))
     }
 
     /// Accepts the next stream that the peer opened. Cancel safe; concurrent callers are serialized.
@@ -254,10 +292,16 @@ impl MeshConnection {
     fn read_opening(&self, send: quinn::SendStream, receive: quinn::RecvStream) -> OpeningFuture {
         let host = self.shared.host.clone();
         let sender = FrameSender::new(send, self.shared.host.formats().clone());
-        let mut receiver = FrameReceiver::new(receive, self.shared.quinn.clone(), self.shared.host.formats());
+        let (mut receiver, liveness) = (self.receiver(receive), Arc::clone(&self.shared.liveness));
         Box::pin(async move {
-            match host.timeout(OPENING_TIMEOUT, receiver.expect(FrameKind::OPENING)).await {
-                Ok(Ok(opening)) => Some((opening, sender, receiver)),
+            let read =
+                host.timeout(OPENING_TIMEOUT, receiver.expect::<StreamPurpose>(FrameKind::OPENING)).await;
+            match read {
+                Ok(Ok(opening)) => {
+                    let is_call = matches!(opening, StreamPurpose::Call | StreamPurpose::Detour(_));
+                    receiver.call = is_call.then(|| liveness.begin_call());
+                    Some((opening, sender, receiver))
+                }
                 Ok(Err(error)) => {
                     tracing::debug!(%error, "dropping a stream without a valid opening frame");
                     None

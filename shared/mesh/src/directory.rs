@@ -115,6 +115,17 @@ impl PeerDirectory {
         Ok(())
     }
 
+    /// The endpoint's open connections.
+    pub(crate) fn connections(&self) -> Vec<MeshConnection> {
+        let state = self.state.lock();
+        state
+            .connections
+            .iter()
+            .filter_map(|(known, _issued)| known.upgrade())
+            .filter(MeshConnection::is_open)
+            .collect()
+    }
+
     /// Sets the host and port that this node's configuration gives for `node`.
     pub fn configure(&self, node: Name, host: (String, u16)) {
         self.state.lock().configured.insert(node, host);

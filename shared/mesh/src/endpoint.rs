@@ -77,10 +77,10 @@ impl MeshEndpoint {
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)
             .map_err(|error| failed(error.to_string()))?;
         let (sender, accepted) = mpsc::channel(BACKLOG);
-        let (stall_detector, heartbeat) = StallDetector::start(host);
         let connections = SharedConnections::default();
         let accept_queue = sender.downgrade();
         let ((join_queue, joins), directory) = (JoinQueue::new(), PeerDirectory::default());
+        let (stall_detector, heartbeat) = StallDetector::start(host, directory.clone());
         let acceptor_state = AcceptLoop {
             joins: join_queue,
             directory: directory.clone(),
@@ -188,7 +188,7 @@ impl MeshEndpoint {
             .lock()
             .get(&(purpose, node.clone()))?
             .upgrade()
-            .filter(MeshConnection::is_open)
+            .filter(MeshConnection::is_usable)
     }
 
     /// Registers a dialled connection as shared, and passes it to `accept` so that the peer's streams are served.

@@ -40,7 +40,7 @@ pub enum MeshError {
         reason: String,
     },
     /// The peer did not respond.
-    #[error("the node at {remote} did not respond")]
+    #[error("the node at {remote} did not respond: it is not running, or UDP to it is blocked")]
     Unreachable {
         /// The peer's address.
         remote: SocketAddr,

@@ -17,6 +17,7 @@ mod error;
 mod identity;
 pub mod join;
 mod links;
+mod liveness;
 mod locate;
 pub mod pki;
 mod renewal;

@@ -1,5 +1,5 @@
-//! One persistent connection per node. Concurrent callers share a dial, dead connections are dropped, and dials are
-//! retried with exponential backoff.
+//! One persistent connection per node, and more while calls fill it. Concurrent callers share a dial, dead connections
+//! are dropped, and dials are retried with exponential backoff.
 //!
 //! Two nodes of the same role share one connection, whichever dialled it, and both serve its streams. To avoid
 //! simultaneous dials, the node whose name sorts later waits briefly ([`PeerLinks::prepare`]), unless it needs the
@@ -8,6 +8,8 @@
 //! A failed dial is cached ([`MeshError::BackingOff`]), so that callers fail over at once and a recovering node is not
 //! flooded. Cancelling one caller does not cancel a shared dial. Callers wait only briefly for a node that has just
 //! failed, while the dial continues in the background.
+
+mod spares;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,6 +36,12 @@ const SUSPECT_DIAL_WAIT: Duration = Duration::from_millis(300);
 /// How long the node whose name sorts later waits for the other to dial.
 const DIAL_DEFERRAL: Duration = Duration::from_millis(1_500);
 
+/// An outage is logged once, at this many failed dials in a row.
+const WARN_AFTER_FAILURES: u32 = 2;
+
+/// How long [`PeerLinks::close_if_gone`] waits for an answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A pool of connections to other nodes, for one purpose. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PeerLinks {
@@ -55,6 +63,10 @@ struct PeerLink {
     /// The last address other than that of `to` under which a Raft member was requested.
     moved_to: Lock<Option<SocketAddr>>,
     live: Lock<Option<MeshConnection>>,
+    /// Further connections, which stay open while they carry calls.
+    spares: Lock<Vec<MeshConnection>>,
+    /// Held while a spare connection is dialled.
+    spare_dial: tokio::sync::Mutex<()>,
     failures: Lock<DialBackoff>,
     /// The dial in progress.
     dial: Lock<Option<PendingDial>>,
@@ -148,11 +160,11 @@ impl PeerLinks {
             link.filter(|link| link.live().is_none() && ExpectedPeer::node(&link.to).check(peer).is_ok())
         {
             *link.failures.lock() = DialBackoff::default();
-            *link.live.lock() = Some(connection.clone());
+            link.set_live(connection);
         }
     }
 
-    /// Returns the pooled connection to `node` if it is open. Never dials.
+    /// Returns the pooled connection to `node` if it is open and not stale. Never dials.
     #[must_use]
     pub fn live(&self, node: &Name) -> Option<MeshConnection> {
         let link = self.shared.links.lock().get(node).cloned();
@@ -166,15 +178,37 @@ impl PeerLinks {
         links.iter().filter_map(|(name, link)| Some((name.clone(), link.live()?.rtt()))).collect()
     }
 
-    /// Closes and removes the links to all nodes that are not `wanted`.
+    /// Removes the links to all nodes that are not `wanted`, and closes their connections once those carry no calls.
     pub fn retain(&self, wanted: impl Fn(&Name) -> bool) {
         self.shared.links.lock().retain(|name, link| {
             let keep = wanted(name);
-            if let Some(live) = link.live().filter(|_live| !keep) {
-                live.close("the node left the mesh");
+            if let Some(live) = link.live.lock().as_ref().filter(|_live| !keep) {
+                live.liveness().set_spare(true);
+                if live.liveness().calls() == 0 {
+                    live.close("the node left the mesh");
+                }
             }
             keep
         });
+    }
+
+    /// Asks the machine of a silent node whether its port is closed, and if so closes all connections to it. This tells a
+    /// process that has ended from one that is paused or cut off, as a TCP reset does.
+    pub fn close_if_gone(&self, node: &Name) {
+        let Some(live) = self.live(node) else { return };
+        let (endpoint, packets) = (self.shared.endpoint.clone(), live.received());
+        drop(self.shared.endpoint.host().spawn("mesh-probe", async move {
+            let (host, at) = (endpoint.host(), live.remote());
+            let is_closed =
+                host.timeout(PROBE_TIMEOUT, host.parts().net.is_port_closed(at)).await == Ok(true);
+            if is_closed && live.received() == packets {
+                for connection in
+                    endpoint.directory().connections().iter().filter(|other| other.remote() == at)
+                {
+                    connection.close("the node's port is closed");
+                }
+            }
+        }));
     }
 
     /// The pooled connection to a link's node, or a shared one that the node dialled.
@@ -199,7 +233,7 @@ impl PeerLinks {
             (is_there || may_have_moved) && ExpectedPeer::node(&link.to).check(found.peer()).is_ok();
         let found = is_the_node.then_some(found)?;
         *link.failures.lock() = DialBackoff::default();
-        *link.live.lock() = Some(found.clone());
+        link.set_live(&found);
         Some(found)
     }
 
@@ -269,11 +303,14 @@ impl PeerLinks {
         match &dialled {
             Ok(connection) => {
                 *failures = DialBackoff::default();
-                *link.live.lock() = Some(connection.clone());
+                link.set_live(connection);
             }
             Err(error) => {
                 tracing::debug!(node = %link.to.name, %error, "failed to connect to a mesh peer");
                 failures.count = failures.count.saturating_add(1);
+                if failures.count == WARN_AFTER_FAILURES && self.shared.purpose == ConnectionPurpose::Calls {
+                    tracing::warn!(node = %link.to.name, %error, "cannot connect to a node");
+                }
                 failures.next_try =
                     host.now() + backoff(failures.count, host.random_u64(), self.max_backoff());
                 failures.last = error.to_string();
@@ -303,6 +340,8 @@ impl PeerLink {
             to,
             moved_to: Lock::default(),
             live: Lock::default(),
+            spares: Lock::default(),
+            spare_dial: tokio::sync::Mutex::default(),
             failures: Lock::default(),
             dial: Lock::default(),
             missing_since: Lock::default(),
@@ -314,7 +353,7 @@ impl PeerLink {
         if live.as_ref().is_some_and(|connection| !connection.is_open()) {
             *live = None;
         }
-        live.clone()
+        live.clone().filter(|connection| !connection.liveness().is_stale())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Detects that this process stalled for longer than the connection idle timeout.
+//! Detects that this process stalled, so that its peers may have given up calls or connections.
 //!
 //! While a process is stopped or starved of CPU, packets accumulate in its socket. Its peers give up after
 //! [`IDLE_TIMEOUT`] and retry elsewhere, but no local connection timer fires: the buffered packets are read first and
@@ -10,10 +10,13 @@ use std::time::Duration;
 use base::Mono;
 use runtime::{AbortOnDrop, Host, Lock};
 
+use crate::PeerDirectory;
 use crate::transport::IDLE_TIMEOUT;
 
 /// The sampling interval, and so the precision with which a stall's length is known.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// After a stall of this length, an edge may have found this node silent and sent its newest calls elsewhere.
+const PAUSE: Duration = Duration::from_millis(600);
 
 /// Samples the clock to detect stalls. Cheap to clone; clones share state.
 #[derive(Clone, Debug)]
@@ -26,20 +29,27 @@ pub(crate) struct StallDetector {
 #[derive(Debug)]
 struct ClockSamples {
     last: Mono,
-    /// When the node last resumed after a stall.
+    /// When the node last resumed after a stall of the idle timeout.
     resumed_at: Option<Mono>,
+    /// The same for a stall of [`PAUSE`].
+    paused_until: Option<Mono>,
 }
 
 impl StallDetector {
-    /// Starts a detector that samples until the returned guard is dropped.
-    pub(crate) fn start(host: &Host) -> (Self, AbortOnDrop<()>) {
-        let samples = Arc::new(Lock::new(ClockSamples { last: host.now(), resumed_at: None }));
+    /// Starts a detector that samples until the returned guard is dropped. Each sample is also a tick of the
+    /// connections in `directory`.
+    pub(crate) fn start(host: &Host, directory: PeerDirectory) -> (Self, AbortOnDrop<()>) {
+        let samples =
+            Arc::new(Lock::new(ClockSamples { last: host.now(), resumed_at: None, paused_until: None }));
         let detector = Self { host: host.clone(), samples };
         let sampler = detector.clone();
         let task = async move {
             loop {
                 sampler.host.sleep(SAMPLE_INTERVAL).await;
                 let _resumed_at = sampler.resumed_at();
+                for connection in directory.connections() {
+                    connection.tick();
+                }
             }
         };
         let task = host.spawn("mesh-pulse", task).abort_on_drop();
@@ -52,12 +62,22 @@ impl StallDetector {
         let now = self.host.now();
         self.samples.lock().sample(now)
     }
+
+    /// When the node last resumed after a stall that its peers may have noticed.
+    pub(crate) fn paused_until(&self) -> Option<Mono> {
+        let (now, mut samples) = (self.host.now(), self.samples.lock());
+        samples.sample(now);
+        samples.paused_until
+    }
 }
 
 impl ClockSamples {
     fn sample(&mut self, now: Mono) -> Option<Mono> {
         if now.since(self.last) >= IDLE_TIMEOUT {
             self.resumed_at = Some(now);
+        }
+        if now.since(self.last) >= PAUSE {
+            self.paused_until = Some(now);
         }
         self.last = self.last.max(now);
         self.resumed_at
@@ -71,9 +91,10 @@ mod tests {
     #[test]
     fn a_node_that_did_not_look_for_as_long_as_a_silent_link_lives_stood_still() {
         let at = |ms: u64| Mono::from_nanos(ms * 1_000_000);
-        let mut samples = ClockSamples { last: at(0), resumed_at: None };
-        assert_eq!((samples.sample(at(250)), samples.sample(at(3_249))), (None, None));
-        assert_eq!(samples.sample(at(6_249)), Some(at(6_249)));
-        assert_eq!(samples.sample(at(6_500)), Some(at(6_249)), "it goes on");
+        let mut samples = ClockSamples { last: at(0), resumed_at: None, paused_until: None };
+        assert_eq!((samples.sample(at(250)), samples.sample(at(15_249))), (None, None));
+        assert_eq!(samples.paused_until, Some(at(15_249)));
+        assert_eq!(samples.sample(at(30_249)), Some(at(30_249)));
+        assert_eq!(samples.sample(at(30_500)), Some(at(30_249)), "it goes on");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use runtime::FormatLevels;
@@ -12,6 +13,7 @@ use wire::frame::{self, FrameHeader, FrameKind, HEADER_LEN, MAX_DATA};
 
 use crate::MeshError;
 use crate::assembler::{FrameAssembler, FrameError};
+use crate::liveness::{CallGuard, Liveness};
 use crate::transport::{CANCELLED, PROTOCOL};
 
 /// A smaller payload is copied behind its header, because one chunk is cheaper than two.
@@ -173,6 +175,9 @@ pub struct FrameReceiver {
     assembler: FrameAssembler,
     connection: quinn::Connection,
     supported: u16,
+    liveness: Arc<Liveness>,
+    /// Set for a call, which outlasts a stale connection.
+    pub(crate) call: Option<CallGuard>,
 }
 
 impl FrameReceiver {
@@ -180,8 +185,16 @@ impl FrameReceiver {
         stream: quinn::RecvStream,
         connection: quinn::Connection,
         formats: &FormatLevels,
+        liveness: Arc<Liveness>,
     ) -> Self {
-        Self { stream, assembler: FrameAssembler::default(), connection, supported: formats.supported() }
+        Self {
+            stream,
+            assembler: FrameAssembler::default(),
+            connection,
+            supported: formats.supported(),
+            liveness,
+            call: None,
+        }
     }
 
     /// Receives the next frame, or `None` at a clean end. Cancel safe.
@@ -196,7 +209,12 @@ impl FrameReceiver {
                 Ok(None) => {}
                 Err(violation) => return Err(self.close_session(violation)),
             }
-            match self.stream.read_chunk(MAX_DATA, true).await? {
+            let read = tokio::select! {
+                biased;
+                read = self.stream.read_chunk(MAX_DATA, true) => read,
+                () = self.liveness.stale(), if self.call.is_none() => return Err(MeshError::Closed("timed out".to_owned())),
+            };
+            match read? {
                 Some(chunk) => self.assembler.push(chunk.bytes),
                 None if self.assembler.is_at_boundary() => return Ok(None),
                 None => return Err(MeshError::Truncated),

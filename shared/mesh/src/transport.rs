@@ -21,10 +21,11 @@ pub(crate) const CLOSED: VarInt = VarInt::from_u32(3);
 /// The stream's call was cancelled.
 pub(crate) const CANCELLED: VarInt = VarInt::from_u32(1);
 
-/// A connection is dead after this long without a packet: three keep-alive intervals.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A connection that carries calls is dead after this long without a packet; others end sooner (see `liveness`). QUIC
+/// doubles the interval between retransmissions, so a busy connection outlasts an outage of half this time.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// [`IDLE_TIMEOUT`] in QUIC's representation.
-const IDLE_TIMEOUT_MS: VarInt = VarInt::from_u32(3_000);
+const IDLE_TIMEOUT_MS: VarInt = VarInt::from_u32(15_000);
 /// The keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Maximum in-flight or unread bytes per stream. Two data frames' worth would hide a stalled reader for longer.

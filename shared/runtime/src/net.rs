@@ -41,6 +41,12 @@ pub trait HostNetwork: fmt::Debug + Send + Sync {
     /// The network error, such as an address in use.
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>>;
 
+    /// Sends one empty datagram to `at`, and returns true if that machine answers that no process has the port (ICMP port
+    /// unreachable). Without an answer it may never return.
+    fn is_port_closed(&self, _at: SocketAddr) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
     /// Listens for byte streams.
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>>;
 

@@ -2,7 +2,8 @@
 //! by being dropped:
 //!
 //! - The original attempt.
-//! - Failover: if its node goes silent and the call has another working path, the attempt fails at once.
+//! - Failover: if its node goes silent and the call has another working path, the attempt fails: at once if it was
+//!   sent into the silence, and otherwise after [`MAX_SILENCE`], because the upstream may be working on it.
 //! - A second copy in another region. It is sent after the router's hedge delay if the hedge budget allows. Otherwise
 //!   it is sent once the attempt is overdue, if another region is predicted to be faster and the retry budget allows.
 //!
@@ -13,7 +14,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Code;
+use base::{Code, Mono};
 use edge_core::plan::{NodeLink, UpstreamPath};
 use egress::{CallError, CallResult, Payload, UpstreamResponse};
 use wire::call::{CallHead, CallPurpose};
@@ -25,6 +26,10 @@ use crate::regions::{InFlightGuard, PlannedAttempt};
 
 /// Interval at which a call to a silent node checks its detour, or looks for another path.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a call that a node may have received outlasts that node's silence, if it has another path.
+const MAX_SILENCE: Duration = Duration::from_secs(6);
+/// A running node acknowledges a packet within this time: twice QUIC's maximum delay.
+const ACK_DELAY: Duration = Duration::from_millis(50);
 
 impl Dispatcher {
     pub(super) async fn send_hedged(
@@ -66,10 +71,12 @@ impl Dispatcher {
     /// Waits until the path is broken and the call has a working alternative. Returns the broken link.
     async fn wait_for_broken_path<'a>(&self, path: &'a UpstreamPath, route: &mut CallRoute) -> &'a NodeLink {
         let Some(link) = path.node() else { return pending().await };
+        let (sent, mut detour_lost) = (self.host.now(), None::<Mono>);
         let mut silences = self.regions.watch_silent_nodes();
         loop {
             let silent = silences.borrow_and_update().clone();
             if !silent.contains(&link.node) && !silent.contains(link.first_hop()) {
+                detour_lost = None;
                 if silences.changed().await.is_err() {
                     return pending().await;
                 }
@@ -77,7 +84,13 @@ impl Dispatcher {
             }
             let links = self.view.load();
             let is_same = |other: &Arc<NodeLink>| other.node == link.node && other.via == link.via;
-            let is_broken = silent.contains(link.first_hop()) || !links.routes(link.role).any(is_same);
+            let now = self.host.now();
+            detour_lost = (!links.routes(link.role).any(is_same)).then(|| detour_lost.unwrap_or(now));
+            let is_broken = if silent.contains(link.first_hop()) {
+                self.regions.silence(link.first_hop()) >= MAX_SILENCE.min(now.since(sent) + ACK_DELAY)
+            } else {
+                detour_lost.is_some_and(|lost| now >= lost + MAX_SILENCE)
+            };
             // Links that were cut together fall silent a moment apart, so one that is nearly silent is no alternative.
             let works = |other: &NodeLink| {
                 !silent.contains(other.first_hop()) && !self.regions.is_nearly_silent(other.first_hop())

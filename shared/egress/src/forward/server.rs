@@ -66,7 +66,10 @@ async fn serve(
         error = given_up => return Err(error),
         () = stopped => return Err(MeshError::Stopped),
         error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress).await,
-        exchange = egress.serve(call, body, Some(&mut progress)) => exchange,
+        exchange = async {
+            connection.wait_for_cancellations().await;
+            egress.serve(call, body, Some(&mut progress)).await
+        } => exchange,
     };
     match exchange {
         Ok(reply) => {

@@ -155,7 +155,7 @@ async fn what_was_asked_while_the_node_stood_still_is_not_served() {
     let far = Host::from_parts(HostParts { clock: clock.clone(), ..host.parts().clone() });
     let serving = egress(&host, &[&fake]);
     let connection = reached_on(&host, &far, &serving).await;
-    for (stood_still_ms, served) in [(2_000, true), (3_000, false)] {
+    for (stood_still_ms, served) in [(4_000, true), (15_000, false)] {
         clock.ms.fetch_add(stood_still_ms, Ordering::Relaxed);
         let exchange = forward(&host, &connection, false).await;
         assert_eq!(exchange.is_ok(), served, "{stood_still_ms} ms");

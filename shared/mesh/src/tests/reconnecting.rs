@@ -86,6 +86,32 @@ async fn the_node_whose_name_comes_later_leaves_it_to_the_other_to_dial() {
     assert_eq!(dials(), 2, "an edge does not wait for central");
 }
 
+#[tokio::test]
+async fn calls_beyond_the_streams_of_one_connection_get_a_second() {
+    const CALLS: usize = 2_200;
+    let mesh = Mesh::new("demo");
+    let (links, central) = (PeerLinks::new(mesh.endpoint("edge/eu/e1")), mesh.endpoint("central/eu/c1"));
+    let first = links.connect_to(&central).await;
+    let opening = join_all((0..CALLS).map(|_call| async {
+        links.with_room(first.clone()).await.open(StreamPurpose::Call).await.unwrap()
+    }));
+    let accepting = async {
+        let mut streams = Vec::new();
+        for total in [1_536, CALLS] {
+            let connection = central.accept().await.unwrap();
+            while streams.len() < total {
+                streams.push(connection.accept_stream().await.unwrap());
+            }
+        }
+        streams
+    };
+    let (opened, _accepted) = tokio::join!(opening, accepting);
+    assert!(central.accept().now_or_never().is_none(), "a third connection was made");
+    assert_eq!(links.calls(&first.peer().node), CALLS);
+    drop(opened);
+    assert_eq!(links.calls(&first.peer().node), 0);
+}
+
 /// Counts dials.
 #[derive(Debug)]
 struct DialCounter {

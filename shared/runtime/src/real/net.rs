@@ -1,13 +1,14 @@
 //! Sockets of the operating system.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::Runtime as _;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::Interest;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::happy_eyeballs;
 use crate::{BoxFuture, ByteStream, HostNetwork, StreamListener};
@@ -19,12 +20,24 @@ const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
+/// The receive buffer that a UDP socket asks for, in bytes. Linux grants at most `net.core.rmem_max`.
+const DATAGRAM_BUFFER: usize = 4 << 20;
+
 #[derive(Debug)]
 pub(super) struct SystemNet;
 
 impl HostNetwork for SystemNet {
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        quinn::TokioRuntime.wrap_udp_socket(std::net::UdpSocket::bind(at)?)
+        let socket = std::net::UdpSocket::bind(at)?;
+        // The default size works too, with more loss in bursts.
+        drop(SockRef::from(&socket).set_recv_buffer_size(DATAGRAM_BUFFER));
+        quinn::TokioRuntime.wrap_udp_socket(socket)
+    }
+
+    fn is_port_closed(&self, at: SocketAddr) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            probe(at).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+        })
     }
 
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
@@ -51,6 +64,17 @@ impl SystemNet {
     }
 }
 
+/// Sends an empty datagram and waits for an error. Only a connected socket receives ICMP errors.
+async fn probe(at: SocketAddr) -> io::Result<()> {
+    let ip = at.ip().to_canonical();
+    let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect((ip, at.port())).await?;
+    socket.send(&[]).await?;
+    socket.ready(Interest::ERROR).await?;
+    socket.take_error()?.map_or(Ok(()), Err)
+}
+
 #[derive(Debug)]
 struct SystemListener(TcpListener);
 
@@ -71,6 +95,12 @@ impl StreamListener for SystemListener {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_port_without_a_process_is_closed() {
+        let at = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        assert!(SystemNet.is_port_closed(at).await);
+    }
 
     #[tokio::test]
     async fn an_outbound_connection_has_tcp_keep_alive() {
