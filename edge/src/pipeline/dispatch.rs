@@ -21,6 +21,7 @@ mod mutants;
 mod pool_sync;
 mod preview;
 mod quotes;
+mod relays;
 mod single;
 
 use std::sync::Arc;
@@ -67,6 +68,7 @@ pub(crate) struct Dispatcher {
     view: LinkView,
     regions: Arc<RegionSteering>,
     retry_budget: Lock<RetryBudget>,
+    relay_failures: relays::RelayFailures,
 }
 
 impl Dispatcher {
@@ -88,6 +90,7 @@ impl Dispatcher {
             view: router.view.clone(),
             regions: Arc::clone(&router.regions),
             retry_budget: Lock::new(RetryBudget::new(host.now())),
+            relay_failures: relays::RelayFailures::default(),
         }
     }
 
@@ -187,7 +190,7 @@ impl Dispatcher {
                 }
             };
             let is_translated = outbound.translation.as_ref().is_some_and(ResponseTranslator::converts);
-            let failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
+            let mut failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
@@ -197,13 +200,12 @@ impl Dispatcher {
                     }
                     return Ok(started);
                 }
-                Err(mut failed) => {
-                    quotes::remove(&mut failed.notes, call);
-                    failed
-                }
+                Err(failed) => failed,
             };
+            quotes::remove(&mut failed.notes, call);
             state.on_attempt_failed(&failed);
-            match self.search_issuer(&planned, &failed, call, route, state) {
+            let other_relay = self.next_relay(&planned, &failed, route, state).map(IssuerSearch::Next);
+            match other_relay.or_else(|| self.search_issuer(&planned, &failed, call, route, state)) {
                 Some(IssuerSearch::Next(other)) => {
                     next = Some((*other, queue_timeout));
                     continue;
@@ -255,6 +257,7 @@ impl Dispatcher {
     ) -> Result<StartedResponse, Box<CallError>> {
         let OutboundCall { mut head, body, losses, mut translation } = outbound;
         head.retries.0 = route.retries_left(&planned.attempt.candidate);
+        self.avoid_failed_relay(&mut planned.attempt, route);
         state.begin_attempt(&planned.attempt, bound, losses);
         route.trace_attempt(planned);
         if !state.record_intent(head.queue_timeout_ms > 0) {
@@ -282,6 +285,7 @@ impl Dispatcher {
         };
         let mut started = match sent {
             Ok(mut reply) => {
+                self.relay_failures.clear(&planned.attempt);
                 quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
                 self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
@@ -296,6 +300,8 @@ impl Dispatcher {
                 )
                 .await
             }
+            // The provider's health is unknown while another relay may reach it.
+            Err(failed) if self.blame_relay(&planned.attempt, &failed, route) => return Err(failed),
             Err(failed) => Err(failed),
         };
         let outcome = started.as_ref().map(StartedResponse::tail).map_err(AsRef::as_ref);
@@ -406,7 +412,7 @@ impl Dispatcher {
 
     /// Decides whether to retry: `None` if not, else how the same target may be tried again. An attempt that `is_free`
     /// never left this process, so its retry does not use the retry budget. Nor does moving on from a refusal, or one
-    /// tenant could use up the budget at will.
+    /// tenant could use up the budget at will, or from a node that drains.
     fn decide_retry(
         &self,
         tries: &mut RetryState,
@@ -421,6 +427,7 @@ impl Dispatcher {
                 Some(Some(SameTargetRetry::Queue))
             }
             RetryDecision::Failover { same_target } => {
+                let is_free = is_free || attempt_result.code == Code::Draining;
                 (is_free || attempt_result.is_refusal() || self.retry_budget.lock().try_withdraw(now))
                     .then_some(same_target)
             }

@@ -43,7 +43,7 @@ impl LinkView {
         let (nodes, direct) = (snapshots.nodes(), Arc::clone(&self.direct.borrow()));
         let seen = NodeLinks::new(&nodes, own, snapshots.home(), &links.rtts());
         let seen = seen.with_detours(&nodes, &self.detours.borrow()).with_direct(direct);
-        self.links.store(Arc::new(seen));
+        self.links.store(Arc::new(seen.with_relay_loads(|node| links.calls(node))));
     }
 
     /// Refreshes the view until `stop`, and keeps a link open to every node that a call may go to.

@@ -8,6 +8,9 @@ use std::time::Duration;
 use base::{Name, RegionName, Role};
 use wire::control::NodeAddr;
 
+/// Below this many calls, an edge uses only its nearest relay.
+const RELAY_LOAD_STEP: usize = 256;
+
 /// The link to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeLink {
@@ -113,6 +116,25 @@ impl NodeLinks {
         self
     }
 
+    /// Spreads load over the central nodes in the nearest one's region: the node with the fewest `calls` comes first,
+    /// in steps of 256 calls.
+    #[must_use]
+    pub fn with_relay_loads(mut self, calls: impl Fn(&Name) -> usize) -> Self {
+        let is_open =
+            |link: &NodeLink| link.role == Role::Central && link.via.is_none() && link.rtt.is_some();
+        let nearest = self.routes(Role::Central).next().filter(|link| is_open(link)).cloned();
+        if let Some(nearest) = nearest {
+            self.routes.sort_by_cached_key(|link| {
+                if is_open(link) && link.region == nearest.region {
+                    calls(&link.node) / RELAY_LOAD_STEP
+                } else {
+                    usize::MAX
+                }
+            });
+        }
+        self
+    }
+
     /// Adds the providers that this edge calls itself.
     #[must_use]
     pub fn with_direct(self, direct: Arc<BTreeSet<Name>>) -> Self {
@@ -152,5 +174,30 @@ impl NodeLinks {
     #[must_use]
     pub fn central(&self) -> &[Arc<NodeLink>] {
         &self.central
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_relay_yields_only_to_others_of_its_region() {
+        let nodes = [("a", "eu"), ("b", "eu"), ("c", "us")].map(|(name, region)| NodeAddr {
+            name: name.parse().unwrap(),
+            role: Role::Central,
+            region: region.parse().unwrap(),
+            mesh: "127.0.0.1:1".parse().unwrap(),
+        });
+        let rtts: Vec<_> =
+            nodes.iter().zip(1..).map(|(node, ms)| (node.name.clone(), Duration::from_millis(ms))).collect();
+        for (calls, expected) in [(100, "abc"), (300, "bac")] {
+            let links = NodeLinks::new(&nodes, &"edge".parse().unwrap(), &nodes[0].region, &rtts)
+                .with_relay_loads(|node| if node.as_str() == "a" { calls } else { 0 });
+            assert_eq!(
+                links.routes(Role::Central).map(|link| link.node.as_str()).collect::<String>(),
+                expected
+            );
+        }
     }
 }
