@@ -188,7 +188,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let traces = fields.mapping("traces", settings::CollectorConfig::read);
     let members = fields.mappings("members", member);
     let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
-    let drain_s = fields.or("drain_s", whole::<u32>, 30);
+    let drain_s = fields.or("drain_s", whole::<u32>, 120);
     let usage = fields.mapping("usage", usage);
     let webhooks = crate::webhooks::read_config(fields);
     let audit_retention = fields.mapping("audit", audit_retention);

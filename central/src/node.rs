@@ -308,7 +308,11 @@ impl CentralNode {
                 transfer_leadership(&host, &consensus).await;
             }
             stopper.stop();
-            tasks.drain(&host, drain).await;
+            tokio::select! {
+                biased;
+                () = tasks.drain(&host, drain) => {}
+                () = decline_leadership(&host, &consensus) => {}
+            }
             consensus.shutdown().await;
             endpoint.close("the node stopped").await;
             ended
@@ -444,6 +448,14 @@ pub(crate) async fn sink(
         false => None,
     };
     Ok(Some((sink.clone(), tls)))
+}
+
+/// Passes on any leadership that a draining node wins, since it still votes. Never returns.
+async fn decline_leadership(host: &Host, consensus: &Consensus) {
+    loop {
+        host.sleep(CONSENSUS_TIMEOUT).await;
+        transfer_leadership(host, consensus).await;
+    }
 }
 
 /// Transfers leadership before shutdown, so that the others need not wait for an election.

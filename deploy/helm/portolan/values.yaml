@@ -32,7 +32,7 @@ log:
 central:
   # An existing Secret with the entry seal.keys, the same in every region.
   sealKeysSecret: portolan-seal-keys
-  drainSeconds: 30
+  drainSeconds: 120
   # The Service of the admin API, which requires an operator certificate.
   adminService:
     type: ClusterIP

@@ -12,8 +12,8 @@ use super::{
     TlsFiles, TlsSource, TracesConfig,
 };
 
-/// Long enough for most responses, and shorter than orchestrators' grace periods (30 s by default in Kubernetes).
-const DEFAULT_DRAIN: Duration = Duration::from_secs(25);
+/// Long enough for most streams. The chart and the systemd units wait longer than this.
+const DEFAULT_DRAIN: Duration = Duration::from_secs(120);
 
 /// Long enough for an election and a restart of central.
 const DEFAULT_DEREGISTER_TIMEOUT: Duration = Duration::from_secs(30);
