@@ -497,6 +497,9 @@ pub struct AddMemberRequest {
     /// A member to remove in the same membership change.
     #[serde(default)]
     pub replaces: Option<NodeId>,
+    /// Whether the node stays without a vote. It relays requests, but does not count towards a majority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_vote: bool,
 }
 
 /// Response to `GET /v1/members` and to membership changes.

@@ -33,9 +33,10 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .get("/v1/members", list, Permission::ReadMesh)
         .describe("list_members", "Lists the members of central.");
-    routes
-        .post("/v1/members", add, Permission::Administer)
-        .describe("add_member", "Adds a learner, which becomes a voter once it has caught up.");
+    routes.post("/v1/members", add, Permission::Administer).describe(
+        "add_member",
+        "Adds a learner, which becomes a voter once it has caught up, unless `no_vote` is set.",
+    );
     routes
         .delete("/v1/members/{id}", remove, Permission::Administer)
         .describe("remove_member", "Removes a member permanently.");
@@ -147,6 +148,12 @@ impl AdminState {
 
     /// Adds a learner, then promotes it to voter once it has caught up.
     async fn add(&self, new: &api::AddMemberRequest) -> Result<(), AdminError> {
+        if new.no_vote && new.replaces.is_some() {
+            return Err(AdminError::conflict(
+                "a member without a vote cannot replace a voter; leave out `no_vote` or `replaces`"
+                    .to_owned(),
+            ));
+        }
         let addr = NodeAddr {
             name: new.name.clone(),
             role: Role::Central,
@@ -158,6 +165,9 @@ impl AdminState {
         self.announce_member_change("members.add", &format!("{} {}{replaced}", new.id, new.name)).await?;
         self.consensus.change_members(MemberChange::AddLearner(new.id, addr.clone())).await?;
         self.consensus.announce_host(&addr, &new.mesh.pair()).await;
+        if new.no_vote {
+            return Ok(());
+        }
         if let Some(old) = new.replaces {
             self.wait_for_audit_copy(old).await?;
         }

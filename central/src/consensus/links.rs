@@ -30,7 +30,10 @@ impl Consensus {
             }
             let round_trips = self.shared.consensus.rtts();
             self.check_quorum_rtt(&round_trips).await;
-            let is_member = |name: &Name| others.iter().any(|(_id, node)| node.name == *name);
+            // A distant member without a vote must not slow elections.
+            let members = self.status().members;
+            let is_member =
+                |name: &Name| members.iter().any(|member| member.is_voter && member.node.name == *name);
             measured.add(round_trips, is_member);
             let Some((node, longest)) = measured.longest() else { continue };
             self.log_rtt_fit(node, longest, &mut last_logged);

@@ -162,8 +162,8 @@ pub(crate) fn members(command: args::Members) -> CliResult {
         args::Members::List(report) => {
             with_admin(&report.reach, |admin| async move { members::list(&admin, report.json).await })
         }
-        args::Members::Add { id, name, region, mesh_address, replaces, report } => {
-            let new = members::add_request(id, name, region, mesh_address, replaces);
+        args::Members::Add { id, name, region, mesh_address, replaces, no_vote, report } => {
+            let new = members::add_request(id, name, region, mesh_address, replaces, no_vote);
             with_admin(&report.reach, |admin| async move { members::add(&admin, &new, report.json).await })
         }
         args::Members::Remove { id, confirm: ask, report } => with_admin(&report.reach, |admin| async move {

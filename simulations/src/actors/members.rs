@@ -147,7 +147,14 @@ impl ConfigOperator {
         let mesh = found.first().copied().ok_or(ExchangeError::Gone)?;
         let name = new.parse().map_err(ExchangeError::broken("naming the node"))?;
         let region = spot.region.parse().map_err(ExchangeError::broken("naming the region"))?;
-        let new = AddMemberRequest { id, name, region, mesh: mesh.into(), replaces: Some(replaces) };
+        let new = AddMemberRequest {
+            id,
+            name,
+            region,
+            mesh: mesh.into(),
+            replaces: Some(replaces),
+            no_vote: false,
+        };
         self.operator.replace(&self.centrals.others(old, turn), &new).await.map(drop)
     }
 

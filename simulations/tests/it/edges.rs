@@ -206,6 +206,7 @@ async fn replaced(world: World, is_leader: bool) {
         region: "sa".parse().unwrap(),
         mesh: mesh.machine("central-sa").at(7000).into(),
         replaces: Some(NodeId(3)),
+        no_vote: false,
     };
     let began = world.now();
     mesh.deployment.operator().replace("central-eu", &spare).await.unwrap();

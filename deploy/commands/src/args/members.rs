@@ -27,6 +27,9 @@ pub(crate) enum Members {
         /// ID of a member to remove in the same step
         #[arg(long)]
         replaces: Option<u64>,
+        /// Keep it without a vote, to relay requests; repeat the command without this flag to give it one
+        #[arg(long, conflicts_with = "replaces")]
+        no_vote: bool,
         #[command(flatten)]
         report: ReportArgs,
     },

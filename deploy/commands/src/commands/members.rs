@@ -18,12 +18,13 @@ pub(super) const fn add_request(
     region: RegionName,
     mesh: HostPort,
     replaces: Option<u64>,
+    no_vote: bool,
 ) -> AddMemberRequest {
     let replaces = match replaces {
         Some(id) => Some(NodeId(id)),
         None => None,
     };
-    AddMemberRequest { id: NodeId(id), name, region, mesh, replaces }
+    AddMemberRequest { id: NodeId(id), name, region, mesh, replaces, no_vote }
 }
 
 pub(super) async fn add(admin: &AdminClient, new: &AddMemberRequest, as_json: bool) -> CliResult {
