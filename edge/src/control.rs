@@ -388,6 +388,7 @@ impl OutageLogger {
         } else if long && !std::mem::replace(&mut self.warned, true) {
             tracing::warn!(
                 seconds = UNAVAILABLE_WARNING_DELAY.as_secs(),
+                hint = "if central runs and has a majority, UDP to its mesh port is probably blocked",
                 "central is still unavailable; serving from local state"
             );
         }

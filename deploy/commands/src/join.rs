@@ -158,7 +158,7 @@ async fn ask_until_answered(
         }
         if host.now().since(started) >= Duration::from_secs(options.wait) {
             return Err(CliError::new(ExitReason::Unreachable, format!("no central node is available\n  {list}"))
-                .hint("--central takes mesh addresses (UDP), not admin addresses; repeat the command with the same --out"));
+                .hint("if central runs, UDP is probably blocked: open its mesh port in both directions. --central takes mesh addresses (UDP), not admin addresses; repeat the command with the same --out"));
         }
         host.sleep(RETRY_DELAY).await;
     }

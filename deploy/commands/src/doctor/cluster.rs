@@ -152,7 +152,7 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
     );
     for edge in detached {
         let fix = format!(
-            "run `portolan doctor --config` there; if it is gone for good, `portolan leases lost {}`",
+            "if it runs, UDP to central is probably blocked: run `portolan doctor --config` there; if it is gone for good, `portolan leases lost {}`",
             edge.name
         );
         findings.problem(Area::Reachability, format!("{} is not attached to central", edge.name), fix);
