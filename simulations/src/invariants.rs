@@ -47,7 +47,9 @@ mod provider_work_charged;
 mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
+mod reserved_credit;
 mod rollout_safety;
+mod scaling_transparency;
 mod scenario_expectations;
 mod serving_model_price;
 mod session_budget;
@@ -104,6 +106,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("upstream", no_retry_after_first_byte::judge),
     ("epochs", monotonic_epochs::judge),
     ("era", no_spurious_fencing::judge),
+    ("scaled", scaling_transparency::judge),
     ("healed", convergence::judge),
     ("fresh", liveness_after_faults::judge),
     ("balanced", ledger_balance::judge),
@@ -112,6 +115,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("charged", partial_response_charged::judge),
     ("current", config_propagation::judge),
     ("held", no_leaked_holds::judge),
+    ("reserved", reserved_credit::judge),
     ("overrun", cost_within_hold::judge),
     ("priced", serving_model_price::judge),
     ("stale", bounded_staleness::judge),

@@ -183,6 +183,11 @@ impl Machine {
         self.0.disk.power_off(loss);
     }
 
+    /// Empties a directory of a machine without power.
+    pub fn erase(&self, directory: &std::path::Path) {
+        self.0.disk.erase(directory);
+    }
+
     /// Stops the process where it stands (`SIGSTOP`), until [`Machine::resume`].
     pub fn pause(&self) {
         self.0.state.lock().paused.get_or_insert_default();
@@ -391,6 +396,10 @@ struct ProcessNet {
 impl HostNetwork for ProcessNet {
     fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         Ok(self.network.datagram(self.address, self.generation, at)?)
+    }
+
+    fn is_port_closed(&self, at: SocketAddr) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(self.network.is_port_closed(self.address, at)))
     }
 
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
