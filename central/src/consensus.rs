@@ -21,6 +21,7 @@ mod propose;
 mod protocol;
 mod raft_metrics;
 mod raft_runtime;
+mod rejoin;
 pub(crate) mod restore;
 mod rtt;
 mod serve;
@@ -142,6 +143,9 @@ struct ConsensusInner {
     stop_reason: channel::Sender<Option<String>>,
     candidacy: Lock<Candidacy>,
     contact: Lock<QuorumContact>,
+    /// Whether this member has asked the others what it may have forgotten.
+    has_rejoined: channel::Sender<bool>,
+    known_logs: Lock<rejoin::KnownLogs>,
     /// Wakes the election task when the candidacy deadline moves earlier.
     election_wakeup: Notify,
     proposals: mpsc::Sender<PendingProposal>,
@@ -181,14 +185,7 @@ impl Consensus {
         state: ReplicatedState,
     ) -> Result<(Self, mpsc::Receiver<ApplyEvent>), ConsensusStartError> {
         let measured = rtt::read(&host, &options.dir).await;
-        let timing = RaftTiming::for_round_trip(measured.unwrap_or(options.round_trip));
-        tracing::info!(
-            round_trip_ms = measured.unwrap_or(options.round_trip).as_millis(),
-            is_measured = measured.is_some(),
-            heartbeat_ms = timing.heartbeat.as_millis(),
-            lease_ms = timing.lease().as_millis(),
-            "Raft timing configured"
-        );
+        let timing = timing_for(measured, &options);
         let config =
             timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
         let store = LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id).await?;
@@ -207,7 +204,7 @@ impl Consensus {
         let network =
             MeshRaftNetwork::new(host.clone(), options.id, consensus.clone(), Arc::clone(&current), deadline);
         let log = store.clone();
-        let raft = start_raft(options.id, config, network, store, machine).await?;
+        let raft = start_raft(options.id, config, network.clone(), store, machine).await?;
         let undecided = pristine && options.initial_members.contains_key(&options.id);
         let participation =
             channel::Sender::new(if undecided { Participation::Undecided } else { Participation::Active });
@@ -240,6 +237,8 @@ impl Consensus {
                 stop_reason: channel::Sender::new(None),
                 candidacy,
                 contact: Lock::default(),
+                has_rejoined: channel::Sender::new(pristine),
+                known_logs: Lock::default(),
                 election_wakeup: Notify::new(),
                 proposals,
                 cluster_clock,
@@ -250,6 +249,8 @@ impl Consensus {
         watch::start(&member);
         if undecided {
             drop(member.host().spawn("raft-first", member.clone().decide_participation()));
+        } else if !pristine {
+            drop(member.host().spawn("raft-rejoin", member.clone().rejoin(network)));
         }
         Ok((member, read_events))
     }
@@ -308,6 +309,18 @@ impl Consensus {
     fn proposals(&self) -> &mpsc::Sender<PendingProposal> {
         &self.shared.proposals
     }
+}
+
+fn timing_for(measured: Option<Duration>, options: &ConsensusOptions) -> RaftTiming {
+    let timing = RaftTiming::for_round_trip(measured.unwrap_or(options.round_trip));
+    tracing::info!(
+        round_trip_ms = measured.unwrap_or(options.round_trip).as_millis(),
+        is_measured = measured.is_some(),
+        heartbeat_ms = timing.heartbeat.as_millis(),
+        lease_ms = timing.lease().as_millis(),
+        "Raft timing configured"
+    );
+    timing
 }
 
 async fn start_raft(

@@ -68,7 +68,12 @@ impl Consensus {
         let leads = metrics.current_leader == Some(metrics.id);
         // A member that cannot persist its own vote would only delay the others.
         let can_write = *self.shared.storage.borrow() == StorageState::Good;
-        if votes && !leads && can_write { self.shared.candidacy.lock().due(before, alone) } else { again }
+        let is_current = *self.shared.has_rejoined.borrow() && !self.withholds_vote(self.shared.log.last());
+        if votes && !leads && can_write && is_current {
+            self.shared.candidacy.lock().due(before, alone)
+        } else {
+            again
+        }
     }
 
     fn candidacy<T>(&self, change: impl FnOnce(&mut Candidacy, Mono) -> T) -> T {

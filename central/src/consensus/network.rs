@@ -61,6 +61,19 @@ impl MeshRaftNetwork {
         Self { host, me, links, current, append_deadline }
     }
 
+    /// Asks a member for its vote and the end of its log, by a pre-vote that it does not grant.
+    pub(super) async fn ask_position(
+        &self,
+        target: u64,
+        node: &MemberAddr,
+        vote: Vote,
+        within: Duration,
+    ) -> Option<VoteResponse<Types>> {
+        let (client, request) =
+            (self.peer(target, node, StreamClass::Heartbeat), VoteRequest::new(vote, None));
+        client.call(RaftRequest::PreVote(request), RPCTypes::Vote, within).await.ok()
+    }
+
     fn peer(&self, target: u64, place: &MemberAddr, class: StreamClass) -> RaftClient {
         RaftClient { network: self.clone(), target, node: place.0.clone(), class }
     }

@@ -50,6 +50,10 @@ async fn handle_raft_request(
     mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
     let envelope: RaftEnvelope = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    // Members that start together answer each other's pre-votes. Appends wait one by one.
+    if !matches!(envelope.request, RaftRequest::PreVote(_) | RaftRequest::Appends) {
+        member.wait_until_rejoined().await;
+    }
     if let Err(why) = member.check_may_serve(&envelope) {
         respond(&mut sender, &RaftResponse::<()>::Err(why)).await;
         return Ok(());
@@ -100,6 +104,8 @@ async fn serve_appends(
         }
         // Record the leader's message on arrival, because the response waits for the disk.
         member.on_leader_message(&request.vote);
+        member.observe_commit(request.leader_commit);
+        member.wait_until_rejoined().await;
         Some((request, (receiver, member)))
     });
     let mut replies = Box::pin(member.raft().stream_append(Box::pin(requests)));
@@ -150,6 +156,11 @@ impl Consensus {
         }
         if envelope.joined && self.shared.log.is_pristine() {
             self.refuse_participation();
+        }
+        if let RaftRequest::PreVote(request) | RaftRequest::Vote(request) = &envelope.request
+            && self.withholds_vote(request.last_log_id)
+        {
+            return Err(format!("member {me} knows of entries that the candidate lacks"));
         }
         match &*self.shared.participation.borrow() {
             Participation::Active => Ok(()),

@@ -112,6 +112,16 @@ impl LogStore {
         self.memory.lock().is_pristine()
     }
 
+    /// The id of the last entry.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.memory.lock().last()
+    }
+
+    /// The term of this member's vote.
+    pub(super) fn term(&self) -> u64 {
+        self.memory.lock().vote().map_or(0, |vote| vote.leader_id.term)
+    }
+
     /// Watches the state of the disk.
     pub(crate) fn watch(&self) -> watch::Receiver<StorageState> {
         self.state.clone()

@@ -133,6 +133,8 @@ impl RaftTiming {
             enable_leader_restore: Some(false),
             // Without this, a leader that reaches one voter but no quorum prevents the others from electing a new one.
             quorum_loss_probe_interval: Some(ms(self.quorum_loss_timeout())),
+            // A member may start from an older copy of its disk; see `rejoin`.
+            allow_log_reversion: Some(true),
             backoff: "50ms 100ms 200ms ..500ms".to_owned(),
             ..Config::default()
         };
