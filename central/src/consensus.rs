@@ -10,6 +10,7 @@ mod audit;
 mod bootstrap;
 mod candidacy;
 mod clock;
+mod cluster_clock;
 mod contact;
 mod elect;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub use state_machine::ApplyEvent;
 pub use status::{MemberStatus, RaftStatus};
 pub use store::{LogStoreError, StorageState};
 pub use timing::{RaftTiming, RttFit};
+pub(crate) use wall_clock::{ClockStatus, REWIND_LEVEL};
 
 use std::collections::BTreeMap;
 use std::io;
@@ -65,6 +67,7 @@ use crate::receipt_feed::ReceiptFeed;
 
 use bootstrap::Participation;
 use candidacy::Candidacy;
+use cluster_clock::ClusterClock;
 use contact::QuorumContact;
 use leader::LeaderLocation;
 use network::MeshRaftNetwork;
@@ -72,7 +75,6 @@ use propose::{MAX_QUEUED_PROPOSALS, PendingProposal, ProposalBatcher};
 use state_machine::{AppliedState, ApplyOutputs, CentralStateMachine};
 use store::LogStore;
 use types::Raft;
-use wall_clock::ClusterClock;
 
 /// Delay between attempts to find a leader.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -150,6 +152,8 @@ struct ConsensusInner {
     election_wakeup: Notify,
     proposals: mpsc::Sender<PendingProposal>,
     cluster_clock: Arc<Lock<ClusterClock>>,
+    /// Whether a majority has confirmed the time.
+    has_time: channel::Sender<bool>,
     audit: AuditStore,
     /// Wakes the task that fetches the audit records which a snapshot skipped.
     snapshot_loaded: Arc<Notify>,
@@ -242,6 +246,7 @@ impl Consensus {
                 election_wakeup: Notify::new(),
                 proposals,
                 cluster_clock,
+                has_time: channel::Sender::new(false),
                 audit,
                 snapshot_loaded,
             }),

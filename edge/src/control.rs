@@ -5,6 +5,7 @@
 //! snapshots on disk. A process whose identity was taken over by a newer one ends with [`ControlError::Superseded`].
 
 mod assembly;
+mod clock;
 mod identity;
 mod level;
 pub(crate) mod persist;
@@ -241,6 +242,7 @@ impl ControlClient {
         tokio::select! {
             biased;
             ended = &mut session => return ended,
+            never = Box::pin(clock::follow(&self.host, connection)) => match never {},
             () = self.nearer_than(connection) => return SessionEnd::Moved,
             () = stop.requested() => {}
             Ok(()) = advertised.changed() => return SessionEnd::Lost("this edge's address changed".to_owned()),

@@ -34,7 +34,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         | Mutant::GrantsSummed
         | Mutant::NewLifeNotNoted => &["last-cent-partition"],
         Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
-        Mutant::WindowReopened => &["clock-goes-back"],
+        Mutant::WindowReopened | Mutant::SlowClocksBelieved => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
         Mutant::CeilingIgnored => &["edge-slow-disk"],

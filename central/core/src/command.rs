@@ -118,6 +118,8 @@ pub enum Command {
     PurgeCache(Only<2, Box<crate::cache_purge::CachePurge>>),
     /// An operator approves MCP tools, or withdraws approvals.
     ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
+    /// Sets the ledger back to the entry's time, if it is ahead.
+    RewindLedger(Only<3, ()>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

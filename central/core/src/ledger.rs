@@ -38,7 +38,7 @@
 //! never time out, so clock skew cannot cause overspending: an unreachable edge keeps its credit until the window ends.
 //! That credit is reserved, not spent (see `expiry`). Counters are cumulative and merged by maximum, so lost,
 //! duplicated and reordered messages are harmless. The ledger reads no clock. An entry's wall time selects windows, and
-//! the ledger's time never goes back.
+//! the ledger's time goes back only by [`Ledger::rewind`].
 
 mod account;
 mod compaction;
@@ -50,6 +50,7 @@ mod idle;
 mod leases;
 mod recovery;
 mod report;
+mod rewind;
 mod rolling;
 mod rows;
 mod share;
@@ -86,7 +87,7 @@ const MAX_USER_ACCOUNTS: usize = 1_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     era: Era,
-    /// The latest wall time of any entry. Never decreases.
+    /// The latest wall time of any entry since the last rewind.
     now: WallMs,
     /// The log clock. Never decreases.
     clock: LogMs,

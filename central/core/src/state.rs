@@ -166,6 +166,15 @@ impl ReplicatedState {
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
             Command::Console(command) => self.change_console_sessions(now, command),
+            Command::RewindLedger(_) => {
+                effects.extend(
+                    self.ledger
+                        .rewind(now.at)
+                        .into_iter()
+                        .map(|(edge, boot)| StateEffect::Lost { edge, boot }),
+                );
+                CommandReply::Done
+            }
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),

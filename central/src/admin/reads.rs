@@ -50,6 +50,10 @@ pub(super) fn routes(routes: &mut Routes) {
     routes
         .get("/v1/clocks", clocks, Permission::ReadMesh)
         .describe("get_clocks", "Compares the wall clocks of central's members.");
+    routes.post("/v1/clocks/accept", accept_time, Permission::Administer).describe(
+        "accept_time",
+        "Declares the present time right after a jump, and sets the ledger back if it is ahead.",
+    );
 }
 
 async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
@@ -59,10 +63,16 @@ async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
 }
 
 async fn clocks(State(admin): SharedState) -> Json<api::ClocksResponse> {
-    let (clocks, now) = (admin.consensus.member_clocks().await, admin.host.wall());
+    let (clocks, now) = (admin.consensus.member_clocks().await, admin.host.system_wall());
     let ahead_ms = |wall: base::WallMs| wall.as_millis().wrapping_sub(now.as_millis()).cast_signed();
     let members = clocks.into_iter().map(|(node, wall)| api::ClockRow { node, ahead_ms: ahead_ms(wall) });
     Json(api::ClocksResponse { now, members: members.collect() })
+}
+
+async fn accept_time(State(admin): SharedState) -> ApiResult<api::ClocksResponse> {
+    admin.consensus.accept_time().await?;
+    admin.record_operation("clocks.accept", &admin.consensus.wall().as_millis().to_string());
+    Ok(clocks(State(admin)).await)
 }
 
 async fn catalog(State(admin): SharedState, Extension(by): ActorExtension) -> Result<Response, AdminError> {

@@ -15,10 +15,10 @@ use wire::regions::OrderKind;
 use central_core::{Command, CommandEntry, CommandRejection, CommandReply, StagedChange};
 
 use super::clock::LogClock;
+use super::cluster_clock::ClusterClock;
 use super::protocol::{MemberRequest, MemberResponse};
 use super::store::StorageState;
 use super::types::{EncodedEntry, Raft};
-use super::wall_clock::ClusterClock;
 use super::{Consensus, LEADER_RETRY_DELAY, LeaderLocation};
 
 /// Minimum time between entries. Commands proposed meanwhile share one entry.
@@ -162,6 +162,8 @@ impl Consensus {
             StorageState::Full => return Err(ProposeError::Full),
             StorageState::Failed(why) => return Err(ProposeError::Stopped(why.clone())),
         }
+        // An entry is never dated by this node's clock alone.
+        self.host().timeout(timeout, self.wait_for_time()).await.map_err(|Elapsed| ProposeError::NoLeader)?;
         let (done, response) = oneshot::channel();
         self.proposals().try_send(PendingProposal { command, done }).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
@@ -285,6 +287,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::RaiseLevel { .. }
         | Command::SetMembers(_)
         | Command::Joined(_)
+        | Command::RewindLedger(_)
         | Command::Claims { .. }
         | Command::Decide(_)
         | Command::Recover(_)

@@ -63,6 +63,8 @@ pub(crate) enum MemberRequest {
     WallClock,
     /// Asks about the target's audit records. Any member may respond.
     Audit(Only<2, AuditRequest>),
+    /// Declares the present time right, and returns the wall clock. Any member may respond.
+    AcceptTime(Only<3, ()>),
 }
 
 /// A member's knowledge of the cluster and of another member that has no log.

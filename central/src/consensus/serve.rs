@@ -194,7 +194,11 @@ impl Consensus {
             MemberRequest::Audit(Only(request)) => {
                 MemberResponse::Audit(Only(self.serve_audit(request).await))
             }
-            MemberRequest::WallClock => MemberResponse::WallClock(self.host().wall()),
+            MemberRequest::WallClock => MemberResponse::WallClock(self.host().system_wall()),
+            MemberRequest::AcceptTime(_) => {
+                self.shared.cluster_clock.lock().accept();
+                MemberResponse::WallClock(self.host().system_wall())
+            }
             MemberRequest::MemberHistory(id) => MemberResponse::MemberHistory(self.member_history(id).await),
             MemberRequest::Members(change) => MemberResponse::Members(self.change_members_here(change).await),
         };

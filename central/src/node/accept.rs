@@ -149,6 +149,7 @@ impl MeshAcceptor {
             StreamPurpose::Capture(_) => {
                 self.relay.egress().serve_capture_command(connection, (sender, receiver)).await
             }
+            StreamPurpose::Clock(_) => self.consensus.serve_clock(&peer.node, sender, receiver).await,
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,
@@ -215,6 +216,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Identity(_)
         | StreamPurpose::Registration(_)
         | StreamPurpose::Spend(_)
+        | StreamPurpose::Clock(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
         | StreamPurpose::Capture(_)

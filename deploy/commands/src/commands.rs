@@ -94,6 +94,9 @@ pub(crate) fn ledger(command: &LedgerCommand) -> CliResult {
         LedgerCommand::Check(report) => {
             with_admin(&report.reach, |admin| async move { ledger::check(&admin, report.json).await })
         }
+        LedgerCommand::AcceptTime(report) => {
+            with_admin(&report.reach, |admin| async move { ledger::accept_time(&admin, report.json).await })
+        }
         LedgerCommand::Crashes(report) => {
             with_admin(&report.reach, |admin| async move { decisions::crashes(&admin, report.json).await })
         }

@@ -211,6 +211,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Identity(_)
             | StreamPurpose::Registration(_)
             | StreamPurpose::Spend(_)
+            | StreamPurpose::Clock(_)
             | StreamPurpose::Detour(_)
             | StreamPurpose::Regions => {
                 tracing::warn!(peer = %connection.peer(), "rejected a kind of stream that edges do not serve");

@@ -43,6 +43,8 @@ mutants! {
     ReturnsSummed,
     /// A clock that is behind takes the ledger back into a window that ended.
     WindowReopened,
+    /// The ledger is set back when the clocks show a time that has passed.
+    SlowClocksBelieved,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
     /// A crashed edge's possible spending beyond its receipts is not charged.

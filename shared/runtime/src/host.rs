@@ -12,6 +12,7 @@ use base::{Mono, WallMs};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
+use crate::mesh_time::MeshTime;
 use crate::work::{Reporting, Timed};
 use crate::{ByteStream, Disk, Environment, FormatLevels, HostParts, StreamListener};
 
@@ -31,6 +32,7 @@ pub struct Host {
     parts: Arc<HostParts>,
     formats: FormatLevels,
     environment: Arc<Environment>,
+    time: Arc<MeshTime>,
 }
 
 /// A task ended without a result, because it was aborted or panicked.
@@ -55,6 +57,7 @@ impl Host {
             parts: Arc::new(parts),
             formats: FormatLevels::new(base::level::NEWEST_LEVEL),
             environment: Arc::default(),
+            time: Arc::default(),
         }
     }
 
@@ -94,9 +97,33 @@ impl Host {
         self.parts.clock.mono()
     }
 
-    /// Wall-clock time. It may jump in either direction.
+    /// Wall-clock time: the system's, unless that is more than two seconds from the mesh's. It may jump in either direction.
     #[must_use]
     pub fn wall(&self) -> WallMs {
+        self.time.wall(self.now(), self.system_wall())
+    }
+
+    /// The time by which data is deleted for its age. It is never after [`Host::wall`], and follows a jump of all clocks
+    /// only hours later.
+    #[must_use]
+    pub fn retention_wall(&self) -> WallMs {
+        self.time.retention(self.now(), self.system_wall())
+    }
+
+    /// The mesh's time, if this process has learned it recently.
+    #[must_use]
+    pub fn mesh_time(&self) -> Option<WallMs> {
+        self.time.agreed(self.now())
+    }
+
+    /// Sets the mesh's time, and that of [`Host::retention_wall`].
+    pub fn set_mesh_time(&self, wall: WallMs, retention: WallMs) {
+        self.time.set(self.now(), wall, retention);
+    }
+
+    /// This machine's own wall clock, for comparison with others.
+    #[must_use]
+    pub fn system_wall(&self) -> WallMs {
         self.parts.clock.wall()
     }
 

@@ -10,6 +10,7 @@ mod environment;
 mod formats;
 mod host;
 mod lock;
+mod mesh_time;
 mod net;
 mod parts;
 mod program;

@@ -10,6 +10,7 @@ pub mod calendar;
 pub mod call;
 pub mod capture;
 pub mod catalog;
+pub mod clock;
 pub mod codec;
 pub mod control;
 pub mod credentials;

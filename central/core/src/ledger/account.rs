@@ -313,6 +313,11 @@ impl LedgerAccount {
         (crash, owed)
     }
 
+    /// Lets the window be used again. What was unsettled stays spent.
+    pub(super) const fn unseal(&mut self) {
+        self.sealed = false;
+    }
+
     /// Stops settlement for the window. Credit that no receipt covers counts as spent.
     pub(super) fn seal(&mut self) {
         for holder in std::mem::take(&mut self.holders).into_values() {

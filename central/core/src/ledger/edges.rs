@@ -109,6 +109,12 @@ impl EdgeIncarnations {
             .collect()
     }
 
+    /// Makes the edge's process take a new incarnation when it registers again. Returns its boot ID, if it has one now.
+    pub(super) fn fence(&mut self) -> Option<u64> {
+        self.open.get_mut(&self.current).filter(|spool| spool.final_report.is_none())?.lost = true;
+        Some(self.boot)
+    }
+
     /// Boot ID of the process whose incarnation is lost and which has no new one yet.
     pub(super) fn lost_process(&self) -> Option<u64> {
         self.open.get(&self.current).filter(|spool| spool.lost).map(|_spool| self.boot)

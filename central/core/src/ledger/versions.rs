@@ -38,6 +38,13 @@ struct EarlierVersion {
 }
 
 impl BudgetVersions {
+    /// Dates the edits after `now` at that time.
+    pub(super) fn rewind(&mut self, now: WallMs) {
+        for version in &mut self.earlier {
+            version.replaced = version.replaced.min(now);
+        }
+    }
+
     /// Whether a later version still counts these accounts, so that none may be evicted.
     pub(super) fn is_counted(&self, now: WallMs) -> bool {
         self.successor.is_some_and(|(_id, until)| now < until)

@@ -15,6 +15,8 @@ pub(crate) enum LedgerCommand {
     Crashes(ReportArgs),
     /// Refund the charges of one crash to all affected budgets
     Refund(RefundCrashArgs),
+    /// Declare the present time right after the clocks jumped, so that budget windows and retention follow it
+    AcceptTime(ReportArgs),
 }
 
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 //! for.
 
 use base::{Amount, Unit};
-use central::api::{LedgerResponse, LedgerRow};
+use central::api::{ClocksResponse, LedgerResponse, LedgerRow};
 use serde_json::{Value, json};
 
 use super::status::{amount, window};
@@ -24,6 +24,16 @@ pub(super) async fn check(admin: &AdminClient, as_json: bool) -> CliResult {
     let message = "the ledger does not balance: granted − returned ≠ receipts + crash charges + settling + at edges + written off";
     Err(CliError::new(ExitReason::CheckFailed, message)
         .hint("save the logs of every central node and report this as a bug"))
+}
+
+/// `portolan ledger accept-time`.
+pub(super) async fn accept_time(admin: &AdminClient, as_json: bool) -> CliResult {
+    let clocks: ClocksResponse = admin.post("/v1/clocks/accept", &json!({})).await?;
+    if as_json {
+        return super::print_json(&clocks);
+    }
+    out::line("budget windows and retention follow the present time");
+    Ok(())
 }
 
 fn show(ledger: &LedgerResponse) {
