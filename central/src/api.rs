@@ -42,7 +42,7 @@ pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
-pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
+pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse, MemberProblem};
 pub use edit::{EditRequest, RevocationsRequest};
 pub use events::{
     ExportedReceipt, ReceiptExportPage, WebhookEventRow, WebhookRow, WebhookTestResponse, WebhooksResponse,
@@ -400,6 +400,9 @@ pub struct MemberRow {
     pub sessions: Option<usize>,
     /// Round-trip times that the node measured.
     pub links: Vec<LinkRow>,
+    /// What needs an operator at this node.
+    #[serde(default)]
+    pub problems: Vec<MemberProblem>,
 }
 
 /// A measured round-trip time.

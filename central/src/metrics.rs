@@ -108,6 +108,14 @@ impl NodeMetrics {
         self.handles.keys.clone()
     }
 
+    fn sample_clocks(&self, consensus: &Consensus) {
+        let (status, seconds) = (consensus.clock_status(), |ms: i64| ms.unsigned_abs() / 1_000);
+        let skew = status.skews_ms.iter().map(|(_node, ms)| seconds(*ms)).max();
+        let jump = status.jump_ms.map(seconds).max(status.ledger_ahead.map(|lead| lead.as_secs()));
+        self.handles.clock_skew.set(signed(skew.unwrap_or(0)));
+        self.handles.clock_jump.set(signed(jump.unwrap_or(0)));
+    }
+
     fn sample_keys(&self, egress: &Egress) {
         let states = egress.keys();
         for state in &states {
@@ -204,6 +212,8 @@ impl NodeMetrics {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
         self.sample_usage(usage);
         self.sample_keys(egress);
+        self.sample_clocks(consensus);
+        self.handles.unreachable_providers.set(signed(egress.connect_errors().len() as u64));
         if let Some(shipped) = shipped {
             self.sample_export(&shipped.borrow());
         }

@@ -1,6 +1,7 @@
 //! Collects the mesh's status. The node that receives the request queries every central node for its view of itself and
 //! its edges.
 
+mod problems;
 pub(crate) mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,9 @@ struct NodeView {
     edges: Vec<EdgeView>,
     links: Vec<(Name, u32)>,
     keys: Vec<KeyView>,
+    /// Sent in a frame after the view, which older builds do not read.
+    #[serde(skip)]
+    findings: problems::OwnFindings,
 }
 
 /// State of a provider's key at one central node.
@@ -124,6 +128,7 @@ impl StatusCollector {
         sender.send(FrameKind::RPC_REPLY, &missing).await?;
         sender.send(FrameKind::RPC_REPLY, &supported).await?;
         sender.send(FrameKind::RPC_REPLY, &stamps).await?;
+        sender.send(FrameKind::RPC_REPLY, &serde_json::to_string(&view.findings).unwrap_or_default()).await?;
         sender.finish()?;
         sender.stopped().await;
         Ok(())
@@ -145,6 +150,7 @@ impl StatusCollector {
             edges: self.sessions.attached().into_iter().map(edge).collect(),
             links: self.links.rtts().into_iter().map(|(to, rtt)| (to, micros(rtt))).collect(),
             keys: self.relay.egress().keys().into_iter().map(|key| key_view(self.name(), key)).collect(),
+            findings: self.own_findings(),
         }
     }
 
@@ -175,6 +181,9 @@ impl StatusCollector {
                 for edge in &mut view.edges {
                     edge.stamp = stamps.get(&edge.edge).copied();
                 }
+            }
+            if let Some(frame) = receiver.recv().await? {
+                view.findings = serde_json::from_str(&frame.decode::<String>()?).unwrap_or_default();
             }
             Ok::<_, MeshError>(view)
         };
@@ -320,6 +329,7 @@ impl StatusCollector {
             rows.push(member_row(member, view.as_ref()));
             views.extend(view.map(|view| (member.node.name.clone(), view)));
         }
+        problems::mark_lagging(&mut rows, &views);
         (rows, views)
     }
 }
@@ -336,6 +346,7 @@ fn member_row(member: &MemberStatus, view: Option<&NodeView>) -> api::MemberRow 
         applied: view.map(|view| view.applied.0),
         sessions: view.map(|view| view.edges.len()),
         links: view.map(|view| links(&view.links)).unwrap_or_default(),
+        problems: view.map(|view| view.findings.problems.clone()).unwrap_or_default(),
     }
 }
 

@@ -34,3 +34,12 @@ pub struct ClockRow {
     /// Milliseconds by which its clock is ahead of the responding node's; negative if it is behind.
     pub ahead_ms: i64,
 }
+
+/// A problem of a central node, or one that it found.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct MemberProblem {
+    pub kind: super::AttentionKind,
+    pub message: String,
+    /// What an operator should do.
+    pub fix: String,
+}

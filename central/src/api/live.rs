@@ -274,6 +274,12 @@ pub enum AttentionKind {
     RegionDown,
     /// A central node does not answer.
     MemberUnreachable,
+    /// A central node answers, but does not keep up with the log.
+    MemberLagging,
+    /// A central node cannot connect to a provider. The subject is that node.
+    ProviderUnreachable,
+    /// A clock is wrong or has jumped, or the ledger is ahead. The subject is the central node that found it.
+    Clock,
     /// An edge does not report, while others of its region do.
     EdgeSilent,
     /// An edge has not applied the current epoch.

@@ -63,6 +63,12 @@ fn central(mesh: &MeshSnapshot) -> Vec<AttentionItem> {
         items.push(AttentionItem { severity: AttentionSeverity::Critical, ..item });
     }
     let Some(check) = &mesh.checks.members else { return items };
+    for (name, problems) in &check.problems {
+        items.extend(problems.iter().map(|problem| {
+            let item = warning(problem.kind, name, format!("{}.", problem.message), &problem.fix, "doctor");
+            AttentionItem { age_ms: mesh.age_ms(check.at), ..item }
+        }));
+    }
     for (name, _reachable) in check.reachable.iter().filter(|(_name, reachable)| !**reachable) {
         let message = format!("Central node {name} does not answer.");
         let fix = "Restart it, or replace it if its disk is lost.";

@@ -44,6 +44,7 @@ pub(super) struct CheckResults {
 pub(super) struct MemberCheck {
     pub(super) at: Mono,
     pub(super) reachable: BTreeMap<Name, bool>,
+    pub(super) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(super) suspended_keys: Vec<api::KeyRow>,
 }
@@ -87,8 +88,9 @@ impl LiveView {
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
         });
+        let problems = members.iter().map(|member| (member.name.clone(), member.problems.clone())).collect();
         let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
-        let check = MemberCheck { at: self.host.now(), reachable, suspended_keys };
+        let check = MemberCheck { at: self.host.now(), reachable, problems, suspended_keys };
         self.checks.results.lock().members = Some(Arc::new(check));
     }
 

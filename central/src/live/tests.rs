@@ -180,7 +180,7 @@ fn problems_are_listed_once_most_severe_first_each_with_its_command() {
     };
     let (reachable, suspended_keys) = ([(name("c2"), false)].into(), ["c1", "c3"].map(suspended_at).into());
     mesh.checks = CheckResults {
-        members: Some(Arc::new(MemberCheck { at: mesh.now, reachable, suspended_keys })),
+        members: Some(Arc::new(MemberCheck { at: mesh.now, reachable, problems: [].into(), suspended_keys })),
         budgets: Some(Arc::new(BudgetCheck { at: mesh.now, low: vec![(name("month"), 93)], omitted: 4 })),
     };
     let summary = summarize(&mesh, &LiveFilter::default());

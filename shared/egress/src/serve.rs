@@ -109,6 +109,12 @@ impl Egress {
                 Ok(response) => return Ok(self.reply(response, history.into_attempts())),
                 Err(error) => error,
             };
+            if error.verdict.code == Code::UpstreamUnreachable
+                && !error.reached_upstream
+                && !error.stale_connection
+            {
+                instance.note_connect_error(&error.upstream_message, shared.host.now());
+            }
             // The edge must pay for a provider's billed attempt, and hold credit again, before the next.
             let is_billed = call.serve_at == ServeAt::Provider
                 && error.usage.is_some_and(|usage| usage != Usage::default());

@@ -136,6 +136,10 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         );
         findings.problem(Area::Reachability, format!("{} cannot reach {}", status.node, member.name), fix);
     }
+    for problem in status.members.iter().flat_map(|member| &member.problems) {
+        let area = if problem.kind == AttentionKind::Clock { Area::Clocks } else { Area::Reachability };
+        findings.problem(area, problem.message.clone(), problem.fix.clone());
+    }
     let voters = status.members.iter().filter(|member| member.voter).count();
     if voters.is_multiple_of(2) {
         let message = format!("central has {voters} voters, which tolerate no more failures than one fewer");

@@ -1,8 +1,9 @@
 //! The connection pool of one upstream instance: dialling, reuse, expiry and pre-warming.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::Mono;
+use base::{Mono, Name};
 use runtime::{ByteStream, Host};
 use wire::catalog::{Dialect, Transport};
 
@@ -37,6 +38,8 @@ pub(super) struct ConnectionPool {
     not_before: Mono,
     /// When a reused connection last closed under a request.
     stale_at: Option<Mono>,
+    /// When and why a call last failed to connect, unless a later dial succeeded.
+    connect_error: Option<(Mono, String)>,
 }
 
 impl ConnectionPool {
@@ -62,7 +65,26 @@ pub(crate) struct KeepAliveOptions {
     pub(crate) min_idle: usize,
 }
 
+impl crate::Egress {
+    /// The upstreams that calls failed to connect to in the last five minutes and that no dial has reached since, each
+    /// with its error.
+    #[must_use]
+    pub fn connect_errors(&self) -> BTreeMap<Name, String> {
+        const RECENT: Duration = Duration::from_secs(300);
+        let (groups, now) = (self.shared.groups.load(), self.shared.host.now());
+        let errors = groups.values().flat_map(|group| &group.instances).filter_map(|instance| {
+            let (at, error) = instance.connections().lock().connect_error.clone()?;
+            (now < at + RECENT).then(|| (instance.spec.name.clone(), error))
+        });
+        errors.collect()
+    }
+}
+
 impl UpstreamInstance {
+    pub(crate) fn note_connect_error(&self, error: &str, now: Mono) {
+        self.connections().lock().connect_error = Some((now, error.to_owned()));
+    }
+
     pub(crate) fn idle(&self) -> usize {
         self.connections().lock().len()
     }
@@ -200,6 +222,9 @@ impl UpstreamInstance {
         tls: Option<&UpstreamTls>,
     ) -> Result<(ByteStream, bool), DialError> {
         let connected = dial::connect(host, tls, &self.spec.origin).await;
+        if connected.is_ok() {
+            self.connections().lock().connect_error = None;
+        }
         connected.inspect_err(|error| tracing::debug!(upstream = %self.spec.name, %error, "cannot connect"))
     }
 }

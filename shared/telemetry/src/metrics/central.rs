@@ -49,6 +49,12 @@ metrics! {
         pub committed: Gauge = "portolan_raft_committed_index", "Index of the last committed log entry";
         pub applied: Gauge = "portolan_raft_applied_index", "Index of the last applied log entry";
         pub log_entries: Gauge = "portolan_raft_log_entries", "Entries in the log that are not purged";
+        pub clock_skew: Gauge = "portolan_clock_skew_seconds",
+            "Largest difference between the mesh's time and the clock of this node or one of its edges, in seconds";
+        pub clock_jump: Gauge = "portolan_clock_jump_seconds",
+            "Size of a jump of the mesh's time that is not accepted yet, or the ledger's lead over it, in seconds";
+        pub unreachable_providers: Gauge = "portolan_unreachable_providers",
+            "Providers that this node's requests cannot connect to";
         pub sessions: Gauge = "portolan_edge_sessions", "Edges connected to this node";
         pub receipts_applied: Counter = "portolan_receipts_applied", "Receipts applied";
         pub usage_head: Gauge = "portolan_usage_head_index",

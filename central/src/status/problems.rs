@@ -1,0 +1,97 @@
+//! The problems of central nodes, for `doctor` and the console: a log that lags, unreachable providers and wrong clocks.
+
+use base::Name;
+use serde::{Deserialize, Serialize};
+
+use super::{NodeView, StatusCollector};
+use crate::api::{AttentionKind, MemberProblem, MemberRow};
+use crate::consensus::{ClockStatus, REWIND_LEVEL};
+
+/// A clock that is off by this many milliseconds is a problem.
+const MAX_SKEW_MS: u64 = 60_000;
+/// A member that lacks more entries lags, whatever it reports: ten seconds of a busy log.
+const MAX_LAG: u64 = 1_000;
+/// Maximum problems that one node reports.
+const MAX_PROBLEMS: usize = 64;
+
+/// A node's own findings. They travel as JSON, so that they need no format level.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct OwnFindings {
+    /// Whether the node has failed to confirm that its state is current.
+    is_unconfirmed: bool,
+    pub(super) problems: Vec<MemberProblem>,
+}
+
+impl StatusCollector {
+    pub(super) fn own_findings(&self) -> OwnFindings {
+        let (node, level) = (self.name(), self.host.formats().in_force());
+        let mut problems = clock_problems(&self.consensus.clock_status(), self.consensus.is_leader(), level);
+        problems
+            .extend(self.relay.egress().connect_errors().into_iter().map(|(provider, error)| MemberProblem {
+            kind: AttentionKind::ProviderUnreachable,
+            message: format!("{node} cannot connect to provider {provider}: {error}"),
+            fix: format!(
+                "Check DNS, the firewall and the proxy at {node}. Other central nodes relay where they can."
+            ),
+        }));
+        problems.truncate(MAX_PROBLEMS);
+        OwnFindings { is_unconfirmed: !self.sessions.has_quorum(), problems }
+    }
+}
+
+/// Adds a problem to each member that is behind the others.
+pub(super) fn mark_lagging(rows: &mut [MemberRow], views: &[(Name, NodeView)]) {
+    let newest = views.iter().map(|(_name, view)| view.applied.0).max().unwrap_or(0);
+    for row in rows {
+        let Some((name, view)) = views.iter().find(|(name, _view)| *name == row.name) else { continue };
+        let lag = newest.saturating_sub(view.applied.0);
+        if lag > MAX_LAG || (lag > 0 && view.findings.is_unconfirmed) {
+            row.problems.push(MemberProblem {
+                kind: AttentionKind::MemberLagging,
+                message: format!("{name} lags: it has applied {} of {newest} log entries", view.applied.0),
+                fix: format!(
+                    "If this lasts, check its disk and its log, or replace it: `portolan members add … --replaces {}`.",
+                    row.id
+                ),
+            });
+        }
+    }
+}
+
+/// Only the leader reports what concerns the whole mesh.
+fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<MemberProblem> {
+    let problem = |message, fix| MemberProblem { kind: AttentionKind::Clock, message, fix };
+    let mut problems = Vec::new();
+    for (node, ms) in status.skews_ms.iter().filter(|(_node, ms)| ms.unsigned_abs() >= MAX_SKEW_MS) {
+        let message = format!("The clock of {node} differs from the mesh's time by {:+} s", ms / 1_000);
+        problems
+            .push(problem(message, "Synchronize all nodes with NTP: `timedatectl set-ntp true`.".to_owned()));
+    }
+    let ahead = status
+        .ledger_ahead
+        .map(|by| format!("The ledger is {} s ahead of the clocks, so budgets do not reset", by.as_secs()));
+    let jump = status.jump_ms.map(|ms| format!("The clocks jumped by {:+} s", ms / 1_000));
+    if let Some(message) = ahead.or(jump).filter(|_message| is_leader) {
+        let first = if level < REWIND_LEVEL { "`portolan level 3`, then " } else { "" };
+        let fix = format!("Correct the clocks. If they are right, run {first}`portolan ledger accept-time`.");
+        problems.push(problem(message, fix));
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_and_a_ledger_that_is_ahead_are_reported_with_their_commands() {
+        let skews_ms = vec![("c1".parse().unwrap(), 900), ("e1".parse().unwrap(), -90_000)];
+        let status = ClockStatus { skews_ms, jump_ms: None, ledger_ahead: Some(Duration::from_secs(300)) };
+        let problems = clock_problems(&status, true, 2);
+        assert_eq!(problems[0].message, "The clock of e1 differs from the mesh's time by -90 s");
+        assert!(problems[1].fix.ends_with("`portolan level 3`, then `portolan ledger accept-time`."));
+        assert_eq!(clock_problems(&status, false, 2).len(), 1);
+    }
+}
