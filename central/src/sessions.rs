@@ -122,8 +122,9 @@ impl EdgeSessions {
 
     /// Ends the session of a process that expired or was declared lost, so that it registers again.
     pub(crate) fn end_lost_session(&self, edge: &Name, boot: u64) {
-        if let Some(last) = encoded(&unavailable("this edge has expired or was declared lost; attach again"))
-        {
+        if let Some(last) = encoded(&unavailable(
+            "this edge has expired or was declared lost, or the ledger was set back; attach again",
+        )) {
             self.shared.table.lock().end(edge, boot, last);
         }
     }

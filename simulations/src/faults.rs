@@ -201,6 +201,8 @@ pub enum DiskFault {
     Fails,
     /// Syncs say done and make nothing durable.
     Lies,
+    /// When the fault heals, the machine restarts from a copy that was taken when it struck.
+    Reverts,
 }
 
 impl Fault {

@@ -43,6 +43,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
             &["callers-leave"]
         }
         Mutant::ResidencyForgotten => &["region-residency-down"],
+        Mutant::SuspectLinkAbandoned => &["relay-pauses"],
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],

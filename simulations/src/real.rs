@@ -213,9 +213,10 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
                 "the library that steps clocks is not beside this program; run it where it was built"
             }
             Fault::ClockSkew { .. } => "the clocks of real nodes step, and run as fast as the machine's",
-            Fault::Disk { how: DiskFault::Slow | DiskFault::Fails | DiskFault::Lies, .. } => {
-                "a real disk can only be full"
-            }
+            Fault::Disk {
+                how: DiskFault::Slow | DiskFault::Fails | DiskFault::Lies | DiskFault::Reverts,
+                ..
+            } => "a real disk can only be full",
             Fault::Upgrade { .. } | Fault::RaiseLevel { .. } if !can.upgrade => {
                 "there is one binary; --next names the build to upgrade to"
             }

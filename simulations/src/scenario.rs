@@ -122,8 +122,11 @@ pub struct Expectations {
     pub written_within: Option<DurationRange>,
     /// The healed mesh is whole again within this.
     pub converge_within: DurationRange,
-    /// Every call of a sustained region gets the first byte of an answer within this.
+    /// Every call of a sustained region gets the first byte of an answer within this. One that a node may have
+    /// received before it fell silent has six seconds more.
     pub answered_within: Option<DurationRange>,
+    /// Whether no call may reach a model server twice.
+    pub sent_once: bool,
     /// Codes that some call must be refused with.
     pub refused: Vec<String>,
     /// What nodes must say, or must not.
@@ -148,6 +151,7 @@ impl Default for Expectations {
             recover_within: None,
             written_within: None,
             answered_within: None,
+            sent_once: false,
             refused: Vec::new(),
             logged: Vec::new(),
             share: Vec::new(),

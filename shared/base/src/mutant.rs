@@ -83,6 +83,8 @@ mutants! {
     ResidencyForgotten,
     /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
+    /// A call that a silent node has received is sent elsewhere at once.
+    SuspectLinkAbandoned,
     /// A region that was down gets all its calls back at once.
     ReturnUnramped,
     /// The age of a saved snapshot is counted from when it was written, not from when it was last confirmed current.

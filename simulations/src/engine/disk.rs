@@ -40,6 +40,8 @@ pub struct DiskFaults {
     pub fails_syncs: bool,
     /// Writes fail.
     pub fails_writes: bool,
+    /// The disk is copied when this is set. Once it is cleared, the next power loss puts the copy back.
+    pub reverts: bool,
 }
 
 /// The effect of a power loss on unsynced data and names.
@@ -59,6 +61,8 @@ pub(super) struct SimDisk(Lock<DiskState>);
 struct DiskState {
     names: DirectoryTree,
     files: BTreeMap<u64, FileContents>,
+    /// See [`DiskFaults::reverts`].
+    copy: Option<(DirectoryTree, BTreeMap<u64, FileContents>)>,
     next_file: u64,
     /// How often each file is open.
     open: BTreeMap<u64, u64>,
@@ -76,6 +80,7 @@ impl SimDisk {
         Self(Lock::new(DiskState {
             names: DirectoryTree::default(),
             files: BTreeMap::new(),
+            copy: None,
             next_file: 0,
             open: BTreeMap::new(),
             locks: BTreeMap::new(),
@@ -87,7 +92,11 @@ impl SimDisk {
     }
 
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut DiskFaults)) {
-        change(&mut self.0.lock().faults);
+        let mut state = self.0.lock();
+        change(&mut state.faults);
+        if state.faults.reverts && state.copy.is_none() {
+            state.copy = Some((state.names.clone(), state.files.clone()));
+        }
     }
 
     pub(super) fn used(&self) -> u64 {
@@ -96,6 +105,12 @@ impl SimDisk {
 
     pub(super) fn power_off(&self, loss: PowerLoss) {
         let mut state = self.0.lock();
+        if !state.faults.reverts
+            && let Some((names, files)) = state.copy.take()
+        {
+            state.names = names;
+            state.files = files;
+        }
         let mut random = state.random;
         state.names.power_off(loss, &mut random);
         for file in state.files.values_mut() {

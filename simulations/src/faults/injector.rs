@@ -301,6 +301,12 @@ impl FaultInjector {
                 ground.step_clock(name, by_ms.saturating_neg());
                 ground.speed_clock(name, drift_ppm.saturating_neg());
             }
+            Fault::Disk { how: DiskFault::Reverts, .. } => {
+                ground.power_off(name, false);
+                if !self.is_down(name) {
+                    self.start(name);
+                }
+            }
             // A node whose disk failed may have ended, as it should; what supervises it starts it again.
             Fault::Disk { .. } if !ground.is_running(name) && !self.is_down(name) => self.start(name),
             Fault::Crash { .. }
@@ -383,6 +389,7 @@ impl FaultInjector {
                 DiskFault::Full => faults.capacity = Some(*used),
                 DiskFault::Fails => faults.fails_syncs = true,
                 DiskFault::Lies => faults.lies = true,
+                DiskFault::Reverts => faults.reverts = true,
             }
         }
         self.ground().set_disk(name, faults);

@@ -1,6 +1,7 @@
 //! The scenario's steering expectations hold: a lost region is detected in time, calls go to the expected regions, and
 //! no call fails or waits long for its first byte.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base::Mono;
@@ -11,6 +12,11 @@ use crate::figures::sustained_calls;
 use crate::history::{CallOutcome, ObservedCall, ServedEnd};
 use crate::scenario::{ExpectedLogLine, ExpectedShare};
 
+/// How long an edge leaves a call with a silent node that may have received it.
+const MAX_SILENCE: Duration = Duration::from_secs(6);
+/// The precision with which an edge knows when a link failed.
+const UNCERTAINTY: Duration = Duration::from_millis(600);
+
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let expect = &evidence.facts.expect;
     let Some(struck) = evidence.history.struck.first().map(|struck| struck.at) else { return Vec::new() };
@@ -18,7 +24,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         expect.answered_within.is_some_and(|limit| {
             call.outcome != CallOutcome::HungUp
                 && (call.status != Some(200)
-                    || call.first_byte.is_none_or(|at| at > call.started + limit.most))
+                    || call
+                        .first_byte
+                        .is_none_or(|at| at > call.started + limit.most + kept_for(evidence, call)))
         })
     };
     let late = sustained_calls(evidence)
@@ -37,6 +45,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let shares = expect.share.iter().filter_map(|share| missed(evidence, share, struck));
     late.chain(unseen.map(|code| format!("no call was refused with {code}")))
         .chain(logged)
+        .chain(repeated(evidence))
         .chain(shares)
         .map(|what| violation("steered", None, what))
         .collect()
@@ -70,6 +79,22 @@ fn missed(evidence: &Evidence, share: &ExpectedShare, struck: Mono) -> Option<St
     let fits =
         (there * 1_000_000).checked_div(answers.len()).is_some_and(|part| (least..=most).contains(&part));
     (!fits).then(|| format!("{there} of {} calls, against {share:?}", answers.len()))
+}
+
+/// The time for which a call may wait because it was in progress when a fault struck.
+fn kept_for(evidence: &Evidence, call: &ObservedCall) -> Duration {
+    let mut faults = evidence.history.struck.iter().filter(|fault| fault.what != "crash");
+    let was_in_progress = faults.any(|fault| {
+        (fault.what == "flap" || call.started < fault.at + UNCERTAINTY) && call.first_byte > Some(fault.at)
+    });
+    if was_in_progress { MAX_SILENCE } else { Duration::ZERO }
+}
+
+fn repeated(evidence: &Evidence) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    let call =
+        evidence.history.served.iter().filter_map(|served| served.call).find(|call| !seen.insert(*call))?;
+    evidence.facts.expect.sent_once.then(|| format!("call {call} reached a model server twice"))
 }
 
 #[cfg(test)]

@@ -208,7 +208,7 @@ impl FaultSpec {
                 Fault::ClockStep { target: target()?, by_ms: if self.backwards { -by } else { by } }
             }
             FaultKind::Disk => {
-                let how = self.disk.ok_or("needs `disk`: slow, full, fails or lies")?;
+                let how = self.disk.ok_or("needs `disk`: slow, full, fails, lies or reverts")?;
                 Fault::Disk { target: target()?, how }
             }
             FaultKind::Flap => {

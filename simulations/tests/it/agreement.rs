@@ -185,6 +185,30 @@ fn members_change_whoever_leads() {
 }
 
 #[test]
+fn a_member_from_an_older_disk_catches_up_and_elects_nobody_who_lacks_its_lost_entries() {
+    let run = run(&EngineOptions::seed(12), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
+        group.start_all().await;
+        for (first, restarts_all) in [(0, false), (10, true)] {
+            // The member that keeps the entries is the last to stand for election.
+            group.change(group.leader().await, MemberChange::Transfer(number(2))).await;
+            group.agree().await;
+            group.machines[0].power_off(PowerLoss::Unsynced);
+            group.machines[1].disk_faults(|faults| faults.reverts = true);
+            group.register_from(2, first..first + 5).await;
+            group.machines[1].disk_faults(|faults| faults.reverts = false);
+            group.machines[1].power_off(PowerLoss::Unsynced);
+            if restarts_all {
+                group.machines[2].crash();
+            }
+            group.mend().await;
+            group.agree().await;
+        }
+    });
+    run.unwrap();
+}
+
+#[test]
 fn a_leader_whose_clock_is_wrong_dates_nothing_wrongly() {
     let run = run(&EngineOptions::seed(6), |world| async move {
         let mut group = RaftGroup::new(&world, 3).await;

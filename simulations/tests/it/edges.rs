@@ -65,6 +65,77 @@ fn calls_far_beyond_a_budget_are_paid_to_the_last_unit_and_told_that_it_is_exhau
     run(&options(8), rush).unwrap();
 }
 
+#[test]
+fn a_budget_follows_real_time_again_after_every_clock_was_fast() {
+    run(&options(9), fast_clocks).unwrap();
+}
+
+async fn fast_clocks(world: World) {
+    let mesh = EdgeFixture::start(&world, MeshLayout::default()).await;
+    let hourly = "budgets: [{name: hourly, tenant: strict, unit: usd, window: hour, limit: 0.03}]";
+    mesh.deployment.apply("central-eu", hourly).await.unwrap();
+    let nodes = ["edge-eu", "central-eu", "central-us", "central-ap"];
+    // Each step moves so many clocks by so many hours. The last returns to the hour that had begun early.
+    for (clocks, hours, paid) in
+        [(0, 0, 3), (2, 5, 0), (2, -5, 0), (4, 5, 3), (4, -5, 0), (4, 1, 3), (4, 4, 3)]
+    {
+        for node in &nodes[..clocks] {
+            mesh.machine(node).step_clock(hours * 3_600_000);
+        }
+        world.sleep(4 * SECOND).await;
+        let before = mesh.paid();
+        while mesh.is_paid().await {}
+        assert_eq!(mesh.paid() - before, paid, "after {clocks} clocks moved by {hours} h");
+        let (edge, right) =
+            (mesh.machine("edge-eu").host().unwrap().wall(), mesh.machine("central-ap").wall());
+        assert!(
+            edge.as_millis().abs_diff(right.as_millis()) < 2_000,
+            "the edge's time is {edge:?}, not {right:?}"
+        );
+    }
+    assert!(mesh.deployment.operator().ledger("central-eu").await.unwrap().balanced);
+}
+
+#[test]
+fn a_member_without_a_vote_relays_when_no_voter_reaches_the_provider() {
+    run(&options(10), without_vote).unwrap();
+}
+
+async fn without_vote(world: World) {
+    let mesh = EdgeFixture::start(&world, MeshLayout { spares: vec!["sa"], ..MeshLayout::default() }).await;
+    mesh.deployment.start("central-sa");
+    let relay = AddMemberRequest {
+        id: NodeId(4),
+        name: "central-sa".parse().unwrap(),
+        region: "sa".parse().unwrap(),
+        mesh: mesh.machine("central-sa").at(7000).into(),
+        replaces: None,
+        no_vote: true,
+    };
+    world.change_link(&mesh.machine("edge-eu"), &mesh.machine("central-sa"), |link| link.delay = 80 * MS);
+    mesh.deployment.operator().replace("central-eu", &relay).await.unwrap();
+    world.partition(
+        &CENTRALS.map(|name| mesh.machine(name)),
+        &[mesh.machine("model-provider")],
+        CutMode::Drop,
+    );
+    // A restart ends their idle connections to the provider.
+    for name in CENTRALS {
+        mesh.deployment.start(name);
+    }
+    world.sleep(5 * SECOND).await;
+    let first = mesh.callers.1.chat("edge-eu", "relayed", false).await.unwrap();
+    assert_eq!(first.status, 200, "{first:?}");
+    let began = world.now();
+    mesh.answers("relayed", true, "model-provider").await;
+    assert!(world.now().since(began) < 2 * SECOND, "the failed relays were tried again");
+    for member in mesh.deployment.operator().status("central-eu").await.unwrap().members {
+        let is_listed =
+            member.problems.iter().any(|problem| problem.message.contains("cannot connect to provider"));
+        assert_eq!([member.voter, is_listed], [member.id != relay.id; 2], "{member:?}");
+    }
+}
+
 async fn rush(world: World) {
     let layout = MeshLayout { edges: vec!["eu", "us", "ap"], ..MeshLayout::default() };
     let mesh = EdgeFixture::start(&world, layout).await;
@@ -373,9 +444,9 @@ impl EdgeFixture {
         let took = self.world.now().since(began);
         assert_eq!(answer.status, 200, "{model}, stream {stream}, after {took:?}: {answer:?}");
         assert!(answer.text.contains(server), "{model}, stream {stream}: {answer:?}");
-        // A silent link is given up after three seconds, and no one waits for a dial that gets no answer; the rest is the
+        // A call stays with a silent link for up to six seconds, and no one waits for a dial that gets no answer; the rest is the
         // other path's round trips and the model server's own time.
-        assert!(took < 9 * SECOND / 2, "{model}, stream {stream}: {took:?}");
+        assert!(took < 15 * SECOND / 2, "{model}, stream {stream}: {took:?}");
     }
 
     async fn attached_to(&self) -> Option<String> {

@@ -313,7 +313,7 @@ impl LedgerAccount {
         (crash, owed)
     }
 
-    /// Lets the window be used again. What was unsettled stays spent.
+    /// Lets the window be used again. What was unsettled stays reserved.
     pub(super) const fn unseal(&mut self) {
         self.sealed = false;
     }

@@ -43,6 +43,7 @@ impl BudgetAccounts {
             if *window > present {
                 let spent = account.own_amounts().spent;
                 account.totals.corrected = account.totals.corrected.saturating_sub(spent);
+                *account.idle = None;
                 moved.push((*user, spent));
             }
         }

@@ -138,7 +138,7 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
     }
     for problem in status.members.iter().flat_map(|member| &member.problems) {
         let area = if problem.kind == AttentionKind::Clock { Area::Clocks } else { Area::Reachability };
-        findings.problem(area, problem.message.clone(), problem.fix.clone());
+        findings.problem(area, &problem.message, &problem.fix);
     }
     let voters = status.members.iter().filter(|member| member.voter).count();
     if voters.is_multiple_of(2) {

@@ -88,6 +88,7 @@ impl Dispatcher {
             detour_lost = (!links.routes(link.role).any(is_same)).then(|| detour_lost.unwrap_or(now));
             let is_broken = if silent.contains(link.first_hop()) {
                 self.regions.silence(link.first_hop()) >= MAX_SILENCE.min(now.since(sent) + ACK_DELAY)
+                    || base::mutant!(SuspectLinkAbandoned)
             } else {
                 detour_lost.is_some_and(|lost| now >= lost + MAX_SILENCE)
             };

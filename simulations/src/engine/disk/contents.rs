@@ -21,7 +21,7 @@ type Page = Arc<[u8; PAGE]>;
 static ZEROS: LazyLock<Page> = LazyLock::new(|| Arc::new([0; PAGE]));
 
 /// A file's live and durable contents.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct FileContents {
     live: FileVersion,
     durable: FileVersion,

@@ -10,7 +10,7 @@ use simulation_hooks::Random;
 use super::PowerLoss;
 
 /// The directories and file names of one disk.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct DirectoryTree {
     dirs: BTreeSet<PathBuf>,
     live: BTreeMap<PathBuf, u64>,
