@@ -102,7 +102,7 @@ fn a_member_without_a_vote_relays_when_no_voter_reaches_the_provider() {
 }
 
 async fn without_vote(world: World) {
-    let mesh = EdgeFixture::start(&world, MeshLayout { spares: vec!["sa"], ..MeshLayout::default() }).await;
+    let mesh = EdgeFixture::start(&world, MeshLayout { spare: Some("sa"), ..MeshLayout::default() }).await;
     mesh.deployment.start("central-sa");
     let relay = AddMemberRequest {
         id: NodeId(4),
