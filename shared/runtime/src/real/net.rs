@@ -3,15 +3,16 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quinn::Runtime as _;
-use socket2::{SockRef, TcpKeepalive};
+use rustix::io::Errno;
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::happy_eyeballs;
-use crate::{BoxFuture, ByteStream, HostNetwork, StreamListener};
+use crate::{BoxFuture, ByteStream, HostNetwork, Lock, StreamListener};
 
 /// TCP keep-alive of outbound connections. It keeps NAT entries alive while a model computes, and detects a dead peer
 /// after a minute.
@@ -22,6 +23,12 @@ const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
 
 /// The receive buffer that a UDP socket asks for, in bytes. Linux grants at most `net.core.rmem_max`.
 const DATAGRAM_BUFFER: usize = 4 << 20;
+
+/// How long a shortage of sockets counts after its last error.
+const SHORTAGE_MEMORY: Duration = Duration::from_secs(1);
+
+/// The last error of such a shortage, which affects the whole process.
+static LAST_SHORTAGE: Lock<Option<Instant>> = Lock::new(None);
 
 #[derive(Debug)]
 pub(super) struct SystemNet;
@@ -47,17 +54,31 @@ impl HostNetwork for SystemNet {
     }
 
     fn lookup<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(tokio::net::lookup_host((host, port)).await?.collect()) })
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((host, port)).await;
+            // A resolver that can open no file reports an unknown name.
+            if found.is_err() {
+                Socket::new(Domain::UNIX, Type::DGRAM, None)
+                    .err()
+                    .iter()
+                    .for_each(|error| note_shortage(error, false));
+            }
+            Ok(found?.collect())
+        })
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move { Ok(Box::new(self.connect_tcp(host, port).await?) as ByteStream) })
     }
+
+    fn lacks_sockets(&self) -> bool {
+        LAST_SHORTAGE.lock().is_some_and(|at| at.elapsed() < SHORTAGE_MEMORY)
+    }
 }
 
 impl SystemNet {
     async fn connect_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let stream = happy_eyeballs::connect(self.lookup(host, port).await?, TcpStream::connect).await?;
+        let stream = happy_eyeballs::connect(self.lookup(host, port).await?, connect_to).await?;
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
         Ok(stream)
@@ -75,13 +96,31 @@ async fn probe(at: SocketAddr) -> io::Result<()> {
     socket.take_error()?.map_or(Ok(()), Err)
 }
 
+async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    TcpStream::connect(address).await.inspect_err(|error| note_shortage(error, address.is_ipv4()))
+}
+
+/// `EADDRNOTAVAIL` means that no local port is free only for IPv4. A host without IPv6 gives it too.
+fn note_shortage(error: &io::Error, is_ipv4: bool) {
+    let errno = Errno::from_io_error(error);
+    if matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM))
+        || (is_ipv4 && errno == Some(Errno::ADDRNOTAVAIL))
+    {
+        let before = LAST_SHORTAGE.lock().replace(Instant::now());
+        if before.is_none_or(|at| at.elapsed() >= SHORTAGE_MEMORY) {
+            let open_files = crate::open_files::hard_limit();
+            tracing::warn!(%error, open_files, "this node cannot open more sockets; raise its hard limit of open files, or add nodes");
+        }
+    }
+}
+
 #[derive(Debug)]
 struct SystemListener(TcpListener);
 
 impl StreamListener for SystemListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(async move {
-            let (stream, peer) = self.0.accept().await?;
+            let (stream, peer) = self.0.accept().await.inspect_err(|error| note_shortage(error, false))?;
             stream.set_nodelay(true)?;
             Ok((Box::new(stream) as ByteStream, peer))
         })
