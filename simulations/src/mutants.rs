@@ -34,7 +34,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         | Mutant::GrantsSummed
         | Mutant::NewLifeNotNoted => &["last-cent-partition"],
         Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
-        Mutant::WindowReopened => &["clock-goes-back"],
+        Mutant::WindowReopened | Mutant::SlowClocksBelieved => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
         Mutant::CeilingIgnored => &["edge-slow-disk"],
@@ -43,6 +43,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
             &["callers-leave"]
         }
         Mutant::ResidencyForgotten => &["region-residency-down"],
+        Mutant::SuspectLinkAbandoned => &["relay-pauses"],
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],

@@ -43,6 +43,8 @@ mutants! {
     ReturnsSummed,
     /// A clock that is behind takes the ledger back into a window that ended.
     WindowReopened,
+    /// The ledger is set back when the clocks show a time that has passed.
+    SlowClocksBelieved,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
     /// A crashed edge's possible spending beyond its receipts is not charged.
@@ -81,6 +83,8 @@ mutants! {
     ResidencyForgotten,
     /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
+    /// A call that a silent node has received is sent elsewhere at once.
+    SuspectLinkAbandoned,
     /// A region that was down gets all its calls back at once.
     ReturnUnramped,
     /// The age of a saved snapshot is counted from when it was written, not from when it was last confirmed current.

@@ -10,6 +10,7 @@ mod environment;
 mod formats;
 mod host;
 mod lock;
+mod mesh_time;
 mod net;
 pub mod open_files;
 mod parts;

@@ -66,7 +66,10 @@ async fn serve(
         error = given_up => return Err(error),
         () = stopped => return Err(MeshError::Stopped),
         error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress).await,
-        exchange = serve_in_turn(egress, call, body, &mut progress) => exchange,
+        exchange = async {
+            connection.wait_for_cancellations().await;
+            serve_in_turn(egress, call, body, &mut progress).await
+        } => exchange,
     };
     match exchange {
         Ok(reply) => {

@@ -52,6 +52,12 @@ metrics! {
         relay_shed: Counter[queue] = "portolan_relay_shed",
             "Relayed calls that a queue dropped, by queue (server: waiting for a provider's key; cpu: for the \
              node's processors)";
+        pub clock_skew: Gauge = "portolan_clock_skew_seconds",
+            "Largest difference between the mesh's time and the clock of this node or one of its edges, in seconds";
+        pub clock_jump: Gauge = "portolan_clock_jump_seconds",
+            "Size of a jump of the mesh's time that is not accepted yet, or the ledger's lead over it, in seconds";
+        pub unreachable_providers: Gauge = "portolan_unreachable_providers",
+            "Providers that this node's requests cannot connect to";
         pub sessions: Gauge = "portolan_edge_sessions", "Edges connected to this node";
         pub receipts_applied: Counter = "portolan_receipts_applied", "Receipts applied";
         pub usage_head: Gauge = "portolan_usage_head_index",
