@@ -1,0 +1,236 @@
+#!/usr/bin/env python3
+"""Measures goodput at two and ten times the capacity of a model, and of an edge whose CPU is throttled.
+
+One tenant sends at random times whatever the responses are, a quiet one sends once a second, and both give up after
+5 s. The case `files` runs an edge out of open files.
+"""
+
+import argparse
+import asyncio
+import json
+import multiprocessing
+import os
+import random
+import re
+import resource
+import signal
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlparse
+
+from harness import catalog
+from harness.cluster import Node, Verdicts, request, wait_for
+from harness.fleet import Fleet
+from harness.model_server import WORDS, ModelServer
+
+TIMEOUT_S = 5
+SLOTS = 8
+CPU_SHARE = 0.05
+MAX_CONNECTIONS = 8_000
+FLOOD, QUIET = 0, 1
+
+
+@dataclass
+class Result:
+    """One request. Status 0 means no response in time."""
+
+    key: int
+    status: int
+    ended: float
+    took: float
+
+
+class Clients:
+    """Sends requests to random edges over reused HTTP/1.1 connections."""
+
+    def __init__(self, edges: list[Node], model: str, words: int = 0) -> None:
+        self.results: list[Result] = []
+        self._ports = [urlparse(edge.url or "").port or 0 for edge in edges]
+        self._idle: dict[tuple[int, int], list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = defaultdict(list)
+        text = "Ticket load: NUMBER " + " ".join(random.choices(WORDS, k=words))
+        self._body = json.dumps({"model": model, "messages": [{"role": "user", "content": text}]}).encode()
+
+    async def _exchange(self, key: int) -> int:
+        port, body = random.choice(self._ports), self._body.replace(b"NUMBER", b"%d" % random.getrandbits(40), 1)
+        idle = self._idle[port, key]
+        reader, writer = idle.pop() if idle else await asyncio.open_connection("127.0.0.1", port)
+        head = f"POST /v1/chat/completions HTTP/1.1\r\nhost: edge\r\nauthorization: Bearer {catalog.secret(key)}\r\n"
+        try:
+            writer.write(f"{head}content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n".encode() + body)
+            answer = await reader.readuntil(b"\r\n\r\n")
+            length = re.search(rb"content-length: (\d+)", answer)
+            await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"0\r\n\r\n"))
+        except BaseException:
+            writer.transport.abort()
+            raise
+        idle.append((reader, writer))
+        return int(answer[9:12])
+
+    async def _call(self, key: int) -> None:
+        began = time.monotonic()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                status = await self._exchange(key)
+        except (OSError, asyncio.IncompleteReadError):
+            status = 0
+        self.results.append(Result(key, status, time.monotonic(), time.monotonic() - began))
+
+    def _finish(self, since: float, until: float) -> float:
+        for idle in self._idle.values():
+            for _reader, writer in idle:
+                writer.close()
+        return sum(one.status == 200 and since <= one.ended < until for one in self.results) / (until - since)
+
+    async def closed_loop(self, workers: int, seconds: float) -> float:
+        """Returns the answers a second that workers get who each wait for their response."""
+        end = time.monotonic() + seconds
+
+        async def work() -> None:
+            while time.monotonic() < end:
+                await self._call(FLOOD)
+
+        await asyncio.gather(*(work() for _ in range(workers)))
+        return self._finish(end - seconds * 0.8, end)
+
+    async def open_loop(self, per_s: float, seconds: float) -> float:
+        """Returns the answers a second, from the time at which the first clients give up."""
+        began = time.monotonic()
+        arrivals = [(random.uniform(0, seconds), FLOOD) for _ in range(int(per_s * seconds))]
+        running: set[asyncio.Task[None]] = set()
+        for at, key in sorted(arrivals + [(float(at), QUIET) for at in range(int(seconds))]):
+            if (ahead := began + at - time.monotonic()) > 0:
+                await asyncio.sleep(ahead)
+            if key == FLOOD and len(running) >= MAX_CONNECTIONS:
+                self.results.append(Result(key, 0, time.monotonic(), 0))
+                continue
+            running.add(task := asyncio.create_task(self._call(key)))
+            task.add_done_callback(running.discard)
+        await asyncio.gather(*running)
+        return self._finish(began + TIMEOUT_S, began + seconds)
+
+    def statuses(self, key: int) -> Counter[int]:
+        """The responses that one tenant got."""
+        return Counter(one.status for one in self.results if one.key == key)
+
+
+def enforce_quota(pid: int) -> None:
+    """Stops a process whenever it has used its share of the current 100 ms, as a container's CPU limit does."""
+    clock = (~pid << 3) | 2  # What clock_getcpuclockid(3) returns on Linux.
+    allowed, period_end = time.clock_gettime(clock), time.monotonic()
+    while True:
+        allowed, period_end = min(allowed, time.clock_gettime(clock)) + CPU_SHARE * 0.1, period_end + 0.1
+        if time.clock_gettime(clock) < allowed:
+            os.kill(pid, signal.SIGCONT)
+        while time.clock_gettime(clock) < allowed and time.monotonic() < period_end:
+            time.sleep(0.001)
+        if time.clock_gettime(clock) >= allowed:
+            os.kill(pid, signal.SIGSTOP)
+        time.sleep(max(0, period_end - time.monotonic()))
+
+
+@contextmanager
+def throttled(edge: Node) -> Iterator[None]:
+    """Limits an edge's CPU time."""
+    enforcer = multiprocessing.get_context("spawn").Process(target=enforce_quota, args=(edge.pid,), daemon=True)
+    enforcer.start()
+    try:
+        yield
+    finally:
+        enforcer.kill()
+        enforcer.join()
+        os.kill(edge.pid, signal.SIGCONT)
+
+
+class Benchmark:
+    """A mesh with default settings, a slow model with few slots, and a fast one."""
+
+    def __init__(self, fleet: Fleet, seconds: float) -> None:
+        self.verdicts = Verdicts()
+        self._fleet, self._seconds, self._slow = fleet, seconds, ModelServer(8, 8)
+        size, replicas = catalog.Size(3, 2, 2), catalog.replicas(self._slow.url, "eu")
+        models = [
+            catalog.model("slow", replicas=[{**replicas[0], "concurrency": SLOTS}]),
+            catalog.model("wide", replicas=catalog.replicas(ModelServer(8, 8).url, "eu")),
+            catalog.model("fast", tokenizer="o200k_base", replicas=catalog.replicas(ModelServer(8, 8_000).url, "eu")),
+        ]
+        keys = catalog.keys(size, range(2))
+        keys["budgets"] = [{**budget, "limit": 100_000} for budget in keys["budgets"]]
+        fleet.apply({**catalog.tenants(size), **keys, "models": models})
+
+    def _overload(self, name: str, clients: Clients, capacity: float, times: int, least: float = 0.9) -> None:
+        name, goodput = f"{name}, {times} times", asyncio.run(clients.open_loop(capacity * times, self._seconds))
+        measured = f"{goodput / capacity:.0%} of {capacity:.0f}/s; {dict(clients.statuses(FLOOD))}"
+        self.verdicts.check(f"{name}: goodput of {least:.0%}", goodput >= least * capacity, measured)
+        quiet, slowest = clients.statuses(QUIET), max(one.took for one in clients.results if one.key == QUIET)
+        self.verdicts.check(f"{name}: quiet tenant served", set(quiet) == {200}, f"{dict(quiet)} in {slowest:.1f} s")
+
+    def _edges(self, count: int) -> list[Node]:
+        while len(self._fleet.edges()) < count:
+            self._fleet.add_edge("eu")
+        return self._fleet.edges()[:count]
+
+    def model(self) -> None:
+        """Overloads one replica through 1, 3 and 10 edges."""
+        for count in (1, 3, 10):
+            for times in (2, 10):
+                self._overload(f"model, {count} edges", Clients(self._edges(count), "slow"), SLOTS, times)
+        receipts = self._fleet.query("receipts", "--model", "slow")["receipts"]
+        charged, reached = sum(one["cost"] > 0 for one in receipts), len(self._slow.work["load"])
+        self.verdicts.check("shed requests are free", charged <= reached, f"{charged} charged, {reached} at the server")
+
+    def cpu(self) -> None:
+        """Overloads one edge with long prompts, whose tokens it counts, and with the cheapest requests."""
+        edges = self._edges(1)
+        asyncio.run(Clients(edges, "fast").closed_loop(1, 2))
+        log = Path(edges[0].log)
+        before = len(log.read_text())
+        for name, words in (("CPU, 100 KB", 20_000), ("CPU, 100 B", 0)):
+            with throttled(edges[0]):
+                capacity = asyncio.run(Clients(edges, "fast", words).closed_loop(16, self._seconds / 2))
+                for times in (2, 10):
+                    self._overload(name, Clients(edges, "fast", words), capacity, times)
+        lost = [line for line in log.read_text()[before:].splitlines() if "session" in line]
+        self.verdicts.check("the edge keeps its session with central", not lost, lost[:1])
+
+    def files(self) -> None:
+        """Starts an edge with a low soft limit of open files, and then lowers its limit for good."""
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (256, limits[1]))
+        edge = self._fleet.add_edge("eu")
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        raised = resource.prlimit(edge.pid, resource.RLIMIT_NOFILE)
+        self.verdicts.check("an edge raises its limit of open files", raised[0] == raised[1], raised)
+        resource.prlimit(edge.pid, resource.RLIMIT_NOFILE, (256, 256))
+        clients = Clients([edge], "wide")
+        asyncio.run(clients.closed_loop(150, 0.5))
+        wait_for("files to close", lambda: len(list(Path(f"/proc/{edge.pid}/fd").iterdir())) < 200)
+        status, _body = request(edge, catalog.secret(QUIET), "/v1/chat/completions", catalog.chat("wide", "after"))
+        seen = clients.statuses(FLOOD)
+        self.verdicts.check("a lack of files ejects no replica", set(seen) == {200, 503} and status == 200, dict(seen))
+        self._fleet.end_edge(edge, signal.SIGTERM)
+
+
+def main() -> None:
+    """Runs the chosen cases."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", help="the portolan executable")
+    parser.add_argument("--case", action="append", choices=["files", "cpu", "model"], help="default: all")
+    parser.add_argument("--seconds", type=int, default=25, help="duration of each load")
+    options = parser.parse_args()
+    if options.seconds <= TIMEOUT_S:
+        parser.error(f"--seconds must be above {TIMEOUT_S}")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with Fleet(options.binary) as fleet:
+        benchmark = Benchmark(fleet, options.seconds)
+        for case in (benchmark.files, benchmark.cpu, benchmark.model):
+            if not options.case or case.__name__ in options.case:
+                case()
+    benchmark.verdicts.finish()
+
+
+if __name__ == "__main__":
+    main()
