@@ -325,6 +325,27 @@ groups:
         annotations:
           summary: 'Central has no leader'
           runbook: docs/operate/monitoring.md#portolancentralnoleader
+      - alert: PortolanMemberLagging
+        expr: portolan_raft_applied_index < scalar(max(portolan_raft_committed_index offset 2m))
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is behind the other central nodes'
+          runbook: docs/operate/monitoring.md#portolanmemberlagging
+      - alert: PortolanClockWrong
+        expr: portolan_clock_skew_seconds > 60 or portolan_clock_jump_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} sees a wrong clock'
+          runbook: docs/operate/monitoring.md#portolanclockwrong
+      - alert: PortolanProviderUnreachable
+        expr: portolan_unreachable_providers > 0
+        for: 6m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot connect to a provider'
+          runbook: docs/operate/monitoring.md#portolanproviderunreachable
       - alert: PortolanEdgeDetached
         expr: portolan_config_age_seconds > 120
         for: 2m

@@ -512,6 +512,27 @@ tests:
           - {labels: '{alertname="PortolanEdgeDetached", instance="e1"}', value: 1}
           - {labels: '{alertname="PortolanReceiptsBacklog", instance="e1"}', value: 1}
 
+  - name: a member stops applying, a clock jumps, and a relay loses its provider
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_raft_committed_index{instance="c1"}', values: 100+100x20}
+      - {series: 'portolan_raft_applied_index{instance="c1"}', values: 90+100x20}
+      - {series: 'portolan_raft_applied_index{instance="c2"}', values: 90+100x5 9x15}
+      - {series: 'portolan_clock_skew_seconds{instance="c1"}', values: 1x20}
+      - {series: 'portolan_clock_jump_seconds{instance="c1"}', values: 0x5 86400x15}
+      - {series: 'portolan_unreachable_providers{instance="c2"}', values: 0x5 1x15}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanMemberLagging", instance="c2"}', value: 1}
+          - {labels: '{alertname="PortolanClockWrong", instance="c1"}', value: 1}
+          - {labels: '{alertname="PortolanProviderUnreachable", instance="c2"}', value: 1}
+
   - name: the usage store fails, and spans and records are dropped
     interval: 1m
     input_series:
