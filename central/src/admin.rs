@@ -25,6 +25,7 @@ mod http;
 mod identities;
 mod inspect;
 mod keys;
+mod limit_default;
 mod live;
 mod mcp;
 mod members;
@@ -147,6 +148,7 @@ fn route_table() -> Routes {
     requests::routes(&mut routes);
     captures::routes(&mut routes);
     cache::routes(&mut routes);
+    limit_default::routes(&mut routes);
     guardrails::routes(&mut routes);
     content_log::routes(&mut routes);
     mcp::routes(&mut routes);

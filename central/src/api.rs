@@ -14,6 +14,7 @@ mod guardrails;
 mod identities;
 mod inspect;
 mod keys;
+mod limits;
 mod live;
 mod mcp;
 mod me;
@@ -55,6 +56,7 @@ pub use inspect::{EpochResponse, NodeCertificateRow, NodeCertificatesResponse, P
 pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
+pub use limits::{LimitDefault, LimitsRequest, LimitsResponse};
 pub use live::{
     AttentionItem, AttentionKind, AttentionSeverity, LiveCoordinates, LiveEdge, LiveFlow, LiveLink, LiveMark,
     LiveMarkKind, LiveMember, LiveModel, LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider,

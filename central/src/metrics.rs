@@ -103,6 +103,10 @@ impl NodeMetrics {
         self.handles.acme.clone()
     }
 
+    pub(crate) fn shared_limits(&self) -> telemetry::metrics::SharedLimitMetrics {
+        self.handles.shared_limits.clone()
+    }
+
     /// The metrics of provider keys.
     pub(crate) fn keys(&self) -> KeyMetrics {
         self.handles.keys.clone()

@@ -2,9 +2,10 @@
 //!
 //! [`LimitPermits::acquire`] is where every rate and concurrency limit is checked. It locks all limiters in the order
 //! of [`LimitLevel`], checks each, and enters them only if all agree, so a call that one level refuses takes nothing at
-//! another.
+//! another. Limits that edges share also need [`LimitPermits::confirm`].
 
 pub(crate) mod queue;
+pub(crate) mod shared;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,13 @@ use std::time::Duration;
 use base::{Mono, WallMs};
 use dialect::{ClientApi, anthropic, openai};
 use edge_core::limits::{Cost, LimitExceeded, LimiterPermit, RateKind, RateStatus};
+use egress::SharePermit;
 use http::{HeaderName, HeaderValue};
 
 use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
 
-/// The scope of a limit, in locking order.
+/// What a limit is set on, in locking order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LimitLevel {
     Node,
@@ -138,6 +140,8 @@ impl RateLimitStatus {
 #[derive(Debug)]
 pub(crate) struct LimitPermits {
     taken: Vec<(LimitLevel, SharedLimiter, LimiterPermit)>,
+    /// The parts of limits that edges share.
+    shares: Vec<(LimitLevel, Box<SharePermit>)>,
     /// The call's tokens, once it is settled.
     used_tokens: Option<u64>,
     /// Woken when slots are released.
@@ -156,9 +160,9 @@ impl LimitPermits {
     ) -> Result<(Self, RateLimitStatus), Box<LimitRefusal>> {
         let mut limiters: Vec<_> =
             limit_requests.iter().map(|limit_request| limit_request.limiter.lock()).collect();
-        let (mut model, mut others) = (None, None);
+        let (mut model, mut others, sharing) = (None, None, limit_queue.shared_limits());
         for (limit_request, limiter) in limit_requests.iter().zip(&limiters) {
-            match (limiter.check(now, &limit_request.cost), limit_request.level) {
+            match (shared::check(sharing, limiter, limit_request.cost, now), limit_request.level) {
                 (Ok(()), _) => {}
                 (Err(refused), LimitLevel::Model) => model = Some(refused),
                 (Err(refused), level) => others = longer_lasting(others, Some((level, refused))),
@@ -174,13 +178,20 @@ impl LimitPermits {
         } else {
             Vec::new()
         };
+        let shares = limit_requests.iter().zip(&limiters).filter(|_level| is_allowed);
+        let shares = shares
+            .filter_map(|(request, limiter)| {
+                Some((request.level, shared::reserve(sharing, limiter, request.cost)?))
+            })
+            .collect();
         let mut rate_limits = RateLimitStatus::default();
         for (_request, limiter) in limit_requests
             .iter()
             .zip(&limiters)
             .filter(|(limit_request, _limiter)| limit_request.level != LimitLevel::Node)
         {
-            limiter.rate_statuses(now).for_each(|(per, status)| rate_limits.add(per, status));
+            shared::rate_statuses(sharing, limiter, now)
+                .for_each(|(per, status)| rate_limits.add(per, status));
         }
         drop(limiters);
         if let Some(limited) = LimitRefusal::of(model, others, rate_limits) {
@@ -192,11 +203,48 @@ impl LimitPermits {
                 (limit_request.level, Arc::clone(&limit_request.limiter), entered)
             })
             .collect();
-        Ok((Self { taken, used_tokens: None, limit_queue: limit_queue.clone() }, rate_limits))
+        Ok((Self { taken, shares, used_tokens: None, limit_queue: limit_queue.clone() }, rate_limits))
+    }
+
+    /// Obtains what this edge's shares of the limits did not cover, and then updates `rate_limits`.
+    ///
+    /// # Errors
+    /// [`LimitRefusal`]; everything is released then.
+    pub(crate) async fn confirm(
+        &mut self,
+        rate_limits: &mut RateLimitStatus,
+    ) -> Result<(), Box<LimitRefusal>> {
+        if self.shares.iter().all(|(_level, share)| share.is_confirmed()) {
+            return Ok(());
+        }
+        Box::pin(self.ask_coordinators(rate_limits)).await
+    }
+
+    async fn ask_coordinators(&mut self, rate_limits: &mut RateLimitStatus) -> Result<(), Box<LimitRefusal>> {
+        // Narrowest first, so that a call over its key's limit takes nothing from other keys meanwhile.
+        self.shares.sort_by_key(|(level, _share)| (*level == LimitLevel::Model, std::cmp::Reverse(*level)));
+        let mut refused = None;
+        for (level, share) in &mut self.shares {
+            if let Err(refusal) = share.confirm().await {
+                refused = Some((*level, shared::exceeded(refusal)));
+                break;
+            }
+        }
+        let shown = self.taken.iter().filter(|(level, ..)| *level != LimitLevel::Node);
+        let limiters: Vec<_> = shown.map(|(_level, limiter, _permit)| Arc::clone(limiter)).collect();
+        if refused.is_some() {
+            *self = Self::empty(&self.limit_queue);
+        }
+        *rate_limits = RateLimitStatus::default();
+        for limiter in limiters {
+            shared::rate_statuses(self.limit_queue.shared_limits(), &limiter.lock(), self.limit_queue.now())
+                .for_each(|(per, status)| rate_limits.add(per, status));
+        }
+        LimitRefusal::of(None, refused, *rate_limits).map_or(Ok(()), Err)
     }
 
     pub(crate) fn empty(limit_queue: &LimitQueue) -> Self {
-        Self { taken: Vec::new(), used_tokens: None, limit_queue: limit_queue.clone() }
+        Self { taken: Vec::new(), shares: Vec::new(), used_tokens: None, limit_queue: limit_queue.clone() }
     }
 
     /// Acquires further limiters for the same call, as separate permits.
@@ -215,7 +263,8 @@ impl LimitPermits {
     pub(crate) fn split(&mut self, level: LimitLevel) -> Self {
         let (apart, taken) = std::mem::take(&mut self.taken).into_iter().partition(|(of, ..)| *of == level);
         self.taken = taken;
-        Self { taken: apart, used_tokens: self.used_tokens, limit_queue: self.limit_queue.clone() }
+        let shares = self.shares.extract_if(.., |(of, _share)| *of == level).collect();
+        Self { taken: apart, shares, used_tokens: self.used_tokens, limit_queue: self.limit_queue.clone() }
     }
 
     /// Whether these permits include a slot in `limiter`.
@@ -228,6 +277,7 @@ impl LimitPermits {
         for (_level, limiter, entered) in &mut self.taken {
             limiter.lock().release_slots(entered);
         }
+        self.shares.iter_mut().for_each(|(_level, share)| share.release_slots());
         self.limit_queue.wake_waiters();
     }
 
@@ -239,6 +289,11 @@ impl LimitPermits {
 
 impl Drop for LimitPermits {
     fn drop(&mut self) {
+        for (_level, mut share) in self.shares.drain(..) {
+            if let Some(tokens) = self.used_tokens {
+                share.settle(tokens);
+            }
+        }
         for (_level, limiter, entered) in &self.taken {
             match self.used_tokens {
                 Some(tokens) => limiter.lock().release(entered, tokens),
@@ -265,6 +320,7 @@ mod tests {
             &runtime::Host::real(),
             &crate::config::NodeLimits::default(),
             &telemetry::metrics::EdgeMetrics::new(),
+            egress::SharedLimits::default(),
         );
         let tenant = gate(Limits { requests_per_min: Some(10), concurrency: Some(5), ..Limits::default() });
         let key = gate(Limits { tokens_per_min: Some(60), ..Limits::default() });
@@ -301,6 +357,7 @@ mod tests {
             &runtime::Host::real(),
             &crate::config::NodeLimits::default(),
             &telemetry::metrics::EdgeMetrics::new(),
+            egress::SharedLimits::default(),
         );
         let tenant = gate(Limits { requests_per_min: Some(1), ..Limits::default() });
         let key = gate(Limits { requests_per_s: Some(1), concurrency: Some(1), ..Limits::default() });

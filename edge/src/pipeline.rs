@@ -109,7 +109,7 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) 
             ClaimOutcome::NoKey => {}
             ClaimOutcome::First(claim) => optional.claim = Some(claim),
             ClaimOutcome::Repeat(first) => {
-                return edge.admission.admit_replay(request).map(|()| Accepted::Repeat(first));
+                return edge.admission.admit_replay(request).await.map(|()| Accepted::Repeat(first));
             }
         }
         // A guard's time is not part of the upload, and a replay does not pay for a guard again.

@@ -165,6 +165,9 @@ impl ConfigSnapshot {
         } else {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
             next.model_limiters = Arc::new(carry_over(models, &self.model_limiters, now));
+            for (model, limiter) in next.model_limiters.iter() {
+                limiter.lock().subject.get_or_insert_with(|| format!("model/{model}").into());
+            }
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());

@@ -44,6 +44,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         }
         Mutant::ResidencyForgotten => &["region-residency-down"],
         Mutant::SuspectLinkAbandoned => &["relay-pauses"],
+        Mutant::SharedSlotsUncounted => &["shared-limits"],
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],

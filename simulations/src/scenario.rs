@@ -137,6 +137,8 @@ pub struct Expectations {
     pub audit: bool,
     /// Whether every call must succeed, except those in progress at an edge that is destroyed.
     pub unnoticed_scaling: bool,
+    /// Whether limits must hold for all edges together. Needs one region, whose edges stay connected.
+    pub shared_limits: bool,
     /// Types of events that a webhook must receive; with none, central has no webhook.
     pub webhooks: Vec<String>,
 }
@@ -157,6 +159,7 @@ impl Default for Expectations {
             share: Vec::new(),
             audit: false,
             unnoticed_scaling: false,
+            shared_limits: false,
             webhooks: Vec::new(),
             converge_within: DurationRange::exactly(Duration::from_secs(20)),
         }

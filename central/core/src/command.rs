@@ -120,6 +120,8 @@ pub enum Command {
     ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
     /// Sets the ledger back to the entry's time, if it is ahead.
     RewindLedger(Only<3, ()>),
+    /// An operator sets whether nodes share the limits that have no scope.
+    ShareLimits(Only<3, bool>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -35,6 +35,8 @@ pub struct Identities {
     pub lost_periods: Vec<(WallMs, WallMs)>,
     /// The operators whose certificates need no role binding, even if they were issued in one of those periods.
     pub confirmed_admins: BTreeSet<Name>,
+    /// Whether nodes share the limits that have no scope. It is here because nodes get it with the directory.
+    pub shares_limits: base::Since<3, bool>,
 }
 
 /// The permission that a join token gives.
@@ -199,6 +201,7 @@ impl Identities {
         NodeDirectory {
             revoked: revoked.collect(),
             hosts: self.hosts.clone(),
+            shares_limits: self.shares_limits,
             issuer: self.issuer.as_ref().map(|(terms, _key)| terms.clone()),
         }
     }

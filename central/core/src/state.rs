@@ -162,6 +162,11 @@ impl ReplicatedState {
             Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(now, *to, effects),
+            Command::ShareLimits(is_shared) => {
+                self.identities.shares_limits = Since(is_shared.0);
+                self.nodes_changed(now, effects);
+                CommandReply::Done
+            }
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
@@ -204,6 +209,10 @@ impl ReplicatedState {
             self.end_earlier_tenants(now);
         }
         if requested > self.level() {
+            // Only a new mesh has no members yet. An upgraded one keeps its limits per node.
+            if requested >= wire::limits::SHARING_LEVEL && self.registry.members.is_empty() {
+                self.identities.shares_limits = Since(true);
+            }
             self.level = requested;
             effects.push(StateEffect::LevelRaised(requested));
             if requested >= 3 {

@@ -39,7 +39,7 @@ pub struct CreateKeyRequest {
     /// Attributes for routing rules and for filters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Limits at each edge.
+    /// Rate and concurrency limits.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "from_object")]
     pub limits: Option<KeyLimits>,
     /// A budget for this key alone, named `NAME.budget`.
@@ -105,7 +105,7 @@ fn amount_schema() -> Object {
     ObjectBuilder::new().schema_type(types).description(Some("The maximum per window, in the unit.")).build()
 }
 
-/// The limits of a new key at each edge; an absent one is unlimited.
+/// The limits of a new key; an absent one is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct KeyLimits {
@@ -115,6 +115,9 @@ pub struct KeyLimits {
     pub tokens_per_day: Option<u64>,
     pub concurrency: Option<u32>,
     pub streams: Option<u32>,
+    /// Whose requests count together; by default, those of a region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scope: Option<wire::limits::LimitScope>,
 }
 
 /// The budget of a new key.

@@ -285,6 +285,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::FinalReport { .. }
         | Command::Leave { .. }
         | Command::RaiseLevel { .. }
+        | Command::ShareLimits(_)
         | Command::SetMembers(_)
         | Command::Joined(_)
         | Command::RewindLedger(_)

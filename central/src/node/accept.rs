@@ -141,6 +141,10 @@ impl MeshAcceptor {
             StreamPurpose::Acme(_) => {
                 self.acme.serve(|| self.sessions.has_quorum(), peer, (sender, receiver)).await
             }
+            StreamPurpose::Limits(_) => {
+                self.relay.egress().shared_limits().clone().serve(peer.clone(), (sender, receiver)).await;
+                Ok(())
+            }
             StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
             StreamPurpose::Identity(_) => self.issuer.serve(connection, sender, receiver).await,
@@ -219,6 +223,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Clock(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
+        | StreamPurpose::Limits(_)
         | StreamPurpose::Capture(_)
         | StreamPurpose::Ping(_)
         | StreamPurpose::Rpc

@@ -194,9 +194,18 @@ fn start_services(
 ) -> Vec<AbortOnDrop<()>> {
     let AdminState { host, consensus, overview, .. } = admin;
     let pauses = overview.relay.clone().share_pauses(host.clone(), overview.links.clone());
+    let (state, egress) = (consensus.clone(), overview.relay.egress().clone());
+    let limits = overview.relay.egress().shared_limits().start(
+        host,
+        overview.links.clone(),
+        admin.metrics.shared_limits(),
+        Box::new(move || state.read(central_core::ReplicatedState::nodes)),
+        Box::new(move || egress.wake_queues()),
+    );
     let mut tasks = vec![
         host.spawn("links", maintain_links(overview.clone(), stop.clone())).abort_on_drop(),
         host.spawn("key-pauses", pauses).abort_on_drop(),
+        host.spawn("shared-limits", limits).abort_on_drop(),
     ];
     tasks.extend(admin.regions.tasks(&config.data));
     tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());

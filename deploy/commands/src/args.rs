@@ -287,6 +287,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         report: ReportArgs,
     },
+    /// Show or set whether nodes share the rate and concurrency limits that have no scope
+    Limits {
+        /// Share them (the default of a new mesh), or let each edge count alone
+        #[arg(long, value_name = "HOW", value_parser = ["shared", "edge"])]
+        default: Option<String>,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
     /// Manage the members of the central Raft cluster
     Members {
         #[command(subcommand)]

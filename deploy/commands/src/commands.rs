@@ -19,6 +19,7 @@ pub(crate) mod identities;
 pub(crate) mod keys;
 mod leases;
 mod ledger;
+pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod mcp;
 mod members;

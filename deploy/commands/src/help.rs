@@ -89,7 +89,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Nodes",
         &[
             "edge", "central", "demo", "members", "nodes", "tokens", "join", "pki", "backup", "restore",
-            "level",
+            "level", "limits",
         ],
     ),
     ("Shell", &["completions", "man", "help"]),

@@ -104,6 +104,7 @@ fn limiters() -> Limiters {
         requests_per_min: calls,
         tokens_per_min: tokens,
         tokens_per_day: tokens,
+        scope: None.into(),
     };
     std::array::from_fn(|_gate| Mutex::new(Limiter::new(limits)))
 }

@@ -11,10 +11,15 @@
 //! passes.
 
 use base::{Amount, ChargeableExtras, NanoUsd, PriceVersion, Tokens, Unit, Usage, WallMs};
-use wire::catalog::{Model, Operation};
+use wire::catalog::{Budget, Model, Operation};
 
 /// Tokens left free for a chat template when a cap is added.
 const TEMPLATE_MARGIN: u64 = 256;
+
+/// The output that a rate reserves for each choice: without a cap of the client's, and at most. Agents send caps of tens
+/// of thousands of tokens with every request, and use a few hundred.
+const LIKELY_OUTPUT: Tokens = Tokens(1_024);
+const MAX_LIKELY_OUTPUT: Tokens = Tokens(4_096);
 
 /// The value of [`CostBound::unbounded`] for a compaction at a model whose context is unknown.
 pub const COMPACTION: &str = "compaction";
@@ -55,6 +60,8 @@ pub struct CostBound {
     pub likely_is_complete: bool,
     /// Output tokens over all choices.
     pub output: Option<Tokens>,
+    /// The part of `output` that rates reserve.
+    pub likely_output: Tokens,
     /// Number of images in the call.
     pub images: u32,
     /// Maximum cost; `None` if unbounded or unpriced.
@@ -120,6 +127,9 @@ impl CostBound {
         let (input, output) = all_passes(&extras, input, output, model.context);
         let cost = price.and_then(|price| most(price, &extras, input, output, non_token_usage));
         let likely_cost = cost.zip(price).map(|(_bounded, price)| price.cost(&extras.complete(likely_usage)));
+        let likely_each = size.cap.map_or(LIKELY_OUTPUT, |cap| cap.min(MAX_LIKELY_OUTPUT));
+        let likely_output =
+            output.unwrap_or_default().min(Tokens(likely_each.0 * u64::from(size.choices.max(1))));
         let price_from = price.map(|price| price.from);
         let likely_is_complete = size.likely_is_complete;
         let unbounded = size.unbounded.filter(|_| input.is_none());
@@ -130,6 +140,7 @@ impl CostBound {
             likely,
             likely_is_complete,
             output,
+            likely_output,
             images: size.images,
             cost,
             likely_cost,
@@ -145,10 +156,22 @@ impl CostBound {
         model.price.as_ref()?.at(self.price_from?)
     }
 
-    /// Estimated input tokens plus the maximum output, if that is bounded.
+    /// The tokens that a rate reserves until the call is settled.
     #[must_use]
     pub fn likely_tokens(&self) -> u64 {
-        self.likely.saturating_add(self.output.unwrap_or_default()).0
+        self.likely.saturating_add(self.likely_output).0
+    }
+
+    /// The amount that `budget` holds: the [bound](Self::amount), except under a provider's token rate, which is no money.
+    #[must_use]
+    pub fn hold(&self, budget: &Budget) -> Option<Amount> {
+        let most = self.amount(budget.unit)?;
+        if !budget.is_provider_token_rate() {
+            return Some(most);
+        }
+        let with_margin = self.likely.0.saturating_add(self.likely.0 / 4 + TEMPLATE_MARGIN * 4);
+        let input = self.input?.0.min(if self.likely_is_complete { with_margin } else { u64::MAX });
+        Some(Amount(input.saturating_add(self.likely_output.0)))
     }
 
     /// The amount that a budget in `unit` must hold; `None` if unbounded.

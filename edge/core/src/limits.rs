@@ -2,9 +2,10 @@
 //! concurrent calls and concurrent streams.
 //!
 //! A [`Limiter`] decides whether a call may start now and, if not, when the same request would pass. Each rate uses
-//! virtual scheduling (GCRA, see [`RateBucket`]). Tokens are reserved at the call's upper bound and corrected once the actual
-//! usage is known. Limits are enforced per edge, without coordination.
+//! virtual scheduling (GCRA, see [`RateBucket`]). Tokens are reserved at their likely number and corrected once the actual
+//! usage is known. A limiter counts only this edge's calls; `upstream::sharing` adds those of others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, RateBucket};
@@ -68,7 +69,7 @@ pub struct Cost {
     pub is_new_call: bool,
     /// Whether the call takes a stream slot.
     pub stream: bool,
-    /// Upper bound on the call's tokens, as far as it is known.
+    /// The call's likely tokens.
     pub tokens: u64,
 }
 
@@ -130,6 +131,8 @@ pub struct RateStatus {
 /// The limits of one level, and the calls in progress under them.
 #[derive(Clone, Debug)]
 pub struct Limiter {
+    /// The name under which edges share the limits; `None` if they never do.
+    pub subject: Option<Arc<str>>,
     limits: Limits,
     /// Only the configured rates; most limiters have none.
     rates: Box<[(RateKind, RateBucket)]>,
@@ -144,7 +147,12 @@ impl Limiter {
         let rates = RateKind::of(&limits)
             .map(|(kind, limit)| (kind, RateBucket::new(limit, kind.period())))
             .collect();
-        Self { limits, rates, calls: 0, streams: 0 }
+        Self { subject: None, limits, rates, calls: 0, streams: 0 }
+    }
+
+    #[must_use]
+    pub const fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     /// Changes the limits. Lower limits reject new calls but do not end calls in progress.

@@ -37,8 +37,10 @@ pub(crate) async fn handle(
 async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -> HandlerResult {
     let (host, admission, api) = (&edge.host, &edge.admission, request.arrival.target.form.api);
     let _share = request.arrival.connection.count_call(&request.caller)?;
-    let (_permits, allowance) =
-        admission.check_caller_limits(&request.caller).map_err(|denied| admission.refuse(request, denied))?;
+    let (_permits, allowance) = admission
+        .check_caller_limits(&request.caller)
+        .await
+        .map_err(|denied| admission.refuse(request, denied))?;
     let CallRequest { arrival, caller, details } = request;
     let mut received =
         receive::read_call(&edge.uploads, &edge.responses, arrival, caller, body, details).await?;

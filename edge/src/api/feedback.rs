@@ -29,7 +29,7 @@ const MAX_BODY_BYTES: usize = 16 << 10;
 
 pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
     endpoint.require_method(&Method::POST)?;
-    let (edge, (caller, _permits)) = (&endpoint.edge, files::admit(endpoint)?);
+    let (edge, (caller, _permits)) = (&endpoint.edge, files::admit(endpoint).await?);
     let body = read_body(&edge.node, &caller, &endpoint.head.headers, body).await?;
     let feedback = parse(&body, &caller.principal().tenant)?;
     let is_known = edge.router.scores.rate(&feedback) || ask_others(edge, &caller, &feedback).await?;

@@ -19,7 +19,7 @@ use crate::pipeline::upload::{MultipartForm, body, media_type};
 use crate::rejection::{HandlerResult, Rejection};
 
 pub(super) async fn files(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
-    let (caller, _permits) = admit(endpoint)?;
+    let (caller, _permits) = admit(endpoint).await?;
     match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
             let form =
@@ -36,7 +36,7 @@ pub(super) async fn files(endpoint: &EndpointRequest, body: RequestBody) -> Hand
 }
 
 pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
-    let (caller, _permits) = admit(endpoint)?;
+    let (caller, _permits) = admit(endpoint).await?;
     match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
             media_type::check_json_headers(&endpoint.head.headers)?;
@@ -57,11 +57,12 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
     }
 }
 
-pub(super) fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection> {
+pub(super) async fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection> {
     let (edge, caller) = (&endpoint.edge, endpoint.caller()?);
     let (permits, _allowance) = edge
         .admission
         .check_caller_limits(&caller)
+        .await
         .map_err(|denied| edge.admission.reject(denied, ClientApi::Openai))?;
     Ok((caller, permits))
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use base::{Amount, BudgetId, Mono, NanoUsd, Only, Unit, WallMs};
 use bytes::Bytes;
+use edge_core::limits::Cost;
+use egress::SharedLimits;
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method};
 use mesh::MeshError;
@@ -11,12 +13,14 @@ use serde_json::{Value, json};
 use wire::catalog::{Budget, BudgetMode, Limits, Window};
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
+use wire::limits::LimitKind;
 use wire::spend::SpendReply;
 
 use super::{EndpointRequest, info};
 use crate::identity::Caller;
 use crate::identity::verifier::SentToken;
 use crate::ingress::headers;
+use crate::limits::shared;
 use crate::pipeline::services::Edge;
 use crate::rejection::HandlerResult;
 use crate::snapshot::SharedLimiter;
@@ -39,6 +43,11 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
         .map(|budget| if budget.is_per_user() { budget.id.of_user(user) } else { budget.id })
         .collect();
 
+    for limiter in [&principal.key_limiter, &principal.app_limiter, &principal.tenant_limiter] {
+        if let Some(mut empty) = reserve_nothing(edge, limiter) {
+            Box::pin(empty.refresh()).await;
+        }
+    }
     let mut is_reachable = edge.budgets.is_attached();
     if is_reachable && edge.host.formats().in_force() >= SPEND_LEVEL {
         let fetch = |accounts| Box::pin(ask_central(edge, accounts));
@@ -112,10 +121,20 @@ fn budget_json(edge: &Edge, budget: &Budget, account: BudgetId) -> Value {
     })
 }
 
-/// The limits of the key, its app and its tenant at this edge.
+/// A permit that takes nothing from a limiter's shared limits, but can learn their state.
+fn reserve_nothing(edge: &Edge, limiter: &SharedLimiter) -> Option<Box<egress::SharePermit>> {
+    shared::reserve(
+        edge.admission.limit_queue.shared_limits(),
+        &limiter.lock(),
+        Cost { stream: true, ..Cost::default() },
+    )
+}
+
+/// The limits of the key, its app and its tenant.
 fn limits_json(edge: &Edge, caller: &Caller) -> Vec<Value> {
     let (principal, catalog, now) = (caller.principal(), caller.snapshot().catalog(), edge.host.now());
     let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
+    let sharing = edge.admission.limit_queue.shared_limits();
     let levels = [
         ("key", principal.definition(catalog).map(|key| key.limits), &principal.key_limiter),
         ("app", app.map(|app| app.limits), &principal.app_limiter),
@@ -127,22 +146,34 @@ fn limits_json(edge: &Edge, caller: &Caller) -> Vec<Value> {
     ];
     levels
         .into_iter()
-        .flat_map(|(scope, limits, limiter)| level_json(scope, limits.unwrap_or_default(), limiter, now))
+        .flat_map(|(scope, limits, limiter)| {
+            level_json(sharing, scope, limits.unwrap_or_default(), limiter, now)
+        })
         .collect()
 }
 
-fn level_json(scope: &str, limits: Limits, limiter: &SharedLimiter, now: Mono) -> Vec<Value> {
+fn level_json(
+    sharing: &SharedLimits,
+    scope: &str,
+    limits: Limits,
+    limiter: &SharedLimiter,
+    now: Mono,
+) -> Vec<Value> {
     let limiter = limiter.lock().clone();
     let entry = |name: &str, limit: u64, remaining: u64, reset: Option<Duration>| {
         let reset_ms = reset.map(millis);
         json!({ "scope": scope, "name": name, "limit": limit, "remaining": remaining, "reset_ms": reset_ms })
     };
-    let rates = limiter.rate_statuses(now);
+    let rates = shared::rate_statuses(sharing, &limiter, now);
     let rates = rates.map(|(kind, rate)| entry(kind.as_str(), rate.limit, rate.remaining, Some(rate.reset)));
     let (calls, streams) = limiter.in_progress();
-    let slots = [("concurrency", limits.concurrency, calls), ("streams", limits.streams, streams)];
-    let slots = slots.into_iter().filter_map(|(name, limit, used)| {
-        limit.map(|limit| entry(name, limit.into(), limit.saturating_sub(used).into(), None))
+    let slots = [
+        ("concurrency", LimitKind::Concurrency, limits.concurrency, calls),
+        ("streams", LimitKind::Streams, limits.streams, streams),
+    ];
+    let slots = slots.into_iter().filter_map(|(name, kind, limit, used)| {
+        let free = shared::free_slots(sharing, &limiter, kind, now).unwrap_or(u64::MAX);
+        limit.map(|limit| entry(name, limit.into(), free.min(limit.saturating_sub(used).into()), None))
     });
     rates.chain(slots).collect()
 }

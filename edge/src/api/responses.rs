@@ -20,7 +20,7 @@ use crate::rejection::{HandlerResult, Rejection};
 const PAGE_ITEMS: (usize, usize) = (20, 100);
 
 pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
-    let (caller, _permits) = files::admit(endpoint)?;
+    let (caller, _permits) = files::admit(endpoint).await?;
     let segments = files::segments(endpoint);
     let (id, rest) = segments.split_first().ok_or(PathError::NotFound)?;
     let (id, mut lookup) =

@@ -217,6 +217,7 @@ fn guard(fields: &mut FieldReader<'_, '_>) -> Option<NodeLimits> {
             requests_per_min: requests_per_min?,
             tokens_per_min: tokens_per_min?,
             tokens_per_day: tokens_per_day?,
+            scope: None.into(),
         },
         connections: connections?,
         streams_per_connection: per_connection?,

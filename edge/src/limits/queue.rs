@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use base::Mono;
 use edge_core::limits::LimitExceeded;
-use egress::{FairQueue, NotReady, QueueLimits, QueueRequest, ResourceId, WaitResult};
+use egress::{FairQueue, NotReady, QueueLimits, QueueRequest, ResourceId, SharedLimits, WaitResult};
 use runtime::Host;
 use telemetry::metrics::EdgeMetrics;
 use wire::catalog::Model;
@@ -40,6 +40,7 @@ pub(crate) struct LimitQueue {
 struct SharedQueue {
     queue: FairQueue<Vec<ModelLimitRequest>, LimitGrant>,
     depths: ModelDepths,
+    sharing: SharedLimits,
 }
 
 /// All limit requests of a call if it goes to one model of its route.
@@ -60,14 +61,30 @@ pub(crate) struct LimitGrant {
 }
 
 impl LimitQueue {
-    pub(crate) fn new(host: &Host, limits: &NodeLimits, metrics: &EdgeMetrics) -> Self {
+    pub(crate) fn new(
+        host: &Host,
+        limits: &NodeLimits,
+        metrics: &EdgeMetrics,
+        sharing: SharedLimits,
+    ) -> Self {
         let (total, per_tenant) = (limits.queue_depth as usize, limits.queue_tenant_depth as usize);
         let queue = FairQueue::new(
             host.clone(),
             QueueLimits { total, per_tenant, batch_aging: BATCH_AGING },
             metrics.queue("limit"),
         );
-        Self { host: host.clone(), shared: Arc::new(SharedQueue { queue, depths: ModelDepths::default() }) }
+        Self {
+            host: host.clone(),
+            shared: Arc::new(SharedQueue { queue, depths: ModelDepths::default(), sharing }),
+        }
+    }
+
+    pub(crate) fn shared_limits(&self) -> &SharedLimits {
+        &self.shared.sharing
+    }
+
+    pub(crate) fn now(&self) -> Mono {
+        self.host.now()
     }
 
     /// Acquires a slot at every level, for the first model whose limits allow it.
@@ -121,7 +138,10 @@ impl LimitQueue {
         if matches!(entered, Some(None)) {
             return Err(Box::new(LimitRefusal { queue_full: Some(FULL_RETRY_AFTER), ..*limited }));
         }
-        let waiter = QueueRequest { resource: contended_limiter(&candidates, self.host.now()), ..waiter };
+        let waiter = QueueRequest {
+            resource: contended_limiter(self.shared_limits(), &candidates, self.host.now()),
+            ..waiter
+        };
         match self.shared.queue.wait(waiter, candidates, || self.wake_waiters()).await {
             WaitResult::Served(passed) => Ok(passed),
             WaitResult::TimedOut => Err(limited),
@@ -140,7 +160,10 @@ impl LimitQueue {
             let common = common
                 .filter(|limit_request| candidates.len() == 1 || limit_request.level != LimitLevel::Model);
             if common.clone().any(|limit_request| full.contains(&Arc::as_ptr(&limit_request.limiter))) {
-                return Err(NotReady { retry_at: None, resource: contended_limiter(candidates, now) });
+                return Err(NotReady {
+                    retry_at: None,
+                    resource: contended_limiter(self.shared_limits(), candidates, now),
+                });
             }
             self.try_acquire(candidates.iter(), now).map_err(|limited| {
                 if limited.can_wait_for_slot() {
@@ -148,7 +171,7 @@ impl LimitQueue {
                     full.extend(limiter.map(|limit_request| Arc::as_ptr(&limit_request.limiter)));
                 }
                 let retry_at = limited.refused.until().filter(|until| *until < Mono::FAR);
-                NotReady { retry_at, resource: contended_limiter(candidates, now) }
+                NotReady { retry_at, resource: contended_limiter(self.shared_limits(), candidates, now) }
             })
         });
         let Some(retry_at) = retry_at else { return };
@@ -163,10 +186,11 @@ impl LimitQueue {
 }
 
 /// The full limiter that a call waits for. That of its first model takes precedence, since other tenants compete for it.
-fn contended_limiter(candidates: &[ModelLimitRequest], now: Mono) -> ResourceId {
+fn contended_limiter(sharing: &SharedLimits, candidates: &[ModelLimitRequest], now: Mono) -> ResourceId {
     let all = || candidates.first().map(|candidate| &candidate.limit_requests).into_iter().flatten();
-    let full =
-        |limit_request: &&LimitRequest| limit_request.limiter.lock().check(now, &limit_request.cost).is_err();
+    let full = |limit_request: &&LimitRequest| {
+        super::shared::check(sharing, &limit_request.limiter.lock(), limit_request.cost, now).is_err()
+    };
     let of_model = all().filter(|limit_request| limit_request.level == LimitLevel::Model);
     of_model.chain(all()).find(full).map_or_else(ResourceId::default, |limit_request| {
         ResourceId(Arc::as_ptr(&limit_request.limiter).addr() as u64)
@@ -268,7 +292,12 @@ mod tests {
 
     impl Room {
         fn new(limits: Limits) -> Self {
-            let limit_queue = LimitQueue::new(&Host::real(), &NodeLimits::default(), &EdgeMetrics::new());
+            let limit_queue = LimitQueue::new(
+                &Host::real(),
+                &NodeLimits::default(),
+                &EdgeMetrics::new(),
+                SharedLimits::default(),
+            );
             Self { hall: limit_queue, gate: Arc::new(Lock::new(Limiter::new(limits))) }
         }
 

@@ -95,6 +95,15 @@ async fn peer_call(
     }
 }
 
+/// Shares limits with the peer. The future does not keep the edge alive.
+fn share(
+    edge: &Edge,
+    origin: &MeshConnection,
+    stream: (FrameSender, FrameReceiver),
+) -> impl Future<Output = ()> + use<> {
+    edge.admission.limit_queue.shared_limits().clone().serve(origin.peer().clone(), stream)
+}
+
 async fn serve_refusal(
     edge: Arc<Edge>,
     origin: MeshConnection,
@@ -170,6 +179,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 drop(host.spawn("capture", serve_capture(edge, origin, sender, receiver)));
             }
             StreamPurpose::Playground(_) => server.spawn_playground(&connection, (sender, receiver)).await,
+            StreamPurpose::Limits(_) => drop(host.spawn("limits", share(&edge, &origin, (sender, receiver)))),
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
                 drop(host.spawn("refusal", serve_refusal(edge, origin, sender, receiver)));

@@ -4,7 +4,7 @@
 //! (`LimitPermits::acquire`); a streaming request that lacks only a concurrency slot queues for one. `hold_budgets`
 //! then holds the request's worst-case cost under every budget that pays for it.
 //!
-//! Everything acquired is a guard that is released on drop. Limits are enforced per edge and work without central.
+//! Everything acquired is a guard that is released on drop. Edges share limits among themselves, without central.
 //! Budgets come last, because credit that is held cannot be spent by other requests.
 
 mod cached;
@@ -133,7 +133,7 @@ impl AdmissionPermit {
     ///
     /// # Errors
     /// [`LimitRefusal`] if that model is at its limit.
-    pub(crate) fn switch_model(
+    pub(crate) async fn switch_model(
         &mut self,
         limit_request: LimitRequest,
         now: Mono,
@@ -141,7 +141,8 @@ impl AdmissionPermit {
         if self.model_limits.as_ref().is_some_and(|model| model.holds_slot_in(&limit_request.limiter)) {
             return Ok(());
         }
-        let (next, _allowance) = self.caller_limits.acquire_more(&[limit_request], now)?;
+        let (mut next, mut allowance) = self.caller_limits.acquire_more(&[limit_request], now)?;
+        next.confirm(&mut allowance).await?;
         if let Some(mut before) = self.model_limits.replace(next) {
             before.settle(0);
         }
@@ -239,38 +240,61 @@ async fn acquire_limits(
             admission,
             &details.route_trace,
             route,
-            model_limit_requests(admission, caller, route, &links),
+            model_limit_requests(admission, caller, route, &links, Vec::new()),
         );
     }
-    let passed =
-        admission.limit_queue.try_acquire(model_limit_requests(admission, caller, route, &links), now);
-    match passed {
-        Err(limited) if route.stream() && limited.can_wait_for_slot() => {
-            let (principal, first) = (caller.principal(), route.first(&links, &[]));
-            let model = first.as_ref().map(|first| &first.model);
-            let waiter = QueueRequest {
-                tenant: principal.tenant.clone(),
-                weight: principal.weight,
-                priority: principal.priority.max(arrival.attribution.priority),
-                until: now + admission.node.limits.queue_timeout_of(model),
-                resource: ResourceId::default(),
-            };
-            let ways = model_limit_requests(admission, caller, route, &links).collect();
-            admission.limit_queue.wait(waiter, model, ways, limited).await
+    // Models that other edges have filled.
+    let mut full = Vec::new();
+    let deadline = || {
+        now + admission
+            .node
+            .limits
+            .queue_timeout_of(route.first(&links, &[]).as_ref().map(|first| &first.model))
+    };
+    loop {
+        let ways = || model_limit_requests(admission, caller, route, &links, full.clone());
+        let passed = admission.limit_queue.try_acquire(ways(), admission.node.host.now());
+        let mut grant = match passed {
+            Err(limited) if route.stream() && limited.can_wait_for_slot() => {
+                let (principal, first) = (caller.principal(), route.first(&links, &[]));
+                let waiter = QueueRequest {
+                    tenant: principal.tenant.clone(),
+                    weight: principal.weight,
+                    priority: principal.priority.max(arrival.attribution.priority),
+                    until: deadline(),
+                    resource: ResourceId::default(),
+                };
+                let (model, ways) = (first.as_ref().map(|first| &first.model), ways().collect());
+                admission.limit_queue.wait(waiter, model, ways, limited).await?
+            }
+            Ok(_) | Err(_) => passed?,
+        };
+        grant.limited_models.extend(&full);
+        let Err(limited) = grant.permits.confirm(&mut grant.rate_limits).await else { return Ok(grant) };
+        // The refusal of a stream is remembered, so it queues in the next round.
+        if route.stream() && limited.can_wait_for_slot() && admission.node.host.now() < deadline() {
+            continue;
         }
-        Ok(_) | Err(_) => passed,
+        let refused =
+            route.first(&links, &grant.limited_models).filter(|_model| limited.level == LimitLevel::Model);
+        let Some(refused) = refused else { return Err(limited) };
+        full.push(refused.index);
+        if route.first(&links, &full).is_none() {
+            return Err(limited);
+        }
     }
 }
 
-/// The limit requests for each reachable model of the route, in order. If no model is reachable, yields one entry for
-/// the other levels.
+/// The limit requests for each reachable model of the route, in order, except those in `before`. If no model is
+/// reachable, yields one entry for the other levels.
 fn model_limit_requests<'a>(
     admission: &'a Admission,
     caller: &'a Caller,
     route: &'a CallRoute,
     links: &'a NodeLinks,
+    mut before: Vec<usize>,
 ) -> impl Iterator<Item = ModelLimitRequest> + 'a {
-    let (mut before, mut ended) = (Vec::new(), false);
+    let mut ended = false;
     std::iter::from_fn(move || {
         let model = if ended { None } else { route.first(links, &before) };
         if ended || (model.is_none() && !before.is_empty()) {

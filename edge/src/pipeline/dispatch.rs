@@ -169,7 +169,7 @@ impl Dispatcher {
         while let Some((mut planned, queue_timeout)) = next {
             let attempt = &planned.attempt;
             let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;
-            let limited = state.acquire_model_limit(route, &attempt.candidate).err();
+            let limited = state.acquire_model_limit(route, &attempt.candidate).await.err();
             if limited.is_some() || !state.renew_provider_holds(attempt).await {
                 let reason =
                     limited.as_ref().map_or(ExclusionReason::HoldNotRenewed, |_| ExclusionReason::ModelLimit);

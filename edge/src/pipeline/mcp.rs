@@ -163,7 +163,8 @@ impl McpRequest<'_> {
     ) -> Response<ResponseBody> {
         // A forwarded request passes admission instead.
         let is_forwarded = matches!(decision, Decision::Forward(_));
-        let _permits = match (!is_forwarded).then(|| self.check_limits(is_request)).transpose() {
+        let checked = if is_forwarded { Ok(None) } else { self.check_limits(is_request).await };
+        let _permits = match checked {
             Ok(permits) => permits,
             Err(refusal) => return self.refuse(refusal),
         };
@@ -186,8 +187,9 @@ impl McpRequest<'_> {
     }
 
     /// A response or a cancellation needs no concurrency slot, because the call that waits for it may have the last.
-    fn check_limits(&mut self, is_request: bool) -> McpResult<Option<LimitPermits>> {
-        match self.edge.admission.check_caller_limits(&self.request.caller) {
+    async fn check_limits(&mut self, is_request: bool) -> McpResult<Option<LimitPermits>> {
+        let checked = self.edge.admission.check_caller_limits(&self.request.caller).await;
+        match checked {
             Ok((permits, _allowance)) => Ok(is_request.then_some(permits)),
             Err(AdmissionError::Limit(limited)) if !is_request && limited.can_wait_for_slot() => Ok(None),
             Err(denied) => Err(self.edge.admission.refuse(&mut self.request, denied).into()),

@@ -76,10 +76,11 @@ impl Edge {
         let pacer = RequestPacer::new(&node, &egress.cpu_gate);
         let replicas = egress::Egress::new(&node.host, egress.clone());
         let router = Arc::new(Router::new(&node, &budgets, replicas.prefixes()));
-        let admission = Arc::new(Admission::new(&node, &router.view, &budgets));
+        let admission = Arc::new(Admission::new(&node, &router.view, &budgets, egress.limits.clone()));
         let reporter = Arc::new(CallReporter::start(&node, config, &router.regions, &budgets, stop));
         let settlement = Arc::new(Settlement::new(&node, &router, &admission, &reporter));
         let dispatcher = Arc::new(Dispatcher::new(&node, &router, replicas, egress, links.clone()));
+        share_limits(&node, &links, &admission, &dispatcher, stop.clone());
         let claims = IdempotencyClient::new(&node.host, &links, &node.snapshots, &budgets);
         let (providers, reply_memory) = (dispatcher.providers(), dispatcher.response_memory().clone());
         Self {
@@ -206,4 +207,33 @@ impl Edge {
     ) -> Result<identity::Caller, identity::AuthError> {
         identity::identify(key, &self.snapshots, self.host.now(), || self.host.wall())
     }
+}
+
+/// Shares limits with other nodes until `stop`.
+fn share_limits(
+    node: &NodeContext,
+    links: &PeerLinks,
+    admission: &Admission,
+    dispatcher: &Dispatcher,
+    stop: StopToken,
+) {
+    let (snapshots, queue) = (node.snapshots.clone(), admission.limit_queue.clone());
+    let pools = [dispatcher.egress().clone(), dispatcher.providers().clone()];
+    let sharing = admission.limit_queue.shared_limits().start(
+        &node.host,
+        links.clone(),
+        node.metrics.shared_limits.clone(),
+        Box::new(move || snapshots.nodes().to_vec()),
+        Box::new(move || {
+            queue.wake_waiters();
+            pools.iter().for_each(egress::Egress::wake_queues);
+        }),
+    );
+    drop(node.host.spawn("shared-limits", async move {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = sharing => {}
+        }
+    }));
 }

@@ -140,7 +140,7 @@ impl CallState {
     ///
     /// # Errors
     /// [`LimitRefusal`] if the model is at its limit.
-    pub(crate) fn acquire_model_limit(
+    pub(crate) async fn acquire_model_limit(
         &mut self,
         route: &CallRoute,
         model: &ModelCandidate,
@@ -150,7 +150,7 @@ impl CallState {
         let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
             return Ok(());
         };
-        open.permit.switch_model(limit_request, open.services.now())
+        open.permit.switch_model(limit_request, open.services.now()).await
     }
 
     /// Records the start of an attempt.

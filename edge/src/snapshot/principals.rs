@@ -115,6 +115,15 @@ impl Principal {
         }
     }
 
+    /// Sets the names under which edges share the limits. A key is compiled again whenever its limits change.
+    fn name_limiters(&self) {
+        let Self { tenant_id, app, key, .. } = self;
+        self.tenant_limiter.lock().subject.get_or_insert_with(|| format!("tenant/{tenant_id}").into());
+        self.app_limiter.lock().subject.get_or_insert_with(|| format!("app/{tenant_id}/{app}").into());
+        let mut limiter = self.key_limiter.lock();
+        limiter.subject = (!limiter.limits().is_unlimited()).then(|| format!("key/{tenant_id}/{key}").into());
+    }
+
     /// Whether a client's address, which may be unknown, is within the allow-lists of the tenant, the app and the key.
     pub(crate) fn allows_address(&self, address: Option<IpAddr>) -> bool {
         let allows = |policy: &CallerPolicy| {
@@ -300,7 +309,7 @@ impl PrincipalIndex {
     fn compile(&self, catalog: &Catalog, key: &Key, key_limiter: SharedLimiter) -> Option<Principal> {
         let tenant = catalog.tenants.get(&key.tenant)?;
         let app = catalog.apps.get(&(key.tenant.clone(), key.app.clone()))?;
-        Some(Principal {
+        let principal = Principal {
             tenant: key.tenant.clone(),
             tenant_id: tenant.id(),
             app: key.app.clone(),
@@ -329,7 +338,9 @@ impl PrincipalIndex {
             guard_model: None,
             is_internal: false,
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
-        })
+        };
+        principal.name_limiters();
+        Some(principal)
     }
 
     fn paying_budgets(&self, key: &Key) -> Vec<Arc<Budget>> {

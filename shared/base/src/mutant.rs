@@ -83,6 +83,8 @@ mutants! {
     ResidencyForgotten,
     /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
+    /// The coordinator of a concurrency limit does not count calls in progress.
+    SharedSlotsUncounted,
     /// A call that a silent node has received is sent elsewhere at once.
     SuspectLinkAbandoned,
     /// A region that was down gets all its calls back at once.

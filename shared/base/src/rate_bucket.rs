@@ -44,6 +44,14 @@ impl RateBucket {
         Self { limit, used, at: self.at.max(now), ..self }
     }
 
+    /// A bucket of the same span and of `limit`, with the least usage that takes `full_in` to refill.
+    #[must_use]
+    pub fn with_state(self, limit: u64, full_in: Duration, now: Mono) -> Self {
+        let used =
+            full_in.as_nanos().saturating_mul(limit.into()).saturating_sub(limit.saturating_sub(1).into());
+        Self { limit, used, at: now, ..self }
+    }
+
     /// The time at which `amount` is allowed if nothing else is taken first: `now` if immediately, [`Mono::FAR`] if
     /// never. An amount above the limit needs a full bucket, and an amount of 0 needs one free unit.
     #[must_use]

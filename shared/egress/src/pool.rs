@@ -11,7 +11,9 @@ pub(crate) mod pauses;
 pub(crate) mod provider;
 mod scrape;
 mod server;
+mod shares;
 pub(crate) mod siblings;
+mod validators;
 pub(crate) mod waiting;
 mod wildcards;
 
@@ -40,7 +42,7 @@ use crate::pool::instance::{InstancePermit, UpstreamInstance};
 use crate::pool::pauses::PauseFeed;
 use crate::pool::provider::{KeySummary, ProviderAccount, UpstreamKey};
 use crate::pool::waiting::{SlotQueue, SlotRequest, TriedTargets};
-use crate::{Credential, HealthProbe, InstanceStatus, MemoryBudget, Origin, UpstreamTls};
+use crate::{Credential, HealthProbe, MemoryBudget, Origin, UpstreamTls};
 
 /// Interval of connection pool maintenance.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
@@ -72,6 +74,8 @@ pub struct EgressOptions {
     pub min_idle: usize,
     /// Size limits and batch aging time of each model's queue.
     pub queue_limits: QueueLimits,
+    /// The limits that this node shares with others.
+    pub limits: crate::SharedLimits,
     /// Metrics of those queues.
     pub queue: QueueMetrics,
     /// Paces the requests that the node starts.
@@ -103,6 +107,7 @@ impl EgressOptions {
             idle_timeout: Duration::from_secs(50),
             max_idle: 256,
             min_idle: 1,
+            limits: crate::SharedLimits::default(),
             queue_limits: QueueLimits { total: 256, per_tenant: 128, batch_aging: Duration::from_secs(10) },
             queue: QueueMetrics::default(),
             cpu_gate: Arc::default(),
@@ -324,6 +329,17 @@ impl Egress {
         accounts
     }
 
+    /// The limits that this node shares with others.
+    #[must_use]
+    pub fn shared_limits(&self) -> &crate::SharedLimits {
+        &self.shared.options.limits
+    }
+
+    /// Lets the queued calls of every model try again.
+    pub fn wake_queues(&self) {
+        self.shared.groups.load().values().for_each(|group| self.shared.dispatch_queue(&group.queue));
+    }
+
     /// Returns the status of every provider key.
     #[must_use]
     pub fn keys(&self) -> Vec<KeySummary> {
@@ -354,6 +370,19 @@ impl Egress {
         };
         groups.values().flat_map(|group| &group.instances).map(status).collect()
     }
+}
+
+/// The status of an instance, as shown to operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InstanceStatus {
+    pub model: ModelName,
+    pub name: Name,
+    /// Whether the instance is in service.
+    pub serving: bool,
+    /// Calls in flight.
+    pub outstanding: u32,
+    /// Idle connections.
+    pub idle: usize,
 }
 
 /// A slot for a call, or the reason why there is none.
@@ -408,7 +437,7 @@ impl EgressState {
         let groups = self.groups.load();
         let instances = groups.get(&request.call.model)?.instances.iter();
         let usable = instances.filter(|member| request.may_use(member) && member.is_in_service());
-        usable.map(|member| member.over_rate_until(request, now)).min().flatten()
+        usable.map(|member| member.over_rate_until(&self.options.limits, request, now)).min().flatten()
     }
 
     pub(crate) fn queue(&self, model: &ModelName) -> Option<Arc<SlotQueue>> {

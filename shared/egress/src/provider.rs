@@ -77,14 +77,7 @@ fn keys(provider: &Provider, secret: impl Fn(&Name) -> Option<String>) -> Vec<Up
     let settings = |config: &ProviderKey| KeySettings {
         name: config.name.clone(),
         weight: config.weight,
-        limits: UpstreamLimits {
-            concurrency: config.concurrency,
-            requests_per_s: config.extra_limits.requests_per_s,
-            streams: config.extra_limits.streams,
-            tokens_per_day: config.extra_limits.tokens_per_day,
-            requests_per_min: config.requests_per_min,
-            tokens_per_min: config.tokens_per_min,
-        },
+        limits: config.limits(),
     };
     provider.keys.iter().filter_map(|config| key(settings(config))).collect()
 }

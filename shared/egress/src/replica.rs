@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use dialect::ApiAdapter;
-use upstream::UpstreamLimits;
 use wire::call::ServeAt;
 use wire::catalog::{Model, Replica};
 
@@ -40,13 +39,6 @@ pub fn replica_upstream(
         credential: None,
         policy: Arc::clone(&replica.policy),
         queue: model.policy.queue,
-        limits: UpstreamLimits {
-            concurrency: replica.concurrency,
-            requests_per_s: replica.requests_per_s,
-            requests_per_min: replica.requests_per_min,
-            tokens_per_min: replica.tokens_per_min,
-            tokens_per_day: replica.policy.tokens_per_day,
-            streams: replica.policy.streams,
-        },
+        limits: replica.limits(),
     })
 }

@@ -2,7 +2,6 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
 use telemetry::trace::TraceContext;
@@ -15,7 +14,7 @@ use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttemp
 use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
-use crate::pool::waiting::{SlotRequest, TriedTargets};
+use crate::pool::waiting::TriedTargets;
 use crate::pool::{EgressState, SlotResult};
 use crate::spans::{AttemptOutcome, AttemptTrace};
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
@@ -82,20 +81,7 @@ impl Egress {
             if now >= timeouts.deadline && !(call.shortened.total && history.last.is_none()) {
                 break;
             }
-            let slot = match shared.acquire(&call, &history.tried, now) {
-                SlotResult::Full { .. } if call.queue_timeout_ms > 0 => {
-                    let until =
-                        (now + Duration::from_millis(call.queue_timeout_ms.into())).min(timeouts.deadline);
-                    // Only a stream queues for a configured rate. Other clients are told when to return.
-                    match shared.over_rate_until(SlotRequest::new(&call, &history.tried), now) {
-                        Some(ready) if !call.stream || ready > until.max(now + MAX_RATE_WAIT) => {
-                            SlotResult::OverRate(ready)
-                        }
-                        Some(_) | None => shared.wait_for_slot(&call, &history.tried, until).await,
-                    }
-                }
-                decided => decided,
-            };
+            let slot = shared.obtain_slot(&call, &history.tried, now, timeouts.deadline).await;
             let now = shared.host.now();
             let permit = match slot {
                 SlotResult::Acquired(permit) => permit,
@@ -306,9 +292,6 @@ fn failure_from_attempt(error: AttemptError, retry_after_ms: Option<u32>) -> Cal
         retry_after_ms,
     }
 }
-
-/// A per-minute rate admits a call within this time. A stream does not queue for a daily limit that is further away.
-const MAX_RATE_WAIT: Duration = Duration::from_secs(60);
 
 /// Retry hint when waiting for calls in flight, whose end cannot be predicted.
 const RETRY_AFTER_MS: u32 = 1_000;

@@ -189,6 +189,12 @@ impl InstanceLimiter {
         ticket.tokens = tokens;
     }
 
+    /// Returns what a call that was not made took from the rates.
+    pub fn refund(&mut self, ticket: &mut InstanceTicket) {
+        self.settle(ticket, 0);
+        self.rates.refund_request();
+    }
+
     /// Releases a slot, and starts a cooldown if the upstream requested one.
     pub fn end(&mut self, health: HealthSignal, now: Mono) {
         self.outstanding = self.outstanding.saturating_sub(1);

@@ -297,6 +297,14 @@ impl KeyPool {
         ticket.tokens = tokens;
     }
 
+    /// Returns what a call that was not made took from the rates.
+    pub fn refund(&mut self, ticket: &mut KeyTicket) {
+        self.settle(ticket, 0);
+        if let Some(key) = self.key_for(ticket) {
+            key.refund_request();
+        }
+    }
+
     /// Releases a slot. Returns the cause if this starts a cooldown. `random` is any random number.
     pub fn end(
         &mut self,

@@ -2,7 +2,7 @@
 //!
 //! The crate has replica selection ([`ReplicaBalancer`]), provider key selection ([`KeyPool`]), provider quota headers
 //! ([`ProviderQuota`]), the [`CircuitBreaker`], failure classification ([`classify_status`], [`classify_fault`]), retry
-//! delays ([`retry_after()`]), the [`WeightedFairQueue`] and the rules of [`registration`]. It performs no
+//! delays ([`retry_after()`]), the [`WeightedFairQueue`], limit [`sharing`] and the rules of [`registration`]. It performs no
 //! I/O: callers pass in outcomes, the time and random numbers.
 
 mod affinity;
@@ -19,6 +19,7 @@ mod regional_speeds;
 pub mod registration;
 mod replicas;
 mod retry_after;
+pub mod sharing;
 mod slow_model;
 mod speed;
 mod tenant_failures;

@@ -8,22 +8,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Concurrency and rate limits, where `None` is unlimited. A rate allows a burst of one full period.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UpstreamLimits {
-    /// Maximum concurrent calls.
-    pub concurrency: Option<u32>,
-    /// Calls per second.
-    pub requests_per_s: Option<u32>,
-    /// Calls per minute.
-    pub requests_per_min: Option<u32>,
-    /// Input and output tokens per minute.
-    pub tokens_per_min: Option<u64>,
-    /// Input and output tokens per 24 hours.
-    pub tokens_per_day: Option<u64>,
-    /// Maximum concurrent streamed calls.
-    pub streams: Option<u32>,
-}
+/// The limits of an instance or a key.
+pub type UpstreamLimits = wire::catalog::Limits;
 
 /// The times at which the per-minute and the per-day limit have replenished a call's tokens.
 pub(crate) type ReplenishedAt = [Mono; 2];
@@ -69,6 +55,13 @@ impl UpstreamRates {
             pace.take(1, now);
         }
         self.tokens.each_mut().map(|pace| pace.as_mut().map_or(now, |pace| pace.take(tokens, now)))
+    }
+
+    /// Returns the request of a call that was not made.
+    pub(crate) fn refund_request(&mut self) {
+        for pace in [&mut self.per_s, &mut self.per_min].into_iter().flatten() {
+            pace.settle(1, 0, Mono::FAR);
+        }
     }
 
     /// Corrects an estimate of `tokens` to `actual`.

@@ -86,13 +86,17 @@ pub struct Limits {
     pub tokens_per_min: Option<u64>,
     /// Input and output tokens per 24 hours, with a burst of that many.
     pub tokens_per_day: Option<u64>,
+    /// The nodes that count together; the mesh's default if absent.
+    #[serde(default)]
+    #[schema(value_type = Option<crate::limits::LimitScope>)]
+    pub scope: base::Since<3, Option<crate::limits::LimitScope>>,
 }
 
 /// A paying customer of the mesh.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     pub name: TenantName,
-    /// Per-edge limits on all calls of the tenant.
+    /// Limits on all calls of the tenant.
     pub limits: Limits,
     /// Maximum time for which an edge may serve the tenant from a configuration that it could not refresh.
     pub max_stale_s: u32,
@@ -118,7 +122,7 @@ pub struct App {
     pub tenant: TenantName,
     /// Unique within the tenant.
     pub name: Name,
-    /// Per-edge limits on the app's calls.
+    /// Limits on the app's calls.
     pub limits: Limits,
     /// Labels and routing settings. They take precedence over the tenant's.
     #[serde(default)]
@@ -134,7 +138,7 @@ pub struct Key {
     pub app: Name,
     /// SHA-256 of the secret.
     pub hash: KeyHash,
-    /// Per-edge limits on the key's calls.
+    /// Limits on the key's calls.
     pub limits: Limits,
     /// The model names that the key may request; `None` allows all.
     pub models: Option<Vec<ModelName>>,
@@ -195,7 +199,7 @@ impl Provider {
 /// The name of a provider's only key when the configuration gives it none.
 pub const DEFAULT_KEY: &str = "default";
 
-/// A provider's key, without its credential. Its limits cover all models together, per central node.
+/// A provider's key, without its credential. Its limits cover all models together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderKey {
     /// Unique within the provider; safe to log.
@@ -224,11 +228,11 @@ pub struct Replica {
     pub url: String,
     /// Maximum concurrent calls; `None` is unlimited.
     pub concurrency: Option<u32>,
-    /// Calls per second from each edge, with a burst of one second's worth.
+    /// Calls per second, with a burst of one second's worth.
     pub requests_per_s: Option<u32>,
-    /// Calls per minute from each edge, with a burst of one minute's worth.
+    /// Calls per minute, with a burst of one minute's worth.
     pub requests_per_min: Option<u32>,
-    /// Input and output tokens per minute from each edge, with a burst of one minute's worth.
+    /// Input and output tokens per minute, with a burst of one minute's worth.
     pub tokens_per_min: Option<u64>,
     /// Whether the replica is called with a credential.
     #[serde(default)]
@@ -289,7 +293,7 @@ pub struct Model {
     /// The provider that serves it through central.
     pub provider: Option<Name>,
     pub timeouts: Timeouts,
-    /// Per-edge limits on the model's calls, across all clients and upstreams.
+    /// Limits on the model's calls, across all clients and upstreams.
     pub limits: Limits,
     /// Deviations of its requests from the dialect. They take precedence over the provider's.
     pub request: Box<RequestOverrides>,

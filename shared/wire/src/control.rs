@@ -69,6 +69,8 @@ pub enum StreamPurpose {
     EdgeQuery(Only<2, ()>),
     /// An edge compares its clock with a central node; see [`crate::clock`].
     Clock(Only<3, ()>),
+    /// Two nodes exchange [`crate::limits::LimitMessage`]s.
+    Limits(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.

@@ -14,6 +14,9 @@ pub struct NodeDirectory {
     pub hosts: BTreeMap<Name, (String, u16)>,
     /// `None` while central cannot sign certificates.
     pub issuer: Option<IssuerTerms>,
+    /// Whether nodes share the limits that have no scope.
+    #[serde(default)]
+    pub shares_limits: base::Since<3, bool>,
 }
 
 /// The revoked certificates of one identity.

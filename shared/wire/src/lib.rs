@@ -22,6 +22,7 @@ pub mod health;
 pub mod idempotency;
 pub mod identity;
 pub mod ledger;
+pub mod limits;
 pub mod playground;
 pub mod prompt;
 pub mod recovery;

@@ -1,5 +1,5 @@
 //! Concurrency limits hold: per tenant, application, key and model at one edge, and per model server for the calls that
-//! an edge of its region sends it.
+//! an edge of its region sends it. With `expect.shared_limits`, they hold for all edges together.
 //!
 //! A call is certainly in progress from its arrival at the only server that received it, until that server has produced
 //! the whole response that the client got, or the client disconnects.
@@ -25,7 +25,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut spans: BTreeMap<(String, u32), CallIntervals> = BTreeMap::new();
     for wait in waits(evidence) {
         let (Some(served), Some(span)) = (wait.served, in_progress(&wait)) else { continue };
-        let (edge, stream) = (&wait.call.edge, wait.call.stream);
+        let all = facts.expect.shared_limits.then_some("all edges");
+        let (edge, stream) = (all.unwrap_or(&wait.call.edge), wait.call.stream);
         let crowd = wait.call.crowd.as_ref().and_then(|tenant| facts.crowds.get(tenant));
         let tenants = crowd.map(|crowd| [crowd.limits, crowd.app_limits, crowd.key_limits]);
         for limits in tenants.into_iter().flatten() {
@@ -38,7 +39,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             spans.entry((format!("{what} for {} at {edge}", served.model), most)).or_default().push(span);
         }
         if let (Some(most), Some(by)) = (facts.rooms.get(&served.server), &served.by) {
-            let name = format!("calls of {by} at {}", served.server);
+            let name = format!("calls of {} at {}", all.unwrap_or(by), served.server);
             spans.entry((name, *most)).or_default().push(span);
         }
     }

@@ -18,7 +18,7 @@ pub struct Crowd {
     /// The share of its calls that say that they are batch.
     #[serde(default)]
     pub batch: Probability,
-    /// Its limits at one edge.
+    /// Its limits.
     #[serde(default)]
     pub limits: LimitsSpec,
     /// Its application's.

@@ -160,6 +160,13 @@ fn limits(own: &mut Limits, wanted: &Limits) {
     own.tokens_per_day = lower(own.tokens_per_day, wanted.tokens_per_day);
     own.concurrency = lower(own.concurrency, wanted.concurrency);
     own.streams = lower(own.streams, wanted.streams);
+    // A wider scope is stricter. An unset one is at most a region, and at least an edge.
+    let rank = |limits: &Limits| {
+        (limits.scope.0.unwrap_or(wire::limits::LimitScope::Region), limits.scope.is_some())
+    };
+    if rank(wanted) > rank(own) {
+        own.scope = wanted.scope;
+    }
 }
 
 /// The lower of two bounds, of which `None` is no bound.

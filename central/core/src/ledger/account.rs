@@ -8,7 +8,7 @@ use base::{Amount, Incarnation, Name, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Budget;
 
-use super::rolling::{RollingBucket, RollingLimit};
+use super::rolling::{RecentSpending, RollingBucket, RollingLimit};
 use crate::LogMs;
 
 /// Identifies a lease holder: one incarnation of an edge.
@@ -109,6 +109,8 @@ pub(super) struct LedgerAccount {
     pub(super) carried: base::Since<3, Amount>,
     /// In a per-user budget, the otherwise empty account of user 0 holds the window's idle users.
     pub(super) idle: base::Since<3, Option<Box<super::idle::IdleUsers>>>,
+    /// Present for a rolling budget that is not per user.
+    recent: base::Since<3, Option<Box<RecentSpending>>>,
 }
 
 /// The amounts of a budget's earlier versions that count against an account's limit.
@@ -165,11 +167,19 @@ impl LedgerAccount {
         self.bucket.map_or_else(|| budget.limit.0.into(), |minted| minted.total)
     }
 
-    /// Refills a rolling budget up to `clock`.
-    pub(super) fn refill(&mut self, limit: Amount, seconds: u32, clock: LogMs) {
-        // A lost holder's credit may still be spent at an unknown time, so it does not count as spent here.
-        let spent = self.totals.settled(&self.holders);
-        self.bucket = Some(RollingBucket::next(self.bucket, RollingLimit { limit, seconds }, spent, clock));
+    /// Refills a rolling budget up to `clock`. `abandoned` credit counts as spent long ago.
+    pub(super) fn refill(&mut self, roll: RollingLimit, is_sliding: bool, abandoned: u128, clock: LogMs) {
+        let (spent, is_new) = (self.totals.settled(&self.holders), self.bucket.is_none());
+        if is_sliding && self.recent.is_none() {
+            self.recent.0 = Some(Box::new(RecentSpending::new(is_new)));
+        }
+        let before = self.recent.0.as_mut().and_then(|recent| recent.record(roll, spent, clock));
+        self.bucket = Some(match before {
+            Some(before) => {
+                RollingBucket::next_sliding(self.bucket, roll, self.committed(), before + abandoned, clock)
+            }
+            None => RollingBucket::next(self.bucket, roll, spent + abandoned, clock),
+        });
     }
 
     /// The spending of a rolling budget that a refill up to `clock` would not replace.
@@ -184,6 +194,7 @@ impl LedgerAccount {
         let spent = self.totals.settled(&self.holders);
         if let Some(bucket) = &mut self.bucket {
             bucket.total = bucket.total.max(spent);
+            self.recent.0 = None;
         }
     }
 
@@ -224,7 +235,7 @@ impl LedgerAccount {
     pub(super) fn restart_bucket(&mut self, roll: RollingLimit, used: Amount, clock: LogMs) {
         let mut bucket = RollingBucket::next(None, roll, self.totals.settled(&self.holders), clock);
         bucket.total -= u128::from(used.0.min(roll.bucket()));
-        self.bucket = Some(bucket);
+        (self.bucket, self.recent.0) = (Some(bucket), None);
     }
 
     /// Known spending: amounts settled at edges, crash charges, overruns, unsettled and written-off credit,

@@ -8,6 +8,7 @@ use wire::catalog::Window;
 use wire::ledger::{CreditGrants, CreditReport, CreditReportRow, GrantRow, WindowState, standing_limit};
 
 use super::account::{HolderId, LedgerAccount, saturating_amount};
+use super::rolling::RollingLimit;
 use super::share::{CreditClaim, share};
 use super::{AccountSlot, BudgetAccounts, EdgeIncarnations, Ledger};
 use crate::LogMs;
@@ -46,7 +47,14 @@ impl Ledger {
             if let Some(budget_accounts) = self.budgets.get_mut(&budget.budget())
                 && !self.recovery.blocks(&budget_accounts.budget.mode)
             {
-                budget_accounts.distribute(budget, self.now, self.clock, &self.edges, &mut responses);
+                // Compaction starts with level 3.
+                budget_accounts.refill(
+                    budget,
+                    (self.now, self.clock),
+                    &self.edges,
+                    self.compaction.is_some(),
+                );
+                budget_accounts.distribute(budget, self.now, &self.edges, &mut responses);
             }
         }
         let mut sums = BTreeMap::new();
@@ -220,20 +228,37 @@ impl BudgetAccounts {
         }
     }
 
+    /// Refills the account of a rolling budget.
+    fn refill(
+        &mut self,
+        id: BudgetId,
+        (now, clock): (WallMs, LogMs),
+        edges: &BTreeMap<Name, EdgeIncarnations>,
+        is_level_3: bool,
+    ) {
+        let Window::Rolling { seconds } = self.budget.window else { return };
+        let Some(window) = self.open_window(now) else { return };
+        let Some(account) = self.accounts.get_mut(&(id.user(), window)) else { return };
+        let roll = RollingLimit { limit: self.budget.limit, seconds };
+        let gone = account.holders.iter().filter(|(holder_id, holder)| {
+            is_level_3
+                && !is_live(holder_id, edges)
+                && now.as_millis().saturating_sub(holder.last_seen.as_millis()) >= roll.span_ms()
+        });
+        let abandoned = gone.map(|(_holder_id, holder)| u128::from(holder.unspent().0)).sum();
+        account.refill(roll, is_level_3 && id.user() == 0, abandoned, clock);
+    }
+
     /// Distributes the open window's pool among the holders with recent requests.
     fn distribute(
         &mut self,
         id: BudgetId,
         now: WallMs,
-        clock: LogMs,
         edges: &BTreeMap<Name, EdgeIncarnations>,
         responses: &mut PendingRows,
     ) {
         let Some(window) = self.open_window(now) else { return };
         let Some(account) = self.accounts.get_mut(&(id.user(), window)) else { return };
-        if let Window::Rolling { seconds } = self.budget.window {
-            account.refill(self.budget.limit, seconds, clock);
-        }
         let limit = account.limit(&self.budget);
         let (holder_ids, claims): (Vec<HolderId>, Vec<CreditClaim>) = account
             .holders

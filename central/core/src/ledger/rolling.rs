@@ -10,6 +10,18 @@
 //! So for any span: spent at its end − spent at its start ≤ minted at its end − (minted at its start − b) ≤ b + r ·
 //! span ≤ limit, no matter which edges hold the credit meanwhile. Time is the log clock, which never runs ahead of real
 //! time.
+//!
+//! That bucket stops refilling while long calls or lost edges hold its credit. From level 3, [`RecentSpending`] therefore
+//! gives the guarantee, and the bucket only spreads grants: it refills at the whole rate from when credit is granted.
+//!
+//! ```text
+//! minted ≤ granted + b,   minted ≤ spent a span ago + limit
+//! ```
+//!
+//! End users' accounts keep the first form, which needs no history. In both, the credit of an edge that has been gone
+//! for a span counts as spent before that span.
+
+use std::collections::VecDeque;
 
 use base::Amount;
 use serde::{Deserialize, Serialize};
@@ -18,6 +30,9 @@ use crate::LogMs;
 
 /// The bucket's capacity is the limit divided by this.
 const BUCKET_DIVISOR: u64 = 5;
+
+/// A span's spending is recorded in this many steps.
+const HISTORY_STEPS: u64 = 60;
 
 /// The limit of a rolling budget.
 #[derive(Clone, Copy, Debug)]
@@ -33,9 +48,9 @@ impl RollingLimit {
         self.limit.0.div_ceil(BUCKET_DIVISOR)
     }
 
-    const fn span_ms(self) -> u128 {
+    pub(super) const fn span_ms(self) -> u64 {
         let seconds = if self.seconds == 0 { 1 } else { self.seconds };
-        seconds as u128 * 1_000
+        seconds as u64 * 1_000
     }
 }
 
@@ -52,18 +67,71 @@ pub(super) struct RollingBucket {
 impl RollingBucket {
     /// Refills the bucket up to `clock`, given the known spending at that time.
     pub(super) fn next(before: Option<Self>, roll: RollingLimit, spent: u128, clock: LogMs) -> Self {
-        let ceiling = spent + u128::from(roll.bucket());
+        Self::refilled(before, roll, roll.limit.0 - roll.bucket(), spent + u128::from(roll.bucket()), clock)
+    }
+
+    /// Refills the bucket at the whole rate, given the credit that is granted and not returned, and the spending a span ago.
+    pub(super) fn next_sliding(
+        before: Option<Self>,
+        roll: RollingLimit,
+        committed: u128,
+        spent_before: u128,
+        clock: LogMs,
+    ) -> Self {
+        let ceiling = (committed + u128::from(roll.bucket())).min(spent_before + u128::from(roll.limit.0));
+        let next = Self::refilled(before, roll, roll.limit.0, ceiling, clock);
+        // Returned credit does not add to a full bucket.
+        Self { total: next.total.min(ceiling.max(committed)), ..next }
+    }
+
+    fn refilled(
+        before: Option<Self>,
+        roll: RollingLimit,
+        per_span: u64,
+        ceiling: u128,
+        clock: LogMs,
+    ) -> Self {
         let Some(before) = before else {
             return Self { total: ceiling, at: clock, remainder: 0 };
         };
         let elapsed_ms = u128::from(clock.0.saturating_sub(before.at.0));
-        let parts = u128::from(roll.limit.0 - roll.bucket()) * elapsed_ms + before.remainder;
-        let (more, remainder) = (parts / roll.span_ms(), parts % roll.span_ms());
+        let parts = u128::from(per_span) * elapsed_ms + before.remainder;
+        let (more, remainder) = (parts / u128::from(roll.span_ms()), parts % u128::from(roll.span_ms()));
         let total = before.total.saturating_add(more);
         // A full bucket carries no fraction over. Lowering the limit does not take back minted credit.
         let (total, remainder) =
             if total >= ceiling { (ceiling.max(before.total), 0) } else { (total, remainder) };
         Self { total, at: before.at.max(clock), remainder }
+    }
+}
+
+/// An account's total spending at times within the last span.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecentSpending {
+    /// The spending a span ago; `None` until the record is that old.
+    before: Option<u128>,
+    /// The end of each step that had a report, and the spending known by then.
+    steps: VecDeque<(LogMs, u128)>,
+}
+
+impl RecentSpending {
+    pub(super) fn new(is_new_account: bool) -> Self {
+        Self { before: is_new_account.then_some(0), steps: VecDeque::new() }
+    }
+
+    /// Records the spending at `clock`. Returns the spending a span ago, or a little earlier.
+    pub(super) fn record(&mut self, roll: RollingLimit, spent: u128, clock: LogMs) -> Option<u128> {
+        match self.steps.back_mut() {
+            Some((end, known)) if clock < *end => *known = spent,
+            Some(_) | None => {
+                self.steps.push_back((LogMs(clock.0.saturating_add(roll.span_ms() / HISTORY_STEPS)), spent))
+            }
+        }
+        while self.steps.front().is_some_and(|(end, _known)| clock.0.saturating_sub(end.0) >= roll.span_ms())
+        {
+            self.before = self.steps.pop_front().map(|(_end, known)| known);
+        }
+        self.before.map(|before| before.min(spent))
     }
 }
 
@@ -85,7 +153,41 @@ mod tests {
         assert_eq!(RollingBucket::next(Some(used), roll, 20, LogMs(0)), used);
     }
 
+    #[test]
+    fn held_credit_does_not_stop_the_refill_and_steady_load_gets_nearly_the_whole_limit() {
+        let roll = RollingLimit { limit: Amount(6_000), seconds: 60 };
+        let first = RollingBucket::next_sliding(None, roll, 0, 0, LogMs(0));
+        assert_eq!(RollingBucket::next_sliding(Some(first), roll, 1_200, 0, LogMs(10_000)).total, 2_200);
+        let (mut bucket, mut recent) = (first, RecentSpending::new(true));
+        for clock in (0..600_000).step_by(250).map(LogMs) {
+            let before = recent.record(roll, bucket.total, clock).unwrap();
+            bucket = RollingBucket::next_sliding(Some(bucket), roll, bucket.total, before, clock);
+        }
+        assert!((54_000..=60_000).contains(&bucket.total), "{bucket:?}");
+    }
+
     proptest! {
+        /// Takes all credit, and spends it at any later time.
+        #[test]
+        fn no_span_exceeds_the_limit_however_long_credit_is_held(
+            limit in 1u64..5_000,
+            steps in prop::collection::vec((0u64..20_000, 0u64..3_000, any::<bool>()), 1..80),
+        ) {
+            let roll = RollingLimit { limit: Amount(limit), seconds: 60 };
+            let (mut bucket, mut recent, mut now) = (None, RecentSpending::new(true), 0u64);
+            let (mut granted, mut spent, mut history) = (0u128, 0u128, Vec::new());
+            for (pause, wish, spends) in steps {
+                now += pause;
+                let before = recent.record(roll, spent, LogMs(now)).unwrap();
+                let next = RollingBucket::next_sliding(bucket, roll, granted, before, LogMs(now));
+                (bucket, granted) = (Some(next), next.total);
+                history.push((now, spent));
+                spent += if spends { u128::from(wish).min(granted - spent) } else { 0 };
+                let first = history.iter().find(|(at, _spent)| now - at <= 60_000).unwrap();
+                prop_assert!(spent - first.1 <= u128::from(limit));
+            }
+        }
+
         /// Spends all or part of the available credit at arbitrary intervals. No span may exceed the limit.
         #[test]
         fn no_span_spends_more_than_the_limit(

@@ -12,6 +12,7 @@ use wire::catalog::policy::{CallerPolicy, TenantPolicy};
 use wire::catalog::storage::TenantStorage;
 use wire::catalog::{App, Limits, Tenant, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
+use wire::limits::LimitScope;
 
 use super::scalar::{FLAG, MODEL_NAME, NAME, Scalar, TENANT_NAME, U32, U64, either};
 use super::shape::Shape::{List, OneOf};
@@ -26,6 +27,7 @@ pub(super) const LIMIT_FIELDS: [&str; 6] =
     ["requests_per_s", "concurrency", "streams", "requests_per_min", "tokens_per_min", "tokens_per_day"];
 
 pub(super) const PRIORITY: Scalar<Priority> = choice!(Priority, "a priority", either);
+pub(super) const LIMIT_SCOPE: Scalar<LimitScope> = choice!(LimitScope, "a scope", either);
 const PROVIDER_TOOL: Scalar<ProviderTool> = choice!(ProviderTool, "a kind of tool", either);
 const FALLBACK: Scalar<IdempotencyFallback> =
     Scalar { shape: OneOf(&["refuse", "local"]), parse: fallback, export: |one| one.as_str().into() };
@@ -141,4 +143,6 @@ section! {
     tokens_per_min: optional(U64);
     /// Input and output tokens per 24 hours. Default: unlimited.
     tokens_per_day: optional(U64);
+    /// Whose requests count together. Default: `region`.
+    scope: optional(LIMIT_SCOPE);
 }

@@ -133,6 +133,8 @@ section! {
     streams: optional(POSITIVE);
     /// Tokens per 24 hours, across all models. Default: unlimited.
     tokens_per_day: optional(INTEGER.parsed_by(positive::<u64>));
+    /// Whose requests count together towards its limits. Default: `mesh`.
+    limit_scope: optional(principals::LIMIT_SCOPE);
 }
 
 /// Parses a secret, and checks it against the authentication scheme if that was parsed.

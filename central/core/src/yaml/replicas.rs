@@ -59,13 +59,13 @@ section! {
     region: required(REGION_NAME);
     /// Root of the API, without `/v1`, `/v1beta` or an operation's path.
     url: required(STRING);
-    /// Requests in progress, per edge. Default: unlimited.
+    /// Requests in progress. Default: unlimited.
     concurrency: optional(U32);
-    /// Requests per second, per edge. Default: unlimited.
+    /// Requests per second. Default: unlimited.
     requests_per_s: optional(U32);
-    /// Requests per minute, per edge. Default: unlimited.
+    /// Requests per minute. Default: unlimited.
     requests_per_min: optional(U32);
-    /// Input and output tokens per minute, per edge. Default: unlimited.
+    /// Input and output tokens per minute. Default: unlimited.
     tokens_per_min: optional(U64);
     policy: flatten(ReplicaPolicy, policy(fields));
     /// The server's API key. Stored encrypted. Default: unchanged.
@@ -110,10 +110,12 @@ section! {
     tags: custom(MapOf(&TEXT), fields.entries("tags", tag, tag), |tags| map_json(tags, STRING.export));
     /// Gets requests only while the others are down or full.
     standby: or(FLAG, false);
-    /// Streams in progress, per edge. Default: unlimited.
+    /// Streams in progress. Default: unlimited.
     streams: optional(POSITIVE);
-    /// Tokens per 24 hours, per edge. Default: unlimited.
+    /// Tokens per 24 hours. Default: unlimited.
     tokens_per_day: optional(INTEGER.parsed_by(positive::<u64>));
+    /// Whose requests count together towards its limits. Default: `mesh`.
+    limit_scope: optional(principals::LIMIT_SCOPE);
     /// Makes each of these DNS records of the URL's host a replica with these settings. `ip` is A and AAAA.
     discover: optional(choice!(DnsRecords, "a kind of DNS record", one_of));
     registration: computed(Some(None));

@@ -69,24 +69,27 @@ pub(crate) struct CreateKeyArgs {
     /// Time zone in which the budget's days, weeks and months start [default: UTC]
     #[arg(long, value_name = "ZONE", requires = "budget")]
     pub(crate) budget_time_zone: Option<String>,
-    /// Requests per second at each edge
+    /// Requests per second
     #[arg(long, value_name = "N")]
     pub(crate) requests_per_s: Option<u32>,
-    /// Requests per minute at each edge
+    /// Requests per minute
     #[arg(long, value_name = "N")]
     pub(crate) requests_per_min: Option<u32>,
-    /// Tokens per minute at each edge
+    /// Tokens per minute
     #[arg(long, value_name = "N")]
     pub(crate) tokens_per_min: Option<u64>,
-    /// Tokens per 24 hours at each edge
+    /// Tokens per 24 hours
     #[arg(long, value_name = "N")]
     pub(crate) tokens_per_day: Option<u64>,
-    /// Requests in progress at each edge
+    /// Requests in progress
     #[arg(long, value_name = "N")]
     pub(crate) concurrency: Option<u32>,
-    /// Streams in progress at each edge
+    /// Streams in progress
     #[arg(long, value_name = "N")]
     pub(crate) streams: Option<u32>,
+    /// Whose requests count together towards these limits; by default, those of a region
+    #[arg(long, value_name = "SCOPE", value_parser = ["edge", "region", "mesh"])]
+    pub(crate) limit_scope: Option<String>,
     #[command(flatten)]
     pub(crate) issue: IssueSecretArgs,
     #[command(flatten)]

@@ -51,6 +51,9 @@ fn create_request(options: &CreateKeyArgs) -> CreateKeyRequest {
         tokens_per_day: options.tokens_per_day,
         concurrency: options.concurrency,
         streams: options.streams,
+        scope: wire::limits::LimitScope::ALL
+            .into_iter()
+            .find(|scope| options.limit_scope.as_deref() == Some(scope.as_str())),
     };
     let budget = options.budget.clone().map(|limit| KeyBudget {
         limit: Value::String(limit),

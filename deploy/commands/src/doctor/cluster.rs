@@ -49,6 +49,10 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if let Ok(summary) = admin.get::<LiveSummary>("/v1/live").await {
             configuration(summary, is_local, findings);
         }
+        // A node of an earlier release has no such route.
+        if let Ok(limits) = admin.get::<central::api::LimitsResponse>("/v1/limits").await {
+            limit_default(limits, &status, findings);
+        }
         super::replicas::check(&admin.get("/v1/regions").await?, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
@@ -79,6 +83,26 @@ fn configuration(summary: LiveSummary, is_local: bool, findings: &mut Findings) 
             findings.problem(Area::Configuration, message, item.fix);
         }
     }
+}
+
+fn limit_default(limits: central::api::LimitsResponse, status: &StatusResponse, findings: &mut Findings) {
+    if limits.default == central::api::LimitDefault::Shared || limits.unscoped == 0 {
+        return;
+    }
+    let is_single = status.members.len() <= 1 && status.edges.iter().filter(|edge| !edge.left).count() <= 1;
+    let first = if status.level < wire::limits::SHARING_LEVEL {
+        "upgrade every node, run `portolan level 3`, and then "
+    } else {
+        ""
+    };
+    let message =
+        "limits count per edge, so each further edge raises them; objects whose limits have no scope";
+    findings.add(
+        if is_single { Severity::Ok } else { Severity::Warning },
+        Area::Configuration,
+        format!("{message}: {}", limits.unscoped),
+        format!("{first}run `portolan limits --default shared`, or give each limit a scope"),
+    );
 }
 
 fn listener_certificates(status: &StatusResponse, findings: &mut Findings) {

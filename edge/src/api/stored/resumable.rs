@@ -145,7 +145,7 @@ fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(TenantId, BodyBu
 /// Resumes the stream named by a request's `Last-Event-ID`.
 pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
     let (admission, caller) = (&endpoint.edge.admission, endpoint.caller()?);
-    admission.count_repeat(&caller).map_err(|denied| admission.reject(denied, ClientApi::Openai))?;
+    admission.count_repeat(&caller).await.map_err(|denied| admission.reject(denied, ClientApi::Openai))?;
     let named = endpoint.head.headers.get("last-event-id").and_then(|id| {
         let mut parts = id.to_str().ok()?.splitn(3, '/');
         Some((

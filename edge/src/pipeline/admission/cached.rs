@@ -15,7 +15,7 @@ impl Admission {
         request: &mut CallRequest,
     ) -> Result<AdmissionPermit, Rejection> {
         let (caller_limits, rate_limits) =
-            self.check_caller_limits(&request.caller).map_err(|denied| self.refuse(request, denied))?;
+            self.check_caller_limits(&request.caller).await.map_err(|denied| self.refuse(request, denied))?;
         let held = self.budgets.hold(request.arrival.request, billing_identity(self, request), &[]).await;
         Ok(AdmissionPermit {
             hold: Some(held.map_err(|error| self.refuse(request, AdmissionError::Budget(error, None)))?),

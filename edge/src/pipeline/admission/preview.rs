@@ -23,10 +23,14 @@ pub(super) fn check_limits(
     candidates: impl Iterator<Item = ModelLimitRequest>,
 ) -> Result<LimitGrant, Box<LimitRefusal>> {
     let (now, mut limited_models, mut refusal) = (admission.node.host.now(), Vec::new(), None);
+    let sharing = admission.limit_queue.shared_limits();
     for candidate in candidates {
         let (mut model, mut others) = (None, None);
         for request in &candidate.limit_requests {
-            match (request.limiter.lock().check(now, &request.cost), request.level) {
+            match (
+                crate::limits::shared::check(sharing, &request.limiter.lock(), request.cost, now),
+                request.level,
+            ) {
                 (Ok(()), _) => {}
                 (Err(refused), LimitLevel::Model) => model = Some(refused),
                 (Err(refused), level) => others = others.or(Some((level, refused))),

@@ -2,37 +2,73 @@
 
 use base::{ModelName, Tokens};
 use edge_core::limits::{Cost, LimitExceeded};
+use egress::{SharePermit, ShareRequest};
+use wire::catalog::Limits;
 
 use super::{Admission, AdmissionError, LimitLevel};
 use crate::identity::Caller;
-use crate::limits::{LimitRefusal, RateLimitStatus};
+use crate::limits::{LimitRefusal, RateLimitStatus, shared};
 use crate::pipeline::request::CallRequest;
 use crate::rejection::Rejection;
 use crate::snapshot::SharedLimiter;
 
 impl Admission {
-    pub(crate) fn admit_replay(&self, request: &mut CallRequest) -> Result<(), Rejection> {
-        self.count_repeat(&request.caller).map_err(|denied| self.refuse(request, denied))
+    pub(crate) async fn admit_replay(&self, request: &mut CallRequest) -> Result<(), Rejection> {
+        self.count_repeat(&request.caller).await.map_err(|denied| self.refuse(request, denied))
     }
 
     /// Counts a request for an earlier response. Token rates do not apply, since that response may have used them up.
-    pub(crate) fn count_repeat(&self, caller: &Caller) -> Result<(), AdmissionError> {
-        self.count_request(caller, None)
+    pub(crate) async fn count_repeat(&self, caller: &Caller) -> Result<(), AdmissionError> {
+        self.count_request(caller, None).await
     }
 
     /// Counts a further response in a session with `model`.
-    pub(crate) fn count_turn(&self, caller: &Caller, model: &ModelName) -> Result<(), AdmissionError> {
-        self.count_request(caller, Some(model))
+    pub(crate) async fn count_turn(&self, caller: &Caller, model: &ModelName) -> Result<(), AdmissionError> {
+        self.count_request(caller, Some(model)).await
     }
 
     /// Counts the tokens of a session's response.
     pub(crate) fn count_tokens(&self, caller: &Caller, model: &ModelName, Tokens(tokens): Tokens) {
         for limiter in limiters(caller, Some(model)).map(|(_level, limiter)| limiter).chain([&self.limiter]) {
             limiter.lock().charge(self.node.host.now(), Cost { tokens, ..Cost::default() });
+            if let Some(mut share) = self.reserve_rates(limiter, Cost::default(), true) {
+                share.settle(tokens);
+            }
         }
     }
 
-    fn count_request(&self, caller: &Caller, model: Option<&ModelName>) -> Result<(), AdmissionError> {
+    async fn count_request(&self, caller: &Caller, model: Option<&ModelName>) -> Result<(), AdmissionError> {
+        let cost = Cost { is_new_call: true, ..Cost::default() };
+        let mut shares: Vec<_> = limiters(caller, model)
+            .filter_map(|(level, limiter)| Some((level, self.reserve_rates(limiter, cost, model.is_some())?)))
+            .collect();
+        for (level, share) in &mut shares {
+            let refused =
+                Box::pin(share.confirm()).await.err().map(|refusal| (*level, shared::exceeded(refusal)));
+            if let Some(refusal) = LimitRefusal::of(None, refused, RateLimitStatus::default()) {
+                return Err(AdmissionError::Limit(refusal));
+            }
+        }
+        self.count_locally(caller, model)?;
+        shares.iter_mut().for_each(|(_level, share)| share.settle(0));
+        Ok(())
+    }
+
+    fn reserve_rates(
+        &self,
+        limiter: &SharedLimiter,
+        cost: Cost,
+        with_tokens: bool,
+    ) -> Option<Box<SharePermit>> {
+        let limiter = limiter.lock();
+        let mut limits = Limits { concurrency: None, ..*limiter.limits() };
+        if !with_tokens {
+            (limits.tokens_per_min, limits.tokens_per_day) = (None, None);
+        }
+        self.limit_queue.shared_limits().reserve(&ShareRequest { limits, ..shared::request(&limiter, cost)? })
+    }
+
+    fn count_locally(&self, caller: &Caller, model: Option<&ModelName>) -> Result<(), AdmissionError> {
         let (now, cost) = (self.node.host.now(), Cost { is_new_call: true, ..Cost::default() });
         let mut locked: Vec<_> =
             limiters(caller, model).map(|(level, limiter)| (level, limiter.lock())).collect();

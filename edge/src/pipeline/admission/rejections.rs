@@ -43,7 +43,7 @@ pub(crate) fn limit_rejection(limited: &LimitRefusal, now: Mono) -> Rejection {
         LimitLevel::Tenant => "your tenant",
         LimitLevel::App => "your application",
         LimitLevel::Key => "this API key",
-        LimitLevel::Model => "this model on this node",
+        LimitLevel::Model => "this model",
     };
     let code = |defaults| match limited.level {
         LimitLevel::Node => Code::Overloaded,

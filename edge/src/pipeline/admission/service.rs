@@ -36,12 +36,17 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub(crate) fn new(node: &Arc<NodeContext>, view: &LinkView, budgets: &Budgets) -> Self {
+    pub(crate) fn new(
+        node: &Arc<NodeContext>,
+        view: &LinkView,
+        budgets: &Budgets,
+        sharing: egress::SharedLimits,
+    ) -> Self {
         Self {
             node: Arc::clone(node),
             view: view.clone(),
             limiter: Arc::new(Lock::new(Limiter::new(node.limits.limits))),
-            limit_queue: LimitQueue::new(&node.host, &node.limits, &node.metrics),
+            limit_queue: LimitQueue::new(&node.host, &node.limits, &node.metrics, sharing),
             scenarios: ScenarioLimiter::default(),
             budgets: budgets.clone(),
         }
@@ -96,7 +101,7 @@ impl Admission {
     ///
     /// # Errors
     /// [`AdmissionError`] if a limit is reached.
-    pub(crate) fn check_caller_limits(
+    pub(crate) async fn check_caller_limits(
         &self,
         caller: &Caller,
     ) -> Result<(LimitPermits, RateLimitStatus), AdmissionError> {
@@ -111,9 +116,10 @@ impl Admission {
             limit_request(LimitLevel::App, &principal.app_limiter),
             limit_request(LimitLevel::Key, &principal.key_limiter),
         ];
-        let (mut permits, allowance) =
+        let (mut permits, mut allowance) =
             LimitPermits::acquire(&self.limit_queue, &limit_requests, self.node.host.now())
                 .map_err(AdmissionError::Limit)?;
+        permits.confirm(&mut allowance).await.map_err(AdmissionError::Limit)?;
         permits.settle(0);
         Ok((permits, allowance))
     }

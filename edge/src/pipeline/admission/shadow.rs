@@ -34,9 +34,10 @@ impl Admission {
             return Err(ShadowRefusal::Budget);
         }
         let limit_request = model_limit_request(caller, route, &model);
-        let (model_limits, _allowance) =
+        let (mut model_limits, mut allowance) =
             LimitPermits::acquire(&self.limit_queue, limit_request.as_slice(), self.node.host.now())
                 .map_err(|_limited| ShadowRefusal::Busy)?;
+        model_limits.confirm(&mut allowance).await.map_err(|_limited| ShadowRefusal::Busy)?;
         let (hold_amounts, identity) = (route.hold_amounts(), billing_identity(self, request));
         let hold = self
             .budgets

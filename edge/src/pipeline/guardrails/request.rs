@@ -77,7 +77,7 @@ async fn apply(
     if is_counted {
         if checked.is_err() {
             // A refused request counts towards the rate limits, or a client could keep the guards busy for free.
-            drop(admission.check_caller_limits(caller));
+            drop(admission.check_caller_limits(caller).await);
         }
         let body = checked.as_ref().ok().and_then(Option::as_ref).unwrap_or_else(|| call.client_body());
         policy.log_call(call, body, checked.is_err()).await;

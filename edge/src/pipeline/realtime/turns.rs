@@ -65,10 +65,10 @@ impl RealtimeRelay {
             return Err(Rejection::new(Code::BudgetExceeded, why));
         }
         if is_unrequested {
-            self.count_turn()?;
+            self.count_turn().await?;
         }
         if is_requested {
-            if let Err(limited) = self.count_turn() {
+            if let Err(limited) = self.count_turn().await {
                 self.session.refuse_next_request();
                 return Ok(Some(limited));
             }
@@ -151,13 +151,14 @@ impl RealtimeRelay {
         Ok(())
     }
 
-    fn count_turn(&mut self) -> Result<(), Rejection> {
+    async fn count_turn(&mut self) -> Result<(), Rejection> {
         if std::mem::take(&mut self.policy.is_first_turn) {
             return Ok(());
         }
         let (admission, model) = (&self.edge.admission, &self.policy.upstream.attempt.candidate.model.name);
         admission
             .count_turn(&self.policy.caller, model)
+            .await
             .map_err(|denied| admission.reject(denied, ClientApi::Openai))
     }
 }

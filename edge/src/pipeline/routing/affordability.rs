@@ -45,7 +45,7 @@ impl CallRoute {
         let payer = self.payers.iter().find(|payer| payer.id() == budget);
         self.bounds.iter().filter_map(move |(model, bound)| {
             let payer = payer.filter(|payer| payer.pays_for(*model))?;
-            Some((*model, bound.amount(payer.budget.unit)?))
+            Some((*model, bound.hold(&payer.budget)?))
         })
     }
 }

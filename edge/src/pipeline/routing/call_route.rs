@@ -68,7 +68,7 @@ impl CallRoute {
         let priced = if base::mutant!(FirstModelHeld) { 1 } else { self.bounds.len() };
         let most = |payer: &PayingBudget| {
             let paid = self.bounds.iter().filter(|(model, _)| payer.pays_for(*model));
-            paid.take(priced).filter_map(|(_, bound)| bound.amount(payer.budget.unit)).max()
+            paid.take(priced).filter_map(|(_, bound)| bound.hold(&payer.budget)).max()
         };
         self.payers.iter().filter_map(|payer| Some((payer.id(), most(payer)?))).collect()
     }

@@ -42,7 +42,7 @@ impl CallRoute {
         let holds = paid.filter_map(|candidate| {
             let size = call.size(&candidate.model);
             let size = CallSize { cap: Some(size.cap.map_or(cap, |given| given.min(cap))), ..size };
-            CostBound::of(&size, call.operation(), &candidate.model, true, self.at).amount(payer.budget.unit)
+            CostBound::of(&size, call.operation(), &candidate.model, true, self.at).hold(&payer.budget)
         });
         holds.max()
     }

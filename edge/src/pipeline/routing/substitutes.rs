@@ -104,7 +104,7 @@ impl CallRoute {
     pub(crate) fn economize(&mut self, budget: BudgetId) -> bool {
         let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget) else { return false };
         let amounts = self.bounds.iter().map(|(model, bound)| {
-            (*model, bound.amount(payer.budget.unit).filter(|_amount| payer.pays_for(*model)))
+            (*model, bound.hold(&payer.budget).filter(|_amount| payer.pays_for(*model)))
         });
         let most = amounts.clone().filter_map(|(_model, amount)| amount).max();
         let (dearest, cheaper): (Vec<_>, Vec<_>) = amounts.partition(|(_model, amount)| *amount == most);

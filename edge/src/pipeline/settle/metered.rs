@@ -69,7 +69,8 @@ impl CostMeter {
             .as_ref()
             .filter(|_| open.details.stream && open.arrival.operation.is_capped())?;
         let held = |payer: &PayingBudget| {
-            let strict = matches!(payer.budget.mode, BudgetMode::Strict);
+            let strict =
+                matches!(payer.budget.mode, BudgetMode::Strict) && !payer.budget.is_provider_token_rate();
             let (_id, held) = open.hold_amounts().iter().find(|(id, _held)| strict && *id == payer.id())?;
             Some((payer.id(), payer.budget.unit, *held))
         };

@@ -274,7 +274,7 @@ impl OpenCall {
         let permit = &mut self.permit;
         for payer in permit.payers.iter().filter(|payer| payer.is_of_provider()) {
             permit.hold.iter_mut().for_each(|hold| hold.release_part(payer.id()));
-            let needed = bound.amount(payer.budget.unit).filter(|_| payer.pays_for(attempt.candidate.index));
+            let needed = bound.hold(&payer.budget).filter(|_| payer.pays_for(attempt.candidate.index));
             let held = permit.hold_amounts.iter_mut().find(|(budget, _amount)| *budget == payer.id());
             if let Some(((_budget, held), needed)) = held.zip(needed) {
                 *held = needed;

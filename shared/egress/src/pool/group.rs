@@ -109,7 +109,7 @@ impl InstanceGroup {
         let mut replicas = self.replicas.lock();
         let (mut free, mut best, mut blocked, mut due) =
             (Vec::new(), None::<Availability>, None::<KeyBlock>, None::<&Arc<UpstreamInstance>>);
-        let mut slow = None;
+        let (mut slow, limits) = (None, &shared.options.limits);
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
             let has_probe = member.has_probe();
             let is_untested = !has_probe
@@ -120,7 +120,7 @@ impl InstanceGroup {
                 breaker.abandon(breaker.generation(), now);
             }
             if breaker.is_open_for_slowness()
-                && member.availability(request, now) == Ok(Some(Availability::Free))
+                && member.availability(limits, request, now) == Ok(Some(Availability::Free))
             {
                 slow = Some(member.index());
                 if has_probe {
@@ -134,7 +134,7 @@ impl InstanceGroup {
                 Some(_) if now < breaker.next_probe() => {
                     Ok(Some(Availability::Ejected { until: breaker.next_probe() }))
                 }
-                Some(_) | None => member.availability(request, now),
+                Some(_) | None => member.availability(limits, request, now),
             };
             match availability {
                 Ok(Some(Availability::Free)) if breaker.tripped().is_some() => {

@@ -297,6 +297,9 @@ impl EgressState {
             if !follows_call && member.server().lock().kind.is_none() {
                 Box::pin(shared.identify(&member)).await;
             }
+            if member.has_probe() && !permit.confirm(call.tokens).await {
+                return;
+            }
             let sent = if member.has_probe() { shared.send_probe(permit, &call, body).await } else { Ok(()) };
             let failure = sent
                 .err()

@@ -7,7 +7,6 @@ use std::time::Duration;
 use base::{Mono, Name, RequestId, TenantName, Usage};
 use http::HeaderMap;
 use runtime::Lock;
-use schema::SchemaValidator;
 use upstream::{
     Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason,
     ModelSpeed, ProviderQuota, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
@@ -20,34 +19,22 @@ use crate::pool::connections::ConnectionPool;
 use crate::pool::health::HealthCheckTasks;
 use crate::pool::provider::{KeyPermit, ProviderAccount};
 use crate::pool::server::ServerFacts;
+use crate::pool::shares::InstanceShares;
+use crate::pool::validators::SchemaValidators;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
 use crate::pool::wildcards::MatchedName;
-use crate::{Credential, Origin, Upstream};
+use crate::{Credential, Origin, SharePermit, SharedLimits, Upstream};
 
 /// One server of one model.
 #[derive(Debug)]
 pub(crate) struct UpstreamInstance {
     pub(crate) spec: Upstream,
     pub(crate) validators: SchemaValidators,
+    shares: InstanceShares,
     /// The provider account, if the instance uses keys.
     account: Option<Arc<ProviderAccount>>,
     /// Survives configuration changes, so that calls that started earlier still count.
     runtime: Arc<InstanceRuntime>,
-}
-
-/// The compiled JSON Schemas of the model. Central rejects schemas that do not compile.
-#[derive(Debug)]
-pub(crate) struct SchemaValidators {
-    pub(crate) request: Option<SchemaValidator>,
-    pub(crate) response: Option<SchemaValidator>,
-}
-
-impl SchemaValidators {
-    fn of(spec: &Upstream) -> Self {
-        let [request, response] = [&spec.schema.request, &spec.schema.response]
-            .map(|text| SchemaValidator::new(text.as_ref()?).ok());
-        Self { request, response }
-    }
 }
 
 /// The mutable state of one upstream instance: its limiter, connections and health checks.
@@ -72,6 +59,7 @@ impl UpstreamInstance {
         let state = Lock::new(upstream::InstanceLimiter::new(&spec.limits));
         Self {
             validators: SchemaValidators::of(&spec),
+            shares: InstanceShares::of(&spec),
             spec,
             account,
             runtime: Arc::new(InstanceRuntime {
@@ -94,7 +82,13 @@ impl UpstreamInstance {
     pub(crate) fn with_spec(&self, spec: Upstream, account: Option<Arc<ProviderAccount>>, now: Mono) -> Self {
         self.runtime.state.lock().set_limits(&spec.limits, now);
         self.runtime.health_checks.lock().reconfigure(&self.spec, &spec);
-        Self { validators: SchemaValidators::of(&spec), spec, account, runtime: Arc::clone(&self.runtime) }
+        Self {
+            validators: SchemaValidators::of(&spec),
+            shares: InstanceShares::of(&spec),
+            spec,
+            account,
+            runtime: Arc::clone(&self.runtime),
+        }
     }
 
     /// Whether the instance has this origin.
@@ -109,6 +103,7 @@ impl UpstreamInstance {
     /// [`KeyBlock`] if every key is rate-limited or suspended, or the server itself asked for a pause.
     pub(crate) fn availability(
         &self,
+        limits: &SharedLimits,
         request: SlotRequest<'_>,
         now: Mono,
     ) -> Result<Option<Availability>, KeyBlock> {
@@ -127,21 +122,35 @@ impl UpstreamInstance {
             false => state.availability(request.call.tokens, now),
         };
         drop(state);
+        let offer =
+            if offer == Availability::Free { self.shares.availability(limits, request, now) } else { offer };
         let (Some(account), Availability::Free) = (&self.account, offer) else {
             return Ok(Some(offer));
         };
-        match account.availability(request.key_request(), request.tried.keys_of(&self.spec.name), now) {
+        let (excluded, full) =
+            self.shares.excluded_keys(limits, request, request.tried.keys_of(&self.spec.name), now);
+        match account.availability(request.key_request(), &excluded, now) {
             KeyAvailability::Free => Ok(Some(offer)),
-            KeyAvailability::Full { until } => Ok(Some(Availability::Full { until })),
-            KeyAvailability::Blocked(barred) => Err(barred),
-            KeyAvailability::None => Ok(None),
+            KeyAvailability::Full { until } => {
+                Ok(Some(full.into_iter().fold(Availability::Full { until }, Availability::best)))
+            }
+            KeyAvailability::Blocked(barred) if full.is_none() => Err(barred),
+            KeyAvailability::Blocked(_) | KeyAvailability::None => Ok(full),
         }
     }
 
     /// When the configured rates of the instance and its keys admit the call, or `None` if they do now.
-    pub(crate) fn over_rate_until(&self, request: SlotRequest<'_>, now: Mono) -> Option<Mono> {
+    pub(crate) fn over_rate_until(
+        &self,
+        limits: &SharedLimits,
+        request: SlotRequest<'_>,
+        now: Mono,
+    ) -> Option<Mono> {
         let own = self.runtime.state.lock().over_rate_until(request.call.tokens, now);
-        own.max(self.account.as_ref().and_then(|account| account.over_rate_until(request.key_request(), now)))
+        let shared = self.shares.over_rate_until(limits, request, self.spec.keys.len(), now);
+        own.max(shared).max(
+            self.account.as_ref().and_then(|account| account.over_rate_until(request.key_request(), now)),
+        )
     }
 
     pub(crate) fn is_in_service(&self) -> bool {
@@ -182,6 +191,7 @@ impl UpstreamInstance {
     /// Acquires a slot under the instance's limits, and a key if it uses keys.
     fn admit(
         &self,
+        limits: &SharedLimits,
         request: SlotRequest<'_>,
         now: Mono,
     ) -> Option<(Option<InstanceTicket>, Option<KeyPermit>)> {
@@ -193,11 +203,12 @@ impl UpstreamInstance {
         }
         drop(state);
         let Some(account) = &self.account else { return Some((ticket, None)) };
-        let key =
-            account.acquire(request.key_request(), request.tried.keys_of(&self.spec.name), now, jitter(now));
+        let (excluded, _full) =
+            self.shares.excluded_keys(limits, request, request.tried.keys_of(&self.spec.name), now);
+        let key = account.acquire(request.key_request(), &excluded, now, jitter(now));
         if let Some(ticket) = ticket.as_mut().filter(|_| key.is_none()) {
             let mut state = self.runtime.state.lock();
-            state.settle(ticket, 0);
+            state.refund(ticket);
             state.end_stream(ticket);
             state.end(HealthSignal::Unknown, now);
         }
@@ -223,6 +234,8 @@ pub(crate) struct InstancePermit {
     /// `None` if the call is exempt from the instance's limits.
     ticket: Option<InstanceTicket>,
     key: Option<KeyPermit>,
+    /// Set if other nodes share the limits of the instance or the key.
+    share: Option<Box<SharePermit>>,
     health: HealthSignal,
     /// `Some` until drop.
     replica_ticket: Option<ReplicaTicket>,
@@ -265,10 +278,12 @@ impl InstancePermit {
         now: Mono,
         request: SlotRequest<'_>,
     ) -> Option<Self> {
-        let Some((ticket, key)) = instance.admit(request, now) else {
+        let Some((ticket, key)) = instance.admit(&shared.options.limits, request, now) else {
             replicas.end(replica_ticket);
             return None;
         };
+        let share =
+            instance.shares.reserve(&shared.options.limits, request, key.as_ref().map(KeyPermit::name));
         // An adapter's or a wildcard's answers say nothing of the replica's other names.
         let watches_output = request.call.operation.is_capped()
             && request.call.serve_at == ServeAt::Replicas
@@ -286,6 +301,7 @@ impl InstancePermit {
             shared,
             ticket,
             key,
+            share,
             health: HealthSignal::Unknown,
             replica_ticket: Some(replica_ticket),
             started: now,
@@ -302,6 +318,24 @@ impl InstancePermit {
             first_token: Duration::ZERO,
             matched_name: MatchedName::of(request.call),
         })
+    }
+
+    /// Checks the limits that other nodes share, for a call of about `tokens`. If this returns false, drop the permit.
+    pub(crate) async fn confirm(&mut self, tokens: u64) -> bool {
+        let Some(share) = &mut self.share else { return true };
+        if share.is_confirmed() || Box::pin(share.confirm()).await.is_ok() {
+            share.settle(tokens);
+            return true;
+        }
+        if let Some(ticket) = &mut self.ticket {
+            self.instance.runtime.state.lock().refund(ticket);
+        }
+        if let Some(key) = self.key.take() {
+            let now = self.shared.host.now();
+            key.cancel(now, jitter(now));
+        }
+        self.is_probe = false;
+        false
     }
 
     /// Marks the call as a health check. A server that rejects it as invalid still counts as alive.
@@ -501,6 +535,7 @@ impl InstancePermit {
             if let Some(key) = &mut self.key {
                 key.settle(usage);
             }
+            self.share.iter_mut().for_each(|share| share.settle(tokens.0));
         }
     }
 
@@ -529,6 +564,7 @@ impl Drop for InstancePermit {
             state.end_stream(ticket);
             state.end(health, now);
         }
+        self.share = None;
         match &self.key {
             None => self.shared.dispatch_queue(&self.queue),
             Some(key) => {
@@ -545,17 +581,4 @@ pub(crate) const fn jitter(now: Mono) -> u64 {
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     mixed ^ (mixed >> 31)
-}
-
-/// The status of an instance, as shown to operators.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InstanceStatus {
-    pub model: base::ModelName,
-    pub name: Name,
-    /// Whether the instance is in service.
-    pub serving: bool,
-    /// Calls in flight.
-    pub outstanding: u32,
-    /// Idle connections.
-    pub idle: usize,
 }

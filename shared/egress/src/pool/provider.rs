@@ -225,6 +225,13 @@ impl KeyPermit {
         self.account.shared.state.lock().settle(&mut self.ticket, tokens.0);
     }
 
+    /// Releases the slot and the rates of a call that was not made.
+    pub(crate) fn cancel(mut self, now: Mono, random: u64) {
+        let mut state = self.account.shared.state.lock();
+        state.refund(&mut self.ticket);
+        state.end(&self.ticket, HealthSignal::Unknown, now, random);
+    }
+
     /// Releases the slot, updates the key's health and metrics, and tells other nodes of a new pause.
     pub(crate) fn end(&self, health: HealthSignal, now: Mono, random: u64, shared: &EgressState) {
         let cooldown = self.account.shared.state.lock().end(&self.ticket, health, now, random);

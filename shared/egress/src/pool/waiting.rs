@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Mono, Name};
 use upstream::{KeyRequest, QueueFullError, QueueRequest, ResourceId};
@@ -10,6 +11,11 @@ use wire::call::{CallHead, CallPurpose, McpCall, McpCallKind, SessionOwner};
 use crate::forward::queue::{FairQueue, NotReady, WaitResult};
 use crate::pool::instance::UpstreamInstance;
 use crate::pool::{EgressState, SlotResult};
+
+/// A per-minute rate admits a call within this time. A stream does not queue for a daily limit that is further away.
+const MAX_RATE_WAIT: Duration = Duration::from_secs(60);
+/// How long a call that does not queue may look for an instance that other nodes have not filled.
+const MIN_SEARCH: Duration = Duration::from_secs(1);
 
 /// The queue for one model's instances.
 pub(crate) type SlotQueue = FairQueue<QueuedSlotRequest, SlotResult>;
@@ -105,8 +111,45 @@ impl QueuedSlotRequest {
 }
 
 impl EgressState {
+    /// Acquires a slot under this node's limits and the shared ones, and queues for it if the call may.
+    pub(crate) async fn obtain_slot(
+        self: &Arc<Self>,
+        call: &CallHead,
+        tried: &TriedTargets,
+        start: Mono,
+        deadline: Mono,
+    ) -> SlotResult {
+        let (mut now, until) =
+            (start, (start + Duration::from_millis(call.queue_timeout_ms.into())).min(deadline));
+        loop {
+            let ready = match self.acquire(call, tried, now) {
+                SlotResult::Full { .. } if call.queue_timeout_ms > 0 => {
+                    // Only a stream queues for a configured rate. Other clients are told when to return.
+                    let ready = self.over_rate_until(SlotRequest::new(call, tried), now);
+                    ready
+                        .filter(|ready| !call.stream || *ready > until.max(now + MAX_RATE_WAIT))
+                        .map(SlotResult::OverRate)
+                }
+                decided => Some(decided),
+            };
+            let mut slot = match ready {
+                Some(slot) => slot,
+                None => self.wait_for_slot(call, tried, until).await,
+            };
+            let SlotResult::Acquired(permit) = &mut slot else { return slot };
+            if permit.confirm(call.tokens).await {
+                return slot;
+            }
+            // The refusal is remembered, so the next choice is another instance or the queue.
+            now = self.host.now();
+            if now >= until.max(start + MIN_SEARCH) {
+                return SlotResult::Full { until: None };
+            }
+        }
+    }
+
     /// Queues `call` for a slot until the deadline `until`. Fails at once if the queue is full.
-    pub(crate) async fn wait_for_slot(
+    async fn wait_for_slot(
         self: &Arc<Self>,
         call: &CallHead,
         tried: &TriedTargets,

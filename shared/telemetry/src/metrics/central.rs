@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base::{Amount, Name, WallMs};
 
+use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, AuditMetrics, CertificateMetrics, Counter, EPOCH, EventMetrics, FloatGauge, Gauge,
     Histogram, IssuerMetrics, KeyMetrics, LINK_RTT_SECONDS, MetricsExporter, NODE_CERTIFICATE_EXPIRY,
@@ -34,6 +35,7 @@ metrics! {
         pub recalls: RecallMetrics;
         pub plan: PlanMetrics;
         pub keys: KeyMetrics;
+        pub shared_limits: SharedLimitMetrics;
         pub vault: VaultMetrics;
         pub rollout_aborts: Counter = "portolan_rollout_aborts",
             "Rollouts that this central node aborted automatically while it was the leader";

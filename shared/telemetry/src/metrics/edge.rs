@@ -8,6 +8,7 @@ use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
 use super::queue::BATCH_SIZES;
+use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
     GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
@@ -116,6 +117,7 @@ metrics! {
         pub geo: GeoMetrics;
         pub steering: SteeringMetrics;
         pub keys: KeyMetrics;
+        pub shared_limits: SharedLimitMetrics;
         pub store: StoreMetrics;
         pub continuations: ContinuationMetrics;
         pub mcp: McpMetrics;

@@ -161,6 +161,10 @@ impl PooledKey {
         self.rates.settle(ticket.tokens, tokens, ticket.replenished_at);
     }
 
+    pub(super) fn refund_request(&mut self) {
+        self.rates.refund_request();
+    }
+
     /// Returns whether this report newly exhausts a quota.
     pub(super) fn update_quota(&mut self, model: &ModelName, quota: &ProviderQuota, now: Mono) -> bool {
         let exhausted = |known: &KeyHealth| {

@@ -134,6 +134,12 @@ impl Budget {
         matches!(self.scope, BudgetScope::EachUser(..))
     }
 
+    /// Whether this implements a provider's `limits.tokens_per_min`, whose name no other budget may have.
+    #[must_use]
+    pub fn is_provider_token_rate(&self) -> bool {
+        matches!(self.scope, BudgetScope::Provider(_)) && self.name.as_str().ends_with(".tokens_per_min")
+    }
+
     /// The window that contains `at`.
     #[must_use]
     pub fn window_at(&self, at: WallMs) -> WindowId {

@@ -54,6 +54,11 @@ impl ReplicatedState {
             Command::Rollback { to, .. } => {
                 AuditSubject::new("config.rollback", format!("epoch {to}"), false)
             }
+            Command::ShareLimits(is_shared) => AuditSubject::new(
+                "limits.default",
+                if is_shared.0 { "shared" } else { "edge" },
+                is_shared.0 != self.identities.shares_limits.0,
+            ),
             Command::RaiseLevel { to } => AuditSubject::new("level.raise", to, *to > self.level()),
             Command::SetMembers(members) => {
                 let listed: Vec<_> = members.iter().map(|(id, node)| format!("{id} {}", node.name)).collect();

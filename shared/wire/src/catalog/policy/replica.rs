@@ -19,15 +19,18 @@ pub struct ReplicaPolicy {
     pub tags: ReplicaTags,
     /// Whether the replica gets calls only while the others are down or full.
     pub standby: bool,
-    /// Maximum concurrent streamed calls from each edge.
+    /// Maximum concurrent streamed calls.
     pub streams: Option<u32>,
-    /// Input and output tokens per 24 hours from each edge, with a burst of that many.
+    /// Input and output tokens per 24 hours, with a burst of that many.
     pub tokens_per_day: Option<u64>,
     /// Present if the server registered itself.
     pub registration: Option<ReplicaRegistration>,
     /// Set if each of these records of the URL's host is a replica.
     #[serde(default)]
     pub discover: base::Since<3, Option<super::discovery::DnsRecords>>,
+    /// The nodes that count together towards its limits; `None` is the mesh's default.
+    #[serde(default)]
+    pub limit_scope: base::Since<3, Option<crate::limits::LimitScope>>,
 }
 
 impl Default for ReplicaPolicy {
@@ -40,6 +43,7 @@ impl Default for ReplicaPolicy {
             tokens_per_day: None,
             registration: None,
             discover: None.into(),
+            limit_scope: None.into(),
         }
     }
 }
@@ -85,4 +89,7 @@ pub struct ExtraKeyLimits {
     pub streams: Option<u32>,
     /// Input and output tokens per 24 hours, with a burst of that many.
     pub tokens_per_day: Option<u64>,
+    /// The nodes that count together towards its limits; `None` is the mesh's default.
+    #[serde(default)]
+    pub limit_scope: base::Since<3, Option<crate::limits::LimitScope>>,
 }

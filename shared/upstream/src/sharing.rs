@@ -1,0 +1,344 @@
+//! One node's part in the protocol by which several nodes enforce a limit together (`docs/design/limits.md`).
+//!
+//! Each limit has a coordinator, chosen by rendezvous hashing among the connected nodes (`members`). It counts all use
+//! (`account`) and leases spare capacity by demand. A node admits calls from its lease without waiting, and otherwise
+//! asks (`share`). A coordinator stores nothing: its successor rebuilds the account from the nodes' reports.
+//!
+//! While the nodes are connected, calls in progress and spare capacity together never exceed the limit, and a call is
+//! refused only after all spare capacity has been recalled.
+
+mod account;
+mod members;
+mod share;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::ops::Bound;
+use std::time::Duration;
+
+use base::{Mono, RateBucket};
+use wire::limits::{LimitId, LimitMessage, Member, RateUsage};
+
+use account::Account;
+use members::Members;
+use share::Share;
+
+/// The interval at which [`LimitSharing::tick`] must be called.
+pub const TICK: Duration = Duration::from_millis(250);
+/// Shares and accounts that one tick examines for idleness.
+const SWEEP_BATCH: usize = 1_024;
+
+/// What a call needs of one limit.
+#[derive(Clone, Debug)]
+pub struct Claim {
+    pub id: LimitId,
+    /// The configured limit.
+    pub limit: u64,
+    /// An amount of 0 takes nothing, but needs one free unit.
+    pub amount: u64,
+    /// Whether the call queues if it gets no slot.
+    pub can_queue: bool,
+}
+
+/// The decision on a [`Claim`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// The amount is taken, and a rate has refilled it by this time. End the claim with [`LimitSharing::settle`].
+    Admitted(Mono),
+    /// With the time at which a rate admits the call.
+    Refused(Option<Mono>),
+}
+
+/// A limit's use by all nodes, as far as this one knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LimitStatus {
+    pub limit: u64,
+    pub remaining: u64,
+    /// Time until a rate is wholly available.
+    pub reset: Duration,
+}
+
+/// Something that the caller must do.
+#[derive(Debug)]
+pub enum Effect {
+    Send(Member, LimitMessage),
+    /// Tell the call with this ticket.
+    Decide(u64, Decision),
+    /// Let queued calls try again, and then call [`LimitSharing::end_offer`].
+    Offer(LimitId),
+}
+
+/// A node's shares of limits, and the accounts of those that it coordinates. Drain [`Self::next_effect`] after each call.
+#[derive(Debug)]
+pub struct LimitSharing {
+    members: Members,
+    shares: BTreeMap<LimitId, Share>,
+    accounts: BTreeMap<LimitId, Account>,
+    /// Shares to report, and accounts to serve, at the next tick.
+    changed_shares: BTreeSet<LimitId>,
+    changed_accounts: BTreeSet<LimitId>,
+    /// Where the sweeps of shares and of accounts continue.
+    cursors: (Option<LimitId>, Option<LimitId>),
+    /// The last number of a lease or a ticket.
+    serial: u64,
+    effects: VecDeque<Effect>,
+}
+
+impl LimitSharing {
+    #[must_use]
+    pub fn new(me: Member) -> Self {
+        Self {
+            members: Members::new(me),
+            shares: BTreeMap::new(),
+            accounts: BTreeMap::new(),
+            changed_shares: BTreeSet::new(),
+            changed_accounts: BTreeSet::new(),
+            cursors: (None, None),
+            serial: 0,
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Takes the next effect. Messages to this node itself are handled here.
+    pub fn next_effect(&mut self, now: Mono) -> Option<Effect> {
+        loop {
+            match self.effects.pop_front()? {
+                Effect::Send(to, message) if to == self.members.me => self.receive(&to, message, now),
+                effect @ (Effect::Send(..) | Effect::Decide(..) | Effect::Offer(_)) => return Some(effect),
+            }
+        }
+    }
+
+    /// Checks a claim against recent refusals, without taking anything.
+    ///
+    /// # Errors
+    /// As [`Decision::Refused`].
+    pub fn check(&mut self, claim: &Claim, now: Mono) -> Result<(), Option<Mono>> {
+        let checked = self.shares.get(&claim.id).map_or(Ok(()), |share| share.check(claim, now));
+        if matches!(checked, Err(Some(_))) {
+            // The answer to a report tells of refunds at other nodes.
+            self.changed_shares.insert(claim.id.clone());
+        }
+        checked
+    }
+
+    /// Admits a claim from this node's share, as [`Decision::Admitted`]. With `None`, [`Self::ask`] decides.
+    pub fn try_take(&mut self, claim: &Claim, now: Mono) -> Option<Mono> {
+        self.update(claim, now, |share| share.try_take(claim, now))
+    }
+
+    /// Asks the coordinator. Returns the ticket of the [`Effect::Decide`] that follows.
+    pub fn ask(&mut self, claim: &Claim, now: Mono) -> u64 {
+        self.serial += 1;
+        let ticket = self.serial;
+        if let Some(decision) = self.update(claim, now, |share| share.ask(ticket, claim, now)) {
+            self.effects.push_back(Effect::Decide(ticket, decision));
+        }
+        ticket
+    }
+
+    /// Ends an admitted claim: frees its slot, or corrects a rate to `actual`. What has refilled is not refunded.
+    pub fn settle(&mut self, claim: &Claim, actual: u64, refilled_at: Mono, now: Mono) {
+        if claim.id.kind.period().is_none() || actual != claim.amount {
+            self.update(claim, now, |share| share.settle(claim.amount, actual, refilled_at, now));
+        }
+    }
+
+    /// Returns the offered slots that no queued call has taken.
+    pub fn end_offer(&mut self, id: &LimitId, now: Mono) {
+        if let Some(share) = self.shares.get_mut(id) {
+            share.end_offer();
+            self.effects.extend(share.report(id, now));
+        }
+    }
+
+    /// `None` if no other node shares the limit, or this one has not used it lately.
+    #[must_use]
+    pub fn status(&self, id: &LimitId, now: Mono) -> Option<LimitStatus> {
+        self.shares.get(id)?.status(now)
+    }
+
+    /// Whether a limit that this node has used lately depends on other nodes.
+    #[must_use]
+    pub fn has_shares(&self) -> bool {
+        self.shares.values().take(SWEEP_BATCH).any(|share| share.coordinator.is_some())
+            || self.shares.len() > SWEEP_BATCH
+    }
+
+    /// The number of listed nodes that this one has lost.
+    #[must_use]
+    pub fn unreachable(&self) -> usize {
+        self.members.missing().count()
+    }
+
+    /// Sets the nodes that central lists.
+    pub fn set_listed(&mut self, listed: BTreeSet<Member>, now: Mono) {
+        if self.members.set_listed(listed, now) {
+            self.move_shares(now);
+            self.serve_all(now);
+        }
+    }
+
+    /// Starts a stream with `peer`, which counts as connected from its first message.
+    pub fn greet(&mut self, peer: &Member) {
+        self.effects.push_back(Effect::Send(peer.clone(), LimitMessage::View(self.members.view())));
+    }
+
+    /// Ends the stream with `peer`, whose shares no longer count.
+    pub fn disconnect(&mut self, peer: &Member, now: Mono) {
+        if self.members.remove(peer, now) {
+            self.accounts.values_mut().for_each(|account| account.remove(peer));
+            self.announce_view(now);
+            self.serve_all(now);
+        }
+    }
+
+    pub fn receive(&mut self, from: &Member, message: LimitMessage, now: Mono) {
+        match message {
+            LimitMessage::View(view) => {
+                self.end_leases(from, &view);
+                if self.members.set_view(from, view, now) {
+                    self.announce_view(now);
+                }
+                self.serve_all(now);
+            }
+            LimitMessage::Report(id, report) => {
+                let account =
+                    self.accounts.entry(id.clone()).or_insert_with(|| Account::new(&id, report.limit));
+                account.merge(from, &report, now);
+                account.serve(&id, &self.members, now, &mut self.effects);
+                self.changed_accounts.insert(id);
+            }
+            LimitMessage::Grant(id, grant) => {
+                let Some(share) = self.shares.get_mut(&id).filter(|share| share.lease == grant.lease) else {
+                    return;
+                };
+                share.apply(&id, &grant, now, &mut self.effects);
+                if share.is_urgent {
+                    self.effects.extend(share.report(&id, now));
+                }
+            }
+            LimitMessage::Backup(id, usage) => {
+                self.accounts
+                    .entry(id)
+                    .or_insert_with_key(|id| Account::new(id, usage.limit))
+                    .restore(usage, now);
+            }
+            LimitMessage::Ping { .. } => {}
+        }
+    }
+
+    /// Reports changed shares, backs up changed rates, and forgets idle limits.
+    pub fn tick(&mut self, now: Mono) {
+        for id in mem::take(&mut self.changed_shares) {
+            self.effects.extend(self.shares.get_mut(&id).and_then(|share| share.report(&id, now)));
+        }
+        self.changed_accounts.retain(|id| {
+            self.accounts
+                .get_mut(id)
+                .is_some_and(|account| account.tick(id, &self.members, now, &mut self.effects))
+        });
+        for (id, share) in sweep(&mut self.shares, &mut self.cursors.0, |share| share.is_idle(now)) {
+            self.effects.extend(share.into_last_report(&id, now));
+        }
+        sweep(&mut self.accounts, &mut self.cursors.1, |account| account.is_idle(now));
+    }
+
+    /// Changes a share, which is created if necessary, and reports it now or at the next tick.
+    fn update<T>(&mut self, claim: &Claim, now: Mono, change: impl FnOnce(&mut Share) -> T) -> T {
+        let id = &claim.id;
+        let share = match self.shares.get_mut(id) {
+            Some(share) => share,
+            None => {
+                let mut share = Share::new(claim, now);
+                if !self.members.is_alone(id) || self.accounts.contains_key(id) {
+                    self.serial += 1;
+                    share.start_lease(self.members.coordinator(id), &self.members.me, self.serial);
+                }
+                self.shares.entry(id.clone()).or_insert(share)
+            }
+        };
+        let result = change(share);
+        if share.is_urgent {
+            self.effects.extend(share.report(id, now));
+        } else if share.coordinator.is_some() && !self.changed_shares.contains(id) {
+            self.changed_shares.insert(id.clone());
+        }
+        result
+    }
+
+    /// Hands everything to the coordinators of a new view, and only then announces it.
+    fn announce_view(&mut self, now: Mono) {
+        let (me, view) = (self.members.me.clone(), self.members.view());
+        self.end_leases(&me, &view);
+        self.move_shares(now);
+        self.effects
+            .extend(self.accounts.iter().filter_map(|(id, account)| account.backup(id, &self.members, now)));
+        let peers = view.iter().filter(|peer| **peer != me);
+        self.effects.extend(peers.map(|peer| Effect::Send(peer.clone(), LimitMessage::View(view.clone()))));
+    }
+
+    fn move_shares(&mut self, now: Mono) {
+        for (id, share) in &mut self.shares {
+            let coordinator = self.members.coordinator(id);
+            if share.coordinator.as_ref().map_or_else(|| self.members.is_alone(id), |old| old == coordinator)
+            {
+                continue;
+            }
+            self.serial += 1;
+            share.start_lease(coordinator, &self.members.me, self.serial);
+            match share.report(id, now) {
+                // The account must count this node's calls before it is served.
+                Some(Effect::Send(to, LimitMessage::Report(id, report))) if to == self.members.me => {
+                    let account =
+                        self.accounts.entry(id).or_insert_with_key(|id| Account::new(id, report.limit));
+                    account.merge(&to, &report, now);
+                }
+                remote => self.effects.extend(remote),
+            }
+        }
+    }
+
+    /// Ends the leases that `holder` has moved to other nodes of its `view`.
+    fn end_leases(&mut self, holder: &Member, view: &[Member]) {
+        for (id, account) in &mut self.accounts {
+            if account.has_lease(holder) && members::choose(id, view.iter()) != Some(&self.members.me) {
+                account.remove(holder);
+            }
+        }
+    }
+
+    fn serve_all(&mut self, now: Mono) {
+        for (id, account) in self.accounts.iter_mut().filter(|(_id, account)| account.has_waiters()) {
+            account.serve(id, &self.members, now, &mut self.effects);
+            self.changed_accounts.insert(id.clone());
+        }
+    }
+}
+
+/// Removes the idle entries among the next [`SWEEP_BATCH`].
+fn sweep<T>(
+    entries: &mut BTreeMap<LimitId, T>,
+    cursor: &mut Option<LimitId>,
+    is_idle: impl Fn(&T) -> bool,
+) -> Vec<(LimitId, T)> {
+    let start = cursor.take().map_or(Bound::Unbounded, Bound::Included);
+    let mut rest = entries.range::<LimitId, _>((start, Bound::Unbounded));
+    let batch = rest.by_ref().take(SWEEP_BATCH);
+    let idle: Vec<LimitId> =
+        batch.filter(|(_id, entry)| is_idle(entry)).map(|(id, _entry)| id.clone()).collect();
+    *cursor = rest.next().map(|(id, _entry)| id.clone());
+    idle.iter().filter_map(|id| entries.remove_entry(id)).collect()
+}
+
+fn usage_of(bucket: &RateBucket, now: Mono) -> RateUsage {
+    RateUsage { limit: bucket.limit(), full_in: bucket.full_at().since(now) }
+}
+
+/// Takes a positive amount from a bucket, and refunds a negative one.
+fn adjust(bucket: &mut RateBucket, amount: i64, now: Mono) {
+    bucket.take(amount.max(0).unsigned_abs(), now);
+    bucket.settle(amount.min(0).unsigned_abs(), 0, Mono::FAR);
+}

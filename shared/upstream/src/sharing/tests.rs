@@ -1,0 +1,320 @@
+//! Runs several nodes over ordered links, with messages delivered in any order between links.
+
+use proptest::prelude::*;
+use wire::limits::LimitKind;
+
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+
+#[test]
+fn a_single_node_sends_nothing_and_one_that_joins_counts_its_calls() {
+    let mut fleet = Fleet::new(1, LimitKind::Concurrency, 2);
+    assert!(fleet.admits(0) && fleet.admits(0));
+    assert_eq!((fleet.messages, fleet.asked), (0, 0));
+    for node in 1..6 {
+        fleet.join();
+        assert!(!fleet.admits(node));
+    }
+    fleet.end(0);
+    assert!(fleet.admits(5));
+}
+
+#[test]
+fn a_rate_is_met_under_even_load_and_with_all_load_at_one_node() {
+    for (nodes, loaded) in [(3, 3), (3, 1), (10, 10), (10, 1)] {
+        let mut fleet = Fleet::new(nodes, LimitKind::RequestsPerS, 50);
+        for call in 0..1_000 {
+            fleet.call(call % loaded, false);
+            fleet.pass(MS * 5);
+        }
+        assert!((295..=300).contains(&fleet.running.len()), "{nodes}, {loaded}: {}", fleet.running.len());
+    }
+}
+
+#[test]
+fn calls_well_within_a_limit_do_not_wait() {
+    for kind in [LimitKind::Concurrency, LimitKind::RequestsPerS] {
+        let mut fleet = Fleet::new(3, kind, 1_000);
+        let node = (fleet.coordinator() + 1) % 3;
+        for _call in 0..300 {
+            assert!(fleet.admits(node));
+            fleet.end(0);
+            fleet.pass(MS * 10);
+        }
+        assert!(fleet.asked <= 2, "{kind:?}: {}", fleet.asked);
+    }
+}
+
+#[test]
+fn the_use_of_a_rate_outlives_every_node_that_saw_it() {
+    let mut fleet = Fleet::new(2, LimitKind::TokensPerDay, 5);
+    assert_eq!((0..9).filter(|call| fleet.admits(call % 2)).count(), 5);
+    for old in 0..4 {
+        fleet.pass(Duration::from_secs(40));
+        fleet.cut_off(old);
+        fleet.listed.remove(&member(old));
+        fleet.join();
+        fleet.pass(MS);
+    }
+    assert!(!fleet.admits(5));
+}
+
+#[test]
+fn a_node_that_is_cut_off_keeps_its_share_and_the_majority_has_the_whole_limit() {
+    for (loaded, kept) in [(3, 10), (1, 30)] {
+        let mut fleet = Fleet::new(3, LimitKind::RequestsPerMin, 30);
+        assert!((0..30).all(|call| fleet.admits(call % loaded)));
+        fleet.cut_off(0);
+        for _second in 0..70 {
+            fleet.nodes[0].try_take(&Claim { amount: 0, ..fleet.claim.clone() }, fleet.now);
+            fleet.drain(0);
+            fleet.pass(MS * 1_000);
+        }
+        assert_eq!([0, 1].map(|node| (0..50).filter(|_call| fleet.admits(node)).count()), [kept, 30]);
+    }
+}
+
+#[test]
+fn a_refund_excludes_what_has_refilled() {
+    let mut fleet = Fleet::new(2, LimitKind::TokensPerMin, 600);
+    fleet.claim.amount = 300;
+    assert!(fleet.admits(0));
+    fleet.pass(Duration::from_secs(20));
+    assert!(fleet.admits(1));
+    fleet.nodes[0].settle(&fleet.claim, 0, fleet.running[0].1, fleet.now);
+    fleet.drain(0);
+    fleet.deliver_all();
+    assert_eq!(fleet.nodes[0].status(&fleet.claim.id, fleet.now).unwrap().remaining, 300);
+}
+
+#[test]
+fn a_changed_limit_applies_at_once_and_idle_limits_are_forgotten() {
+    let mut fleet = Fleet::new(3, LimitKind::Concurrency, 100);
+    assert!((0..3).all(|node| fleet.admits(node)));
+    fleet.claim.limit = 4;
+    assert_eq!((0..6).filter(|call| fleet.admits(call % 3)).count(), 1);
+    (0..4).for_each(|_call| fleet.end(0));
+    (0..2).for_each(|_sweep| fleet.pass(Duration::from_secs(31)));
+    assert!(fleet.nodes.iter().all(|node| node.shares.is_empty() && node.accounts.is_empty()));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn slots_are_never_exceeded_lost_or_idle_beside_a_queue(
+        nodes in 2usize..5, limit in 1usize..12, steps in prop::collection::vec((0u8..40, 0usize..1_000), 0..300),
+    ) {
+        let mut fleet = Fleet::new(nodes, LimitKind::Concurrency, limit as u64);
+        for (step, pick) in steps {
+            match step {
+                0..8 => fleet.call(pick % fleet.nodes.len(), step < 4),
+                8..13 if !fleet.running.is_empty() => fleet.end(pick % fleet.running.len()),
+                13 if fleet.nodes.len() < 7 => fleet.join(),
+                14 => fleet.tick(MS * 60),
+                _ => fleet.deliver(pick),
+            }
+            prop_assert!(fleet.running.len() <= limit);
+        }
+        loop {
+            fleet.deliver_all();
+            prop_assert!(fleet.waiting.is_empty() && fleet.running.len() <= limit);
+            prop_assert!(fleet.running.len() == limit || fleet.queued.is_empty());
+            if fleet.running.is_empty() {
+                break;
+            }
+            fleet.end(0);
+        }
+        prop_assert_eq!((0..=limit).filter(|_call| fleet.admits(0)).count(), limit);
+    }
+
+    #[test]
+    fn a_client_with_one_call_at_a_time_is_never_refused(picks in prop::collection::vec(0usize..1_000, 0..300)) {
+        let mut fleet = Fleet::new(4, LimitKind::Concurrency, 1);
+        for pick in picks {
+            if !fleet.running.is_empty() {
+                fleet.end(0);
+            }
+            if fleet.waiting.is_empty() {
+                fleet.call(pick / 7 % 4, false);
+            }
+            fleet.deliver(pick);
+            prop_assert_eq!(fleet.refused, 0);
+        }
+    }
+
+    #[test]
+    fn a_burst_gets_exactly_the_limit(limit in 1usize..150, picks in prop::collection::vec(0usize..1_000, 0..200)) {
+        let mut fleet = Fleet::new(4, LimitKind::RequestsPerS, limit as u64);
+        for pick in &picks {
+            fleet.call(pick / 7 % 4, false);
+            (0..pick % 3).for_each(|_message| fleet.deliver(*pick));
+        }
+        fleet.deliver_all();
+        prop_assert_eq!(fleet.running.len(), limit.min(picks.len()));
+    }
+}
+
+/// Nodes that share one limit, and their clients.
+struct Fleet {
+    nodes: Vec<LimitSharing>,
+    listed: BTreeSet<Member>,
+    /// Messages in transit, by sender and recipient.
+    links: BTreeMap<(usize, usize), VecDeque<LimitMessage>>,
+    claim: Claim,
+    now: Mono,
+    running: Vec<(usize, Mono)>,
+    /// Whether a call can queue, by node and ticket.
+    waiting: BTreeMap<(usize, u64), bool>,
+    queued: Vec<usize>,
+    refused: usize,
+    asked: usize,
+    messages: usize,
+}
+
+impl Fleet {
+    fn new(nodes: usize, kind: LimitKind, limit: u64) -> Self {
+        let id =
+            LimitId { subject: format!("key/{limit}").into(), kind, region: None, includes_central: false };
+        let mut fleet = Self {
+            nodes: Vec::new(),
+            listed: BTreeSet::new(),
+            links: BTreeMap::new(),
+            claim: Claim { id, limit, amount: 1, can_queue: false },
+            now: Mono::ZERO,
+            running: Vec::new(),
+            waiting: BTreeMap::new(),
+            queued: Vec::new(),
+            refused: 0,
+            asked: 0,
+            messages: 0,
+        };
+        (0..nodes).for_each(|_node| fleet.join());
+        fleet.pass(Duration::from_secs(5));
+        fleet
+    }
+
+    fn join(&mut self) {
+        let new = self.nodes.len();
+        self.nodes.push(LimitSharing::new(member(new)));
+        self.listed.insert(member(new));
+        for node in self.listed.clone().iter().map(index) {
+            self.nodes[node].set_listed(self.listed.clone(), self.now);
+            if node != new {
+                self.nodes[node].greet(&member(new));
+                self.nodes[new].greet(&member(node));
+            }
+            self.drain(node);
+        }
+    }
+
+    fn cut_off(&mut self, node: usize) {
+        for other in 0..self.nodes.len() {
+            for (at, peer) in [(node, other), (other, node)] {
+                self.nodes[at].disconnect(&member(peer), self.now);
+                self.drain(at);
+            }
+        }
+        self.links.retain(|(from, to), _messages| *from != node && *to != node);
+    }
+
+    fn coordinator(&self) -> usize {
+        index(self.nodes[0].members.coordinator(&self.claim.id))
+    }
+
+    fn admits(&mut self, node: usize) -> bool {
+        let before = self.running.len();
+        self.call(node, false);
+        self.deliver_all();
+        assert!(self.waiting.is_empty(), "a call got no answer");
+        self.running.len() > before
+    }
+
+    fn call(&mut self, node: usize, can_queue: bool) {
+        self.start(node, can_queue);
+        self.drain(node);
+    }
+
+    fn start(&mut self, node: usize, can_queue: bool) {
+        let (claim, sharing) = (Claim { can_queue, ..self.claim.clone() }, &mut self.nodes[node]);
+        if sharing.check(&claim, self.now).is_err() {
+            self.refused += 1;
+            self.queued.extend(can_queue.then_some(node));
+        } else if let Some(refilled_at) = sharing.try_take(&claim, self.now) {
+            self.running.push((node, refilled_at));
+        } else {
+            self.asked += 1;
+            self.waiting.insert((node, sharing.ask(&claim, self.now)), can_queue);
+        }
+    }
+
+    fn end(&mut self, call: usize) {
+        let (node, refilled_at) = self.running.remove(call);
+        self.nodes[node].settle(&self.claim, self.claim.amount, refilled_at, self.now);
+        self.drain(node);
+    }
+
+    fn drain(&mut self, node: usize) {
+        while let Some(effect) = self.nodes[node].next_effect(self.now) {
+            match effect {
+                Effect::Send(to, message) => {
+                    self.links.entry((node, index(&to))).or_default().push_back(message)
+                }
+                Effect::Decide(ticket, decision) => {
+                    match (self.waiting.remove(&(node, ticket)).unwrap(), decision) {
+                        (_, Decision::Admitted(refilled_at)) => self.running.push((node, refilled_at)),
+                        (true, Decision::Refused(_)) => self.start(node, true),
+                        (false, Decision::Refused(_)) => self.refused += 1,
+                    }
+                }
+                Effect::Offer(id) => {
+                    let calls = self.queued.extract_if(.., |at| *at == node).count();
+                    (0..calls).for_each(|_call| self.start(node, true));
+                    self.nodes[node].end_offer(&id, self.now);
+                }
+            }
+        }
+    }
+
+    fn deliver(&mut self, pick: usize) {
+        let pick = pick % self.links.len().max(1);
+        let Some((&(from, to), messages)) = self.links.iter_mut().nth(pick) else { return };
+        let message = messages.pop_front().unwrap();
+        if messages.is_empty() {
+            self.links.remove(&(from, to));
+        }
+        self.messages += 1;
+        assert!(self.messages < 200_000, "the nodes never fall silent");
+        self.nodes[to].receive(&member(from), message, self.now);
+        self.drain(to);
+    }
+
+    fn deliver_all(&mut self) {
+        while !self.links.is_empty() {
+            self.deliver(self.messages);
+        }
+    }
+
+    fn tick(&mut self, time: Duration) {
+        self.now = self.now + time;
+        for node in 0..self.nodes.len() {
+            self.nodes[node].tick(self.now);
+            self.drain(node);
+        }
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.deliver_all();
+        self.tick(time);
+        self.deliver_all();
+    }
+}
+
+fn member(index: usize) -> Member {
+    Member { is_central: false, name: format!("e{index}").parse().unwrap(), region: "eu".parse().unwrap() }
+}
+
+fn index(member: &Member) -> usize {
+    member.name.as_str()[1..].parse().unwrap()
+}
