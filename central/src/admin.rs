@@ -42,6 +42,7 @@ mod rollouts;
 mod route_explain;
 mod secrets;
 mod staging;
+mod storage;
 mod tokens;
 mod usage;
 mod verification;
@@ -137,6 +138,7 @@ fn route_table() -> Routes {
     tokens::routes(&mut routes);
     usage::routes(&mut routes);
     currency::routes(&mut routes);
+    storage::routes(&mut routes);
     webhooks::routes(&mut routes);
     identities::routes(&mut routes);
     inspect::routes(&mut routes);

@@ -254,6 +254,8 @@ fn usage(
     let defaults = UsageRetention::default();
     let receipts = days("keep_receipts_days", defaults.receipts);
     let hours = days("keep_hours_days", defaults.hours);
+    let mib = fields.optional("max_mib", whole::<u32>);
+    check_range(fields, "max_mib", mib.flatten(), 16, 1 << 30);
     let clickhouse = fields.mapping("clickhouse", clickhouse);
     let kafka = fields.mapping("kafka", crate::usage::kafka::read_config);
     let (receipts, hours) = (receipts?, hours?);
@@ -264,7 +266,8 @@ fn usage(
     let (clickhouse, kafka) = (clickhouse?, kafka?);
     let unexported = clickhouse.as_ref().map(|sink| sink.keep_longer);
     let unexported_to_kafka = kafka.as_ref().map(|sink| sink.keep_longer);
-    Some((UsageRetention { receipts, hours, unexported, unexported_to_kafka }, clickhouse, kafka))
+    let max_bytes = mib?.map(|mib| u64::from(mib) * MIB);
+    Some((UsageRetention { receipts, hours, max_bytes, unexported, unexported_to_kafka }, clickhouse, kafka))
 }
 
 fn clickhouse(fields: &mut FieldReader<'_, '_>) -> Option<ClickHouseConfig> {

@@ -21,6 +21,7 @@ mod propose;
 mod protocol;
 mod raft_metrics;
 mod raft_runtime;
+mod receipts;
 pub(crate) mod restore;
 mod rtt;
 mod serve;
@@ -145,6 +146,7 @@ struct ConsensusInner {
     /// Wakes the election task when the candidacy deadline moves earlier.
     election_wakeup: Notify,
     proposals: mpsc::Sender<PendingProposal>,
+    receipts: receipts::ReceiptAdmission,
     cluster_clock: Arc<Lock<ClusterClock>>,
     audit: AuditStore,
     /// Wakes the task that fetches the audit records which a snapshot skipped.
@@ -191,7 +193,9 @@ impl Consensus {
         );
         let config =
             timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
-        let store = LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id).await?;
+        let store =
+            LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id, options.feed.reserve())
+                .await?;
         let (pristine, storage) = (store.is_pristine(), store.watch());
         let (events, read_events) = mpsc::channel(MAX_EVENTS);
         let (applied, read_applied) = channel::channel(Revision(0));
@@ -241,6 +245,7 @@ impl Consensus {
                 candidacy,
                 contact: Lock::default(),
                 election_wakeup: Notify::new(),
+                receipts: receipts::ReceiptAdmission::default(),
                 proposals,
                 cluster_clock,
                 audit,

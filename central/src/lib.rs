@@ -16,6 +16,7 @@ pub mod config;
 pub mod config_health;
 pub mod consensus;
 pub mod console;
+mod disk_reserve;
 mod http_server;
 mod identities;
 mod key_sets;

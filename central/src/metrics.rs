@@ -181,11 +181,16 @@ impl NodeMetrics {
         }
     }
 
-    fn sample_usage(&self, usage: &UsageService) {
+    fn sample_usage(&self, usage: &UsageService, consensus: &Consensus) {
         let status = usage.status();
         self.handles.usage_head.set(signed(status.head.0));
-        let missing = status.missing.iter().map(|gap| gap.upto.0.saturating_sub(gap.after.0));
-        self.handles.usage_missing.set(signed(missing.sum()));
+        self.handles.usage_missing.set(signed(usage.awaited().iter().map(|gap| gap.entries()).sum()));
+        let lost = usage.unaccepted(consensus);
+        self.handles.usage_lost.set(signed(lost.iter().map(|gap| gap.entries.entries()).sum()));
+        self.handles.usage_bytes.set(signed(status.size.used));
+        self.handles.usage_limit.set(signed(status.limit.unwrap_or_default()));
+        self.handles.usage_refusing.set(i64::from(status.failing.is_some() || status.is_short_of_space));
+        self.handles.disk.set(status.disk);
         self.handles.usage_waiting.set(i64::try_from(usage.queued()).unwrap_or(i64::MAX));
         self.handles.usage_failing.set(i64::from(status.failing.is_some()));
         let written = status.written.saturating_sub(self.handles.usage_written.get());
@@ -202,7 +207,7 @@ impl NodeMetrics {
 
     fn sample(&self, sources: &MetricSources) {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
-        self.sample_usage(usage);
+        self.sample_usage(usage, consensus);
         self.sample_keys(egress);
         if let Some(shipped) = shipped {
             self.sample_export(&shipped.borrow());

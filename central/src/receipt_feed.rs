@@ -1,19 +1,41 @@
-//! The queue from the state machine to the usage store, bounded by the number of receipts.
+//! The queue from the state machine to the usage store.
 //!
-//! While the store works, applying waits for capacity, so a slow disk slows the log and loses nothing. While the store
-//! fails, applying does not wait: receipts that do not fit are skipped, and the store later backfills them from other
-//! nodes.
+//! Applying never waits for the store, and a receipt leaves the queue only once this store or those of a majority have
+//! it. The queue is bounded at its source: the leader admits no receipts to the log while the stores cannot take them.
+//! Receipts that are still queued when a snapshot replaces their entries are saved beside it.
 
+mod pending;
+mod saved;
+
+pub(crate) use saved::PENDING_FILE;
+
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use base::disk::DiskOutlook;
 use base::{Name, Revision, WallMs};
 use central_core::StateEffect;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use usage_store::{BackfillCursor, BackfillPage, EntryReceipts, PrunePolicy, RevisionRange, UsageStoreError};
+use runtime::{Host, Lock};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
+use usage_store::{
+    BackfillCursor, BackfillPage, EntryReceipts, PrunePolicy, ReceiptGap, RevisionRange, StoreSize,
+    UsageStoreError,
+};
 use wire::ledger::Receipt;
 
-/// Maximum number of queued receipts: about 40 MB.
-pub(crate) const MAX_QUEUED_RECEIPTS: usize = 65_536;
+use crate::disk_reserve::DiskReserve;
+use pending::PendingReceipts;
+use saved::SavedFile;
+
+/// Queued receipts from which a store asks for no more: about 20 MB.
+pub(crate) const MAX_QUEUED_RECEIPTS: usize = 32_768;
+/// Receipts per transaction, exceeded by less than one entry.
+pub(crate) const MAX_BATCH: usize = 8_192;
+/// How long a snapshot waits for the store before it saves the queue instead.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 type ReplySender<T> = oneshot::Sender<Result<T, FeedError>>;
 
@@ -24,8 +46,20 @@ pub(crate) struct UsageStoreStatus {
     pub(crate) head: Revision,
     /// The ranges up to `head` whose receipts the store lacks.
     pub(crate) missing: Vec<RevisionRange>,
+    /// The same ranges, with their periods.
+    pub(crate) gaps: Vec<ReceiptGap>,
+    /// Whether the fields above describe the present file.
+    pub(crate) is_open: bool,
+    /// Whether a file that was set aside as damaged has given what it can.
+    pub(crate) is_salvaged: bool,
     /// The error, while the store cannot be written.
     pub(crate) failing: Option<String>,
+    /// Whether the disk has too little space for further receipts.
+    pub(crate) is_short_of_space: bool,
+    pub(crate) size: StoreSize,
+    /// The size from which the oldest receipts are pruned, in bytes.
+    pub(crate) limit: Option<u64>,
+    pub(crate) disk: Option<DiskOutlook>,
     /// Receipts written since the node started.
     pub(crate) written: u64,
 }
@@ -44,27 +78,54 @@ pub(crate) enum FeedError {
     Stopping,
 }
 
-/// A command for the store's writer. Commands arrive in log order.
+/// A command for the store's writer.
 #[derive(Debug)]
 pub(crate) enum WriterCommand {
-    /// The receipts of one entry. The queue capacity is released once they are written.
-    Receipts { batch: EntryReceipts, capacity: OwnedSemaphorePermit },
-    /// Receipts of entries up to this one that have not been sent never will be.
-    SkippedTo(Revision),
-    /// Writes everything sent before. With `upto`, asserts that there are no other receipts up to that entry.
-    Flush { upto: Option<Revision>, done: ReplySender<()> },
+    /// Writes everything that is queued.
+    Flush { done: ReplySender<()> },
+    /// Records that no member has the receipts of a gap.
+    MarkLost { gap: RevisionRange, done: ReplySender<()> },
+    /// A reader found damage.
+    Repair(UsageStoreError),
     /// Imports a page from another node's store.
     Import { page: Box<BackfillPage>, done: ReplySender<Option<BackfillCursor>> },
     /// Prunes one step of old receipts and totals.
     Prune { policy: PrunePolicy, done: ReplySender<bool> },
 }
 
-/// The sending side of the queue.
+/// The states of the other voters' stores, as far as they are known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OtherStores {
+    pub(crate) accepting: usize,
+    pub(crate) refusing: usize,
+    /// All voters, with this node.
+    pub(crate) voters: usize,
+}
+
+impl OtherStores {
+    /// Whether no store refuses receipts, or those of a majority take them.
+    pub(crate) fn admit(self, is_own_accepting: bool) -> bool {
+        (is_own_accepting && self.refusing == 0)
+            || self.accepting + usize::from(is_own_accepting) > self.voters / 2
+    }
+}
+
+/// The state that the log, the store's writer and its readers share.
 #[derive(Debug)]
 pub(crate) struct FeedQueue {
-    pub(crate) items: mpsc::UnboundedSender<WriterCommand>,
-    pub(crate) capacity: Arc<Semaphore>,
-    pub(crate) status: watch::Receiver<UsageStoreStatus>,
+    host: Host,
+    pub(crate) dir: PathBuf,
+    items: mpsc::UnboundedSender<WriterCommand>,
+    pub(crate) pending: Lock<PendingReceipts>,
+    /// Wakes the writer before its next regular write.
+    pub(crate) write_due: Notify,
+    pub(crate) status: watch::Sender<UsageStoreStatus>,
+    pub(crate) reserve: Arc<DiskReserve>,
+    pub(crate) others: Lock<OtherStores>,
+    /// Notified when `others` is used, so that only a leader with traffic refreshes it.
+    pub(crate) others_used: Notify,
+    saved: Mutex<SavedFile>,
+    applied: AtomicU64,
 }
 
 /// The sink for applied receipts. The default discards them. Cheap to clone.
@@ -77,53 +138,102 @@ impl ReceiptFeed {
     }
 
     /// Queues the receipts among the effects of the entry `revision`, which was proposed at `taken`.
-    pub(crate) async fn effects(&self, revision: Revision, taken: WallMs, effects: &[StateEffect]) {
+    pub(crate) fn effects(&self, revision: Revision, taken: WallMs, effects: &[StateEffect]) {
         let Some(queue) = &self.0 else { return };
         let Some(receipts) = receipts(effects) else { return };
-        let permits = u32::try_from(receipts.len().min(MAX_QUEUED_RECEIPTS)).unwrap_or(u32::MAX);
-        let capacity = tokio::select! {
-            biased;
-            capacity = Arc::clone(&queue.capacity).acquire_many_owned(permits) => capacity.ok(),
-            () = queue.wait_for_failure() => None,
-        };
-        let item = match capacity {
-            Some(capacity) => {
-                WriterCommand::Receipts { batch: EntryReceipts { revision, taken, receipts }, capacity }
-            }
-            None => WriterCommand::SkippedTo(revision),
-        };
-        queue.send(item);
+        queue.applied.fetch_add(receipts.len() as u64, Ordering::Relaxed);
+        let mut pending = queue.pending.lock();
+        pending.push(EntryReceipts { revision, taken, receipts });
+        if pending.count() >= MAX_BATCH {
+            queue.write_due.notify_one();
+        }
     }
 
     /// Reports that the state was replaced by a snapshot at `revision`.
     pub(crate) fn skip_to(&self, revision: Revision) {
         if let Some(queue) = &self.0 {
-            queue.send(WriterCommand::SkippedTo(revision));
+            queue.pending.lock().skip_to(revision);
+            queue.write_due.notify_one();
         }
     }
 
-    /// Waits until the receipts of all applied entries up to `revision` are on disk, or the store fails.
-    pub(crate) async fn flush(&self, revision: Revision) {
-        let Some(queue) = &self.0 else { return };
-        let (done, outcome) = oneshot::channel();
-        queue.send(WriterCommand::Flush { upto: Some(revision), done });
-        if let Ok(Err(error)) = outcome.await {
-            tracing::warn!(%error, "writing a snapshot although this node's usage store lacks some of its receipts");
-        }
+    /// Makes the receipts of all applied entries up to `revision` durable without the log.
+    pub(crate) async fn persist(&self, revision: Revision) -> io::Result<()> {
+        let Some(queue) = &self.0 else { return Ok(()) };
+        let flushed = queue.host.timeout(FLUSH_TIMEOUT, queue.flush(Some(revision))).await;
+        if matches!(flushed, Ok(Ok(()))) { Ok(()) } else { queue.save().await }
+    }
+
+    /// Whether this node, as the leader, may append receipts. Its own store sets the pace unless it fails.
+    pub(crate) fn admits(&self) -> bool {
+        let Some(queue) = &self.0 else { return true };
+        queue.others_used.notify_one();
+        let (is_busy, is_working) = (queue.is_busy(), queue.refusal().is_none());
+        base::mutant!(UnwrittenReceiptsDropped)
+            || (!(is_working && is_busy) && queue.others.lock().admit(is_working))
+    }
+
+    /// The number of receipts that were applied since the node started.
+    pub(crate) fn applied(&self) -> u64 {
+        self.0.as_ref().map_or(0, |queue| queue.applied.load(Ordering::Relaxed))
+    }
+
+    /// The disk space that the store leaves to the log.
+    pub(crate) fn reserve(&self) -> Option<Arc<DiskReserve>> {
+        self.0.as_ref().map(|queue| Arc::clone(&queue.reserve))
     }
 }
 
 impl FeedQueue {
+    pub(crate) fn new(host: &Host, dir: &Path, items: mpsc::UnboundedSender<WriterCommand>) -> Self {
+        Self {
+            host: host.clone(),
+            dir: dir.to_owned(),
+            items,
+            pending: Lock::default(),
+            write_due: Notify::new(),
+            status: watch::Sender::new(UsageStoreStatus::default()),
+            reserve: Arc::new(DiskReserve::new(host, dir)),
+            others: Lock::default(),
+            others_used: Notify::new(),
+            saved: Mutex::new(SavedFile::Unread),
+            applied: AtomicU64::new(0),
+        }
+    }
+
     /// Sends a command. The writer may be gone if the node is stopping.
-    fn send(&self, item: WriterCommand) {
+    pub(crate) fn send(&self, item: WriterCommand) {
         drop(self.items.send(item));
     }
 
-    async fn wait_for_failure(&self) {
-        let mut status = self.status.clone();
-        if status.wait_for(|status| status.failing.is_some()).await.is_err() {
-            tracing::debug!("dropping applied receipts because the node is stopping");
-        }
+    /// Sends a command, and waits for its outcome.
+    pub(crate) async fn request<T>(
+        &self,
+        item: impl FnOnce(ReplySender<T>) -> WriterCommand,
+    ) -> Result<T, FeedError> {
+        let (done, outcome) = oneshot::channel();
+        self.send(item(done));
+        outcome.await.map_err(|_ended| FeedError::Stopping)?
+    }
+
+    /// Writes everything that is queued. With `upto`, asserts that there are no other receipts up to that entry.
+    pub(crate) async fn flush(&self, upto: Option<Revision>) -> Result<(), FeedError> {
+        self.pending.lock().advance(upto.unwrap_or_default());
+        self.request(|done| WriterCommand::Flush { done }).await
+    }
+
+    /// Whether the store is too far behind for further receipts.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.pending.lock().count() >= MAX_QUEUED_RECEIPTS
+    }
+
+    /// The fault for which the store takes no further receipts.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let status = self.status.borrow();
+        status
+            .failing
+            .clone()
+            .or_else(|| status.is_short_of_space.then(|| "its disk is nearly full".to_owned()))
     }
 }
 

@@ -5,6 +5,8 @@
 //! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
 pub(crate) mod claims;
+mod inbox;
+mod receipts;
 mod recovery;
 mod reports;
 mod serve;
@@ -49,6 +51,7 @@ struct SessionsInner {
     host: Host,
     consensus: Consensus,
     table: Lock<SessionTable>,
+    inboxes: inbox::ReceiptInboxes,
     reports: ReportBatcher,
     key_set_requests: KeySetRequests,
     /// Whether this node is in contact with a quorum. It may serve sessions only then.
@@ -69,6 +72,7 @@ impl EdgeSessions {
                 host: host.clone(),
                 consensus: consensus.clone(),
                 table: Lock::default(),
+                inboxes: Lock::default(),
                 reports,
                 key_set_requests: KeySetRequests::default(),
                 has_quorum,

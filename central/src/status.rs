@@ -225,6 +225,13 @@ impl StatusCollector {
         (edges, keys)
     }
 
+    /// The disks of the attached edges that report them.
+    pub(crate) async fn edge_disks(&self) -> BTreeMap<Name, base::disk::DiskOutlook> {
+        let (_members, views) = self.gather(&self.consensus.status()).await;
+        let edges = views.into_iter().flat_map(|(_central, view)| view.edges);
+        edges.filter_map(|edge| Some((edge.edge, edge.health.disk.0?))).collect()
+    }
+
     /// The status of the whole mesh.
     pub(crate) async fn status(&self, reports: &crate::regions::EdgeReports) -> api::StatusResponse {
         let raft_status = self.consensus.status();

@@ -7,7 +7,11 @@
 
 mod backfill;
 pub(crate) mod clickhouse;
+mod gaps;
 pub(crate) mod kafka;
+pub(crate) mod members;
+mod retention;
+mod space;
 mod writer;
 
 pub use clickhouse::ClickHouseConfig;
@@ -17,26 +21,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Revision, WallMs};
-use central_core::ReplicatedState;
+use base::{Mono, Revision, WallMs};
 use mesh::PeerLinks;
 use runtime::{AbortOnDrop, Host, Lock};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use usage_store::{PrunePolicy, StoreLocation, UnexportedReceipts, UsageReader, UsageStore, UsageStoreError};
+use tokio::sync::{mpsc, oneshot, watch};
+use usage_store::{StoreLocation, UnexportedReceipts, UsageReader, UsageStore, UsageStoreError};
 
 use crate::consensus::{Consensus, ReadError};
-use crate::receipt_feed::{
-    FeedError, FeedQueue, MAX_QUEUED_RECEIPTS, ReceiptFeed, UsageStoreStatus, WriterCommand,
-};
+use crate::receipt_feed::{FeedError, FeedQueue, ReceiptFeed, UsageStoreStatus, WriterCommand};
 use writer::UsageWriter;
 
 /// The store's file in the data directory. SQLite keeps two more beside it.
 pub(crate) const FILE: &str = "usage.db";
+/// The last store that was set aside as damaged.
+pub(crate) const DAMAGED_FILE: &str = "usage.db.damaged";
+/// The suffixes of a SQLite database's files.
+pub(crate) const SQLITE_SUFFIXES: [&str; 3] = ["", "-wal", "-shm"];
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// Interval between pruning runs.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
-/// Pause between pruning steps, so that incoming receipts do not wait long.
-const PRUNE_STEP_DELAY: Duration = Duration::from_millis(50);
 
 /// Retention periods of usage data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct UsageRetention {
     pub receipts: Duration,
     /// Retention of hourly totals, from the start of the hour.
     pub hours: Duration,
+    /// The size from which the oldest receipts are pruned early; `None` for the default, a share of the disk.
+    pub max_bytes: Option<u64>,
     /// Additional retention of receipts that ClickHouse lacks; `None` if there is no such export.
     pub unexported: Option<Duration>,
     /// The same for Kafka.
@@ -54,7 +57,13 @@ pub struct UsageRetention {
 impl Default for UsageRetention {
     /// Receipts cover a monthly bill; totals cover the same month of the previous year.
     fn default() -> Self {
-        Self { receipts: 35 * DAY, hours: 400 * DAY, unexported: None, unexported_to_kafka: None }
+        Self {
+            receipts: 35 * DAY,
+            hours: 400 * DAY,
+            max_bytes: None,
+            unexported: None,
+            unexported_to_kafka: None,
+        }
     }
 }
 
@@ -82,6 +91,9 @@ pub enum UsageError {
         "this node's usage store lacks the receipts of {0} log entries and fetches them from other nodes"
     )]
     Incomplete(u64),
+    /// No store has the receipts of this many log entries of the period.
+    #[error("the receipts of {0} log entries in this period are lost; see `portolan storage show`")]
+    Lost(u64),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] UsageStoreError),
@@ -108,6 +120,7 @@ pub struct UsageService {
     queue: Arc<FeedQueue>,
     status: watch::Receiver<UsageStoreStatus>,
     retention: UsageRetention,
+    pruning_resumes: Arc<Lock<Mono>>,
 }
 
 /// The store, opened on first use. Only blocking tasks may lock it.
@@ -149,29 +162,25 @@ impl UsageService {
     pub fn start(host: &Host, dir: &Path, retention: UsageRetention) -> (Self, ReceiptFeed, AbortOnDrop<()>) {
         let location = host.disk().native(&dir.join(FILE)).map_or(StoreLocation::Memory, StoreLocation::File);
         let handle = StoreHandle { location, store: Arc::default() };
-        let (items, queue) = mpsc::unbounded_channel();
-        let (status_sender, status) = watch::channel(UsageStoreStatus::default());
-        let capacity = Arc::new(Semaphore::new(MAX_QUEUED_RECEIPTS));
-        let writer = UsageWriter::new(host.clone(), handle.clone(), status_sender);
-        let (disk, path) = (Arc::clone(host.disk()), dir.join(FILE));
-        let write = async move {
-            // SQLite would create the file world-readable, but keeps the mode of an existing one.
-            if disk.native(&path).is_some() {
-                drop(disk.open(&path, runtime::OpenMode::Create).await);
-            }
-            writer.run(queue).await;
-        };
-        let writing = host.spawn("usage-write", write).abort_on_drop();
-        let queue = Arc::new(FeedQueue { items, capacity, status: status.clone() });
-        let feed = ReceiptFeed::new(Arc::clone(&queue));
-        (Self { host: host.clone(), handle, queue, status, retention }, feed, writing)
+        let (items, commands) = mpsc::unbounded_channel();
+        let queue = Arc::new(FeedQueue::new(host, dir, items));
+        let writer = UsageWriter::new(host.clone(), handle.clone(), Arc::clone(&queue), retention.max_bytes);
+        let writing = host.spawn("usage-write", writer.run(commands)).abort_on_drop();
+        let (feed, status) = (ReceiptFeed::new(Arc::clone(&queue)), queue.status.subscribe());
+        (
+            Self { host: host.clone(), handle, queue, status, retention, pruning_resumes: Arc::default() },
+            feed,
+            writing,
+        )
     }
 
-    /// Starts the backfill and pruning tasks.
-    pub(crate) fn tasks(&self, consensus: &Consensus, links: &PeerLinks) -> [AbortOnDrop<()>; 2] {
+    /// Starts the tasks that backfill, prune, and follow the other members' stores.
+    pub(crate) fn tasks(&self, consensus: &Consensus, links: &PeerLinks) -> [AbortOnDrop<()>; 3] {
         let fetching = self.clone().backfill(consensus.clone(), links.clone());
         let pruning = self.clone().prune(consensus.clone());
+        let watching = self.clone().watch_members(consensus.clone(), links.clone());
         [
+            self.host.spawn("usage-members", watching).abort_on_drop(),
             self.host.spawn("usage-fetch", fetching).abort_on_drop(),
             self.host.spawn("usage-prune", pruning).abort_on_drop(),
         ]
@@ -188,7 +197,7 @@ impl UsageService {
 
     /// The number of receipts that are queued for writing.
     pub(crate) fn queued(&self) -> usize {
-        MAX_QUEUED_RECEIPTS.saturating_sub(self.queue.capacity.available_permits())
+        self.queue.pending.lock().count()
     }
 
     /// Runs a query once the store holds everything that was acknowledged before. Fails if the store has gaps, unless
@@ -199,26 +208,19 @@ impl UsageService {
         partial: bool,
         query: impl FnOnce(&UsageReader) -> Result<T, UsageStoreError> + Send + 'static,
     ) -> Result<T, UsageError> {
-        consensus.read_index().await?;
-        if let Err(error) = self.flush(None).await
-            && !partial
-        {
-            return Err(error);
-        }
-        let lacks = missing_entries(&self.status());
-        if lacks > 0 && !partial {
-            return Err(UsageError::Incomplete(lacks));
-        }
-        self.query_now(query).await
+        self.query_period(consensus, partial, (None, None), query).await
     }
 
-    /// Runs a query on whatever the store holds now.
+    /// Runs a query on whatever the store holds now. Damage that it finds starts a repair.
     pub(crate) async fn query_now<T: Send + 'static>(
         &self,
         query: impl FnOnce(&UsageReader) -> Result<T, UsageStoreError> + Send + 'static,
     ) -> Result<T, UsageError> {
         let handle = self.handle.clone();
         let result = self.host.compute(move || handle.query(query)).await;
+        if let Ok(Err(damage @ UsageStoreError::Damaged(_))) = &result {
+            self.queue.send(WriterCommand::Repair(damage.clone()));
+        }
         Ok(result.map_err(|_gone| UsageError::Stopping)??)
     }
 
@@ -228,34 +230,14 @@ impl UsageService {
     /// # Errors
     /// [`UsageError`] if the store fails or the node is stopping.
     pub async fn flush(&self, upto: Option<Revision>) -> Result<(), UsageError> {
-        self.send_command(|done| WriterCommand::Flush { upto, done }).await
+        Ok(self.queue.flush(upto).await?)
     }
 
     async fn send_command<T>(
         &self,
         item: impl FnOnce(oneshot::Sender<Result<T, FeedError>>) -> WriterCommand,
     ) -> Result<T, UsageError> {
-        let (done, outcome) = oneshot::channel();
-        self.queue.items.send(item(done)).map_err(|_ended| UsageError::Stopping)?;
-        Ok(outcome.await.map_err(|_ended| UsageError::Stopping)??)
-    }
-
-    /// Periodically prunes data that is past its retention.
-    async fn prune(self, consensus: Consensus) {
-        loop {
-            self.host.sleep(PRUNE_INTERVAL).await;
-            // Use the earlier clock, so that a fast one, here or at a leader, cannot cause early pruning.
-            let now = self.host.wall().min(consensus.read(|state: &ReplicatedState| state.ledger().now()));
-            let positions = consensus.read(|state| (state.shipment().after, state.events().kafka_position));
-            let policy = PrunePolicy {
-                receipts_from: before(now, self.retention.receipts),
-                hours_from: before(now, self.retention.hours),
-                unexported: self.retention.held_for_export(now, positions),
-            };
-            while let Ok(true) = self.send_command(|done| WriterCommand::Prune { policy, done }).await {
-                self.host.sleep(PRUNE_STEP_DELAY).await;
-            }
-        }
+        Ok(self.queue.request(item).await?)
     }
 }
 

@@ -67,6 +67,7 @@ struct BudgetsInner {
     /// Whether the journal's or the spool's disk is full.
     journal_full: AtomicBool,
     spool_full: AtomicBool,
+    disk: Lock<Option<base::disk::DiskOutlook>>,
 }
 
 /// The wallet, the spool and the calls that wait for credit, which change together under one lock.
@@ -177,9 +178,10 @@ impl Budgets {
                 link: Notify::new(),
                 journal_full: AtomicBool::new(false),
                 spool_full: AtomicBool::new(false),
+                disk: Lock::default(),
             }),
         };
-        let writer = BudgetWriter::new(budgets.clone(), journal, log);
+        let writer = BudgetWriter::new(budgets.clone(), journal, log, data.to_owned());
         Ok((budgets, writer))
     }
 

@@ -35,6 +35,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         | Mutant::NewLifeNotNoted => &["last-cent-partition"],
         Mutant::WindowReopened => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
+        Mutant::UnwrittenReceiptsDropped => &["central-disks-full"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
         Mutant::CeilingIgnored => &["edge-slow-disk"],
         Mutant::CrashForgotten | Mutant::ReturnTooEarly => &["edge-dies-returning"],

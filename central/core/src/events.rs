@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{BudgetId, ModelName, Name, RegionName, SharedMap, WallMs};
+use base::{BudgetId, ModelName, Name, Only, RegionName, Revision, SharedMap, Since, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::regions::Latch;
 
@@ -33,6 +33,8 @@ pub struct EventState {
     pub kafka_position: u64,
     /// The events of webhooks.
     pub webhooks: WebhookState,
+    /// An operator has accepted the loss of the receipts that no member has, up to this log entry.
+    pub gaps_accepted: Since<3, Revision>,
 }
 
 /// A currency with an operator's exchange rate.
@@ -159,12 +161,15 @@ pub enum EventCommand {
         next: u64,
         failure: Option<String>,
     },
+    /// Accepts the loss of receipts up to this log entry.
+    AcceptGaps(Only<3, Revision>),
 }
 
 impl EventState {
     pub(crate) fn apply(&mut self, at: WallMs, command: &EventCommand) -> CommandReply {
         match command {
             EventCommand::SetCurrency(currency) => self.currency.clone_from(currency),
+            EventCommand::AcceptGaps(upto) => self.gaps_accepted.0 = self.gaps_accepted.0.max(upto.0),
             EventCommand::KafkaExported(upto) => self.kafka_position = self.kafka_position.max(*upto),
             EventCommand::Observe(observation) if observation.base != self.webhooks.version => {
                 return CommandReply::Superseded;

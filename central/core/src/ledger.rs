@@ -195,6 +195,12 @@ impl Ledger {
         AppliedReceipts { next, new_receipts, closed: self.close_if_complete(edge, batch.incarnation) }
     }
 
+    /// The position of an incarnation's next receipt; `None` unless the incarnation is open.
+    #[must_use]
+    pub fn next_receipt(&self, edge: &Name, incarnation: Incarnation) -> Option<u64> {
+        self.edges.get(edge)?.next_receipt(incarnation)
+    }
+
     /// Records an incarnation's final report, and closes the incarnation once all its receipts are applied. Idempotent.
     pub fn close(&mut self, edge: &Name, report: &FinalReport) -> Option<ClosedIncarnation> {
         let of = self.edges.get_mut(edge)?;

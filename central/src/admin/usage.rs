@@ -22,7 +22,6 @@ use super::http::extract::QueryParams;
 use super::http::routes::{Route, Routes};
 use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
-use crate::usage::missing_entries;
 
 /// Default and maximum number of usage rows per page.
 const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
@@ -107,7 +106,9 @@ pub(super) async fn totals(
         after,
         limit: page_limit(params.limit, ROW_LIMITS)?,
     };
-    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
+    let period = filter.period();
+    let querying =
+        admin.usage.query_period(&admin.consensus, params.partial, period, move |view| view.totals(&query));
     let totals = querying.await?;
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
     let unknown = filters::unknown(&admin, &reach, suspects).await?;
@@ -117,7 +118,7 @@ pub(super) async fn totals(
     let report = api::UsageReport {
         since: filter.since.map(|since| hour_start(since.as_millis() / HOUR_MS)),
         until: filter.until.map(|until| hour_start(until.as_millis().div_ceil(HOUR_MS))),
-        missing_entries: missing_entries(&admin.usage.status()),
+        missing_entries: admin.usage.missing_in(period),
         kept_from: totals.kept_from,
         rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
         next,
@@ -162,17 +163,19 @@ pub(super) async fn receipts(
     let listing =
         ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
     let (request, equal) = (params.request, listing.filter.equal.clone());
-    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| match request {
-        Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
-        None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
-    });
+    let period = listing.filter.period();
+    let querying =
+        admin.usage.query_period(&admin.consensus, params.partial, period, move |view| match request {
+            Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
+            None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
+        });
     let (mut receipts, next) = querying.await?;
     // A search by request id uses no filter.
     receipts.retain(|(_edge, receipt)| reach.includes_id(&receipt.tenant_id(), &catalog));
     let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
         unknown: filters::unknown(&admin, &reach, suspects).await?,
-        missing_entries: missing_entries(&admin.usage.status()),
+        missing_entries: admin.usage.missing_in(period),
         receipts: receipts
             .into_iter()
             .map(|(edge, receipt)| visible(&reach, api::ReceiptRow::new(edge, receipt)))

@@ -21,7 +21,7 @@ use super::format::{APPLIED, AUDIT, END, MANIFEST, RecordWriter, STATE, USAGE};
 use super::{APPLIED_FILE, BackupManifest};
 use crate::audit_store::AuditStore;
 use crate::consensus::{Consensus, ReadError};
-use crate::usage::{UsageError, UsageService, missing_entries};
+use crate::usage::{UsageError, UsageService};
 
 /// Bytes handed to the connection at once.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -66,7 +66,7 @@ pub(crate) struct BackupExport {
 }
 
 impl BackupExport {
-    /// Fixes the backup's log index. Unless `local`, it covers every acknowledged change and every receipt.
+    /// Fixes the backup's log index. Unless `local`, it covers every acknowledged change and every receipt that a member has.
     pub(crate) async fn begin(
         host: &Host,
         (identity, data): (NodeIdentity, &Path),
@@ -88,7 +88,7 @@ impl BackupExport {
             return Err(ExportError::Empty);
         }
         let flushed = usage.flush(Some(revision)).await;
-        match (flushed, missing_entries(&usage.status())) {
+        match (flushed, usage.awaited().iter().map(RevisionRange::entries).sum::<u64>()) {
             (Ok(()), 0) => {}
             _incomplete if local => {}
             (Ok(()), entries) => return Err(ExportError::Incomplete(UsageError::Incomplete(entries))),
@@ -137,7 +137,7 @@ impl BackupExport {
         let (mut after, mut cursor) = (Revision(0), None);
         while after < upto {
             let span = RevisionRange::new(after, upto);
-            let page = match usage.query_now(move |view| view.export(span, cursor)).await {
+            let page = match usage.copy_page(span, cursor).await {
                 Err(UsageError::Store(UsageStoreError::Missing(_))) => {
                     let gap = usage.status().missing.into_iter().find(|gap| gap.upto > after);
                     after = gap.map_or(upto, |gap| gap.upto);

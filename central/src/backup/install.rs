@@ -21,7 +21,8 @@ use super::verification::{next_audit_chunk, next_page, read_manifest};
 use super::{APPLIED_FILE, BackupError, BackupManifest, BackupSummary, Progress, VerifiedBackup, audit};
 use crate::audit_store::DIR as AUDIT_DIR;
 use crate::consensus::restore::{LOG_DIR, SNAPSHOT_FILE, write_restored};
-use crate::usage::FILE as USAGE_FILE;
+use crate::receipt_feed::PENDING_FILE;
+use crate::usage::{DAMAGED_FILE, FILE as USAGE_FILE, SQLITE_SUFFIXES};
 
 /// Exists while the directory has neither its old data nor all of the new.
 const MARKER_FILE: &str = "restoring";
@@ -29,8 +30,6 @@ const MARKER_FILE: &str = "restoring";
 const STAGED_USAGE_FILE: &str = "restoring.db";
 /// The file in the log's directory that a running node locks.
 const LOCK_FILE: &str = "lock";
-/// The suffixes of a SQLite database's files.
-const SQLITE_SUFFIXES: [&str; 3] = ["", "-wal", "-shm"];
 
 /// The node that a backup is restored to.
 #[derive(Clone, Debug)]
@@ -271,8 +270,10 @@ async fn remove_staged(disk: &dyn Disk, data: &Path) -> io::Result<()> {
 
 /// The files of the log, the snapshot and the audit and usage stores, relative to `data`.
 async fn data_files(disk: &dyn Disk, data: &Path) -> io::Result<Vec<PathBuf>> {
-    let is_usage =
-        |name: &str| name.strip_prefix(USAGE_FILE).is_some_and(|rest| SQLITE_SUFFIXES.contains(&rest));
+    let is_usage = |name: &str| {
+        let suffix = name.strip_prefix(DAMAGED_FILE).or_else(|| name.strip_prefix(USAGE_FILE));
+        name == PENDING_FILE || suffix.is_some_and(|rest| SQLITE_SUFFIXES.contains(&rest))
+    };
     let names = disk.list(data).await?;
     let log = match names.iter().any(|name| name == LOG_DIR) {
         true => disk.list(&data.join(LOG_DIR)).await?,

@@ -88,7 +88,11 @@ pub fn verify<'a>(
                     covered = span.upto;
                 }
                 // The sums replace all earlier pages.
-                BackfillPage::Hours { pruned, .. } => (receipts, missing_entries, covered) = (0, 0, pruned),
+                BackfillPage::Hours { pruned, lost, .. } => {
+                    (receipts, covered) = (0, pruned);
+                    missing_entries =
+                        lost.0.iter().map(|gap| gap.entries.entries()).fold(0, u64::saturating_add);
+                }
             }
         }
         missing_entries += manifest.revision.0.saturating_sub(covered.0);

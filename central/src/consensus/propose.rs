@@ -157,6 +157,7 @@ impl Consensus {
         timeout: Duration,
     ) -> Result<CommandReply, ProposeError> {
         self.check_level(&command)?;
+        let turn = self.receipt_turn(&command).await?;
         match &*self.storage().borrow() {
             StorageState::Good => {}
             StorageState::Full => return Err(ProposeError::Full),
@@ -167,6 +168,9 @@ impl Consensus {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("it is shutting down".to_owned()),
         })?;
+        if let Some(turn) = &turn {
+            turn.pass_on();
+        }
         match self.host().timeout(timeout, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_dropped)) => Err(ProposeError::Unknown("the node is shutting down".to_owned())),

@@ -174,7 +174,7 @@ impl CentralStateMachine {
             current.state.apply(revision, &entry)
         };
         self.audit.insert(applied.records);
-        self.outputs.feed.effects(revision, at, &applied.effects).await;
+        self.outputs.feed.effects(revision, at, &applied.effects);
         if !applied.effects.is_empty() {
             self.emit(ApplyEvent::Applied { revision, effects: applied.effects }).await;
         }
@@ -282,7 +282,8 @@ impl RaftStateMachine<Types> for CentralStateMachine {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
-        save(&self.host, &self.file, &snapshot, &self.audit).await?;
+        let applied = *self.outputs.applied.borrow();
+        save(&self.host, &self.file, &snapshot, &self.audit, (&self.outputs.feed, applied)).await?;
         self.restore(&snapshot).await
     }
 
@@ -313,27 +314,39 @@ impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
         let encoded = self.host.compute(move || snapshot::encode(&meta, &state)).await;
         let encoded = encoded.map_err(|_gone| io::Error::other("writing the snapshot was interrupted"))?;
         let bytes = encoded.map_err(io::Error::other)?;
-        // Entries that the snapshot covers are not replayed after a restart, so their receipts must be stored first.
-        self.feed.flush(revision(self.meta.last_log_id)).await;
-        save(&self.host, &self.file, &bytes, &self.audit).await?;
+        save(&self.host, &self.file, &bytes, &self.audit, (&self.feed, revision(self.meta.last_log_id)))
+            .await?;
         self.pacing.lock().saved(bytes.len());
         Ok(Snapshot { meta: self.meta.clone(), snapshot: bytes })
     }
 }
 
-/// Atomically replaces the snapshot file, after the audit records that the log will no longer reproduce are durable.
-/// While the disk is full it retries; the old snapshot and the log stay in place.
-async fn save(host: &Host, file: &Path, bytes: &Bytes, audit: &AuditStore) -> io::Result<()> {
+/// Atomically replaces the snapshot file, after what the log will no longer reproduce is durable: the audit records, and
+/// the receipts up to `applied`. A full disk takes from the reserve, and then retries; the old snapshot and the log stay.
+async fn save(
+    host: &Host,
+    file: &Path,
+    bytes: &Bytes,
+    audit: &AuditStore,
+    (feed, applied): (&ReceiptFeed, Revision),
+) -> io::Result<()> {
     let mut logged = false;
     loop {
-        let written = match audit.flush().await {
-            Ok(()) => runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await,
-            failed => failed,
+        let writing = async {
+            feed.persist(applied).await?;
+            audit.flush().await?;
+            runtime::write_atomic(host.disk().as_ref(), file, bytes.clone()).await
         };
+        let written = writing.await;
         match written {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
+                if let Some(reserve) = feed.reserve()
+                    && reserve.release(bytes.len() as u64).await
+                {
+                    continue;
+                }
                 if !logged {
                     tracing::error!(file = %file.display(), "no space left for a snapshot; waiting for free disk space");
                 }

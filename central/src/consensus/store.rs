@@ -1,8 +1,8 @@
 //! Raft log storage on the write-ahead log. Votes, entries, truncations and purges share one ordered stream, so a crash
 //! always leaves a prefix of the history.
 //!
-//! Entries are also held in memory, since the log is short. On a full disk, writes wait for free space
-//! ([`StorageState::Full`]) and nothing is acknowledged. A failed write or sync stops the node.
+//! Entries are also held in memory, since the log is short. On a full disk the log uses the reserve. After that, writes
+//! wait for free space ([`StorageState::Full`]) and nothing is acknowledged. A failed write or sync stops the node.
 
 mod memory;
 mod records;
@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wal::{Wal, WalError, WalOptions};
 
 use super::types::{LogEntry, LogId, Types, Vote};
+use crate::disk_reserve::DiskReserve;
 use memory::InMemoryLog;
 use records::LogChange;
 use writer::{LogWriter, QueuedWrite, WriteCompletion};
@@ -76,7 +77,12 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     /// Opens the log of member `id` in `dir`.
-    pub(crate) async fn open(host: &Host, dir: &Path, id: NodeId) -> Result<Self, LogStoreError> {
+    pub(crate) async fn open(
+        host: &Host,
+        dir: &Path,
+        id: NodeId,
+        reserve: Option<Arc<DiskReserve>>,
+    ) -> Result<Self, LogStoreError> {
         let (wal, found) = Wal::open(host, dir, WAL_OPTIONS).await?;
         let mut memory = InMemoryLog::default();
         for record in found {
@@ -87,7 +93,7 @@ impl LogStore {
         let memory = Arc::new(Lock::new(memory));
         let (writes, queue) = mpsc::unbounded_channel();
         let (report, state) = watch::channel(StorageState::Good);
-        let writer = LogWriter::new(host.clone(), wal, Arc::clone(&memory), report);
+        let writer = LogWriter::new(host.clone(), wal, Arc::clone(&memory), report, reserve);
         drop(host.spawn("raft-log", writer.run(queue)));
         let store = Self { memory, writes, state };
         store.claim(id).await?;

@@ -38,7 +38,7 @@ struct FreshStoreBuilder;
 impl StoreBuilder<Types, LogStore, CentralStateMachine, TempDir> for FreshStoreBuilder {
     async fn build(&self) -> Result<(TempDir, LogStore, CentralStateMachine), StorageError<Types>> {
         let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
-        let store = LogStore::open(&host, &dir.path().join("log"), NodeId(1)).await.unwrap();
+        let store = LogStore::open(&host, &dir.path().join("log"), NodeId(1), None).await.unwrap();
         let (events, mut read) = mpsc::channel(1_024);
         drop(host.spawn("events", async move { while read.recv().await.is_some() {} }));
         let (applied, _) = watch::channel(Revision(0));
@@ -133,7 +133,7 @@ fn log_id(term: u64, index: u64) -> LogId {
 /// Opens the log once the previous instance has released it.
 async fn reopen(dir: &Path) -> LogStore {
     loop {
-        match LogStore::open(&Host::real(), dir, NodeId(1)).await {
+        match LogStore::open(&Host::real(), dir, NodeId(1), None).await {
             Ok(store) => return store,
             Err(locked) if locked.to_string().contains("another process") => tokio::task::yield_now().await,
             Err(other) => panic!("{other}"),

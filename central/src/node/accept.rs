@@ -134,6 +134,7 @@ impl MeshAcceptor {
             StreamPurpose::Claims => {
                 claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
+            StreamPurpose::Receipts(_) => self.sessions.receive_batch(&peer.node, receiver).await,
             StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
             StreamPurpose::Credentials(_) => {
                 self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
@@ -209,6 +210,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         StreamPurpose::Control
         | StreamPurpose::Call
         | StreamPurpose::Claims
+        | StreamPurpose::Receipts(_)
         | StreamPurpose::Regions
         | StreamPurpose::Credentials(_)
         | StreamPurpose::Acme(_)

@@ -3,6 +3,7 @@
 mod mutants;
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::Name;
@@ -15,10 +16,11 @@ use tokio::sync::mpsc;
 use wire::control::{Hello, ToCentral};
 use wire::frame::FrameKind;
 
+use super::inbox::ReceiptInbox;
 use super::table::{NewSession, OutgoingItem};
 use super::{EdgeSessions, HELLO_TIMEOUT, QUEUE_CAPACITY, encoded, unavailable};
 
-/// Maximum receipt batches and final reports per edge that wait for the log. Further ones are dropped; the edge retains
+/// Maximum final reports and rollout reports per edge that wait for the log. Further ones are dropped; the edge retains
 /// and resends whatever is not acknowledged.
 const MAX_QUEUED_SETTLEMENTS: usize = 8;
 
@@ -38,7 +40,8 @@ struct ActiveSession {
     boot: u64,
     serial: u64,
     settlements: mpsc::Sender<Command>,
-    _settler: AbortOnDrop<()>,
+    inbox: Arc<ReceiptInbox>,
+    _tasks: [AbortOnDrop<()>; 2],
 }
 
 impl Drop for ActiveSession {
@@ -119,8 +122,16 @@ impl EdgeSessions {
         let (settlements, queue) = mpsc::channel(MAX_QUEUED_SETTLEMENTS);
         let settler = self.shared.host.spawn("session-settle", settle(self.clone(), queue)).abort_on_drop();
         let (edge, boot) = (peer.node.clone(), hello.boot);
-        let session =
-            ActiveSession { sessions: self.clone(), edge, boot, serial, settlements, _settler: settler };
+        let (inbox, committer) = self.open_inbox(&edge);
+        let session = ActiveSession {
+            sessions: self.clone(),
+            edge,
+            boot,
+            serial,
+            settlements,
+            inbox,
+            _tasks: [settler, committer],
+        };
         (session, outgoing)
     }
 
@@ -270,9 +281,7 @@ fn handle_message(session: &ActiveSession, message: ToCentral) {
             }
             sessions.reports.enqueue(&session.edge, report);
         }
-        ToCentral::Receipts(batch) => {
-            queue_settlement(session, Command::Receipts { edge: session.edge.clone(), batch });
-        }
+        ToCentral::Receipts(batch) => session.inbox.add(batch),
         ToCentral::FinalReport(report) => {
             queue_settlement(session, Command::FinalReport { edge: session.edge.clone(), report });
         }

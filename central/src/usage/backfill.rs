@@ -1,32 +1,34 @@
-//! Backfills a usage store from the stores of other central nodes, one page at a time.
+//! Backfills a usage store from the stores of other central nodes, one page at a time. What they lack is read from
+//! a file that was set aside as damaged. A gap that remains, and that every member has, is lost.
 
 use std::time::Duration;
 
 use base::{Name, Role};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerLinks};
 use serde::{Deserialize, Serialize};
-use usage_store::{BackfillCursor, BackfillPage, RevisionRange, UsageStoreError};
+use usage_store::{BackfillCursor, BackfillPage, RevisionRange, UsageReader, UsageStoreError};
 use wire::codec;
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
 
-use super::{UsageError, UsageService, missing_entries};
+use super::members::{REPORT_SPAN, StoreReport};
+use super::{DAMAGED_FILE, UsageError, UsageService, missing_entries};
 use crate::consensus::Consensus;
 use crate::receipt_feed::WriterCommand;
 
 /// Timeout of one page request.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before retrying when no other node has the receipts.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// A page holds whole log entries, and one entry may charge a crash to every account of an edge. An encoded page
 /// longer than this many bytes is sent in data frames, since it may not fit a message.
 const MAX_SINGLE_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// A request for the receipts that a store lacks.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct BackfillRequest {
-    span: RevisionRange,
-    after: Option<BackfillCursor>,
+pub(super) struct BackfillRequest {
+    pub(super) span: RevisionRange,
+    pub(super) after: Option<BackfillCursor>,
 }
 
 /// Fetching missing receipts from a peer failed.
@@ -42,56 +44,134 @@ enum BackfillError {
     Local(#[from] UsageError),
 }
 
+/// Where missing receipts are read.
+#[derive(Clone, Copy, Debug)]
+enum PageSource<'a> {
+    Member(&'a PeerLinks, &'a NodeAddr),
+    DamagedFile,
+}
+
 impl UsageService {
     /// Backfills the store whenever it has a gap.
     pub(super) async fn backfill(self, consensus: Consensus, links: PeerLinks) {
         let mut status = self.status.clone();
         let mut logged = false;
         loop {
-            let wanting = status.wait_for(|status| !status.missing.is_empty() && status.failing.is_none());
+            let wanting =
+                status.wait_for(|status| status.is_open && status.gaps.iter().any(|gap| !gap.is_lost));
             let Ok(entries) = wanting.await.map(|status| missing_entries(&status)) else { return };
             if !logged {
                 tracing::info!(entries, "backfilling the usage store from other nodes");
             }
             if self.backfill_once(&consensus, &links).await {
-                tracing::info!("the usage store is complete");
                 logged = false;
                 continue;
             }
             if !logged {
-                tracing::warn!("no other central node has the receipts that the usage store lacks; retrying");
+                tracing::warn!("the usage store cannot get the receipts that it lacks; retrying");
             }
             logged = true;
             self.host.sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Tries each other node once. Returns whether the store is complete afterwards.
+    /// Tries each source once. Returns whether every gap is filled or lost.
     async fn backfill_once(&self, consensus: &Consensus, links: &PeerLinks) -> bool {
+        // Only a current list of members can show that none has the receipts.
+        let is_current = consensus.read_index().await.is_ok();
         let status = consensus.status();
-        for member in status.members.iter().filter(|member| member.id != status.id) {
-            if let Err(error) = self.backfill_from(links, &member.node).await {
+        let mut others = status.members;
+        others.retain(|member| member.id != status.id);
+        let reports = self.reports(links, &others).await;
+        for (member, report) in others.iter().zip(&reports) {
+            let Some(report) = report else { continue };
+            let mut spans = self.awaited();
+            for gap in &report.gaps {
+                spans = spans.iter().flat_map(|span| span.without(&gap.entries)).collect();
+            }
+            if let Err(error) = self.fetch(PageSource::Member(links, &member.node), spans).await {
                 tracing::debug!(node = %member.node.name, %error, "receipt backfill from a node failed");
             }
         }
-        self.status.borrow().missing.is_empty()
+        if self.salvage().await && is_current {
+            self.mark_lost(&reports).await;
+        }
+        if self.status.borrow().missing.is_empty() {
+            tracing::info!("the usage store is complete");
+        }
+        self.awaited().is_empty()
     }
 
-    async fn backfill_from(&self, links: &PeerLinks, node: &NodeAddr) -> Result<(), BackfillError> {
-        let mut after = None;
-        loop {
-            let gap = self.status.borrow().missing.first().copied();
-            let Some(span) = gap else { return Ok(()) };
-            let fetching = request_page(links, node, BackfillRequest { span, after });
-            let page =
-                self.host.timeout(PAGE_TIMEOUT, fetching).await.map_err(|_late| BackfillError::Timeout)??;
-            let page = Box::new(page);
-            after = self.send_command(|done| WriterCommand::Import { page, done }).await?;
-            let still = self.status.borrow().missing.first().copied();
-            if after.is_none() && still == gap {
-                return Err(BackfillError::Remote("the page is outside the requested range".to_owned()));
+    /// Returns whether the damaged file, if there is one, has given what it can.
+    async fn salvage(&self) -> bool {
+        let status = self.status();
+        if status.is_open
+            && !status.is_salvaged
+            && self.fetch(PageSource::DamagedFile, self.awaited()).await.is_ok()
+        {
+            self.queue.status.send_modify(|status| status.is_salvaged = status.is_open);
+        }
+        self.status.borrow().is_salvaged
+    }
+
+    async fn mark_lost(&self, reports: &[Option<StoreReport>]) {
+        for gap in self.awaited() {
+            let lacks = |report: &StoreReport| {
+                report.are_gaps_final && report.gaps.iter().any(|theirs| theirs.entries.covers(&gap))
+            };
+            let is_lost = reports.iter().all(|report| report.as_ref().is_some_and(lacks));
+            if is_lost && self.send_command(|done| WriterCommand::MarkLost { gap, done }).await.is_ok() {
+                tracing::error!(
+                    entries = gap.entries(),
+                    "no central node has the receipts of some log entries; see `portolan storage show`"
+                );
             }
         }
+    }
+
+    /// Imports what `source` has of `spans`.
+    async fn fetch(&self, source: PageSource<'_>, spans: Vec<RevisionRange>) -> Result<(), BackfillError> {
+        for mut span in spans {
+            let mut after = None;
+            while span.entries() > 0 {
+                let Some(page) = self.read_page(source, BackfillRequest { span, after }).await? else {
+                    break;
+                };
+                let end = match &page {
+                    BackfillPage::Receipts { span, .. } => span.upto,
+                    BackfillPage::Hours { pruned, .. } => *pruned,
+                };
+                if end <= span.after {
+                    return Err(BackfillError::Remote("the page is outside the requested range".to_owned()));
+                }
+                let page = Box::new(page);
+                after = self.send_command(|done| WriterCommand::Import { page, done }).await?;
+                if after.is_none() {
+                    span.after = end;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_page(
+        &self,
+        source: PageSource<'_>,
+        request: BackfillRequest,
+    ) -> Result<Option<BackfillPage>, BackfillError> {
+        let PageSource::Member(links, node) = source else {
+            let Some(path) = self.host.disk().native(&self.queue.dir.join(DAMAGED_FILE)) else {
+                return Ok(None);
+            };
+            let reading =
+                self.host.compute(move || UsageReader::open(&path)?.salvage(request.span, request.after));
+            // The file may be absent, or wholly unreadable.
+            return Ok(reading.await.map_err(|_gone| UsageError::Stopping)?.unwrap_or_default());
+        };
+        let fetching = async { receive_page(&mut send_request(links, node, request).await?).await };
+        let page =
+            self.host.timeout(PAGE_TIMEOUT, fetching).await.map_err(|_late| BackfillError::Timeout)??;
+        page.map(Some).map_err(BackfillError::Remote)
     }
 
     /// Serves another central node's backfill request.
@@ -108,8 +188,11 @@ impl UsageService {
             return Ok(());
         }
         let request: BackfillRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        let page = self.export_page(consensus, &peer.node, request).await;
-        send_page(&mut sender, &page).await?;
+        if request.span == REPORT_SPAN {
+            sender.send(FrameKind::STORE_REPORT, &self.report()).await?;
+        } else {
+            send_page(&mut sender, &self.export_page(consensus, &peer.node, request).await).await?;
+        }
         sender.finish()?;
         sender.stopped().await;
         Ok(())
@@ -123,8 +206,9 @@ impl UsageService {
     ) -> Result<BackfillPage, String> {
         let applied = *consensus.applied().borrow();
         let upto = request.span.upto.min(applied);
-        self.flush(Some(upto)).await.map_err(|error| error.to_string())?;
-        let page = self.query_now(move |view| view.export(request.span, request.after)).await;
+        // A store that cannot be written still serves what it has.
+        drop(self.flush(Some(upto)).await);
+        let page = self.copy_page(request.span, request.after).await;
         page.map_err(|error| {
             if !matches!(error, UsageError::Store(UsageStoreError::Missing(_))) {
                 tracing::warn!(%peer, %error, "failed to serve a receipt backfill request");
@@ -134,16 +218,16 @@ impl UsageService {
     }
 }
 
-async fn request_page(
+pub(super) async fn send_request(
     links: &PeerLinks,
     node: &NodeAddr,
     request: BackfillRequest,
-) -> Result<BackfillPage, BackfillError> {
+) -> Result<FrameReceiver, MeshError> {
     let connection = links.connect(node).await?;
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Usage).await?;
+    let (mut sender, receiver) = connection.open(StreamPurpose::Usage).await?;
     sender.send(FrameKind::RPC_REQUEST, &request).await?;
     sender.finish()?;
-    receive_page(&mut receiver).await?.map_err(BackfillError::Remote)
+    Ok(receiver)
 }
 
 async fn send_page(sender: &mut FrameSender, page: &Result<BackfillPage, String>) -> Result<(), MeshError> {

@@ -1,7 +1,8 @@
 //! Exports receipts to a Kafka topic, at least once.
 //!
 //! The usage store is the queue. The leader sends one batch at a time, and commits its position only after the brokers
-//! have acknowledged the whole batch. After a failure or a change of leader the batch is sent again, with the same ids.
+//! have acknowledged the whole batch. A retry has only what they did not acknowledge. A new leader sends the whole batch
+//! again, with the same ids.
 
 mod config;
 mod connection;
@@ -64,6 +65,8 @@ pub(crate) struct KafkaExporter {
     metrics: EventMetrics,
     /// Steps that failed in a row.
     failures: u32,
+    /// The end of the last batch that the brokers acknowledged, which may not be committed yet.
+    sent: u64,
 }
 
 impl std::fmt::Debug for KafkaExporter {
@@ -82,7 +85,7 @@ impl KafkaExporter {
     ) -> Self {
         let (consensus, usage, producer) =
             (consensus.clone(), usage.clone(), KafkaProducer::new(host, config, tls));
-        Self { host: host.clone(), consensus, usage, producer, metrics, failures: 0 }
+        Self { host: host.clone(), consensus, usage, producer, metrics, failures: 0, sent: 0 }
     }
 
     /// Never returns.
@@ -139,12 +142,14 @@ impl KafkaExporter {
             return Ok(false);
         }
         let consensus = self.consensus.clone();
-        let receipts = batch.receipts;
+        let mut receipts = batch.receipts;
+        receipts.retain(|stored| stored.place > self.sent);
         let encoding = self.host.compute(move || {
             receipts.into_iter().map(|stored| message(&consensus, stored)).collect::<Result<Vec<_>, _>>()
         });
         let messages = encoding.await.map_err(|_gone| UsageError::Stopping)??;
         self.producer.send(&messages).await?;
+        self.sent = upto;
         self.consensus.propose(Command::Events(Only(Box::new(EventCommand::KafkaExported(upto))))).await?;
         self.metrics.kafka_exported.inc_by(count as u64);
         // The first export starts at the oldest retained receipt, and has lost none.

@@ -1,7 +1,7 @@
 //! Tests a node's usage store as fed by its log.
 
 use base::{Amount, Incarnation, Name, NanoUsd, NodeId, Role, Tokens};
-use central_core::{Command, CommandReply, Registration, StateEffect};
+use central_core::{Command, CommandReply, Registration, ReplicatedState, StateEffect};
 use mesh::{MeshEndpoint, NodeCredentials, NodeIdentity, pki};
 use tempfile::TempDir;
 use usage_store::{ReceiptTotal, RevisionRange, UsageQuery};
@@ -36,10 +36,10 @@ pub(crate) fn receipt(n: u64) -> Receipt {
     }
 }
 
-async fn feed(feed: &ReceiptFeed, revision: u64, receipts: std::ops::Range<u64>) {
+fn feed(feed: &ReceiptFeed, revision: u64, receipts: std::ops::Range<u64>) {
     let list = receipts.map(|n| (edge(), receipt(n))).collect();
     let effects = [StateEffect::Receipts(Arc::new(list))];
-    feed.effects(Revision(revision), WallMs::from_millis(1), &effects).await;
+    feed.effects(Revision(revision), WallMs::from_millis(1), &effects);
 }
 
 async fn total(usage: &UsageService) -> ReceiptTotal {
@@ -52,17 +52,17 @@ async fn total(usage: &UsageService) -> ReceiptTotal {
 async fn what_was_reached_is_there_after_a_restart_and_what_was_jumped_over_is_missing() {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
     let (usage, into, writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
-    feed(&into, 3, 0..10).await;
+    feed(&into, 3, 0..10);
     usage.flush(Some(Revision(5))).await.unwrap();
     assert_eq!((usage.status().head, total(&usage).await.calls), (Revision(5), 10));
     drop((writing, into, usage));
 
     let (usage, into, _writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
     into.skip_to(Revision(2));
-    feed(&into, 3, 0..10).await;
-    feed(&into, 6, 10..13).await;
+    feed(&into, 3, 0..10);
+    feed(&into, 6, 10..13);
     into.skip_to(Revision(9));
-    feed(&into, 11, 13..14).await;
+    feed(&into, 11, 13..14);
     usage.flush(None).await.unwrap();
     let standing = usage.status();
     assert_eq!(standing.head, Revision(11));
@@ -71,24 +71,97 @@ async fn what_was_reached_is_there_after_a_restart_and_what_was_jumped_over_is_m
 }
 
 #[tokio::test]
-async fn applying_waits_for_a_store_that_works_and_passes_one_that_does_not() {
+async fn a_failing_store_admits_nothing_and_its_queue_survives_a_snapshot_and_a_restart() {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
-    let away = dir.path().join("away");
-    let (usage, into, _writing) = UsageService::start(&host, &away, UsageRetention::default());
-    let mut standing = usage.status.clone();
-    standing.wait_for(|standing| standing.failing.is_some()).await.unwrap();
-    feed(&into, 1, 0..MAX_QUEUED_RECEIPTS as u64).await;
-    assert_eq!(usage.queued(), MAX_QUEUED_RECEIPTS);
+    // A directory in its place keeps the store from opening.
+    host.disk().create_dir_all(&dir.path().join(FILE)).await.unwrap();
+    let (usage, into, writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
+    feed(&into, 1, 0..10);
+    feed(&into, 4, 10..15);
     assert!(matches!(usage.flush(None).await, Err(UsageError::Failing(_))));
-    feed(&into, 2, 0..5).await;
-    into.flush(Revision(2)).await;
+    assert!(!into.admits());
+    into.persist(Revision(3)).await.unwrap();
+    drop((writing, into, usage));
 
-    host.disk().create_dir_all(&away).await.unwrap();
-    standing.wait_for(|standing| standing.failing.is_none()).await.unwrap();
-    feed(&into, 3, 0..7).await;
+    host.disk().rename(&dir.path().join(FILE), &dir.path().join("away")).await.unwrap();
+    let (usage, into, _writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
+    into.skip_to(Revision(3));
+    feed(&into, 4, 10..15);
+    feed(&into, 6, 15..17);
     usage.flush(None).await.unwrap();
-    assert_eq!(usage.status().missing, [RevisionRange::new(Revision(0), Revision(2))]);
-    assert_eq!((usage.queued(), total(&usage).await.calls), (0, 7));
+    assert_eq!((usage.status().missing, usage.queued(), total(&usage).await.calls), (Vec::new(), 0, 17));
+    assert!(into.admits());
+    assert!(!host.disk().list(dir.path()).await.unwrap().contains(&"usage.pending".to_owned()));
+}
+
+#[tokio::test]
+async fn a_store_above_its_limit_deletes_its_oldest_receipts_and_keeps_their_totals() {
+    let (one, limit) = (SingleNode::new().await, 700_000);
+    let (consensus, _usage, _writing) = one.start().await;
+    let retention = UsageRetention { max_bytes: Some(limit), ..UsageRetention::default() };
+    let (usage, into, _writer) = UsageService::start(&one.host, one.dir.path(), retention);
+    for entry in 1..=14 {
+        let effects = [StateEffect::Receipts(Arc::new((0..500).map(|n| (edge(), receipt(n))).collect()))];
+        into.effects(Revision(entry), WallMs::from_millis(entry), &effects);
+    }
+    usage.flush(None).await.unwrap();
+    assert!(usage.status().size.used > limit, "{:?}", usage.status());
+    let _pruning = one.host.spawn("prune", usage.clone().prune(consensus)).abort_on_drop();
+    usage.status.clone().wait_for(|status| status.size.used <= limit).await.unwrap();
+    assert_eq!(
+        (total(&usage).await.calls, usage.status().size.newest),
+        (7_000, Some(WallMs::from_millis(14)))
+    );
+}
+
+#[tokio::test]
+async fn a_lost_gap_fails_only_queries_of_its_period_until_it_is_accepted() {
+    let one = SingleNode::new().await;
+    let (consensus, _usage, _writing) = one.start().await;
+    let (usage, into, _writer) = UsageService::start(&one.host, one.dir.path(), UsageRetention::default());
+    into.skip_to(Revision(4));
+    feed(&into, 5, 0..3);
+    let (always, later) = ((None, None), (Some(one.host.wall()), None));
+    let ask = |period| usage.query_period(&consensus, false, period, |_view| Ok(()));
+    assert_eq!((ask(always).await, ask(later).await), (Err(UsageError::Incomplete(4)), Ok(())));
+    let gap = usage.awaited()[0];
+    usage.send_command(|done| WriterCommand::MarkLost { gap, done }).await.unwrap();
+    assert_eq!((ask(always).await, ask(later).await), (Err(UsageError::Lost(4)), Ok(())));
+    let accept = central_core::events::EventCommand::AcceptGaps(base::Only(gap.upto));
+    consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
+    consensus.propose(Command::Events(base::Only(Box::new(accept)))).await.unwrap();
+    assert_eq!((ask(always).await, usage.missing_in(always), usage.missing_in(later)), (Ok(()), 4, 0));
+}
+
+#[tokio::test]
+async fn damage_that_a_reader_finds_rebuilds_the_only_store_from_the_old_file() {
+    let one = SingleNode::new().await;
+    let (consensus, usage, _writing) = one.start().await;
+    let credentials = NodeCredentials::load(&one.host, one.dir.path()).await.unwrap();
+    let links = PeerLinks::new(MeshEndpoint::bind(&one.host, LOOPBACK, credentials).unwrap());
+    bill(consensus.clone(), edge(), 3, 10).await;
+    usage.flush(None).await.unwrap();
+    usage.query_now(|_view| Err::<(), _>(UsageStoreError::Damaged("an index".to_owned()))).await.unwrap_err();
+    let mut status = usage.status.clone();
+    status.wait_for(|status| !status.gaps.is_empty()).await.unwrap();
+    let _tasks = usage.tasks(&consensus, &links);
+    status.wait_for(|status| status.is_salvaged).await.unwrap();
+    assert_eq!((usage.status().missing, total(&usage).await.calls), (Vec::new(), 30));
+}
+
+#[tokio::test]
+async fn the_leader_restores_the_order_of_receipts_that_overtake_each_other() {
+    let one = SingleNode::new().await;
+    let (consensus, _usage, _writing) = one.start().await;
+    let (name, incarnation) = (edge(), register(&consensus, &edge()).await);
+    let send = |first: u64, end: u64| {
+        consensus.propose_receipts(
+            &name,
+            ReceiptBatch { incarnation, first, receipts: (first..end).map(receipt).collect() },
+        )
+    };
+    futures_util::future::try_join(send(10, 4_000), send(0, 10)).await.unwrap();
+    assert_eq!(consensus.read(|state| state.ledger().next_receipt(&name, incarnation)), Some(4_000));
 }
 
 #[tokio::test]
@@ -98,7 +171,7 @@ async fn a_damaged_store_is_set_aside() {
     runtime::write_atomic(host.disk().as_ref(), &dir.path().join(FILE), damaged).await.unwrap();
     let (usage, into, _writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
     into.skip_to(Revision(4));
-    feed(&into, 5, 0..3).await;
+    feed(&into, 5, 0..3);
     let mut standing = usage.status.clone();
     standing.wait_for(|standing| standing.head == Revision(5)).await.unwrap();
     assert_eq!(usage.status().missing, [RevisionRange::new(Revision(0), Revision(4))]);

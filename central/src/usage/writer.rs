@@ -1,125 +1,149 @@
 //! The single task that writes the usage store.
 
-use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Revision};
-use runtime::Host;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use usage_store::{EntryReceipts, RevisionRange, StoreLocation, UsageStore, UsageStoreError};
+use base::Mono;
+use runtime::{Host, OpenMode};
+use tokio::sync::mpsc;
+use usage_store::{StoreLocation, UsageStore, UsageStoreError};
 
-use super::StoreHandle;
-use crate::receipt_feed::{FeedError, UsageStoreStatus, WriterCommand};
+use super::space::SpaceMonitor;
+use super::{DAMAGED_FILE, FILE, SQLITE_SUFFIXES, StoreHandle};
+use crate::receipt_feed::{FeedError, FeedQueue, MAX_BATCH, PENDING_FILE, WriterCommand};
 
-/// Maximum receipts per transaction, exceeded only by a single larger entry.
-const MAX_BATCH: usize = 8_192;
-/// How long receipts wait to be batched. No acknowledgement depends on this write.
-const LINGER: Duration = Duration::from_millis(100);
-/// Delay before retrying a failed store.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Interval between writes and retries. Each transaction rewrites its pages of every index, and no acknowledgement or
+/// query waits for this.
+const WRITE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long after a repair readers may still report damage of the old file.
+const REPAIR_PAUSE: Duration = Duration::from_secs(60);
 
-/// Buffers the receipts of log entries and writes them to the usage store in batches.
+/// Writes queued receipts to the usage store in batches.
 #[derive(Debug)]
 pub(super) struct UsageWriter {
     host: Host,
     handle: StoreHandle,
-    status: watch::Sender<UsageStoreStatus>,
-    /// Receipts of entries up to this one were written or skipped.
-    from: Revision,
-    pending: Vec<(EntryReceipts, OwnedSemaphorePermit)>,
-    count: usize,
-    /// When to write the pending receipts, or to retry.
-    due: Option<Mono>,
+    queue: Arc<FeedQueue>,
+    space: SpaceMonitor,
+    next_repair: Mono,
 }
 
 impl UsageWriter {
-    pub(super) const fn new(
+    pub(super) fn new(
         host: Host,
         handle: StoreHandle,
-        status: watch::Sender<UsageStoreStatus>,
+        queue: Arc<FeedQueue>,
+        max_bytes: Option<u64>,
     ) -> Self {
-        Self { host, handle, status, from: Revision(0), pending: Vec::new(), count: 0, due: None }
+        Self { host, handle, queue, space: SpaceMonitor::new(max_bytes), next_repair: Mono::ZERO }
     }
 
-    /// Handles commands until all senders are dropped.
+    /// Runs until it is aborted.
     pub(super) async fn run(mut self, mut items: mpsc::UnboundedReceiver<WriterCommand>) {
-        self.flush(None).await;
+        self.create_file().await;
         loop {
-            let received = tokio::select! {
-                biased;
-                item = items.recv() => Some(item),
-                () = wait(&self.host, self.due) => None,
-            };
-            match received {
-                Some(Some(item)) => self.handle(item).await,
-                Some(None) => return,
-                None => self.flush(None).await,
+            let due = self.host.now() + WRITE_INTERVAL;
+            self.flush().await;
+            loop {
+                let is_working = self.failure().is_none();
+                let item = tokio::select! {
+                    biased;
+                    item = items.recv() => item,
+                    () = self.queue.write_due.notified(), if is_working => None,
+                    () = self.host.sleep_until(due) => None,
+                };
+                let Some(item) = item else { break };
+                self.handle(item).await;
+                if self.host.now() >= due + WRITE_INTERVAL {
+                    break;
+                }
             }
         }
     }
 
     async fn handle(&mut self, item: WriterCommand) {
         match item {
-            WriterCommand::Receipts { batch, capacity: permit } => {
-                self.count = self.count.saturating_add(batch.receipts.len());
-                self.pending.push((batch, permit));
-                if self.due.is_none() {
-                    self.due = Some(self.host.now() + LINGER);
+            WriterCommand::Flush { done } => {
+                if self.failure().is_none() {
+                    self.flush().await;
                 }
-                if self.count >= MAX_BATCH && !self.is_failing() {
-                    self.flush(None).await;
-                }
-            }
-            WriterCommand::SkippedTo(revision) => {
-                if !self.is_failing() {
-                    self.flush(None).await;
-                }
-                // Receipts that could not be written become a gap.
-                self.clear_pending();
-                self.from = revision;
-                if !self.is_failing() {
-                    self.flush(None).await;
-                }
-            }
-            WriterCommand::Flush { upto, done } => {
-                if !self.is_failing() {
-                    self.flush(upto).await;
-                }
-                let failing = self.status.borrow().failing.clone();
-                drop(done.send(failing.map_or(Ok(()), |why| Err(FeedError::Failing(why)))));
+                drop(done.send(self.failure().map_or(Ok(()), |why| Err(FeedError::Failing(why)))));
             }
             WriterCommand::Import { page, done } => {
-                drop(done.send(self.work(move |store| store.import(&page)).await));
+                let imported = match self.space.measure(&self.host, &self.queue).await {
+                    true => self.work(move |store| store.import(&page)).await,
+                    false => Err(UsageStoreError::Full.into()),
+                };
+                drop(done.send(imported));
             }
             WriterCommand::Prune { policy, done } => {
                 drop(done.send(self.work(move |store| store.prune(&policy)).await));
             }
+            WriterCommand::MarkLost { gap, done } => {
+                let now = self.host.wall();
+                drop(done.send(self.work(move |store| store.mark_lost(gap, now)).await));
+            }
+            WriterCommand::Repair(error) => {
+                if self.host.now() >= self.next_repair {
+                    self.on_failure(&error).await;
+                }
+            }
         }
     }
 
-    fn is_failing(&self) -> bool {
-        self.status.borrow().failing.is_some()
+    fn failure(&self) -> Option<String> {
+        self.queue.status.borrow().failing.clone()
     }
 
-    fn clear_pending(&mut self) {
-        self.pending.clear();
-        self.count = 0;
-        if !self.is_failing() {
-            self.due = None;
+    /// Writes the queued receipts, and publishes whether the store works.
+    async fn flush(&mut self) {
+        if let Err(error) = self.queue.load_saved().await {
+            return self
+                .on_failure(&UsageStoreError::Failed(format!("cannot read {PENDING_FILE}: {error}")))
+                .await;
+        }
+        if self.write_queued().await.is_ok() {
+            if self.failure().is_some() {
+                tracing::info!("the usage store works again");
+                self.queue.status.send_modify(|status| status.failing = None);
+            }
+            self.queue.remove_saved().await;
         }
     }
 
-    /// Writes the pending receipts. With `upto`, records that there are no others up to that entry.
-    async fn flush(&mut self, upto: Option<Revision>) {
-        let last = self.pending.last().map_or(self.from, |(batch, _permit)| batch.revision);
-        let span = RevisionRange::new(self.from, last.max(upto.unwrap_or(last)));
-        let batches: Vec<EntryReceipts> = self.pending.iter().map(|(batch, _permit)| batch.clone()).collect();
-        let written = self.work(move |store| store.append(span, &batches)).await;
-        if let Ok(written) = written {
-            self.from = span.upto;
-            self.clear_pending();
-            self.status.send_modify(|current| current.written += written as u64);
+    async fn write_queued(&mut self) -> Result<(), FeedError> {
+        let end = self.queue.pending.lock().end();
+        if !self.queue.status.borrow().is_open {
+            // The new file of a repair must know its gap before a reader sees it.
+            let (first, _entries) = self.queue.pending.lock().front(1);
+            let start = usage_store::RevisionRange::new(first.after, first.after);
+            self.work(move |store| store.append(start, &[])).await?;
+            self.queue.status.send_modify(|status| status.is_open = true);
+        }
+        loop {
+            let has_space = self.space.measure(&self.host, &self.queue).await;
+            let (span, entries) = self.queue.pending.lock().front(MAX_BATCH);
+            let head = self.queue.status.borrow().head;
+            if span.entries() == 0 && span.upto <= head {
+                return Ok(());
+            }
+            let is_refused = !has_space && entries.last().is_some_and(|entry| entry.revision > head);
+            if is_refused && base::mutant!(UnwrittenReceiptsDropped) {
+                self.queue.pending.lock().remove(span);
+            }
+            let appending =
+                self.work(
+                    move |store| {
+                        if is_refused { Err(UsageStoreError::Full) } else { store.append(span, &entries) }
+                    },
+                );
+            let written = appending.await?;
+            self.queue.pending.lock().remove(span);
+            self.queue.status.send_modify(|status| status.written += written as u64);
+            if span.upto >= end {
+                return Ok(());
+            }
         }
     }
 
@@ -131,13 +155,19 @@ impl UsageWriter {
         let handle = self.handle.clone();
         let worked = self.host.compute(move || {
             handle.with(|store| {
-                let done = work(store)?;
-                Ok((done, store.head(), store.missing().to_vec()))
+                let done = work(store);
+                if matches!(done, Err(UsageStoreError::Full)) {
+                    drop(store.checkpoint());
+                }
+                Ok((done?, store.head(), store.gaps()?, store.size()?))
             })
         });
         match worked.await {
-            Ok(Ok((done, head, missing))) => {
-                self.on_success(head, missing);
+            Ok(Ok((done, head, gaps, size))) => {
+                self.queue.status.send_modify(|status| {
+                    status.missing = gaps.iter().map(|gap| gap.entries).collect();
+                    (status.head, status.gaps, status.size) = (head, gaps, size);
+                });
                 Ok(done)
             }
             Ok(Err(error)) => {
@@ -148,62 +178,50 @@ impl UsageWriter {
         }
     }
 
-    fn on_success(&mut self, head: Revision, missing: Vec<RevisionRange>) {
-        if self.is_failing() {
-            tracing::info!("the usage store works again");
-            self.due = Some(self.host.now());
-        }
-        self.status.send_modify(|current| {
-            (current.head, current.missing, current.failing) = (head, missing, None);
-        });
-    }
-
     async fn on_failure(&mut self, error: &UsageStoreError) {
-        if !self.is_failing() {
-            tracing::error!(%error, "the usage store cannot be written; receipts are queued, and any overflow is backfilled later");
+        if self.failure().is_none() {
+            tracing::error!(%error, "the usage store cannot be written; without a majority of stores, receipts wait at the edges");
         }
-        if let (UsageStoreError::Damaged(_), StoreLocation::File(file)) =
-            (error, self.handle.location.clone())
-        {
-            set_aside(&self.host, &self.handle, &file).await;
+        self.queue.status.send_modify(|status| status.failing = Some(error.to_string()));
+        if matches!(error, UsageStoreError::Damaged(_)) && self.handle.location != StoreLocation::Memory {
+            self.queue.status.send_modify(|status| (status.is_open, status.is_salvaged) = (false, false));
+            self.next_repair = self.host.now() + REPAIR_PAUSE;
+            if let Err(error) = self.set_aside().await {
+                tracing::error!(%error, "a damaged usage store could not be set aside");
+            }
         }
-        self.status.send_modify(|current| current.failing = Some(error.to_string()));
-        self.due = Some(self.host.now() + RETRY_DELAY);
+    }
+
+    /// Renames a corrupt store, so that a new one can be created and backfilled.
+    async fn set_aside(&self) -> io::Result<()> {
+        let (closing, disk, dir) = (self.handle.clone(), self.host.disk(), &self.queue.dir);
+        let _closed = self.host.compute(move || drop(closing.store.lock().take())).await;
+        remove_damaged(&self.host, &self.queue).await;
+        for suffix in SQLITE_SUFFIXES {
+            match disk
+                .rename(&dir.join(format!("{FILE}{suffix}")), &dir.join(format!("{DAMAGED_FILE}{suffix}")))
+                .await
+            {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        tracing::error!(file = %dir.join(DAMAGED_FILE).display(), "a damaged usage store was set aside");
+        self.create_file().await;
+        Ok(())
+    }
+
+    /// SQLite would create the file world-readable, but keeps the mode of an existing one.
+    async fn create_file(&self) {
+        if self.handle.location != StoreLocation::Memory {
+            drop(self.host.disk().open(&self.queue.dir.join(FILE), OpenMode::Create).await);
+        }
     }
 }
 
-/// Waits until `due`, or forever if it is `None`.
-async fn wait(host: &Host, due: Option<Mono>) {
-    match due {
-        Some(due) => host.sleep_until(due).await,
-        None => std::future::pending().await,
+/// Removes the store that was set aside, if there is one.
+pub(super) async fn remove_damaged(host: &Host, queue: &FeedQueue) {
+    for suffix in SQLITE_SUFFIXES {
+        drop(host.disk().remove(&queue.dir.join(format!("{DAMAGED_FILE}{suffix}"))).await);
     }
-}
-
-/// Renames a corrupt store, so that a new one can be created and backfilled from other nodes.
-async fn set_aside(host: &Host, handle: &StoreHandle, file: &Path) {
-    let closing = handle.clone();
-    if host.compute(move || drop(closing.store.lock().take())).await.is_err() {
-        return;
-    }
-    let aside = with_suffix(file, ".damaged");
-    let mut moved = host.disk().rename(file, &aside).await;
-    for suffix in ["-wal", "-shm"] {
-        let beside = with_suffix(file, suffix);
-        if let Err(error) = host.disk().remove(&beside).await
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            moved = Err(error);
-        }
-    }
-    match moved {
-        Ok(()) => tracing::error!(file = %aside.display(), "a damaged usage store was set aside"),
-        Err(error) => tracing::error!(%error, "a damaged usage store could not be set aside"),
-    }
-}
-
-fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
-    let mut name = OsString::from(file);
-    name.push(suffix);
-    name.into()
 }

@@ -25,6 +25,18 @@ impl RevisionRange {
         self.after < revision && revision <= self.upto
     }
 
+    /// The number of entries.
+    #[must_use]
+    pub const fn entries(&self) -> u64 {
+        self.upto.0.saturating_sub(self.after.0)
+    }
+
+    /// Whether the range contains all of `other`.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        self.after <= other.after && other.upto <= self.upto
+    }
+
     fn is_empty(&self) -> bool {
         self.upto <= self.after
     }
@@ -35,7 +47,7 @@ impl RevisionRange {
     }
 
     /// The parts of this range before and after `taken`.
-    fn without(&self, taken: &Self) -> impl Iterator<Item = Self> + use<> {
+    pub fn without(&self, taken: &Self) -> impl Iterator<Item = Self> + use<> {
         let before = Self { after: self.after, upto: self.upto.min(taken.after) };
         let behind = Self { after: self.after.max(taken.upto), upto: self.upto };
         [before, behind].into_iter().filter(|part| !part.is_empty())
@@ -48,6 +60,8 @@ pub(crate) struct Coverage {
     pub(crate) head: Revision,
     /// Sorted and non-adjacent.
     pub(crate) missing: Vec<RevisionRange>,
+    /// The ranges that no other store can supply.
+    pub(crate) lost: Vec<RevisionRange>,
 }
 
 impl Coverage {
@@ -70,12 +84,14 @@ impl Coverage {
                 None => missing.push(skipped),
             }
         }
-        Self { head: self.head.max(span.upto).max(span.after), missing }
+        Self { head: self.head.max(span.upto).max(span.after), missing, lost: self.lost.clone() }
     }
 
-    /// The last entry up to which there is no gap.
-    pub(crate) fn contiguous_head(&self) -> Revision {
-        self.missing.first().map_or(self.head, |first| first.after)
+    /// The last entry up to which no receipts after `after` are still to come.
+    pub(crate) fn contiguous_head(&self, after: Revision) -> Revision {
+        let is_awaited =
+            |gap: &&RevisionRange| gap.upto > after && !self.lost.iter().any(|lost| lost.covers(gap));
+        self.missing.iter().find(is_awaited).map_or(self.head, |first| first.after)
     }
 }
 

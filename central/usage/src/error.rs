@@ -37,7 +37,16 @@ pub enum UsageStoreError {
 
 impl From<rusqlite::Error> for UsageStoreError {
     fn from(error: rusqlite::Error) -> Self {
+        // SQLite has no checksums, so damage inside a row shows only as a value that the schema rules out.
+        let is_garbled = matches!(
+            error,
+            rusqlite::Error::InvalidColumnType(..)
+                | rusqlite::Error::IntegralValueOutOfRange(..)
+                | rusqlite::Error::FromSqlConversionFailure(..)
+                | rusqlite::Error::Utf8Error(..)
+        );
         match error.sqlite_error_code() {
+            None if is_garbled => Self::Damaged(error.to_string()),
             Some(ErrorCode::DiskFull) => Self::Full,
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Self::Damaged(error.to_string()),
             _other => Self::Failed(error.to_string()),

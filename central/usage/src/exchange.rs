@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use wire::ledger::{Charge, Receipt, Usage};
 
 use crate::dimensions::{self, Dimensions};
+use crate::gaps::{self, ReceiptGap};
 use crate::packs;
 use crate::store::{coverage, entry_of, first_place, save};
 use crate::sums::{self, HourlySums, to_sql_int};
@@ -40,6 +41,8 @@ pub enum BackfillPage {
         rows: Vec<HourRow>,
         /// The cursor for the next page; `None` on the last page.
         next: Option<BackfillCursor>,
+        /// The gaps whose receipts the sums lack.
+        lost: Since<3, Vec<ReceiptGap>>,
     },
 }
 
@@ -98,12 +101,12 @@ impl UsageStore {
                 self.append(*span, batches)?;
                 Ok(None)
             }
-            BackfillPage::Hours { pruned, first: _, rows: _, next: _ } if *pruned <= self.pruned => Ok(None),
-            BackfillPage::Hours { pruned, first, rows, next } => {
+            BackfillPage::Hours { pruned, .. } if *pruned <= self.pruned => Ok(None),
+            BackfillPage::Hours { pruned, first, rows, next, lost } => {
                 let staged = self.stage(*first, rows);
                 let adopted = staged.and_then(|()| match next {
                     Some(_more) => Ok(()),
-                    None => self.adopt(*pruned),
+                    None => self.adopt(*pruned, &lost.0),
                 });
                 if adopted.is_err() {
                     self.ids = crate::store::IdCache::default();
@@ -129,8 +132,8 @@ impl UsageStore {
     }
 
     /// Replaces everything up to `pruned` with the staged sums.
-    fn adopt(&mut self, pruned: Revision) -> Result<(), UsageStoreError> {
-        let covered = self.coverage.with(&RevisionRange::new(Revision(0), pruned));
+    fn adopt(&mut self, pruned: Revision, lost: &[ReceiptGap]) -> Result<(), UsageStoreError> {
+        let mut covered = self.coverage.with(&RevisionRange::new(Revision(0), pruned));
         let transaction = self.connection.0.transaction()?;
         transaction.execute_batch(
             "DELETE FROM hours; DELETE FROM base;
@@ -141,6 +144,12 @@ impl UsageStore {
         transaction.execute("DELETE FROM receipts WHERE place < ?", [behind])?;
         sums_of(&transaction, i64::MAX)?.write(&transaction, "hours")?;
         packs::invalidate_all(&transaction)?;
+        for gap in lost {
+            gaps::record_loss(&transaction, gap)?;
+            covered.missing.push(gap.entries);
+            covered.lost.push(gap.entries);
+        }
+        covered.missing.sort_unstable();
         save(&transaction, &covered, pruned)?;
         transaction.commit()?;
         (self.coverage, self.pruned) = (covered, pruned);
@@ -184,7 +193,9 @@ fn hours(
         found.push(HourRow { hour, last: WallMs::from_millis(taken.unsigned_abs()), dimensions, total });
     }
     let next = last.filter(|_more| found.len() >= MAX_HOURS);
-    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next })
+    let mut lost = gaps::describe(connection, &coverage(connection)?.0.missing)?;
+    lost.retain(|gap| gap.entries.upto <= pruned);
+    Ok(BackfillPage::Hours { pruned, first: after.is_none(), rows: found, next, lost: Since(lost) })
 }
 
 fn receipts(connection: &Connection, span: RevisionRange) -> Result<BackfillPage, UsageStoreError> {

@@ -51,7 +51,7 @@ pub struct PositionedReceipt {
 
 impl UsageReader {
     /// Reads the receipts after position `after`: up to `upto`, or else as many as fit. An empty batch ends where it
-    /// began.
+    /// began. A batch ends before a gap, unless that is lost.
     ///
     /// # Errors
     /// [`UsageStoreError::Missing`] if this store lacks receipts in that range.
@@ -63,9 +63,11 @@ impl UsageReader {
     ) -> Result<ExportBatch, UsageStoreError> {
         let transaction = self.0.unchecked_transaction()?;
         let (coverage, pruned) = coverage(&transaction)?;
-        let contiguous_end = last_place(coverage.contiguous_head());
+        let exported = Revision(entry(after.saturating_add(1)).0.saturating_sub(1));
+        let contiguous_head = coverage.contiguous_head(exported);
+        let contiguous_end = last_place(contiguous_head);
         if upto.is_some_and(|upto| to_sql_int(upto) > contiguous_end) {
-            return Err(UsageStoreError::Missing(coverage.contiguous_head().0));
+            return Err(UsageStoreError::Missing(contiguous_head.0));
         }
         // Read one extra row to learn whether the last receipt ends its entry.
         let max = if upto.is_some() { usize::MAX } else { limits.receipts.saturating_add(1) };

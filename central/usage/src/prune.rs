@@ -70,7 +70,7 @@ impl UsageStore {
         };
         let step = "SELECT max(place) FROM (SELECT place FROM receipts ORDER BY place LIMIT ?)";
         let Some(last) = place(step, ROWS_PER_STEP)? else { return Ok(false) };
-        let mut upto = entry_of(last).min(self.coverage.contiguous_head());
+        let mut upto = entry_of(last).min(self.coverage.contiguous_head(Revision(0)));
         let end = first_place(Revision(upto.0.saturating_add(1)));
         let kept = transaction.query_row(
             "SELECT min(place) FROM receipts WHERE place < ? AND taken >= ?",

@@ -1,5 +1,7 @@
 //! Queries totals, grouped by any dimensions.
 
+mod scan;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{TenantId, UserHash, WallMs};
@@ -8,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::Window;
 
+use self::scan::TotalsScan;
 use crate::dimensions::{self, Dimensions};
 use crate::store::user_number;
-use crate::sums::{self, to_sql_int};
+use crate::sums::to_sql_int;
 use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageReader, UsageStoreError};
 
 /// Maximum number of groups in one query.
@@ -35,6 +38,12 @@ pub struct UsageFilter {
 }
 
 impl UsageFilter {
+    /// The period that the filter selects.
+    #[must_use]
+    pub const fn period(&self) -> crate::TimeRange {
+        (self.since, self.until)
+    }
+
     pub(crate) fn matches(&self, dims: &Dimensions) -> bool {
         self.equal.iter().all(|(dimension, value)| dims.has(*dimension, value))
             && self.tenants.as_ref().is_none_or(|tenants| tenants.contains(&dims.tenant))
@@ -80,51 +89,19 @@ impl UsageReader {
     /// # Errors
     /// [`UsageStoreError::QueryTooLarge`], or a database failure.
     pub fn totals(&self, query: &UsageQuery) -> Result<TotalsPage, UsageStoreError> {
-        let dims = matching_dims(&self.0, &query.filter)?;
-        let mut groups: BTreeMap<Vec<String>, ReceiptTotal> = BTreeMap::new();
+        let transaction = self.0.unchecked_transaction()?;
+        let dims = matching_dims(&transaction, &query.filter)?;
         let first = query.filter.since.map_or(i64::MIN, |since| to_sql_int(since.as_millis() / HOUR_MS));
         let end =
             query.filter.until.map_or(i64::MAX, |until| to_sql_int(until.as_millis().div_ceil(HOUR_MS)));
+        let mut scan = TotalsScan::new(&transaction, &query.by, &dims);
         let user = query.filter.user.map(user_number);
-        let of_receipts = user.is_some() || query.by.contains(&Dimension::User);
-        let (unit, what) = if of_receipts { (to_sql_int(HOUR_MS), "receipts") } else { (1, "hourly totals") };
-        let (first, end) = (first.saturating_mul(unit), end.saturating_mul(unit));
-        let of_user = user.map_or("?4 IS NULL", |_user| "user = ?4");
-        let mut select = self.0.prepare(&if of_receipts {
-            format!(
-                "SELECT at / {HOUR_MS}, dims, user, {} FROM receipts JOIN dims ON dims.id = receipts.dims
-                 WHERE {of_user} AND at >= ?1 AND at < ?2 LIMIT ?3",
-                sums::OF_RECEIPT
-            )
-        } else {
-            format!(
-                "SELECT hour, dims, NULL, {} FROM hours WHERE hour >= ?1 AND hour < ?2 AND {of_user} LIMIT ?3",
-                sums::COLUMNS
-            )
-        })?;
-        let rows_per_sum = if query.by.contains(&Dimension::Tag) { usize::MAX } else { 1 };
-        let (mut rows, mut seen) = (select.query((first, end, to_sql_int(MAX_SUMS as u64 + 1), user))?, 0);
-        while let Some(row) = rows.next()? {
-            seen += 1;
-            if seen > MAX_SUMS {
-                return Err(UsageStoreError::QueryTooLarge { what, most: MAX_SUMS });
-            }
-            let Some(dims) = dims.get(&row.get(1)?) else { continue };
-            let (hour, user): (i64, Option<i64>) = (row.get(0)?, row.get(2)?);
-            let total = ReceiptTotal::read(row, 3)?;
-            for tag in dims.values(Dimension::Tag).take(rows_per_sum) {
-                let values = query.by.iter().map(|by| value(*by, dims, hour, user, tag)).collect();
-                groups.entry(values).or_default().add(&total);
-            }
-            if groups.len() > MAX_GROUPS {
-                return Err(UsageStoreError::QueryTooLarge { what: "groups", most: MAX_GROUPS });
-            }
+        if user.is_none() && !query.by.contains(&Dimension::User) {
+            scan.read_hours(&(first..end))?;
+            return Ok(page(scan.groups, query));
         }
-        let mut totals = page(groups, query);
-        if of_receipts {
-            totals.kept_from = kept_from(&self.0)?;
-        }
-        Ok(totals)
+        scan.read_receipts(&(first..end), user)?;
+        Ok(TotalsPage { kept_from: kept_from(&transaction)?, ..page(scan.groups, query) })
     }
 
     /// The values that a dimension has in the retained usage that matches `filter`.

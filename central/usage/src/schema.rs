@@ -168,7 +168,7 @@ ALTER TABLE incoming ADD COLUMN saved INTEGER NOT NULL DEFAULT 0;
 ";
 
 /// Migration from format 8 to 9: the savings of upstreams' prompt caches, which are 0 for older receipts. Packs stay valid.
-/// The environment, labels and tags become dimensions.
+/// The environment, labels and tags become dimensions. `lost` has the gaps that no member can fill.
 const PROMPT_CACHES: &str = "
 ALTER TABLE dims RENAME TO dims_8;
 CREATE TABLE dims (
@@ -189,6 +189,9 @@ ALTER TABLE receipts ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE hours ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE base ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE incoming ADD COLUMN prompt_cache_saved INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE meta ADD COLUMN upgraded INTEGER NOT NULL DEFAULT 0;
+UPDATE meta SET upgraded = head > 0;
+CREATE TABLE lost (after INTEGER PRIMARY KEY, upto INTEGER NOT NULL, since INTEGER NOT NULL, until INTEGER NOT NULL);
 ";
 
 /// The migrations from each format to the next.
@@ -238,7 +241,7 @@ fn create_tables(connection: &Connection) -> Result<(), UsageStoreError> {
 pub(crate) fn for_writing(connection: &Connection) -> Result<(), UsageStoreError> {
     connection.busy_timeout(std::time::Duration::from_millis(BUSY_MS))?;
     connection.execute_batch(
-        "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -4096;
+        "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -16384;
          PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 4000; PRAGMA journal_size_limit = 67108864;",
     )?;
     Ok(())

@@ -306,7 +306,8 @@ pub(crate) fn entry_of(place: i64) -> Revision {
 pub(crate) fn coverage(connection: &Connection) -> Result<(Coverage, Revision), UsageStoreError> {
     let (head, pruned): (i64, i64) =
         connection.query_row("SELECT head, pruned FROM meta", (), |row| Ok((row.get(0)?, row.get(1)?)))?;
-    Ok((Coverage { head: revision(head), missing: missing(connection)? }, revision(pruned)))
+    let lost = crate::gaps::lost(connection)?.iter().map(|gap| gap.entries).collect();
+    Ok((Coverage { head: revision(head), missing: missing(connection)?, lost }, revision(pruned)))
 }
 
 pub(crate) fn save(

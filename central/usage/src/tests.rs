@@ -5,6 +5,7 @@
 mod attributes;
 mod crash;
 mod export;
+mod gaps;
 mod model;
 mod packs;
 mod queries;

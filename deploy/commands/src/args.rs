@@ -31,6 +31,7 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 mod serve;
+pub(crate) mod storage;
 mod usage;
 mod validate;
 mod verify;
@@ -224,6 +225,11 @@ pub(crate) enum Command {
     Receipts(Receipts),
     #[command(flatten)]
     Events(events::EventsCommand),
+    /// Show disk space and the usage stores, or accept a loss of receipts
+    Storage {
+        #[command(subcommand)]
+        command: storage::StorageCommand,
+    },
     /// Reconcile a provider's bill with recorded usage
     Bills {
         #[command(subcommand)]

@@ -32,6 +32,7 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
+pub(crate) mod storage;
 mod usage;
 pub(crate) mod whoami;
 

@@ -5,6 +5,7 @@ mod cluster;
 mod findings;
 mod machine;
 mod replicas;
+mod storage;
 mod targets;
 
 use crate::args::Doctor;

@@ -59,6 +59,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Troubleshooting",
         &[
             "doctor",
+            "storage",
             "probe",
             "requests",
             "explain",

@@ -99,6 +99,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Bills { command } => commands::bills(&command),
         Command::Receipts(options) => commands::receipts(&options),
         Command::Events(command) => commands::events::run(&command),
+        Command::Storage { command } => commands::storage::run(&command),
         Command::Route { command } => commands::route::run(command),
         Command::Requests { command } => commands::requests::run(&command),
         Command::Cache { command } => commands::cache::run(&command),

@@ -5,6 +5,7 @@
 
 pub mod bound;
 pub mod decision;
+pub mod delivery;
 pub mod deviation;
 pub mod estimate;
 pub mod generation;

@@ -97,6 +97,16 @@ impl Budgets {
         (leases, acked.into_iter().collect())
     }
 
+    /// The position after the last receipt of an incarnation that may be sent.
+    pub(crate) fn durable_end(&self, incarnation: Incarnation) -> u64 {
+        self.shared.state.lock().spool.durable_end(incarnation)
+    }
+
+    /// The last measurement of the disk that holds the journal and the spool.
+    pub(crate) fn disk(&self) -> Option<base::disk::DiskOutlook> {
+        *self.shared.disk.lock()
+    }
+
     pub fn batch(&self, incarnation: Incarnation, from: u64, limit: usize) -> Option<ReceiptBatch> {
         self.shared.state.lock().spool.batch(incarnation, from, limit)
     }

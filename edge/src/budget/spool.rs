@@ -145,6 +145,12 @@ impl ReceiptSpool {
         (!receipts.is_empty()).then_some(ReceiptBatch { incarnation, first, receipts })
     }
 
+    /// The position after an incarnation's last durable receipt.
+    pub(crate) fn durable_end(&self, incarnation: Incarnation) -> u64 {
+        let Some(track) = self.tracks.get(&incarnation) else { return 0 };
+        track.acked.saturating_add(track.items.partition_point(|item| item.due < self.durable) as u64)
+    }
+
     /// Incarnations that have receipts to send, and the first position each would send from.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = (Incarnation, u64)> {
         let sending = self.tracks.iter().filter(|(incarnation, _track)| **incarnation != UNASSIGNED);

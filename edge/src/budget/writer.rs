@@ -4,9 +4,11 @@
 //! While the disk is full, calls under strict budgets are rejected, an error is logged and the write is retried. Any
 //! other disk error stops the node, because it can no longer record spend reliably.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use base::disk::DiskForecast;
 use edge_core::wallet::TICK;
 use runtime::StopToken;
 
@@ -16,6 +18,8 @@ use crate::budget::spool::SpoolLog;
 
 /// Pause before a full disk is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Interval between measurements of the disk's free space.
+const DISK_INTERVAL: Duration = Duration::from_secs(5);
 /// The spool is synced at most this often, unless a full batch waits. No call waits for the spool, and the intent log
 /// and the journal's ceilings cover the receipts that are not synced yet.
 const SPOOL_SYNC_INTERVAL: Duration = Duration::from_millis(10);
@@ -26,11 +30,12 @@ pub struct BudgetWriter {
     budgets: Budgets,
     journal: Journal,
     log: SpoolLog,
+    data: PathBuf,
 }
 
 impl BudgetWriter {
-    pub(super) const fn new(budgets: Budgets, journal: Journal, log: SpoolLog) -> Self {
-        Self { budgets, journal, log }
+    pub(super) const fn new(budgets: Budgets, journal: Journal, log: SpoolLog, data: PathBuf) -> Self {
+        Self { budgets, journal, log, data }
     }
 
     /// Runs until `stop`, then flushes pending writes. Stop it only after all calls have settled.
@@ -38,13 +43,14 @@ impl BudgetWriter {
     /// # Errors
     /// [`StorageError`] when a disk failed; the node must end.
     pub async fn run(self, stop: StopToken) -> Result<(), StorageError> {
-        let Self { budgets, mut journal, mut log } = self;
+        let Self { budgets, mut journal, mut log, data } = self;
         let result = tokio::select! {
             biased;
             ended = async { tokio::try_join!(biased; write_journal(&budgets, &mut journal, &stop), write_spool(&budgets, &mut log, &stop)) } => {
                 ended.map(|((), ())| ())
             }
             () = tick(&budgets) => Ok(()),
+            () = measure_disk(&budgets, &data) => Ok(()),
         };
         if let Err(error) = &result {
             tracing::error!(%error, "the edge's storage failed; it cannot account for calls any more");
@@ -66,6 +72,15 @@ async fn tick(budgets: &Budgets) {
         budgets.update(|state| state.wallet.tick(now));
         budgets.shared.link.notify_one();
         next = next.max(now) + TICK;
+    }
+}
+
+async fn measure_disk(budgets: &Budgets, data: &Path) {
+    let (host, mut forecast) = (&budgets.shared.host, DiskForecast::default());
+    loop {
+        let space = host.disk().space(data).await;
+        *budgets.shared.disk.lock() = space.map(|space| forecast.observe(host.now(), space, space.free));
+        host.sleep(DISK_INTERVAL).await;
     }
 }
 
@@ -134,6 +149,8 @@ async fn write_spool(budgets: &Budgets, log: &mut SpoolLog, stop: &StopToken) ->
                 Ok(floor) => break floor,
                 Err(error) if error.is_full() && !stop.is_requested() => {
                     wait_for_space(budgets, full, "spool").await;
+                    // A backlog may have filled the disk, and central may have taken it since.
+                    purge(budgets, log).await?;
                 }
                 Err(error) => return Err(error),
             }

@@ -8,6 +8,7 @@ use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerDirectory}
 use runtime::Host;
 use wire::control::{StreamPurpose, ToCentral, ToEdge};
 use wire::frame::FrameKind;
+use wire::ledger::ReceiptBatch;
 use wire::recovery::RecordsPart;
 
 use super::SessionEnd;
@@ -22,6 +23,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(800);
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a batch of receipts may wait for a stream, and for that stream to take it.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(
     host: &Host,
@@ -35,11 +38,13 @@ pub(super) async fn run(
         Ok(Err(error)) => return SessionEnd::Lost(error.to_string()),
         Err(runtime::Elapsed) => return SessionEnd::Lost("timed out opening the control stream".to_owned()),
     };
+    // Credit reports go before a backlog of receipts.
+    sender.set_priority(1);
     let records_wanted = AtomicBool::new(false);
     tokio::select! {
         biased;
         ended = read(host, session, &mut receiver, &records_wanted) => ended,
-        written = write(host, session, directory, &mut sender, &records_wanted) => match written {
+        written = write(host, session, directory, connection, &mut sender, &records_wanted) => match written {
             Ok(()) => SessionEnd::Left,
             Err(error) => SessionEnd::Lost(error.to_string()),
         },
@@ -89,6 +94,7 @@ async fn write(
     host: &Host,
     session: &ControlSession,
     directory: &PeerDirectory,
+    connection: &MeshConnection,
     sender: &mut FrameSender,
     records_wanted: &AtomicBool,
 ) -> Result<(), MeshError> {
@@ -113,6 +119,9 @@ async fn write(
             for message in session.outgoing() {
                 sender.send(FrameKind::TO_CENTRAL, &message).await?;
             }
+            for batch in session.take_stream_batches() {
+                drop(host.spawn("receipts", send_batch(host.clone(), connection.clone(), batch)));
+            }
             if let Some(missing) = session.missing_tokenizers() {
                 sender.send(FrameKind::MISSING_TOKENIZERS, &*missing).await?;
             }
@@ -125,5 +134,17 @@ async fn write(
         }
         host.sleep(BATCH_DELAY).await;
         let _woken = host.timeout(REPORT_INTERVAL, session.wait_for_update()).await;
+    }
+}
+
+/// Sends receipts on a stream of their own, which has its own flow control. The session acknowledges them.
+async fn send_batch(host: Host, connection: MeshConnection, batch: ReceiptBatch) {
+    let sending = async {
+        let (mut sender, _receiver) = connection.open(StreamPurpose::Receipts(base::Only(()))).await?;
+        sender.send(FrameKind::RPC_REQUEST, &batch).await?;
+        sender.finish()
+    };
+    if !matches!(host.timeout(STREAM_TIMEOUT, sending).await, Ok(Ok(()))) {
+        tracing::debug!("failed to send a batch of receipts; it will be sent again");
     }
 }

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Epoch, Incarnation, Mono, Since, Stamp};
+use edge_core::delivery::DeliveryWindow;
 use runtime::{Host, Lock, StopToken};
 use tokio::sync::{Notify, watch};
 use wire::catalog::{Catalog, Change};
 use wire::control::{EdgeHealth, Hello, MissingTokenizer, NodeAddr, ToCentral, ToEdge};
 use wire::identity::NodeDirectory;
+use wire::ledger::ReceiptBatch;
 use wire::recovery::{EdgeProgress, RecordsPart, keys_digest};
 
 use super::NodeRtts;
@@ -19,10 +21,9 @@ use crate::budget::Budgets;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 
-const RECEIPTS_PER_MESSAGE: usize = 256;
-/// Unacknowledged receipts per incarnation; central queues up to eight messages.
-const MAX_RECEIPTS_IN_FLIGHT: u64 = 1_536;
-/// Unacknowledged receipts and final reports are resent after this long, because the leader may have failed.
+/// The format level from which a batch of receipts can have a stream of its own.
+const RECEIPT_STREAMS_LEVEL: u16 = 3;
+/// Unacknowledged final reports are resent after this long, because the leader may have failed.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -57,20 +58,14 @@ struct SessionState {
     assembler: ConfigAssembler,
     /// A fully received configuration that is not installed yet.
     assembled: Option<(Stamp, Catalog)>,
-    sent: BTreeMap<Incarnation, ReceiptSendState>,
+    sent: BTreeMap<Incarnation, DeliveryWindow>,
+    /// Batches that are due on streams of their own.
+    stream_batches: Vec<ReceiptBatch>,
     final_reports: BTreeMap<Incarnation, Mono>,
     health_due: Mono,
     /// The tokenizers that central knows to be missing here.
     missing: Arc<Vec<MissingTokenizer>>,
     rtts: NodeRtts,
-}
-
-/// Send position of one incarnation's receipts in this session.
-#[derive(Clone, Copy, Debug)]
-struct ReceiptSendState {
-    next: u64,
-    acked: u64,
-    advanced_at: Mono,
 }
 
 /// The next step after a message from central.
@@ -176,6 +171,7 @@ impl ControlSession {
         state.missing = Arc::default();
         state.assembler = ConfigAssembler::default();
         state.sent.clear();
+        state.stream_batches.clear();
         state.final_reports.clear();
         drop(state);
         self.budgets.detached();
@@ -294,24 +290,30 @@ impl ControlSession {
         messages
     }
 
+    /// The receipts that [`ControlSession::outgoing`] left for streams of their own.
+    pub(super) fn take_stream_batches(&self) -> Vec<ReceiptBatch> {
+        std::mem::take(&mut self.state.lock().stream_batches)
+    }
+
     fn receipts(&self, state: &mut SessionState, now: Mono, messages: &mut Vec<ToCentral>) {
+        let may_open_streams = self.host.formats().in_force() >= RECEIPT_STREAMS_LEVEL;
         for (incarnation, acked) in self.budgets.unsent() {
-            let fresh = ReceiptSendState { next: acked, acked, advanced_at: now };
-            let sent = state.sent.entry(incarnation).or_insert(fresh);
-            if acked > sent.acked || sent.next <= acked {
-                (sent.acked, sent.advanced_at, sent.next) = (acked, now, sent.next.max(acked));
-            } else if now.since(sent.advanced_at) >= RESEND_TIMEOUT {
-                *sent = fresh;
-            }
-            while sent.next < acked.saturating_add(MAX_RECEIPTS_IN_FLIGHT) {
-                let Some(batch) = self.budgets.batch(incarnation, sent.next, RECEIPTS_PER_MESSAGE) else {
-                    break;
-                };
-                sent.next = batch.first.saturating_add(batch.receipts.len() as u64);
+            let (window, durable) =
+                (state.sent.entry(incarnation).or_default(), self.budgets.durable_end(incarnation));
+            window.update(now, acked);
+            while let Some(next) = window.next_batch(durable, may_open_streams)
+                && let Some(batch) = self.budgets.batch(incarnation, next.first, next.limit)
+            {
+                let end = batch.end();
+                window.sent(now, end);
                 if base::mutant!(ReceiptsForgotten) {
-                    self.budgets.applied(incarnation, sent.next);
+                    self.budgets.applied(incarnation, end);
                 }
-                messages.push(ToCentral::Receipts(batch));
+                if next.has_own_stream {
+                    state.stream_batches.push(batch);
+                } else {
+                    messages.push(ToCentral::Receipts(batch));
+                }
             }
         }
     }
@@ -329,7 +331,12 @@ impl ControlSession {
     fn health(&self, state: &SessionState) -> EdgeHealth {
         let micros = |time: &Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
         let links = state.rtts.iter().map(|(node, time)| (node.clone(), micros(time))).collect();
-        EdgeHealth { in_flight: self.budgets.open_calls(), draining: self.draining.is_requested(), links }
+        EdgeHealth {
+            in_flight: self.budgets.open_calls(),
+            draining: self.draining.is_requested(),
+            links,
+            disk: Since(self.budgets.disk()),
+        }
     }
 
     fn delta(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) -> Result<(), String> {

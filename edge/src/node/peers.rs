@@ -205,6 +205,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             | StreamPurpose::Status
             | StreamPurpose::Usage
             | StreamPurpose::Claims
+            | StreamPurpose::Receipts(_)
             | StreamPurpose::Credentials(_)
             | StreamPurpose::Acme(_)
             | StreamPurpose::KeyPauses(_)

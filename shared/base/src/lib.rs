@@ -5,6 +5,7 @@
 
 mod address_range;
 mod backoff;
+pub mod disk;
 mod error_code;
 mod extras;
 mod generation_cache;

@@ -43,6 +43,8 @@ mutants! {
     WindowReopened,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
+    /// Central acknowledges receipts that no usage store can write, and discards them.
+    UnwrittenReceiptsDropped,
     /// A crashed edge's possible spending beyond its receipts is not charged.
     CrashForgotten,
     /// A configuration change that an edge missed is treated as delivered when it reconnects.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use base::disk::DiskSpace;
 use bytes::Bytes;
 
 use crate::BoxFuture;
@@ -58,6 +59,11 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// in the directory are not followed. Best effort: a path that is absent or has another owner stays as it is.
     fn restrict<'a>(&'a self, _path: &'a Path) -> BoxFuture<'a, ()> {
         Box::pin(async {})
+    }
+
+    /// The space of the file system that holds `dir`; `None` where it is unknown.
+    fn space<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, Option<DiskSpace>> {
+        Box::pin(async { None })
     }
 
     /// Identifies the running kernel; `None` where it is unknown. While the value stays the same, writes that were

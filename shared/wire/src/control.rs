@@ -67,6 +67,8 @@ pub enum StreamPurpose {
     Capture(Only<2, ()>),
     /// A central node sends an edge a [`crate::edge_query::EdgeQuery`].
     EdgeQuery(Only<2, ()>),
+    /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
+    Receipts(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.
@@ -219,6 +221,8 @@ pub struct EdgeHealth {
     pub draining: bool,
     /// Round trips to other nodes, in microseconds.
     pub links: Vec<(Name, u32)>,
+    /// The space on the disk of its data directory.
+    pub disk: Since<3, Option<base::disk::DiskOutlook>>,
 }
 
 /// A tokenizer that models use but an edge could not load.

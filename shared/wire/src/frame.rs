@@ -48,6 +48,8 @@ impl FrameKind {
     pub const RPC_REQUEST: Self = Self(0x8030);
     /// The response to [`FrameKind::RPC_REQUEST`].
     pub const RPC_REPLY: Self = Self(0x8031);
+    /// The state of a central node's usage store, in place of a reply; nodes that do not know it skip it.
+    pub const STORE_REPORT: Self = Self(0x0032);
 
     /// Whether this build knows the kind.
     #[must_use]
@@ -68,6 +70,7 @@ impl FrameKind {
                 | Self::LENGTH
                 | Self::RPC_REQUEST
                 | Self::RPC_REPLY
+                | Self::STORE_REPORT
         )
     }
 

@@ -293,3 +293,11 @@ pub struct ReceiptBatch {
     pub first: u64,
     pub receipts: Vec<Receipt>,
 }
+
+impl ReceiptBatch {
+    /// The position after the last receipt.
+    #[must_use]
+    pub const fn end(&self) -> u64 {
+        self.first.saturating_add(self.receipts.len() as u64)
+    }
+}

@@ -44,6 +44,7 @@ const CENTRAL: Layers = &[
     ],
     &["consensus", "config_health"],
     &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],
+    &["disk_reserve"],
 ];
 
 #[test]

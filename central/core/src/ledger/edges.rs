@@ -143,6 +143,10 @@ impl EdgeIncarnations {
         incarnation <= self.current && !self.is_open(incarnation)
     }
 
+    pub(super) fn next_receipt(&self, incarnation: Incarnation) -> Option<u64> {
+        self.open.get(&incarnation).map(|spool| spool.next)
+    }
+
     /// Accepts `len` receipts from position `first`. Returns the next expected position and the number of duplicates.
     pub(super) fn advance(&mut self, incarnation: Incarnation, first: u64, len: usize) -> (u64, usize) {
         let end = first.saturating_add(len as u64);

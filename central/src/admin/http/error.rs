@@ -189,6 +189,9 @@ impl From<UsageError> for AdminError {
             UsageError::Failing(_) | UsageError::Incomplete(_) => Self::unavailable(format!(
                 "{error}; query another central node, or accept incomplete results with partial=true"
             )),
+            UsageError::Lost(_) => Self::unavailable(format!(
+                "{error}; query another period, use partial=true, or run `portolan storage accept-gaps`"
+            )),
             UsageError::Read(_) | UsageError::Store(_) | UsageError::Stopping => {
                 Self::unavailable(error.to_string())
             }

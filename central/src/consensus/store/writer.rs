@@ -15,6 +15,7 @@ use super::StorageState;
 use super::memory::InMemoryLog;
 use super::records::LogChange;
 use crate::consensus::types::{LogId, Types};
+use crate::disk_reserve::DiskReserve;
 
 /// Delay between write attempts while the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -70,6 +71,7 @@ pub(super) struct LogWriter {
     wal: Wal,
     memory: Arc<Lock<InMemoryLog>>,
     report: watch::Sender<StorageState>,
+    reserve: Option<Arc<DiskReserve>>,
 }
 
 impl LogWriter {
@@ -78,8 +80,9 @@ impl LogWriter {
         wal: Wal,
         memory: Arc<Lock<InMemoryLog>>,
         report: watch::Sender<StorageState>,
+        reserve: Option<Arc<DiskReserve>>,
     ) -> Self {
-        Self { host, wal, memory, report }
+        Self { host, wal, memory, report, reserve }
     }
 
     /// Runs until the log is closed or fails. The queue then closes, and every later change fails.
@@ -170,6 +173,11 @@ impl LogWriter {
     }
 
     async fn wait_for_space(&self) {
+        if let Some(reserve) = &self.reserve
+            && reserve.release(super::WAL_OPTIONS.segment_bytes).await
+        {
+            return;
+        }
         if *self.report.borrow() != StorageState::Full {
             tracing::error!("no space left for the Raft log; nothing is acknowledged until space is freed");
             self.report.send_replace(StorageState::Full);

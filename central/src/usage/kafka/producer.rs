@@ -1,7 +1,7 @@
 //! Sends messages to the leaders of a topic's partitions, and waits until all in-sync replicas have them.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::Mono;
@@ -59,6 +59,8 @@ pub(super) struct KafkaProducer {
     request_bytes: usize,
     /// When the pause ends that a broker's quota asked for.
     throttled_until: Mono,
+    /// The keys that brokers have acknowledged since the last call that succeeded.
+    stored: BTreeSet<Bytes>,
 }
 
 /// The topic's metadata, and the connections that were opened for it.
@@ -82,6 +84,7 @@ impl KafkaProducer {
             first_broker: 0,
             request_bytes: REQUEST_BYTES,
             throttled_until: Mono::ZERO,
+            stored: BTreeSet::new(),
         }
     }
 
@@ -90,10 +93,12 @@ impl KafkaProducer {
         self.request_bytes = REQUEST_BYTES;
     }
 
-    /// After an error, any of the messages may have been stored, and the next call starts with new metadata.
+    /// After an error, the next call starts with new metadata, and leaves out the messages that were acknowledged.
     pub(super) async fn send(&mut self, messages: &[KafkaMessage]) -> Result<(), KafkaError> {
         // Since the last call, a partition may have moved or a broker may have closed its connection.
         let mut may_retry = self.session.is_some();
+        let keys = messages.iter().map(|message| &message.key);
+        self.stored = keys.filter(|key| self.stored.contains(*key)).cloned().collect();
         let mut unsent = messages;
         while !unsent.is_empty() {
             let (part, rest) = unsent.split_at(count_fitting(unsent, self.request_bytes));
@@ -114,6 +119,7 @@ impl KafkaProducer {
                 }
             }
         }
+        self.stored.clear();
         Ok(())
     }
 
@@ -126,21 +132,39 @@ impl KafkaProducer {
             Some(session) => session,
             None => self.open_session().await?,
         };
-        for (broker, partitions) in by_broker(&session.leaders, messages) {
-            let request = self.produce_request(&partitions)?;
-            let connection = match session.connections.entry(broker.clone()) {
-                Entry::Occupied(open) => open.into_mut(),
-                Entry::Vacant(absent) => absent.insert(self.connect(broker).await?),
-            };
-            let response = connection.request(ApiKey::Produce, PRODUCE_VERSION, &request).await?;
-            let (stored, throttle) = responses::produce(response)?;
-            self.throttled_until = self.throttled_until.max(self.host.now() + throttle.min(MAX_THROTTLE));
-            if !partitions.keys().all(|partition| stored.contains(partition)) {
-                return Err(KafkaError::Malformed);
+        let mut outcome = Ok(());
+        for (broker, partitions) in by_broker(&session.leaders, messages, &self.stored) {
+            let sent = self.send_to(&mut session.connections, broker, &partitions).await;
+            outcome = outcome.and(sent);
+        }
+        self.session = outcome.is_ok().then_some(session);
+        outcome
+    }
+
+    /// Sends one request, and records the messages of the partitions that acknowledge it.
+    async fn send_to(
+        &mut self,
+        connections: &mut BTreeMap<HostPort, BrokerConnection>,
+        broker: &HostPort,
+        partitions: &PartitionedMessages<'_>,
+    ) -> Result<(), KafkaError> {
+        let request = self.produce_request(partitions)?;
+        let connection = match connections.entry(broker.clone()) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(absent) => absent.insert(self.connect(broker).await?),
+        };
+        let response = connection.request(ApiKey::Produce, PRODUCE_VERSION, &request).await?;
+        let (mut results, throttle) = responses::produce(response)?;
+        self.throttled_until = self.throttled_until.max(self.host.now() + throttle.min(MAX_THROTTLE));
+        let mut outcome = Ok(());
+        for (partition, messages) in partitions {
+            match results.remove(partition) {
+                Some(None) => self.stored.extend(messages.iter().map(|message| message.key.clone())),
+                Some(Some(error)) => outcome = Err(KafkaError::Refused("the receipts", error)),
+                None => outcome = Err(KafkaError::Malformed),
             }
         }
-        self.session = Some(session);
-        Ok(())
+        outcome
     }
 
     async fn connect(&self, broker: &HostPort) -> Result<BrokerConnection, KafkaError> {
@@ -208,9 +232,10 @@ fn count_fitting(messages: &[KafkaMessage], limit: usize) -> usize {
 fn by_broker<'a>(
     leaders: &'a [HostPort],
     messages: &'a [KafkaMessage],
+    stored: &BTreeSet<Bytes>,
 ) -> BTreeMap<&'a HostPort, PartitionedMessages<'a>> {
     let mut brokers: BTreeMap<_, PartitionedMessages<'_>> = BTreeMap::new();
-    for message in messages {
+    for message in messages.iter().filter(|message| !stored.contains(&message.key)) {
         let index = crc32c::crc32c(&message.key) as usize % leaders.len().max(1);
         if let (Some(leader), Ok(index)) = (leaders.get(index), i32::try_from(index)) {
             brokers.entry(leader).or_default().entry(index).or_default().push(message);

@@ -17,6 +17,9 @@ use super::connection::KafkaError;
 pub(super) const METADATA_VERSION: i16 = 4;
 pub(super) const PRODUCE_VERSION: i16 = 7;
 
+/// Each partition of a produce response, with its error unless it stored its records.
+pub(super) type PartitionResults = BTreeMap<i32, Option<ResponseError>>;
+
 /// The unread part of a response.
 struct ResponseReader(Bytes);
 
@@ -94,20 +97,20 @@ pub(super) fn metadata(response: Bytes) -> Result<Vec<HostPort>, KafkaError> {
     all.ok_or(KafkaError::NoLeader)
 }
 
-/// The partitions that have stored their records, and the time for which a quota makes the broker ignore the client.
-pub(super) fn produce(response: Bytes) -> Result<(Vec<i32>, Duration), KafkaError> {
+/// The result of each partition, and the time for which a quota makes the broker ignore the client.
+pub(super) fn produce(response: Bytes) -> Result<(PartitionResults, Duration), KafkaError> {
     let mut reader = ResponseReader(response);
     let topics = reader.array(|topic| {
         let _name = topic.string()?;
         topic.array(|partition| {
             let index = partition.int32()?;
-            partition.success("the receipts")?;
+            let error = ResponseError::try_from_code(partition.int16()?);
             let _offsets_and_time = partition.take(3 * size_of::<i64>())?;
-            Ok(index)
+            Ok((index, error))
         })
     })?;
     let throttle_ms = u64::try_from(reader.int32()?).unwrap_or_default();
-    Ok((topics.concat(), Duration::from_millis(throttle_ms)))
+    Ok((topics.into_iter().flatten().collect(), Duration::from_millis(throttle_ms)))
 }
 
 pub(super) fn sasl_handshake(response: Bytes) -> Result<(), KafkaError> {

@@ -14,6 +14,7 @@ use super::*;
 const PARTITIONS: i32 = 3;
 const NOT_LEADER: i16 = 6;
 const MESSAGE_TOO_LARGE: i16 = 10;
+const NOT_ENOUGH_REPLICAS: i16 = 19;
 const AUTHENTICATION_FAILED: i16 = 58;
 
 /// The fault of one produce request.
@@ -21,6 +22,8 @@ const AUTHENTICATION_FAILED: i16 = 58;
 enum Fault {
     /// Nothing is stored, and each partition reports an error.
     Refused,
+    /// One partition reports an error, and the others store their records.
+    OneRefused,
     /// Nothing is stored, and the response lists no partition.
     Omitted,
     /// Everything is stored, and the connection closes.
@@ -99,6 +102,7 @@ impl Broker {
             assert_eq!((records[0].offset, records[0].sequence), (0, -1));
             let error = match fault {
                 Some(Fault::Refused) => NOT_LEADER,
+                Some(Fault::OneRefused) if index == 1 => NOT_ENOUGH_REPLICAS,
                 _other if self.batch_limit.is_some_and(|limit| size > limit) => MESSAGE_TOO_LARGE,
                 _other => 0,
             };
@@ -212,6 +216,21 @@ fn messages(count: u32) -> Vec<KafkaMessage> {
 }
 
 #[tokio::test]
+async fn only_a_refused_partition_is_sent_again_even_as_the_batch_grows() {
+    let host = Host::real();
+    let (broker, config, _accepting) = start_broker(&host).await;
+    let mut producer = KafkaProducer::new(&host, config, None);
+    broker.lock().faults = [Fault::OneRefused; 3].into();
+    for count in [30, 30, 60] {
+        producer.send(&messages(count)).await.unwrap_err();
+        assert!(!broker.lock().records.is_empty());
+    }
+    producer.send(&messages(90)).await.unwrap();
+    let keys: BTreeSet<Bytes> = broker.lock().records.iter().map(|record| record.1.clone()).collect();
+    assert_eq!((keys.len(), broker.lock().records.len()), (90, 90));
+}
+
+#[tokio::test]
 async fn requests_shrink_to_the_limit_of_the_topic() {
     let host = Host::real();
     let (broker, config, _accepting) = start_broker(&host).await;
@@ -219,7 +238,7 @@ async fn requests_shrink_to_the_limit_of_the_topic() {
     broker.lock().batch_limit = Some(2_000);
     producer.send(&messages(500)).await.unwrap();
     let keys: BTreeSet<Bytes> = broker.lock().records.iter().map(|record| record.1.clone()).collect();
-    assert_eq!(keys.len(), 500);
+    assert_eq!((keys.len(), broker.lock().records.len()), (500, 500));
     broker.lock().batch_limit = Some(100);
     let error = producer.send(&messages(9)).await.unwrap_err().to_string();
     assert_eq!(error, "Kafka refused the receipts: MessageTooLarge; raise the topic's max.message.bytes");

@@ -49,6 +49,10 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if let Ok(summary) = admin.get::<LiveSummary>("/v1/live").await {
             configuration(summary, is_local, findings);
         }
+        // A node of an earlier release has no such route.
+        if let Ok(storage) = admin.get("/v1/storage").await {
+            super::storage::check(&storage, findings);
+        }
         super::replicas::check(&admin.get("/v1/regions").await?, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;

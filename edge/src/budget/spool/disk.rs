@@ -25,6 +25,8 @@ pub(crate) struct SpoolLog {
     /// The sequence number of the last record.
     last: u64,
     grown: usize,
+    /// The floor of the last purge.
+    purged: u64,
 }
 
 impl SpoolLog {
@@ -41,7 +43,7 @@ impl SpoolLog {
             spool.replay(&codec::decode(&record.payload)?, record.seq);
         }
         let last = found.last().map_or(0, |record| record.seq);
-        Ok((Self { wal, formats: host.formats().clone(), last, grown }, spool))
+        Ok((Self { wal, formats: host.formats().clone(), last, grown, purged: 0 }, spool))
     }
 
     /// Entries to take from the spool for one write.
@@ -66,7 +68,10 @@ impl SpoolLog {
 
     /// Purges the records below `floor`; `image` summarizes them.
     pub(crate) async fn purge(&mut self, floor: u64, image: &[SpoolEntry]) -> Result<(), StorageError> {
-        self.last = self.wal.purge_before(floor, encode(image, self.formats.in_force())?)?.await?;
+        if floor > self.purged {
+            self.last = self.wal.purge_before(floor, encode(image, self.formats.in_force())?)?.await?;
+            self.purged = floor;
+        }
         self.grown = 0;
         Ok(())
     }

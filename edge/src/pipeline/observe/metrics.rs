@@ -124,6 +124,7 @@ impl CallMetrics {
         self.edge.config_age.set(signed(node.snapshots.age(node.host.now()).as_secs()));
 
         let (budgets, receipts) = admission.budgets.balances();
+        self.edge.disk.set(admission.budgets.disk());
         self.edge.spool_pending.set(signed(receipts as u64));
         let (recalls, mut shown) = (admission.budgets.take_recalls(), self.budgets.lock());
         shown.extend(

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, P
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::disk::DiskSpace;
 use bytes::Bytes;
 
 use crate::{BoxFuture, Disk, DiskFile, DiskLock, OpenMode};
@@ -91,6 +92,16 @@ impl Disk for SystemDisk {
 
     fn restrict<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, ()> {
         Box::pin(async move { drop(on_path(path, |path| restrict(&path)).await) })
+    }
+
+    fn space<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, Option<DiskSpace>> {
+        Box::pin(async move {
+            let found = on_path(dir, |dir| rustix::fs::statvfs(dir).map_err(io::Error::from)).await.ok()?;
+            let [size, free] =
+                [found.f_blocks, found.f_bavail].map(|blocks| blocks.saturating_mul(found.f_frsize));
+            // A file system without a limit reports no blocks.
+            (size > 0).then_some(DiskSpace { size, free })
+        })
     }
 
     fn boot_id(&self) -> BoxFuture<'_, Option<String>> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base::{Amount, Name, WallMs};
 
+use super::disk::DiskMetrics;
 use super::{
     AcmeMetrics, AuditMetrics, CertificateMetrics, Counter, EPOCH, EventMetrics, FloatGauge, Gauge,
     Histogram, IssuerMetrics, KeyMetrics, LINK_RTT_SECONDS, MetricsExporter, NODE_CERTIFICATE_EXPIRY,
@@ -55,6 +56,14 @@ metrics! {
             "Index of the last log entry known to this node's usage store";
         pub usage_missing: Gauge = "portolan_usage_missing_entries",
             "Log entries whose receipts this node's usage store lacks and fetches from other nodes";
+        pub usage_lost: Gauge = "portolan_usage_lost_entries",
+            "Log entries whose receipts no member has, until an operator accepts the loss";
+        pub usage_bytes: Gauge = "portolan_usage_stored_bytes", "Size of the usage store's contents, in bytes";
+        pub usage_limit: Gauge = "portolan_usage_limit_bytes",
+            "Size at which the usage store deletes its oldest receipts, in bytes; 0 without a limit";
+        pub usage_refusing: Gauge = "portolan_usage_refusing",
+            "1 while the usage store takes no further receipts, 0 otherwise";
+        pub disk: DiskMetrics;
         pub usage_waiting: Gauge = "portolan_usage_waiting", "Applied receipts queued for the usage store";
         pub usage_failing: Gauge = "portolan_usage_failing",
             "1 while the usage store cannot be written, 0 otherwise";

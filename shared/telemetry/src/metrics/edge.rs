@@ -7,6 +7,7 @@ use base::{Amount, Code, ModelName, Name, NanoUsd, Priority, TenantName, Tokens}
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
+use super::disk::DiskMetrics;
 use super::queue::BATCH_SIZES;
 use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
@@ -147,6 +148,7 @@ metrics! {
         pub tokenizers_missing: Gauge = "portolan_tokenizers_missing",
             "Tokenizers that models reference and this node lacks, so that their calls are bounded by \
              byte count; see `portolan status` and the log for the cause and the fix";
+        pub disk: DiskMetrics;
         pub spool_pending: Gauge = "portolan_spool_pending", "Receipts not yet applied by central";
         pub epoch: Gauge = EPOCH.name, EPOCH.help;
         pub certificate_expiry: Gauge = NODE_CERTIFICATE_EXPIRY.name, NODE_CERTIFICATE_EXPIRY.help;

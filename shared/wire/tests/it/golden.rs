@@ -387,6 +387,7 @@ fn to_central() -> Vec<ToCentral> {
             in_flight: 3,
             draining: false,
             links: vec![("c1".parse().unwrap(), 30_000)],
+            disk: None.into(),
         }),
         ToCentral::Bye,
     ]

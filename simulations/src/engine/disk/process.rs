@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::disk::DiskSpace;
 use bytes::Bytes;
 use runtime::{BoxFuture, DiskFile, DiskLock, OpenMode};
 
@@ -15,6 +16,8 @@ use super::{DiskState, SimDisk};
 
 /// The most that one read gives.
 const READ_ALL: usize = 1 << 30;
+/// The size that every disk reports. A smaller capacity means that other files take the rest.
+const DISK_SIZE: u64 = 20 << 30;
 
 /// A process's way to its disk.
 #[derive(Clone)]
@@ -124,6 +127,14 @@ impl runtime::Disk for ProcessDisk {
                 .await?;
             Ok(Box::new(HeldFileLock { disk: Arc::clone(&self.disk), path: path.to_owned(), ticket })
                 as Box<dyn DiskLock>)
+        })
+    }
+
+    fn space<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, Option<DiskSpace>> {
+        Box::pin(async {
+            let free = self
+                .at_once(|state| Ok(state.faults.capacity.unwrap_or(DISK_SIZE).saturating_sub(state.used())));
+            Some(DiskSpace { size: DISK_SIZE, free: free.await.ok()? })
         })
     }
 

@@ -208,6 +208,10 @@ fn event_subject(command: &EventCommand) -> AuditSubject {
             ..AuditSubject::new("currency.set", &currency.code, true)
         },
         EventCommand::SetCurrency(None) => AuditSubject::new("currency.clear", "", true),
+        EventCommand::AcceptGaps(upto) => AuditSubject {
+            note: format!("up to log entry {}", upto.0),
+            ..AuditSubject::new("usage.accept_gaps", "", true)
+        },
         EventCommand::KafkaExported(_) | EventCommand::Observe(_) | EventCommand::Progress { .. } => {
             AuditSubject::new("state.change", "", false)
         }

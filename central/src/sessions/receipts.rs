@@ -1,0 +1,14 @@
+//! Commits the receipts that an edge has delivered.
+
+use base::Name;
+use wire::ledger::ReceiptBatch;
+
+use super::EdgeSessions;
+use crate::consensus::ProposeError;
+
+impl EdgeSessions {
+    /// After an error, the edge sends the receipts again.
+    pub(super) async fn commit_receipts(&self, edge: &Name, batch: ReceiptBatch) -> Result<(), ProposeError> {
+        self.shared.consensus.propose_receipts(edge, batch).await
+    }
+}

@@ -1,0 +1,27 @@
+//! Metrics of the disk that holds a node's data directory.
+
+use base::disk::DiskOutlook;
+
+use super::{FloatGauge, Gauge, metrics, signed};
+
+/// The forecast of a disk that is not filling: ten years, since not every collector accepts infinity.
+const MAX_DAYS: f64 = 3_650.0;
+
+metrics! {
+    /// Metric handles of a node's disk. Cheap to clone.
+    pub struct DiskMetrics {
+        size: Gauge = "portolan_disk_size_bytes", "Size of the file system of the data directory, in bytes";
+        free: Gauge = "portolan_disk_free_bytes", "Free space on the file system of the data directory, in bytes";
+        full_in: FloatGauge = "portolan_disk_full_in_days",
+            "Days until the disk of the data directory is full at the present rate; 3650 if it is not filling";
+    }
+}
+
+impl DiskMetrics {
+    /// Publishes a measurement; `None` if the disk's space is unknown.
+    pub fn set(&self, disk: Option<DiskOutlook>) {
+        self.size.set(disk.map_or(0, |disk| signed(disk.size_bytes)));
+        self.free.set(disk.map_or(0, |disk| signed(disk.free_bytes)));
+        self.full_in.set(disk.map_or(MAX_DAYS, |disk| disk.full_in_days().min(MAX_DAYS)));
+    }
+}
