@@ -43,7 +43,7 @@ pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
-pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
+pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse, MemberProblem};
 pub use edit::{EditRequest, RevocationsRequest};
 pub use events::{
     ExportedReceipt, ReceiptExportPage, WebhookEventRow, WebhookRow, WebhookTestResponse, WebhooksResponse,
@@ -249,7 +249,7 @@ pub struct LedgerRow {
     pub settling: Amount,
     /// Held or available at edges.
     pub outstanding: Amount,
-    /// The part of `outstanding` at incarnations that ended without a final report.
+    /// Reserved at incarnations that expired, or ended without a final report.
     pub orphaned: Amount,
     /// Credit that lost incarnations may have spent; counts as spent.
     #[serde(default)]
@@ -402,6 +402,9 @@ pub struct MemberRow {
     pub sessions: Option<usize>,
     /// Round-trip times that the node measured.
     pub links: Vec<LinkRow>,
+    /// What needs an operator at this node.
+    #[serde(default)]
+    pub problems: Vec<MemberProblem>,
 }
 
 /// A measured round-trip time.
@@ -431,6 +434,9 @@ pub struct EdgeRow {
     pub draining: bool,
     /// Whether the edge has shut down gracefully.
     pub left: bool,
+    /// Whether the edge fell silent, and the mesh no longer waits for it.
+    #[serde(default)]
+    pub expired: bool,
     /// The software version.
     pub build: String,
     /// Round-trip times that the edge measured.
@@ -481,6 +487,12 @@ pub struct BudgetRow {
     pub held: Amount,
     /// Credit that may still be granted.
     pub left: Amount,
+    /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
+    #[serde(default)]
+    pub reserved: Amount,
+    /// The limit less spending, shown as "remaining". A rolling budget counts only what it has not refilled.
+    #[serde(default)]
+    pub unspent: Option<Amount>,
 }
 
 /// Request body of `POST /v1/members`. The node joins as a learner and becomes a voter once it has caught up.
@@ -499,6 +511,9 @@ pub struct AddMemberRequest {
     /// A member to remove in the same membership change.
     #[serde(default)]
     pub replaces: Option<NodeId>,
+    /// Whether the node stays without a vote. It relays requests, but does not count towards a majority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_vote: bool,
 }
 
 /// Response to `GET /v1/members` and to membership changes.

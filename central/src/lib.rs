@@ -17,6 +17,7 @@ pub mod config_health;
 pub mod consensus;
 pub mod console;
 mod disk_reserve;
+mod expiry;
 mod http_server;
 mod identities;
 mod key_sets;

@@ -108,6 +108,14 @@ impl NodeMetrics {
         self.handles.keys.clone()
     }
 
+    fn sample_clocks(&self, consensus: &Consensus) {
+        let (status, seconds) = (consensus.clock_status(), |ms: i64| ms.unsigned_abs() / 1_000);
+        let skew = status.skews_ms.iter().map(|(_node, ms)| seconds(*ms)).max();
+        let jump = status.jump_ms.map(seconds).max(status.ledger_ahead.map(|lead| lead.as_secs()));
+        self.handles.clock_skew.set(signed(skew.unwrap_or(0)));
+        self.handles.clock_jump.set(signed(jump.unwrap_or(0)));
+    }
+
     fn sample_keys(&self, egress: &Egress) {
         let states = egress.keys();
         for state in &states {
@@ -209,6 +217,8 @@ impl NodeMetrics {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
         self.sample_usage(usage, consensus);
         self.sample_keys(egress);
+        self.sample_clocks(consensus);
+        self.handles.unreachable_providers.set(signed(egress.connect_errors().len() as u64));
         if let Some(shipped) = shipped {
             self.sample_export(&shipped.borrow());
         }
@@ -233,9 +243,13 @@ impl NodeMetrics {
         let mut seen = BTreeSet::new();
         for row in ledger_scan::rows(consensus).await.into_iter().filter(|row| row.open) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
+            // A rolling account has all spending ever, of which only the part that is not refilled counts.
+            let window =
+                consensus.read(|state| state.ledger().budget(row.budget).map(|budget| budget.window));
+            let is_rolling = matches!(window, Some(wire::catalog::Window::Rolling { .. }));
             let levels = BudgetLevels {
                 limit: row.limit,
-                spent: row.spent,
+                spent: if is_rolling { row.limit.saturating_sub(row.unspent) } else { row.spent },
                 granted: Amount(granted),
                 debt: row.overrun,
                 stranded: row.orphaned.saturating_add(row.written_off),

@@ -216,6 +216,7 @@ impl CentralNode {
         let (trace_stopper, until) = StopHandle::new();
         let tracer = tracer(host, &config, &credentials.identity(), &metrics, until).await?;
         let serving = egress_options(&credentials, &config, host).await?;
+        let serving = serving.with_queues(host, |name| metrics.queue(name));
         let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme(), config.acme.is_some());
@@ -308,7 +309,11 @@ impl CentralNode {
                 transfer_leadership(&host, &consensus).await;
             }
             stopper.stop();
-            tasks.drain(&host, drain).await;
+            tokio::select! {
+                biased;
+                () = tasks.drain(&host, drain) => {}
+                () = decline_leadership(&host, &consensus) => {}
+            }
             consensus.shutdown().await;
             endpoint.close("the node stopped").await;
             ended
@@ -444,6 +449,14 @@ pub(crate) async fn sink(
         false => None,
     };
     Ok(Some((sink.clone(), tls)))
+}
+
+/// Passes on any leadership that a draining node wins, since it still votes. Never returns.
+async fn decline_leadership(host: &Host, consensus: &Consensus) {
+    loop {
+        host.sleep(CONSENSUS_TIMEOUT).await;
+        transfer_leadership(host, consensus).await;
+    }
 }
 
 /// Transfers leadership before shutdown, so that the others need not wait for an election.

@@ -211,6 +211,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="PortolanQueueWaitHigh", region="eu"}', value: 1}
 
+  - name: a model is overloaded, an edge withdraws, and a tenant exceeds its own limit
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_queue_shed_total{region="eu", queue="server"}', values: 0+60x30}
+      - {series: 'portolan_queue_shed_total{region="us", queue="limit"}', values: 0+60x30}
+      - {series: 'portolan_edge_withdrawn{region="eu"}', values: 1x30}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanShedding", region="eu", queue="server"}', value: 1}
+          - {labels: '{alertname="PortolanEdgeWithdrawn", region="eu"}', value: 1}
+
   - name: traffic drops
     interval: 1m
     input_series:
@@ -368,6 +382,23 @@ tests:
         exp_samples:
           - {labels: '{alertname="PortolanBudgetNearlyUsed", budget="day"}', value: 1}
           - {labels: '{alertname="PortolanBudgetExhausted", budget="day"}', value: 1}
+
+  - name: reserved credit is reported above a twentieth of the limit
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_raft_is_leader{instance="c1"}', values: 1x100}
+      - {series: 'portolan_budget_limit{instance="c1", budget="day"}', values: 1000x100}
+      - {series: 'portolan_budget_stranded{instance="c1", budget="day"}', values: 40x50 60x50}
+      - {series: 'portolan_budget_window_end_timestamp_seconds{instance="c1", budget="day"}', values: 86400x100}
+    promql_expr_test:
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 90m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanBudgetReserved", budget="day"}', value: 1}
 
   - name: a budget whose window ends first, or lasts a minute, raises nothing; one without a window does
     interval: 1m

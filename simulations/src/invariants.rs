@@ -21,6 +21,7 @@ mod data_residency;
 mod dequeue_on_disconnect;
 mod edited_budget_limit;
 mod exactly_once_billing;
+mod goodput;
 mod guardrail_enforcement;
 mod idempotency;
 mod interactive_priority;
@@ -47,7 +48,9 @@ mod provider_work_charged;
 mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
+mod reserved_credit;
 mod rollout_safety;
+mod scaling_transparency;
 mod scenario_expectations;
 mod serving_model_price;
 mod session_budget;
@@ -104,6 +107,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("upstream", no_retry_after_first_byte::judge),
     ("epochs", monotonic_epochs::judge),
     ("era", no_spurious_fencing::judge),
+    ("scaled", scaling_transparency::judge),
     ("healed", convergence::judge),
     ("fresh", liveness_after_faults::judge),
     ("balanced", ledger_balance::judge),
@@ -112,6 +116,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("charged", partial_response_charged::judge),
     ("current", config_propagation::judge),
     ("held", no_leaked_holds::judge),
+    ("reserved", reserved_credit::judge),
     ("overrun", cost_within_hold::judge),
     ("priced", serving_model_price::judge),
     ("stale", bounded_staleness::judge),
@@ -123,6 +128,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("features", threshold_enforcement::judge),
     ("places", concurrency_limits::judge),
     ("waited", queue_timeout::judge),
+    ("goodput", goodput::judge),
     ("crowded", queue_capacity::judge),
     ("left", dequeue_on_disconnect::judge),
     ("yields", interactive_priority::judge),

@@ -33,7 +33,8 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         | Mutant::ReturnsSummed
         | Mutant::GrantsSummed
         | Mutant::NewLifeNotNoted => &["last-cent-partition"],
-        Mutant::WindowReopened => &["clock-goes-back"],
+        Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
+        Mutant::WindowReopened | Mutant::SlowClocksBelieved => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
         Mutant::UnwrittenReceiptsDropped => &["central-disks-full"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
@@ -43,6 +44,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
             &["callers-leave"]
         }
         Mutant::ResidencyForgotten => &["region-residency-down"],
+        Mutant::SuspectLinkAbandoned => &["relay-pauses"],
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
@@ -78,6 +80,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         }
         Mutant::ToolCallRetried | Mutant::FailedToolCallFree => &["mcp-tools"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
+        Mutant::OverloadIgnored => &["overload"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]
         }

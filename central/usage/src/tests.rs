@@ -9,6 +9,7 @@ mod gaps;
 mod model;
 mod packs;
 mod queries;
+mod search;
 mod spend;
 
 use base::{Amount, BudgetId, ModelName, NanoUsd, RequestId, Tokens, UserHash, WindowId};

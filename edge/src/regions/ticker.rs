@@ -139,7 +139,8 @@ impl RegionTicker {
         }
         self.probe_sites(now);
         if **self.regions.silent.borrow() != silent {
-            self.regions.silent.send_replace(Arc::new(silent));
+            let before = self.regions.silent.send_replace(Arc::new(silent.clone()));
+            silent.difference(&before).for_each(|node| self.edge.mesh.close_if_gone(node));
         }
         if let Some(own) = own.filter(|_| digests) {
             self.regions.digest.send_replace(Arc::new(self.digest(own, now)));
@@ -246,7 +247,10 @@ impl RegionTicker {
             pool.router.lock().apply_load_report(home, load, now, self.regions.rng.next_u64());
             loads.push(LoadSignal::Load(pool.id, load));
         }
-        let in_flight = siblings::in_flight_signals(egress.in_flight());
+        let mut in_flight = siblings::in_flight_signals(egress.in_flight());
+        if self.edge.host.formats().in_force() >= 3 {
+            in_flight.push(LoadSignal::Impairments(base::Only(self.regions.readiness.lock().report())));
+        }
         for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
             let signals = if edge.region == self.edge.region { &in_flight } else { &loads };
             for signals in
@@ -377,6 +381,7 @@ impl RegionTicker {
             plan: routers.schedule.table().stamp,
             rtts_us: self.rtts.iter().map(|(site, rtt)| (*site, micros(*rtt))).collect(),
             silent: self.silent,
+            silent_nodes: base::Since(BTreeSet::clone(&self.regions.silent.borrow())),
             pools,
             outages: own.into_values().flat_map(|load| load.outages).collect(),
             overbilling: self

@@ -37,10 +37,14 @@ mutants! {
     GrantBeforeCommit,
     /// Credit of an edge's earlier incarnations is granted again.
     LapsedCreditGranted,
+    /// The credit of an expired edge is granted again.
+    ExpiredCreditGranted,
     /// The cumulative `returned` counter is treated as an increment.
     ReturnsSummed,
     /// A clock that is behind takes the ledger back into a window that ended.
     WindowReopened,
+    /// The ledger is set back when the clocks show a time that has passed.
+    SlowClocksBelieved,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
     /// Central acknowledges receipts that no usage store can write, and discards them.
@@ -81,6 +85,8 @@ mutants! {
     ResidencyForgotten,
     /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
+    /// A call that a silent node has received is sent elsewhere at once.
+    SuspectLinkAbandoned,
     /// A region that was down gets all its calls back at once.
     ReturnUnramped,
     /// The age of a saved snapshot is counted from when it was written, not from when it was last confirmed current.
@@ -105,6 +111,8 @@ mutants! {
     PaceIgnored,
     /// A call stays in the queue after its client disconnects.
     WaiterKept,
+    /// An overloaded queue serves its oldest call first, and sheds nothing.
+    OverloadIgnored,
     /// Queues ignore tenant weights.
     WeightIgnored,
     /// Batch calls have the same queue priority as interactive ones.

@@ -153,6 +153,15 @@ impl SimNetwork {
         });
     }
 
+    /// Whether a datagram from `from` to `to` would be answered with an ICMP error.
+    pub(super) fn is_port_closed(&self, from: IpAddr, to: SocketAddr) -> bool {
+        self.with(|state| {
+            state.presence.get(&to.ip()) == Some(&HostStatus::Killed)
+                && state.path(from, to.ip()).link.cut.is_none()
+                && state.path(to.ip(), from).link.cut.is_none()
+        })
+    }
+
     /// Changes the link from one address to another.
     pub(super) fn change_link(&self, from: IpAddr, to: IpAddr, change: impl FnOnce(&mut Link)) {
         self.with(|state| {

@@ -10,7 +10,7 @@ use simulation_hooks::Random;
 use super::PowerLoss;
 
 /// The directories and file names of one disk.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct DirectoryTree {
     dirs: BTreeSet<PathBuf>,
     live: BTreeMap<PathBuf, u64>,
@@ -87,6 +87,13 @@ impl DirectoryTree {
         }
         self.pending.clear();
         self.live = self.durable.clone();
+    }
+
+    /// Removes everything below `dir`. No change may be pending.
+    pub(super) fn erase(&mut self, dir: &Path) {
+        self.dirs.retain(|path| path.as_path() == dir || !path.starts_with(dir));
+        self.live.retain(|path, _file| !path.starts_with(dir));
+        self.durable.retain(|path, _file| !path.starts_with(dir));
     }
 
     pub(super) fn live_files(&self) -> BTreeSet<u64> {
