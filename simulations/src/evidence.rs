@@ -43,6 +43,8 @@ pub struct Evidence {
     pub streams: (usize, usize),
     /// Each central node's export of the audit log at the end, or why it gave none; empty unless the scenario asks.
     pub audit: BTreeMap<String, Result<String, String>>,
+    /// The cost in each central node's usage report at the end, if it gave one; empty unless the scenario asks.
+    pub reported: BTreeMap<String, Option<u64>>,
 }
 
 /// The scenario's settings that invariants need.

@@ -62,6 +62,7 @@ mod steering_expectations;
 mod stream_continuation;
 mod strict_budget_limit;
 mod threshold_enforcement;
+mod usage_completeness;
 mod verification_before_traffic;
 mod webhook_delivery;
 mod weighted_fairness;
@@ -98,6 +99,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("receipts", one_record_per_call::judge),
     ("billed", exactly_once_billing::judge),
     ("invoiced", settlement_matches_records::judge),
+    ("stored", usage_completeness::judge),
     ("metered", charge_accuracy::judge),
     ("continued", stream_continuation::judge),
     ("shadowed", shadow_isolation::judge),

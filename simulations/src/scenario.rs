@@ -135,6 +135,8 @@ pub struct Expectations {
     pub share: Vec<ExpectedShare>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
+    /// Whether the usage report of every central node is checked at the end.
+    pub usage: bool,
     /// Whether every call must succeed, except those in progress at an edge that is destroyed.
     pub unnoticed_scaling: bool,
     /// Types of events that a webhook must receive; with none, central has no webhook.
@@ -156,6 +158,7 @@ impl Default for Expectations {
             logged: Vec::new(),
             share: Vec::new(),
             audit: false,
+            usage: false,
             unnoticed_scaling: false,
             webhooks: Vec::new(),
             converge_within: DurationRange::exactly(Duration::from_secs(20)),

@@ -72,7 +72,7 @@ impl UsageService {
 
     fn age_policy(&self, consensus: &Consensus) -> PrunePolicy {
         // Use the earlier clock, so that a fast one, here or at a leader, cannot cause early pruning.
-        let now = self.host.wall().min(consensus.read(|state| state.ledger().now()));
+        let now = self.host.retention_wall().min(consensus.read(|state| state.ledger().now()));
         let positions = consensus.read(|state| (state.shipment().after, state.events().kafka_position));
         PrunePolicy {
             receipts_from: before(now, self.retention.receipts),

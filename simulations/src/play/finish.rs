@@ -96,6 +96,7 @@ impl RunEnvironment {
         Evidence {
             facts: self.facts(scenario, schedule),
             audit: if scenario.expect.audit { self.audit_exports().await } else { BTreeMap::new() },
+            reported: if scenario.expect.usage { self.reported_costs().await } else { BTreeMap::new() },
             records: self.records().await,
             ledger,
             idle,
@@ -206,6 +207,16 @@ impl RunEnvironment {
             exports.insert(node, export.map_err(|error| format!("{error:?}")));
         }
         exports
+    }
+
+    async fn reported_costs(&self) -> BTreeMap<String, Option<u64>> {
+        let mut costs = BTreeMap::new();
+        for node in self.centrals() {
+            let report =
+                self.operations.operator.usage(&node).await.ok().filter(|report| report.missing_entries == 0);
+            costs.insert(node, report.map(|report| report.rows.iter().map(|row| row.total.cost).sum()));
+        }
+        costs
     }
 
     async fn last_read(&self) -> Option<BTreeSet<u64>> {
