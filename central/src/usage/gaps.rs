@@ -2,7 +2,7 @@
 //! from a loss that an operator has accepted.
 
 use base::WallMs;
-use usage_store::{HOUR_MS, ReceiptGap, RevisionRange, TimeRange, UsageReader, UsageStoreError};
+use usage_store::{ExportBatch, HOUR_MS, ReceiptGap, RevisionRange, TimeRange, UsageReader, UsageStoreError};
 
 use super::{UsageError, UsageService};
 use crate::consensus::Consensus;
@@ -27,6 +27,18 @@ impl UsageService {
         let result = self.query_now(query).await?;
         // A repair may have replaced the file meanwhile.
         self.check_gaps(consensus, period).map(|()| result)
+    }
+
+    /// Fails if receipts after an exported batch are acknowledged, and this store does not have them yet.
+    pub(crate) fn check_export(&self, batch: &ExportBatch) -> Result<(), UsageError> {
+        let status = self.status();
+        if let Some(why) = status.failing.filter(|_why| !status.is_open || !self.has_written((None, None))) {
+            return Err(UsageError::Failing(why));
+        }
+        match self.awaited().iter().find(|gap| usage_store::last_position(gap.upto) > batch.upto) {
+            Some(gap) => Err(UsageError::Incomplete(gap.entries())),
+            None => Ok(()),
+        }
     }
 
     /// The number of entries that the store lacks, and whose receipts may be of the hours of `period`.

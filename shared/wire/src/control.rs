@@ -69,6 +69,8 @@ pub enum StreamPurpose {
     EdgeQuery(Only<2, ()>),
     /// An edge compares its clock with a central node; see [`crate::clock`].
     Clock(Only<3, ()>),
+    /// Two nodes exchange [`crate::limits::LimitMessage`]s.
+    Limits(Only<3, ()>),
     /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
     Receipts(Only<3, ()>),
 }

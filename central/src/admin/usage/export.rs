@@ -50,10 +50,11 @@ async fn export(
 
     let scanned = if tenant.is_some() || reach != Reach::Mesh { PAGE_LIMITS.1 } else { limit };
     let limits = ExportLimits { receipts: scanned, bytes: usize::MAX };
-    let reading = admin.usage.query(&admin.consensus, false, move |view| {
+    let reading = admin.usage.query(&admin.consensus, true, move |view| {
         view.export_batch(after.unwrap_or_default(), None, limits)
     });
     let batch = reading.await?;
+    admin.usage.check_export(&batch)?;
     if after.is_some_and(|after| after < batch.pruned_upto) {
         return Err(AdminError::conflict(
             "receipts after this cursor are past their retention and were deleted; omit the cursor to continue at \

@@ -18,7 +18,6 @@ use crate::admin::http::extract::QueryParams;
 use crate::admin::http::routes::Routes;
 use crate::admin::{ActorExtension, SharedState, currency};
 use crate::api;
-use crate::usage::missing_entries;
 
 /// Default and maximum number of rows per page.
 const ROW_LIMITS: (usize, usize) = (50, 1_000);
@@ -64,10 +63,15 @@ async fn spend(
         (query.ranks, query.charted) = (0..usize::MAX, 0);
     }
     let asked = query.clone();
-    let page = admin.usage.query(&admin.consensus, partial, move |view| view.spend(&asked)).await?;
+    let start = |hour: u64| Some(WallMs::from_millis(hour.saturating_mul(HOUR_MS)));
+    let period = (start(query.hours.start), start(query.hours.end));
+    let page =
+        admin.usage.query_period(&admin.consensus, partial, period, move |view| view.spend(&asked)).await?;
     let kept_from = page.kept_from.unwrap_or_default().max(admin.usage.hours_kept_from(now));
     let shown = admin.consensus.read(|state| state.events().currency.clone());
-    let missing_entries = missing_entries(&admin.usage.status());
+    // The report compares with the period before.
+    let earlier = start(query.hours.start.saturating_mul(2).saturating_sub(query.hours.end));
+    let missing_entries = admin.usage.missing_in((earlier, period.1));
     admin
         .compute(move || {
             let currency = shown.as_ref().map(currency::row);

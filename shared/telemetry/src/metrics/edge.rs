@@ -9,6 +9,7 @@ use wire::ledger::{Outcome, Usage};
 
 use super::disk::DiskMetrics;
 use super::queue::BATCH_SIZES;
+use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
     GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
@@ -117,6 +118,7 @@ metrics! {
         pub geo: GeoMetrics;
         pub steering: SteeringMetrics;
         pub keys: KeyMetrics;
+        pub shared_limits: SharedLimitMetrics;
         pub store: StoreMetrics;
         pub continuations: ContinuationMetrics;
         pub mcp: McpMetrics;
