@@ -22,6 +22,7 @@ mod propose;
 mod protocol;
 mod raft_metrics;
 mod raft_runtime;
+mod receipts;
 mod rejoin;
 pub(crate) mod restore;
 mod rtt;
@@ -151,6 +152,7 @@ struct ConsensusInner {
     /// Wakes the election task when the candidacy deadline moves earlier.
     election_wakeup: Notify,
     proposals: mpsc::Sender<PendingProposal>,
+    receipts: receipts::ReceiptAdmission,
     cluster_clock: Arc<Lock<ClusterClock>>,
     /// Whether a majority has confirmed the time.
     has_time: channel::Sender<bool>,
@@ -192,7 +194,9 @@ impl Consensus {
         let timing = timing_for(measured, &options);
         let config =
             timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
-        let store = LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id).await?;
+        let store =
+            LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id, options.feed.reserve())
+                .await?;
         let (pristine, storage) = (store.is_pristine(), store.watch());
         let (events, read_events) = mpsc::channel(MAX_EVENTS);
         let (applied, read_applied) = channel::channel(Revision(0));
@@ -244,6 +248,7 @@ impl Consensus {
                 has_rejoined: channel::Sender::new(pristine),
                 known_logs: Lock::default(),
                 election_wakeup: Notify::new(),
+                receipts: receipts::ReceiptAdmission::default(),
                 proposals,
                 cluster_clock,
                 has_time: channel::Sender::new(false),

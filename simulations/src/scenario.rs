@@ -135,6 +135,8 @@ pub struct Expectations {
     pub share: Vec<ExpectedShare>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
+    /// Whether the usage report of every central node is checked at the end.
+    pub usage: bool,
     /// Whether every call must succeed, except those in progress at an edge that is destroyed.
     pub unnoticed_scaling: bool,
     /// Whether limits must hold for all edges together. Needs one region, whose edges stay connected.
@@ -158,6 +160,7 @@ impl Default for Expectations {
             logged: Vec::new(),
             share: Vec::new(),
             audit: false,
+            usage: false,
             unnoticed_scaling: false,
             shared_limits: false,
             webhooks: Vec::new(),

@@ -13,7 +13,6 @@ use usage_store::{Dimension, UsageFilter, UsageQuery};
 use wire::catalog::{BudgetScope, Catalog, Window};
 
 use super::{LiveFilter, LiveView};
-use crate::usage::missing_entries;
 use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
@@ -114,10 +113,11 @@ impl LiveView {
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
         let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
+        let period = query.filter.period();
         let totals = self.usage.query_now(move |view| view.totals(&query)).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
-        Some(SpendSample { at, cost, is_partial: missing_entries(&self.usage.status()) > 0 })
+        Some(SpendSample { at, cost, is_partial: self.usage.missing_in(period) > 0 })
     }
 }
 

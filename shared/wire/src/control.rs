@@ -71,6 +71,8 @@ pub enum StreamPurpose {
     Clock(Only<3, ()>),
     /// Two nodes exchange [`crate::limits::LimitMessage`]s.
     Limits(Only<3, ()>),
+    /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
+    Receipts(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.
@@ -223,6 +225,8 @@ pub struct EdgeHealth {
     pub draining: bool,
     /// Round trips to other nodes, in microseconds.
     pub links: Vec<(Name, u32)>,
+    /// The space on the disk of its data directory.
+    pub disk: Since<3, Option<base::disk::DiskOutlook>>,
 }
 
 /// A tokenizer that models use but an edge could not load.

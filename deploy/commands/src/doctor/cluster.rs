@@ -53,6 +53,9 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if let Ok(limits) = admin.get::<central::api::LimitsResponse>("/v1/limits").await {
             limit_default(limits, &status, findings);
         }
+        if let Ok(storage) = admin.get("/v1/storage").await {
+            super::storage::check(&storage, findings);
+        }
         super::replicas::check(&admin.get("/v1/regions").await?, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
