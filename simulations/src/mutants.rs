@@ -36,6 +36,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
         Mutant::WindowReopened | Mutant::SlowClocksBelieved => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
+        Mutant::UnwrittenReceiptsDropped => &["central-disks-full"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
         Mutant::CeilingIgnored => &["edge-slow-disk"],
         Mutant::CrashForgotten | Mutant::ReturnTooEarly => &["edge-dies-returning"],
@@ -44,6 +45,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         }
         Mutant::ResidencyForgotten => &["region-residency-down"],
         Mutant::SuspectLinkAbandoned => &["relay-pauses"],
+        Mutant::SharedSlotsUncounted => &["shared-limits"],
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],

@@ -19,6 +19,7 @@ pub(crate) mod identities;
 pub(crate) mod keys;
 mod leases;
 mod ledger;
+pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod mcp;
 mod members;
@@ -32,6 +33,7 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
+pub(crate) mod storage;
 mod usage;
 pub(crate) mod whoami;
 

@@ -59,6 +59,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Troubleshooting",
         &[
             "doctor",
+            "storage",
             "probe",
             "requests",
             "explain",
@@ -89,7 +90,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Nodes",
         &[
             "edge", "central", "demo", "members", "nodes", "tokens", "join", "pki", "backup", "restore",
-            "level",
+            "level", "limits",
         ],
     ),
     ("Shell", &["completions", "man", "help"]),

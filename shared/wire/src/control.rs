@@ -69,6 +69,10 @@ pub enum StreamPurpose {
     EdgeQuery(Only<2, ()>),
     /// An edge compares its clock with a central node; see [`crate::clock`].
     Clock(Only<3, ()>),
+    /// Two nodes exchange [`crate::limits::LimitMessage`]s.
+    Limits(Only<3, ()>),
+    /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
+    Receipts(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.
@@ -221,6 +225,8 @@ pub struct EdgeHealth {
     pub draining: bool,
     /// Round trips to other nodes, in microseconds.
     pub links: Vec<(Name, u32)>,
+    /// The space on the disk of its data directory.
+    pub disk: Since<3, Option<base::disk::DiskOutlook>>,
 }
 
 /// A tokenizer that models use but an edge could not load.

@@ -54,6 +54,11 @@ impl ReplicatedState {
             Command::Rollback { to, .. } => {
                 AuditSubject::new("config.rollback", format!("epoch {to}"), false)
             }
+            Command::ShareLimits(is_shared) => AuditSubject::new(
+                "limits.default",
+                if is_shared.0 { "shared" } else { "edge" },
+                is_shared.0 != self.identities.shares_limits.0,
+            ),
             Command::RaiseLevel { to } => AuditSubject::new("level.raise", to, *to > self.level()),
             Command::SetMembers(members) => {
                 let listed: Vec<_> = members.iter().map(|(id, node)| format!("{id} {}", node.name)).collect();
@@ -208,6 +213,10 @@ fn event_subject(command: &EventCommand) -> AuditSubject {
             ..AuditSubject::new("currency.set", &currency.code, true)
         },
         EventCommand::SetCurrency(None) => AuditSubject::new("currency.clear", "", true),
+        EventCommand::AcceptGaps(upto) => AuditSubject {
+            note: format!("up to log entry {}", upto.0),
+            ..AuditSubject::new("usage.accept_gaps", "", true)
+        },
         EventCommand::KafkaExported(_) | EventCommand::Observe(_) | EventCommand::Progress { .. } => {
             AuditSubject::new("state.change", "", false)
         }
