@@ -432,6 +432,9 @@ pub struct EdgeRow {
     pub epoch: Option<Epoch>,
     /// Calls in progress.
     pub in_flight: Option<u32>,
+    /// The edge's limit of open files.
+    #[serde(default)]
+    pub open_files: Option<u64>,
     /// Whether the edge is shutting down.
     pub draining: bool,
     /// Whether the edge has shut down gracefully.

@@ -22,7 +22,9 @@ pub(crate) fn node_host() -> Host {
         tracing::warn!(%error, "cannot read all of the system's CA store; check SSL_CERT_FILE and SSL_CERT_DIR");
     }
     let authorities = store.certs.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect();
-    let environment = Environment::new(variables).with_authorities(authorities);
+    let environment = Environment::new(variables)
+        .with_authorities(authorities)
+        .with_open_files(runtime::open_files::hard_limit());
     for error in egress::check_proxy_variables(&environment) {
         tracing::warn!(%error, "calls to providers that would use this proxy will fail");
     }

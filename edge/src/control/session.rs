@@ -336,6 +336,7 @@ impl ControlSession {
             draining: self.draining.is_requested(),
             links,
             disk: Since(self.budgets.disk()),
+            open_files: Since(self.host.environment().open_files()),
         }
     }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 pub struct Environment {
     variables: BTreeMap<String, String>,
     authorities: Vec<Bytes>,
+    open_files: Option<u64>,
 }
 
 impl Environment {
@@ -18,13 +19,25 @@ impl Environment {
     #[must_use]
     pub fn new(variables: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        Self { variables, authorities: Vec::new() }
+        Self { variables, ..Self::default() }
     }
 
     /// Sets the certificates of the system's CA store, in DER.
     #[must_use]
     pub fn with_authorities(self, authorities: Vec<Bytes>) -> Self {
         Self { authorities, ..self }
+    }
+
+    /// Sets the process's limit of open files.
+    #[must_use]
+    pub fn with_open_files(self, limit: u64) -> Self {
+        Self { open_files: Some(limit), ..self }
+    }
+
+    /// The process's limit of open files.
+    #[must_use]
+    pub const fn open_files(&self) -> Option<u64> {
+        self.open_files
     }
 
     /// The value of a variable, trimmed. An empty variable counts as unset.

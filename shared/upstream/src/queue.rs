@@ -1,9 +1,10 @@
 //! A weighted fair queue: fair between tenants, interactive before batch, and free of starvation.
 //!
 //! The algorithm is start-time fair queueing. Each served call advances its tenant's tag by 1/weight, and the tenant
-//! with the lowest tag is next; within a tenant the order is FIFO, or LIFO under overload (`shedding`). Backlogged tenants are therefore served in
-//! proportion to their weights, to within one call each, and an occasional tenant is served quickly. A cancelled call
-//! advances no tag. Batch calls are served only if no interactive call can be. After [`QueueLimits::batch_aging`] a
+//! with the lowest tag is next; within a tenant the order is FIFO, or LIFO under overload (`shedding`).
+//! Backlogged tenants are therefore served in proportion to their weights, to within one call each, and an occasional
+//! tenant is served quickly. A cancelled call advances no tag.
+//! Batch calls are served only if no interactive call can be. After [`QueueLimits::batch_aging`] a
 //! batch call counts as an interactive call of its tenant.
 //!
 //! Not every call can use a freed resource, so the caller of `next` decides which can, and names the resource that the

@@ -227,6 +227,8 @@ pub struct EdgeHealth {
     pub links: Vec<(Name, u32)>,
     /// The space on the disk of its data directory.
     pub disk: Since<3, Option<base::disk::DiskOutlook>>,
+    /// Its limit of open files.
+    pub open_files: Since<3, Option<u64>>,
 }
 
 /// A tokenizer that models use but an edge could not load.

@@ -181,6 +181,9 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         format!("edges attached to central: {}", attached.len()),
         "start an edge",
     );
+    for edge in &attached {
+        machine::open_files(edge.name.as_str(), edge.open_files.unwrap_or(u64::MAX), findings);
+    }
     reserved_credit(status, findings);
     // An expired edge needs no operator while another serves its region.
     for edge in detached

@@ -388,6 +388,7 @@ fn to_central() -> Vec<ToCentral> {
             draining: false,
             links: vec![("c1".parse().unwrap(), 30_000)],
             disk: None.into(),
+            open_files: None.into(),
         }),
         ToCentral::Bye,
     ]
