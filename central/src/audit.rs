@@ -216,7 +216,8 @@ impl AuditLog {
     /// The sequence number after the oldest records that have outlived `retention`.
     async fn first_retained(&self, head: AuditHead, retention: Duration) -> io::Result<u64> {
         let retention = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
-        let (oldest, mut first) = (self.consensus.wall().as_millis().saturating_sub(retention), head.expired);
+        let (oldest, mut first) =
+            (self.host.retention_wall().as_millis().saturating_sub(retention), head.expired);
         for number in head.expired / CHUNK_RECORDS..chunk_numbers(head.size).end {
             for entry in self.consensus.audit_store().read(number, head.size).await? {
                 // A hash proves no age: otherwise replacing a record by its hash would end its retention.

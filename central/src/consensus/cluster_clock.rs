@@ -18,6 +18,8 @@ use wire::clock::{AgreedTime, ClockReport};
 pub(super) const TOLERANCE_MS: u64 = 2_000;
 /// A larger change of the time is a jump.
 const JUMP_MS: u64 = 60_000;
+/// The times of a clock that is slower than this are unlikely to be right times that were delivered late.
+const VERY_SLOW_MS: i64 = 3_600_000;
 const PROBATION: Duration = Duration::from_secs(6 * 3_600);
 /// How long an edge's report counts.
 const REPORT_TTL: Duration = Duration::from_secs(15);
@@ -92,6 +94,21 @@ impl ClusterClock {
     pub(super) fn edge_skews(&self) -> Vec<(Name, i64)> {
         let Some(agreed) = self.agreed else { return Vec::new() };
         self.edges.iter().map(|(name, edge)| (name.clone(), edge.system.saturating_sub(agreed))).collect()
+    }
+
+    /// Corrects past `times` of an edge that cannot be right: those in the future, and those that a very slow clock has
+    /// just shown. If the edge's skew is unknown, a future time becomes the present.
+    pub(super) fn correct<'a>(&self, edge: &Name, times: impl Iterator<Item = &'a mut WallMs>, now: Mono) {
+        let Some(agreed) = self.agreed.filter(|_known| !self.is_behind()) else { return };
+        let skew = self.edges.get(edge).map_or(0, |clock| clock.system.saturating_sub(agreed));
+        for time in times {
+            let lead = offset(*time, now).saturating_sub(agreed);
+            let shifted = lead.saturating_sub(skew);
+            if lead > JUMP_MS.cast_signed() || (skew < -VERY_SLOW_MS && shifted <= TOLERANCE_MS.cast_signed())
+            {
+                *time = wall_at(agreed.saturating_add(shifted.min(0)), now);
+            }
+        }
     }
 
     /// Decides the time, given this machine's clock. Returns the milliseconds by which it jumped, which are usually 0,
@@ -208,6 +225,22 @@ mod tests {
         }
         decide(&mut clock, 4 + PROBATION.as_secs(), FAST, Some(FAST));
         assert_eq!((clock.steady, clock.open_jump_ms()), (FAST, None));
+    }
+
+    #[test]
+    fn only_the_times_of_a_wrong_clock_are_corrected() {
+        for (edge, dated, expected) in [
+            (Some(FAST), FAST - 9, RIGHT - 9),
+            (Some(SLOW), SLOW - 9, RIGHT - 9),
+            (None, FAST, RIGHT),
+            (Some(RIGHT), SLOW, SLOW),
+        ] {
+            let (mut clock, at) = (single(), |ms| wall_at(ms, Mono::ZERO));
+            decide(&mut clock, 0, RIGHT, edge);
+            let mut times = [dated, RIGHT - 7].map(at);
+            clock.correct(&"edge".parse().unwrap(), times.iter_mut(), Mono::ZERO);
+            assert_eq!(times, [expected, RIGHT - 7].map(at));
+        }
     }
 
     fn single() -> ClusterClock {

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use wire::clock::ClockReport;
 use wire::frame::FrameKind;
+use wire::ledger::Receipt;
 
 use super::cluster_clock::{TOLERANCE_MS, offset};
 use super::protocol::{MemberRequest, MemberResponse};
@@ -75,6 +76,12 @@ impl Consensus {
             let Some(time) = time else { return Ok(()) };
             sender.send(FrameKind::RPC_REPLY, &time).await?;
         }
+    }
+
+    /// Corrects the receipts that an edge dated by a wrong clock, before it knew the mesh's time.
+    pub(crate) fn correct_times(&self, edge: &Name, receipts: &mut [Receipt]) {
+        let (now, clock) = (self.host().now(), self.shared.cluster_clock.lock());
+        clock.correct(edge, receipts.iter_mut().map(|receipt| &mut receipt.at), now);
     }
 
     pub(crate) fn clock_status(&self) -> ClockStatus {

@@ -123,7 +123,8 @@ impl EdgeSessions {
                     self.shared.consensus.read(|state| state.ledger().next_receipt(&edge, incarnation));
                 applied.unwrap_or(u64::MAX).max(committed.get(&incarnation).copied().unwrap_or_default())
             });
-            let Some(batch) = taken else { continue };
+            let Some(mut batch) = taken else { continue };
+            self.shared.consensus.correct_times(&edge, &mut batch.receipts);
             let (incarnation, end) = (batch.incarnation, batch.end());
             match self.commit_receipts(&edge, batch).await {
                 Ok(()) => {

@@ -75,6 +75,12 @@ impl FailedAttempt {
         matches!(self.code, Code::NoTarget) && self.retry_after.is_none() && !self.reached_upstream
     }
 
+    /// Whether a node that drains or is overloaded turned the call away.
+    #[must_use]
+    pub const fn is_declined(&self) -> bool {
+        matches!(self.code, Code::Draining | Code::Overloaded) && !self.reached_upstream
+    }
+
     /// Whether the upstream refused a request that another may accept.
     #[must_use]
     pub const fn is_refusal(&self) -> bool {

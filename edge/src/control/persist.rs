@@ -79,7 +79,7 @@ pub(super) async fn restore(host: &Host, path: &Path, snapshots: &SnapshotStore,
         tracing::warn!(path = %path.display(), "the last snapshot is damaged; waiting for central");
         return;
     };
-    let age = host.wall().since(saved.confirmed_at);
+    let age = host.system_wall().since(saved.confirmed_at);
     if snapshots.restore(saved.stamp, saved.catalog.clone(), host.now(), age) {
         add_budgets(budgets, &Catalog::default(), &saved.catalog);
         snapshots.install_nodes(saved.nodes);
@@ -123,7 +123,7 @@ async fn write(
     }
     let contents = SavedSnapshot {
         stamp: snapshot.stamp(),
-        confirmed_at: WallMs::from_millis(host.wall().as_millis().saturating_sub(age)),
+        confirmed_at: WallMs::from_millis(host.system_wall().as_millis().saturating_sub(age)),
         catalog: snapshot.catalog().clone(),
         nodes: snapshots.nodes().to_vec(),
     };

@@ -412,7 +412,7 @@ impl Dispatcher {
 
     /// Decides whether to retry: `None` if not, else how the same target may be tried again. An attempt that `is_free`
     /// never left this process, so its retry does not use the retry budget. Nor does moving on from a refusal, or one
-    /// tenant could use up the budget at will, or from a node that drains.
+    /// tenant could use up the budget at will, or from a node that declines the call.
     fn decide_retry(
         &self,
         tries: &mut RetryState,
@@ -427,7 +427,7 @@ impl Dispatcher {
                 Some(Some(SameTargetRetry::Queue))
             }
             RetryDecision::Failover { same_target } => (is_free
-                || attempt_result.code == Code::Draining
+                || attempt_result.is_declined()
                 || attempt_result.is_refusal()
                 || attempt_result.is_full()
                 || self.retry_budget.lock().try_withdraw(now))

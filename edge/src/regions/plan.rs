@@ -100,7 +100,7 @@ impl RegionSteering {
         let Ok(bytes) = self.host.disk().read(path).await else { return };
         match persist::parse::<(TrafficTable, Arc<PlanMetadata>, WallMs)>(&bytes) {
             Some((table, notice, created_at)) => {
-                self.install(&table, &notice, self.host.wall().since(created_at), false);
+                self.install(&table, &notice, self.host.system_wall().since(created_at), false);
             }
             None => tracing::warn!(path = %path.display(), "the last plan is damaged; waiting for central"),
         }
@@ -112,7 +112,7 @@ impl RegionSteering {
         while updates.changed().await.is_ok() {
             let CurrentPlan { schedule, notice, .. } = updates.borrow_and_update().clone();
             let age = u64::try_from(schedule.age(self.host.now()).as_millis()).unwrap_or(u64::MAX);
-            let created_at = WallMs::from_millis(self.host.wall().as_millis().saturating_sub(age));
+            let created_at = WallMs::from_millis(self.host.system_wall().as_millis().saturating_sub(age));
             if let Err(error) =
                 persist::store(&self.host, &path, &(schedule.table(), notice, created_at)).await
             {

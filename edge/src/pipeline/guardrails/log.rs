@@ -224,7 +224,9 @@ impl LogWriter {
                 // A restore may have lost the tenant. If it was deleted, `erase` follows.
                 self.store.implied_settings(&tenant).map(Arc::new)
             };
-            if let Err(error) = self.store.trim(&tenant, settings.as_deref(), self.host.wall()).await {
+            if let Err(error) =
+                self.store.trim(&tenant, settings.as_deref(), self.host.retention_wall()).await
+            {
                 self.report(Err(error));
             }
         }

@@ -81,7 +81,8 @@ impl SegmentStore {
             pending.extend_from_slice(line);
             if pending.len() as u64 >= segment_bytes(settings) || index + 1 == lines.len() {
                 self.write(tenant, settings, std::mem::take(&mut pending), now).await?;
-                self.trim(tenant, Some(settings), now).await?;
+                // Only the periodic trim deletes by age, with a time that a wrong clock does not move.
+                self.trim(tenant, Some(settings), WallMs::default()).await?;
             }
         }
         while self.bytes > self.max_bytes {
