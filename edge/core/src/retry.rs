@@ -129,7 +129,7 @@ impl RetryState {
         self.upstream_attempts += u16::from(failed.reached_upstream && !failed.is_refusal());
         let elsewhere = match failed.code.elsewhere() {
             Elsewhere::Yes => true,
-            Elsewhere::No => failed.is_refusal(),
+            Elsewhere::No => failed.is_refusal() || failed.is_declined(),
         };
         if !elsewhere || self.attempts >= MAX_ATTEMPTS || self.upstream_attempts > self.max_retries() {
             return RetryDecision::Stop;
