@@ -28,6 +28,7 @@ mod route;
 mod sign_in;
 mod spend;
 mod usage;
+mod usage_store;
 mod verification;
 
 pub use acme::CertificateRow;
@@ -91,6 +92,7 @@ pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendR
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };
+pub use self::usage_store::{MigrationState, UsageStoreKind, UsageStoreResponse};
 pub use verification::{
     CheckRow, StatusFeedRow, VerificationRow, VerifyRequest, VerifyResponse, status_name,
 };

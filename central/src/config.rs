@@ -22,7 +22,7 @@ use crate::allowed_hosts::AllowedHosts;
 use crate::consensus::timing::MAX_RTT_MS;
 use crate::console::ConsoleConfig;
 use crate::listener_certificate::CertificateFiles;
-use crate::usage::{ClickHouseConfig, KafkaConfig, UsageRetention};
+use crate::usage::{ClickHouseConfig, KafkaConfig, StoreConfig, UsageRetention};
 use crate::vault::VaultConfig;
 use crate::webhooks::WebhookConfig;
 
@@ -92,7 +92,7 @@ pub struct CentralConfig {
     pub retention: UsageRetention,
     /// How long audit records are kept. The leader's value applies to all members.
     pub audit_retention: AuditRetention,
-    /// An optional additional sink for receipts.
+    /// The server that stores usage, or gets a copy of the receipts.
     pub clickhouse: Option<ClickHouseConfig>,
     /// An optional topic that gets every receipt.
     pub kafka: Option<KafkaConfig>,
@@ -254,7 +254,11 @@ fn usage(
     let defaults = UsageRetention::default();
     let receipts = days("keep_receipts_days", defaults.receipts);
     let hours = days("keep_hours_days", defaults.hours);
-    let clickhouse = fields.mapping("clickhouse", clickhouse);
+    let is_store = fields.or("store", is_clickhouse, false) == Some(true);
+    let clickhouse = fields.mapping("clickhouse", |fields| clickhouse(fields, is_store));
+    if is_store && clickhouse == Some(None) {
+        fields.invalid("store", "needs the table [usage.clickhouse] with the server's `url`");
+    }
     let kafka = fields.mapping("kafka", crate::usage::kafka::read_config);
     let (receipts, hours) = (receipts?, hours?);
     if hours < receipts {
@@ -262,12 +266,29 @@ fn usage(
             .invalid("keep_hours_days", "must be at least keep_receipts_days: totals outlive their receipts");
     }
     let (clickhouse, kafka) = (clickhouse?, kafka?);
-    let unexported = clickhouse.as_ref().map(|sink| sink.keep_longer);
+    let unexported = clickhouse.as_ref().filter(|sink| sink.exports).map(|sink| sink.keep_longer);
     let unexported_to_kafka = kafka.as_ref().map(|sink| sink.keep_longer);
     Some((UsageRetention { receipts, hours, unexported, unexported_to_kafka }, clickhouse, kafka))
 }
 
-fn clickhouse(fields: &mut FieldReader<'_, '_>) -> Option<ClickHouseConfig> {
+fn is_clickhouse(value: &SettingValue) -> Result<bool, String> {
+    match text(value)?.as_str() {
+        "sqlite" => Ok(false),
+        "clickhouse" => Ok(true),
+        other => Err(format!("{other:?} is not a store; use \"sqlite\" or \"clickhouse\"")),
+    }
+}
+
+fn cluster_name(value: &SettingValue) -> Result<String, String> {
+    let name = text(value)?;
+    let plain = name.chars().all(|one| one.is_ascii_alphanumeric() || "_-{}".contains(one));
+    if plain && !name.is_empty() {
+        return Ok(name);
+    }
+    Err(format!("{name:?} is not a valid name; use letters, digits, '_' and '-', or a macro such as {{cluster}}"))
+}
+
+fn clickhouse(fields: &mut FieldReader<'_, '_>, is_store: bool) -> Option<ClickHouseConfig> {
     let url = fields.required("url", |value| {
         let given = text(value)?;
         given.parse::<Origin>().map_err(|error| format!("{given:?} {error}"))
@@ -279,13 +300,21 @@ fn clickhouse(fields: &mut FieldReader<'_, '_>) -> Option<ClickHouseConfig> {
     let authorities = fields.optional("authorities", path);
     let days = fields.or("keep_untaken_days", whole::<u32>, 7);
     check_range(fields, "keep_untaken_days", days, 0, MAX_RETENTION_DAYS);
+    let exports = fields.or("export", boolean, !is_store);
+    let cluster = fields.optional("cluster", cluster_name);
+    let is_replicated = fields.or("replicated", boolean, false)? || matches!(cluster, Some(Some(_)));
+    if is_replicated && !is_store {
+        let name = if cluster == Some(None) { "replicated" } else { "cluster" };
+        fields.invalid(name, "needs store = \"clickhouse\" in [usage]; create a replicated table for the export yourself");
+    }
+    let (exports, store) = (exports?, StoreConfig { is_enabled: is_store, is_replicated, cluster: cluster? });
     let (url, password_file, user) = (url?, password_file?, user?);
     if password_file.is_some() && user.is_none() {
         fields.invalid("password_file", "requires `user` to be set");
     }
     let keep_longer = Duration::from_secs(u64::from(days?) * DAY_S);
     let (database, table, authorities) = (database?, table?, authorities?);
-    Some(ClickHouseConfig { url, database, table, user, password_file, authorities, keep_longer })
+    Some(ClickHouseConfig { url, database, table, user, password_file, authorities, keep_longer, exports, store })
 }
 
 /// Parses a database or table name.
@@ -406,6 +435,23 @@ mesh = "127.0.0.1:7001"
         }
         let ConfigError(faults) = read("url = \"http://rows\"\npassword_file = \"/p\"").unwrap_err();
         assert!(faults[0].to_string().contains("requires `user` to be set"), "{faults:?}");
+    }
+
+    #[test]
+    fn one_setting_makes_clickhouse_the_store_in_place_of_the_export() {
+        let read = |lines: &str| CentralConfig::parse("f", &format!("{GOOD}[usage]\n{lines}\n"));
+        let server = "[usage.clickhouse]\nurl = 'http://rows'\ncluster = 'main-1'";
+        let config = read(&format!("store = 'clickhouse'\n{server}")).unwrap();
+        let ClickHouseConfig { exports, store, .. } = config.clickhouse.unwrap();
+        assert!(store.is_enabled && store.is_replicated && !exports && config.retention.unexported.is_none());
+        for (lines, expected) in [
+            ("store = 'clickhouse'", "usage.store: needs the table"),
+            ("store = 'postgres'", "is not a store"),
+            (server, "usage.clickhouse.cluster: needs store"),
+        ] {
+            let ConfigError(faults) = read(lines).unwrap_err();
+            assert!(faults[0].to_string().contains(expected), "{faults:?}");
+        }
     }
 
     #[test]

@@ -204,9 +204,8 @@ impl NodeMetrics {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
         self.sample_usage(usage);
         self.sample_keys(egress);
-        if let Some(shipped) = shipped {
-            self.sample_export(&shipped.borrow());
-        }
+        let exported = shipped.as_ref().map(|status| status.borrow().clone()).unwrap_or_default();
+        self.sample_export(&exported.plus(usage.clickhouse_status(consensus)));
         let status = consensus.status();
         self.leader(&status);
         self.handles.term.set(signed(status.term));

@@ -221,6 +221,7 @@ impl CentralNode {
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme(), config.acme.is_some());
         let acme_issuer = acme_issuer(&config, &acme).await?;
         let sink = sink(host, config.clickhouse.as_ref()).await?;
+        let usage = usage.with_clickhouse(sink.clone());
         let kafka = kafka_exporter(host, &config, &consensus, &usage, &metrics).await?;
         let vault = vault_client(host, &config).await?;
         let host = host.clone();

@@ -95,6 +95,7 @@ impl EffectPublisher {
                 self.sessions.send(&edge, &ToEdge::ReceiptsApplied { incarnation, next });
             }
             StateEffect::Receipts(receipts) => self.metrics.receipts(receipts.len()),
+            StateEffect::ReceiptsStaged(count) => self.metrics.receipts(count),
             StateEffect::Closed { edge, incarnation, crash } => {
                 if !crash.is_empty() {
                     tracing::warn!(%edge, %incarnation, charges = crash.len(), "a crashed edge is charged what it may have spent");

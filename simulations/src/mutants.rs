@@ -36,6 +36,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
         Mutant::WindowReopened => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
+        Mutant::PublishedTwice | Mutant::StagedWithoutInsert => &["clickhouse-outages"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
         Mutant::CeilingIgnored => &["edge-slow-disk"],
         Mutant::CrashForgotten | Mutant::ReturnTooEarly => &["edge-dies-returning"],

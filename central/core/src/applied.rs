@@ -141,6 +141,8 @@ pub enum StateEffect {
     },
     /// Receipts applied for the first time, to be written to the usage stores.
     Receipts(Arc<Vec<(Name, Receipt)>>),
+    /// This many receipts were applied for the first time by their totals; ClickHouse has them.
+    ReceiptsStaged(usize),
     /// An incarnation is closed permanently.
     Closed {
         edge: Name,

@@ -118,6 +118,8 @@ pub enum Command {
     PurgeCache(Only<2, Box<crate::cache_purge::CachePurge>>),
     /// An operator approves MCP tools, or withdraws approvals.
     ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
+    /// A step of keeping usage in ClickHouse.
+    UsageStore(Only<3, Box<crate::usage_store::UsageStoreCommand>>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

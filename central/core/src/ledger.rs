@@ -53,6 +53,7 @@ mod report;
 mod rolling;
 mod rows;
 mod share;
+mod staged;
 mod utilization;
 mod versions;
 

@@ -34,6 +34,7 @@ pub mod status_feed;
 pub mod tenants;
 pub mod tool_approvals;
 mod usage;
+pub mod usage_store;
 pub mod verification;
 pub mod yaml;
 

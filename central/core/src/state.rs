@@ -17,6 +17,7 @@ mod revoked;
 mod rollouts;
 mod staged;
 mod tenants;
+mod usage_store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,6 +74,7 @@ pub struct ReplicatedState {
     admin_tokens: Since<2, crate::access::AdminTokens>,
     console_sessions: Since<2, crate::access::ConsoleSessions>,
     events: Since<2, crate::events::EventState>,
+    usage_store: Since<3, crate::usage_store::UsageStoreState>,
     used_names: Since<3, crate::tenants::UsedNames>,
     /// The log clock at the last step of compaction.
     compacted: Since<3, Option<LogMs>>,
@@ -112,6 +114,9 @@ impl ReplicatedState {
             ),
             single => self.apply_audited(now, single, &mut effects, &mut records),
         };
+        if effects.iter().any(|effect| matches!(effect, StateEffect::Receipts(_))) {
+            self.usage_store.0.record_logged(revision);
+        }
         self.merge_published(&mut effects);
         self.compact(now);
         ApplyOutcome { reply, effects, records }
@@ -169,6 +174,7 @@ impl ReplicatedState {
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),
+            Command::UsageStore(command) => self.change_usage_store(now, command, effects),
             Command::Ship(next) => self.shipment.advance(next),
             Command::Events(command) => self.events.0.apply(now.at, command),
             Command::Claims { edge, request } => {

@@ -47,6 +47,11 @@ impl UsageTotals {
     }
 
     pub(crate) fn add(&mut self, receipt: &Receipt, catalog: &Catalog) {
+        self.add_sum(receipt, 1, catalog);
+    }
+
+    /// Adds a receipt that has the sums of `count` receipts.
+    pub(crate) fn add_sum(&mut self, receipt: &Receipt, count: u64, catalog: &Catalog) {
         let mut key = UsageKey {
             tenant: receipt.tenant_id(),
             app: receipt.app.clone(),
@@ -59,7 +64,7 @@ impl UsageTotals {
         let mut total = self.totals.get(&key).copied().unwrap_or_default();
         total.calls = total
             .calls
-            .saturating_add(u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)));
+            .saturating_add(count * u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)));
         total.input = total.input.saturating_add(receipt.usage.input);
         total.cached_input = total.cached_input.saturating_add(receipt.usage.cached_input);
         total.output = total.output.saturating_add(receipt.usage.output);

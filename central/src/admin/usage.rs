@@ -6,6 +6,7 @@
 mod export;
 mod filters;
 mod spend;
+mod store;
 
 use axum::extract::State;
 use axum::{Extension, Json};
@@ -22,7 +23,7 @@ use super::http::extract::QueryParams;
 use super::http::routes::{Route, Routes};
 use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 
 /// Default and maximum number of usage rows per page.
 const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
@@ -64,6 +65,7 @@ pub(super) fn routes(routes: &mut Routes) {
     describe_filters(route);
     export::routes(routes);
     spend::routes(routes);
+    store::routes(routes);
 }
 
 fn describe_filters(route: &mut Route) {
@@ -107,8 +109,8 @@ pub(super) async fn totals(
         after,
         limit: page_limit(params.limit, ROW_LIMITS)?,
     };
-    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
-    let totals = querying.await?;
+    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial));
+    let totals = usage.totals(query).await?;
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
     let unknown = filters::unknown(&admin, &reach, suspects).await?;
     let last = totals.groups.last().filter(|_group| totals.more);
@@ -117,7 +119,7 @@ pub(super) async fn totals(
     let report = api::UsageReport {
         since: filter.since.map(|since| hour_start(since.as_millis() / HOUR_MS)),
         until: filter.until.map(|until| hour_start(until.as_millis().div_ceil(HOUR_MS))),
-        missing_entries: missing_entries(&admin.usage.status()),
+        missing_entries: usage.missing_entries(),
         kept_from: totals.kept_from,
         rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
         next,
@@ -162,17 +164,17 @@ pub(super) async fn receipts(
     let listing =
         ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
     let (request, equal) = (params.request, listing.filter.equal.clone());
-    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| match request {
-        Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
-        None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
-    });
-    let (mut receipts, next) = querying.await?;
+    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial));
+    let (mut receipts, next) = match request {
+        Some(request) => (usage.receipts_of(request, listing.limit).await?, None),
+        None => usage.list(listing).await.map(|listed| (listed.receipts, listed.next))?,
+    };
     // A search by request id uses no filter.
     receipts.retain(|(_edge, receipt)| reach.includes_id(&receipt.tenant_id(), &catalog));
     let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
         unknown: filters::unknown(&admin, &reach, suspects).await?,
-        missing_entries: missing_entries(&admin.usage.status()),
+        missing_entries: usage.missing_entries(),
         receipts: receipts
             .into_iter()
             .map(|(edge, receipt)| visible(&reach, api::ReceiptRow::new(edge, receipt)))

@@ -280,6 +280,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::AdminToken(_)
         | Command::Reports(_)
         | Command::Receipts { .. }
+        | Command::UsageStore(_)
         | Command::FinalReport { .. }
         | Command::Leave { .. }
         | Command::RaiseLevel { .. }

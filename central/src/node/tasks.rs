@@ -207,6 +207,7 @@ fn start_services(
     tasks.extend(start_upstream_tasks(admin));
     tasks.extend(admin.webhooks.tasks());
     tasks.extend(admin.usage.tasks(consensus, &overview.links));
+    tasks.extend(admin.usage.clickhouse().into_iter().flat_map(|store| store.tasks(&admin.usage, consensus)));
     tasks.extend(admin.audit.tasks(config.audit_retention, admin.metrics.audit()));
     tasks
 }
@@ -268,7 +269,7 @@ fn start_reporting(
         tasks.push(host.spawn("probes", probing).abort_on_drop());
     }
     let shipping =
-        sink.map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
+        sink.filter(|(config, _tls)| config.exports).map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
     let (shipping, shipped) = shipping.unzip();
     tasks.extend(shipping);
     let sampling = metrics.watch(host.clone(), MetricSources { shipped, ..sources }, stop.clone());

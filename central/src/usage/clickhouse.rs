@@ -1,15 +1,19 @@
-//! Exports receipts to `ClickHouseConfig`. The leader sends each receipt in the usage store exactly once.
+//! Exports receipts to ClickHouse. The leader sends each receipt in the usage store exactly once.
 //!
 //! The usage store is the spool. The export position is in the log, and each batch is logged before it is sent
 //! ([`Shipment`]). A batch is the receipts between two positions, which are the same on every node, so the next leader
 //! sends the same rows under the same name. A batch with an unknown outcome is looked up before it is resent, and
-//! queries with `FINAL_RESPONSE_PARAM` collapse any rows that still arrive twice. One batch is in flight at a time. While the server
+//! queries with `FINAL` collapse any rows that still arrive twice. One batch is in flight at a time. While the server
 //! is unavailable, receipts wait in the store and have a longer retention.
 
 mod client;
 mod row;
+mod server;
 #[cfg(test)]
 mod tests;
+
+pub(super) use row::day;
+pub(super) use server::ClickHouseServer;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,9 +25,10 @@ use runtime::{AbortOnDrop, Host, StopToken};
 use tokio::sync::watch;
 use usage_store::{ExportBatch, ExportLimits};
 
-use super::{UsageError, UsageService};
+use super::{Freshness, UsageError, UsageService};
 use crate::consensus::{Consensus, ProposeError};
-use client::{ClickHouseClient, ClickHouseError};
+use client::ClickHouseClient;
+use server::ClickHouseError;
 
 /// Maximum size of a batch.
 const BATCH_LIMITS: ExportLimits = ExportLimits { receipts: 5_000, bytes: 8 * 1024 * 1024 };
@@ -36,14 +41,14 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The backlog is counted up to this many receipts.
 const MAX_BACKLOG_COUNT: u64 = 1_000_000;
 
-/// Configuration of the `ClickHouseConfig` export.
+/// The ClickHouse server, and what it is used for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClickHouseConfig {
     /// The server's HTTP interface.
     pub url: Origin,
     /// The database, which must exist.
     pub database: String,
-    /// The table, which is created if it does not exist.
+    /// The table, which is created if it does not exist. The names of the store's tables begin with it.
     pub table: String,
     /// `None` for the default user.
     pub user: Option<String>,
@@ -53,6 +58,19 @@ pub struct ClickHouseConfig {
     pub authorities: Option<PathBuf>,
     /// Additional retention of receipts that are not exported yet.
     pub keep_longer: Duration,
+    /// Whether receipts are exported to `table`.
+    pub exports: bool,
+    pub store: StoreConfig,
+}
+
+/// Configuration of ClickHouse as the usage store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreConfig {
+    pub is_enabled: bool,
+    /// Whether missing tables are created with a replicated engine.
+    pub is_replicated: bool,
+    /// The cluster on all of whose servers they are created.
+    pub cluster: Option<String>,
 }
 
 /// The status of the export on the leader.
@@ -66,6 +84,18 @@ pub(crate) struct ExportStatus {
     pub(crate) exported: u64,
     /// Log entries whose receipts were pruned before export, since the node started.
     pub(crate) lost: u64,
+}
+
+impl ExportStatus {
+    /// The status of two writers together.
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            behind: self.behind.saturating_add(other.behind),
+            failing: self.failing.or(other.failing),
+            exported: self.exported.saturating_add(other.exported),
+            lost: self.lost.saturating_add(other.lost),
+        }
+    }
 }
 
 /// An export step failed. Every such failure is retried.
@@ -199,7 +229,7 @@ impl ClickHouseExporter {
             true => (shipment.after, Some(shipment.upto)),
             false => (shipment.upto, None),
         };
-        self.usage.query_now(move |view| view.export_batch(after, upto, BATCH_LIMITS)).await
+        self.usage.queries(&self.consensus, Freshness::Now).export_batch(after, upto, BATCH_LIMITS).await
     }
 
     /// Skips receipts that the store has pruned, and logs that. Returns whether there were any.
@@ -242,7 +272,7 @@ impl ClickHouseExporter {
 
     async fn update_backlog(&self) {
         let after = self.consensus.read(|state: &ReplicatedState| state.shipment().after);
-        let counted = self.usage.query_now(move |view| view.count_after(after, MAX_BACKLOG_COUNT)).await;
+        let counted = self.usage.queries(&self.consensus, Freshness::Now).count_after(after, MAX_BACKLOG_COUNT).await;
         match counted {
             Ok(behind) => self.status.send_modify(|status| status.behind = behind),
             Err(error) => tracing::debug!(%error, "failed to count the ClickHouse export backlog"),

@@ -215,6 +215,16 @@ impl Dimensions {
         }
     }
 
+    #[must_use]
+    pub const fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
+    #[must_use]
+    pub const fn attributes(&self) -> &Attributes {
+        &self.routing.0.attributes.0
+    }
+
     /// The column values, given the text of the tenant's id. An absent value is an empty string.
     pub(crate) fn columns<'a>(&'a self, tenant: &'a str) -> [&'a str; COUNT] {
         [

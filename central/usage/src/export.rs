@@ -24,6 +24,21 @@ pub struct ExportLimits {
     pub bytes: usize,
 }
 
+impl ExportLimits {
+    /// Drops the receipts beyond the limits, and returns the end of the batch unless it is empty.
+    pub fn cut(&self, receipts: &mut Vec<PositionedReceipt>) -> Option<u64> {
+        let mut bytes = 0_usize;
+        let fits = |one: &&PositionedReceipt| {
+            bytes = bytes.saturating_add(RECEIPT_BYTES + CHARGE_BYTES.saturating_mul(one.receipt.charges.len()));
+            bytes <= self.bytes
+        };
+        let count = receipts.iter().take(self.receipts).take_while(fits).count().max(1);
+        let next = receipts.get(count).map(|next| to_sql_int(next.place));
+        receipts.truncate(count);
+        receipts.last().map(|last| end_of(last.place, next))
+    }
+}
+
 /// The receipts between two log positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportBatch {

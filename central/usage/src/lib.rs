@@ -34,7 +34,7 @@ pub use exchange::{BackfillCursor, BackfillPage, HourRow};
 pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry, last_position};
 pub use listing::{ListingCursor, ReceiptPage, ReceiptQuery};
 pub use prune::{PrunePolicy, UnexportedReceipts};
-pub use query::{GroupTotal, TotalsPage, UsageFilter, UsageQuery};
+pub use query::{GroupTotal, MAX_GROUPS, TotalsPage, UsageFilter, UsageQuery, page};
 pub use search::{MatchCounts, ReceiptMatches, ReceiptSearch, SearchCondition, SearchTerm};
 pub use spend::{PeriodTotals, SpendGroup, SpendPage, SpendQuery};
 pub use store::{StoreLocation, UsageReader, UsageStore};

@@ -14,7 +14,7 @@ use crate::sums::{self, to_sql_int};
 use crate::{Dimension, HOUR_MS, ReceiptTotal, UsageReader, UsageStoreError};
 
 /// Maximum number of groups in one query.
-const MAX_GROUPS: usize = 100_000;
+pub const MAX_GROUPS: usize = 100_000;
 /// Maximum number of sums that one query scans, which takes a few seconds.
 pub(crate) const MAX_SUMS: usize = 5_000_000;
 const HOURS_PER_DAY: i64 = 24;
@@ -152,7 +152,9 @@ pub(crate) fn kept_from(connection: &Connection) -> Result<Option<WallMs>, Usage
     Ok(first.map(|taken| WallMs::from_millis(taken.unsigned_abs())))
 }
 
-fn page(groups: BTreeMap<Vec<String>, ReceiptTotal>, query: &UsageQuery) -> TotalsPage {
+/// The page of all `groups` that a query asks for.
+#[must_use]
+pub fn page(groups: BTreeMap<Vec<String>, ReceiptTotal>, query: &UsageQuery) -> TotalsPage {
     let remaining = groups.into_iter().filter(|(values, _total)| Some(values) > query.after.as_ref());
     let mut groups: Vec<GroupTotal> = remaining
         .take(query.limit.saturating_add(1))

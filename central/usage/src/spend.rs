@@ -41,6 +41,16 @@ pub struct SpendQuery {
     pub charted: usize,
 }
 
+impl SpendQuery {
+    /// The start of each step.
+    ///
+    /// # Errors
+    /// [`UsageStoreError::QueryTooLarge`].
+    pub fn step_starts(&self) -> Result<Vec<WallMs>, UsageStoreError> {
+        Steps::new(self).map(|steps| steps.starts)
+    }
+}
+
 /// The totals of a period and of the equally long one before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeriodTotals {

@@ -55,7 +55,9 @@ impl ReceiptTotal {
         (self.input > 0).then(|| (self.cached_input as f64 / self.input as f64).min(1.0))
     }
 
-    pub(crate) fn of(receipt: &Receipt) -> Self {
+    /// The usage of one receipt.
+    #[must_use]
+    pub fn of(receipt: &Receipt) -> Self {
         Self {
             calls: u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
             attempts: receipt.attempts.into(),
@@ -70,7 +72,7 @@ impl ReceiptTotal {
     }
 
     #[inline]
-    pub(crate) fn add(&mut self, more: &Self) {
+    pub fn add(&mut self, more: &Self) {
         let sum = |one: u64, other: u64| one.saturating_add(other).min(MAX_SUM);
         self.calls = sum(self.calls, more.calls);
         self.attempts = sum(self.attempts, more.attempts);

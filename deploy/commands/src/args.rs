@@ -7,6 +7,7 @@ pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod cache;
+pub(crate) mod usage_store;
 mod catalog;
 pub(crate) mod content;
 mod context;
@@ -238,6 +239,11 @@ pub(crate) enum Command {
     Requests {
         #[command(subcommand)]
         command: requests::RequestsCommand,
+    },
+    /// Show where usage is stored, or move it to ClickHouse
+    UsageStore {
+        #[command(subcommand)]
+        command: usage_store::UsageStoreCommand,
     },
     /// Show or purge the edges' response caches
     Cache {

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod cache;
+pub(crate) mod usage_store;
 pub(crate) mod capture;
 pub(crate) mod catalog;
 pub(crate) mod console;

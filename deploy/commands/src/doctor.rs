@@ -6,6 +6,7 @@ mod findings;
 mod machine;
 mod replicas;
 mod targets;
+mod usage_store;
 
 use crate::args::Doctor;
 use crate::failure::{CliError, CliResult, ExitReason};

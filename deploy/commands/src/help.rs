@@ -46,6 +46,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "usage",
             "receipts",
             "export-receipts",
+            "usage-store",
             "budgets",
             "leases",
             "ledger",

@@ -96,6 +96,7 @@ fn run(arguments: CliArgs) -> CliResult {
         Command::Budgets(options) => commands::budgets(&options),
         Command::Leases(options) => commands::leases(&options),
         Command::Usage(options) => commands::usage(&options),
+        Command::UsageStore { command } => commands::usage_store::run(&command),
         Command::Bills { command } => commands::bills(&command),
         Command::Receipts(options) => commands::receipts(&options),
         Command::Events(command) => commands::events::run(&command),

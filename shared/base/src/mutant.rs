@@ -45,6 +45,10 @@ mutants! {
     WindowReopened,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
+    /// A repeated step of publishing adds its receipts to ClickHouse's totals again.
+    PublishedTwice,
+    /// The totals of a batch are committed although its insert into ClickHouse failed.
+    StagedWithoutInsert,
     /// A crashed edge's possible spending beyond its receipts is not charged.
     CrashForgotten,
     /// A configuration change that an edge missed is treated as delivered when it reconnects.

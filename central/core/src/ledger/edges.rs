@@ -204,6 +204,10 @@ impl EdgeIncarnations {
         (spool.next, known)
     }
 
+    pub(super) fn next_receipt(&self, incarnation: Incarnation) -> Option<u64> {
+        self.open.get(&incarnation).map(|spool| spool.next)
+    }
+
     pub(super) fn set_final_report(&mut self, report: &FinalReport) {
         if let Some(spool) = self.open.get_mut(&report.incarnation) {
             spool.final_report.get_or_insert_with(|| report.clone());

@@ -61,6 +61,11 @@ impl Ledger {
         start.map_or(Era(0), |start| start.era)
     }
 
+    /// The first log position of each era after the first, oldest first.
+    pub fn era_starts(&self) -> impl Iterator<Item = Stamp> {
+        self.recovery.starts.iter().copied()
+    }
+
     pub(crate) fn restored(&self) -> Era {
         self.recovery.restored
     }

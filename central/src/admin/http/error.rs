@@ -189,7 +189,7 @@ impl From<UsageError> for AdminError {
             UsageError::Failing(_) | UsageError::Incomplete(_) => Self::unavailable(format!(
                 "{error}; query another central node, or accept incomplete results with partial=true"
             )),
-            UsageError::Read(_) | UsageError::Store(_) | UsageError::Stopping => {
+            UsageError::ClickHouse(_) | UsageError::Read(_) | UsageError::Store(_) | UsageError::Stopping => {
                 Self::unavailable(error.to_string())
             }
         }

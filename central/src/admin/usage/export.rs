@@ -14,6 +14,7 @@ use crate::admin::http::paging::QueryReader;
 use crate::admin::http::routes::Routes;
 use crate::admin::{ActorExtension, ApiResult, SharedState};
 use crate::api::{ExportedReceipt, ReceiptExportPage};
+use crate::usage::Freshness;
 
 /// Default and maximum number of receipts per page. A page for some tenants only scans the maximum.
 const PAGE_LIMITS: (usize, usize) = (1_000, 10_000);
@@ -50,10 +51,8 @@ async fn export(
 
     let scanned = if tenant.is_some() || reach != Reach::Mesh { PAGE_LIMITS.1 } else { limit };
     let limits = ExportLimits { receipts: scanned, bytes: usize::MAX };
-    let reading = admin.usage.query(&admin.consensus, false, move |view| {
-        view.export_batch(after.unwrap_or_default(), None, limits)
-    });
-    let batch = reading.await?;
+    let usage = admin.usage.queries(&admin.consensus, Freshness::Complete);
+    let batch = usage.export_batch(after.unwrap_or_default(), None, limits).await?;
     if after.is_some_and(|after| after < batch.pruned_upto) {
         return Err(AdminError::conflict(
             "receipts after this cursor are past their retention and were deleted; omit the cursor to continue at \

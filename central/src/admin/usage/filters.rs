@@ -12,6 +12,7 @@ use super::UsageParams;
 use crate::admin::AdminState;
 use crate::admin::http::error::AdminError;
 use crate::api::UnknownFilter;
+use crate::usage::{Freshness, UsageError};
 
 /// Returns the filters whose value is neither configured nor recorded. A deleted object's name stays valid while its
 /// usage is retained. Only names within `reach` count as known, and are suggested.
@@ -23,17 +24,15 @@ pub(super) async fn unknown(
     let mut unknown = Vec::new();
     for (dimension, value) in filters.into_iter().filter(|(_dimension, value)| !value.is_empty()) {
         let (catalog, reach) = (admin.consensus.read(ReplicatedState::shared_catalog), reach.clone());
-        let checking = admin.usage.query(&admin.consensus, true, move |view| {
-            let Some(mut known) = configured(&access::view(&reach, &catalog), dimension) else {
-                return Ok(None);
-            };
-            if !known.contains(&value) {
-                known
-                    .extend(view.values(dimension, &UsageParams::default().within(&reach, &catalog).filter)?);
-            }
-            Ok(check(&known, dimension, &value))
-        });
-        unknown.extend(checking.await?);
+        let visible = UsageParams::default().within(&reach, &catalog).filter;
+        let listing = admin.host.compute(move || configured(&access::view(&reach, &catalog), dimension));
+        let Some(mut known) = listing.await.map_err(|_gone| UsageError::Stopping)? else { continue };
+        if !known.contains(&value) {
+            let usage = admin.usage.queries(&admin.consensus, Freshness::Partial);
+            known.append(&mut usage.values(dimension, visible).await?);
+        }
+        let checking = admin.host.compute(move || check(&known, dimension, &value));
+        unknown.extend(checking.await.map_err(|_gone| UsageError::Stopping)?);
     }
     Ok(unknown)
 }

@@ -1,23 +1,17 @@
-//! A client of `ClickHouseConfig`'s HTTP interface. Queries are POST bodies, and rows are JSON lines.
-
-use std::time::Duration;
+//! The statements of the export. Rows are JSON lines.
 
 use base::Era;
 use bytes::Bytes;
-use egress::{FetchError, UpstreamTls, fetch};
-use http::{HeaderValue, Request, Response, StatusCode};
+use egress::UpstreamTls;
 use runtime::Host;
 use usage_store::ExportBatch;
 
 use super::ClickHouseConfig;
 use super::row;
+use super::server::{ClickHouseError, ClickHouseServer, MAX_MESSAGE_CHARS};
 
-/// Timeout of one request, including the insert of a batch.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
-/// Maximum length of a server message quoted in an error, in characters.
-const MAX_MESSAGE_CHARS: usize = 300;
 /// Creates the table and its deduplicating view.
 const TABLES: &str = include_str!("receipts.sql");
 /// Adds the columns that a table of the first release lacks.
@@ -25,45 +19,10 @@ const UPGRADE: &str = include_str!("upgrade.sql");
 /// The start of the server's message about a statement that it cannot parse.
 const SYNTAX_ERROR: &str = "Code: 62";
 
-/// A request to the server failed. The message never contains the password.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ClickHouseError {
-    #[error(
-        "cannot reach ClickHouse: {0}; if its certificate is from a private CA, set `authorities` in \
-         [usage.clickhouse] to that CA's file"
-    )]
-    Insecure(FetchError),
-    #[error("cannot reach ClickHouse: {0}")]
-    Unfetched(FetchError),
-    #[error("ClickHouse did not respond within {} s", REQUEST_TIMEOUT.as_secs())]
-    Timeout,
-    #[error("ClickHouse refused with {status}: {message}")]
-    Refused { status: StatusCode, message: String },
-    #[error("unexpected response from ClickHouse: {0:?}")]
-    UnexpectedResponse(String),
-    #[error("the password file cannot be read: {0}")]
-    Password(String),
-    #[error("a receipt cannot be written as JSON")]
-    Row(#[from] serde_json::Error),
-}
-
-impl From<FetchError> for ClickHouseError {
-    fn from(unfetched: FetchError) -> Self {
-        match unfetched {
-            FetchError::Tls(_) => Self::Insecure(unfetched),
-            FetchError::Connect(_)
-            | FetchError::Broken
-            | FetchError::TooLong(_)
-            | FetchError::InvalidPath(_) => Self::Unfetched(unfetched),
-        }
-    }
-}
-
 /// A client of one server.
 pub(super) struct ClickHouseClient {
-    host: Host,
+    server: ClickHouseServer,
     options: ClickHouseConfig,
-    tls: Option<UpstreamTls>,
     /// Whether the server supports insert deduplication tokens.
     supports_dedup_tokens: bool,
     /// Whether the table may lack columns, whose values inserts then skip.
@@ -72,16 +31,20 @@ pub(super) struct ClickHouseClient {
 
 impl ClickHouseClient {
     pub(super) fn new(host: &Host, options: ClickHouseConfig, tls: Option<UpstreamTls>) -> Self {
-        Self { host: host.clone(), options, tls, supports_dedup_tokens: false, lacks_columns: false }
+        let server = ClickHouseServer::new(host, options.clone(), tls);
+Self { server, options, supports_dedup_tokens: false, lacks_columns: false }
     }
 
     /// Creates or upgrades the table and detects the server's features. A rejected upgrade does not stop the export.
     pub(super) async fn prepare(&mut self) -> Result<(), ClickHouseError> {
-        self.execute(TABLES).await?;
+        // The right to create is checked even with `IF NOT EXISTS`.
+        if !self.has_column("", "place").await? {
+            self.execute(TABLES).await?;
+        }
         self.lacks_columns = match self.upgrade().await {
             Ok(()) => false,
             Err(why @ ClickHouseError::Refused { .. }) => {
-                tracing::warn!(%why, "the ClickHouse table cannot be upgraded; receipts go without the newer columns");
+                tracing::warn!(%why, "the ClickHouse table or its view cannot be upgraded; receipts go without any column that the table lacks");
                 true
             }
             Err(other) => return Err(other),
@@ -93,7 +56,7 @@ impl ClickHouseClient {
 
     /// The view is replaced last, so its newest column shows a finished upgrade.
     async fn upgrade(&self) -> Result<(), ClickHouseError> {
-        if self.has_column("_once", "prompt_cache_saved_nano").await? {
+        if self.has_column("_once", "tags").await? {
             return Ok(());
         }
         match self.execute(UPGRADE).await {
@@ -179,54 +142,6 @@ impl ClickHouseClient {
     }
 
     async fn post(&self, path: &str, body: Bytes) -> Result<Bytes, ClickHouseError> {
-        let password = self.password().await?;
-        let mut request = Request::post(path)
-            .body(body)
-            .map_err(|error| ClickHouseError::UnexpectedResponse(error.to_string()))?;
-        let headers = request.headers_mut();
-        if let Some(user) = &self.options.user {
-            headers.insert("x-clickhouse-user", header(user)?);
-        }
-        if let Some(password) = &password {
-            let mut key = header(password)?;
-            key.set_sensitive(true);
-            headers.insert("x-clickhouse-key", key);
-        }
-        let fetching = fetch(&self.host, self.tls.as_ref(), &self.options.url, request, MAX_RESPONSE_BYTES);
-        let response = self
-            .host
-            .timeout(REQUEST_TIMEOUT, fetching)
-            .await
-            .map_err(|_late| ClickHouseError::Timeout)??;
-        let failed = response.headers().contains_key("x-clickhouse-exception-code");
-        if response.status().is_success() && !failed {
-            return Ok(response.into_body());
-        }
-        Err(refused(&response, password.as_deref()))
+        self.server.post(path, body, MAX_RESPONSE_BYTES).await
     }
-
-    async fn password(&self) -> Result<Option<String>, ClickHouseError> {
-        let Some(file) = &self.options.password_file else { return Ok(None) };
-        let read = runtime::read_text(&self.host, file).await;
-        let read = read.map_err(|error| ClickHouseError::Password(format!("{}: {error}", file.display())))?;
-        Ok(Some(String::from_utf8_lossy(&read).trim().to_owned()))
-    }
-}
-
-fn header(text: &str) -> Result<HeaderValue, ClickHouseError> {
-    let wrong =
-        |_text| ClickHouseError::Password("the user or password is not a valid header value".to_owned());
-    HeaderValue::from_str(text).map_err(wrong)
-}
-
-/// Builds an error from the server's response, on one line and with the password redacted.
-fn refused(response: &Response<Bytes>, password: Option<&str>) -> ClickHouseError {
-    let text = String::from_utf8_lossy(response.body());
-    let text = match password.filter(|password| !password.is_empty()) {
-        Some(password) => text.replace(password, "…"),
-        None => text.into_owned(),
-    };
-    let message =
-        text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_MESSAGE_CHARS).collect();
-    ClickHouseError::Refused { status: response.status(), message }
 }

@@ -47,6 +47,9 @@ CREATE TABLE IF NOT EXISTS {table} (
     tool String,
     cache String,
     saved_nano UInt64,
-    prompt_cache_saved_nano Int64
+    prompt_cache_saved_nano Int64,
+    environment String,
+    labels Array(String),
+    tags Array(String)
 ) ENGINE = ReplacingMergeTree PARTITION BY toYYYYMM(day) ORDER BY (day, era, place);
 CREATE VIEW IF NOT EXISTS {view} AS SELECT * FROM {table} FINAL;

@@ -58,6 +58,9 @@ struct ClickHouseRow<'a> {
     cache: &'a str,
     saved_nano: u64,
     prompt_cache_saved_nano: i64,
+    environment: &'a str,
+    labels: Vec<&'a str>,
+    tags: Vec<&'a str>,
 }
 
 /// One element of the `charges` column.
@@ -131,6 +134,9 @@ pub(super) fn write(
         cache: of(Dimension::Cache),
         saved_nano: receipt.routing.saved.map_or(0, |saved| saved.0),
         prompt_cache_saved_nano: receipt.routing.prompt_cache_saved.0,
+environment: of(Dimension::Environment),
+labels: dimensions.attributes().labels.iter().collect(),
+tags: dimensions.attributes().tags.iter().collect(),
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');
@@ -149,7 +155,7 @@ fn charge_column(charge: &Charge) -> ChargeColumn {
 }
 
 /// Formats the UTC date of an instant.
-pub(super) fn day(at: WallMs) -> String {
+pub(in crate::usage) fn day(at: WallMs) -> String {
     let seconds = i64::try_from(at.as_millis() / 1_000).unwrap_or_default();
     let date = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH).date();
     format!("{:04}-{:02}-{:02}", date.year(), u8::from(date.month()), date.day())

@@ -40,6 +40,8 @@ struct Table {
     headers: HeaderMap,
     /// Whether the server lacks the syntax that ClickHouse 18 lacks.
     is_version_18: bool,
+    /// Whether the table exists without its view, and the user may only select and insert.
+    denies_ddl: bool,
     /// The accepted statements, except for inserts and queries.
     statements: Vec<String>,
 }
@@ -77,6 +79,12 @@ impl Server {
         {
             assert_eq!(query, "INSERT INTO `default`.`receipts` FORMAT JSONEachRow");
             return self.insert(rows).await;
+        }
+        if self.table.lock().denies_ddl && !text.starts_with("SELECT") {
+            return Ok(said(StatusCode::FORBIDDEN, "Code: 497. Not enough privileges".to_owned()));
+        }
+        if self.table.lock().denies_ddl && text.contains("table = 'receipts'") {
+            return Ok(said(StatusCode::OK, "1\n".to_owned()));
         }
         if self.table.lock().is_version_18 && (text.contains("COLUMN IF") || text.contains("OR REPLACE")) {
             return Ok(said(StatusCode::BAD_REQUEST, "Code: 62, e.displayText() = Syntax error".to_owned()));
@@ -156,6 +164,8 @@ async fn options(one: &SingleNode, at: SocketAddr) -> ClickHouseConfig {
         password_file: Some(password_file),
         authorities: None,
         keep_longer: Duration::ZERO,
+exports: true,
+store: StoreConfig::default(),
     }
 }
 
@@ -346,10 +356,23 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
         statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
     let added: Vec<_> = added.collect();
     assert_eq!(
-        (added.len(), added[0], added[11]),
-        (12, "requested_model String", "prompt_cache_saved_nano Int64")
+        (added.len(), added[0], added[14]),
+        (15, "requested_model String", "tags Array(String)")
     );
     let [.., dropped, _table, view] = statements.as_slice() else { panic!("{statements:?}") };
     assert_eq!(dropped, "DROP TABLE IF EXISTS `default`.`receipts_once`");
     assert!(view.contains("CREATE VIEW IF NOT EXISTS `default`.`receipts_once`"), "{view}");
+}
+
+#[tokio::test]
+async fn a_user_who_may_not_create_tables_exports_to_one_that_exists() {
+    let one = SingleNode::new().await;
+    let (consensus, usage, _writing) = one.start().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    server.table.lock().denies_ddl = true;
+    bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
+    let sink = (options(&one, at).await, None);
+    let (mut exporter, _status) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink);
+    exporter.step().await.map(drop).unwrap();
+    assert_eq!(server.once().len(), 20);
 }

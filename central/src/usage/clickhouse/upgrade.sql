@@ -10,5 +10,8 @@ ALTER TABLE {table}
     ADD COLUMN IF NOT EXISTS tool String,
     ADD COLUMN IF NOT EXISTS cache String,
     ADD COLUMN IF NOT EXISTS saved_nano UInt64,
-    ADD COLUMN IF NOT EXISTS prompt_cache_saved_nano Int64;
+    ADD COLUMN IF NOT EXISTS prompt_cache_saved_nano Int64,
+    ADD COLUMN IF NOT EXISTS environment String,
+    ADD COLUMN IF NOT EXISTS labels Array(String),
+    ADD COLUMN IF NOT EXISTS tags Array(String);
 CREATE OR REPLACE VIEW {view} AS SELECT * FROM {table} FINAL;

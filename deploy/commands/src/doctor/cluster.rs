@@ -53,6 +53,9 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;
+            if let Ok(store) = admin.get("/v1/usage/store").await {
+                super::usage_store::check(&store, findings);
+            }
             // A node of an earlier release has no webhooks, and no route for them.
             if let Ok(response) = admin.get::<WebhooksResponse>("/v1/webhooks").await {
                 webhooks(&response.webhooks, findings);

@@ -101,6 +101,7 @@ impl ReplicatedState {
                 },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
+            Command::UsageStore(_) => subject("usage.migrate", is_requested),
             Command::Events(command) => event_subject(command),
             Command::Staged(_) => subject("config.change", false),
             _other => subject("state.change", is_requested),

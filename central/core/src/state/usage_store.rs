@@ -1,0 +1,60 @@
+//! Applies the commands of [`crate::usage_store`].
+
+use super::{ApplyTime, ReplicatedState};
+use crate::usage_store::{StagedBatch, StagedRange, UsageStoreCommand, UsageStoreState};
+use crate::{CommandReply, StateEffect};
+
+impl ReplicatedState {
+    /// Where the mesh keeps its usage, and which receipts are on their way there.
+    #[must_use]
+    pub const fn usage_store(&self) -> &UsageStoreState {
+        &self.usage_store.0
+    }
+
+    pub(super) fn change_usage_store(
+        &mut self,
+        now: ApplyTime,
+        command: &UsageStoreCommand,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let store = &mut self.usage_store.0;
+        match command {
+            UsageStoreCommand::Request { owner } => store.request(*owner),
+            UsageStoreCommand::Begin { history } => {
+                store.begin(self.era, now.stamp.revision, *history);
+            }
+            UsageStoreCommand::Staged(batch) => self.apply_staged(now, batch, effects),
+            UsageStoreCommand::Published { upto, count, is_caught_up } => {
+                store.record_published(*upto, *count, *is_caught_up);
+            }
+            UsageStoreCommand::Failing(why) => store.failure.clone_from(why),
+            UsageStoreCommand::Pruned { upto } => store.progress.pruned = store.progress.pruned.max(*upto),
+        }
+        CommandReply::Done
+    }
+
+    /// Totals cannot be divided, so a batch counts only if it starts exactly at the next expected receipt. Otherwise the
+    /// edge sends it again from there.
+    fn apply_staged(&mut self, now: ApplyTime, batch: &StagedBatch, effects: &mut Vec<StateEffect>) {
+        let (range, revision) = (&batch.range, now.stamp.revision);
+        let (edge, incarnation) = (&range.edge, range.incarnation);
+        let Some(mut next) = self.ledger.next_receipt(edge, incarnation) else { return };
+        let mut closed = None;
+        if next == range.first
+            && let Some(place) = self.usage_store.0.next_place(revision, range.count)
+        {
+            next = next.saturating_add(range.count);
+            closed = self.ledger.staged_receipts(batch);
+            for (count, sum) in &batch.totals {
+                self.usage.add_sum(sum, *count, &self.catalog);
+                self.key_records.record_use(sum, &self.catalog, now.at);
+            }
+            self.usage_store.0.record_staged(revision, StagedRange { spool: range.clone(), place, taken: now.at });
+            effects.push(StateEffect::ReceiptsStaged(usize::try_from(range.count).unwrap_or(usize::MAX)));
+        }
+        effects.push(StateEffect::ReceiptsApplied { edge: edge.clone(), incarnation, next });
+        if let Some(closed) = closed {
+            self.on_incarnation_closed(now, edge, closed, effects);
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The leader's task that publishes receipts in log order: from the inbox, and from the embedded store, which has the
+//! history and whatever arrived while ClickHouse was away.
+//!
+//! A step inserts totals, then receipts, and then commits its position. The next leader repeats an unfinished step.
+
+mod history;
+mod inbox;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Backoff, Mono};
+use central_core::usage_store::{StagedRange, StorePhase, StoreProgress, UsageStoreCommand};
+use usage_store::{Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal};
+
+use super::rows::{dimension_columns, put_receipt};
+use super::schema::Table;
+use super::totals::{TotalCache, TotalUpdates};
+use super::{ClickHouseStore, ReadScope, Tables};
+use crate::consensus::Consensus;
+use crate::usage::{UsageError, UsageService};
+
+/// A step takes no further batch beyond this many receipts from each source.
+const STEP_RECEIPTS: usize = 32_768;
+/// Maximum number of staged batches in a step, which bounds the length of its query.
+const STEP_RANGES: usize = 500;
+/// Minimum interval between steps that catch up. Each insert makes a part that ClickHouse has to merge.
+const STEP_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which an idle node looks for work.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(250), cap: Duration::from_secs(5) };
+
+/// Publishes receipts while this node leads.
+pub(super) struct Publisher {
+    store: Arc<ClickHouseStore>,
+    usage: UsageService,
+    consensus: Consensus,
+    /// The cache, and the position up to which it is complete.
+    totals: (TotalCache, u64),
+    /// Since when the server has answered without some staged receipts.
+    missing_since: Option<Mono>,
+    /// Whether the history was found too large to be copied unasked.
+    awaits_request: bool,
+}
+
+impl Publisher {
+    pub(super) fn new(store: &Arc<ClickHouseStore>, usage: &UsageService, consensus: &Consensus) -> Self {
+        Self {
+            store: Arc::clone(store),
+            usage: usage.clone(),
+            consensus: consensus.clone(),
+            totals: (TotalCache::default(), 0),
+            missing_since: None,
+            awaits_request: false,
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(mut self) {
+        let (host, mut failures) = (self.store.host.clone(), 0_u32);
+        loop {
+            let (began, is_leader) = (host.now(), self.consensus.is_leader());
+            let stepped = if is_leader { Box::pin(self.step()).await } else { Ok(self.follow()) };
+            let behind = if is_leader { self.usage.unpublished(&self.consensus).await } else { 0 };
+            self.report(stepped.as_ref().err(), behind);
+            failures = if stepped.is_ok() { 0 } else { failures.saturating_add(1) };
+            // A change of leader or a lagging replica fails a step or two.
+            if is_leader && !(1..3).contains(&failures) {
+                self.share_failure(stepped.as_ref().err().map(UsageError::to_string)).await;
+            }
+            let due = match stepped {
+                Ok(interval) => began + interval,
+                Err(_reported) => host.now() + BACKOFF.delay(failures - 1, host.random_u64()),
+            };
+            host.sleep_until(due).await;
+        }
+    }
+
+    fn follow(&mut self) -> Duration {
+        (self.totals.0, self.missing_since) = (TotalCache::default(), None);
+        STEP_INTERVAL
+    }
+
+    fn report(&self, failure: Option<&UsageError>, behind: u64) {
+        let mut status = self.store.status.lock();
+        if let (Some(why), None) = (failure, &status.failing) {
+            tracing::warn!(%why, "cannot publish receipts in ClickHouse; they wait, and reports from it fail");
+        }
+        (status.failing, status.behind) = (failure.map(UsageError::to_string), behind);
+    }
+
+    async fn share_failure(&self, failure: Option<String>) {
+        let is_news = self.consensus.read(|state| {
+            state.usage_store().progress.phase > StorePhase::Embedded && state.usage_store().failure != failure
+        });
+        if is_news && let Err(error) = self.commit(UsageStoreCommand::Failing(failure)).await {
+            tracing::debug!(%error, "failed to share the status of ClickHouse");
+        }
+    }
+
+    /// Does the next piece of work, and returns the interval from its start to the next.
+    pub(super) async fn step(&mut self) -> Result<Duration, UsageError> {
+        let (scope, mut ranges, mut upto) = self.consensus.read(|state| {
+            let (store, mut count) = (state.usage_store(), 0_u64);
+            let fits = |range: &&StagedRange| {
+                count += range.spool.count;
+                count - range.spool.count < STEP_RECEIPTS as u64
+            };
+            let ranges: Vec<_> = store.staged.iter().take(STEP_RANGES).take_while(fits).cloned().collect();
+            let last = ranges.last().filter(|_last| ranges.len() < store.staged.len());
+            let upto = last.map_or(store.progress.head, StagedRange::last_place);
+            (ReadScope::of(state), ranges, upto)
+        });
+        let progress = scope.progress;
+        if progress.phase < StorePhase::Migrating {
+            return self.prepare(&progress).await;
+        }
+        if progress.published >= progress.head {
+            return Ok(POLL_INTERVAL);
+        }
+        let store = Arc::clone(&self.store);
+        // The time in which the server does not answer is no evidence that rows are lost.
+        let missing_since = self.missing_since.take();
+        let tables = store.open(progress.owner).await?;
+        let mut logged = self.read_logged(&progress).await?;
+        if logged.pruned_upto > progress.published && progress.phase == StorePhase::Migrating {
+            return self.copy_pruned_totals(tables, progress.first_era).await.map(|()| Duration::ZERO);
+        }
+        upto = upto.min(logged.upto);
+        ranges.retain(|range| range.last_place() <= upto);
+        logged.receipts.retain(|one| one.place <= upto);
+        let mut receipts = self.read_staged(tables, &scope, ranges, missing_since).await?;
+        receipts.append(&mut logged.receipts);
+        let (count, is_caught_up) = (receipts.len() as u64, upto == progress.head);
+        let (cache, cached_upto) = std::mem::take(&mut self.totals);
+        let cache = if cached_upto == progress.published { cache } else { TotalCache::default() };
+        self.totals = (tables.publish(scope, receipts, cache).await?, upto);
+        self.commit(UsageStoreCommand::Published { upto, count, is_caught_up }).await?;
+        store.status.lock().exported += count;
+        Ok(if is_caught_up { STEP_INTERVAL } else { Duration::ZERO })
+    }
+
+    /// The next unpublished receipts of the embedded store. It has no others up to the batch's end.
+    async fn read_logged(&self, progress: &StoreProgress) -> Result<ExportBatch, UsageError> {
+        let (after, last) = (progress.published, usage_store::entry(progress.logged_head));
+        if after >= progress.logged_head {
+            return Ok(ExportBatch { upto: u64::MAX, ..ExportBatch::default() });
+        }
+        let mut applied = self.consensus.applied();
+        applied.wait_for(|applied| *applied >= last).await.map(drop).map_err(|_closed| UsageError::Stopping)?;
+        self.usage.flush(Some(last)).await?;
+        let gaps = self.usage.status().missing;
+        if let Some(gap) = gaps.iter().find(|gap| gap.after < last) {
+            return Err(UsageError::Incomplete(gap.upto.0.saturating_sub(gap.after.0)));
+        }
+        let limits = ExportLimits { receipts: STEP_RECEIPTS, bytes: usize::MAX };
+        let batch = self.usage.query_now(move |view| view.export_batch(after, None, limits)).await?;
+        Ok(ExportBatch { upto: if batch.receipts.len() < STEP_RECEIPTS { u64::MAX } else { batch.upto }, ..batch })
+    }
+
+    async fn commit(&self, command: UsageStoreCommand) -> Result<(), UsageError> {
+        commit(&self.consensus, command).await
+    }
+}
+
+pub(super) async fn commit(consensus: &Consensus, command: UsageStoreCommand) -> Result<(), UsageError> {
+    let committed = Box::pin(consensus.propose(command.into())).await;
+    committed.map(drop).map_err(|error| UsageError::ClickHouse(format!("cannot commit the store's progress: {error}")))
+}
+
+impl Tables<'_> {
+    /// Inserts receipts and adds them to the totals. Every receipt before them must be published.
+    pub(super) async fn publish(
+        &self,
+        scope: ReadScope,
+        mut receipts: Vec<PositionedReceipt>,
+        cache: TotalCache,
+    ) -> Result<TotalCache, UsageError> {
+        let encoding = self.compute(move || {
+            receipts.sort_unstable_by_key(|one| one.place);
+            let (mut rows, mut updates) = (Vec::new(), TotalUpdates::default());
+            for one in receipts {
+                let (era, dimensions) = (scope.era_of(one.place), Dimensions::of(&one.receipt));
+                let columns = dimension_columns(&dimensions, false);
+                put_receipt(&mut rows, era, &one, &columns)?;
+                let (hour, total) = (one.receipt.at.as_millis() / HOUR_MS, ReceiptTotal::of(&one.receipt));
+                // The history counts as one era, because the totals of its pruned receipts have none.
+                updates.add(era.max(scope.progress.first_era), hour, &dimensions, columns, (one.place, total));
+            }
+            Ok((rows, updates))
+        });
+        let (rows, updates) = encoding.await?;
+        let cache = self.update_totals(updates, cache).await?;
+        self.insert(Table::Receipts, &rows).await?;
+        Ok(cache)
+    }
+}

@@ -1,0 +1,246 @@
+//! The one interface for reading usage. It asks the store that the mesh uses, and both give the same answers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Name, RequestId};
+use central_core::usage_store::{StorePhase, StoreProgress};
+use egress::UpstreamTls;
+use tokio::sync::SemaphorePermit;
+use usage_store::{
+    Dimension, ExportBatch, ExportLimits, ReceiptMatches, ReceiptPage, ReceiptQuery, ReceiptSearch, SpendPage,
+    SpendQuery, TotalsPage, UsageFilter, UsageQuery, UsageReader, UsageStoreError,
+};
+use wire::ledger::Receipt;
+
+use super::clickhouse::ExportStatus;
+use super::clickhouse_store::{ClickHouseStore, ReadScope, Tables};
+use super::{ClickHouseConfig, UsageError, UsageService};
+use crate::consensus::Consensus;
+
+/// How long a query waits for the leader to publish the receipts that were acknowledged before it.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(8);
+/// The same for a query that accepts an incomplete result.
+const PARTIAL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Unpublished receipts of the embedded store are counted up to this many.
+const MAX_BACKLOG_COUNT: u64 = 1_000_000;
+
+/// Which receipts an answer must include.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// All that were acknowledged before the query.
+    Complete,
+    /// Those of them that the store has.
+    Partial,
+    /// Whatever the store has now. It needs no majority.
+    Now,
+}
+
+impl Freshness {
+    /// The meaning of the admin API's parameter `partial`.
+    pub(crate) const fn partial_if(is_partial: bool) -> Self {
+        if is_partial { Self::Partial } else { Self::Complete }
+    }
+}
+
+/// Reads the usage of the mesh. The methods are those of [`UsageReader`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UsageQueries<'a> {
+    usage: &'a UsageService,
+    consensus: &'a Consensus,
+    freshness: Freshness,
+}
+
+/// One query's access to ClickHouse.
+struct ClickHouseRead<'a> {
+    tables: Tables<'a>,
+    scope: ReadScope,
+    _turn: SemaphorePermit<'a>,
+}
+
+impl UsageService {
+    /// Adds the access to ClickHouse, if the configuration makes it the store.
+    pub(crate) fn with_clickhouse(self, server: Option<(ClickHouseConfig, Option<UpstreamTls>)>) -> Self {
+        let server = server.filter(|(config, _tls)| config.store.is_enabled);
+        Self { clickhouse: server.map(|(config, tls)| ClickHouseStore::new(&self.host, config, tls)), ..self }
+    }
+
+    /// `None` unless this node's configuration makes ClickHouse the store.
+    pub(crate) const fn clickhouse(&self) -> Option<&Arc<ClickHouseStore>> {
+        self.clickhouse.as_ref()
+    }
+
+    pub(crate) const fn queries<'a>(&'a self, consensus: &'a Consensus, freshness: Freshness) -> UsageQueries<'a> {
+        UsageQueries { usage: self, consensus, freshness }
+    }
+
+    /// The number of acknowledged receipts that ClickHouse's answers do not include yet.
+    pub(crate) async fn unpublished(&self, consensus: &Consensus) -> u64 {
+        let StoreProgress { published, logged_head, staged_count, .. } = progress(consensus);
+        if published >= logged_head {
+            return staged_count;
+        }
+        let logged = self.query_now(move |view| view.count_after(published, MAX_BACKLOG_COUNT)).await;
+        staged_count.saturating_add(logged.unwrap_or_default())
+    }
+
+    /// The status of this node's inserts into ClickHouse as the store.
+    pub(crate) fn clickhouse_status(&self, consensus: &Consensus) -> ExportStatus {
+        if let Some(store) = self.clickhouse() {
+            return store.status();
+        }
+        let is_needed = progress(consensus).phase >= StorePhase::Migrating;
+        ExportStatus { failing: is_needed.then(|| not_configured().to_string()), ..ExportStatus::default() }
+    }
+
+    /// Why this node cannot use the mesh's tables in ClickHouse, if it needs them.
+    pub(crate) async fn clickhouse_problem(&self, consensus: &Consensus) -> Option<String> {
+        if let Some(why) = self.clickhouse_status(consensus).failing {
+            return Some(why);
+        }
+        let (store, progress) = (self.clickhouse()?, progress(consensus));
+        match self.host.timeout(PARTIAL_PUBLISH_TIMEOUT, Box::pin(store.check(&progress))).await {
+            Ok(checked) => checked.err().map(|why| why.to_string()),
+            Err(_late) => Some("ClickHouse does not respond".to_owned()),
+        }
+    }
+}
+
+impl<'a> UsageQueries<'a> {
+    pub(crate) async fn totals(self, query: UsageQuery) -> Result<TotalsPage, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.totals(&read.scope, query)).await,
+            None => self.embedded(move |view| view.totals(&query)).await,
+        }
+    }
+
+    pub(crate) async fn spend(self, query: SpendQuery) -> Result<SpendPage, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.spend(&read.scope, &query)).await,
+            None => self.embedded(move |view| view.spend(&query)).await,
+        }
+    }
+
+    pub(crate) async fn values(self, dimension: Dimension, filter: UsageFilter) -> Result<BTreeSet<String>, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.values(dimension, &filter)).await,
+            None => self.embedded(move |view| view.values(dimension, &filter)).await,
+        }
+    }
+
+    pub(crate) async fn list(self, query: ReceiptQuery) -> Result<ReceiptPage, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.list(&query)).await,
+            None => self.embedded(move |view| view.list(&query)).await,
+        }
+    }
+
+    pub(crate) async fn receipts_of(self, request: RequestId, limit: usize) -> Result<Vec<(Name, Receipt)>, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.receipts_of(request, limit)).await,
+            None => self.embedded(move |view| view.receipts_of(request, limit)).await,
+        }
+    }
+
+    pub(crate) async fn search(self, search: ReceiptSearch) -> Result<ReceiptMatches, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.search(&read.scope, &search)).await,
+            None => self.embedded(move |view| view.search(&search)).await,
+        }
+    }
+
+    pub(crate) async fn export_batch(self, after: u64, upto: Option<u64>, limits: ExportLimits) -> Result<ExportBatch, UsageError> {
+        if progress(self.consensus).phase != StorePhase::ClickHouse {
+            let batch = self.embedded(move |view| view.export_batch(after, upto, limits)).await;
+            // A batch that was read while the mesh switched could move a cursor past staged receipts.
+            if progress(self.consensus).phase != StorePhase::ClickHouse {
+                return batch;
+            }
+        }
+        let read = Box::pin(self.open()).await?;
+        Box::pin(read.tables.export_batch(&read.scope, (after, upto), limits)).await
+    }
+
+    pub(crate) async fn count_after(self, after: u64, max: u64) -> Result<u64, UsageError> {
+        match self.clickhouse().await? {
+            Some(read) => Box::pin(read.tables.count_after(&read.scope, after, max)).await,
+            None => self.embedded(move |view| view.count_after(after, max)).await,
+        }
+    }
+
+    /// The number of log entries whose receipts an answer may lack.
+    pub(crate) fn missing_entries(self) -> u64 {
+        let StoreProgress { phase, head, published, .. } = progress(self.consensus);
+        match (phase, self.freshness) {
+            (StorePhase::ClickHouse, Freshness::Partial) => {
+                usage_store::entry(head).0.saturating_sub(usage_store::entry(published).0)
+            }
+            (StorePhase::ClickHouse, Freshness::Complete | Freshness::Now) => 0,
+            _embedded => super::missing_entries(&self.usage.status()),
+        }
+    }
+
+    async fn embedded<T: Send + 'static>(
+        self,
+        query: impl FnOnce(&UsageReader) -> Result<T, UsageStoreError> + Send + 'static,
+    ) -> Result<T, UsageError> {
+        let answer = match self.freshness {
+            Freshness::Now => return self.usage.query_now(query).await,
+            other => self.usage.query(self.consensus, other == Freshness::Partial, query).await,
+        };
+        if progress(self.consensus).phase != StorePhase::ClickHouse {
+            return answer;
+        }
+        Err(UsageError::ClickHouse("the mesh has just switched to ClickHouse; repeat the query".to_owned()))
+    }
+
+    /// `None` if the mesh uses the embedded store.
+    async fn clickhouse(self) -> Result<Option<ClickHouseRead<'a>>, UsageError> {
+        if progress(self.consensus).phase != StorePhase::ClickHouse {
+            return Ok(None);
+        }
+        Box::pin(self.open()).await.map(Some)
+    }
+
+    async fn open(self) -> Result<ClickHouseRead<'a>, UsageError> {
+        let store = self.usage.clickhouse().ok_or_else(not_configured)?;
+        let tables = store.open(progress(self.consensus).owner).await?;
+        if self.freshness != Freshness::Now {
+            self.consensus.read_index().await?;
+            let is_partial = self.freshness == Freshness::Partial;
+            let timeout = if is_partial { PARTIAL_PUBLISH_TIMEOUT } else { PUBLISH_TIMEOUT };
+            if self.usage.host.timeout(timeout, published(self.consensus)).await.is_err() && !is_partial {
+                return Err(UsageError::ClickHouse(format!(
+                    "ClickHouse does not have the newest {} receipts yet; see `portolan usage-store status`, or \
+                     accept incomplete results with partial=true",
+                    self.usage.unpublished(self.consensus).await
+                )));
+            }
+        }
+        let turn = store.readers.acquire().await.map_err(|_closed| UsageError::Stopping)?;
+        Ok(ClickHouseRead { tables, scope: self.consensus.read(ReadScope::of), _turn: turn })
+    }
+}
+
+/// Waits until the receipts that this node has applied by now are published.
+async fn published(consensus: &Consensus) {
+    let (head, mut applied) = (progress(consensus).head, consensus.applied());
+    while progress(consensus).published < head {
+        if applied.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+fn progress(consensus: &Consensus) -> StoreProgress {
+    consensus.read(|state| state.usage_store().progress)
+}
+
+fn not_configured() -> UsageError {
+    UsageError::ClickHouse(
+        "the mesh keeps its usage in ClickHouse, but this node is not set up for it; give its central.toml the [usage] \
+         settings of the others, with store = \"clickhouse\""
+            .to_owned(),
+    )
+}
