@@ -31,6 +31,7 @@ mod usage;
 mod usage_store;
 mod verification;
 
+pub use self::usage_store::{MigrationState, UsageStoreKind, UsageStoreResponse};
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
 pub use cache::{CacheEdgeRow, CacheResponse, PurgeCacheRequest};
@@ -92,7 +93,6 @@ pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendR
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };
-pub use self::usage_store::{MigrationState, UsageStoreKind, UsageStoreResponse};
 pub use verification::{
     CheckRow, StatusFeedRow, VerificationRow, VerifyRequest, VerifyResponse, status_name,
 };

@@ -12,8 +12,8 @@ use std::time::Duration;
 use base::{Name, NodeId, RegionName, Role};
 use egress::Origin;
 use settings::{
-    FieldReader, HostPort, SettingError, SettingNode, SettingValue, address, host_port, list_faults, path,
-    text, whole, word,
+    FieldReader, HostPort, SettingError, SettingNode, SettingValue, address, flag, host_port, list_faults,
+    path, text, whole, word,
 };
 use wire::control::NodeAddr;
 
@@ -285,7 +285,9 @@ fn cluster_name(value: &SettingValue) -> Result<String, String> {
     if plain && !name.is_empty() {
         return Ok(name);
     }
-    Err(format!("{name:?} is not a valid name; use letters, digits, '_' and '-', or a macro such as {{cluster}}"))
+    Err(format!(
+        "{name:?} is not a valid name; use letters, digits, '_' and '-', or a macro such as {{cluster}}"
+    ))
 }
 
 fn clickhouse(fields: &mut FieldReader<'_, '_>, is_store: bool) -> Option<ClickHouseConfig> {
@@ -300,12 +302,15 @@ fn clickhouse(fields: &mut FieldReader<'_, '_>, is_store: bool) -> Option<ClickH
     let authorities = fields.optional("authorities", path);
     let days = fields.or("keep_untaken_days", whole::<u32>, 7);
     check_range(fields, "keep_untaken_days", days, 0, MAX_RETENTION_DAYS);
-    let exports = fields.or("export", boolean, !is_store);
+    let exports = fields.or("export", flag, !is_store);
     let cluster = fields.optional("cluster", cluster_name);
-    let is_replicated = fields.or("replicated", boolean, false)? || matches!(cluster, Some(Some(_)));
+    let is_replicated = fields.or("replicated", flag, false)? || matches!(cluster, Some(Some(_)));
     if is_replicated && !is_store {
         let name = if cluster == Some(None) { "replicated" } else { "cluster" };
-        fields.invalid(name, "needs store = \"clickhouse\" in [usage]; create a replicated table for the export yourself");
+        fields.invalid(
+            name,
+            "needs store = \"clickhouse\" in [usage]; create a replicated table for the export yourself",
+        );
     }
     let (exports, store) = (exports?, StoreConfig { is_enabled: is_store, is_replicated, cluster: cluster? });
     let (url, password_file, user) = (url?, password_file?, user?);
@@ -314,7 +319,17 @@ fn clickhouse(fields: &mut FieldReader<'_, '_>, is_store: bool) -> Option<ClickH
     }
     let keep_longer = Duration::from_secs(u64::from(days?) * DAY_S);
     let (database, table, authorities) = (database?, table?, authorities?);
-    Some(ClickHouseConfig { url, database, table, user, password_file, authorities, keep_longer, exports, store })
+    Some(ClickHouseConfig {
+        url,
+        database,
+        table,
+        user,
+        password_file,
+        authorities,
+        keep_longer,
+        exports,
+        store,
+    })
 }
 
 /// Parses a database or table name.

@@ -4,6 +4,7 @@
 mod agent;
 mod budget_edits;
 mod caller;
+mod clickhouse;
 mod concurrent_operators;
 mod dns;
 mod embeddings;

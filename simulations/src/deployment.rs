@@ -28,6 +28,8 @@ pub(crate) const ADMIN: u16 = 7443;
 pub const CALLS: u16 = 8080;
 /// Where model servers listen.
 pub const MODELS: u16 = 8000;
+/// The port of ClickHouse.
+pub(crate) const CLICKHOUSE: u16 = 8123;
 /// The port of the webhook's receiver.
 pub(crate) const WEBHOOKS: u16 = 9500;
 /// The key that signs the webhook's requests.
@@ -86,6 +88,8 @@ pub struct DeploymentPlan {
     pub previous_level: bool,
     /// Whether central nodes send events to a webhook on the operator's machine.
     pub webhook: bool,
+    /// Whether they keep usage in ClickHouse there.
+    pub clickhouse: bool,
 }
 
 /// Deploying a mesh failed.
@@ -216,6 +220,11 @@ impl Deployment {
             // Without a list of members it waits until somebody adds it.
             let node = central(&authority, &(id, &spot.region, &machine), &[], plan.round_trip).await?;
             nodes.insert(spot.name.clone(), node);
+        }
+        for node in nodes.values_mut().filter(|_node| plan.clickhouse) {
+            if let DeployedKind::Central(text) = &mut node.kind {
+                *text += &configs::clickhouse("operator");
+            }
         }
         for node in nodes.values_mut().filter(|_node| plan.webhook) {
             if let DeployedKind::Central(text) = &mut node.kind {

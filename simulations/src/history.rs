@@ -2,6 +2,7 @@
 
 mod adjustments;
 mod agents;
+mod clickhouse;
 mod details;
 mod embeddings;
 mod fleet;
@@ -23,6 +24,7 @@ pub use agents::{
     AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_ANSWER, BLOCKED_WORD, MASKED_ADDRESS, ObservedPurge,
     TOOL_PRICE, TOOL_TENANTS, ToolRun,
 };
+pub use clickhouse::ClickHouseHistory;
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use embeddings::{EmbeddingsCall, ServedEmbeddings};
 pub use fleet::FleetHistory;
@@ -74,6 +76,8 @@ pub struct History {
     pub tool_runs: Vec<ToolRun>,
     /// Acknowledged purges of the cache.
     pub purges: Vec<ObservedPurge>,
+    /// Present if ClickHouse is the usage store.
+    pub clickhouse: Option<ClickHouseHistory>,
     /// Requests that the webhook's receiver got.
     pub webhooks: Vec<ReceivedEvent>,
     /// Faults that struck.

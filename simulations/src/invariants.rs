@@ -44,6 +44,7 @@ mod one_record_per_call;
 mod partial_response_charged;
 mod provider_key_cooldown;
 mod provider_work_charged;
+mod published_usage;
 mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
@@ -149,6 +150,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("sessions", session_budget::judge),
     ("canary", rollout_safety::judge),
     ("verified", verification_before_traffic::judge),
+    ("published", published_usage::judge),
     ("notified", webhook_delivery::judge),
     ("steered", steering_expectations::judge),
     ("expect", scenario_expectations::judge),

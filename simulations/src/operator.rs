@@ -132,6 +132,14 @@ impl SimOperator {
         self.ask(node, Method::GET, "/v1/usage?by=tenant&partial=true", &()).await
     }
 
+    /// The totals of the replicated state.
+    ///
+    /// # Errors
+    /// As [`SimOperator::apply`].
+    pub async fn lifetime_usage(&self, node: &str) -> Result<Vec<central::api::UsageRow>, ExchangeError> {
+        self.ask(node, Method::GET, "/v1/usage", &()).await
+    }
+
     /// The configuration in force, as the node called `node` reads it.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 
 mod agents;
 mod chaos;
+mod clickhouse;
 mod finish;
 mod recall;
 mod setup;
@@ -231,6 +232,9 @@ fn start_actors(
     }
     if let Some(every) = scenario.load.read_every {
         operations.start_reading(every, ground.random("operator reads"), stop.clone());
+    }
+    if let Some(spec) = &scenario.clickhouse {
+        operations.start_clickhouse(spec.clone(), Duration::from_millis(schedule.settle));
     }
     if !scenario.expect.webhooks.is_empty() {
         operations.start_webhook_receiver();

@@ -4,6 +4,7 @@
 //! [`crate::schedule`]). Unknown fields are rejected with their location in the file.
 
 mod autoscaler;
+mod clickhouse;
 mod crowd;
 mod expectations;
 mod fault;
@@ -24,6 +25,7 @@ use thiserror::Error;
 use toml::Spanned;
 
 pub use autoscaler::Autoscaler;
+pub use clickhouse::ClickHouseSpec;
 pub use crowd::{Crowd, LimitsSpec};
 pub use expectations::{ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
@@ -73,6 +75,8 @@ pub struct Scenario {
     pub swarm: Option<Swarm>,
     /// Adds and ends edges. A scenario without `topology.edges` has one by default.
     pub autoscaler: Option<Autoscaler>,
+    /// Makes ClickHouse the usage store.
+    pub clickhouse: Option<ClickHouseSpec>,
     /// How long each part of a run takes.
     #[serde(default)]
     pub phases: Phases,

@@ -62,9 +62,9 @@ impl UsageTotals {
             key.model = self.overflow_pattern(&key, catalog).cloned().or(key.model);
         }
         let mut total = self.totals.get(&key).copied().unwrap_or_default();
-        total.calls = total
-            .calls
-            .saturating_add(count * u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)));
+        total.calls = total.calls.saturating_add(
+            count * u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
+        );
         total.input = total.input.saturating_add(receipt.usage.input);
         total.cached_input = total.cached_input.saturating_add(receipt.usage.cached_input);
         total.output = total.output.saturating_add(receipt.usage.output);

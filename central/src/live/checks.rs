@@ -13,7 +13,7 @@ use usage_store::{Dimension, UsageFilter, UsageQuery};
 use wire::catalog::{BudgetScope, Catalog, Window};
 
 use super::{LiveFilter, LiveView};
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
@@ -104,7 +104,7 @@ impl LiveView {
         }
     }
 
-    /// Reads this node's own usage store, which needs no majority. `None` if the store fails.
+    /// Needs no majority. `None` if the store fails.
     pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
         let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
@@ -112,10 +112,11 @@ impl LiveView {
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
         let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
-        let totals = self.usage.query_now(move |view| view.totals(&query)).await;
+        let usage = self.usage.queries(&self.status.consensus, Freshness::Now);
+        let totals = usage.totals(query).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
-        Some(SpendSample { at, cost, is_partial: missing_entries(&self.usage.status()) > 0 })
+        Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
 }
 

@@ -268,8 +268,9 @@ fn start_reporting(
         );
         tasks.push(host.spawn("probes", probing).abort_on_drop());
     }
-    let shipping =
-        sink.filter(|(config, _tls)| config.exports).map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
+    let shipping = sink
+        .filter(|(config, _tls)| config.exports)
+        .map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
     let (shipping, shipped) = shipping.unzip();
     tasks.extend(shipping);
     let sampling = metrics.watch(host.clone(), MetricSources { shipped, ..sources }, stop.clone());

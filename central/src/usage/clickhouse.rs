@@ -272,7 +272,8 @@ impl ClickHouseExporter {
 
     async fn update_backlog(&self) {
         let after = self.consensus.read(|state: &ReplicatedState| state.shipment().after);
-        let counted = self.usage.queries(&self.consensus, Freshness::Now).count_after(after, MAX_BACKLOG_COUNT).await;
+        let counted =
+            self.usage.queries(&self.consensus, Freshness::Now).count_after(after, MAX_BACKLOG_COUNT).await;
         match counted {
             Ok(behind) => self.status.send_modify(|status| status.behind = behind),
             Err(error) => tracing::debug!(%error, "failed to count the ClickHouse export backlog"),

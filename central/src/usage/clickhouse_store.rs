@@ -74,7 +74,11 @@ impl ClickHouseStore {
     }
 
     /// Starts the tasks that write to the tables.
-    pub(crate) fn tasks(self: &Arc<Self>, usage: &UsageService, consensus: &Consensus) -> [AbortOnDrop<()>; 3] {
+    pub(crate) fn tasks(
+        self: &Arc<Self>,
+        usage: &UsageService,
+        consensus: &Consensus,
+    ) -> [AbortOnDrop<()>; 3] {
         let inserting = Arc::clone(self).run_inbox(consensus.clone());
         let publishing = publisher::Publisher::new(self, usage, consensus).run();
         let pruning = Arc::clone(self).run_retention(usage.clone(), consensus.clone());

@@ -105,7 +105,8 @@ impl KafkaExporter {
         let stepped = self.step().await;
         self.metrics.kafka_failing.set(i64::from(stepped.is_err()));
         let after = self.consensus.read(|state| state.events().kafka_position);
-        if let Ok(behind) = self.usage.queries(&self.consensus, Freshness::Now).count_after(after, MAX_BACKLOG_COUNT).await
+        if let Ok(behind) =
+            self.usage.queries(&self.consensus, Freshness::Now).count_after(after, MAX_BACKLOG_COUNT).await
         {
             self.metrics.kafka_behind.set(behind.cast_signed());
         }
@@ -133,7 +134,11 @@ impl KafkaExporter {
         if level < EVENTS_LEVEL {
             return Err(ExportError::Level);
         }
-        let batch = self.usage.queries(&self.consensus, Freshness::Now).export_batch(after, None, BATCH_LIMITS).await?;
+        let batch = self
+            .usage
+            .queries(&self.consensus, Freshness::Now)
+            .export_batch(after, None, BATCH_LIMITS)
+            .await?;
         let (upto, count) = (batch.upto.max(batch.pruned_upto), batch.receipts.len());
         if upto <= after {
             return Ok(false);

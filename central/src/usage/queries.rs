@@ -9,8 +9,8 @@ use central_core::usage_store::{StorePhase, StoreProgress};
 use egress::UpstreamTls;
 use tokio::sync::SemaphorePermit;
 use usage_store::{
-    Dimension, ExportBatch, ExportLimits, ReceiptMatches, ReceiptPage, ReceiptQuery, ReceiptSearch, SpendPage,
-    SpendQuery, TotalsPage, UsageFilter, UsageQuery, UsageReader, UsageStoreError,
+    Dimension, ExportBatch, ExportLimits, ReceiptMatches, ReceiptPage, ReceiptQuery, ReceiptSearch,
+    SpendPage, SpendQuery, TotalsPage, UsageFilter, UsageQuery, UsageReader, UsageStoreError,
 };
 use wire::ledger::Receipt;
 
@@ -33,6 +33,8 @@ pub(crate) enum Freshness {
     Complete,
     /// Those of them that the store has.
     Partial,
+    /// Those that this node has applied, if the store has them. It needs no majority.
+    Applied,
     /// Whatever the store has now. It needs no majority.
     Now,
 }
@@ -71,7 +73,11 @@ impl UsageService {
         self.clickhouse.as_ref()
     }
 
-    pub(crate) const fn queries<'a>(&'a self, consensus: &'a Consensus, freshness: Freshness) -> UsageQueries<'a> {
+    pub(crate) const fn queries<'a>(
+        &'a self,
+        consensus: &'a Consensus,
+        freshness: Freshness,
+    ) -> UsageQueries<'a> {
         UsageQueries { usage: self, consensus, freshness }
     }
 
@@ -122,7 +128,11 @@ impl<'a> UsageQueries<'a> {
         }
     }
 
-    pub(crate) async fn values(self, dimension: Dimension, filter: UsageFilter) -> Result<BTreeSet<String>, UsageError> {
+    pub(crate) async fn values(
+        self,
+        dimension: Dimension,
+        filter: UsageFilter,
+    ) -> Result<BTreeSet<String>, UsageError> {
         match self.clickhouse().await? {
             Some(read) => Box::pin(read.tables.values(dimension, &filter)).await,
             None => self.embedded(move |view| view.values(dimension, &filter)).await,
@@ -136,7 +146,11 @@ impl<'a> UsageQueries<'a> {
         }
     }
 
-    pub(crate) async fn receipts_of(self, request: RequestId, limit: usize) -> Result<Vec<(Name, Receipt)>, UsageError> {
+    pub(crate) async fn receipts_of(
+        self,
+        request: RequestId,
+        limit: usize,
+    ) -> Result<Vec<(Name, Receipt)>, UsageError> {
         match self.clickhouse().await? {
             Some(read) => Box::pin(read.tables.receipts_of(request, limit)).await,
             None => self.embedded(move |view| view.receipts_of(request, limit)).await,
@@ -150,7 +164,12 @@ impl<'a> UsageQueries<'a> {
         }
     }
 
-    pub(crate) async fn export_batch(self, after: u64, upto: Option<u64>, limits: ExportLimits) -> Result<ExportBatch, UsageError> {
+    pub(crate) async fn export_batch(
+        self,
+        after: u64,
+        upto: Option<u64>,
+        limits: ExportLimits,
+    ) -> Result<ExportBatch, UsageError> {
         if progress(self.consensus).phase != StorePhase::ClickHouse {
             let batch = self.embedded(move |view| view.export_batch(after, upto, limits)).await;
             // A batch that was read while the mesh switched could move a cursor past staged receipts.
@@ -176,7 +195,7 @@ impl<'a> UsageQueries<'a> {
             (StorePhase::ClickHouse, Freshness::Partial) => {
                 usage_store::entry(head).0.saturating_sub(usage_store::entry(published).0)
             }
-            (StorePhase::ClickHouse, Freshness::Complete | Freshness::Now) => 0,
+            (StorePhase::ClickHouse, _other) => 0,
             _embedded => super::missing_entries(&self.usage.status()),
         }
     }
@@ -187,6 +206,11 @@ impl<'a> UsageQueries<'a> {
     ) -> Result<T, UsageError> {
         let answer = match self.freshness {
             Freshness::Now => return self.usage.query_now(query).await,
+            Freshness::Applied => {
+                // A store that cannot be written can still be read.
+                drop(self.usage.flush(None).await);
+                return self.usage.query_now(query).await;
+            }
             other => self.usage.query(self.consensus, other == Freshness::Partial, query).await,
         };
         if progress(self.consensus).phase != StorePhase::ClickHouse {
@@ -206,9 +230,11 @@ impl<'a> UsageQueries<'a> {
     async fn open(self) -> Result<ClickHouseRead<'a>, UsageError> {
         let store = self.usage.clickhouse().ok_or_else(not_configured)?;
         let tables = store.open(progress(self.consensus).owner).await?;
-        if self.freshness != Freshness::Now {
+        if matches!(self.freshness, Freshness::Complete | Freshness::Partial) {
             self.consensus.read_index().await?;
-            let is_partial = self.freshness == Freshness::Partial;
+        }
+        if self.freshness != Freshness::Now {
+            let is_partial = self.freshness != Freshness::Complete;
             let timeout = if is_partial { PARTIAL_PUBLISH_TIMEOUT } else { PUBLISH_TIMEOUT };
             if self.usage.host.timeout(timeout, published(self.consensus)).await.is_err() && !is_partial {
                 return Err(UsageError::ClickHouse(format!(

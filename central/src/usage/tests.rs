@@ -157,7 +157,7 @@ impl SingleNode {
     }
 }
 
-async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
+pub(super) async fn register(consensus: &Consensus, edge: &Name) -> Incarnation {
     let hello = Hello {
         level: 1,
         build: "test".to_owned(),

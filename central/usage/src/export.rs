@@ -29,7 +29,8 @@ impl ExportLimits {
     pub fn cut(&self, receipts: &mut Vec<PositionedReceipt>) -> Option<u64> {
         let mut bytes = 0_usize;
         let fits = |one: &&PositionedReceipt| {
-            bytes = bytes.saturating_add(RECEIPT_BYTES + CHARGE_BYTES.saturating_mul(one.receipt.charges.len()));
+            bytes =
+                bytes.saturating_add(RECEIPT_BYTES + CHARGE_BYTES.saturating_mul(one.receipt.charges.len()));
             bytes <= self.bytes
         };
         let count = receipts.iter().take(self.receipts).take_while(fits).count().max(1);

@@ -7,7 +7,6 @@ pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod cache;
-pub(crate) mod usage_store;
 mod catalog;
 pub(crate) mod content;
 mod context;
@@ -33,6 +32,7 @@ pub(crate) mod rollout;
 pub(crate) mod route;
 mod serve;
 mod usage;
+pub(crate) mod usage_store;
 mod validate;
 mod verify;
 

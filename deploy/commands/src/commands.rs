@@ -6,7 +6,6 @@ pub(crate) mod backup;
 mod bills;
 mod budgets;
 pub(crate) mod cache;
-pub(crate) mod usage_store;
 pub(crate) mod capture;
 pub(crate) mod catalog;
 pub(crate) mod console;
@@ -34,6 +33,7 @@ pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
 mod usage;
+pub(crate) mod usage_store;
 pub(crate) mod whoami;
 
 use std::future::Future;

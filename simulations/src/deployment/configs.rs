@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{ADMIN, CALLS, MESH, WEBHOOK_KEY, WEBHOOKS};
+use super::{ADMIN, CALLS, CLICKHOUSE, MESH, WEBHOOK_KEY, WEBHOOKS};
 
 /// Where a node's certificate is, below its root.
 pub(crate) const CREDENTIALS: &str = "/credentials";
@@ -69,6 +69,11 @@ pub(crate) fn records(directory: &str) -> String {
 /// The text of [`SEAL_KEYS`].
 pub(crate) fn seal_keys() -> String {
     format!("1 {:064x}\n", 7)
+}
+
+/// The tables that make ClickHouse, on the machine at `address`, the usage store.
+pub(crate) fn clickhouse(address: &str) -> String {
+    format!("[usage]\nstore = \"clickhouse\"\n[usage.clickhouse]\nurl = \"http://{address}:{CLICKHOUSE}\"\n")
 }
 
 /// The table of a webhook whose receiver is on the machine at `address`.

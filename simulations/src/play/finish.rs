@@ -86,6 +86,7 @@ impl RunEnvironment {
         let idle = self.idle_ledger().await;
         let ledger = self.recalled_ledger(idle.as_ref()).await;
         self.field.ground().sleep(QUIET).await;
+        self.record_applied_usage().await;
         let serials = self.last_read().await;
         let (tasks, streams) = self.counts();
         let tasks = tasks.into_iter().filter_map(|(name, after)| {

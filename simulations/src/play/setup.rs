@@ -241,6 +241,7 @@ fn lost() -> ObservedCall {
 pub(crate) fn plan(scenario: &Scenario, schedule: &Schedule) -> DeploymentPlan {
     let topology = &scenario.topology;
     DeploymentPlan {
+        clickhouse: scenario.clickhouse.is_some(),
         webhook: !scenario.expect.webhooks.is_empty(),
         previous_level: false,
         centrals: topology.centrals(),

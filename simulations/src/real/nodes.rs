@@ -99,6 +99,7 @@ impl<'a> NodeProvisioner<'a> {
             let root_text = root.display().to_string();
             let mut text =
                 configs::central(&root_text, private_addr(name), member.id, plan.round_trip, listed);
+            text.extend(plan.clickhouse.then(|| configs::clickhouse(&at("operator").ip().to_string())));
             if plan.webhook {
                 text += &configs::webhook(&root_text, &at("operator").ip().to_string());
                 let secret = root.join(configs::WEBHOOK_SECRET.trim_start_matches('/'));

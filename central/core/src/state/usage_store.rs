@@ -49,7 +49,9 @@ impl ReplicatedState {
                 self.usage.add_sum(sum, *count, &self.catalog);
                 self.key_records.record_use(sum, &self.catalog, now.at);
             }
-            self.usage_store.0.record_staged(revision, StagedRange { spool: range.clone(), place, taken: now.at });
+            self.usage_store
+                .0
+                .record_staged(revision, StagedRange { spool: range.clone(), place, taken: now.at });
             effects.push(StateEffect::ReceiptsStaged(usize::try_from(range.count).unwrap_or(usize::MAX)));
         }
         effects.push(StateEffect::ReceiptsApplied { edge: edge.clone(), incarnation, next });

@@ -82,10 +82,8 @@ async fn read_receipts(
     request: RequestId,
     reach: &Reach,
 ) -> Option<Vec<(Name, Receipt)>> {
-    // A store that cannot be written can still have the receipts.
-    drop(admin.usage.flush(None).await);
-    let mut receipts =
-        admin.usage.query_now(move |view| view.receipts_of(request, MAX_RECEIPTS)).await.ok()?;
+    let usage = admin.usage.queries(&admin.consensus, crate::usage::Freshness::Applied);
+    let mut receipts = usage.receipts_of(request, MAX_RECEIPTS).await.ok()?;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     receipts.retain(|(_edge, receipt)| reach.includes_id(&receipt.tenant_id(), &catalog));
     Some(receipts)

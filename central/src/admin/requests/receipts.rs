@@ -8,6 +8,7 @@ use wire::catalog::Tenant;
 
 use super::RECEIPTS_TIMEOUT;
 use crate::admin::AdminState;
+use crate::usage::Freshness;
 
 const NOT_RECORDED: &str = "Receipts were not searched, because they have no country and none of the marks stream, fallback, \
                             replay, downgrade and continued.";
@@ -27,12 +28,8 @@ pub(super) async fn search(admin: &AdminState, query: &SearchQuery) -> Result<Re
         limit: query.limit,
         bucket_ms: query.bucket_ms(),
     };
-    let searching = async {
-        // A store that cannot be written can still be read.
-        drop(admin.usage.flush(None).await);
-        admin.usage.query_now(move |view| view.search(&search)).await.ok()
-    };
-    admin.host.timeout(RECEIPTS_TIMEOUT, searching).await.ok().flatten().ok_or(UNREADABLE)
+    let searching = admin.usage.queries(&admin.consensus, Freshness::Applied).search(search);
+    admin.host.timeout(RECEIPTS_TIMEOUT, searching).await.ok().and_then(Result::ok).ok_or(UNREADABLE)
 }
 
 /// `None` if a term needs what receipts do not record.

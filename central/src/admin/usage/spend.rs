@@ -18,7 +18,7 @@ use crate::admin::http::extract::QueryParams;
 use crate::admin::http::routes::Routes;
 use crate::admin::{ActorExtension, SharedState, currency};
 use crate::api;
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 
 /// Default and maximum number of rows per page.
 const ROW_LIMITS: (usize, usize) = (50, 1_000);
@@ -63,11 +63,11 @@ async fn spend(
     if is_csv {
         (query.ranks, query.charted) = (0..usize::MAX, 0);
     }
-    let asked = query.clone();
-    let page = admin.usage.query(&admin.consensus, partial, move |view| view.spend(&asked)).await?;
+    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(partial));
+    let page = usage.spend(query.clone()).await?;
     let kept_from = page.kept_from.unwrap_or_default().max(admin.usage.hours_kept_from(now));
     let shown = admin.consensus.read(|state| state.events().currency.clone());
-    let missing_entries = missing_entries(&admin.usage.status());
+    let missing_entries = usage.missing_entries();
     admin
         .compute(move || {
             let currency = shown.as_ref().map(currency::row);

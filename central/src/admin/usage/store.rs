@@ -13,11 +13,12 @@ use crate::admin::{ActorExtension, ApiResult, SharedState};
 use crate::api::{MigrationState, UsageStoreKind, UsageStoreResponse};
 
 pub(super) fn routes(routes: &mut Routes) {
+    routes.get("/v1/usage/store", status, Permission::ReadMesh).describe(
+        "get_usage_store",
+        "Returns the store that has the usage, and the progress of a migration.",
+    );
     routes
-        .get("/v1/usage/store", status, Permission::ReadMesh)
-        .describe("get_usage_store", "Returns the store that has the usage, and the progress of a migration.");
-    routes
-        .post("/v1/usage/store/migrate", migrate, Permission::Operate)
+        .post("/v1/usage/store/migrate", migrate, Permission::Administer)
         .describe("migrate_usage_store", "Starts to move usage to ClickHouse, unless that has begun.")
         .status(StatusCode::CONFLICT);
 }
@@ -26,7 +27,8 @@ async fn status(State(admin): SharedState) -> ApiResult<UsageStoreResponse> {
     admin.consensus.read_index().await?;
     let (progress, at_leader) =
         admin.consensus.read(|state| (state.usage_store().progress, state.usage_store().failure.clone()));
-    let kind = |is_clickhouse| if is_clickhouse { UsageStoreKind::ClickHouse } else { UsageStoreKind::Sqlite };
+    let kind =
+        |is_clickhouse| if is_clickhouse { UsageStoreKind::ClickHouse } else { UsageStoreKind::Sqlite };
     Ok(Json(UsageStoreResponse {
         store: kind(progress.phase == StorePhase::ClickHouse),
         configured: kind(admin.usage.clickhouse().is_some()),

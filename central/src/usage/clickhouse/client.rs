@@ -32,7 +32,7 @@ pub(super) struct ClickHouseClient {
 impl ClickHouseClient {
     pub(super) fn new(host: &Host, options: ClickHouseConfig, tls: Option<UpstreamTls>) -> Self {
         let server = ClickHouseServer::new(host, options.clone(), tls);
-Self { server, options, supports_dedup_tokens: false, lacks_columns: false }
+        Self { server, options, supports_dedup_tokens: false, lacks_columns: false }
     }
 
     /// Creates or upgrades the table and detects the server's features. A rejected upgrade does not stop the export.

@@ -134,9 +134,9 @@ pub(super) fn write(
         cache: of(Dimension::Cache),
         saved_nano: receipt.routing.saved.map_or(0, |saved| saved.0),
         prompt_cache_saved_nano: receipt.routing.prompt_cache_saved.0,
-environment: of(Dimension::Environment),
-labels: dimensions.attributes().labels.iter().collect(),
-tags: dimensions.attributes().tags.iter().collect(),
+        environment: of(Dimension::Environment),
+        labels: dimensions.attributes().labels.iter().collect(),
+        tags: dimensions.attributes().tags.iter().collect(),
     };
     serde_json::to_writer(&mut *out, &row)?;
     out.push(b'\n');

@@ -60,7 +60,12 @@ impl ClickHouseServer {
         Self { host: host.clone(), options, tls }
     }
 
-    pub(in crate::usage) async fn post(&self, path: &str, body: Bytes, max_bytes: usize) -> Result<Bytes, ClickHouseError> {
+    pub(in crate::usage) async fn post(
+        &self,
+        path: &str,
+        body: Bytes,
+        max_bytes: usize,
+    ) -> Result<Bytes, ClickHouseError> {
         let password = self.password().await?;
         let mut request = Request::post(path)
             .body(body)

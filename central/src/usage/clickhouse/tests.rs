@@ -164,8 +164,8 @@ async fn options(one: &SingleNode, at: SocketAddr) -> ClickHouseConfig {
         password_file: Some(password_file),
         authorities: None,
         keep_longer: Duration::ZERO,
-exports: true,
-store: StoreConfig::default(),
+        exports: true,
+        store: StoreConfig::default(),
     }
 }
 
@@ -355,10 +355,7 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
     let added =
         statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
     let added: Vec<_> = added.collect();
-    assert_eq!(
-        (added.len(), added[0], added[14]),
-        (15, "requested_model String", "tags Array(String)")
-    );
+    assert_eq!((added.len(), added[0], added[14]), (15, "requested_model String", "tags Array(String)"));
     let [.., dropped, _table, view] = statements.as_slice() else { panic!("{statements:?}") };
     assert_eq!(dropped, "DROP TABLE IF EXISTS `default`.`receipts_once`");
     assert!(view.contains("CREATE VIEW IF NOT EXISTS `default`.`receipts_once`"), "{view}");

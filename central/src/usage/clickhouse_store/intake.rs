@@ -54,7 +54,12 @@ impl InboxQueue {
 
 impl ClickHouseStore {
     /// Commits a batch by its totals, and returns when the next is due. A batch that cannot be staged is given back.
-    pub(crate) async fn commit(&self, consensus: &Consensus, edge: &Name, batch: ReceiptBatch) -> Result<Option<ReceiptBatch>, ProposeError> {
+    pub(crate) async fn commit(
+        &self,
+        consensus: &Consensus,
+        edge: &Name,
+        batch: ReceiptBatch,
+    ) -> Result<Option<ReceiptBatch>, ProposeError> {
         let (began, is_large) = (self.host.now(), batch.receipts.len() >= LARGE_BATCH);
         let command = self.stage(consensus, edge, batch).await?;
         if let Command::Receipts { batch, .. } = command {
@@ -74,12 +79,23 @@ impl ClickHouseStore {
     }
 
     /// Inserts a batch into the inbox if that is possible, and returns the command that applies it.
-    pub(super) async fn stage(&self, consensus: &Consensus, edge: &Name, mut batch: ReceiptBatch) -> Result<Command, ProposeError> {
+    pub(super) async fn stage(
+        &self,
+        consensus: &Consensus,
+        edge: &Name,
+        mut batch: ReceiptBatch,
+    ) -> Result<Command, ProposeError> {
         let (takes_staged, era, next) = consensus.read(|state| {
-            (state.usage_store().takes_staged(), state.era(), state.ledger().next_receipt(edge, batch.incarnation))
+            (
+                state.usage_store().takes_staged(),
+                state.era(),
+                state.ledger().next_receipt(edge, batch.incarnation),
+            )
         });
-        let known = usize::try_from(next.unwrap_or_default().saturating_sub(batch.first)).unwrap_or(usize::MAX);
-        if !takes_staged || next.is_none() || known >= batch.receipts.len() || self.inbox.failure().is_some() {
+        let known =
+            usize::try_from(next.unwrap_or_default().saturating_sub(batch.first)).unwrap_or(usize::MAX);
+        if !takes_staged || next.is_none() || known >= batch.receipts.len() || self.inbox.failure().is_some()
+        {
             return Ok(Command::Receipts { edge: edge.clone(), batch });
         }
         batch.receipts.drain(..known);
@@ -87,7 +103,8 @@ impl ClickHouseStore {
         let (name, day) = (edge.clone(), consensus.wall().as_millis() / DAY_MS);
         let encoding = self.host.compute(move || {
             let staged = StagedBatch::of(era, &name, &batch);
-            let encoded = staged.and_then(|staged| Some((inbox_rows(day, &staged.range, &batch).ok()?, staged)));
+            let encoded =
+                staged.and_then(|staged| Some((inbox_rows(day, &staged.range, &batch).ok()?, staged)));
             (encoded, batch)
         });
         let (encoded, batch) = encoding.await.map_err(|gone| ProposeError::Stopped(gone.to_string()))?;
@@ -118,7 +135,9 @@ impl ClickHouseStore {
             let (owner, rows) = (consensus.read(|state| state.usage_store().progress.owner), rows.concat());
             let failure = match self.host.timeout(INSERT_TIMEOUT, self.insert_staged(owner, &rows)).await {
                 Ok(inserted) => inserted.err().map(|error| error.to_string()),
-                Err(_late) => Some(format!("ClickHouse took no insert within {} s", INSERT_TIMEOUT.as_secs())),
+                Err(_late) => {
+                    Some(format!("ClickHouse took no insert within {} s", INSERT_TIMEOUT.as_secs()))
+                }
             };
             log_change(was_failing, failure.as_deref());
             let is_inserted = failure.is_none();
@@ -144,7 +163,9 @@ impl ClickHouseStore {
 
 fn log_change(was_failing: bool, failure: Option<&str>) {
     match (was_failing, failure) {
-        (false, Some(why)) => tracing::warn!(why, "cannot insert receipts into ClickHouse; they wait in the embedded store"),
+        (false, Some(why)) => {
+            tracing::warn!(why, "cannot insert receipts into ClickHouse; they wait in the embedded store")
+        }
         (true, None) => tracing::info!("ClickHouse takes receipts again"),
         _unchanged => {}
     }

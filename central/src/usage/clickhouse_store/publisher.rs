@@ -91,7 +91,8 @@ impl Publisher {
 
     async fn share_failure(&self, failure: Option<String>) {
         let is_news = self.consensus.read(|state| {
-            state.usage_store().progress.phase > StorePhase::Embedded && state.usage_store().failure != failure
+            state.usage_store().progress.phase > StorePhase::Embedded
+                && state.usage_store().failure != failure
         });
         if is_news && let Err(error) = self.commit(UsageStoreCommand::Failing(failure)).await {
             tracing::debug!(%error, "failed to share the status of ClickHouse");
@@ -147,7 +148,11 @@ impl Publisher {
             return Ok(ExportBatch { upto: u64::MAX, ..ExportBatch::default() });
         }
         let mut applied = self.consensus.applied();
-        applied.wait_for(|applied| *applied >= last).await.map(drop).map_err(|_closed| UsageError::Stopping)?;
+        applied
+            .wait_for(|applied| *applied >= last)
+            .await
+            .map(drop)
+            .map_err(|_closed| UsageError::Stopping)?;
         self.usage.flush(Some(last)).await?;
         let gaps = self.usage.status().missing;
         if let Some(gap) = gaps.iter().find(|gap| gap.after < last) {
@@ -155,7 +160,10 @@ impl Publisher {
         }
         let limits = ExportLimits { receipts: STEP_RECEIPTS, bytes: usize::MAX };
         let batch = self.usage.query_now(move |view| view.export_batch(after, None, limits)).await?;
-        Ok(ExportBatch { upto: if batch.receipts.len() < STEP_RECEIPTS { u64::MAX } else { batch.upto }, ..batch })
+        Ok(ExportBatch {
+            upto: if batch.receipts.len() < STEP_RECEIPTS { u64::MAX } else { batch.upto },
+            ..batch
+        })
     }
 
     async fn commit(&self, command: UsageStoreCommand) -> Result<(), UsageError> {
@@ -165,7 +173,9 @@ impl Publisher {
 
 pub(super) async fn commit(consensus: &Consensus, command: UsageStoreCommand) -> Result<(), UsageError> {
     let committed = Box::pin(consensus.propose(command.into())).await;
-    committed.map(drop).map_err(|error| UsageError::ClickHouse(format!("cannot commit the store's progress: {error}")))
+    committed
+        .map(drop)
+        .map_err(|error| UsageError::ClickHouse(format!("cannot commit the store's progress: {error}")))
 }
 
 impl Tables<'_> {
@@ -185,7 +195,13 @@ impl Tables<'_> {
                 put_receipt(&mut rows, era, &one, &columns)?;
                 let (hour, total) = (one.receipt.at.as_millis() / HOUR_MS, ReceiptTotal::of(&one.receipt));
                 // The history counts as one era, because the totals of its pruned receipts have none.
-                updates.add(era.max(scope.progress.first_era), hour, &dimensions, columns, (one.place, total));
+                updates.add(
+                    era.max(scope.progress.first_era),
+                    hour,
+                    &dimensions,
+                    columns,
+                    (one.place, total),
+                );
             }
             Ok((rows, updates))
         });

@@ -104,7 +104,8 @@ impl Tables<'_> {
         }
         let found = self.newest((from, end), &conditions, "request DESC, place DESC", search.limit).await?;
         let kept_from = self.kept_from(scope).await?;
-        let mut matches = ReceiptMatches { receipts: with_edges(found), kept_from, ..ReceiptMatches::default() };
+        let mut matches =
+            ReceiptMatches { receipts: with_edges(found), kept_from, ..ReceiptMatches::default() };
         let mut rows = self.select(counting).await?;
         while rows.has_more() {
             let start = WallMs::from_millis(rows.number()?);
@@ -134,12 +135,18 @@ impl Tables<'_> {
         Ok(ExportBatch { after, upto, receipts, pruned_upto })
     }
 
-    pub(in crate::usage) async fn count_after(&self, scope: &ReadScope, after: u64, max: u64) -> Result<u64, UsageError> {
+    pub(in crate::usage) async fn count_after(
+        &self,
+        scope: &ReadScope,
+        after: u64,
+        max: u64,
+    ) -> Result<u64, UsageError> {
         if after >= scope.progress.published {
             return Ok(0);
         }
         let (table, rows) = (self.name(Table::Receipts), scope.between(after, scope.progress.published));
-        let query = format!("SELECT count() FROM (SELECT DISTINCT place FROM {table} WHERE {rows} LIMIT {max})");
+        let query =
+            format!("SELECT count() FROM (SELECT DISTINCT place FROM {table} WHERE {rows} LIMIT {max})");
         self.select(query).await?.number()
     }
 
@@ -152,8 +159,14 @@ impl Tables<'_> {
     }
 
     /// Up to `limit` retained receipts after a position, in log order.
-    async fn following(&self, scope: &ReadScope, after: u64, limit: usize) -> Result<Vec<PositionedReceipt>, UsageError> {
-        let (mut after, mut span, mut found) = (after.max(scope.progress.pruned), FIRST_LOOK_AHEAD, Vec::new());
+    async fn following(
+        &self,
+        scope: &ReadScope,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<PositionedReceipt>, UsageError> {
+        let (mut after, mut span, mut found) =
+            (after.max(scope.progress.pruned), FIRST_LOOK_AHEAD, Vec::new());
         while found.len() < limit && after < scope.progress.published {
             let upto = after.saturating_add(span).min(scope.progress.published);
             let more = self.first(&scope.between(after, upto), "place", limit - found.len()).await?;
@@ -185,10 +198,17 @@ impl Tables<'_> {
     }
 
     /// The first `limit` distinct receipts in an order. Repeated rows are rare, and `FINAL` would disable indexes.
-    pub(super) async fn first(&self, condition: &str, order: &str, limit: usize) -> Result<Vec<PositionedReceipt>, UsageError> {
+    pub(super) async fn first(
+        &self,
+        condition: &str,
+        order: &str,
+        limit: usize,
+    ) -> Result<Vec<PositionedReceipt>, UsageError> {
         let (table, mut fetched) = (self.name(Table::Receipts), limit.max(1));
         loop {
-            let query = format!("SELECT {RECEIPT_COLUMNS} FROM {table} WHERE {condition} ORDER BY {order} LIMIT {fetched}");
+            let query = format!(
+                "SELECT {RECEIPT_COLUMNS} FROM {table} WHERE {condition} ORDER BY {order} LIMIT {fetched}"
+            );
             let mut rows = self.select(query).await?;
             let decoding = self.compute(move || {
                 let mut found = Vec::new();

@@ -15,6 +15,8 @@ use super::totals::Grain;
 use super::{ReadScope, Tables, sql};
 use crate::usage::UsageError;
 
+/// More groups than a result can hold, so that no limit overflows at the server.
+const MAX_RANK: usize = 1 << 30;
 /// Every hour that a time can be in.
 const ALL_HOURS: Range<u64> = 0..u64::MAX / HOUR_MS + 1;
 
@@ -79,7 +81,8 @@ impl Tables<'_> {
     ) -> Result<SpendPage, UsageError> {
         let starts = query.step_starts()?;
         let (steps, (mut groups, group_count)) =
-            futures_util::future::try_join(self.spend_steps(query, &starts), self.spend_groups(query)).await?;
+            futures_util::future::try_join(self.spend_steps(query, &starts), self.spend_groups(query))
+                .await?;
         let charted = query.charted.min(groups.len());
         self.chart(query, &starts, groups.get_mut(..charted).unwrap_or_default()).await?;
         let mut totals = PeriodTotals::default();
@@ -89,10 +92,20 @@ impl Tables<'_> {
         }
         let kept_from =
             if needs_receipts(&[query.by], &query.filter) { self.kept_from(scope).await? } else { None };
-        Ok(SpendPage { totals, steps: starts.into_iter().zip(steps).collect(), groups, group_count, kept_from })
+        Ok(SpendPage {
+            totals,
+            steps: starts.into_iter().zip(steps).collect(),
+            groups,
+            group_count,
+            kept_from,
+        })
     }
 
-    async fn spend_steps(&self, query: &SpendQuery, starts: &[WallMs]) -> Result<Vec<PeriodTotals>, UsageError> {
+    async fn spend_steps(
+        &self,
+        query: &SpendQuery,
+        starts: &[WallMs],
+    ) -> Result<Vec<PeriodTotals>, UsageError> {
         let length = query.hours.end.saturating_sub(query.hours.start);
         // A day of the period before lies within one step only if the periods are whole days apart.
         let coarsest = if length.is_multiple_of(HOURS_PER_DAY) { Grain::Day } else { Grain::Hour };
@@ -120,7 +133,7 @@ impl Tables<'_> {
         let (value, source) = (sql::value(query.by), self.source(&[query.by], &query.filter, &periods));
         let [now, before] = [">=", "<"].map(|is| format!(" * (hour {is} {})", query.hours.start));
         let order = [format!("cost_nano{now}"), format!("calls{now}"), format!("cost_nano{before}")];
-        let (skipped, wanted) = (query.ranks.start, query.ranks.len());
+        let (skipped, wanted) = (query.ranks.start.min(MAX_RANK), query.ranks.len().min(MAX_RANK));
         let select = format!(
             "SELECT {value} AS v, {}, {} {source} GROUP BY v ORDER BY {}, v LIMIT {skipped}, {}",
             sql::sums(&now),
@@ -144,7 +157,12 @@ impl Tables<'_> {
     }
 
     /// Fills in the groups' cost per step.
-    async fn chart(&self, query: &SpendQuery, starts: &[WallMs], groups: &mut [SpendGroup]) -> Result<(), UsageError> {
+    async fn chart(
+        &self,
+        query: &SpendQuery,
+        starts: &[WallMs],
+        groups: &mut [SpendGroup],
+    ) -> Result<(), UsageError> {
         if groups.is_empty() {
             return Ok(());
         }
@@ -173,8 +191,10 @@ impl Tables<'_> {
         let (table, rows) = if needs_receipts(by, filter) {
             (Table::Receipts, sql::any(periods.iter().map(|(hours, _grain)| within(hours))))
         } else {
-            let needed = Grain::of(by.iter().copied().chain(filter.equal.iter().map(|(dimension, _)| *dimension)));
-            let parts = periods.iter().flat_map(|(hours, coarsest)| cover(hours.clone(), needed.min(*coarsest)));
+            let needed =
+                Grain::of(by.iter().copied().chain(filter.equal.iter().map(|(dimension, _)| *dimension)));
+            let parts =
+                periods.iter().flat_map(|(hours, coarsest)| cover(hours.clone(), needed.min(*coarsest)));
             let rows = parts.map(|(hours, grain)| format!("grain = {} AND {}", grain as u8, within(&hours)));
             (Table::Totals, sql::any(rows))
         };
@@ -193,7 +213,8 @@ fn cover(hours: Range<u64>, grain: Grain) -> Vec<(Range<u64>, Grain)> {
     if grain != Grain::Day || days.is_empty() {
         return vec![(hours, grain.min(Grain::Hour))];
     }
-    let mut parts = vec![(hours.start..days.start, Grain::Hour), (days.end..hours.end, Grain::Hour), (days, grain)];
+    let mut parts =
+        vec![(hours.start..days.start, Grain::Hour), (days.end..hours.end, Grain::Hour), (days, grain)];
     parts.retain(|(hours, _grain)| !hours.is_empty());
     parts
 }

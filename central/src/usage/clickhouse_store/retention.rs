@@ -41,14 +41,19 @@ impl ClickHouseStore {
         let tables = self.open(scope.progress.owner).await?;
         let now = consensus.wall().min(self.host.wall());
         let inbox_from = oldest_staged.unwrap_or(now).min(now).as_millis().saturating_sub(INBOX_MARGIN_MS);
-        for (table, from) in [(Table::Inbox, WallMs::from_millis(inbox_from)), (Table::Totals, policy.hours_from)] {
+        for (table, from) in
+            [(Table::Inbox, WallMs::from_millis(inbox_from)), (Table::Totals, policy.hours_from)]
+        {
             for (day, _rows) in tables.days_before(table, from, "count()").await? {
                 tables.drop_day(table, day).await?;
             }
         }
         let last_place = format!("maxIf(place, {})", scope.between(0, scope.progress.published));
         for (day, upto) in tables.days_before(Table::Receipts, policy.receipts_from, &last_place).await? {
-            if policy.unexported.is_some_and(|held| upto > held.after && day >= held.from.as_millis() / DAY_MS) {
+            if policy
+                .unexported
+                .is_some_and(|held| upto > held.after && day >= held.from.as_millis() / DAY_MS)
+            {
                 break;
             }
             // Committed first, so that a cursor before it expires instead of skipping receipts.
@@ -61,7 +66,12 @@ impl ClickHouseStore {
 
 impl Tables<'_> {
     /// The days with rows that ended by `time`, in order, each with an aggregate of its rows.
-    async fn days_before(&self, table: Table, time: WallMs, aggregate: &str) -> Result<Vec<(u64, u64)>, UsageError> {
+    async fn days_before(
+        &self,
+        table: Table,
+        time: WallMs,
+        aggregate: &str,
+    ) -> Result<Vec<(u64, u64)>, UsageError> {
         let query = format!(
             "SELECT toUInt64(toUInt16(day)), {aggregate} FROM {} WHERE day < '{}' GROUP BY day ORDER BY day",
             self.name(table),

@@ -64,8 +64,17 @@ pub(super) fn dimension_columns(dimensions: &Dimensions, is_summary: bool) -> Ve
 }
 
 pub(super) fn put_total(out: &mut Vec<u8>, total: &ReceiptTotal) {
-    let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved, prompt_cache_saved } =
-        *total;
+    let ReceiptTotal {
+        calls,
+        attempts,
+        estimated,
+        input,
+        cached_input,
+        output,
+        cost,
+        saved,
+        prompt_cache_saved,
+    } = *total;
     let signed = prompt_cache_saved.0.cast_unsigned();
     for number in [calls, attempts, estimated, input, cached_input, output, cost, saved.0, signed] {
         put_number(out, number);

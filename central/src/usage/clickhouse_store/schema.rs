@@ -91,11 +91,17 @@ impl Table {
             Self::Owner => "ORDER BY owner",
         };
         // Without these, ClickHouse acknowledges rows that a power failure loses.
-        let durable = "\nSETTINGS fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1";
+        let durable =
+            "\nSETTINGS fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1";
         format!(
             "CREATE TABLE IF NOT EXISTS {}{} (\n    {}\n) ENGINE = {}ReplacingMergeTree({}) {keys}{}",
             self.qualified(config),
-            config.store.cluster.as_ref().map(|cluster| format!(" ON CLUSTER `{cluster}`")).unwrap_or_default(),
+            config
+                .store
+                .cluster
+                .as_ref()
+                .map(|cluster| format!(" ON CLUSTER `{cluster}`"))
+                .unwrap_or_default(),
             lines.join(",\n    "),
             if config.store.is_replicated { "Replicated" } else { "" },
             arguments.join(", "),
@@ -140,7 +146,9 @@ impl ServerFeatures {
             false => self.quorum.to_string(),
         };
         // A repeated block would be skipped, by old servers without waiting for the quorum.
-        format!("{general}&insert_deduplicate=0&insert_quorum_timeout={QUORUM_TIMEOUT_MS}&insert_quorum={quorum}")
+        format!(
+            "{general}&insert_deduplicate=0&insert_quorum_timeout={QUORUM_TIMEOUT_MS}&insert_quorum={quorum}"
+        )
     }
 }
 
@@ -192,7 +200,9 @@ impl ClickHouseStore {
                 })?;
             }
             // A table that someone else created may lack a column.
-            tables.select(format!("SELECT {} FROM {} LIMIT 1", table.column_names(), tables.name(table))).await?;
+            tables
+                .select(format!("SELECT {} FROM {} LIMIT 1", table.column_names(), tables.name(table)))
+                .await?;
         }
         let (tables, mut row) = (self.inspect().await?, Vec::new());
         tables.check_unclaimed(owner).await?;
@@ -229,8 +239,8 @@ impl Tables<'_> {
                 self.store.config.table
             )));
         }
-Ok(())
-}
+        Ok(())
+    }
 
     async fn marks(&self) -> Result<Vec<u64>, UsageError> {
         let query = format!("SELECT DISTINCT owner FROM {} LIMIT 2", self.name(Table::Owner));

@@ -38,7 +38,9 @@ pub(super) fn value(dimension: Dimension) -> String {
         Dimension::Day => "intDiv(hour, 24)".to_owned(),
         // Day 0 was a Thursday.
         Dimension::Week => "intDiv(hour + 72, 168) * 7 - 3".to_owned(),
-        Dimension::Month => "toUInt64(toUInt16(toStartOfMonth(toDate(toUInt16(intDiv(hour, 24))))))".to_owned(),
+        Dimension::Month => {
+            "toUInt64(toUInt16(toStartOfMonth(toDate(toUInt16(intDiv(hour, 24))))))".to_owned()
+        }
         Dimension::Tag => "arrayJoin(if(empty(tags), [''], tags))".to_owned(),
         other => match other.item_prefix() {
             Some(prefix) => format!(
@@ -63,13 +65,16 @@ fn equals(dimension: Dimension, text: &str) -> String {
 /// The conditions of a filter other than its times, each after `AND`.
 pub(super) fn and_filter(filter: &UsageFilter) -> String {
     let mut conditions = and_tenants(filter.tenants.as_ref());
-    conditions.extend(filter.equal.iter().map(|(dimension, text)| format!(" AND {}", equals(*dimension, text))));
+    conditions
+        .extend(filter.equal.iter().map(|(dimension, text)| format!(" AND {}", equals(*dimension, text))));
     conditions.extend(filter.user.map(|user| format!(" AND `user` = '{user}'")));
     conditions
 }
 
 pub(super) fn and_tenants(tenants: Option<&BTreeSet<TenantId>>) -> String {
-    let is = |id: &TenantId| format!("tenant = {} AND tenant_generation = {}", quote(id.name.as_str()), id.generation);
+    let is = |id: &TenantId| {
+        format!("tenant = {} AND tenant_generation = {}", quote(id.name.as_str()), id.generation)
+    };
     tenants.map(|all| format!(" AND {}", any(all.iter().map(is)))).unwrap_or_default()
 }
 
@@ -84,7 +89,9 @@ fn condition(condition: &SearchCondition) -> String {
         SearchCondition::Prefix(Dimension::Tag, text) => {
             format!("arrayExists(item -> startsWith(item, {}), tags)", quote(text))
         }
-        SearchCondition::Prefix(dimension, text) => format!("startsWith({}, {})", value(*dimension), quote(text)),
+        SearchCondition::Prefix(dimension, text) => {
+            format!("startsWith({}, {})", value(*dimension), quote(text))
+        }
         SearchCondition::FailedWith(code) => format!("outcome = 'failed' AND code = {}", quote(code)),
         SearchCondition::Request(request) => format!("request = '{request}'"),
         SearchCondition::User(user) => format!("`user` = '{user}'"),

@@ -84,12 +84,21 @@ pub(super) struct TotalUpdates(BTreeMap<TotalKey, Vec<Placed>>);
 
 impl TotalUpdates {
     /// Adds usage, whose [`dimension_columns`] are `detail`, to its total of each grain.
-    pub(super) fn add(&mut self, era: Era, hour: u64, dimensions: &Dimensions, detail: Vec<u8>, usage: Placed) {
+    pub(super) fn add(
+        &mut self,
+        era: Era,
+        hour: u64,
+        dimensions: &Dimensions,
+        detail: Vec<u8>,
+        usage: Placed,
+    ) {
         let (summary, end_of_day) =
             (dimension_columns(dimensions, true), hour - hour % HOURS_PER_DAY + (HOURS_PER_DAY - 1));
-        for (grain, last_hour, columns) in
-            [(Grain::Detail, hour, detail), (Grain::Hour, hour, summary.clone()), (Grain::Day, end_of_day, summary)]
-        {
+        for (grain, last_hour, columns) in [
+            (Grain::Detail, hour, detail),
+            (Grain::Hour, hour, summary.clone()),
+            (Grain::Day, end_of_day, summary),
+        ] {
             let parts = self.0.entry(TotalKey { last_hour, grain, era, columns }).or_default();
             match parts.last_mut() {
                 Some((place, total)) if *place == usage.0 => total.add(&usage.1),

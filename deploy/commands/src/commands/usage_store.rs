@@ -44,8 +44,13 @@ async fn migrate(admin: &AdminClient) -> Result<UsageStoreResponse, CliError> {
         (idle, failed) = (idle + 1, if store.problem.is_some() { failed + 1 } else { 0 });
         if failed > MAX_FAILED_POLLS || idle > MAX_IDLE_POLLS {
             let why = store.problem.as_deref().unwrap_or("check that the leader has store = \"clickhouse\"");
-            return Err(CliError::new(ExitReason::Refused, format!("the migration makes no progress: {why}"))
-                .hint("nothing is lost, and it resumes once that is corrected; run this command again to follow it"));
+            return Err(CliError::new(
+                ExitReason::Refused,
+                format!("the migration makes no progress: {why}"),
+            )
+            .hint(
+                "nothing is lost, and it resumes once that is corrected; run this command again to follow it",
+            ));
         }
         host.sleep(POLL_INTERVAL).await;
         match admin.get(PATH).await {
@@ -60,13 +65,17 @@ fn summary(store: &UsageStoreResponse) -> String {
     let UsageStoreResponse { history, written, waiting, .. } = *store;
     match store.migration {
         MigrationState::NotStarted => "usage is in SQLite".to_owned(),
-        MigrationState::Preparing => "usage is in SQLite; the leader prepares the tables in ClickHouse".to_owned(),
+        MigrationState::Preparing => {
+            "usage is in SQLite; the leader prepares the tables in ClickHouse".to_owned()
+        }
         MigrationState::Copying => {
             let all = history.max(written.saturating_add(waiting));
             let percent = written.saturating_mul(100) / all.max(1);
             format!("usage is in SQLite; copied {written} of {all} receipts to ClickHouse ({percent} %)")
         }
-        MigrationState::Done => format!("usage is in ClickHouse; receipts written: {written}, waiting: {waiting}"),
+        MigrationState::Done => {
+            format!("usage is in ClickHouse; receipts written: {written}, waiting: {waiting}")
+        }
     }
 }
 
@@ -83,7 +92,8 @@ fn print(store: &UsageStoreResponse, as_json: bool) -> CliResult {
 
 fn schema(file: &Path, version: Option<u32>, as_json: bool) -> CliResult {
     let server = crate::node::central_config(file)?.clickhouse;
-    let server = server.ok_or_else(|| CliError::local(format!("{} has no [usage.clickhouse]", file.display())))?;
+    let server =
+        server.ok_or_else(|| CliError::local(format!("{} has no [usage.clickhouse]", file.display())))?;
     let statements = central::usage::create_statements(&server, version);
     if as_json {
         return print_json(&serde_json::json!({ "statements": statements }));

@@ -5,7 +5,10 @@ use central::api::{MigrationState, UsageStoreKind, UsageStoreResponse};
 use super::findings::{Area, Findings};
 
 pub(super) fn check(store: &UsageStoreResponse, findings: &mut Findings) {
-    if store.configured == UsageStoreKind::Sqlite && store.migration != MigrationState::Done && store.waiting == 0 {
+    if store.configured == UsageStoreKind::Sqlite
+        && store.migration != MigrationState::Done
+        && store.waiting == 0
+    {
         return;
     }
     if let Some(why) = &store.problem {

@@ -70,8 +70,11 @@ class Handler(BaseHTTPRequestHandler):
         if (self.headers.get("x-clickhouse-user"), self.headers.get("x-clickhouse-key", "")) != ("default", PASSWORD):
             self.respond(403, b"Code: 516. DB::Exception: Authentication failed. (AUTHENTICATION_FAILED)\n")
             return
+        settings = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(self.path).query))
+        # This is a parameter of the HTTP interface, and every response here is buffered.
+        settings.pop("wait_end_of_query", None)
         try:
-            result = execute(body, dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(self.path).query)))
+            result = execute(body, settings)
         except Exception as error:  # noqa: BLE001 - chDB has no single type for the engine's errors.
             self.respond(500, f"{error}\n".encode())
         else:

@@ -59,7 +59,10 @@ impl Publisher {
                     let columns = dimension_columns(&row.dimensions, false);
                     updates.add(era, row.hour.unsigned_abs(), &row.dimensions, columns, (upto, row.total));
                 }
-                let unfinished = rows.last().filter(|_last| next.is_some()).map_or(u64::MAX, |last| last.hour.unsigned_abs());
+                let unfinished = rows
+                    .last()
+                    .filter(|_last| next.is_some())
+                    .map_or(u64::MAX, |last| last.hour.unsigned_abs());
                 Ok((updates.take_rows_before(unfinished), updates))
             });
             let (complete, unfinished) = encoding.await?;

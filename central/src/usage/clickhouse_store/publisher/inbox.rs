@@ -46,7 +46,10 @@ impl Publisher {
                      skipped if they do not appear within 10 minutes"
                 )));
             }
-            tracing::error!(batches = lost, "ClickHouse lost acknowledged receipts; budgets count them, and reports do not");
+            tracing::error!(
+                batches = lost,
+                "ClickHouse lost acknowledged receipts; budgets count them, and reports do not"
+            );
             self.store.status.lock().lost += lost;
         }
         Ok(receipts)
@@ -82,12 +85,18 @@ fn assign(
         let (_start, range) = starts.range(..=key).next_back().ok_or_else(malformed)?;
         let offset = position.checked_sub(range.spool.first).filter(|offset| *offset < range.spool.count);
         let (place, edge) = (range.place + offset.ok_or_else(malformed)?, range.spool.edge.clone());
-        receipts.push(PositionedReceipt { place, taken: range.taken, edge, receipt: read_encoded(&mut rows)? });
+        receipts.push(PositionedReceipt {
+            place,
+            taken: range.taken,
+            edge,
+            receipt: read_encoded(&mut rows)?,
+        });
     }
     drop(starts);
     receipts.sort_by_cached_key(|one| one.place);
     receipts.dedup_by_key(|one| one.place);
     let count_before = |place: u64| receipts.partition_point(|one| one.place < place) as u64;
-    ranges.retain(|range| count_before(range.last_place() + 1) - count_before(range.place) < range.spool.count);
+    ranges
+        .retain(|range| count_before(range.last_place() + 1) - count_before(range.place) < range.spool.count);
     Ok((receipts, ranges))
 }
