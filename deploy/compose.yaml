@@ -24,7 +24,7 @@ services:
       timeout: 5s
       start_period: 10s
     # Requests in progress get 25 s to finish.
-    stop_grace_period: 60s
+    stop_grace_period: 150s
     restart: unless-stopped
 
 volumes:

@@ -34,7 +34,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         | Mutant::GrantsSummed
         | Mutant::NewLifeNotNoted => &["last-cent-partition"],
         Mutant::ExpiredCreditGranted => &["edge-expires-and-returns"],
-        Mutant::WindowReopened => &["clock-goes-back"],
+        Mutant::WindowReopened | Mutant::SlowClocksBelieved => &["clock-goes-back"],
         Mutant::ReceiptsTwice | Mutant::ReceiptsForgotten => &["central-power-fails", "last-cent-partition"],
         Mutant::PublishedTwice | Mutant::StagedWithoutInsert => &["clickhouse-outages"],
         Mutant::RevocationLost => &["edge-cut-from-central", "central-cut-from-majority"],
@@ -44,6 +44,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
             &["callers-leave"]
         }
         Mutant::ResidencyForgotten => &["region-residency-down"],
+        Mutant::SuspectLinkAbandoned => &["relay-pauses"],
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
@@ -79,6 +80,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         }
         Mutant::ToolCallRetried | Mutant::FailedToolCallFree => &["mcp-tools"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
+        Mutant::OverloadIgnored => &["overload"],
         Mutant::WaiterKept | Mutant::WeightIgnored | Mutant::BatchUnyielding => {
             &["queues-under-load", "streams-at-the-door"]
         }

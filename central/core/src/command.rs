@@ -120,6 +120,8 @@ pub enum Command {
     ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
     /// A step of keeping usage in ClickHouse.
     UsageStore(Only<3, Box<crate::usage_store::UsageStoreCommand>>),
+    /// Sets the ledger back to the entry's time, if it is ahead.
+    RewindLedger(Only<3, ()>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

@@ -398,6 +398,10 @@ impl HostNetwork for ProcessNet {
         Ok(self.network.datagram(self.address, self.generation, at)?)
     }
 
+    fn is_port_closed(&self, at: SocketAddr) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(self.network.is_port_closed(self.address, at)))
+    }
+
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
         let listener = self.network.listen(self.address, self.generation, at);
         Box::pin(async move { Ok(Box::new(listener?) as Box<dyn StreamListener>) })

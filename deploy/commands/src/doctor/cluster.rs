@@ -139,6 +139,10 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         );
         findings.problem(Area::Reachability, format!("{} cannot reach {}", status.node, member.name), fix);
     }
+    for problem in status.members.iter().flat_map(|member| &member.problems) {
+        let area = if problem.kind == AttentionKind::Clock { Area::Clocks } else { Area::Reachability };
+        findings.problem(area, &problem.message, &problem.fix);
+    }
     let voters = status.members.iter().filter(|member| member.voter).count();
     if voters.is_multiple_of(2) {
         let message = format!("central has {voters} voters, which tolerate no more failures than one fewer");
@@ -161,7 +165,7 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
     {
         let command = if status.level >= 3 { "nodes remove" } else { "leases lost" };
         let fix = format!(
-            "run `portolan doctor --config` there; if it is gone for good, `portolan {command} {}`",
+            "if it runs, UDP to central is probably blocked: run `portolan doctor --config` there; if it is gone for good, `portolan {command} {}`",
             edge.name
         );
         findings.problem(Area::Reachability, format!("{} is not attached to central", edge.name), fix);
