@@ -14,6 +14,7 @@ mod guardrails;
 mod identities;
 mod inspect;
 mod keys;
+mod limits;
 mod live;
 mod mcp;
 mod me;
@@ -27,6 +28,7 @@ mod rollouts;
 mod route;
 mod sign_in;
 mod spend;
+mod storage;
 mod usage;
 mod usage_store;
 mod verification;
@@ -57,6 +59,7 @@ pub use inspect::{EpochResponse, NodeCertificateRow, NodeCertificatesResponse, P
 pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
+pub use limits::{LimitDefault, LimitsRequest, LimitsResponse};
 pub use live::{
     AttentionItem, AttentionKind, AttentionSeverity, LiveCoordinates, LiveEdge, LiveFlow, LiveLink, LiveMark,
     LiveMarkKind, LiveMember, LiveModel, LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider,
@@ -90,6 +93,7 @@ pub use sign_in::{
     AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, SignInIssuer, SignInResponse,
 };
 pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendRow, SpendStep, SpendTotal};
+pub use storage::{AcceptGapsRequest, EdgeDiskRow, GapRow, GapState, MemberStorageRow, StorageResponse};
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };

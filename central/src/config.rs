@@ -259,6 +259,8 @@ fn usage(
     if is_store && clickhouse == Some(None) {
         fields.invalid("store", "needs the table [usage.clickhouse] with the server's `url`");
     }
+    let mib = fields.optional("max_mib", whole::<u32>);
+    check_range(fields, "max_mib", mib.flatten(), 16, 1 << 30);
     let kafka = fields.mapping("kafka", crate::usage::kafka::read_config);
     let (receipts, hours) = (receipts?, hours?);
     if hours < receipts {
@@ -268,7 +270,8 @@ fn usage(
     let (clickhouse, kafka) = (clickhouse?, kafka?);
     let unexported = clickhouse.as_ref().filter(|sink| sink.exports).map(|sink| sink.keep_longer);
     let unexported_to_kafka = kafka.as_ref().map(|sink| sink.keep_longer);
-    Some((UsageRetention { receipts, hours, unexported, unexported_to_kafka }, clickhouse, kafka))
+    let max_bytes = mib?.map(|mib| u64::from(mib) * MIB);
+    Some((UsageRetention { receipts, hours, max_bytes, unexported, unexported_to_kafka }, clickhouse, kafka))
 }
 
 fn is_clickhouse(value: &SettingValue) -> Result<bool, String> {

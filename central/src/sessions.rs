@@ -5,6 +5,8 @@
 //! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
 pub(crate) mod claims;
+mod inbox;
+mod receipts;
 mod recovery;
 mod reports;
 mod serve;
@@ -25,6 +27,7 @@ use wire::control::{ToEdge, Welcome};
 
 use crate::consensus::Consensus;
 use crate::key_sets::KeySetRequests;
+use crate::usage::{ClickHouseStore, UsageService};
 use reports::ReportBatcher;
 pub(crate) use table::AttachedEdge;
 use table::{OutgoingItem, SessionTable};
@@ -49,7 +52,10 @@ struct SessionsInner {
     host: Host,
     consensus: Consensus,
     table: Lock<SessionTable>,
+    inboxes: inbox::ReceiptInboxes,
     reports: ReportBatcher,
+    /// Present if ClickHouse is configured as the usage store.
+    clickhouse: Option<Arc<ClickHouseStore>>,
     key_set_requests: KeySetRequests,
     /// Whether this node is in contact with a quorum. It may serve sessions only then.
     has_quorum: watch::Sender<bool>,
@@ -61,7 +67,7 @@ struct SessionsInner {
 impl EdgeSessions {
     /// Creates an empty session table. `stop` ends all sessions.
     #[must_use]
-    pub(crate) fn new(host: &Host, consensus: &Consensus, stop: StopToken) -> Self {
+    pub(crate) fn new(host: &Host, consensus: &Consensus, usage: &UsageService, stop: StopToken) -> Self {
         let reports = ReportBatcher::start(host, consensus);
         let (has_quorum, _seen) = watch::channel(false);
         Self {
@@ -69,7 +75,9 @@ impl EdgeSessions {
                 host: host.clone(),
                 consensus: consensus.clone(),
                 table: Lock::default(),
+                inboxes: Lock::default(),
                 reports,
+clickhouse: usage.clickhouse().cloned(),
                 key_set_requests: KeySetRequests::default(),
                 has_quorum,
                 refusal_logged: Lock::default(),

@@ -122,6 +122,8 @@ pub enum Command {
     UsageStore(Only<3, Box<crate::usage_store::UsageStoreCommand>>),
     /// Sets the ledger back to the entry's time, if it is ahead.
     RewindLedger(Only<3, ()>),
+    /// An operator sets whether nodes share the limits that have no scope.
+    ShareLimits(Only<3, bool>),
 }
 
 /// An entry with more changes than this is applied off the async tasks.

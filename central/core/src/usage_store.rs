@@ -183,12 +183,6 @@ impl UsageStoreState {
         self.progress.phase == StorePhase::ClickHouse && self.staged.len() < MAX_STAGED_RANGES / 2
     }
 
-    /// The position after which the embedded store must keep every receipt, because ClickHouse still needs it.
-    #[must_use]
-    pub fn unpublished_after(&self) -> Option<u64> {
-        (self.progress.phase >= StorePhase::Migrating).then_some(self.progress.published)
-    }
-
     pub(crate) fn request(&mut self, owner: u64) {
         if self.progress.phase == StorePhase::Embedded {
             (self.progress.phase, self.progress.owner) = (StorePhase::Requested, owner);

@@ -114,7 +114,7 @@ impl LiveView {
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
         let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
-        let usage = self.usage.queries(&self.status.consensus, Freshness::Now);
+        let usage = self.usage.queries(&self.status.consensus, Freshness::Now).during(query.filter.period());
         let totals = usage.totals(query).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));

@@ -134,12 +134,17 @@ impl MeshAcceptor {
             StreamPurpose::Claims => {
                 claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
+            StreamPurpose::Receipts(_) => self.sessions.receive_batch(&peer.node, receiver).await,
             StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
             StreamPurpose::Credentials(_) => {
                 self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
             }
             StreamPurpose::Acme(_) => {
                 self.acme.serve(|| self.sessions.has_quorum(), peer, (sender, receiver)).await
+            }
+            StreamPurpose::Limits(_) => {
+                self.relay.egress().shared_limits().clone().serve(peer.clone(), (sender, receiver)).await;
+                Ok(())
             }
             StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
@@ -210,6 +215,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         StreamPurpose::Control
         | StreamPurpose::Call
         | StreamPurpose::Claims
+        | StreamPurpose::Receipts(_)
         | StreamPurpose::Regions
         | StreamPurpose::Credentials(_)
         | StreamPurpose::Acme(_)
@@ -219,6 +225,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Clock(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
+        | StreamPurpose::Limits(_)
         | StreamPurpose::Capture(_)
         | StreamPurpose::Ping(_)
         | StreamPurpose::Rpc

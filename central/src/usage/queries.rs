@@ -10,7 +10,7 @@ use egress::UpstreamTls;
 use tokio::sync::SemaphorePermit;
 use usage_store::{
     Dimension, ExportBatch, ExportLimits, ReceiptMatches, ReceiptPage, ReceiptQuery, ReceiptSearch,
-    SpendPage, SpendQuery, TotalsPage, UsageFilter, UsageQuery, UsageReader, UsageStoreError,
+    SpendPage, SpendQuery, TimeRange, TotalsPage, UsageFilter, UsageQuery, UsageReader, UsageStoreError,
 };
 use wire::ledger::Receipt;
 
@@ -52,6 +52,7 @@ pub(crate) struct UsageQueries<'a> {
     usage: &'a UsageService,
     consensus: &'a Consensus,
     freshness: Freshness,
+    period: TimeRange,
 }
 
 /// One query's access to ClickHouse.
@@ -78,7 +79,7 @@ impl UsageService {
         consensus: &'a Consensus,
         freshness: Freshness,
     ) -> UsageQueries<'a> {
-        UsageQueries { usage: self, consensus, freshness }
+        UsageQueries { usage: self, consensus, freshness, period: (None, None) }
     }
 
     /// The number of acknowledged receipts that ClickHouse's answers do not include yet.
@@ -114,6 +115,11 @@ impl UsageService {
 }
 
 impl<'a> UsageQueries<'a> {
+    /// Narrows the period in which a gap of the embedded store matters.
+    pub(crate) const fn during(self, period: TimeRange) -> Self {
+        Self { period, ..self }
+    }
+
     pub(crate) async fn totals(self, query: UsageQuery) -> Result<TotalsPage, UsageError> {
         match self.clickhouse().await? {
             Some(read) => Box::pin(read.tables.totals(&read.scope, query)).await,
@@ -171,10 +177,17 @@ impl<'a> UsageQueries<'a> {
         limits: ExportLimits,
     ) -> Result<ExportBatch, UsageError> {
         if progress(self.consensus).phase != StorePhase::ClickHouse {
-            let batch = self.embedded(move |view| view.export_batch(after, upto, limits)).await;
+            // A batch ends before a gap, so only one at its start matters.
+            let is_strict = self.freshness == Freshness::Complete;
+            let lenient = Self { freshness: if is_strict { Freshness::Partial } else { self.freshness }, ..self };
+            let batch = lenient.embedded(move |view| view.export_batch(after, upto, limits)).await;
             // A batch that was read while the mesh switched could move a cursor past staged receipts.
             if progress(self.consensus).phase != StorePhase::ClickHouse {
-                return batch;
+                let batch = batch?;
+                if is_strict {
+                    self.usage.check_export(&batch)?;
+                }
+                return Ok(batch);
             }
         }
         let read = Box::pin(self.open()).await?;
@@ -196,7 +209,7 @@ impl<'a> UsageQueries<'a> {
                 usage_store::entry(head).0.saturating_sub(usage_store::entry(published).0)
             }
             (StorePhase::ClickHouse, _other) => 0,
-            _embedded => super::missing_entries(&self.usage.status()),
+            _embedded => self.usage.missing_in(self.period),
         }
     }
 
@@ -211,7 +224,7 @@ impl<'a> UsageQueries<'a> {
                 drop(self.usage.flush(None).await);
                 return self.usage.query_now(query).await;
             }
-            other => self.usage.query(self.consensus, other == Freshness::Partial, query).await,
+            other => self.usage.query_period(self.consensus, other == Freshness::Partial, self.period, query).await,
         };
         if progress(self.consensus).phase != StorePhase::ClickHouse {
             return answer;

@@ -60,6 +60,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Troubleshooting",
         &[
             "doctor",
+            "storage",
             "probe",
             "requests",
             "explain",
@@ -90,7 +91,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Nodes",
         &[
             "edge", "central", "demo", "members", "nodes", "tokens", "join", "pki", "backup", "restore",
-            "level",
+            "level", "limits",
         ],
     ),
     ("Shell", &["completions", "man", "help"]),

@@ -51,6 +51,8 @@ mutants! {
     PublishedTwice,
     /// The totals of a batch are committed although its insert into ClickHouse failed.
     StagedWithoutInsert,
+    /// Central acknowledges receipts that no usage store can write, and discards them.
+    UnwrittenReceiptsDropped,
     /// A crashed edge's possible spending beyond its receipts is not charged.
     CrashForgotten,
     /// A configuration change that an edge missed is treated as delivered when it reconnects.
@@ -87,6 +89,8 @@ mutants! {
     ResidencyForgotten,
     /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
+    /// The coordinator of a concurrency limit does not count calls in progress.
+    SharedSlotsUncounted,
     /// A call that a silent node has received is sent elsewhere at once.
     SuspectLinkAbandoned,
     /// A region that was down gets all its calls back at once.

@@ -64,10 +64,14 @@ async fn spend(
         (query.ranks, query.charted) = (0..usize::MAX, 0);
     }
     let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(partial));
-    let page = usage.spend(query.clone()).await?;
+    let start = |hour: u64| Some(WallMs::from_millis(hour.saturating_mul(HOUR_MS)));
+    let period = (start(query.hours.start), start(query.hours.end));
+    let page = usage.during(period).spend(query.clone()).await?;
     let kept_from = page.kept_from.unwrap_or_default().max(admin.usage.hours_kept_from(now));
     let shown = admin.consensus.read(|state| state.events().currency.clone());
-    let missing_entries = usage.missing_entries();
+    // The report compares with the period before.
+    let earlier = start(query.hours.start.saturating_mul(2).saturating_sub(query.hours.end));
+    let missing_entries = usage.during((earlier, period.1)).missing_entries();
     admin
         .compute(move || {
             let currency = shown.as_ref().map(currency::row);

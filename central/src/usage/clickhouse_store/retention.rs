@@ -24,7 +24,7 @@ impl ClickHouseStore {
         loop {
             self.host.sleep(PRUNE_INTERVAL).await;
             if consensus.is_leader()
-                && let Err(why) = self.prune(&consensus, &usage.prune_policy(&consensus)).await
+                && let Err(why) = self.prune(&consensus, &usage.retention_policy(&consensus)).await
             {
                 tracing::warn!(%why, "cannot drop old usage from ClickHouse; the user needs `ALTER DELETE` on its tables");
             }
@@ -39,7 +39,7 @@ impl ClickHouseStore {
             return Ok(());
         }
         let tables = self.open(scope.progress.owner).await?;
-        let now = consensus.wall().min(self.host.wall());
+        let now = consensus.wall().min(self.host.retention_wall());
         let inbox_from = oldest_staged.unwrap_or(now).min(now).as_millis().saturating_sub(INBOX_MARGIN_MS);
         for (table, from) in
             [(Table::Inbox, WallMs::from_millis(inbox_from)), (Table::Totals, policy.hours_from)]

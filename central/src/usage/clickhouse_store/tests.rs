@@ -1,11 +1,11 @@
 //! Tests of the protocol, and a comparison of both stores. Those that are ignored need a server, whose URL is in
-//! `CLICKHOUSE_URL`; `tests/real/clickhouse-store.sh` starts servers and runs them.
+//! `CLICKHOUSE_URL`; `.ci/full clickhouse-sql` starts servers and runs them.
 
 mod random;
 
 use std::ops::Range;
 
-use base::{Era, Incarnation, Name, WallMs};
+use base::{Era, Incarnation, WallMs};
 use central_core::Command;
 use central_core::usage_store::{StagedBatch, StorePhase, StoreProgress, UsageStoreCommand};
 use fastrand::Rng;
@@ -26,7 +26,7 @@ struct TestNode {
     consensus: Consensus,
     usage: UsageService,
     store: Arc<ClickHouseStore>,
-    edge: (Name, Incarnation),
+    incarnation: Incarnation,
     _resources: (SingleNode, [AbortOnDrop<()>; 2]),
 }
 
@@ -47,11 +47,11 @@ impl TestNode {
         };
         let usage = usage.with_clickhouse(Some((config, None)));
         let store = Arc::clone(usage.clickhouse().unwrap());
-        let edge = (edge(), register(&consensus, &edge()).await);
+        let incarnation = register(&consensus, &edge()).await;
         consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
         let inserting =
             one.host.spawn("inbox", Arc::clone(&store).run_inbox(consensus.clone())).abort_on_drop();
-        Self { consensus, usage, store, edge, _resources: (one, [writing, inserting]) }
+        Self { consensus, usage, store, incarnation, _resources: (one, [writing, inserting]) }
     }
 
     fn progress(&self) -> StoreProgress {
@@ -60,7 +60,7 @@ impl TestNode {
 
     fn batch(&self, positions: Range<u64>) -> ReceiptBatch {
         ReceiptBatch {
-            incarnation: self.edge.1,
+            incarnation: self.incarnation,
             first: positions.start,
             receipts: positions.map(receipt).collect(),
         }
@@ -75,7 +75,7 @@ impl TestNode {
     }
 
     async fn stage(&self, positions: Range<u64>) -> Command {
-        self.store.stage(&self.consensus, &self.edge.0, self.batch(positions)).await.unwrap()
+        self.store.stage(&self.consensus, &edge(), self.batch(positions)).await.unwrap()
     }
 
     /// Acts as a new leader until everything is published.
@@ -101,7 +101,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 fn server() -> String {
-    variable("CLICKHOUSE_URL").expect("set CLICKHOUSE_URL, or run tests/real/clickhouse-store.sh")
+    variable("CLICKHOUSE_URL").expect("set CLICKHOUSE_URL, or run `.ci/full clickhouse-sql`")
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
 
 #[tokio::test]
 #[ignore = "needs a ClickHouse server"]
-async fn staged_and_logged_receipts_are_published_in_order_once_and_their_totals_outlive_them() {
+async fn at_clickhouse_staged_and_logged_receipts_are_published_in_order_once_and_their_totals_outlive_them() {
     let node = TestNode::start(&server(), None).await;
     node.log(node.batch(0..10)).await;
     node.publish().await.unwrap();
@@ -182,7 +182,7 @@ async fn staged_and_logged_receipts_are_published_in_order_once_and_their_totals
 
 #[tokio::test]
 #[ignore = "needs a ClickHouse server"]
-async fn both_stores_give_the_same_answers_to_random_queries() {
+async fn at_clickhouse_random_queries_have_the_answers_of_sqlite() {
     let number = |name, default: u64| variable(name).map_or(default, |text| text.parse().unwrap());
     let mut rng = Rng::with_seed(number("PROPTEST_RNG_SEED", 1));
     let node = TestNode::start(&server(), None).await;

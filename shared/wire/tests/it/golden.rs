@@ -387,6 +387,7 @@ fn to_central() -> Vec<ToCentral> {
             in_flight: 3,
             draining: false,
             links: vec![("c1".parse().unwrap(), 30_000)],
+            disk: None.into(),
         }),
         ToCentral::Bye,
     ]
@@ -645,6 +646,7 @@ const fn tenant_limits() -> Limits {
         requests_per_min: Some(300),
         tokens_per_min: None,
         tokens_per_day: Some(5_000_000),
+        scope: None.into(),
     }
 }
 

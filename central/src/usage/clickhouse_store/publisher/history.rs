@@ -48,7 +48,7 @@ impl Publisher {
         let (mut updates, mut cursor) = (TotalUpdates::default(), None);
         loop {
             let start = RevisionRange::new(Revision(0), Revision(1));
-            let page = self.usage.query_now(move |view| view.export(start, cursor)).await?;
+            let page = self.usage.copy_page(start, cursor).await?;
             let BackfillPage::Hours { pruned, first, rows, next } = page else { return Ok(()) };
             if first {
                 updates = TotalUpdates::default();
