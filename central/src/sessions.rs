@@ -77,7 +77,7 @@ impl EdgeSessions {
                 table: Lock::default(),
                 inboxes: Lock::default(),
                 reports,
-clickhouse: usage.clickhouse().cloned(),
+                clickhouse: usage.clickhouse().cloned(),
                 key_set_requests: KeySetRequests::default(),
                 has_quorum,
                 refusal_logged: Lock::default(),

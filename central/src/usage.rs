@@ -9,11 +9,11 @@
 
 mod backfill;
 pub(crate) mod clickhouse;
-mod gaps;
 mod clickhouse_store;
+mod gaps;
 pub(crate) mod kafka;
-mod queries;
 pub(crate) mod members;
+mod queries;
 mod retention;
 mod space;
 mod writer;
@@ -21,8 +21,8 @@ mod writer;
 pub use clickhouse::{ClickHouseConfig, StoreConfig};
 pub(crate) use clickhouse_store::ClickHouseStore;
 pub use clickhouse_store::create_statements;
-pub(crate) use queries::Freshness;
 pub use kafka::{KafkaConfig, KafkaLogin, SaslMechanism};
+pub(crate) use queries::Freshness;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -179,7 +179,15 @@ impl UsageService {
         let writing = host.spawn("usage-write", writer.run(commands)).abort_on_drop();
         let (feed, status) = (ReceiptFeed::new(Arc::clone(&queue)), queue.status.subscribe());
         (
-            Self { host: host.clone(), handle, queue, status, retention, clickhouse: None, pruning_resumes: Arc::default() },
+            Self {
+                host: host.clone(),
+                handle,
+                queue,
+                status,
+                retention,
+                clickhouse: None,
+                pruning_resumes: Arc::default(),
+            },
             feed,
             writing,
         )

@@ -111,7 +111,8 @@ pub(super) async fn totals(
         after,
         limit: page_limit(params.limit, ROW_LIMITS)?,
     };
-    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial)).during(filter.period());
+    let usage =
+        admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial)).during(filter.period());
     let totals = usage.totals(query).await?;
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
     let unknown = filters::unknown(&admin, &reach, suspects).await?;
@@ -166,7 +167,10 @@ pub(super) async fn receipts(
     let listing =
         ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
     let (request, equal) = (params.request, listing.filter.equal.clone());
-    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial)).during(listing.filter.period());
+    let usage = admin
+        .usage
+        .queries(&admin.consensus, Freshness::partial_if(params.partial))
+        .during(listing.filter.period());
     let (mut receipts, next) = match request {
         Some(request) => (usage.receipts_of(request, listing.limit).await?, None),
         None => usage.list(listing).await.map(|listed| (listed.receipts, listed.next))?,

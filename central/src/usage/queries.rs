@@ -179,7 +179,8 @@ impl<'a> UsageQueries<'a> {
         if progress(self.consensus).phase != StorePhase::ClickHouse {
             // A batch ends before a gap, so only one at its start matters.
             let is_strict = self.freshness == Freshness::Complete;
-            let lenient = Self { freshness: if is_strict { Freshness::Partial } else { self.freshness }, ..self };
+            let lenient =
+                Self { freshness: if is_strict { Freshness::Partial } else { self.freshness }, ..self };
             let batch = lenient.embedded(move |view| view.export_batch(after, upto, limits)).await;
             // A batch that was read while the mesh switched could move a cursor past staged receipts.
             if progress(self.consensus).phase != StorePhase::ClickHouse {
@@ -224,7 +225,9 @@ impl<'a> UsageQueries<'a> {
                 drop(self.usage.flush(None).await);
                 return self.usage.query_now(query).await;
             }
-            other => self.usage.query_period(self.consensus, other == Freshness::Partial, self.period, query).await,
+            other => {
+                self.usage.query_period(self.consensus, other == Freshness::Partial, self.period, query).await
+            }
         };
         if progress(self.consensus).phase != StorePhase::ClickHouse {
             return answer;

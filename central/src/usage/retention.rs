@@ -74,8 +74,8 @@ impl UsageService {
     /// Keeps, at any age, what ClickHouse lacks as the store. Exports then read from there.
     fn age_policy(&self, consensus: &Consensus) -> PrunePolicy {
         let (policy, always) = (self.retention_policy(consensus), WallMs::default());
-        let (phase, after) =
-            consensus.read(|state| (state.usage_store().progress.phase, state.usage_store().progress.published));
+        let (phase, after) = consensus
+            .read(|state| (state.usage_store().progress.phase, state.usage_store().progress.published));
         let after = match phase {
             StorePhase::Embedded | StorePhase::Requested => return policy,
             StorePhase::Migrating => policy.unexported.map_or(after, |held| held.after.min(after)),

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use base::{Backoff, Mono};
 use central_core::usage_store::{StagedRange, StorePhase, StoreProgress, UsageStoreCommand};
-use usage_store::{Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal, RevisionRange};
+use usage_store::{
+    Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal, RevisionRange,
+};
 
 use super::rows::{dimension_columns, put_receipt};
 use super::schema::Table;
@@ -157,8 +159,8 @@ impl Publisher {
         self.check_gaps(progress)?;
         let limits = ExportLimits { receipts: STEP_RECEIPTS, bytes: usize::MAX };
         let batch = self.usage.query_now(move |view| view.export_batch(after, None, limits)).await?;
-// A repair may have replaced the file meanwhile.
-self.check_gaps(progress)?;
+        // A repair may have replaced the file meanwhile.
+        self.check_gaps(progress)?;
         Ok(ExportBatch {
             upto: if batch.receipts.len() < STEP_RECEIPTS { u64::MAX } else { batch.upto },
             ..batch
@@ -168,12 +170,14 @@ self.check_gaps(progress)?;
     /// ClickHouse does not record gaps, so publishing passes one only if an operator has accepted its loss.
     fn check_gaps(&self, progress: &StoreProgress) -> Result<(), UsageError> {
         let is_unpublished = |gap: &RevisionRange| {
-            usage_store::last_position(gap.upto) > progress.published && gap.after < usage_store::entry(progress.logged_head)
+            usage_store::last_position(gap.upto) > progress.published
+                && gap.after < usage_store::entry(progress.logged_head)
         };
         if let Some(gap) = self.usage.awaited().into_iter().find(is_unpublished) {
             return Err(UsageError::Incomplete(gap.entries()));
         }
-        let lost = self.usage.unaccepted(&self.consensus).into_iter().map(|gap| gap.entries).find(is_unpublished);
+        let lost =
+            self.usage.unaccepted(&self.consensus).into_iter().map(|gap| gap.entries).find(is_unpublished);
         lost.map_or(Ok(()), |gap| Err(UsageError::Lost(gap.entries())))
     }
 

@@ -149,7 +149,8 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
 
 #[tokio::test]
 #[ignore = "needs a ClickHouse server"]
-async fn at_clickhouse_staged_and_logged_receipts_are_published_in_order_once_and_their_totals_outlive_them() {
+async fn at_clickhouse_staged_and_logged_receipts_are_published_in_order_once_and_their_totals_outlive_them()
+{
     let node = TestNode::start(&server(), None).await;
     node.log(node.batch(0..10)).await;
     node.publish().await.unwrap();
