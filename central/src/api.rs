@@ -30,8 +30,10 @@ mod sign_in;
 mod spend;
 mod storage;
 mod usage;
+mod usage_store;
 mod verification;
 
+pub use self::usage_store::{MigrationState, UsageStoreKind, UsageStoreResponse};
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
 pub use cache::{CacheEdgeRow, CacheResponse, PurgeCacheRequest};

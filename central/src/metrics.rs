@@ -221,11 +221,10 @@ impl NodeMetrics {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
         self.sample_usage(usage, consensus);
         self.sample_keys(egress);
+        let exported = shipped.as_ref().map(|status| status.borrow().clone()).unwrap_or_default();
+        self.sample_export(&exported.plus(usage.clickhouse_status(consensus)));
         self.sample_clocks(consensus);
         self.handles.unreachable_providers.set(signed(egress.connect_errors().len() as u64));
-        if let Some(shipped) = shipped {
-            self.sample_export(&shipped.borrow());
-        }
         let status = consensus.status();
         self.leader(&status);
         self.handles.term.set(signed(status.term));

@@ -54,6 +54,7 @@ mod rewind;
 mod rolling;
 mod rows;
 mod share;
+mod staged;
 mod utilization;
 mod versions;
 

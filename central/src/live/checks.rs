@@ -13,6 +13,7 @@ use usage_store::{Dimension, UsageFilter, UsageQuery};
 use wire::catalog::{BudgetScope, Catalog, Window};
 
 use super::{LiveFilter, LiveView};
+use crate::usage::Freshness;
 use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
@@ -105,7 +106,7 @@ impl LiveView {
         }
     }
 
-    /// Reads this node's own usage store, which needs no majority. `None` if the store fails.
+    /// Needs no majority. `None` if the store fails.
     pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
         let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
@@ -113,11 +114,11 @@ impl LiveView {
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
         let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
-        let period = query.filter.period();
-        let totals = self.usage.query_now(move |view| view.totals(&query)).await;
+        let usage = self.usage.queries(&self.status.consensus, Freshness::Now).during(query.filter.period());
+        let totals = usage.totals(query).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
-        Some(SpendSample { at, cost, is_partial: self.usage.missing_in(period) > 0 })
+        Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
 }
 

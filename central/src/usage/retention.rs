@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::WallMs;
+use central_core::usage_store::StorePhase;
 use futures_util::future::join_all;
 use usage_store::{BackfillCursor, BackfillPage, PrunePolicy, RevisionRange, UnexportedReceipts};
 
@@ -70,7 +71,21 @@ impl UsageService {
         join_all(steps).await.pop() == Some(Ok(true))
     }
 
+    /// Keeps, at any age, what ClickHouse lacks as the store. Exports then read from there.
     fn age_policy(&self, consensus: &Consensus) -> PrunePolicy {
+        let (policy, always) = (self.retention_policy(consensus), WallMs::default());
+        let (phase, after) = consensus
+            .read(|state| (state.usage_store().progress.phase, state.usage_store().progress.published));
+        let after = match phase {
+            StorePhase::Embedded | StorePhase::Requested => return policy,
+            StorePhase::Migrating => policy.unexported.map_or(after, |held| held.after.min(after)),
+            StorePhase::ClickHouse => after,
+        };
+        PrunePolicy { unexported: Some(UnexportedReceipts { after, from: always }), ..policy }
+    }
+
+    /// The configured retention, which applies to either store.
+    pub(super) fn retention_policy(&self, consensus: &Consensus) -> PrunePolicy {
         // Use the earlier clock, so that a fast one, here or at a leader, cannot cause early pruning.
         let now = self.host.retention_wall().min(consensus.read(|state| state.ledger().now()));
         let positions = consensus.read(|state| (state.shipment().after, state.events().kafka_position));

@@ -37,7 +37,7 @@ pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry, last_posit
 pub use gaps::{ReceiptGap, TimeRange};
 pub use listing::{ListingCursor, ReceiptPage, ReceiptQuery};
 pub use prune::{PrunePolicy, UnexportedReceipts};
-pub use query::{GroupTotal, TotalsPage, UsageFilter, UsageQuery};
+pub use query::{GroupTotal, MAX_GROUPS, TotalsPage, UsageFilter, UsageQuery, page};
 pub use search::{MatchCounts, ReceiptMatches, ReceiptSearch, SearchCondition, SearchTerm};
 pub use size::StoreSize;
 pub use spend::{PeriodTotals, SpendGroup, SpendPage, SpendQuery};

@@ -35,6 +35,7 @@ pub(crate) mod route;
 pub(crate) mod status;
 pub(crate) mod storage;
 mod usage;
+pub(crate) mod usage_store;
 pub(crate) mod whoami;
 
 use std::future::Future;

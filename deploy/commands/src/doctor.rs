@@ -7,6 +7,7 @@ mod machine;
 mod replicas;
 mod storage;
 mod targets;
+mod usage_store;
 
 use crate::args::Doctor;
 use crate::failure::{CliError, CliResult, ExitReason};

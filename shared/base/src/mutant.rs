@@ -47,6 +47,10 @@ mutants! {
     SlowClocksBelieved,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
+    /// A repeated step of publishing adds its receipts to ClickHouse's totals again.
+    PublishedTwice,
+    /// The totals of a batch are committed although its insert into ClickHouse failed.
+    StagedWithoutInsert,
     /// Central acknowledges receipts that no usage store can write, and discards them.
     UnwrittenReceiptsDropped,
     /// A crashed edge's possible spending beyond its receipts is not charged.

@@ -192,7 +192,7 @@ impl From<UsageError> for AdminError {
             UsageError::Lost(_) => Self::unavailable(format!(
                 "{error}; query another period, use partial=true, or run `portolan storage accept-gaps`"
             )),
-            UsageError::Read(_) | UsageError::Store(_) | UsageError::Stopping => {
+            UsageError::ClickHouse(_) | UsageError::Read(_) | UsageError::Store(_) | UsageError::Stopping => {
                 Self::unavailable(error.to_string())
             }
         }
