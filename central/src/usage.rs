@@ -4,18 +4,25 @@
 //! store in batches. The store tracks the gaps left by a snapshot install or by its own failure, and fills them from
 //! other nodes' stores ([`backfill`]). A query result includes every receipt that was acknowledged before the query, or
 //! the query fails with the reason.
+//!
+//! A mesh can keep its usage in ClickHouse instead ([`clickhouse_store`]). Readers reach either store through [`queries`].
 
 mod backfill;
 pub(crate) mod clickhouse;
+mod clickhouse_store;
 mod gaps;
 pub(crate) mod kafka;
 pub(crate) mod members;
+mod queries;
 mod retention;
 mod space;
 mod writer;
 
-pub use clickhouse::ClickHouseConfig;
+pub use clickhouse::{ClickHouseConfig, StoreConfig};
+pub(crate) use clickhouse_store::ClickHouseStore;
+pub use clickhouse_store::create_statements;
 pub use kafka::{KafkaConfig, KafkaLogin, SaslMechanism};
+pub(crate) use queries::Freshness;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -97,6 +104,9 @@ pub enum UsageError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] UsageStoreError),
+    /// ClickHouse is the store, and cannot be used.
+    #[error("{0}")]
+    ClickHouse(String),
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
@@ -120,6 +130,7 @@ pub struct UsageService {
     queue: Arc<FeedQueue>,
     status: watch::Receiver<UsageStoreStatus>,
     retention: UsageRetention,
+    clickhouse: Option<Arc<ClickHouseStore>>,
     pruning_resumes: Arc<Lock<Mono>>,
 }
 
@@ -168,7 +179,15 @@ impl UsageService {
         let writing = host.spawn("usage-write", writer.run(commands)).abort_on_drop();
         let (feed, status) = (ReceiptFeed::new(Arc::clone(&queue)), queue.status.subscribe());
         (
-            Self { host: host.clone(), handle, queue, status, retention, pruning_resumes: Arc::default() },
+            Self {
+                host: host.clone(),
+                handle,
+                queue,
+                status,
+                retention,
+                clickhouse: None,
+                pruning_resumes: Arc::default(),
+            },
             feed,
             writing,
         )

@@ -33,6 +33,7 @@ pub(crate) mod route;
 mod serve;
 pub(crate) mod storage;
 mod usage;
+pub(crate) mod usage_store;
 mod validate;
 mod verify;
 
@@ -244,6 +245,11 @@ pub(crate) enum Command {
     Requests {
         #[command(subcommand)]
         command: requests::RequestsCommand,
+    },
+    /// Show where usage is stored, or move it to ClickHouse
+    UsageStore {
+        #[command(subcommand)]
+        command: usage_store::UsageStoreCommand,
     },
     /// Show or purge the edges' response caches
     Cache {

@@ -18,6 +18,7 @@ use crate::admin::http::extract::QueryParams;
 use crate::admin::http::routes::Routes;
 use crate::admin::{ActorExtension, SharedState, currency};
 use crate::api;
+use crate::usage::Freshness;
 
 /// Default and maximum number of rows per page.
 const ROW_LIMITS: (usize, usize) = (50, 1_000);
@@ -62,16 +63,15 @@ async fn spend(
     if is_csv {
         (query.ranks, query.charted) = (0..usize::MAX, 0);
     }
-    let asked = query.clone();
+    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(partial));
     let start = |hour: u64| Some(WallMs::from_millis(hour.saturating_mul(HOUR_MS)));
     let period = (start(query.hours.start), start(query.hours.end));
-    let page =
-        admin.usage.query_period(&admin.consensus, partial, period, move |view| view.spend(&asked)).await?;
+    let page = usage.during(period).spend(query.clone()).await?;
     let kept_from = page.kept_from.unwrap_or_default().max(admin.usage.hours_kept_from(now));
     let shown = admin.consensus.read(|state| state.events().currency.clone());
     // The report compares with the period before.
     let earlier = start(query.hours.start.saturating_mul(2).saturating_sub(query.hours.end));
-    let missing_entries = admin.usage.missing_in((earlier, period.1));
+    let missing_entries = usage.during((earlier, period.1)).missing_entries();
     admin
         .compute(move || {
             let currency = shown.as_ref().map(currency::row);
