@@ -12,8 +12,8 @@ use tokio::sync::Mutex;
 
 const FILE: &str = "reserve";
 const MIB: u64 = 1 << 20;
-/// The reserve apart from snapshots: one segment of the log, and as much again for unwritten receipts and audit records.
-const BASE_BYTES: u64 = 64 * MIB;
+/// The reserve apart from snapshots: two segments of the log, and 32 MiB for unwritten receipts and audit records.
+const BASE_BYTES: u64 = 96 * MIB;
 /// The free space that a growing reserve leaves, so that the usage store can still be pruned.
 const SLACK_BYTES: u64 = 32 * MIB;
 /// How long released space is left to the writer that asked for it.

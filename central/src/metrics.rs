@@ -231,6 +231,8 @@ impl NodeMetrics {
         self.handles.is_leader.set(i64::from(status.leader == Some(status.id)));
         self.handles.committed.set(signed(status.committed.0));
         self.handles.applied.set(signed(status.applied.0));
+        let applied_bytes = &self.handles.applied_bytes;
+        applied_bytes.inc_by(consensus.applied_bytes().saturating_sub(applied_bytes.get()));
         self.handles.log_entries.set(signed(status.last.0.saturating_sub(status.purged.0)));
         self.handles.sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
         self.epoch(consensus.read(ReplicatedState::epoch));

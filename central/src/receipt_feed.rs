@@ -12,7 +12,6 @@ pub(crate) use saved::PENDING_FILE;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::disk::DiskOutlook;
@@ -125,7 +124,6 @@ pub(crate) struct FeedQueue {
     /// Notified when `others` is used, so that only a leader with traffic refreshes it.
     pub(crate) others_used: Notify,
     saved: Mutex<SavedFile>,
-    applied: AtomicU64,
 }
 
 /// The sink for applied receipts. The default discards them. Cheap to clone.
@@ -141,7 +139,6 @@ impl ReceiptFeed {
     pub(crate) fn effects(&self, revision: Revision, taken: WallMs, effects: &[StateEffect]) {
         let Some(queue) = &self.0 else { return };
         let Some(receipts) = receipts(effects) else { return };
-        queue.applied.fetch_add(receipts.len() as u64, Ordering::Relaxed);
         let mut pending = queue.pending.lock();
         pending.push(EntryReceipts { revision, taken, receipts });
         if pending.count() >= MAX_BATCH {
@@ -173,11 +170,6 @@ impl ReceiptFeed {
             || (!(is_working && is_busy) && queue.others.lock().admit(is_working))
     }
 
-    /// The number of receipts that were applied since the node started.
-    pub(crate) fn applied(&self) -> u64 {
-        self.0.as_ref().map_or(0, |queue| queue.applied.load(Ordering::Relaxed))
-    }
-
     /// The disk space that the store leaves to the log.
     pub(crate) fn reserve(&self) -> Option<Arc<DiskReserve>> {
         self.0.as_ref().map(|queue| Arc::clone(&queue.reserve))
@@ -197,7 +189,6 @@ impl FeedQueue {
             others: Lock::default(),
             others_used: Notify::new(),
             saved: Mutex::new(SavedFile::Unread),
-            applied: AtomicU64::new(0),
         }
     }
 

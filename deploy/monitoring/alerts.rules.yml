@@ -361,12 +361,26 @@ groups:
           summary: '{{ $labels.instance }} holds {{ $value | humanize }} receipts that central has not applied'
           runbook: docs/operate/monitoring.md#portolanreceiptsbacklog
       - alert: PortolanUsageStoreFailing
-        expr: portolan_usage_failing == 1
+        expr: portolan_usage_failing == 1 or portolan_usage_refusing == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot write its usage store'
           runbook: docs/operate/monitoring.md#portolanusagestorefailing
+      - alert: PortolanDiskFilling
+        expr: portolan_disk_full_in_days < 7
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} will be full in {{ $value | printf "%.1f" }} days'
+          runbook: docs/operate/monitoring.md#portolandiskfilling
+      - alert: PortolanReceiptsLost
+        expr: max(portolan_usage_lost_entries) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No central node has the receipts of some period
+          runbook: docs/operate/monitoring.md#portolanreceiptslost
       - alert: PortolanReceiptExportFailing
         expr: max(portolan_kafka_failing) == 1 or max(portolan_clickhouse_failing) == 1
         for: 15m

@@ -568,6 +568,22 @@ tests:
           - {labels: '{alertname="PortolanReceiptExportFailing"}', value: 1}
           - {labels: '{alertname="PortolanWebhookBacklog", webhook="chat"}', value: 1}
 
+  - name: a disk fills, another is nearly full, and receipts are lost
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_disk_full_in_days{instance="e1"}', values: 5x60}
+      - {series: 'portolan_disk_full_in_days{instance="e2"}', values: 3650x30 1x5 3650x25}
+      - {series: 'portolan_usage_refusing{instance="c1"}', values: 1x60}
+      - {series: 'portolan_usage_lost_entries{instance="c1"}', values: 9x60}
+    promql_expr_test:
+      - eval_time: 35m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanDiskFilling", instance="e1"}', value: 1}
+          - {labels: '{alertname="PortolanUsageStoreFailing", instance="c1"}', value: 1}
+          - {labels: '{alertname="PortolanReceiptsLost"}', value: 1}
+
   - name: a guard and an MCP server fail
     interval: 1m
     input_series:

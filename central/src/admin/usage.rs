@@ -170,7 +170,7 @@ pub(super) async fn receipts(
     let usage = admin
         .usage
         .queries(&admin.consensus, Freshness::partial_if(params.partial))
-        .during(listing.filter.period());
+        .during(request.map_or_else(|| listing.filter.period(), period_of));
     let (mut receipts, next) = match request {
         Some(request) => (usage.receipts_of(request, listing.limit).await?, None),
         None => usage.list(listing).await.map(|listed| (listed.receipts, listed.next))?,
@@ -187,6 +187,12 @@ pub(super) async fn receipts(
             .collect(),
         next: next.map(|cursor| format!("{}.{}", cursor.at.as_millis(), cursor.place)),
     }))
+}
+
+/// The day from a request's start, which its id contains.
+fn period_of(request: RequestId) -> usage_store::TimeRange {
+    let start = u64::try_from(request.0 >> 80).unwrap_or_default();
+    (Some(WallMs::from_millis(start)), Some(WallMs::from_millis(start + DAY_MS)))
 }
 
 impl UsageParams {

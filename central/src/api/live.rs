@@ -298,6 +298,8 @@ pub enum AttentionKind {
     VaultFailing,
     /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
     Replica,
+    /// A central node's usage store takes no receipts, or receipts are lost. The subject is that node.
+    Storage,
 }
 
 /// A problem that needs an operator.

@@ -23,8 +23,8 @@ const MAX_UNCOMMITTED: usize = 3 * COMMAND_RECEIPTS;
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which waiting receipts look at the stores and the ledger again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Applied receipts after which the log is compacted, about 16 MB. Raft itself only counts entries.
-const COMPACT_AFTER: u64 = 131_072;
+/// Bytes of applied entries after which the log is compacted. Raft itself only counts entries.
+const COMPACT_AFTER: u64 = 12 << 20;
 const COMPACT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The receipts that the leader has admitted and not yet applied.
@@ -119,7 +119,7 @@ impl Consensus {
     }
 
     /// Bounds the log, which is also in memory, when its entries are large. One period stays for slow followers.
-    pub(super) async fn compact_by_receipts(self) {
+    pub(super) async fn compact_by_size(self) {
         let (mut counted, mut previous) = (0, Revision(0));
         loop {
             tokio::select! {
@@ -127,7 +127,7 @@ impl Consensus {
                 _why = self.stopped() => return,
                 () = self.host().sleep(COMPACT_CHECK_INTERVAL) => {}
             }
-            let applied = self.shared.options.feed.applied();
+            let applied = self.applied_bytes();
             if applied.saturating_sub(counted) >= COMPACT_AFTER {
                 // Both fail only if Raft has stopped.
                 drop(self.raft().trigger().purge_log(previous.0).await);

@@ -50,9 +50,17 @@ pub(crate) struct AppliedState {
     pub(crate) state: ReplicatedState,
     last: Option<LogId>,
     membership: StoredMembership,
+    /// The size of the entries that this process has applied, in bytes.
+    log_bytes: u64,
 }
 
 impl super::Consensus {
+    /// The size of the entries that this process has applied, in bytes.
+    #[must_use]
+    pub fn applied_bytes(&self) -> u64 {
+        self.shared.current.lock().log_bytes
+    }
+
     /// Like [`Self::read`], and also returns the exact log position of the state that was read.
     pub(crate) fn read_stamped<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> (base::Stamp, T) {
         let current = self.shared.current.lock();
@@ -140,7 +148,8 @@ impl CentralStateMachine {
         let (meta, state) = decoded.map_err(|bad| io::Error::new(io::ErrorKind::InvalidData, bad))?;
         let last = meta.last_log_id;
         self.clock.observe(state.clock(), self.host.now());
-        let next = AppliedState { state, last, membership: meta.last_membership.clone() };
+        let log_bytes = self.current.lock().log_bytes;
+        let next = AppliedState { state, last, membership: meta.last_membership.clone(), log_bytes };
         let old = std::mem::replace(&mut *self.current.lock(), next);
         self.discard(old.state).await;
         self.saved = Some(meta);
@@ -164,6 +173,7 @@ impl CentralStateMachine {
         })?;
         self.clock.observe(entry.clock, self.host.now());
         self.pacing.lock().applied(proposal.len());
+        self.current.lock().log_bytes += proposal.len() as u64;
         let revision = Revision(log_id.index);
         let at = entry.at;
         let applied = if entry.command.is_slow() {

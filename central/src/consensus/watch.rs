@@ -23,7 +23,7 @@ pub(super) fn start(member: &Consensus) {
     drop(member.host().spawn("raft-links", member.clone().maintain_links()));
     drop(member.host().spawn("raft-walls", member.clone().sync_cluster_clock()));
     drop(member.host().spawn("raft-audit", member.clone().maintain_audit_store()));
-    drop(member.host().spawn("raft-compact", member.clone().compact_by_receipts()));
+    drop(member.host().spawn("raft-compact", member.clone().compact_by_size()));
     drop(member.host().spawn("raft-elect", member.clone().run_election_timer()));
 }
 

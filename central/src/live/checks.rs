@@ -44,7 +44,7 @@ pub(super) struct CheckResults {
 pub(super) struct MemberCheck {
     pub(super) at: Mono,
     pub(super) reachable: BTreeMap<Name, bool>,
-    pub(super) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
+    pub(super) problems: BTreeMap<Name, Vec<api::api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(super) suspended_keys: Vec<api::KeyRow>,
 }
@@ -84,7 +84,11 @@ impl LiveView {
         if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
             return;
         }
-        let (members, mut suspended_keys) = self.status.members_and_keys().await;
+        let ((mut members, mut suspended_keys), mut storage) =
+            futures_util::future::join(self.status.members_and_keys(), self.storage_problems()).await;
+        for member in &mut members {
+            member.problems.extend(storage.remove(&member.name));
+        }
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
         });
@@ -92,6 +96,28 @@ impl LiveView {
         let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
         let check = MemberCheck { at: self.host.now(), reachable, problems, suspended_keys };
         self.checks.results.lock().members = Some(Arc::new(check));
+    }
+
+    /// The members whose usage store takes no receipts, and this one if receipts are lost.
+    async fn storage_problems(&self) -> BTreeMap<Name, api::MemberProblem> {
+        let raft = self.status.consensus.status();
+        let reports = self.usage.reports(&self.status.links, &raft.members).await;
+        let has_loss = !self.usage.unaccepted(&self.status.consensus).is_empty();
+        let problems = raft.members.into_iter().zip(reports).filter_map(|(member, report)| {
+            let (message, fix) = match report?.refusal {
+                Some(why) => (
+                    format!("The usage store of {} takes no receipts: {why}", member.node.name),
+                    "Add or free disk space. Receipts wait at the edges until a majority of stores takes them.",
+                ),
+                None if has_loss && member.id == raft.id => (
+                    "Some receipts are lost, so reports of their period fail".to_owned(),
+                    "See `portolan storage show`, then run `portolan storage accept-gaps`.",
+                ),
+                None => return None,
+            };
+            Some((member.node.name, MemberProblem { kind: api::AttentionKind::Storage, message, fix: fix.to_owned() }))
+        });
+        problems.collect()
     }
 
     async fn check_budgets(&self) {

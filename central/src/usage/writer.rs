@@ -16,7 +16,7 @@ use crate::receipt_feed::{FeedError, FeedQueue, MAX_BATCH, PENDING_FILE, WriterC
 /// Interval between writes and retries. Each transaction rewrites its pages of every index, and no acknowledgement or
 /// query waits for this.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long after a repair readers may still report damage of the old file.
+/// The least time between two repairs. Readers may still report damage of the old file.
 const REPAIR_PAUSE: Duration = Duration::from_secs(60);
 
 /// Writes queued receipts to the usage store in batches.
@@ -183,8 +183,8 @@ impl UsageWriter {
             tracing::error!(%error, "the usage store cannot be written; without a majority of stores, receipts wait at the edges");
         }
         self.queue.status.send_modify(|status| status.failing = Some(error.to_string()));
-        if matches!(error, UsageStoreError::Damaged(_)) && self.handle.location != StoreLocation::Memory {
-            self.queue.status.send_modify(|status| (status.is_open, status.is_salvaged) = (false, false));
+        let may_repair = self.handle.location != StoreLocation::Memory && self.host.now() >= self.next_repair;
+        if may_repair && matches!(error, UsageStoreError::Damaged(_)) {
             self.next_repair = self.host.now() + REPAIR_PAUSE;
             if let Err(error) = self.set_aside().await {
                 tracing::error!(%error, "a damaged usage store could not be set aside");
@@ -194,20 +194,29 @@ impl UsageWriter {
 
     /// Renames a corrupt store, so that a new one can be created and backfilled.
     async fn set_aside(&self) -> io::Result<()> {
-        let (closing, disk, dir) = (self.handle.clone(), self.host.disk(), &self.queue.dir);
+        let (closing, before) = (self.handle.clone(), self.queue.status.borrow().clone());
+        self.queue.status.send_modify(|status| (status.is_open, status.is_salvaged) = (false, false));
         let _closed = self.host.compute(move || drop(closing.store.lock().take())).await;
-        remove_damaged(&self.host, &self.queue).await;
+        if before.is_open && before.gaps.is_empty() {
+            remove_damaged(&self.host, &self.queue).await;
+        }
+        // After an unfinished repair, the earlier file may have the only copy of some receipts.
+        self.rename(DAMAGED_FILE, &format!("{DAMAGED_FILE}.{}", self.host.wall().as_millis())).await?;
+        self.rename(FILE, DAMAGED_FILE).await?;
+        tracing::error!(file = %self.queue.dir.join(DAMAGED_FILE).display(), "a damaged usage store was set aside");
+        self.create_file().await;
+        Ok(())
+    }
+
+    /// Renames the files of a database, as far as they exist.
+    async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         for suffix in SQLITE_SUFFIXES {
-            match disk
-                .rename(&dir.join(format!("{FILE}{suffix}")), &dir.join(format!("{DAMAGED_FILE}{suffix}")))
-                .await
-            {
+            let [from, to] = [from, to].map(|name| self.queue.dir.join(format!("{name}{suffix}")));
+            match self.host.disk().rename(&from, &to).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
             }
         }
-        tracing::error!(file = %dir.join(DAMAGED_FILE).display(), "a damaged usage store was set aside");
-        self.create_file().await;
         Ok(())
     }
 

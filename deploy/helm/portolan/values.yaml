@@ -45,6 +45,7 @@ central:
     annotations: {}
     loadBalancerSourceRanges: []
   storage:
+    # The usage store takes up to 70 % of it, and then deletes its oldest receipts; their hourly totals stay.
     size: 20Gi
     className: ""
   resources:

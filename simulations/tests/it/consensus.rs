@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use base::{Mono, Name, NodeId, Role};
 use central::consensus::{Consensus, ConsensusOptions, ProposeError, StorageState};
+use central::receipt_feed::ReceiptFeed;
+use central::usage::{UsageRetention, UsageService};
 use central_core::{Command, CommandReply, Registration, ReplicatedState};
 use mesh::{ConnectionPurpose, MeshEndpoint, NodeCredentials};
 use runtime::{Host, Lock};
@@ -139,6 +141,31 @@ fn full_disks_stop_acknowledging_say_so_and_lose_nothing() {
 
 #[test]
 #[ignore = "long; `.ci/full slow` runs it"]
+fn a_log_on_full_disks_takes_more_than_its_reserve_holds() {
+    check(3, |cluster| async move {
+        cluster.world.sleep(2 * SECOND).await;
+        cluster.history.lock().has_reserve = true;
+        for machine in &cluster.machines {
+            machine.crash();
+        }
+        cluster.start_all();
+        cluster.world.sleep(3 * SECOND).await;
+        for machine in &cluster.machines {
+            let used = machine.disk_used();
+            machine.disk_faults(|faults| faults.capacity = Some(used));
+        }
+        cluster.history.lock().bulky = true;
+        while cluster.running.lock()[&0].applied_bytes() < 140 << 20 {
+            assert_eq!(cluster.storage_states(), vec![StorageState::Good; 3]);
+            assert!(cluster.world.now() < Mono::ZERO + 300 * SECOND, "the log has stopped");
+            cluster.world.sleep(100 * MS).await;
+        }
+        cluster.history.lock().bulky = false;
+    });
+}
+
+#[test]
+#[ignore = "long; `.ci/full slow` runs it"]
 fn a_run_with_every_fault_repeats_byte_for_byte() {
     let scenario = |world: World| async move {
         let cluster = Cluster::new(world).await;
@@ -191,6 +218,8 @@ struct WriteHistory {
     refused_full: u64,
     /// Every fifth write is accompanied by a large one that replaces the one before.
     bulky: bool,
+    /// Members start with a usage store, and so with reserved space.
+    has_reserve: bool,
     /// From a leader's death to the next new acknowledgement.
     gaps: Vec<Duration>,
 }
@@ -244,13 +273,21 @@ impl Cluster {
     fn start(&self, at: usize) {
         self.running.lock().remove(&at);
         let host = self.machines[at].start();
+        let feed = if self.history.lock().has_reserve {
+            let (_usage, feed, writing) =
+                UsageService::start(&host, Path::new("/central"), UsageRetention::default());
+            drop(host.spawn("usage", writing));
+            feed
+        } else {
+            ReceiptFeed::default()
+        };
         let member = ConsensusOptions {
             id: NodeId(at as u64 + 1),
             dir: "/central".into(),
             round_trip: 40 * MS,
             initial_members: self.members.clone(),
             request_timeout: 2 * SECOND,
-            feed: central::receipt_feed::ReceiptFeed::default(),
+            feed,
         };
         let running = Arc::clone(&self.running);
         drop(host.spawn(

@@ -51,6 +51,7 @@ metrics! {
         pub is_leader: Gauge = "portolan_raft_is_leader", "1 on the leader, 0 elsewhere";
         pub committed: Gauge = "portolan_raft_committed_index", "Index of the last committed log entry";
         pub applied: Gauge = "portolan_raft_applied_index", "Index of the last applied log entry";
+        pub applied_bytes: Counter = "portolan_raft_applied_bytes", "Size of the applied log entries, in bytes";
         pub log_entries: Gauge = "portolan_raft_log_entries", "Entries in the log that are not purged";
         relay_shed: Counter[queue] = "portolan_relay_shed",
             "Relayed calls that a queue dropped, by queue (server: waiting for a provider's key; cpu: for the \

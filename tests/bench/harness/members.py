@@ -1,0 +1,58 @@
+"""Central nodes with further settings, and what they tell of themselves."""
+
+import re
+import signal
+import tomllib
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+
+from .cluster import Cluster, Json, Node, wait_for
+
+
+def settings(node: Node) -> Json:
+    """The node's configuration file."""
+    return tomllib.loads(Path(node.config).read_text())
+
+
+def data_dir(node: Node) -> Path:
+    """The node's data directory."""
+    return Path(node.config).parent / str(settings(node)["data"])
+
+
+def metric(node: Node, name: str) -> float:
+    """The value of a metric without labels."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    url = node.url or f"http://{settings(node)['metrics']['listen']}"
+    with opener.open(f"{url}/metrics", timeout=10) as page:
+        found = re.search(rf"^{name} (\S+)$", page.read().decode(), re.MULTILINE)
+    if not found:
+        raise RuntimeError(f"{node.name} has no metric {name}")
+    return float(found[1])
+
+
+def leader(cluster: Cluster) -> Node:
+    """Waits until central serves reads, and returns its leader."""
+    wait_for("a leader", lambda: cluster.run("epochs").returncode == 0, poll_s=0.5)
+    return cluster.nodes[cluster.query("status")["leader"]]
+
+
+def restart_members(cluster: Cluster, tables: str = "", prepare: Callable[[Node], object] | None = None) -> None:
+    """Restarts each central node with more TOML tables, and calls `prepare` while it is stopped."""
+    for node in cluster.with_role("central"):
+        cluster.stop(node, signal.SIGTERM)
+        with Path(node.config).open("a") as file:
+            file.write(f"\n{tables}\n")
+        if prepare:
+            prepare(node)
+        cluster.start(node)
+    leader(cluster)
+
+
+def reported_calls(cluster: Cluster) -> int | None:
+    """The requests in the usage report; None if there is no complete report."""
+    try:
+        report = cluster.query("usage", "--by", "kind")
+    except RuntimeError:
+        return None
+    return None if report["missing_entries"] else sum(row["calls"] for row in report["rows"])
