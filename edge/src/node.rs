@@ -14,6 +14,7 @@ mod placement;
 mod queries;
 mod readiness;
 mod sealed_file;
+mod siblings;
 mod start_gate;
 mod traces;
 pub(crate) mod upstreams;

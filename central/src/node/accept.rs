@@ -170,6 +170,7 @@ impl MeshAcceptor {
             | StreamPurpose::Feedback(_)
             | StreamPurpose::Verification(_)
             | StreamPurpose::Playground(_)
+            | StreamPurpose::Sibling(_)
             | StreamPurpose::Health => Ok(()),
         }
     }
@@ -239,6 +240,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Feedback(_)
         | StreamPurpose::Verification(_)
         | StreamPurpose::Playground(_)
+        | StreamPurpose::Sibling(_)
         | StreamPurpose::Health => false,
     }
 }

@@ -180,6 +180,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             }
             StreamPurpose::Playground(_) => server.spawn_playground(&connection, (sender, receiver)).await,
             StreamPurpose::Limits(_) => drop(host.spawn("limits", share(&edge, &origin, (sender, receiver)))),
+            StreamPurpose::Sibling(_) => super::siblings::spawn(edge, &origin, (sender, receiver)),
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
                 drop(host.spawn("refusal", serve_refusal(edge, origin, sender, receiver)));

@@ -2,7 +2,7 @@
 //!
 //! [`EdgeCache::look_up`] runs after authentication, guardrails and routing rules, and before tokens are counted. A hit passes the
 //! caller's request limits and needs no budget. A miss gets a [`CacheSlot`], through which identical requests share its
-//! upstream call. Entries stay in the memory of the edge that received the request.
+//! upstream call. Entries stay in the memory of the edge that received the request, and of siblings that copy them.
 
 mod directives;
 mod key;
@@ -12,6 +12,7 @@ mod replay;
 mod reshape;
 mod response;
 mod shared_body;
+mod siblings;
 mod slot;
 mod store;
 
@@ -30,6 +31,7 @@ use wire::edge_query::{CacheCounts, RouteCacheCounts};
 use crate::ingress::ResponseBody;
 use crate::pipeline::admission::Admission;
 use crate::pipeline::context::NodeContext;
+use crate::pipeline::dispatch::Dispatcher;
 use crate::pipeline::routing::Router;
 pub(crate) use key::stale_digest;
 pub(crate) use lookup::CacheLookup;
@@ -50,6 +52,7 @@ pub(crate) struct EdgeCache {
     node: Arc<NodeContext>,
     router: Arc<Router>,
     admission: Arc<Admission>,
+    dispatcher: Arc<Dispatcher>,
     state: Lock<CacheState>,
     streaming: MemoryBudget,
 }
@@ -90,13 +93,19 @@ fn stores_responses(route: &Route) -> bool {
 }
 
 impl EdgeCache {
-    pub(crate) fn new(node: &Arc<NodeContext>, router: &Arc<Router>, admission: &Arc<Admission>) -> Self {
+    pub(crate) fn new(
+        node: &Arc<NodeContext>,
+        router: &Arc<Router>,
+        admission: &Arc<Admission>,
+        dispatcher: &Arc<Dispatcher>,
+    ) -> Self {
         let limits = &node.limits;
         let store = CacheStore::new(limits.cache_bytes, limits.cache_tenant_bytes);
         Self {
             node: Arc::clone(node),
             router: Arc::clone(router),
             admission: Arc::clone(admission),
+            dispatcher: Arc::clone(dispatcher),
             state: Lock::new(CacheState { store, in_flight: BTreeMap::new() }),
             streaming: MemoryBudget::new(MAX_STREAMING_BYTES),
         }

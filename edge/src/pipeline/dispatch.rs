@@ -22,6 +22,7 @@ mod pool_sync;
 mod preview;
 mod quotes;
 mod relays;
+pub(crate) mod siblings;
 mod single;
 
 use std::sync::Arc;

@@ -46,6 +46,9 @@ pub(crate) async fn fall_back(
     if state.view().is_some_and(|open| open.is_caller_timeout(code, edge.host.now())) {
         return Err(rejection.into());
     }
+    if let Some(slot) = slot {
+        Box::pin(slot.fetch_stale()).await;
+    }
     let stale = state
         .view()
         .filter(|open| !open.may_have_sent_headers())

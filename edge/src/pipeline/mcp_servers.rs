@@ -131,6 +131,13 @@ impl McpServers {
         self.states.lock().get(server).cloned()
     }
 
+    /// A user's session with `server`, for another edge.
+    pub(crate) fn export_session(&self, server: &str, user: &shared_sessions::SessionUser) -> Option<String> {
+        let states = self.states.lock();
+        let (name, state) = states.iter().find(|(name, _state)| name.as_str() == server)?;
+        state.sessions.peek(user)?.export(name)
+    }
+
     pub(crate) fn is_up(&self, server: &ServerName) -> bool {
         self.state(server).is_some_and(|state| state.last_fetch.borrow().is_up)
     }

@@ -94,7 +94,7 @@ impl Edge {
             responses: ResponseStore::start(&node, config, links, reply_memory, stop.clone()),
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
             idempotency: IdempotencyStore::start(&node, claims, stop.clone()),
-            cache: Arc::new(EdgeCache::new(&node, &router, &admission)),
+            cache: Arc::new(EdgeCache::new(&node, &router, &admission, &dispatcher)),
             shadows: Arc::new(ShadowSender::new(&node, &router, &admission, &dispatcher, &settlement)),
             mcp: Arc::new(McpServers::new(&node, &dispatcher)),
             node,

@@ -94,6 +94,21 @@ impl ClientSession {
     }
 }
 
+impl ServerConnection {
+    /// The session in a form for another node; `None` if there is none.
+    #[must_use]
+    pub fn export(&self, server: &ServerName) -> Option<String> {
+        let mut session = ClientSession(String::new());
+        session.add(server, self).then_some(session.0)
+    }
+
+    /// Reads the result of [`Self::export`].
+    #[must_use]
+    pub fn import(server: &ServerName, text: String) -> Option<Self> {
+        ClientSession(text).connection(server)
+    }
+}
+
 /// The keys that seal and open session ids. The default has none.
 #[derive(Default)]
 pub struct SessionKeys {

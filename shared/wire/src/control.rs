@@ -71,6 +71,8 @@ pub enum StreamPurpose {
     Clock(Only<3, ()>),
     /// Two nodes exchange [`crate::limits::LimitMessage`]s.
     Limits(Only<3, ()>),
+    /// An edge asks another of its region for a cached response or a session with an MCP server.
+    Sibling(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.

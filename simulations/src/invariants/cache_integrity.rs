@@ -1,4 +1,4 @@
-//! A response of a cached route is the whole text that a server wrote for the same tenant, prompt and edge. It is marked
+//! A response of a cached route is the whole text that a server wrote for the same tenant, prompt and region. It is marked
 //! exactly if it was written for another request, and its own request then reaches no server.
 
 use super::{Violation, summary};
@@ -11,6 +11,11 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         .cacheable_calls()
         .filter_map(|call| Some((Some(call.ended), format!("{call:?} {}", wrong_response(history, call)?))));
     summary("cached", wrong)
+}
+
+/// An edge's name without its number.
+fn region(edge: &str) -> &str {
+    edge.trim_end_matches(|last: char| last.is_ascii_digit() || last == '-')
 }
 
 fn wrong_response(history: &History, call: &AgentCall) -> Option<&'static str> {
@@ -26,7 +31,7 @@ fn wrong_response(history: &History, call: &AgentCall) -> Option<&'static str> {
     let checks = [
         (origin.tenant != call.tenant, "got another tenant's response"),
         (origin.prompt != call.prompt, "got the response to another prompt"),
-        (origin.edge != call.edge, "got another edge's response"),
+        (region(&origin.edge) != region(&call.edge), "got another region's response"),
         (is_marked == (origin.id == call.id), "has a wrong Cache-Status"),
         (is_marked && history.attempts(call.id).next().is_some(), "is a hit that reached a server"),
         (response.error.is_none() && !is_whole, "got other text than the server wrote"),
@@ -41,11 +46,11 @@ mod tests {
     use crate::invariants::samples::agents::{call, findings, miss_and_hit, response};
 
     #[test]
-    fn a_hit_of_another_tenant_prompt_or_edge_is_found() {
+    fn a_hit_of_another_tenant_prompt_or_region_is_found() {
         assert_eq!(judge(&miss_and_hit()), []);
         assert!(after(|run| call(run, 1).tenant = "cache-b").contains("another tenant"));
         assert!(after(|run| call(run, 1).prompt = Some("Why?".into())).contains("another prompt"));
-        assert!(after(|run| call(run, 1).edge = "edge-us".into()).contains("another edge"));
+        assert!(after(|run| call(run, 1).edge = "edge-us".into()).contains("another region"));
     }
 
     #[test]

@@ -35,6 +35,7 @@ mod regions;
 mod requests;
 mod rotation;
 mod serves;
+mod shared_state;
 mod tidy;
 mod traces;
 mod uploads;

@@ -96,7 +96,7 @@ pub(crate) struct RegisterArgs {
     /// Get requests only while the other replicas are down or full
     #[arg(long)]
     pub(crate) standby: bool,
-    /// Maximum requests in progress from each edge [default: unlimited]
+    /// Maximum requests in progress [default: unlimited]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) concurrency: Option<u32>,
     /// URL that returns 2xx while the server is healthy [default: /health at --url, where only 5xx is unhealthy]

@@ -39,7 +39,7 @@ fn lines(refusal: &RefusalResponse) -> Vec<String> {
         format!("{at}: {edge} ({region}){central} rejected a call{asked} from {tenant}/{app}, key {key}"),
         format!("{}: {}", refusal.code.as_str(), refusal.message),
     ];
-    lines.extend(refusal.limit.as_ref().map(|limit| format!("limit: {limit} (enforced per edge)")));
+    lines.extend(refusal.limit.as_ref().map(|limit| format!("limit: {limit}")));
     lines.extend(refusal.budget.as_ref().map(|budget| format!("budget: {budget}")));
     lines
 }

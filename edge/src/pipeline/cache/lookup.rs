@@ -157,6 +157,9 @@ impl Lookup<'_> {
         let EntryTerms { tenant, key, form, directives, ttl, .. } = self.terms;
         let (cache, serving) = (self.cache, self.inputs.caller.snapshot().serving_stamp());
         let (mut waits, mut may_wait) = (0, directives.accepts(Duration::ZERO, *ttl));
+        if may_wait && !cache.state.lock().in_flight.contains_key(&(*key, *form)) {
+            cache.copy_from_sibling(self.terms, *ttl, self.inputs.caller.snapshot().catalog()).await;
+        }
         loop {
             let now = self.cache.node.host.now();
             let entry = cache.state.lock().store.get(tenant, key, now);
@@ -200,7 +203,7 @@ impl Lookup<'_> {
     }
 
     fn use_entry(&self, entry: &Arc<CacheEntry>, has_waited: bool) -> Result<HitSource, Forwarded> {
-        let (age, ttl) = (self.cache.node.host.now().since(entry.stored), self.terms.ttl);
+        let (age, ttl) = (entry.age(self.cache.node.host.now()), self.terms.ttl);
         if age >= ttl || !entry.origin.is_current(self.inputs.caller.snapshot().catalog()) {
             return Err(Forwarded::Stale);
         }

@@ -23,7 +23,7 @@ const UNCONVERTED_MEMBERS: [&str; 5] =
 const OWN_COMMENTS: [&[u8]; 2] = [b": x-portolan-", b": portolan "];
 
 /// The form in which a client asks for its response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub(super) enum ResponseForm {
     Whole,
     Events {

@@ -148,11 +148,19 @@ impl CacheSlot {
         })
     }
 
+    /// Gets the entry for [`Self::stale`] from another edge, if this one has none.
+    pub(crate) async fn fetch_stale(&self) {
+        if !self.terms.stale_if_error.is_zero() {
+            let snapshot = self.cache.node.snapshots.load();
+            self.cache.copy_from_sibling(&self.terms, self.terms.stale_if_error, snapshot.catalog()).await;
+        }
+    }
+
     /// The response to serve because every target has failed, and its age.
     pub(crate) fn stale(&self, call: &ParsedCall, catalog: &Catalog) -> Option<StaleResponse> {
         let (terms, now) = (&self.terms, self.cache.node.host.now());
         let entry = self.cache.state.lock().store.get(&terms.tenant, &terms.key, now)?;
-        let age = now.since(entry.stored);
+        let age = entry.age(now);
         // The route's lifetime may have been shortened since the response was stored.
         let is_usable = terms.directives.accepts_on_error(age, terms.ttl)
             && age < terms.stale_if_error
@@ -177,6 +185,7 @@ impl CacheSlot {
                 route: terms.route.clone(),
                 generations: terms.generations,
                 stored: now,
+                initial_age: Duration::ZERO,
                 expires: now + terms.ttl.max(terms.stale_if_error),
             };
             let mut state = self.cache.state.lock();

@@ -1,6 +1,7 @@
 //! The cached responses of one edge, bounded in bytes in total and per tenant.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{ModelName, Mono, NanoUsd, TenantLru, TenantName, Usage};
 use wire::catalog::Catalog;
@@ -35,7 +36,7 @@ impl Generations {
 }
 
 /// The upstream call that produced a complete response.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct ResponseOrigin {
     /// The configured name.
     pub(super) model: ModelName,
@@ -54,7 +55,15 @@ pub(super) struct CacheEntry {
     pub(super) route: ModelName,
     pub(super) generations: Generations,
     pub(super) stored: Mono,
+    /// Its age when it was copied from another edge.
+    pub(super) initial_age: Duration,
     pub(super) expires: Mono,
+}
+
+impl CacheEntry {
+    pub(super) const fn age(&self, now: Mono) -> Duration {
+        self.initial_age.saturating_add(now.since(self.stored))
+    }
 }
 
 #[derive(Debug)]
@@ -110,8 +119,6 @@ impl CacheStore {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use wire::idempotency::ReplayedResponse;
 
     use super::*;
@@ -150,6 +157,7 @@ mod tests {
         CacheEntry {
             response: CachedResponse { request: base::RequestId(1), stored },
             form: ResponseForm::Whole,
+            initial_age: Duration::ZERO,
             origin: ResponseOrigin {
                 model: name.clone(),
                 model_version: None,

@@ -83,7 +83,7 @@ impl RunningCall {
         user: SessionUser,
     ) -> McpResult<ServerAnswer> {
         let masked = self.guard.check_input(body).await?;
-        let (mut forward, mut may_reopen) = (forward, true);
+        let (mut forward, mut may_reopen, mut lost) = (forward, true, Vec::new());
         if let Some(masked) = &masked {
             forward.replace_input(masked)?;
         }
@@ -92,14 +92,14 @@ impl RunningCall {
                 Some(connection) => (connection, None),
                 None => {
                     let server = self.link.mcp.state(&self.link.server).ok_or_else(removed)?;
-                    let (session, connection) =
-                        server.sessions.open(&self.link, user).await.map_err(|error| {
+                    let (session, connection, is_adopted) =
+                        server.sessions.open(&self.link, user, &lost).await.map_err(|error| {
                             let why =
                                 format!("The MCP server {} opened no session: {error}.", self.link.server);
                             Rejection::new(error.code(), why)
                         })?;
                     self.session = Some(Arc::clone(&session));
-                    (connection, Some((server, session, forward.clone())))
+                    (connection, Some((server, session, forward.clone(), is_adopted)))
                 }
             };
             let error = match self.deliver(forward, connection, route).await? {
@@ -108,9 +108,11 @@ impl RunningCall {
             };
             // A server that has restarted may have other tools.
             self.link.mcp.request_refresh(&self.link.server);
-            let Some((server, session, copy)) = shared else { return Err(error.into()) };
+            let Some((server, session, copy, is_adopted)) = shared else { return Err(error.into()) };
             server.sessions.forget(&user, &session);
-            if !std::mem::take(&mut may_reopen) {
+            lost.extend(session.get().cloned());
+            // Other edges may not know yet that their sessions are lost.
+            if !(is_adopted || std::mem::take(&mut may_reopen)) {
                 return Err(error.into());
             }
             forward = copy;

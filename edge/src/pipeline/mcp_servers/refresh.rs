@@ -110,8 +110,8 @@ impl CatalogRefresher {
             let pause = if fetched.is_ok() { self.interval() } else { retry_pause.min(self.interval()) };
             retry_pause = if fetched.is_ok() { MIN_PAUSE } else { RETRY_PAUSE.after(retry_pause) };
             self.report(started, fetched);
-            for idle in self.state.sessions.take_idle(host.now()) {
-                self.link.close(&idle);
+            for (user, idle) in self.state.sessions.take_idle(host.now()) {
+                self.link.release(user, &idle).await;
             }
             host.sleep(MIN_PAUSE).await;
             let _asked_or_due =

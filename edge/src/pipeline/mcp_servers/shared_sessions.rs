@@ -1,8 +1,10 @@
 //! Sessions with a server that needs them, for clients that have none with it. A server keeps state in a session, so only
-//! the requests of one key and end user share one. Each edge has its own.
+//! the requests of one key and end user share one. An edge that has none takes that of another edge of its region, and the
+//! last edge to use a session closes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Code, KeyHash, Mono, TenantName};
@@ -11,6 +13,7 @@ use runtime::{Elapsed, Lock};
 use tokio::sync::OnceCell;
 
 use super::link::{EXCHANGE_TIMEOUT, LinkError, ServerLink};
+use crate::pipeline::dispatch::siblings::SiblingQuery;
 
 /// Maximum number of sessions of one edge with one server.
 const MAX_SESSIONS: usize = 4_096;
@@ -41,13 +44,37 @@ impl SessionEntry {
     }
 }
 
+impl ServerLink {
+    /// Closes a session that this edge no longer uses, unless another edge does.
+    pub(crate) async fn release(&self, user: SessionUser, connection: &ServerConnection) {
+        if Box::pin(self.sibling_session(user, |found| found == connection)).await.is_none() {
+            self.close(connection);
+        }
+    }
+
+    async fn sibling_session(
+        &self,
+        user: SessionUser,
+        accepts: impl Fn(&ServerConnection) -> bool,
+    ) -> Option<ServerConnection> {
+        let query = SiblingQuery::McpSession { server: self.server.as_str().to_owned(), user };
+        let is_usable = |text: &String| {
+            ServerConnection::import(&self.server, text.clone()).is_some_and(|found| accepts(&found))
+        };
+        let (text, ..) = self.mcp.dispatcher.ask_siblings(&self.mcp.node, &query, is_usable).await?;
+        ServerConnection::import(&self.server, text)
+    }
+}
+
 impl SharedSessions {
-    /// The user's session, which is opened if there is none.
+    /// The user's session, which is opened if no edge has one. `lost` are those that the server no longer has. Also
+    /// returns whether this call took it from another edge.
     pub(crate) async fn open(
         &self,
         link: &ServerLink,
         user: SessionUser,
-    ) -> Result<(SharedSession, ServerConnection), LinkError> {
+        lost: &[ServerConnection],
+    ) -> Result<(SharedSession, ServerConnection, bool), LinkError> {
         let host = &link.mcp.node.host;
         let (session, evicted) = self
             .entry(&link.sender.tenant, user, host.now())
@@ -55,12 +82,24 @@ impl SharedSessions {
         if let Some(evicted) = evicted {
             ServerLink::of_mesh(&link.mcp, &link.server).close(&evicted);
         }
+        let is_adopted = AtomicBool::new(false);
         let opening = session.get_or_try_init(|| async {
+            if let Some(connection) =
+                Box::pin(link.sibling_session(user, |found| !lost.contains(found))).await
+            {
+                is_adopted.store(true, Ordering::Relaxed);
+                return Ok(connection);
+            }
             Box::pin(link.handshake(Handshake::initialize())).await.map(|connected| connected.connection)
         });
         let connection =
             host.timeout(EXCHANGE_TIMEOUT, opening).await.map_err(|Elapsed| LinkError::Timeout)??.clone();
-        Ok((session, connection))
+        Ok((session, connection, is_adopted.load(Ordering::Relaxed)))
+    }
+
+    /// The user's open session, for another edge.
+    pub(crate) fn peek(&self, user: &SessionUser) -> Option<ServerConnection> {
+        self.0.lock().get(user)?.session.get().cloned()
     }
 
     /// Forgets a session that its server no longer has, unless another request has replaced it.
@@ -72,11 +111,13 @@ impl SharedSessions {
     }
 
     /// Removes the idle sessions, for the caller to close.
-    pub(crate) fn take_idle(&self, now: Mono) -> Vec<ServerConnection> {
+    pub(crate) fn take_idle(&self, now: Mono) -> Vec<(SessionUser, ServerConnection)> {
         let mut idle = Vec::new();
-        self.0.lock().retain(|_user, entry| {
+        self.0.lock().retain(|user, entry| {
             let is_idle = entry.is_unused() && now.since(entry.used) >= IDLE_TIMEOUT;
-            idle.extend(entry.session.get().filter(|_| is_idle).cloned());
+            idle.extend(
+                entry.session.get().filter(|_| is_idle).map(|connection| (*user, connection.clone())),
+            );
             !is_idle
         });
         idle

@@ -1,7 +1,7 @@
 // Editing of tenants, apps, keys, budgets and other objects: their owners, their changes and their common fields.
 import { html, useId, useState } from "../../vendor.js";
 import { command, download, fmt, loadStyles, objectChange, path, toYaml, useApi, useDebounced, writeJson } from "../../lib.js";
-import { Button, ChangeDialog, Field, Input, Notice, SelectChip } from "../../ui.js";
+import { Button, ChangeDialog, Field, Input, Notice, Select, SelectChip } from "../../ui.js";
 
 await loadStyles("pages/tenants.css");
 
@@ -107,21 +107,32 @@ const LIMITS = /** @type {const} */ ([
   ["streams", "Concurrent streams", "streams"],
 ]);
 
+const SCOPES = [
+  { value: "", label: "Default" },
+  { value: "edge", label: "At each edge" },
+  { value: "region", label: "In each region" },
+  { value: "mesh", label: "Across the mesh" },
+];
+
 /** @typedef {Api.ConfigLimits | Api.Limits | undefined} Limits */
 
 /** "60 requests/min, 8 concurrent"; "" without limits. @param {Limits} limits */
 export const limitsText = (limits) => LIMITS.flatMap(([name, , unit]) => (limits?.[name] == null ? [] : `${fmt.compact(Number(limits[name]))} ${unit}`)).join(", ");
 
 /** @param {Limits} limits @returns {[string, string][]} */
-export const limitFacts = (limits) => LIMITS.map(([name, label]) => [label, limits?.[name] == null ? "Unlimited" : fmt.count(Number(limits[name]))]);
+export function limitFacts(limits) {
+  const scope = limits?.scope ? ` ${SCOPES.find(({ value }) => value === limits.scope)?.label.toLowerCase()}` : "";
+  return LIMITS.map(([name, label]) => [label, limits?.[name] == null ? "Unlimited" : fmt.count(Number(limits[name])) + scope]);
+}
 
 /** The initial values of `LimitFields`. @param {Limits} [limits] */
-export const limitValues = (limits) => Object.fromEntries(LIMITS.map(([name]) => [name, String(limits?.[name] ?? "")]));
+export const limitValues = (limits) => Object.fromEntries(LIMITS.map(([name]) => [String(name), String(limits?.[name] ?? "")]).concat([["limit_scope", limits?.scope ?? ""]]));
 
 /** The limits that differ from `before`, with null for a removed one; undefined if none does. @param {Values} values @param {Limits} [before] */
 export function changedLimits(values, before) {
   const old = limitValues(before);
   const changed = LIMITS.filter(([name]) => values[name] !== old[name]).map(([name]) => [name, values[name] ? Number(values[name]) : null]);
+  if (values.limit_scope !== old.limit_scope) changed.push(["scope", String(values.limit_scope) || null]);
   return changed.length ? /** @type {Record<string, number | null>} */ (Object.fromEntries(changed)) : undefined;
 }
 
@@ -136,5 +147,6 @@ export function changedList(text, before) {
 export function LimitFields({ bind }) {
   return html`<div class="tenants-fields">
     ${LIMITS.map(([name, label]) => html`<${Field} label=${label} name=${name}><${Input} type="number" min="1" placeholder="Unlimited" ...${bind(name)} /><//>`)}
+    <${Field} label="Counted" name="limit_scope"><${Select} options=${SCOPES} ...${bind("limit_scope")} /><//>
   </div>`;
 }

@@ -389,7 +389,7 @@ impl ModelReader<'_> {
         {
             let is_limit = is_enforced || ours == "concurrency";
             let note = if is_limit {
-                "the limit applies per edge"
+                "the limit applies per region"
             } else {
                 "only a weight, as without pre-call checks"
             };

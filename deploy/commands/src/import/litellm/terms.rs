@@ -103,7 +103,7 @@ impl TermsReader<'_> {
             let Some(value) = first(theirs) else { continue };
             match whole(value) {
                 Some(count @ 1..) => {
-                    self.conversion.grades.set(value, Approximate, "the limit applies per edge");
+                    self.conversion.grades.set(value, Approximate, "the limit applies per region");
                     terms.limits.insert(ours.to_owned(), json!(count.min(u32::MAX.into())));
                 }
                 _zero => self.refuse(&mut terms, value, format!("{theirs} is 0 or not a whole number")),

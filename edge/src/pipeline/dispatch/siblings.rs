@@ -1,0 +1,74 @@
+//! Asks the other edges of this region for what they have in memory. Nothing depends on an answer, so the wait is short.
+
+use std::time::Duration;
+
+use base::{KeyHash, Only, Role, TenantName};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use mesh::{FrameReceiver, FrameSender, MeshConnection};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use wire::control::StreamPurpose;
+use wire::frame::FrameKind;
+
+use super::Dispatcher;
+use crate::pipeline::context::NodeContext;
+
+const MIN_LEVEL: u16 = 3;
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A mesh message, so variants are only added. The answer is an `Option`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum SiblingQuery {
+    CacheEntry { tenant: TenantName, key: [u8; 32], max_age: Duration },
+    McpSession { server: String, user: (KeyHash, u64) },
+}
+
+impl Dispatcher {
+    /// The first answer that `accepts`, with its stream.
+    pub(crate) async fn ask_siblings<T: DeserializeOwned>(
+        &self,
+        edge: &NodeContext,
+        query: &SiblingQuery,
+        accepts: impl Fn(&T) -> bool,
+    ) -> Option<(T, FrameSender, FrameReceiver)> {
+        let mut asking = FuturesUnordered::new();
+        for connection in self.sibling_connections(edge) {
+            asking.push(ask::<T>(connection, query));
+        }
+        let first = async move {
+            loop {
+                if let Some(found) = asking.next().await?
+                    && accepts(&found.0)
+                {
+                    return Some(found);
+                }
+            }
+        };
+        edge.host.timeout(ANSWER_TIMEOUT, first).await.ok()?
+    }
+
+    fn sibling_connections(&self, edge: &NodeContext) -> Vec<MeshConnection> {
+        if edge.host.formats().in_force() < MIN_LEVEL {
+            return Vec::new();
+        }
+        let nodes = edge.snapshots.nodes();
+        let siblings = nodes
+            .iter()
+            .filter(|node| node.role == Role::Edge && node.region == edge.region && node.name != edge.name);
+        siblings
+            .filter(|node| !self.regions().is_nearly_silent(&node.name))
+            .filter_map(|node| self.mesh().live(&node.name))
+            .collect()
+    }
+}
+
+async fn ask<T: DeserializeOwned>(
+    connection: MeshConnection,
+    query: &SiblingQuery,
+) -> Option<(T, FrameSender, FrameReceiver)> {
+    let (mut sender, mut receiver) = connection.open(StreamPurpose::Sibling(Only(()))).await.ok()?;
+    sender.send(FrameKind::RPC_REQUEST, query).await.ok()?;
+    let answer = receiver.expect::<Option<T>>(FrameKind::RPC_REPLY).await.ok()??;
+    Some((answer, sender, receiver))
+}

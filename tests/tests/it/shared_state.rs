@@ -1,0 +1,57 @@
+//! The edges of a region share limits and cached responses, and those of all regions share a limit of the mesh.
+
+#![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
+
+use serde_json::json;
+use test_kit::TestResponse;
+use tests::configure::TenantConfig;
+use tests::mesh::Mesh;
+use tests::until::until;
+
+#[tokio::test]
+async fn limits_and_cached_responses_hold_for_their_scope() {
+    let mesh = Mesh::start_with(env!("CARGO_BIN_EXE_node"), &["--edges", "2"]);
+    let url = &mesh.facts.demo.iter().find(|demo| demo.region == "eu").unwrap().url;
+    let rest = format!("context: 8192, output_cap: 4, replicas: [{{name: a, region: eu, url: '{url}'}}]");
+    let tenant = TenantConfig::new("sharing").with(&format!(
+        "models: [{{name: free, {rest}}}, {{name: region, limits: {{requests_per_min: 1}}, {rest}}}, \
+         {{name: edge, limits: {{requests_per_min: 1, scope: edge}}, {rest}}}, \
+         {{name: mesh, limits: {{requests_per_min: 1, scope: mesh}}, {rest}}}]"
+    ));
+    let tenant = tenant.with("routes: [{name: cached, targets: [free], cache: {ttl_s: 600}}]");
+    tenant.apply(&mesh);
+    let edges = ["edge-eu", "edge-eu-2", "edge-us"];
+    for edge in edges {
+        until("the edge serves", async || {
+            (ask(&mesh, &tenant, edge, "free").await.status == 200).then_some(())
+        })
+        .await;
+    }
+
+    for (model, expected) in
+        [("edge", [200, 200, 200]), ("region", [200, 429, 200]), ("mesh", [200, 429, 429])]
+    {
+        for (edge, status) in edges.into_iter().zip(expected) {
+            let response = ask(&mesh, &tenant, edge, model).await;
+            assert_eq!(response.status.as_u16(), status, "{model} at {edge}: {response:?}");
+            assert_eq!(response.headers["x-ratelimit-remaining-requests"], "0", "{model} at {edge}");
+        }
+    }
+    for (edge, expected) in edges.into_iter().zip(["miss", "hit", "miss"]) {
+        let response = ask(&mesh, &tenant, edge, "cached").await;
+        assert!(
+            response.headers["cache-status"].to_str().unwrap().contains(expected),
+            "{edge}: {response:?}"
+        );
+    }
+
+    mesh.operate(&["limits", "--default", "edge"]).unwrap();
+    let findings = String::from_utf8(mesh.run(&["doctor"]).stdout).unwrap();
+    assert!(findings.contains("limits count per edge"), "{findings}");
+}
+
+async fn ask(mesh: &Mesh, tenant: &TenantConfig, edge: &str, model: &str) -> TestResponse {
+    let body = json!({"model": model, "messages": [{"role": "user", "content": "One word, please."}]});
+    let url = mesh.node(edge).plain.clone().unwrap();
+    mesh.client().post(&url, "/v1/chat/completions", &tenant.key(), body.to_string()).await.unwrap()
+}
