@@ -28,9 +28,12 @@ mod rollouts;
 mod route;
 mod sign_in;
 mod spend;
+mod storage;
 mod usage;
+mod usage_store;
 mod verification;
 
+pub use self::usage_store::{MigrationState, UsageStoreKind, UsageStoreResponse};
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
 pub use cache::{CacheEdgeRow, CacheResponse, PurgeCacheRequest};
@@ -90,6 +93,7 @@ pub use sign_in::{
     AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, SignInIssuer, SignInResponse,
 };
 pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendRow, SpendStep, SpendTotal};
+pub use storage::{AcceptGapsRequest, EdgeDiskRow, GapRow, GapState, MemberStorageRow, StorageResponse};
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };
@@ -430,6 +434,9 @@ pub struct EdgeRow {
     pub epoch: Option<Epoch>,
     /// Calls in progress.
     pub in_flight: Option<u32>,
+    /// The edge's limit of open files.
+    #[serde(default)]
+    pub open_files: Option<u64>,
     /// Whether the edge is shutting down.
     pub draining: bool,
     /// Whether the edge has shut down gracefully.

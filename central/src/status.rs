@@ -234,6 +234,13 @@ impl StatusCollector {
         (edges, keys)
     }
 
+    /// The disks of the attached edges that report them.
+    pub(crate) async fn edge_disks(&self) -> BTreeMap<Name, base::disk::DiskOutlook> {
+        let (_members, views) = self.gather(&self.consensus.status()).await;
+        let edges = views.into_iter().flat_map(|(_central, view)| view.edges);
+        edges.filter_map(|edge| Some((edge.edge, edge.health.disk.0?))).collect()
+    }
+
     /// The status of the whole mesh.
     pub(crate) async fn status(&self, reports: &crate::regions::EdgeReports) -> api::StatusResponse {
         let raft_status = self.consensus.status();
@@ -397,6 +404,7 @@ fn edge_row(name: &Name, edge: &EdgeNode, attached: Option<(Name, EdgeView)>) ->
         attached_to: central,
         epoch: seen.as_ref().and_then(|seen| seen.epoch),
         in_flight: seen.as_ref().map(|seen| seen.health.in_flight),
+        open_files: seen.as_ref().and_then(|seen| seen.health.open_files.0),
         draining: seen.as_ref().is_some_and(|seen| seen.health.draining),
         left: edge.left && !edge.has_failed(),
         expired: edge.has_failed(),

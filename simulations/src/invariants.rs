@@ -45,6 +45,7 @@ mod one_record_per_call;
 mod partial_response_charged;
 mod provider_key_cooldown;
 mod provider_work_charged;
+mod published_usage;
 mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
@@ -62,6 +63,7 @@ mod steering_expectations;
 mod stream_continuation;
 mod strict_budget_limit;
 mod threshold_enforcement;
+mod usage_completeness;
 mod verification_before_traffic;
 mod webhook_delivery;
 mod weighted_fairness;
@@ -98,6 +100,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("receipts", one_record_per_call::judge),
     ("billed", exactly_once_billing::judge),
     ("invoiced", settlement_matches_records::judge),
+    ("stored", usage_completeness::judge),
     ("metered", charge_accuracy::judge),
     ("continued", stream_continuation::judge),
     ("shadowed", shadow_isolation::judge),
@@ -151,6 +154,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("sessions", session_budget::judge),
     ("canary", rollout_safety::judge),
     ("verified", verification_before_traffic::judge),
+    ("published", published_usage::judge),
     ("notified", webhook_delivery::judge),
     ("steered", steering_expectations::judge),
     ("expect", scenario_expectations::judge),

@@ -4,6 +4,7 @@
 //! [`crate::schedule`]). Unknown fields are rejected with their location in the file.
 
 mod autoscaler;
+mod clickhouse;
 mod crowd;
 mod expectations;
 mod fault;
@@ -24,6 +25,7 @@ use thiserror::Error;
 use toml::Spanned;
 
 pub use autoscaler::Autoscaler;
+pub use clickhouse::ClickHouseSpec;
 pub use crowd::{Crowd, LimitsSpec};
 pub use expectations::{ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
@@ -73,6 +75,8 @@ pub struct Scenario {
     pub swarm: Option<Swarm>,
     /// Adds and ends edges. A scenario without `topology.edges` has one by default.
     pub autoscaler: Option<Autoscaler>,
+    /// Makes ClickHouse the usage store.
+    pub clickhouse: Option<ClickHouseSpec>,
     /// How long each part of a run takes.
     #[serde(default)]
     pub phases: Phases,
@@ -135,6 +139,8 @@ pub struct Expectations {
     pub share: Vec<ExpectedShare>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
+    /// Whether the usage report of every central node is checked at the end.
+    pub usage: bool,
     /// Whether every call must succeed, except those in progress at an edge that is destroyed.
     pub unnoticed_scaling: bool,
     /// Whether limits must hold for all edges together. Needs one region, whose edges stay connected.
@@ -158,6 +164,7 @@ impl Default for Expectations {
             logged: Vec::new(),
             share: Vec::new(),
             audit: false,
+            usage: false,
             unnoticed_scaling: false,
             shared_limits: false,
             webhooks: Vec::new(),

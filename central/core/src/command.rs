@@ -118,6 +118,8 @@ pub enum Command {
     PurgeCache(Only<2, Box<crate::cache_purge::CachePurge>>),
     /// An operator approves MCP tools, or withdraws approvals.
     ApproveTools(Only<2, Box<crate::tool_approvals::ApprovalChange>>),
+    /// A step of keeping usage in ClickHouse.
+    UsageStore(Only<3, Box<crate::usage_store::UsageStoreCommand>>),
     /// Sets the ledger back to the entry's time, if it is ahead.
     RewindLedger(Only<3, ()>),
     /// An operator sets whether nodes share the limits that have no scope.

@@ -54,6 +54,7 @@ mod rewind;
 mod rolling;
 mod rows;
 mod share;
+mod staged;
 mod utilization;
 mod versions;
 
@@ -204,6 +205,12 @@ impl Ledger {
             self.charge(edge, batch.incarnation, charge);
         }
         AppliedReceipts { next, new_receipts, closed: self.close_if_complete(edge, batch.incarnation) }
+    }
+
+    /// The position of an incarnation's next receipt; `None` unless the incarnation is open.
+    #[must_use]
+    pub fn next_receipt(&self, edge: &Name, incarnation: Incarnation) -> Option<u64> {
+        self.edges.get(edge)?.next_receipt(incarnation)
     }
 
     /// Records an incarnation's final report, and closes the incarnation once all its receipts are applied. Idempotent.

@@ -157,6 +157,7 @@ impl Consensus {
         timeout: Duration,
     ) -> Result<CommandReply, ProposeError> {
         self.check_level(&command)?;
+        let turn = self.receipt_turn(&command).await?;
         match &*self.storage().borrow() {
             StorageState::Good => {}
             StorageState::Full => return Err(ProposeError::Full),
@@ -169,6 +170,9 @@ impl Consensus {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("it is shutting down".to_owned()),
         })?;
+        if let Some(turn) = &turn {
+            turn.pass_on();
+        }
         match self.host().timeout(timeout, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_dropped)) => Err(ProposeError::Unknown("the node is shutting down".to_owned())),
@@ -282,6 +286,7 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::AdminToken(_)
         | Command::Reports(_)
         | Command::Receipts { .. }
+        | Command::UsageStore(_)
         | Command::FinalReport { .. }
         | Command::Leave { .. }
         | Command::RaiseLevel { .. }

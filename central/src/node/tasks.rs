@@ -51,7 +51,7 @@ impl NodeTasks {
             host, endpoint, credentials, consensus, relay, metrics, usage, trace_stopper, ..
         } = node;
         let links = PeerLinks::new(endpoint.clone());
-        let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
+        let sessions = EdgeSessions::new(&host, &consensus, &usage, stop.clone());
         let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
         let keys = node.keys.clone();
         let regions =
@@ -216,6 +216,7 @@ fn start_services(
     tasks.extend(start_upstream_tasks(admin));
     tasks.extend(admin.webhooks.tasks());
     tasks.extend(admin.usage.tasks(consensus, &overview.links));
+    tasks.extend(admin.usage.clickhouse().into_iter().flat_map(|store| store.tasks(&admin.usage, consensus)));
     tasks.extend(admin.audit.tasks(config.audit_retention, admin.metrics.audit()));
     tasks
 }
@@ -276,8 +277,9 @@ fn start_reporting(
         );
         tasks.push(host.spawn("probes", probing).abort_on_drop());
     }
-    let shipping =
-        sink.map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
+    let shipping = sink
+        .filter(|(config, _tls)| config.exports)
+        .map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
     let (shipping, shipped) = shipping.unzip();
     tasks.extend(shipping);
     let sampling = metrics.watch(host.clone(), MetricSources { shipped, ..sources }, stop.clone());

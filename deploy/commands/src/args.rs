@@ -31,7 +31,9 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 mod serve;
+pub(crate) mod storage;
 mod usage;
+pub(crate) mod usage_store;
 mod validate;
 mod verify;
 
@@ -224,6 +226,11 @@ pub(crate) enum Command {
     Receipts(Receipts),
     #[command(flatten)]
     Events(events::EventsCommand),
+    /// Show disk space and the usage stores, or accept a loss of receipts
+    Storage {
+        #[command(subcommand)]
+        command: storage::StorageCommand,
+    },
     /// Reconcile a provider's bill with recorded usage
     Bills {
         #[command(subcommand)]
@@ -238,6 +245,11 @@ pub(crate) enum Command {
     Requests {
         #[command(subcommand)]
         command: requests::RequestsCommand,
+    },
+    /// Show where usage is stored, or move it to ClickHouse
+    UsageStore {
+        #[command(subcommand)]
+        command: usage_store::UsageStoreCommand,
     },
     /// Show or purge the edges' response caches
     Cache {

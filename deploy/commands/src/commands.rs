@@ -33,7 +33,9 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
+pub(crate) mod storage;
 mod usage;
+pub(crate) mod usage_store;
 pub(crate) mod whoami;
 
 use std::future::Future;

@@ -73,6 +73,8 @@ pub enum StreamPurpose {
     Limits(Only<3, ()>),
     /// An edge asks another of its region for a cached response or a session with an MCP server.
     Sibling(Only<3, ()>),
+    /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
+    Receipts(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.
@@ -225,6 +227,10 @@ pub struct EdgeHealth {
     pub draining: bool,
     /// Round trips to other nodes, in microseconds.
     pub links: Vec<(Name, u32)>,
+    /// The space on the disk of its data directory.
+    pub disk: Since<3, Option<base::disk::DiskOutlook>>,
+    /// Its limit of open files.
+    pub open_files: Since<3, Option<u64>>,
 }
 
 /// A tokenizer that models use but an edge could not load.

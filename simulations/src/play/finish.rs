@@ -86,6 +86,7 @@ impl RunEnvironment {
         let idle = self.idle_ledger().await;
         let ledger = self.recalled_ledger(idle.as_ref()).await;
         self.field.ground().sleep(QUIET).await;
+        self.record_applied_usage().await;
         let serials = self.last_read().await;
         let (tasks, streams) = self.counts();
         let tasks = tasks.into_iter().filter_map(|(name, after)| {
@@ -96,6 +97,7 @@ impl RunEnvironment {
         Evidence {
             facts: self.facts(scenario, schedule),
             audit: if scenario.expect.audit { self.audit_exports().await } else { BTreeMap::new() },
+            reported: if scenario.expect.usage { self.reported_costs().await } else { BTreeMap::new() },
             records: self.records().await,
             ledger,
             idle,
@@ -206,6 +208,16 @@ impl RunEnvironment {
             exports.insert(node, export.map_err(|error| format!("{error:?}")));
         }
         exports
+    }
+
+    async fn reported_costs(&self) -> BTreeMap<String, Option<u64>> {
+        let mut costs = BTreeMap::new();
+        for node in self.centrals() {
+            let report =
+                self.operations.operator.usage(&node).await.ok().filter(|report| report.missing_entries == 0);
+            costs.insert(node, report.map(|report| report.rows.iter().map(|row| row.total.cost).sum()));
+        }
+        costs
     }
 
     async fn last_read(&self) -> Option<BTreeSet<u64>> {

@@ -53,10 +53,16 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if let Ok(limits) = admin.get::<central::api::LimitsResponse>("/v1/limits").await {
             limit_default(limits, &status, findings);
         }
+        if let Ok(storage) = admin.get("/v1/storage").await {
+            super::storage::check(&storage, findings);
+        }
         super::replicas::check(&admin.get("/v1/regions").await?, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;
+            if let Ok(store) = admin.get("/v1/usage/store").await {
+                super::usage_store::check(&store, findings);
+            }
             // A node of an earlier release has no webhooks, and no route for them.
             if let Ok(response) = admin.get::<WebhooksResponse>("/v1/webhooks").await {
                 webhooks(&response.webhooks, findings);
@@ -178,6 +184,9 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         format!("edges attached to central: {}", attached.len()),
         "start an edge",
     );
+    for edge in &attached {
+        machine::open_files(edge.name.as_str(), edge.open_files.unwrap_or(u64::MAX), findings);
+    }
     reserved_credit(status, findings);
     // An expired edge needs no operator while another serves its region.
     for edge in detached

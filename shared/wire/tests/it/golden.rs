@@ -387,6 +387,8 @@ fn to_central() -> Vec<ToCentral> {
             in_flight: 3,
             draining: false,
             links: vec![("c1".parse().unwrap(), 30_000)],
+            disk: None.into(),
+            open_files: None.into(),
         }),
         ToCentral::Bye,
     ]

@@ -106,6 +106,7 @@ impl ReplicatedState {
                 },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
+            Command::UsageStore(_) => subject("usage.migrate", is_requested),
             Command::Events(command) => event_subject(command),
             Command::Staged(_) => subject("config.change", false),
             _other => subject("state.change", is_requested),
@@ -213,6 +214,10 @@ fn event_subject(command: &EventCommand) -> AuditSubject {
             ..AuditSubject::new("currency.set", &currency.code, true)
         },
         EventCommand::SetCurrency(None) => AuditSubject::new("currency.clear", "", true),
+        EventCommand::AcceptGaps(upto) => AuditSubject {
+            note: format!("up to log entry {}", upto.0),
+            ..AuditSubject::new("usage.accept_gaps", "", true)
+        },
         EventCommand::KafkaExported(_) | EventCommand::Observe(_) | EventCommand::Progress { .. } => {
             AuditSubject::new("state.change", "", false)
         }
