@@ -408,3 +408,13 @@ groups:
         annotations:
           summary: 'An edge cannot fetch the lists of MCP server {{ $labels.server }}'
           runbook: docs/operate/monitoring.md#portolanmcpserverdown
+
+  - name: portolan.limits
+    rules:
+      - alert: PortolanLimitsPartitioned
+        expr: max(portolan_shared_limit_unreachable_nodes) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Some nodes cannot reach each other to share rate and concurrency limits'
+          runbook: docs/operate/monitoring.md#portolanlimitspartitioned

@@ -586,3 +586,14 @@ tests:
         exp_samples:
           - {labels: '{alertname="PortolanGuardrailFailing", guardrail="names"}', value: 1}
           - {labels: '{alertname="PortolanMcpServerDown", server="wiki"}', value: 1}
+
+  - name: nodes that cannot share limits
+    interval: 1m
+    input_series:
+      - {series: 'portolan_shared_limit_unreachable_nodes{instance="e1"}', values: 1x30}
+      - {series: 'portolan_shared_limit_unreachable_nodes{instance="e2"}', values: 0x30}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanLimitsPartitioned"}', value: 1}

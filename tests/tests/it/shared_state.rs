@@ -12,7 +12,7 @@ use tests::until::until;
 async fn limits_and_cached_responses_hold_for_their_scope() {
     let mesh = Mesh::start_with(env!("CARGO_BIN_EXE_node"), &["--edges", "2"]);
     let url = &mesh.facts.demo.iter().find(|demo| demo.region == "eu").unwrap().url;
-    let rest = format!("context: 8192, output_cap: 4, replicas: [{{name: a, region: eu, url: '{url}'}}]");
+    let rest = format!("context: 8192, output_cap: 8, replicas: [{{name: a, region: eu, url: '{url}'}}]");
     let tenant = TenantConfig::new("sharing").with(&format!(
         "models: [{{name: free, {rest}}}, {{name: region, limits: {{requests_per_min: 1}}, {rest}}}, \
          {{name: edge, limits: {{requests_per_min: 1, scope: edge}}, {rest}}}, \

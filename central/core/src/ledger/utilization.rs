@@ -10,7 +10,7 @@ use crate::LogMs;
 
 /// The spending of one account in its open window.
 ///
-/// The ledger keeps no history of a rolling budget, so its figures are those of its token bucket.
+/// The figures of a rolling budget are those of its token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Utilization {
     /// The budget, with the end user if it is per user.

@@ -188,7 +188,7 @@ fn time_until_available(budget: &Budget, most: Amount, wall: WallMs) -> Option<D
             Some(Duration::from_millis(end.as_millis().saturating_sub(wall.as_millis())))
         }
         Window::Rolling { seconds } if most <= budget.limit => {
-            // Four fifths of the limit refill in each span.
+            // At least four fifths of the limit refill in each span.
             let share =
                 u128::from(most.0) * 5 * u128::from(seconds) / (u128::from(budget.limit.0.max(1)) * 4);
             Some(Duration::from_secs(u64::try_from(share).unwrap_or(u64::MAX).clamp(1, u64::from(seconds))))
