@@ -71,6 +71,8 @@ pub enum StreamPurpose {
     Clock(Only<3, ()>),
     /// Two nodes exchange [`crate::limits::LimitMessage`]s.
     Limits(Only<3, ()>),
+    /// An edge asks another of its region for a cached response or a session with an MCP server.
+    Sibling(Only<3, ()>),
     /// An edge sends its central node one [`ReceiptBatch`] beside the control stream.
     Receipts(Only<3, ()>),
 }
