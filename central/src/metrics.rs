@@ -248,7 +248,7 @@ impl NodeMetrics {
         let mut seen = BTreeSet::new();
         for row in ledger_scan::rows(consensus).await.into_iter().filter(|row| row.open) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
-            // A rolling account has all spending ever, of which only the part that is not refilled counts.
+            // A rolling account has all spending ever, of which only the recent part counts.
             let window =
                 consensus.read(|state| state.ledger().budget(row.budget).map(|budget| budget.window));
             let is_rolling = matches!(window, Some(wire::catalog::Window::Rolling { .. }));

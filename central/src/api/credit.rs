@@ -47,7 +47,7 @@ pub struct BudgetAccount {
     /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
     #[serde(default)]
     pub reserved: Amount,
-    /// The limit less spending, shown as "remaining". A rolling budget counts only what it has not refilled.
+    /// The limit less spending, shown as "remaining". A rolling budget counts only recent spending.
     #[serde(default)]
     pub unspent: Option<Amount>,
     /// Cost of calls beyond their holds. Part of `spent`, and deducted before any new grant.

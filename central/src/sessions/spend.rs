@@ -20,8 +20,8 @@ pub(crate) async fn serve(
     let reply: SpendReply = sessions.has_quorum().then(|| {
         consensus.read(|state| {
             // An account has no row until it asks for credit in the open window.
-            let spend = |&account: &BudgetId| match state.ledger().utilization(account, now) {
-                Some(row) => AccountSpend { account, window: row.window, spent: row.spent },
+            let spend = |&account: &BudgetId| match state.ledger().spending(account, now) {
+                Some((window, spent)) => AccountSpend { account, window, spent },
                 None => AccountSpend { account, ..AccountSpend::default() },
             };
             accounts.iter().take(MAX_ACCOUNTS).map(spend).collect()

@@ -189,6 +189,14 @@ impl LedgerAccount {
         saturating_amount((spent + u128::from(roll.bucket())).saturating_sub(minted))
     }
 
+    /// A rolling budget's spending in the last span, or without a record of that, what has not been refilled.
+    pub(super) fn spent_in_span(&self, roll: RollingLimit, clock: LogMs) -> Amount {
+        match self.recent.as_ref().and_then(|recent| recent.span_ago(roll, clock)) {
+            Some(before) => saturating_amount(self.totals.settled(&self.holders).saturating_sub(before)),
+            None => self.unrefilled(roll, clock),
+        }
+    }
+
     /// Treats a rolling budget's recovered spending as past: it empties the bucket, but takes no future credit.
     pub(super) fn cover_past_spending(&mut self) {
         let spent = self.totals.settled(&self.holders);

@@ -74,7 +74,8 @@ impl Ledger {
 
     /// Drops the leases and records that are past their retention.
     pub(crate) fn drop_inactive_edges(&mut self, clock: LogMs, is_registered: &dyn Fn(&Name) -> bool) {
-        let (mut inactive, mut closed) = (Vec::new(), Vec::new());
+        let mut inactive: Vec<(LogMs, HolderId)> = Vec::new();
+        let mut closed: Vec<(LogMs, HolderId)> = Vec::new();
         for (edge, of) in &mut self.edges {
             let since = of.note_inactivity(clock);
             inactive

@@ -36,18 +36,21 @@ impl Ledger {
 impl BudgetAccounts {
     fn rewind(&mut self, now: WallMs) {
         self.versions.rewind(now);
-        let (present, mut moved) = (self.budget.window_at(now), Vec::new());
+        let (present, mut moved) = (self.budget.window_at(now), Vec::<(u64, i128)>::new());
         for ((user, window), account) in self.accounts.iter_mut().filter(|(slot, _account)| slot.1 >= present)
         {
             account.unseal();
             if *window > present {
                 let spent = account.own_amounts().spent;
                 account.totals.corrected = account.totals.corrected.saturating_sub(spent);
-                *account.idle = None;
+                if let Some(idle) = account.idle.take() {
+                    moved.extend(idle.users.iter().map(|(user, of)| (*user, i128::from(of.spent.0))));
+                }
                 moved.push((*user, spent));
             }
         }
         for (user, spent) in moved {
+            self.restore_user(user);
             if let Some(account) = self.accounts.get_mut(&(user, present)) {
                 account.totals.corrected = account.totals.corrected.saturating_add(spent);
             }

@@ -119,6 +119,12 @@ impl RecentSpending {
         Self { before: is_new_account.then_some(0), steps: VecDeque::new() }
     }
 
+    /// The spending a span before `clock`, or a little earlier.
+    pub(super) fn span_ago(&self, roll: RollingLimit, clock: LogMs) -> Option<u128> {
+        let ended = self.steps.iter().rfind(|(end, _known)| clock.0.saturating_sub(end.0) >= roll.span_ms());
+        ended.map(|(_end, known)| *known).or(self.before)
+    }
+
     /// Records the spending at `clock`. Returns the spending a span ago, or a little earlier.
     pub(super) fn record(&mut self, roll: RollingLimit, spent: u128, clock: LogMs) -> Option<u128> {
         match self.steps.back_mut() {

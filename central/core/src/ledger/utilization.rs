@@ -32,6 +32,15 @@ impl Ledger {
         Some(self.utilization_of(accounts, slot, accounts.read(slot)?.as_ref(), now))
     }
 
+    /// An account's open window, and the spending that counts against its limit.
+    #[must_use]
+    pub fn spending(&self, account: BudgetId, now: WallMs) -> Option<(WindowId, Amount)> {
+        let accounts = self.budgets.get(&account.budget())?;
+        let window = accounts.open_window(self.now)?;
+        let found = accounts.read((account.user(), window))?;
+        Some((window, accounts.counted_spending(&found, self.clock_at(now))))
+    }
+
     /// Reads up to `max_accounts` accounts of a per-user budget, starting at `from`. Returns those of the open window,
     /// and where to continue if there are more.
     #[must_use]
@@ -76,21 +85,21 @@ impl Ledger {
         now: WallMs,
     ) -> Utilization {
         let budget = &accounts.budget;
-        let capacity = if let Window::Rolling { seconds } = budget.window {
-            Amount(RollingLimit { limit: budget.limit, seconds }.bucket())
+        let (spent, capacity) = if let Window::Rolling { seconds } = budget.window {
+            let roll = RollingLimit { limit: budget.limit, seconds };
+            (account.unrefilled(roll, self.clock_at(now)), Amount(roll.bucket()))
         } else {
-            budget.limit
+            (account.spent(), budget.limit)
         };
-        let spent = accounts.counted_spending(account, self.clock_at(now));
         Utilization { account: budget.id.of_user(user), window, spent, capacity }
     }
 }
 
 impl BudgetAccounts {
-    /// The spending that counts against the limit: for a rolling budget, only what has not been refilled by `clock`.
+    /// The spending that counts against the limit: for a rolling budget, only the recent part.
     pub(super) fn counted_spending(&self, account: &LedgerAccount, clock: LogMs) -> Amount {
         if let Window::Rolling { seconds } = self.budget.window {
-            account.unrefilled(RollingLimit { limit: self.budget.limit, seconds }, clock)
+            account.spent_in_span(RollingLimit { limit: self.budget.limit, seconds }, clock)
         } else {
             account.spent()
         }
@@ -112,6 +121,16 @@ mod tests {
             let step = CreditReportRow { budget: account, ..step };
             ledger.report(when(NOON), &[(name("a"), report(Incarnation(1), step))]);
         }
+    }
+
+    #[test]
+    fn the_spending_of_a_rolling_budget_counts_for_one_span() {
+        let mut ledger = ledger_with(100, Window::Rolling { seconds: 80 });
+        ledger.compact(LogMs(0));
+        spend(&mut ledger, BUDGET, 18);
+        let after =
+            |seconds: u64| ledger.spending(BUDGET, WallMs::from_millis(NOON + seconds * 1_000)).unwrap().1;
+        assert_eq!([0, 79, 82].map(after), [18, 18, 0].map(Amount));
     }
 
     #[test]
