@@ -49,6 +49,20 @@ central:
     className: ""
   resources:
     requests: {cpu: 500m, memory: 1Gi}
+  # With a URL, usage is kept in ClickHouse. Use the same values in every region.
+  clickhouse:
+    url: ""
+    database: default
+    table: portolan_receipts
+    user: ""
+    # An existing Secret with the entry `password`.
+    passwordSecret: ""
+    # An existing Secret with the entry ca.crt, for a server with a private CA.
+    caSecret: ""
+    # Creates replicated tables on this cluster.
+    cluster: ""
+    # Also exports receipts to `table`.
+    export: false
   # TOML for central.toml: top-level settings first, then tables such as [usage] or [vault].
   extraConfig: ""
   env: []

@@ -7,7 +7,7 @@ id = {{ $member.id }}
 data = "/var/lib/portolan/central-{{ $member.id }}"
 seal_keys = "/etc/portolan/secrets/seal.keys"
 drain_s = {{ int $root.Values.central.drainSeconds }}
-{{ $root.Values.central.extraConfig }}
+{{ include "portolan.centralExtras" $root.Values.central }}
 [mesh]
 listen = "{{ $any }}:7400"
 advertise = {{ quote $member.address }}
@@ -88,4 +88,31 @@ deployment = {{ quote .deployment }}
 port = {{ int .port }}
 {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* extraConfig with the settings of ClickHouse. TOML allows only one table [usage], which extraConfig may have. */}}
+{{- define "portolan.centralExtras" -}}
+{{- if not (.clickhouse).url -}}
+{{ .extraConfig }}
+{{- else -}}
+{{- if contains "[usage.clickhouse]" .extraConfig -}}
+{{- fail "central.clickhouse: remove [usage.clickhouse] from central.extraConfig" -}}
+{{- end -}}
+{{- $header := `(?m)^[ \t]*\[usage\]` -}}
+{{- $extra := ternary .extraConfig (printf "%s\n[usage]" .extraConfig) (regexMatch $header .extraConfig) -}}
+{{ regexReplaceAllLiteral $header $extra "[usage]\nstore = \"clickhouse\"" }}
+[usage.clickhouse]
+user = {{ quote (default "default" .clickhouse.user) }}
+{{- range $name, $value := pick .clickhouse "url" "database" "table" "cluster" "export" }}
+{{- if $value }}
+{{ $name }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- if .clickhouse.passwordSecret }}
+password_file = "/etc/portolan/secrets/clickhouse.password"
+{{- end }}
+{{- if .clickhouse.caSecret }}
+authorities = "/etc/portolan/secrets/clickhouse-ca.pem"
+{{- end }}
+{{- end -}}
 {{- end -}}

@@ -71,6 +71,18 @@ spec:
                   name: {{ quote $central.sealKeysSecret }}
                   items:
                     - {key: seal.keys, path: seal.keys}
+              {{- with ($central.clickhouse).passwordSecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items:
+                    - {key: password, path: clickhouse.password}
+              {{- end }}
+              {{- with ($central.clickhouse).caSecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items:
+                    - {key: ca.crt, path: clickhouse-ca.pem}
+              {{- end }}
               {{- range $member := $members }}
               - secret:
                   name: {{ quote $member.name }}
