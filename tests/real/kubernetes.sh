@@ -139,6 +139,7 @@ YAML
 test_templates() {
     local all=edge.autoscaling.enabled=true,edge.tls.acme=api,ipv6=true,edge.service.type=LoadBalancer,placement.enabled=true
     all+=',placement.nodes[0].name=a,placement.nodes[0].gpus=8,edge.meshServices.enabled=true,edge.meshServices.domain=mesh.test'
+    all+=,central.clickhouse.url=https://rows.test,central.clickhouse.passwordSecret=rows,central.clickhouse.caSecret=rows-ca
     check "the chart lints" helm lint --strict "$chart"
     check "the chart lints with all options" helm lint --strict "$chart" --set "$all,podMonitor.enabled=true"
     helm template all "$chart" -n eu --set "$all" >all.yaml

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name};
+use base::{Backoff, Mono, Name};
 use central_core::Command;
 use central_core::usage_store::{SpoolRange, StagedBatch, UsageStoreCommand};
 use runtime::Lock;
@@ -27,8 +27,10 @@ const LARGE_BATCH: usize = 12_000;
 const LINGER: Duration = Duration::from_millis(40);
 /// An insert that takes longer counts as failed, because edges wait for their acknowledgements.
 const INSERT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Delay before a failed insert's one repetition, which may have met another node's at a replicated table.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The error of an old server while another node's insert into a replicated table waits for its quorum.
+const QUORUM_BUSY: &str = "Code: 286";
+const QUORUM_BACKOFF: Backoff =
+    Backoff { first: Duration::from_millis(200), cap: Duration::from_millis(200) };
 /// Interval between probes of a failing server.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// While more staged receipts than this are unpublished, sessions wait for up to [`MAX_THROTTLE`] per batch.
@@ -153,11 +155,15 @@ impl ClickHouseStore {
     }
 
     async fn insert_staged(&self, owner: u64, rows: &[u8]) -> Result<(), UsageError> {
-        if self.open(owner).await?.insert(Table::Inbox, rows).await.is_ok() {
-            return Ok(());
+        let tables = self.open(owner).await?;
+        loop {
+            match tables.insert(Table::Inbox, rows).await {
+                Err(UsageError::ClickHouse(why)) if why.contains(QUORUM_BUSY) => {
+                    self.host.sleep(QUORUM_BACKOFF.delay(0, self.host.random_u64())).await;
+                }
+                outcome => return outcome,
+            }
         }
-        self.host.sleep(RETRY_DELAY).await;
-        self.open(owner).await?.insert(Table::Inbox, rows).await
     }
 }
 
