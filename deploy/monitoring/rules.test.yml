@@ -606,6 +606,7 @@ tests:
   - name: nodes that cannot share limits
     interval: 1m
     input_series:
+      - *alive
       - {series: 'portolan_shared_limit_unreachable_nodes{instance="e1"}', values: 1x30}
       - {series: 'portolan_shared_limit_unreachable_nodes{instance="e2"}', values: 0x30}
     promql_expr_test:

@@ -215,8 +215,11 @@ impl ReplicatedState {
             self.end_earlier_tenants(now);
         }
         if requested > self.level() {
-            // Only a new mesh has no members yet. An upgraded one keeps its limits per node.
-            if requested >= wire::limits::SHARING_LEVEL && self.registry.members.is_empty() {
+            // Only a new mesh has no members yet. An upgraded or restored one keeps its limits per node.
+            if requested >= wire::limits::SHARING_LEVEL
+                && self.registry.members.is_empty()
+                && self.era == Era::default()
+            {
                 self.identities.shares_limits = Since(true);
             }
             self.level = requested;

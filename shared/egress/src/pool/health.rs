@@ -297,7 +297,9 @@ impl EgressState {
             if !follows_call && member.server().lock().kind.is_none() {
                 Box::pin(shared.identify(&member)).await;
             }
-            if member.has_probe() && !permit.confirm(call.tokens).await {
+            // The routine probes of many idle edges must not use up a rate that another edge needs.
+            let is_routine = !follows_call && member.is_in_service();
+            if member.has_probe() && !permit.confirm(call.tokens, is_routine).await {
                 return;
             }
             let sent = if member.has_probe() { shared.send_probe(permit, &call, body).await } else { Ok(()) };

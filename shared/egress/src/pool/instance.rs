@@ -321,9 +321,11 @@ impl InstancePermit {
     }
 
     /// Checks the limits that other nodes share, for a call of about `tokens`. If this returns false, drop the permit.
-    pub(crate) async fn confirm(&mut self, tokens: u64) -> bool {
+    /// An optional call leaves a busy rate to others.
+    pub(crate) async fn confirm(&mut self, tokens: u64, is_optional: bool) -> bool {
         let Some(share) = &mut self.share else { return true };
-        if share.is_confirmed() || Box::pin(share.confirm()).await.is_ok() {
+        let is_admitted = share.is_confirmed() || Box::pin(share.confirm()).await.is_ok();
+        if is_admitted && (!is_optional || share.has_spare_requests()) {
             share.settle(tokens);
             return true;
         }

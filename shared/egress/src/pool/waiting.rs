@@ -137,7 +137,7 @@ impl EgressState {
                 None => self.wait_for_slot(call, tried, until).await,
             };
             let SlotResult::Acquired(permit) = &mut slot else { return slot };
-            if permit.confirm(call.tokens).await {
+            if permit.confirm(call.tokens, false).await {
                 return slot;
             }
             // The refusal is remembered, so the next choice is another instance or the queue.

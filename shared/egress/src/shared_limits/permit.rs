@@ -62,6 +62,16 @@ impl SharePermit {
         Ok(())
     }
 
+    /// Whether other calls have left at least half of every request rate that nodes share.
+    pub(crate) fn has_spare_requests(&self) -> bool {
+        let (state, now) = (self.node.state.lock(), self.node.host.now());
+        let ids = self.parts.iter().map(|part| &part.claim.id);
+        let rates = ids.filter(|id| id.kind.period().is_some() && !id.kind.counts_tokens());
+        rates
+            .filter_map(|id| state.sharing.status(id, now))
+            .all(|rate| rate.remaining + 1 >= rate.limit.div_ceil(2))
+    }
+
     /// Learns the state of each limit, for a request that takes nothing.
     pub async fn refresh(&mut self) {
         for part in self.parts.iter_mut().filter(|part| part.refilled_at.is_none()) {

@@ -131,6 +131,7 @@ export const limitValues = (limits) => Object.fromEntries(LIMITS.map(([name]) =>
 /** The limits that differ from `before`, with null for a removed one; undefined if none does. @param {Values} values @param {Limits} [before] */
 export function changedLimits(values, before) {
   const old = limitValues(before);
+  /** @type {unknown[][]} */
   const changed = LIMITS.filter(([name]) => values[name] !== old[name]).map(([name]) => [name, values[name] ? Number(values[name]) : null]);
   if (values.limit_scope !== old.limit_scope) changed.push(["scope", String(values.limit_scope) || null]);
   return changed.length ? /** @type {Record<string, number | null>} */ (Object.fromEntries(changed)) : undefined;
