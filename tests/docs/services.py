@@ -35,8 +35,6 @@ HAIKU = {"id": "claude-haiku-4-5", "cost": {"input": 1, "output": 5}, "limit": {
 FIXED: Json = {
     "/health": {},
     "/token": {"access_token": "imitated-token", "token_type": "Bearer", "expires_in": 3600},
-    "/v1/models": {"object": "list", "data": []},
-    "/v1/load_lora_adapter": {},
     "/analyze": [],
     "/api.json": {"anthropic": {"id": "anthropic", "models": {"claude-haiku-4-5": HAIKU}}},
     "/model_prices_and_context_window.json": {
@@ -114,7 +112,7 @@ def chat_completion(request: Json) -> Json:
     }
 
 
-def respond(path: str, authorization: str, body: bytes) -> tuple[int, object]:
+def respond(path: str, authorization: str, body: bytes, adapters: dict[str, str]) -> tuple[int, object]:
     if "wrong" in authorization:
         return 401, {"error": {"message": "Incorrect API key provided", "code": "invalid_api_key"}}
     if path.endswith("/v1/chat/completions") and "/v1/v1/" not in path:
@@ -123,6 +121,12 @@ def respond(path: str, authorization: str, body: bytes) -> tuple[int, object]:
         request = json.loads(body)
         result = {"resultType": "complete", **MCP_RESULTS[request["method"]]}
         return 200, {"jsonrpc": "2.0", "id": request["id"], "result": result}
+    if path.endswith("/v1/load_lora_adapter"):
+        request = json.loads(body)
+        adapters[request["lora_name"]] = request["lora_path"]
+        return 200, {}
+    if path.endswith("/v1/models"):
+        return 200, {"object": "list", "data": [{"id": name, "root": root} for name, root in adapters.copy().items()]}
     for ending, response in FIXED.items():
         if path.endswith(ending):
             return 200, response
@@ -147,7 +151,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
-        status, response = respond(self.path.partition("?")[0], self.headers.get("authorization", ""), body)
+        path = self.path.partition("?")[0]
+        status, response = respond(path, self.headers.get("authorization", ""), body, self.server.adapters)
         data = json.dumps(response, separators=(",", ":")).encode()
         self.send_response(status)
         self.send_header("content-type", "application/json")
@@ -168,6 +173,8 @@ class Imitation(ThreadingHTTPServer):
 
     def __init__(self, certificates: Path) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
+        # The path of each loaded LoRA adapter, by its name.
+        self.adapters: dict[str, str] = {}
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.tls.load_cert_chain(certificates / "server.pem", certificates / "server.key")
         threading.Thread(target=self.serve_forever, daemon=True).start()
