@@ -110,7 +110,8 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) 
             }
         }
         // A guard's time is not part of the upload, and a replay does not pay for a guard again.
-        optional.policy = edge.guardrails.check(request, &mut received, || call_runner(edge)).await?;
+        optional.policy =
+            edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
         let mut call = edge.router.apply_rules(request, received.call).await?;
         received.references.confine(&edge.router, request, &call);
         optional.clearance = Clearance::if_repeatable(request, call.model());

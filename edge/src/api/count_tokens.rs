@@ -41,7 +41,7 @@ async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -
     let CallRequest { arrival, caller, details } = request;
     let mut received =
         receive::read_call(&edge.uploads, &edge.responses, arrival, caller, body, details).await?;
-    edge.guardrails.check(request, &mut received, || pipeline::call_runner(edge)).await?;
+    edge.guardrails.check(&edge.router, request, &mut received, || pipeline::call_runner(edge)).await?;
     let mut call = edge.router.apply_rules(request, received.call).await?;
     received.references.confine(&edge.router, request, &call);
     drop(received.content);

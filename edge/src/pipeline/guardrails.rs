@@ -44,6 +44,7 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::destination::bindings;
 use crate::pipeline::request::PolicyReport;
+use crate::pipeline::routing::rules::moderation::ModerationRestriction;
 use crate::rejection::HandlerResult;
 use crate::snapshot::guardrails::CompiledGuardrail;
 use external::VerdictCache;
@@ -88,6 +89,8 @@ pub(crate) struct CallPolicy {
     placeholders: OnceLock<Arc<guardrails::Placeholders>>,
     /// The number of stored items that precede the request's own `input`.
     stored_items: OnceLock<usize>,
+    /// Set if a routing rule restricts the moderation models.
+    moderation: OnceLock<ModerationRestriction>,
 }
 
 /// The facts of a call that its guards and its log entry need.
@@ -171,6 +174,7 @@ impl CallPolicy {
             logged: Lock::default(),
             placeholders: OnceLock::new(),
             stored_items: OnceLock::new(),
+            moderation: OnceLock::new(),
         }))
     }
 

@@ -121,6 +121,11 @@ impl References {
         }
     }
 
+    /// The confinements of the stored items that the request uses.
+    pub(crate) fn confinements(&self) -> &[wire::responses::Confinement] {
+        self.expansion.as_ref().map_or(&[], |one| &one.confinements)
+    }
+
     /// The number of stored items that precede the request's own.
     pub(crate) fn history_len(&self) -> usize {
         self.expansion.as_ref().map_or(0, |one| expand::history(&one.chain).len())

@@ -23,6 +23,7 @@ mod cases;
 mod entries;
 mod mesh;
 mod rows;
+mod second_attempts;
 mod upstream;
 
 use std::collections::BTreeSet;
@@ -64,6 +65,8 @@ paths! {
     policies_hold_at_a_last_resort: LastResort,
     policies_hold_at_a_canary: Canary,
     policies_hold_at_a_shadow: Shadow,
+    policies_hold_in_a_continued_stream: Continuation,
+    policies_hold_at_a_moderation_model: Moderation,
 }
 
 async fn run(path: Path) {
@@ -92,7 +95,10 @@ async fn run(path: Path) {
                         .await
                         .unwrap_or_else(|_late| panic!("{cell} is not copied: {response}"));
                 }
-                if policy == Policy::ContentLog && expected != Outcome::Withheld {
+                if policy == Policy::ContentLog
+                    && entry != Entry::CountTokens
+                    && expected != Outcome::Withheld
+                {
                     let logged = edge.world.host.timeout(PATIENCE, wait_for_log(&edge, &cell)).await;
                     wrong.extend(logged.err().map(|_late| format!("{cell} is not logged: {response}")));
                 }
@@ -101,20 +107,26 @@ async fn run(path: Path) {
         }
         // The count comes last, so that it includes what a batch or a shadow sends late.
         for (cell, expected, response) in cells {
-            let received = edge.other.received(&cell);
-            let outcome = match received.as_slice() {
-                [] => Some(Outcome::Withheld),
-                [body] if body.contains(PROMPT) => Some(Outcome::Prompted),
-                [body] if body.contains(MAIL) => Some(Outcome::Sent),
-                [_body] => Some(Outcome::Masked),
-                _repeated => None,
-            };
+            let mut received = edge.other.received(&cell);
+            received.retain(|body| path != Path::Continuation || body.contains(upstream::PREFILLED));
+            let outcome = outcome(&received);
             if outcome != Some(expected) {
                 wrong.push(format!("{cell}: {outcome:?} instead of {expected:?}; the client got {response}"));
             }
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// `None` if a request was received more than once.
+fn outcome(received: &[String]) -> Option<Outcome> {
+    match received {
+        [] => Some(Outcome::Withheld),
+        [body] if body.contains(PROMPT) => Some(Outcome::Prompted),
+        [body] if body.contains(MAIL) => Some(Outcome::Sent),
+        [_body] => Some(Outcome::Masked),
+        _repeated => None,
+    }
 }
 
 /// Waits until the content log has the redacted input of a cell.

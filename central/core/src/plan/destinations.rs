@@ -183,6 +183,18 @@ impl<'a> DestinationWarnings<'a> {
             RuleException::Substitutes => {
                 self.catalog.tenants.values().any(|tenant| tenant.policy.substitutes.keys().any(is_source))
             }
+            RuleException::Moderation => {
+                let is_hosted =
+                    |targets: &[RouteTarget]| self.models(targets).any(|model| model.provider.is_some());
+                let mut guards = self.catalog.guardrails.values().filter_map(|one| one.moderation_model());
+                !is_hosted(&rule.targets)
+                    && guards.any(|name| {
+                        let own = [RouteTarget { model: name.clone(), weight: 1 }];
+                        is_hosted(
+                            self.catalog.routes.get(name).map_or(own.as_slice(), |route| &route.targets),
+                        )
+                    })
+            }
             RuleException::Canaries | RuleException::Shadow => self
                 .trials
                 .iter()

@@ -216,6 +216,12 @@ impl GuardCheck<'_> {
         let check = (self.guardrail, self.stage);
         tracing::debug!(guardrail = %self.guardrail.name(), %error, "an external guard gave no verdict");
         self.policy.record_error(check, error.reason());
+        // With `on_error: allow`, a client could otherwise avoid the guard by matching the rule.
+        if let Some(restriction) = self.policy.moderation.get().filter(|_| self.guardrail.is_enforced())
+            && matches!(&error, GuardError::Model(rejection) if rejection.code() == Code::RuleDenied)
+        {
+            return Err(restriction.rejection());
+        }
         match error {
             _any if !self.guardrail.is_enforced() => Ok(()),
             // The guard has not failed, and `on_error: allow` would exempt every request under this budget.

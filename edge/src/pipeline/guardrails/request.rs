@@ -19,7 +19,8 @@ use crate::pipeline::receive::ReceivedCall;
 use crate::pipeline::references::References;
 use crate::pipeline::request::{CallRequest, PolicyReport as _};
 use crate::pipeline::route_trace::RouteTrace;
-use crate::pipeline::routing::RouteError;
+use crate::pipeline::routing::rules::moderation::ModerationRestriction;
+use crate::pipeline::routing::{RouteError, Router};
 use crate::rejection::Rejection;
 
 impl Guardrails {
@@ -29,6 +30,7 @@ impl Guardrails {
     /// [`Rejection`] if a guardrail refuses the request.
     pub(crate) async fn check(
         self: &Arc<Self>,
+        router: &Router,
         request: &mut CallRequest,
         ReceivedCall { call, references, user, .. }: &mut ReceivedCall,
         runner: impl FnOnce() -> CallRunner,
@@ -47,6 +49,12 @@ impl Guardrails {
         );
         details.policy = policy.clone().map(|policy| policy as _);
         if let Some(policy) = policy.as_ref().filter(|_| arrival.operation != Operation::Mcp) {
+            if policy.guardrails.iter().any(|one| one.definition.moderation_model().is_some())
+                && let Some(found) =
+                    ModerationRestriction::find(router, request, call, references.confinements())
+            {
+                policy.moderation.get_or_init(|| found);
+            }
             Box::pin(apply(policy, request, call, references)).await?;
         }
         Ok(policy)

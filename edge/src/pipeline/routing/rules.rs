@@ -6,6 +6,7 @@
 
 pub(crate) mod confinement;
 mod facts;
+pub(crate) mod moderation;
 mod overrides;
 mod parameters;
 
@@ -41,6 +42,8 @@ pub(crate) enum RuleRefusal {
     NoTarget,
     /// The rule confines calls, and its condition could not be evaluated.
     Undecided,
+    /// A guardrail's moderation model is at a provider.
+    Moderation,
     Quality(u8),
     /// The limit, and the lowest bound among the models that have one.
     Cost(NanoUsd, Option<NanoUsd>),
@@ -56,6 +59,9 @@ impl RuleRefusal {
             ),
             Self::Undecided => format!(
                 "The routing rule {rule} decides where this request may go, and could not be evaluated. Shorten the request, or ask your operator."
+            ),
+            Self::Moderation => format!(
+                "The routing rule {rule} keeps this request from providers, and a guardrail would send it to a provider's moderation model. Ask your operator to use another model, or to give the rule `exceptions: [moderation]`."
             ),
             Self::Quality(least) => format!(
                 "The routing rule {rule} requires a quality of {least}, which no model available to this request has. Ask your operator."
@@ -99,11 +105,33 @@ pub(super) fn select(
     call: &ParsedCall,
     trace: &RouteTrace,
 ) -> Option<RuleOutcome> {
+    choose(router, arrival, caller, call, Some(trace))
+}
+
+/// Without a `trace`, the choice is a preview, and counts in no metric.
+fn choose(
+    router: &Router,
+    arrival: &Arrival,
+    caller: &Caller,
+    call: &ParsedCall,
+    trace: Option<&RouteTrace>,
+) -> Option<RuleOutcome> {
     let (routes, rules) = (caller.routes(), Some(caller.rules()).filter(|rules| !rules.is_empty())?);
     let name = routes.resolve(call.model());
     let route = rules.find(routes.pattern_of(name).map_or(name, base::ModelName::as_str))?;
     destination::find_name(caller, name).ok()?;
-    let choice = RuleChoice { router, arrival, caller, call, trace, route, is_undecided: Cell::new(false) };
+    let (is_counted, untraced) = (trace.is_some() && !arrival.is_dry_run(), RouteTrace::default());
+    let trace = trace.unwrap_or(&untraced);
+    let choice = RuleChoice {
+        router,
+        arrival,
+        caller,
+        call,
+        trace,
+        route,
+        is_counted,
+        is_undecided: Cell::new(false),
+    };
     let applied = choice.select().map(|(chosen, targets)| (Arc::clone(&chosen.rule), targets));
     Some(RuleOutcome {
         applied,
@@ -162,6 +190,8 @@ struct RuleChoice<'a, 'r> {
     call: &'a ParsedCall,
     trace: &'a RouteTrace,
     route: &'r ResolvedRules,
+    /// Whether matches and errors count in the metrics.
+    is_counted: bool,
     /// Whether the chosen rule won without a result of its condition.
     is_undecided: Cell<bool>,
 }
@@ -199,7 +229,7 @@ impl<'r> RuleChoice<'_, 'r> {
         trace.record(|decision| {
             (decision.route, decision.rule) = (Some(route.to_owned()), Some(rule.to_owned()));
         });
-        if !self.arrival.is_dry_run() {
+        if self.is_counted {
             resolved.matches.get_or_init(|| self.router.node.metrics.rules.matches(route, rule)).inc();
         }
         Some((resolved, resolved_route))
@@ -214,7 +244,7 @@ impl<'r> RuleChoice<'_, 'r> {
         let (route, rule) = (resolved.resolved_route.name().as_str(), resolved.rule.name.as_str());
         self.trace.step("rule", || format!("{rule} has no result: {}", compiled.describe(error)));
         let counter = resolved.errors.iter().zip(EvalError::REASONS).nth(error.reason());
-        if let Some((counter, reason)) = counter.filter(|_counter| !self.arrival.is_dry_run()) {
+        if let Some((counter, reason)) = counter.filter(|_counter| self.is_counted) {
             counter.get_or_init(|| self.router.node.metrics.rules.errors(route, rule, reason)).inc();
         }
     }

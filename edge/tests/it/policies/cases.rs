@@ -22,6 +22,7 @@ async fn each_exception_of_a_rule_opens_only_its_own_path() {
         (Path::Substitute, |config| except(config, "substitutes")),
         (Path::Canary, |config| except(config, "canaries")),
         (Path::Shadow, |config| except(config, "shadow")),
+        (Path::Moderation, |config| except(config, "moderation")),
     ];
     for (path, _own) in exceptions {
         let edge = PolicyEdge::start(Family::Openai, path).await;
@@ -46,6 +47,18 @@ async fn a_rule_without_a_usable_target_refuses_unless_it_may_be_skipped() {
         edge.send(PLAIN, policy, "skipped", None).await;
     }
     assert_eq!(["confined", "skipped"].map(|text| edge.own.received(text).len()), [0, 4]);
+}
+
+#[tokio::test]
+async fn a_confined_request_is_moderated_in_house_or_refused() {
+    let edge = PolicyEdge::start(Family::Openai, Path::Moderation).await;
+    edge.apply(Policy::ConfiningRule, |config| config["guard"]["external"]["on_error"] = json!("allow"))
+        .await;
+    let refusal = edge.send(PLAIN, Policy::None, "plans", None).await;
+    assert!(refusal.contains("rule_denied") && refusal.contains("exceptions: [moderation]"), "{refusal}");
+    edge.apply(Policy::ConfiningRule, |config| config["wrapper"]["targets"] = json!(["other", "own"])).await;
+    assert!(edge.send(PLAIN, Policy::None, "plans", None).await.contains("hello"));
+    assert_eq!([&edge.own, &edge.other].map(|server| server.received("plans").len()), [2, 0]);
 }
 
 #[tokio::test]

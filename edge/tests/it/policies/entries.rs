@@ -16,7 +16,8 @@ use test_kit::TestResponse;
 use wire::catalog::Operation;
 
 use super::mesh::PolicyEdge;
-use super::rows::Policy;
+use super::rows::{Path, Policy};
+use super::upstream::CUT;
 use crate::caller::Transport;
 use crate::stage::{soon, until, with};
 
@@ -203,6 +204,12 @@ impl PolicyEdge {
     ) -> String {
         let (model, operation) = (self.path.requested_name(), entry.operation());
         let (path, mut body) = (entry.path(model), entry.body(model, text));
+        if self.path == Path::Continuation {
+            body = entry.body(model, &format!("{text} {CUT}"));
+            if entry != Entry::GeminiStream {
+                body["stream"] = json!(true);
+            }
+        }
         if policy == Policy::ProviderTools && matches!(operation, Operation::Chat | Operation::Realtime) {
             body["tools"] =
                 json!([{"type": "mcp", "server_label": "x", "server_url": "https://tools.example"}]);

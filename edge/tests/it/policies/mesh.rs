@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Amount, BudgetId, ModelName, Unit};
 use central_core::yaml::{self, SourceFile};
@@ -24,6 +25,8 @@ pub(super) struct PolicyEdge {
     pub(super) other: RecordingServer,
     pub(super) path: Path,
     family: Family,
+    /// The edge of a second region. With it, `other` has a replica in each region and no provider.
+    abroad: Option<TestEdge>,
     _central: AbortOnDrop<()>,
 }
 
@@ -33,7 +36,8 @@ impl PolicyEdge {
         host.formats().raise(base::level::NEWEST_LEVEL);
         let (own, other) = (RecordingServer::start().await, RecordingServer::start().await);
         let world = TestEdge::start_on(host, &own.url, |_config, _catalog| {}).await;
-        let edge = Self { _central: world.fund_all(&budgets()), world, own, other, path, family };
+        let edge =
+            Self { _central: world.fund_all(&budgets()), world, own, other, path, family, abroad: None };
         edge.apply(Policy::None, |_config| {}).await;
         edge.world.install_provider_keys().await;
         let first = Entry::all().into_iter().find(|entry| entry.family() == family).unwrap();
@@ -42,6 +46,25 @@ impl PolicyEdge {
             edge.other.received("warm").pop()
         })
         .await;
+        edge
+    }
+
+    /// The server `own` is the replica here, and the server `other` the one abroad.
+    pub(super) async fn start_in_two_regions() -> Self {
+        let host = Host::real();
+        let authority =
+            mesh::pki::create_authority(&host, &"test".parse().unwrap(), Duration::from_secs(3_600)).unwrap();
+        let world = TestEdge::join(&authority, "here", Catalog::default(), |_config, _catalog| {}).await;
+        let abroad = TestEdge::join(&authority, "abroad", Catalog::default(), |_config, _catalog| {}).await;
+        for one in [&world, &abroad] {
+            one.host.formats().raise(base::level::NEWEST_LEVEL);
+            one.edge.snapshots.install_nodes(vec![world.address.clone(), abroad.address.clone()]);
+        }
+        let (own, other) = (RecordingServer::start().await, RecordingServer::start().await);
+        let (path, family, abroad) = (Path::Named, Family::Openai, Some(abroad));
+        let edge = Self { _central: world.fund_all(&budgets()), world, own, other, path, family, abroad };
+        edge.apply(Policy::None, |_config| {}).await;
+        until(async || edge.world.reaches("abroad").then_some(())).await;
         edge
     }
 
@@ -63,8 +86,10 @@ impl PolicyEdge {
             Arc::make_mut(&mut catalog.models.get_mut("own").unwrap().policy.0).rollouts =
                 vec![Arc::new(rollout())];
         }
-        self.world.install(self.world.edge.snapshots.load().stamp().revision.0 + 1, catalog).await;
-        self.world.edge.pools_installed().await;
+        for world in self.abroad.iter().chain([&self.world]) {
+            world.install(world.edge.snapshots.load().stamp().revision.0 + 1, catalog.clone()).await;
+            world.edge.pools_installed().await;
+        }
     }
 
     /// The objects that paths and policies edit.
@@ -72,7 +97,13 @@ impl PolicyEdge {
         let (mut own, mut other) = (self.model("own", "0.000001"), self.model("other", "0.000002"));
         own["replicas"] =
             json!([{"name": "a", "region": "here", "url": self.own.url, "tags": {"zone": "safe"}}]);
-        (own["quality"], other["provider"]) = (json!(90), json!("vendor"));
+        own["quality"] = json!(90);
+        if self.abroad.is_some() {
+            other["replicas"] =
+                json!([own["replicas"][0], {"name": "b", "region": "abroad", "url": self.other.url}]);
+        } else {
+            other["provider"] = json!("vendor");
+        }
         json!({
             "own": own,
             "other": other,
@@ -115,6 +146,8 @@ impl PolicyEdge {
         let list =
             |names: &[&str]| names.iter().filter_map(|name| config.get(name)).cloned().collect::<Value>();
         let guardrail = |action| json!({"name": action, "rules": [{"name": "mail", "detect": "email", "action": action}]});
+        let guardrails: Value =
+            ["mask", "block"].map(guardrail).into_iter().chain(config.get("guard").cloned()).collect();
         let file = json!({
             "providers": [{
                 "name": "vendor", "dialect": config["other"]["dialect"], "base_url": self.other.url,
@@ -125,7 +158,7 @@ impl PolicyEdge {
             "tenants": [config["tenant"], {"name": "stranger"}],
             "apps": [{"tenant": "acme", "name": "web"}],
             "keys": [config["key"]],
-            "guardrails": [guardrail("mask"), guardrail("block")],
+            "guardrails": guardrails,
             "prompts": [{"name": "house", "current": 1, "versions": {"1": PROMPT}}],
         });
         let (files, mut catalog) =

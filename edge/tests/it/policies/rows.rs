@@ -8,7 +8,7 @@ use wire::catalog::policy::rule::Rule;
 use wire::catalog::policy::{CallerPolicy, RoutePolicy, TenantPolicy};
 use wire::catalog::{BudgetScope, Key, Operation, TenantSteering};
 
-use super::entries::Entry;
+use super::entries::{Entry, Family};
 
 /// What the model receives of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,11 +19,15 @@ pub(super) enum Outcome {
     Withheld,
 }
 
-/// A way to `other`. All but the first two lead there from the route `front`, whose first target is `own`.
+/// A way to `other`. All but the first three lead there from the route `front`, whose first target is `own`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Path {
     Named,
     Wildcard,
+    /// The second request of a stream that was cut.
+    Continuation,
+    /// The call of a guardrail.
+    Moderation,
     Failover,
     Downgrade,
     Rule,
@@ -36,7 +40,7 @@ pub(super) enum Path {
 impl Path {
     pub(super) fn all() -> BTreeSet<Self> {
         BTreeSet::from_iter(variants!(ModelRole {
-            ModelRole::Target => [Self::Named, Self::Wildcard, Self::Failover, Self::Downgrade],
+            ModelRole::Target => [Self::Named, Self::Wildcard, Self::Continuation, Self::Moderation, Self::Failover, Self::Downgrade],
             ModelRole::RuleTarget => [Self::Rule],
             ModelRole::Substitute => [Self::Substitute],
             ModelRole::LastResort => [Self::LastResort],
@@ -49,7 +53,7 @@ impl Path {
 
     pub(super) const fn requested_name(self) -> &'static str {
         match self {
-            Self::Named => "other",
+            Self::Named | Self::Continuation => "other",
             Self::Wildcard => "any-other",
             _through_the_route => "front",
         }
@@ -60,7 +64,12 @@ impl Path {
         use Operation::{Chat, Completions, Embeddings, Mcp, Moderations, Realtime, Rerank};
         match (self, entry.operation()) {
             (path, Mcp) => path == Self::Named,
-            (Self::LastResort, Realtime) => false,
+            (Self::LastResort | Self::Moderation, Realtime) => false,
+            (Self::Moderation, _) => entry.family() == Family::Openai,
+            (Self::Continuation, _) => matches!(
+                entry,
+                Entry::Openai(Chat) | Entry::Messages | Entry::GeminiStream | Entry::ChatSocket
+            ),
             (Self::Shadow, operation) => {
                 matches!(operation, Chat | Completions | Embeddings | Rerank | Moderations)
                     && entry != Entry::Compact
@@ -76,6 +85,11 @@ impl Path {
         }
         match self {
             Self::Named | Self::Canary => {}
+            Self::Continuation => config["other"]["continuation"] = json!({"prefill": "vllm"}),
+            Self::Moderation => {
+                config["guard"] = json!({"name": "harm", "external": {"api": "moderation", "model": "other", "timeout_ms": 20_000}});
+                config["key"]["guardrails"] = json!(["harm"]);
+            }
             Self::Wildcard => {
                 config["wildcard"] = json!({"name": "any-*", "upstream_model": "*", "provider": "vendor"});
             }
@@ -248,6 +262,43 @@ impl Policy {
         })
     }
 
+    const fn outcome_at_guard(self) -> Outcome {
+        match self {
+            Self::RevokedKey
+            | Self::ExpiredKey
+            | Self::AllowedIps
+            | Self::RequestRate
+            | Self::TokenRate
+            | Self::UnlistedName
+            | Self::EdgeResidency
+            | Self::ModelResidency
+            | Self::PrivateModel
+            | Self::TenantBudget
+            | Self::ModelBudget
+            | Self::ProviderBudget
+            | Self::DenyRule
+            | Self::ConfiningRule
+            | Self::Block => Outcome::Withheld,
+            Self::TenantMask | Self::RouteMask => Outcome::Masked,
+            // These concern the model that answers. The operator has chosen the guard, whose call has no guardrails.
+            Self::None
+            | Self::KeyModels
+            | Self::TenantModels
+            | Self::ScenarioModels
+            | Self::Replaced
+            | Self::NoShadowConsent
+            | Self::BaselineBudget
+            | Self::RuleTags
+            | Self::RuleQuality
+            | Self::RuleCost
+            | Self::ModelMask
+            | Self::Prompt
+            | Self::ContentLog
+            | Self::McpList
+            | Self::ProviderTools => Outcome::Sent,
+        }
+    }
+
     pub(super) fn outcome(self, entry: Entry, path: Path) -> Outcome {
         use Path::{Canary, LastResort, Rule, Shadow, Substitute};
         let operation = entry.operation();
@@ -255,6 +306,7 @@ impl Policy {
         let is_model = operation != Operation::Mcp;
         let withheld_if = |is_withheld| if is_withheld { Outcome::Withheld } else { Outcome::Sent };
         match self {
+            _any if path == Path::Moderation => self.outcome_at_guard(),
             // The edge counts tokens itself.
             _any if entry == Entry::CountTokens => Outcome::Withheld,
             Self::None | Self::ContentLog => Outcome::Sent,

@@ -13,6 +13,12 @@ use test_kit::{Body, Handler, TestServer, body, response};
 use crate::server::{COMPLETION, LAST, word};
 use crate::stage::{EVENTS, JSON};
 
+/// A stream whose request has this text is cut, unless it continues another.
+pub(super) const CUT: &str = "<cut>";
+/// A stream whose request has this text gets no event.
+pub(super) const STALL: &str = "<stall>";
+pub(super) const PREFILLED: &str = "continue_final_message";
+
 type Received = Arc<Lock<Vec<String>>>;
 
 pub(super) struct RecordingServer {
@@ -45,7 +51,14 @@ fn answer(request: Request<Bytes>, received: &Received) -> Response<Body> {
         drop(Host::real().spawn("session", converse(request, Arc::clone(received))));
         return head.body(body::full("")).unwrap();
     }
-    received.lock().push(String::from_utf8_lossy(request.body()).into_owned());
+    let text = String::from_utf8_lossy(request.body());
+    received.lock().push(text.to_string());
+    if text.contains(STALL) {
+        return response(200, EVENTS, body::chunked(futures_util::stream::pending()));
+    }
+    if text.contains(CUT) && !text.contains(PREFILLED) {
+        return response(200, EVENTS, body::full(word("well")));
+    }
     let sent: Value = serde_json::from_slice(request.body()).unwrap_or_default();
     let usage = json!({"input_tokens": 7, "output_tokens": 3, "total_tokens": 10});
     let result = |result: Value| json!({"jsonrpc": "2.0", "id": sent["id"], "result": result});
@@ -63,7 +76,9 @@ fn answer(request: Request<Bytes>, received: &Received) -> Response<Body> {
         "embeddings" => {
             json!({"data": [{"index": 0, "embedding": [0.5]}], "usage": {"prompt_tokens": 2, "total_tokens": 2}})
         }
-        "moderations" => json!({"results": [{"flagged": false}]}),
+        "moderations" => {
+            json!({"results": vec![json!({"flagged": false}); sent["input"].as_array().map_or(1, Vec::len)]})
+        }
         "rerank" => json!({"results": []}),
         "generations" | "edits" => json!({"data": [{"b64_json": "AAAA"}]}),
         "transcriptions" | "translations" => json!({"text": "hello"}),

@@ -189,6 +189,15 @@ impl Guardrail {
         }
     }
 
+    /// The model, group or route that a `moderation` guard calls.
+    #[must_use]
+    pub fn moderation_model(&self) -> Option<&ModelName> {
+        match &self.external()?.api {
+            GuardApi::Moderation { model, .. } => Some(model),
+            GuardApi::Litellm { .. } | GuardApi::Presidio { .. } => None,
+        }
+    }
+
     /// The rules; empty for an external guard.
     #[must_use]
     pub fn rules(&self) -> &[GuardrailRule] {

@@ -148,7 +148,10 @@ impl GuardCheck<'_> {
             connection: Arc::clone(&origin.connection),
             headers,
         };
-        let guard = Box::new(caller.replaced_by(caller.principal().for_guard(model)));
+        let mut guard = Box::new(caller.replaced_by(caller.principal().for_guard(model)));
+        if let Some(restriction) = self.policy.moderation.get() {
+            guard.confine(vec![restriction.confinement(caller.snapshot().catalog())]);
+        }
         let arrival = Arrival::new(node, head, CallOrigin::Guardrail(guard))?;
         run_call(
             Arrival { attribution: origin.attribution.clone(), ..arrival },

@@ -55,12 +55,14 @@ pub enum RuleException {
     Canaries,
     /// The shadow of the route or of a target.
     Shadow,
+    /// A guardrail's moderation model at a provider, where no target has a provider.
+    Moderation,
 }
 
 impl RuleException {
     /// All exceptions.
-    pub const ALL: [Self; 5] =
-        [Self::NextRule, Self::LastResort, Self::Substitutes, Self::Canaries, Self::Shadow];
+    pub const ALL: [Self; 6] =
+        [Self::NextRule, Self::LastResort, Self::Substitutes, Self::Canaries, Self::Shadow, Self::Moderation];
 
     /// The name in configuration files.
     #[must_use]
@@ -71,6 +73,7 @@ impl RuleException {
             Self::Substitutes => "substitutes",
             Self::Canaries => "canaries",
             Self::Shadow => "shadow",
+            Self::Moderation => "moderation",
         }
     }
 }

@@ -1,0 +1,64 @@
+//! Keeps a call from moderation models at providers, if a rule denies it or keeps it at the operator's own models.
+//!
+//! Guardrails run before the call's rule is chosen, so the rules are evaluated once more, on the unmasked request.
+
+use std::collections::BTreeMap;
+
+use base::{ModelName, Name};
+use wire::catalog::Catalog;
+use wire::catalog::policy::rule::RuleException;
+use wire::responses::Confinement;
+
+use super::RuleRefusal;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::request::CallRequest;
+use crate::pipeline::routing::Router;
+use crate::rejection::Rejection;
+
+/// A rule under which only models without a provider may moderate a call.
+#[derive(Debug)]
+pub(crate) struct ModerationRestriction {
+    rule: Name,
+    refusal: RuleRefusal,
+}
+
+impl ModerationRestriction {
+    /// The restriction by the call's rule, or by the `stored` confinements of its earlier turns.
+    pub(crate) fn find(
+        router: &Router,
+        CallRequest { arrival, caller, .. }: &CallRequest,
+        call: &ParsedCall,
+        stored: &[Confinement],
+    ) -> Option<Self> {
+        let applied = super::choose(router, arrival, caller, call, None).and_then(|outcome| outcome.applied);
+        if let Some((rule, targets)) = applied {
+            let is_in_house = !rule.allows(RuleException::Moderation)
+                && targets.candidates().all(|target| target.model.provider.is_none());
+            if is_in_house || rule.deny.is_some() {
+                let refusal = rule.deny.clone().map_or(RuleRefusal::Moderation, RuleRefusal::Denied);
+                return Some(Self { rule: rule.name.clone(), refusal });
+            }
+        }
+        let models = &caller.snapshot().catalog().models;
+        let is_own = |name: &ModelName| models.get(name).is_none_or(|model| model.provider.is_none());
+        let kept =
+            stored.iter().find(|one| one.models.as_ref().is_some_and(|names| names.iter().all(is_own)))?;
+        Some(Self { rule: kept.rule.clone(), refusal: RuleRefusal::Moderation })
+    }
+
+    /// The confinement of a moderation model's call.
+    pub(crate) fn confinement(&self, catalog: &Catalog) -> Confinement {
+        let own = catalog.models.values().filter(|model| model.provider.is_none());
+        Confinement {
+            rule: self.rule.clone(),
+            models: Some(own.map(|model| model.name.clone()).collect()),
+            replica_tags: BTreeMap::new(),
+            attributes: None,
+        }
+    }
+
+    /// The client's error if no such model is left.
+    pub(crate) fn rejection(&self) -> Rejection {
+        self.refusal.clone().into_rejection(&self.rule)
+    }
+}
