@@ -103,9 +103,21 @@ impl NodeMetrics {
         self.handles.acme.clone()
     }
 
+    pub(crate) fn shared_limits(&self) -> telemetry::metrics::SharedLimitMetrics {
+        self.handles.shared_limits.clone()
+    }
+
     /// The metrics of provider keys.
     pub(crate) fn keys(&self) -> KeyMetrics {
         self.handles.keys.clone()
+    }
+
+    fn sample_clocks(&self, consensus: &Consensus) {
+        let (status, seconds) = (consensus.clock_status(), |ms: i64| ms.unsigned_abs() / 1_000);
+        let skew = status.skews_ms.iter().map(|(_node, ms)| seconds(*ms)).max();
+        let jump = status.jump_ms.map(seconds).max(status.ledger_ahead.map(|lead| lead.as_secs()));
+        self.handles.clock_skew.set(signed(skew.unwrap_or(0)));
+        self.handles.clock_jump.set(signed(jump.unwrap_or(0)));
     }
 
     fn sample_keys(&self, egress: &Egress) {
@@ -181,11 +193,16 @@ impl NodeMetrics {
         }
     }
 
-    fn sample_usage(&self, usage: &UsageService) {
+    fn sample_usage(&self, usage: &UsageService, consensus: &Consensus) {
         let status = usage.status();
         self.handles.usage_head.set(signed(status.head.0));
-        let missing = status.missing.iter().map(|gap| gap.upto.0.saturating_sub(gap.after.0));
-        self.handles.usage_missing.set(signed(missing.sum()));
+        self.handles.usage_missing.set(signed(usage.awaited().iter().map(|gap| gap.entries()).sum()));
+        let lost = usage.unaccepted(consensus);
+        self.handles.usage_lost.set(signed(lost.iter().map(|gap| gap.entries.entries()).sum()));
+        self.handles.usage_bytes.set(signed(status.size.used));
+        self.handles.usage_limit.set(signed(status.limit.unwrap_or_default()));
+        self.handles.usage_refusing.set(i64::from(status.failing.is_some() || status.is_short_of_space));
+        self.handles.disk.set(status.disk);
         self.handles.usage_waiting.set(i64::try_from(usage.queued()).unwrap_or(i64::MAX));
         self.handles.usage_failing.set(i64::from(status.failing.is_some()));
         let written = status.written.saturating_sub(self.handles.usage_written.get());
@@ -202,11 +219,12 @@ impl NodeMetrics {
 
     fn sample(&self, sources: &MetricSources) {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
-        self.sample_usage(usage);
+        self.sample_usage(usage, consensus);
         self.sample_keys(egress);
-        if let Some(shipped) = shipped {
-            self.sample_export(&shipped.borrow());
-        }
+        let exported = shipped.as_ref().map(|status| status.borrow().clone()).unwrap_or_default();
+        self.sample_export(&exported.plus(usage.clickhouse_status(consensus)));
+        self.sample_clocks(consensus);
+        self.handles.unreachable_providers.set(signed(egress.connect_errors().len() as u64));
         let status = consensus.status();
         self.leader(&status);
         self.handles.term.set(signed(status.term));
@@ -228,9 +246,13 @@ impl NodeMetrics {
         let mut seen = BTreeSet::new();
         for row in ledger_scan::rows(consensus).await.into_iter().filter(|row| row.open) {
             let granted = u64::try_from(row.granted.saturating_sub(row.returned)).unwrap_or(u64::MAX);
+            // A rolling account has all spending ever, of which only the part that is not refilled counts.
+            let window =
+                consensus.read(|state| state.ledger().budget(row.budget).map(|budget| budget.window));
+            let is_rolling = matches!(window, Some(wire::catalog::Window::Rolling { .. }));
             let levels = BudgetLevels {
                 limit: row.limit,
-                spent: row.spent,
+                spent: if is_rolling { row.limit.saturating_sub(row.unspent) } else { row.spent },
                 granted: Amount(granted),
                 debt: row.overrun,
                 stranded: row.orphaned.saturating_add(row.written_off),

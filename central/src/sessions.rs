@@ -5,6 +5,8 @@
 //! never from its messages. Every ledger change is proposed to the log, and an edge is sent only what is committed.
 
 pub(crate) mod claims;
+mod inbox;
+mod receipts;
 mod recovery;
 mod reports;
 mod serve;
@@ -25,6 +27,7 @@ use wire::control::{ToEdge, Welcome};
 
 use crate::consensus::Consensus;
 use crate::key_sets::KeySetRequests;
+use crate::usage::{ClickHouseStore, UsageService};
 use reports::ReportBatcher;
 pub(crate) use table::AttachedEdge;
 use table::{OutgoingItem, SessionTable};
@@ -49,7 +52,10 @@ struct SessionsInner {
     host: Host,
     consensus: Consensus,
     table: Lock<SessionTable>,
+    inboxes: inbox::ReceiptInboxes,
     reports: ReportBatcher,
+    /// Present if ClickHouse is configured as the usage store.
+    clickhouse: Option<Arc<ClickHouseStore>>,
     key_set_requests: KeySetRequests,
     /// Whether this node is in contact with a quorum. It may serve sessions only then.
     has_quorum: watch::Sender<bool>,
@@ -61,7 +67,7 @@ struct SessionsInner {
 impl EdgeSessions {
     /// Creates an empty session table. `stop` ends all sessions.
     #[must_use]
-    pub(crate) fn new(host: &Host, consensus: &Consensus, stop: StopToken) -> Self {
+    pub(crate) fn new(host: &Host, consensus: &Consensus, usage: &UsageService, stop: StopToken) -> Self {
         let reports = ReportBatcher::start(host, consensus);
         let (has_quorum, _seen) = watch::channel(false);
         Self {
@@ -69,7 +75,9 @@ impl EdgeSessions {
                 host: host.clone(),
                 consensus: consensus.clone(),
                 table: Lock::default(),
+                inboxes: Lock::default(),
                 reports,
+                clickhouse: usage.clickhouse().cloned(),
                 key_set_requests: KeySetRequests::default(),
                 has_quorum,
                 refusal_logged: Lock::default(),
@@ -120,9 +128,11 @@ impl EdgeSessions {
         }
     }
 
-    /// Ends the session of a process whose incarnation was declared lost. It registers again and gets a new one.
+    /// Ends the session of a process that expired or was declared lost, so that it registers again.
     pub(crate) fn end_lost_session(&self, edge: &Name, boot: u64) {
-        if let Some(last) = encoded(&unavailable("an operator declared this edge lost; attach again")) {
+        if let Some(last) = encoded(&unavailable(
+            "this edge has expired or was declared lost, or the ledger was set back; attach again",
+        )) {
             self.shared.table.lock().end(edge, boot, last);
         }
     }
@@ -175,6 +185,10 @@ impl EdgeSessions {
         let unavailable = encoded(&unavailable("this node caught up from a snapshot; attach again"));
         if let (Some(superseded), Some(unavailable)) = (superseded, unavailable) {
             self.shared.table.lock().end_outdated(&boots, &superseded, &unavailable);
+        }
+        let edges = self.shared.consensus.read(|state| state.registry().edges.clone());
+        for (name, edge) in edges.iter().filter(|(_name, edge)| edge.expiry.is_some()) {
+            self.end_lost_session(name, edge.boot);
         }
         self.shared.table.lock().send_full_config(&ConfigUpdate::Whole(catalog, stamp));
         self.nodes_changed();

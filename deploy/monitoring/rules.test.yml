@@ -211,6 +211,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="PortolanQueueWaitHigh", region="eu"}', value: 1}
 
+  - name: a model is overloaded, an edge withdraws, and a tenant exceeds its own limit
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_queue_shed_total{region="eu", queue="server"}', values: 0+60x30}
+      - {series: 'portolan_queue_shed_total{region="us", queue="limit"}', values: 0+60x30}
+      - {series: 'portolan_edge_withdrawn{region="eu"}', values: 1x30}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanShedding", region="eu", queue="server"}', value: 1}
+          - {labels: '{alertname="PortolanEdgeWithdrawn", region="eu"}', value: 1}
+
   - name: traffic drops
     interval: 1m
     input_series:
@@ -369,6 +383,23 @@ tests:
           - {labels: '{alertname="PortolanBudgetNearlyUsed", budget="day"}', value: 1}
           - {labels: '{alertname="PortolanBudgetExhausted", budget="day"}', value: 1}
 
+  - name: reserved credit is reported above a twentieth of the limit
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_raft_is_leader{instance="c1"}', values: 1x100}
+      - {series: 'portolan_budget_limit{instance="c1", budget="day"}', values: 1000x100}
+      - {series: 'portolan_budget_stranded{instance="c1", budget="day"}', values: 40x50 60x50}
+      - {series: 'portolan_budget_window_end_timestamp_seconds{instance="c1", budget="day"}', values: 86400x100}
+    promql_expr_test:
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 90m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanBudgetReserved", budget="day"}', value: 1}
+
   - name: a budget whose window ends first, or lasts a minute, raises nothing; one without a window does
     interval: 1m
     input_series:
@@ -480,6 +511,27 @@ tests:
           - {labels: '{alertname="PortolanCentralNoLeader"}', value: 1}
           - {labels: '{alertname="PortolanEdgeDetached", instance="e1"}', value: 1}
           - {labels: '{alertname="PortolanReceiptsBacklog", instance="e1"}', value: 1}
+
+  - name: a member stops applying, a clock jumps, and a relay loses its provider
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_raft_committed_index{instance="c1"}', values: 100+100x20}
+      - {series: 'portolan_raft_applied_index{instance="c1"}', values: 90+100x20}
+      - {series: 'portolan_raft_applied_index{instance="c2"}', values: 90+100x5 9x15}
+      - {series: 'portolan_clock_skew_seconds{instance="c1"}', values: 1x20}
+      - {series: 'portolan_clock_jump_seconds{instance="c1"}', values: 0x5 86400x15}
+      - {series: 'portolan_unreachable_providers{instance="c2"}', values: 0x5 1x15}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanMemberLagging", instance="c2"}', value: 1}
+          - {labels: '{alertname="PortolanClockWrong", instance="c1"}', value: 1}
+          - {labels: '{alertname="PortolanProviderUnreachable", instance="c2"}', value: 1}
 
   - name: the usage store fails, and spans and records are dropped
     interval: 1m

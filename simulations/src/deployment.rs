@@ -28,6 +28,8 @@ pub(crate) const ADMIN: u16 = 7443;
 pub const CALLS: u16 = 8080;
 /// Where model servers listen.
 pub const MODELS: u16 = 8000;
+/// The port of ClickHouse.
+pub(crate) const CLICKHOUSE: u16 = 8123;
 /// The port of the webhook's receiver.
 pub(crate) const WEBHOOKS: u16 = 9500;
 /// The key that signs the webhook's requests.
@@ -76,6 +78,8 @@ pub struct DeploymentPlan {
     pub spares: Vec<NodeLocation>,
     /// Edges.
     pub edges: Vec<NodeLocation>,
+    /// The names of those edges that are not started, because an autoscaler adds them later.
+    pub later: Vec<String>,
     /// The longest round trip between central nodes.
     pub round_trip: Duration,
     /// Where edges keep a record of every call; nowhere when absent.
@@ -84,6 +88,8 @@ pub struct DeploymentPlan {
     pub previous_level: bool,
     /// Whether central nodes send events to a webhook on the operator's machine.
     pub webhook: bool,
+    /// Whether they keep usage in ClickHouse there.
+    pub clickhouse: bool,
 }
 
 /// Deploying a mesh failed.
@@ -208,12 +214,17 @@ impl Deployment {
         if plan.previous_level {
             nodes.values().for_each(|node| node.machine.set_build(0));
         }
-        let first: Vec<String> = nodes.keys().cloned().collect();
+        let first: Vec<String> = nodes.keys().filter(|name| !plan.later.contains(name)).cloned().collect();
         for (id, spot) in (members.len() as u64 + 1..).zip(&plan.spares) {
             let machine = world.machine(&spot.name);
             // Without a list of members it waits until somebody adds it.
             let node = central(&authority, &(id, &spot.region, &machine), &[], plan.round_trip).await?;
             nodes.insert(spot.name.clone(), node);
+        }
+        for node in nodes.values_mut().filter(|_node| plan.clickhouse) {
+            if let DeployedKind::Central(text) = &mut node.kind {
+                *text += &configs::clickhouse("operator");
+            }
         }
         for node in nodes.values_mut().filter(|_node| plan.webhook) {
             if let DeployedKind::Central(text) = &mut node.kind {

@@ -2,8 +2,10 @@
 
 mod adjustments;
 mod agents;
+mod clickhouse;
 mod details;
 mod embeddings;
+mod fleet;
 mod keys;
 mod registers;
 mod registrations;
@@ -22,8 +24,10 @@ pub use agents::{
     AGENT_MAX_TOKENS, AgentCall, AgentResponse, BLOCKED_ANSWER, BLOCKED_WORD, MASKED_ADDRESS, ObservedPurge,
     TOOL_PRICE, TOOL_TENANTS, ToolRun,
 };
+pub use clickhouse::ClickHouseHistory;
 pub use details::{CallDetails, KeyDecision, KeyedRequest};
 pub use embeddings::{EmbeddingsCall, ServedEmbeddings};
+pub use fleet::FleetHistory;
 pub use keys::{KeyListing, ObservedSecret, SecretEnd, SecretProbe};
 pub use registers::{FIRST, RegisterRead, RegisterWrite, SharedObject};
 pub use registrations::{RegistrationEvent, ReplicaListing};
@@ -72,10 +76,14 @@ pub struct History {
     pub tool_runs: Vec<ToolRun>,
     /// Acknowledged purges of the cache.
     pub purges: Vec<ObservedPurge>,
+    /// Present if ClickHouse is the usage store.
+    pub clickhouse: Option<ClickHouseHistory>,
     /// Requests that the webhook's receiver got.
     pub webhooks: Vec<ReceivedEvent>,
     /// Faults that struck.
     pub struck: Vec<InjectedFault>,
+    /// The edges that were added and taken away.
+    pub fleet: FleetHistory,
     /// What came of what operators did to nodes.
     pub operated: Vec<NodeOperation>,
     /// What central nodes said of the mesh.

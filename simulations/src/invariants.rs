@@ -21,6 +21,7 @@ mod data_residency;
 mod dequeue_on_disconnect;
 mod edited_budget_limit;
 mod exactly_once_billing;
+mod goodput;
 mod guardrail_enforcement;
 mod idempotency;
 mod interactive_priority;
@@ -44,10 +45,13 @@ mod one_record_per_call;
 mod partial_response_charged;
 mod provider_key_cooldown;
 mod provider_work_charged;
+mod published_usage;
 mod queue_capacity;
 mod queue_timeout;
 mod registration_liveness;
+mod reserved_credit;
 mod rollout_safety;
+mod scaling_transparency;
 mod scenario_expectations;
 mod serving_model_price;
 mod session_budget;
@@ -59,6 +63,7 @@ mod steering_expectations;
 mod stream_continuation;
 mod strict_budget_limit;
 mod threshold_enforcement;
+mod usage_completeness;
 mod verification_before_traffic;
 mod webhook_delivery;
 mod weighted_fairness;
@@ -95,6 +100,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("receipts", one_record_per_call::judge),
     ("billed", exactly_once_billing::judge),
     ("invoiced", settlement_matches_records::judge),
+    ("stored", usage_completeness::judge),
     ("metered", charge_accuracy::judge),
     ("continued", stream_continuation::judge),
     ("shadowed", shadow_isolation::judge),
@@ -104,6 +110,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("upstream", no_retry_after_first_byte::judge),
     ("epochs", monotonic_epochs::judge),
     ("era", no_spurious_fencing::judge),
+    ("scaled", scaling_transparency::judge),
     ("healed", convergence::judge),
     ("fresh", liveness_after_faults::judge),
     ("balanced", ledger_balance::judge),
@@ -112,6 +119,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("charged", partial_response_charged::judge),
     ("current", config_propagation::judge),
     ("held", no_leaked_holds::judge),
+    ("reserved", reserved_credit::judge),
     ("overrun", cost_within_hold::judge),
     ("priced", serving_model_price::judge),
     ("stale", bounded_staleness::judge),
@@ -123,6 +131,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("features", threshold_enforcement::judge),
     ("places", concurrency_limits::judge),
     ("waited", queue_timeout::judge),
+    ("goodput", goodput::judge),
     ("crowded", queue_capacity::judge),
     ("left", dequeue_on_disconnect::judge),
     ("yields", interactive_priority::judge),
@@ -145,6 +154,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("sessions", session_budget::judge),
     ("canary", rollout_safety::judge),
     ("verified", verification_before_traffic::judge),
+    ("published", published_usage::judge),
     ("notified", webhook_delivery::judge),
     ("steered", steering_expectations::judge),
     ("expect", scenario_expectations::judge),

@@ -213,9 +213,10 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
                 "the library that steps clocks is not beside this program; run it where it was built"
             }
             Fault::ClockSkew { .. } => "the clocks of real nodes step, and run as fast as the machine's",
-            Fault::Disk { how: DiskFault::Slow | DiskFault::Fails | DiskFault::Lies, .. } => {
-                "a real disk can only be full"
-            }
+            Fault::Disk {
+                how: DiskFault::Slow | DiskFault::Fails | DiskFault::Lies | DiskFault::Reverts,
+                ..
+            } => "a real disk can only be full",
             Fault::Upgrade { .. } | Fault::RaiseLevel { .. } if !can.upgrade => {
                 "there is one binary; --next names the build to upgrade to"
             }
@@ -242,6 +243,8 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
             | Fault::RaiseLevel { .. }
             | Fault::Transfer { .. }
             | Fault::Replace { .. }
+            | Fault::AddEdge { .. }
+            | Fault::EndEdge { .. }
             | Fault::Flap { .. } => return true,
         };
         skipped.push(format!("{} at {} ms: {why}", dated.fault.kind(), dated.at));
@@ -293,7 +296,7 @@ impl RealRun<'_> {
         }
         provisions.lay_out(&plan, &directory, &seats)?;
         let credentials = provisions.enrol("operator", "operator/eu/operator")?;
-        for name in &first {
+        for name in first.iter().filter(|name| !plan.later.contains(name)) {
             guard.0.start(name);
         }
         let ground: Arc<dyn crate::backend::Backend> = Arc::<RealBackend>::clone(&guard.0);

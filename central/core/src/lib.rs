@@ -34,6 +34,7 @@ pub mod status_feed;
 pub mod tenants;
 pub mod tool_approvals;
 mod usage;
+pub mod usage_store;
 pub mod verification;
 pub mod yaml;
 
@@ -45,7 +46,7 @@ pub use command::{
 pub use credentials::ReplicaOrigin;
 pub use history::{EpochHistory, EpochKind, EpochRecord, MAX_RETAINED_EPOCHS};
 pub use key_set::KeySetFetch;
-pub use registry::{EdgeNode, NodeRegistry};
+pub use registry::{EdgeExpiry, EdgeNode, NodeRegistry};
 pub use shipping::Shipment;
 pub use state::{ReplicatedState, RevocationList};
 pub use usage::{UsageKey, UsageTotal, UsageTotals};

@@ -6,6 +6,7 @@ mod audit;
 mod catalog;
 mod console;
 mod crash;
+mod expiry;
 mod identities;
 mod issuers;
 mod keys;
@@ -16,6 +17,7 @@ mod revoked;
 mod rollouts;
 mod staged;
 mod tenants;
+mod usage_store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +74,10 @@ pub struct ReplicatedState {
     admin_tokens: Since<2, crate::access::AdminTokens>,
     console_sessions: Since<2, crate::access::ConsoleSessions>,
     events: Since<2, crate::events::EventState>,
+    usage_store: Since<3, crate::usage_store::UsageStoreState>,
     used_names: Since<3, crate::tenants::UsedNames>,
+    /// The log clock at the last step of compaction.
+    compacted: Since<3, Option<LogMs>>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it
@@ -109,7 +114,11 @@ impl ReplicatedState {
             ),
             single => self.apply_audited(now, single, &mut effects, &mut records),
         };
+        if effects.iter().any(|effect| matches!(effect, StateEffect::Receipts(_))) {
+            self.usage_store.0.record_logged(revision);
+        }
         self.merge_published(&mut effects);
+        self.compact(now);
         ApplyOutcome { reply, effects, records }
     }
 
@@ -158,13 +167,28 @@ impl ReplicatedState {
             Command::FeedRead(reading) => self.record_feed_reading(now, reading, effects),
             Command::Rollback { base, to, by } => self.roll_back(now, *base, *to, by, effects),
             Command::RaiseLevel { to } => self.raise_level(now, *to, effects),
+            Command::ShareLimits(is_shared) => {
+                self.identities.shares_limits = Since(is_shared.0);
+                self.nodes_changed(now, effects);
+                CommandReply::Done
+            }
             Command::SetMembers(members) => self.set_members(now, members, effects),
             Command::Identity(command) => self.change_identities(now, command, effects),
             Command::AdminToken(command) => self.change_admin_tokens(now, command),
             Command::Console(command) => self.change_console_sessions(now, command),
+            Command::RewindLedger(_) => {
+                effects.extend(
+                    self.ledger
+                        .rewind(now.at)
+                        .into_iter()
+                        .map(|(edge, boot)| StateEffect::Lost { edge, boot }),
+                );
+                CommandReply::Done
+            }
             Command::Joined(members) => self.joined(members),
             Command::Decide(decision) => self.decide(now, decision, effects),
             Command::Recover(command) => self.recover(now, command, effects),
+            Command::UsageStore(command) => self.change_usage_store(now, command, effects),
             Command::Ship(next) => self.shipment.advance(next),
             Command::Events(command) => self.events.0.apply(now.at, command),
             Command::Claims { edge, request } => {
@@ -191,6 +215,10 @@ impl ReplicatedState {
             self.end_earlier_tenants(now);
         }
         if requested > self.level() {
+            // Only a new mesh has no members yet. An upgraded one keeps its limits per node.
+            if requested >= wire::limits::SHARING_LEVEL && self.registry.members.is_empty() {
+                self.identities.shares_limits = Since(true);
+            }
             self.level = requested;
             effects.push(StateEffect::LevelRaised(requested));
             if requested >= 3 {

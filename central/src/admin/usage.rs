@@ -6,6 +6,7 @@
 mod export;
 mod filters;
 mod spend;
+mod store;
 
 use axum::extract::State;
 use axum::{Extension, Json};
@@ -22,12 +23,13 @@ use super::http::extract::QueryParams;
 use super::http::routes::{Route, Routes};
 use super::{ActorExtension, AdminState, ApiResult, SharedState};
 use crate::api;
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 
 /// Default and maximum number of usage rows per page.
 const ROW_LIMITS: (usize, usize) = (1_000, 10_000);
 /// Default and maximum number of receipts per page.
 const RECEIPT_LIMITS: (usize, usize) = (100, 1_000);
+const MAX_DIMENSIONS: usize = 64;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// The dimensions that a tenant's members may not see, group by or filter by.
 const MESH_DIMENSIONS: [Dimension; 2] = [Dimension::Provider, Dimension::ProviderKey];
@@ -64,6 +66,7 @@ pub(super) fn routes(routes: &mut Routes) {
     describe_filters(route);
     export::routes(routes);
     spend::routes(routes);
+    store::routes(routes);
 }
 
 fn describe_filters(route: &mut Route) {
@@ -76,6 +79,7 @@ fn describe_filters(route: &mut Route) {
         .query::<String>("until", &format!("The latest end of a request: {TIME}."))
         .query::<String>("user", "Only this end user, by name.")
         .query::<String>("user_hash", "Only this end user, by the 16 hexadecimal digits of the hash.")
+        .query::<String>("label", "Only this label, as NAME=VALUE. It may be repeated, as may `tag`.")
         .query::<String>("cursor", "The `next` of the previous page.")
         .query::<bool>("partial", "Whether to respond even if this node lacks receipts.");
     for dimension in Dimension::ALL.iter().filter(|one| !one.is_time() && **one != Dimension::User) {
@@ -107,8 +111,9 @@ pub(super) async fn totals(
         after,
         limit: page_limit(params.limit, ROW_LIMITS)?,
     };
-    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| view.totals(&query));
-    let totals = querying.await?;
+    let usage =
+        admin.usage.queries(&admin.consensus, Freshness::partial_if(params.partial)).during(filter.period());
+    let totals = usage.totals(query).await?;
     let suspects = if is_first && totals.groups.is_empty() { filter.equal } else { Vec::new() };
     let unknown = filters::unknown(&admin, &reach, suspects).await?;
     let last = totals.groups.last().filter(|_group| totals.more);
@@ -117,7 +122,7 @@ pub(super) async fn totals(
     let report = api::UsageReport {
         since: filter.since.map(|since| hour_start(since.as_millis() / HOUR_MS)),
         until: filter.until.map(|until| hour_start(until.as_millis().div_ceil(HOUR_MS))),
-        missing_entries: missing_entries(&admin.usage.status()),
+        missing_entries: usage.missing_entries(),
         kept_from: totals.kept_from,
         rows: totals.groups.into_iter().map(|group| row(&by, group)).collect(),
         next,
@@ -162,17 +167,20 @@ pub(super) async fn receipts(
     let listing =
         ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
     let (request, equal) = (params.request, listing.filter.equal.clone());
-    let querying = admin.usage.query(&admin.consensus, params.partial, move |view| match request {
-        Some(request) => Ok((view.receipts_of(request, listing.limit)?, None)),
-        None => view.list(&listing).map(|listed| (listed.receipts, listed.next)),
-    });
-    let (mut receipts, next) = querying.await?;
+    let usage = admin
+        .usage
+        .queries(&admin.consensus, Freshness::partial_if(params.partial))
+        .during(listing.filter.period());
+    let (mut receipts, next) = match request {
+        Some(request) => (usage.receipts_of(request, listing.limit).await?, None),
+        None => usage.list(listing).await.map(|listed| (listed.receipts, listed.next))?,
+    };
     // A search by request id uses no filter.
     receipts.retain(|(_edge, receipt)| reach.includes_id(&receipt.tenant_id(), &catalog));
     let suspects = if after.is_none() && receipts.is_empty() { equal } else { Vec::new() };
     Ok(Json(api::ReceiptsResponse {
         unknown: filters::unknown(&admin, &reach, suspects).await?,
-        missing_entries: missing_entries(&admin.usage.status()),
+        missing_entries: usage.missing_entries(),
         receipts: receipts
             .into_iter()
             .map(|(edge, receipt)| visible(&reach, api::ReceiptRow::new(edge, receipt)))
@@ -188,6 +196,11 @@ impl UsageParams {
             params
                 .set(name, value, now)
                 .map_err(|why| AdminError::bad_request(format!("{name}={value}: {why}")))?;
+        }
+        if params.by.len().max(params.filter.equal.len()) > MAX_DIMENSIONS {
+            return Err(AdminError::bad_request(format!(
+                "a query has at most {MAX_DIMENSIONS} dimensions and as many filters"
+            )));
         }
         Ok(params)
     }
@@ -226,6 +239,10 @@ impl UsageParams {
                 self.request = Some(value.parse().map_err(|error: base::IdError| error.to_string())?);
             }
             "limit" => self.limit = Some(value.parse().map_err(|_bad| "must be a whole number")?),
+            "label" => {
+                let (name, value) = value.split_once('=').ok_or("must be NAME=VALUE")?;
+                self.filter.equal.push((Dimension::Label(name.parse()?), value.to_owned()));
+            }
             "cursor" => self.cursor = Some(value.to_owned()),
             "user" => self.filter.user = Some(user(value)?),
             "user_hash" => {
@@ -354,6 +371,9 @@ mod tests {
         };
         assert!(read("by", "tenant,colour").unwrap_err().contains("no dimension \"colour\""));
         assert!(read("colour", "red").unwrap_err().contains("no such parameter"));
+        assert!(read("by", "label:").unwrap_err().contains("1 to 64 bytes"));
+        assert!(read("label", "team").unwrap_err().contains("NAME=VALUE"));
+        assert_eq!(read("label", "a=b=c").unwrap().filter, read("label:a", "b=c").unwrap().filter);
         assert!(read("hour", "1").unwrap_err().contains("since and until"));
         assert!(read("user", " ").unwrap_err().contains("1 to 256 bytes"));
         assert_eq!(read("user", "ann").unwrap().filter.user, read("user", " ann ").unwrap().filter.user);

@@ -15,10 +15,10 @@ use wire::regions::OrderKind;
 use central_core::{Command, CommandEntry, CommandRejection, CommandReply, StagedChange};
 
 use super::clock::LogClock;
+use super::cluster_clock::ClusterClock;
 use super::protocol::{MemberRequest, MemberResponse};
 use super::store::StorageState;
 use super::types::{EncodedEntry, Raft};
-use super::wall_clock::ClusterClock;
 use super::{Consensus, LEADER_RETRY_DELAY, LeaderLocation};
 
 /// Minimum time between entries. Commands proposed meanwhile share one entry.
@@ -157,16 +157,22 @@ impl Consensus {
         timeout: Duration,
     ) -> Result<CommandReply, ProposeError> {
         self.check_level(&command)?;
+        let turn = self.receipt_turn(&command).await?;
         match &*self.storage().borrow() {
             StorageState::Good => {}
             StorageState::Full => return Err(ProposeError::Full),
             StorageState::Failed(why) => return Err(ProposeError::Stopped(why.clone())),
         }
+        // An entry is never dated by this node's clock alone.
+        self.host().timeout(timeout, self.wait_for_time()).await.map_err(|Elapsed| ProposeError::NoLeader)?;
         let (done, response) = oneshot::channel();
         self.proposals().try_send(PendingProposal { command, done }).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("it is shutting down".to_owned()),
         })?;
+        if let Some(turn) = &turn {
+            turn.pass_on();
+        }
         match self.host().timeout(timeout, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_dropped)) => Err(ProposeError::Unknown("the node is shutting down".to_owned())),
@@ -280,11 +286,14 @@ fn is_idempotent(command: &Command) -> bool {
         | Command::AdminToken(_)
         | Command::Reports(_)
         | Command::Receipts { .. }
+        | Command::UsageStore(_)
         | Command::FinalReport { .. }
         | Command::Leave { .. }
         | Command::RaiseLevel { .. }
+        | Command::ShareLimits(_)
         | Command::SetMembers(_)
         | Command::Joined(_)
+        | Command::RewindLedger(_)
         | Command::Claims { .. }
         | Command::Decide(_)
         | Command::Recover(_)

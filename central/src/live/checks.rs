@@ -13,7 +13,7 @@ use usage_store::{Dimension, UsageFilter, UsageQuery};
 use wire::catalog::{BudgetScope, Catalog, Window};
 
 use super::{LiveFilter, LiveView};
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
@@ -44,6 +44,7 @@ pub(super) struct CheckResults {
 pub(super) struct MemberCheck {
     pub(super) at: Mono,
     pub(super) reachable: BTreeMap<Name, bool>,
+    pub(super) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(super) suspended_keys: Vec<api::KeyRow>,
 }
@@ -87,8 +88,9 @@ impl LiveView {
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
         });
+        let problems = members.iter().map(|member| (member.name.clone(), member.problems.clone())).collect();
         let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
-        let check = MemberCheck { at: self.host.now(), reachable, suspended_keys };
+        let check = MemberCheck { at: self.host.now(), reachable, problems, suspended_keys };
         self.checks.results.lock().members = Some(Arc::new(check));
     }
 
@@ -104,7 +106,7 @@ impl LiveView {
         }
     }
 
-    /// Reads this node's own usage store, which needs no majority. `None` if the store fails.
+    /// Needs no majority. `None` if the store fails.
     pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
         let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
@@ -112,10 +114,11 @@ impl LiveView {
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
         let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
-        let totals = self.usage.query_now(move |view| view.totals(&query)).await;
+        let usage = self.usage.queries(&self.status.consensus, Freshness::Now).during(query.filter.period());
+        let totals = usage.totals(query).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
-        Some(SpendSample { at, cost, is_partial: missing_entries(&self.usage.status()) > 0 })
+        Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
 }
 

@@ -51,7 +51,7 @@ impl NodeTasks {
             host, endpoint, credentials, consensus, relay, metrics, usage, trace_stopper, ..
         } = node;
         let links = PeerLinks::new(endpoint.clone());
-        let sessions = EdgeSessions::new(&host, &consensus, stop.clone());
+        let sessions = EdgeSessions::new(&host, &consensus, &usage, stop.clone());
         let allowed_hosts = Arc::new(node.config.allowed_hosts.clone());
         let keys = node.keys.clone();
         let regions =
@@ -79,7 +79,7 @@ impl NodeTasks {
             overview: overview.clone(),
             usage: usage.clone(),
             regions: Arc::clone(&regions),
-            issuer,
+            issuer: issuer.clone(),
             acme: node.acme,
             calls: calls.clone(),
             draining: stop.clone(),
@@ -116,7 +116,8 @@ impl NodeTasks {
         ];
         others.extend(node.kafka.map(|exporter| host.spawn("kafka", exporter.run()).abort_on_drop()));
         others.extend(node.acme_issuer.map(|issuer| host.spawn("acme", issuer.run()).abort_on_drop()));
-        others.extend(identity_tasks.into_iter().chain(start_services(&admin_state, &node.config, stop)));
+        others.extend(start_services(&admin_state, issuer, &node.config, stop));
+        others.extend(identity_tasks);
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
@@ -185,20 +186,37 @@ async fn serve(
 }
 
 /// Starts the background work of the services that the admin API uses.
-fn start_services(admin: &AdminState, config: &CentralConfig, stop: &StopToken) -> Vec<AbortOnDrop<()>> {
+fn start_services(
+    admin: &AdminState,
+    issuer: NodeIssuer,
+    config: &CentralConfig,
+    stop: &StopToken,
+) -> Vec<AbortOnDrop<()>> {
     let AdminState { host, consensus, overview, .. } = admin;
     let pauses = overview.relay.clone().share_pauses(host.clone(), overview.links.clone());
+    let (state, egress) = (consensus.clone(), overview.relay.egress().clone());
+    let limits = overview.relay.egress().shared_limits().start(
+        host,
+        overview.links.clone(),
+        admin.metrics.shared_limits(),
+        Box::new(move || state.read(central_core::ReplicatedState::nodes)),
+        Box::new(move || egress.wake_queues()),
+    );
     let mut tasks = vec![
         host.spawn("links", maintain_links(overview.clone(), stop.clone())).abort_on_drop(),
         host.spawn("key-pauses", pauses).abort_on_drop(),
+        host.spawn("shared-limits", limits).abort_on_drop(),
     ];
     tasks.extend(admin.regions.tasks(&config.data));
     tasks.push(host.spawn("live-history", Arc::clone(&admin.live).record_history()).abort_on_drop());
     let judge = crate::rollouts::run(host.clone(), consensus.clone(), admin.metrics.rollout_aborts());
     tasks.push(host.spawn("rollouts", judge).abort_on_drop());
+    let expiry = crate::expiry::run(overview.clone(), Arc::clone(&admin.regions), issuer);
+    tasks.push(host.spawn("edge-expiry", expiry).abort_on_drop());
     tasks.extend(start_upstream_tasks(admin));
     tasks.extend(admin.webhooks.tasks());
     tasks.extend(admin.usage.tasks(consensus, &overview.links));
+    tasks.extend(admin.usage.clickhouse().into_iter().flat_map(|store| store.tasks(&admin.usage, consensus)));
     tasks.extend(admin.audit.tasks(config.audit_retention, admin.metrics.audit()));
     tasks
 }
@@ -259,8 +277,9 @@ fn start_reporting(
         );
         tasks.push(host.spawn("probes", probing).abort_on_drop());
     }
-    let shipping =
-        sink.map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
+    let shipping = sink
+        .filter(|(config, _tls)| config.exports)
+        .map(|sink| ClickHouseExporter::start(host, &sources.consensus, &sources.usage, sink, stop));
     let (shipping, shipped) = shipping.unzip();
     tasks.extend(shipping);
     let sampling = metrics.watch(host.clone(), MetricSources { shipped, ..sources }, stop.clone());

@@ -8,30 +8,38 @@
 //! This crate reads no clock, starts no thread and uses no network. All calls block on the disk, so do not make them on
 //! async tasks.
 
+mod attributes;
 mod coverage;
 mod dimensions;
 mod error;
 mod exchange;
 mod export;
+mod gaps;
 mod listing;
 mod packs;
 mod prune;
 mod query;
 mod schema;
+mod search;
+mod size;
 mod spend;
 mod store;
 mod sums;
 #[cfg(test)]
 mod tests;
 
+pub use attributes::AttributeName;
 pub use coverage::RevisionRange;
 pub use dimensions::{Dimension, Dimensions};
 pub use error::UsageStoreError;
 pub use exchange::{BackfillCursor, BackfillPage, HourRow};
 pub use export::{ExportBatch, ExportLimits, PositionedReceipt, entry, last_position};
+pub use gaps::{ReceiptGap, TimeRange};
 pub use listing::{ListingCursor, ReceiptPage, ReceiptQuery};
 pub use prune::{PrunePolicy, UnexportedReceipts};
-pub use query::{GroupTotal, TotalsPage, UsageFilter, UsageQuery};
+pub use query::{GroupTotal, MAX_GROUPS, TotalsPage, UsageFilter, UsageQuery, page};
+pub use search::{MatchCounts, ReceiptMatches, ReceiptSearch, SearchCondition, SearchTerm};
+pub use size::StoreSize;
 pub use spend::{PeriodTotals, SpendGroup, SpendPage, SpendQuery};
 pub use store::{StoreLocation, UsageReader, UsageStore};
 pub use sums::ReceiptTotal;

@@ -174,7 +174,8 @@ impl IdCache {
         let mut find = connection.prepare_cached(
             "SELECT id FROM dims WHERE kind = ? AND tenant = ? AND app = ? AND key = ? AND model = ? AND provider = ?
              AND region = ? AND served_by = ? AND operation = ? AND outcome = ? AND code = ? AND provider_key = ?
-             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ? AND tool = ? AND cache = ?",
+             AND scenario = ? AND requested_model = ? AND rule = ? AND rollout = ? AND arm = ? AND tool = ? AND cache = ?
+             AND environment = ? AND labels = ? AND tags = ?",
         )?;
         let tenant = dims.tenant.to_string();
         let found = find.query_row(dims.columns(&tenant), |row| row.get(0));
@@ -305,7 +306,8 @@ pub(crate) fn entry_of(place: i64) -> Revision {
 pub(crate) fn coverage(connection: &Connection) -> Result<(Coverage, Revision), UsageStoreError> {
     let (head, pruned): (i64, i64) =
         connection.query_row("SELECT head, pruned FROM meta", (), |row| Ok((row.get(0)?, row.get(1)?)))?;
-    Ok((Coverage { head: revision(head), missing: missing(connection)? }, revision(pruned)))
+    let lost = crate::gaps::lost(connection)?.iter().map(|gap| gap.entries).collect();
+    Ok((Coverage { head: revision(head), missing: missing(connection)?, lost }, revision(pruned)))
 }
 
 pub(crate) fn save(

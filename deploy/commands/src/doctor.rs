@@ -5,7 +5,9 @@ mod cluster;
 mod findings;
 mod machine;
 mod replicas;
+mod storage;
 mod targets;
+mod usage_store;
 
 use crate::args::Doctor;
 use crate::failure::{CliError, CliResult, ExitReason};

@@ -5,11 +5,13 @@
 
 pub mod bound;
 pub mod decision;
+pub mod delivery;
 pub mod deviation;
 pub mod estimate;
 pub mod generation;
 pub mod limits;
 pub mod plan;
+pub mod readiness;
 pub mod retry;
 pub mod score;
 pub mod spending;

@@ -75,6 +75,12 @@ impl FailedAttempt {
         matches!(self.code, Code::NoTarget) && self.retry_after.is_none() && !self.reached_upstream
     }
 
+    /// Whether a node that drains or is overloaded turned the call away.
+    #[must_use]
+    pub const fn is_declined(&self) -> bool {
+        matches!(self.code, Code::Draining | Code::Overloaded) && !self.reached_upstream
+    }
+
     /// Whether the upstream refused a request that another may accept.
     #[must_use]
     pub const fn is_refusal(&self) -> bool {
@@ -88,7 +94,8 @@ impl FailedAttempt {
     }
 
     /// Whether the target had no free slot, so that no upstream was called.
-    const fn is_full(&self) -> bool {
+    #[must_use]
+    pub const fn is_full(&self) -> bool {
         matches!(self.code, Code::ModelOverloaded) && !self.reached_upstream
     }
 }
@@ -122,7 +129,7 @@ impl RetryState {
         self.upstream_attempts += u16::from(failed.reached_upstream && !failed.is_refusal());
         let elsewhere = match failed.code.elsewhere() {
             Elsewhere::Yes => true,
-            Elsewhere::No => failed.is_refusal(),
+            Elsewhere::No => failed.is_refusal() || failed.is_declined(),
         };
         if !elsewhere || self.attempts >= MAX_ATTEMPTS || self.upstream_attempts > self.max_retries() {
             return RetryDecision::Stop;

@@ -29,6 +29,7 @@ pub(crate) async fn handle(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let mut request = edge.authenticate_call(arrival)?;
+    edge.pacer.wait(&request).await?;
     let counted = count(edge, &mut request, body).await;
     counted.map_err(|rejection| edge.reporter.reject(&request, rejection))
 }
@@ -36,8 +37,10 @@ pub(crate) async fn handle(
 async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -> HandlerResult {
     let (host, admission, api) = (&edge.host, &edge.admission, request.arrival.target.form.api);
     let _share = request.arrival.connection.count_call(&request.caller)?;
-    let (_permits, allowance) =
-        admission.check_caller_limits(&request.caller).map_err(|denied| admission.refuse(request, denied))?;
+    let (_permits, allowance) = admission
+        .check_caller_limits(&request.caller)
+        .await
+        .map_err(|denied| admission.refuse(request, denied))?;
     let CallRequest { arrival, caller, details } = request;
     let mut received =
         receive::read_call(&edge.uploads, &edge.responses, arrival, caller, body, details).await?;

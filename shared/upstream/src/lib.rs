@@ -2,7 +2,7 @@
 //!
 //! The crate has replica selection ([`ReplicaBalancer`]), provider key selection ([`KeyPool`]), provider quota headers
 //! ([`ProviderQuota`]), the [`CircuitBreaker`], failure classification ([`classify_status`], [`classify_fault`]), retry
-//! delays ([`retry_after()`]), the [`WeightedFairQueue`] and the rules of [`registration`]. It performs no
+//! delays ([`retry_after()`]), the [`WeightedFairQueue`], limit [`sharing`] and the rules of [`registration`]. It performs no
 //! I/O: callers pass in outcomes, the time and random numbers.
 
 mod affinity;
@@ -12,12 +12,14 @@ mod gauges;
 mod instance;
 mod keys;
 mod limits;
+mod overload;
 mod queue;
 mod quota;
 mod regional_speeds;
 pub mod registration;
 mod replicas;
 mod retry_after;
+pub mod sharing;
 mod slow_model;
 mod speed;
 mod tenant_failures;
@@ -36,6 +38,7 @@ pub use keys::{
     KeySettings, KeyStatus, KeyTicket,
 };
 pub use limits::UpstreamLimits;
+pub use overload::{OverloadDetector, TARGET_DELAY};
 pub use queue::{
     Dequeued, QueueEntryId, QueueFullError, QueueLimits, QueueRequest, ResourceId, WeightedFairQueue,
 };

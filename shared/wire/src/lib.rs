@@ -5,10 +5,12 @@
 //! that it can be replaced in one file. Nothing here does I/O.
 
 pub mod acme;
+pub mod attributes;
 pub mod calendar;
 pub mod call;
 pub mod capture;
 pub mod catalog;
+pub mod clock;
 pub mod codec;
 pub mod control;
 pub mod credentials;
@@ -20,6 +22,7 @@ pub mod health;
 pub mod idempotency;
 pub mod identity;
 pub mod ledger;
+pub mod limits;
 pub mod playground;
 pub mod prompt;
 pub mod recovery;

@@ -9,7 +9,7 @@ use central::api::LedgerResponse;
 use super::setup::{RECORDS, REVOKED, RunEnvironment};
 use crate::actors::{CallerSetup, observation};
 use crate::evidence::{AppliedConfig, EdgeRecord, Evidence, RecordedCharge, ScenarioFacts};
-use crate::faults::MachineKind;
+use crate::faults::{Fault, MachineKind};
 use crate::history::{CallOutcome, ObservedCall, StatusObservation};
 use crate::scenario::{Scenario, ServerSpec};
 use crate::schedule::{FaultEnd, Schedule};
@@ -86,6 +86,7 @@ impl RunEnvironment {
         let idle = self.idle_ledger().await;
         let ledger = self.recalled_ledger(idle.as_ref()).await;
         self.field.ground().sleep(QUIET).await;
+        self.record_applied_usage().await;
         let serials = self.last_read().await;
         let (tasks, streams) = self.counts();
         let tasks = tasks.into_iter().filter_map(|(name, after)| {
@@ -96,6 +97,7 @@ impl RunEnvironment {
         Evidence {
             facts: self.facts(scenario, schedule),
             audit: if scenario.expect.audit { self.audit_exports().await } else { BTreeMap::new() },
+            reported: if scenario.expect.usage { self.reported_costs().await } else { BTreeMap::new() },
             records: self.records().await,
             ledger,
             idle,
@@ -129,7 +131,11 @@ impl RunEnvironment {
             let wrong = (call.outcome != CallOutcome::Complete).then(|| format!("{call:?}"));
             fresh.push((format!("a call at {edge}"), wrong));
         }
-        if schedule.faults.iter().all(|dated| dated.until != FaultEnd::Never) {
+        if schedule
+            .faults
+            .iter()
+            .all(|dated| dated.until != FaultEnd::Never || matches!(dated.fault, Fault::EndEdge { .. }))
+        {
             fresh.extend(self.try_models(scenario).await);
         }
         if self.recorder.write(|history| history.revoked).is_some() {
@@ -204,6 +210,16 @@ impl RunEnvironment {
         exports
     }
 
+    async fn reported_costs(&self) -> BTreeMap<String, Option<u64>> {
+        let mut costs = BTreeMap::new();
+        for node in self.centrals() {
+            let report =
+                self.operations.operator.usage(&node).await.ok().filter(|report| report.missing_entries == 0);
+            costs.insert(node, report.map(|report| report.rows.iter().map(|row| row.total.cost).sum()));
+        }
+        costs
+    }
+
     async fn last_read(&self) -> Option<BTreeSet<u64>> {
         for node in &self.centrals() {
             if let Some(read) = self.operations.read(node).await {
@@ -218,7 +234,12 @@ impl RunEnvironment {
             schedule.faults.iter().filter(|dated| dated.until == FaultEnd::Never).map(|dated| dated.id);
         let never: BTreeSet<usize> = never.collect();
         let struck = self.recorder.write(|history| history.struck.clone());
-        let broken = struck.iter().filter(|struck| never.contains(&struck.id));
+        // An edge that stops undisturbed leaves no credit and no receipt behind.
+        let is_calm = struck.iter().all(|struck| {
+            struck.what == "drain"
+                && struck.machines.iter().all(|name| self.edge_regions().contains_key(name))
+        });
+        let broken = struck.iter().filter(|struck| never.contains(&struck.id) && !is_calm);
         let servers = scenario.topology.server.iter();
         let room = |server: &ServerSpec| Some((server.name.clone(), server.concurrency?));
         let crowds = scenario.crowd.iter().map(|crowd| (crowd.tenant.clone(), crowd.clone()));

@@ -27,7 +27,7 @@ const EDGE: Layers = &[
 const CENTRAL: Layers = &[
     &["node"],
     &["admin", "publish"],
-    &["live", "audit"],
+    &["live", "audit", "expiry"],
     &["status", "regions", "rollouts", "metrics", "config", "backup", "webhooks"],
     &[
         "sessions",
@@ -44,6 +44,7 @@ const CENTRAL: Layers = &[
     ],
     &["consensus", "config_health"],
     &["api", "receipt_feed", "audit_store", "http_server", "listener_certificate", "seal", "allowed_hosts"],
+    &["disk_reserve"],
 ];
 
 #[test]

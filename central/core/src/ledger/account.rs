@@ -8,7 +8,7 @@ use base::{Amount, Incarnation, Name, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Budget;
 
-use super::rolling::{RollingBucket, RollingLimit};
+use super::rolling::{RecentSpending, RollingBucket, RollingLimit};
 use crate::LogMs;
 
 /// Identifies a lease holder: one incarnation of an edge.
@@ -75,7 +75,8 @@ pub(super) struct AccountTotals {
     pub(super) crash: u128,
     /// Costs beyond holds.
     pub(super) overrun: u128,
-    /// Credit that was unsettled when the window was sealed; counts as spent.
+    /// Credit that was unsettled when the window was sealed, or whose lease was dropped. Until the window is sealed, it
+    /// is reserved and not spent.
     pub(super) unsettled: u128,
     /// Operators' manual charges minus their credits.
     pub(super) corrected: i128,
@@ -104,6 +105,12 @@ pub(super) struct LedgerAccount {
     /// The token bucket of a rolling budget.
     bucket: Option<RollingBucket>,
     pub(super) inherited: base::Since<3, Option<Box<InheritedAmounts>>>,
+    /// The end user's spending before it was last idle, which `totals` does not include.
+    pub(super) carried: base::Since<3, Amount>,
+    /// In a per-user budget, the otherwise empty account of user 0 holds the window's idle users.
+    pub(super) idle: base::Since<3, Option<Box<super::idle::IdleUsers>>>,
+    /// Present for a rolling budget that is not per user.
+    recent: base::Since<3, Option<Box<RecentSpending>>>,
 }
 
 /// The amounts of a budget's earlier versions that count against an account's limit.
@@ -160,11 +167,19 @@ impl LedgerAccount {
         self.bucket.map_or_else(|| budget.limit.0.into(), |minted| minted.total)
     }
 
-    /// Refills a rolling budget up to `clock`.
-    pub(super) fn refill(&mut self, limit: Amount, seconds: u32, clock: LogMs) {
-        // A lost holder's credit may still be spent at an unknown time, so it does not count as spent here.
-        let spent = self.totals.settled(&self.holders);
-        self.bucket = Some(RollingBucket::next(self.bucket, RollingLimit { limit, seconds }, spent, clock));
+    /// Refills a rolling budget up to `clock`. `abandoned` credit counts as spent long ago.
+    pub(super) fn refill(&mut self, roll: RollingLimit, is_sliding: bool, abandoned: u128, clock: LogMs) {
+        let (spent, is_new) = (self.totals.settled(&self.holders), self.bucket.is_none());
+        if is_sliding && self.recent.is_none() {
+            self.recent.0 = Some(Box::new(RecentSpending::new(is_new)));
+        }
+        let before = self.recent.0.as_mut().and_then(|recent| recent.record(roll, spent, clock));
+        self.bucket = Some(match before {
+            Some(before) => {
+                RollingBucket::next_sliding(self.bucket, roll, self.committed(), before + abandoned, clock)
+            }
+            None => RollingBucket::next(self.bucket, roll, spent + abandoned, clock),
+        });
     }
 
     /// The spending of a rolling budget that a refill up to `clock` would not replace.
@@ -179,6 +194,7 @@ impl LedgerAccount {
         let spent = self.totals.settled(&self.holders);
         if let Some(bucket) = &mut self.bucket {
             bucket.total = bucket.total.max(spent);
+            self.recent.0 = None;
         }
     }
 
@@ -195,7 +211,7 @@ impl LedgerAccount {
     fn committed(&self) -> u128 {
         let out = self.totals.granted.saturating_sub(self.totals.returned);
         let InheritedAmounts { spent, held, .. } = self.inherited();
-        out.saturating_add(self.totals.overrun + u128::from(held.0))
+        out.saturating_add(self.totals.overrun + u128::from(held.0) + u128::from(self.carried.0.0))
             .saturating_add_signed(self.totals.corrected + spent)
     }
 
@@ -207,8 +223,10 @@ impl LedgerAccount {
     pub(super) fn own_amounts(&self) -> InheritedAmounts {
         let holders = self.holders.values().filter(|holder| !holder.lost);
         InheritedAmounts {
-            spent: self.totals.corrected.saturating_add_unsigned(self.totals.spent(&self.holders)),
-            held: holders.fold(Amount::ZERO, |sum, holder| sum.saturating_add(holder.unspent())),
+            spent: self.totals.corrected.saturating_add_unsigned(self.own_spending() - self.totals.unsettled),
+            held: holders.fold(saturating_amount(self.totals.unsettled), |sum, holder| {
+                sum.saturating_add(holder.unspent())
+            }),
             returnable: Amount::ZERO,
         }
     }
@@ -217,14 +235,20 @@ impl LedgerAccount {
     pub(super) fn restart_bucket(&mut self, roll: RollingLimit, used: Amount, clock: LogMs) {
         let mut bucket = RollingBucket::next(None, roll, self.totals.settled(&self.holders), clock);
         bucket.total -= u128::from(used.0.min(roll.bucket()));
-        self.bucket = Some(bucket);
+        (self.bucket, self.recent.0) = (Some(bucket), None);
     }
 
     /// Known spending: amounts settled at edges, crash charges, overruns, unsettled and written-off credit,
     /// corrections, and the spending of earlier versions.
     pub(super) fn spent(&self) -> Amount {
         let adjustment = self.totals.corrected + self.inherited().spent;
-        saturating_amount(self.totals.spent(&self.holders).saturating_add_signed(adjustment))
+        let reserved = if self.sealed { 0 } else { self.totals.unsettled };
+        saturating_amount((self.own_spending() - reserved).saturating_add_signed(adjustment))
+    }
+
+    /// Includes the unsettled credit.
+    fn own_spending(&self) -> u128 {
+        self.totals.spent(&self.holders) + u128::from(self.carried.0.0)
     }
 
     /// Adds to a holder's grant, and returns its lease if it has one. The caller must stay within [`Self::pool`].
@@ -298,6 +322,11 @@ impl LedgerAccount {
         let owed = reported.saturating_sub(outstanding).min(holder.refunded).saturating_sub(holder.debt);
         self.totals.overrun += u128::from(owed.0);
         (crash, owed)
+    }
+
+    /// Lets the window be used again. What was unsettled stays reserved.
+    pub(super) const fn unseal(&mut self) {
+        self.sealed = false;
     }
 
     /// Stops settlement for the window. Credit that no receipt covers counts as spent.

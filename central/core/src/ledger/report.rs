@@ -8,6 +8,7 @@ use wire::catalog::Window;
 use wire::ledger::{CreditGrants, CreditReport, CreditReportRow, GrantRow, WindowState, standing_limit};
 
 use super::account::{HolderId, LedgerAccount, saturating_amount};
+use super::rolling::RollingLimit;
 use super::share::{CreditClaim, share};
 use super::{AccountSlot, BudgetAccounts, EdgeIncarnations, Ledger};
 use crate::LogMs;
@@ -46,7 +47,14 @@ impl Ledger {
             if let Some(budget_accounts) = self.budgets.get_mut(&budget.budget())
                 && !self.recovery.blocks(&budget_accounts.budget.mode)
             {
-                budget_accounts.distribute(budget, self.now, self.clock, &self.edges, &mut responses);
+                // Compaction starts with level 3.
+                budget_accounts.refill(
+                    budget,
+                    (self.now, self.clock),
+                    &self.edges,
+                    self.compaction.is_some(),
+                );
+                budget_accounts.distribute(budget, self.now, &self.edges, &mut responses);
             }
         }
         let mut sums = BTreeMap::new();
@@ -74,7 +82,11 @@ impl Ledger {
         let named: BTreeSet<_> = report.rows.iter().map(|row| (row.budget, row.window)).collect();
         for row in &report.rows {
             let (user, now) = (row.budget.user(), self.now);
-            let Some(budget_accounts) = self.accounts_of(row.budget) else { continue };
+            let Some(budget_accounts) = self.accounts_of(row.budget) else {
+                // The budget may have been dropped, and the edge repeats a row until it is answered.
+                rows.extend((self.compaction.is_some() && !row.evicted).then_some((row.budget, row.window)));
+                continue;
+            };
             let known = budget_accounts.merge(&holder_id, row);
             if row.evicted {
                 budget_accounts.mark_evicted(&holder_id, row);
@@ -109,6 +121,9 @@ impl Ledger {
             }
             requested.insert(row.budget);
             budget_accounts.evict_if_settled(now, (user, row.window));
+            if let Some(open) = open.filter(|open| !known || *open != row.window) {
+                self.index_lease(&holder_id, row.budget, open);
+            }
         }
         let evictions = report.rows.iter().filter(|row| row.evicted);
         if let (Some(last), Some(of)) = (evictions.map(|row| row.sequence).max(), self.edges.get_mut(edge)) {
@@ -126,20 +141,40 @@ impl Ledger {
         let holder_id = HolderId::new(&edge, incarnation);
         let live = is_live(&holder_id, &self.edges);
         let row = |(budget, window): &(BudgetId, WindowId)| {
-            let budget_accounts = self.budgets.get(&budget.budget())?;
+            let Some(budget_accounts) = self.budgets.get(&budget.budget()) else {
+                return settled_row(*budget, *window);
+            };
             let sums = sums
                 .entry((*budget, *window))
                 .or_insert_with(|| budget_accounts.sums((budget.user(), *window), &self.edges));
-            Some(budget_accounts.grant_row(
+            budget_accounts.grant_row(
                 *budget,
                 *window,
                 self.now,
                 Reporter { holder_id: &holder_id, live },
                 *sums,
-            ))
+            )
         };
-        let rows = rows.iter().filter_map(row).collect();
+        let rows = rows.iter().map(row).collect();
         (edge, CreditGrants { era: self.era, incarnation, rows })
+    }
+}
+
+/// The response about a budget that the ledger no longer has.
+const fn settled_row(budget: BudgetId, window: WindowId) -> GrantRow {
+    GrantRow {
+        budget,
+        window,
+        granted: Amount::ZERO,
+        acked_sequence: u64::MAX,
+        acked_spent: Amount::ZERO,
+        acked_returned: Amount::ZERO,
+        state: WindowState::Settled,
+        keep: None,
+        limit: Amount::ZERO,
+        spent: Amount::ZERO,
+        remaining: Amount::ZERO,
+        exhausted: true,
     }
 }
 
@@ -169,7 +204,7 @@ impl BudgetAccounts {
         true
     }
 
-    fn has_lease(&self, slot: AccountSlot, holder_id: &HolderId) -> bool {
+    pub(super) fn has_lease(&self, slot: AccountSlot, holder_id: &HolderId) -> bool {
         self.accounts.get(&slot).is_some_and(|account| account.holders.contains_key(holder_id))
     }
 
@@ -193,20 +228,37 @@ impl BudgetAccounts {
         }
     }
 
+    /// Refills the account of a rolling budget.
+    fn refill(
+        &mut self,
+        id: BudgetId,
+        (now, clock): (WallMs, LogMs),
+        edges: &BTreeMap<Name, EdgeIncarnations>,
+        is_level_3: bool,
+    ) {
+        let Window::Rolling { seconds } = self.budget.window else { return };
+        let Some(window) = self.open_window(now) else { return };
+        let Some(account) = self.accounts.get_mut(&(id.user(), window)) else { return };
+        let roll = RollingLimit { limit: self.budget.limit, seconds };
+        let gone = account.holders.iter().filter(|(holder_id, holder)| {
+            is_level_3
+                && !is_live(holder_id, edges)
+                && now.as_millis().saturating_sub(holder.last_seen.as_millis()) >= roll.span_ms()
+        });
+        let abandoned = gone.map(|(_holder_id, holder)| u128::from(holder.unspent().0)).sum();
+        account.refill(roll, is_level_3 && id.user() == 0, abandoned, clock);
+    }
+
     /// Distributes the open window's pool among the holders with recent requests.
     fn distribute(
         &mut self,
         id: BudgetId,
         now: WallMs,
-        clock: LogMs,
         edges: &BTreeMap<Name, EdgeIncarnations>,
         responses: &mut PendingRows,
     ) {
         let Some(window) = self.open_window(now) else { return };
         let Some(account) = self.accounts.get_mut(&(id.user(), window)) else { return };
-        if let Window::Rolling { seconds } = self.budget.window {
-            account.refill(self.budget.limit, seconds, clock);
-        }
         let limit = account.limit(&self.budget);
         let (holder_ids, claims): (Vec<HolderId>, Vec<CreditClaim>) = account
             .holders

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use base::{Amount, Name, WallMs};
 
+use super::disk::DiskMetrics;
+use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, AuditMetrics, CertificateMetrics, Counter, EPOCH, EventMetrics, FloatGauge, Gauge,
     Histogram, IssuerMetrics, KeyMetrics, LINK_RTT_SECONDS, MetricsExporter, NODE_CERTIFICATE_EXPIRY,
@@ -34,6 +36,7 @@ metrics! {
         pub recalls: RecallMetrics;
         pub plan: PlanMetrics;
         pub keys: KeyMetrics;
+        pub shared_limits: SharedLimitMetrics;
         pub vault: VaultMetrics;
         pub rollout_aborts: Counter = "portolan_rollout_aborts",
             "Rollouts that this central node aborted automatically while it was the leader";
@@ -49,12 +52,29 @@ metrics! {
         pub committed: Gauge = "portolan_raft_committed_index", "Index of the last committed log entry";
         pub applied: Gauge = "portolan_raft_applied_index", "Index of the last applied log entry";
         pub log_entries: Gauge = "portolan_raft_log_entries", "Entries in the log that are not purged";
+        relay_shed: Counter[queue] = "portolan_relay_shed",
+            "Relayed calls that a queue dropped, by queue (server: waiting for a provider's key; cpu: for the \
+             node's processors)";
+        pub clock_skew: Gauge = "portolan_clock_skew_seconds",
+            "Largest difference between the mesh's time and the clock of this node or one of its edges, in seconds";
+        pub clock_jump: Gauge = "portolan_clock_jump_seconds",
+            "Size of a jump of the mesh's time that is not accepted yet, or the ledger's lead over it, in seconds";
+        pub unreachable_providers: Gauge = "portolan_unreachable_providers",
+            "Providers that this node's requests cannot connect to";
         pub sessions: Gauge = "portolan_edge_sessions", "Edges connected to this node";
         pub receipts_applied: Counter = "portolan_receipts_applied", "Receipts applied";
         pub usage_head: Gauge = "portolan_usage_head_index",
             "Index of the last log entry known to this node's usage store";
         pub usage_missing: Gauge = "portolan_usage_missing_entries",
             "Log entries whose receipts this node's usage store lacks and fetches from other nodes";
+        pub usage_lost: Gauge = "portolan_usage_lost_entries",
+            "Log entries whose receipts no member has, until an operator accepts the loss";
+        pub usage_bytes: Gauge = "portolan_usage_stored_bytes", "Size of the usage store's contents, in bytes";
+        pub usage_limit: Gauge = "portolan_usage_limit_bytes",
+            "Size at which the usage store deletes its oldest receipts, in bytes; 0 without a limit";
+        pub usage_refusing: Gauge = "portolan_usage_refusing",
+            "1 while the usage store takes no further receipts, 0 otherwise";
+        pub disk: DiskMetrics;
         pub usage_waiting: Gauge = "portolan_usage_waiting", "Applied receipts queued for the usage store";
         pub usage_failing: Gauge = "portolan_usage_failing",
             "1 while the usage store cannot be written, 0 otherwise";
@@ -89,6 +109,12 @@ impl CentralMetrics {
     #[must_use]
     pub fn exporter(&self) -> &MetricsExporter {
         self.exporter.get_or_init(|| MetricsExporter::new(|registry| self.register(registry)))
+    }
+
+    /// The metrics of the relay's queue named `what`: `server` or `cpu`.
+    #[must_use]
+    pub fn queue(&self, what: &'static str) -> super::QueueMetrics {
+        super::QueueMetrics { shed: self.relay_shed.with([what]), ..Default::default() }
     }
 
     /// Records the time from a proposal to its application.

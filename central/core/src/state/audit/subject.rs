@@ -54,6 +54,11 @@ impl ReplicatedState {
             Command::Rollback { to, .. } => {
                 AuditSubject::new("config.rollback", format!("epoch {to}"), false)
             }
+            Command::ShareLimits(is_shared) => AuditSubject::new(
+                "limits.default",
+                if is_shared.0 { "shared" } else { "edge" },
+                is_shared.0 != self.identities.shares_limits.0,
+            ),
             Command::RaiseLevel { to } => AuditSubject::new("level.raise", to, *to > self.level()),
             Command::SetMembers(members) => {
                 let listed: Vec<_> = members.iter().map(|(id, node)| format!("{id} {}", node.name)).collect();
@@ -101,6 +106,7 @@ impl ReplicatedState {
                 },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
+            Command::UsageStore(_) => subject("usage.migrate", is_requested),
             Command::Events(command) => event_subject(command),
             Command::Staged(_) => subject("config.change", false),
             _other => subject("state.change", is_requested),
@@ -208,6 +214,10 @@ fn event_subject(command: &EventCommand) -> AuditSubject {
             ..AuditSubject::new("currency.set", &currency.code, true)
         },
         EventCommand::SetCurrency(None) => AuditSubject::new("currency.clear", "", true),
+        EventCommand::AcceptGaps(upto) => AuditSubject {
+            note: format!("up to log entry {}", upto.0),
+            ..AuditSubject::new("usage.accept_gaps", "", true)
+        },
         EventCommand::KafkaExported(_) | EventCommand::Observe(_) | EventCommand::Progress { .. } => {
             AuditSubject::new("state.change", "", false)
         }
@@ -235,6 +245,7 @@ fn identity_subject(command: &IdentityCommand) -> AuditSubject {
         IdentityCommand::Deregister { edge: name, .. } | IdentityCommand::Release(name) => {
             ("node.remove", name.to_string())
         }
+        IdentityCommand::Expire(Only((name, _registered))) => ("node.expire", name.to_string()),
         IdentityCommand::SetHost(name, (host, port)) => ("node.address", format!("{name} at {host}:{port}")),
     };
     AuditSubject::new(action, target, false)
