@@ -90,7 +90,11 @@ class Trial:
         findings = json.loads(self.cluster.run("doctor", "--json").stdout)["findings"]
         named = [finding["message"] for finding in findings if "takes no receipts" in finding["message"]]
         self.verdicts.check("doctor names each full member", len(named) == len(fillers), named[:1])
+        served = sum(map(len, list(self.server.work.values())))
         self.kill_leader("full disks")
+        served = sum(map(len, list(self.server.work.values()))) - served
+        waiting = self.spooled()
+        self.verdicts.check("receipts wait at the edges", waiting + CLIENTS >= served, f"{waiting}, of {served} new")
         for filler in fillers:
             filler.unlink()
         time.sleep(1)
@@ -102,9 +106,9 @@ class Trial:
         work = [one for tagged in self.server.work.values() for one in tagged]
         expected = (len(work), sum(one.cost for one in work))
         for node in self.cluster.with_role("central"):
-            at = ("--admin", members.settings(node)["admin"]["listen"], "--model", "m", "--outcome", "complete")
-            receipts = self.cluster.query("receipts", "--limit", "1000000", *at)["receipts"]
-            [row] = self.cluster.query("usage", "--by", "model", *at)["rows"]
+            only = ("--model", "m", "--outcome", "complete")
+            receipts = members.query_at(self.cluster, node, "receipts", "--limit", "1000000", *only)["receipts"]
+            [row] = members.query_at(self.cluster, node, "usage", "--by", "model", *only)["rows"]
             listed = (len({receipt["request"] for receipt in receipts}), sum(receipt["cost"] for receipt in receipts))
             is_exact = expected == listed == (row["calls"], row["cost"])
             measured = f"served {expected}, listed {listed}, reported {row['calls']}"

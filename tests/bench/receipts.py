@@ -102,8 +102,9 @@ class Benchmark:
                 server = f'url = "{self.options.clickhouse}"\nuser = "default"\ndatabase = "{database}"'
                 members.restart_members(cluster, f'[usage]\nstore = "clickhouse"\n[usage.clickhouse]\n{server}')
                 wait_for("the switch", lambda: cluster.query("usage-store", "status")["store"] == "clickhouse", 60, 1)
-            elif self.options.max_mib:
-                members.restart_members(cluster, f"[usage]\nmax_mib = {self.options.max_mib}")
+            else:
+                limit = self.options.max_mib
+                members.restart_members(cluster, f"[usage]\nmax_mib = {limit}" if limit else "")
             objects = catalog.tenants(SIZE) | catalog.keys(SIZE, range(SIZE.keys))
             monthly = {"unit": "usd", "window": "month", "limit": 10**7}
             objects["budgets"] = [{**tenant, "tenant": tenant["name"], **monthly} for tenant in objects["tenants"]]

@@ -1,13 +1,16 @@
 """Central nodes with further settings, and what they tell of themselves."""
 
+import json
 import re
 import signal
+import subprocess
 import tomllib
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
 from .cluster import Cluster, Json, Node, wait_for
+from .fleet import free_port
 
 
 def settings(node: Node) -> Json:
@@ -31,6 +34,12 @@ def metric(node: Node, name: str) -> float:
     return float(found[1])
 
 
+def query_at(cluster: Cluster, node: Node, *arguments: str) -> Json:
+    """The output of an operator command that only this member may answer."""
+    reach = [f"--admin={settings(node)['admin']['listen']}", f"--credentials={cluster.data}/credentials/operator"]
+    return dict(json.loads(subprocess.check_output([cluster.binary, *arguments, *reach, "--json"], timeout=300)))
+
+
 def leader(cluster: Cluster) -> Node:
     """Waits until central serves reads, and returns its leader."""
     wait_for("a leader", lambda: cluster.run("epochs").returncode == 0, poll_s=0.5)
@@ -38,10 +47,12 @@ def leader(cluster: Cluster) -> Node:
 
 
 def restart_members(cluster: Cluster, tables: str = "", prepare: Callable[[Node], object] | None = None) -> None:
-    """Restarts each central node with more TOML tables, and calls `prepare` while it is stopped."""
+    """Restarts each central node with metrics and more TOML tables, and calls `prepare` while it is stopped."""
     for node in cluster.with_role("central"):
         cluster.stop(node, signal.SIGTERM)
         with Path(node.config).open("a") as file:
+            if "metrics" not in settings(node):
+                file.write(f'\n[metrics]\nlisten = "127.0.0.1:{free_port()}"\n')
             file.write(f"\n{tables}\n")
         if prepare:
             prepare(node)
