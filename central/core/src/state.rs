@@ -216,10 +216,7 @@ impl ReplicatedState {
         }
         if requested > self.level() {
             // Only a new mesh has no members yet. An upgraded or restored one keeps its limits per node.
-            if requested >= wire::limits::SHARING_LEVEL
-                && self.registry.members.is_empty()
-                && self.era == Era::default()
-            {
+            if requested >= wire::limits::SHARING_LEVEL && self.registry.members.is_empty() {
                 self.identities.shares_limits = Since(true);
             }
             self.level = requested;

@@ -130,7 +130,7 @@ impl RecentSpending {
         match self.steps.back_mut() {
             Some((end, known)) if clock < *end => *known = spent,
             Some(_) | None => {
-                self.steps.push_back((LogMs(clock.0.saturating_add(roll.span_ms() / HISTORY_STEPS)), spent))
+                self.steps.push_back((LogMs(clock.0.saturating_add(roll.span_ms() / HISTORY_STEPS)), spent));
             }
         }
         while self.steps.front().is_some_and(|(end, _known)| clock.0.saturating_sub(end.0) >= roll.span_ms())

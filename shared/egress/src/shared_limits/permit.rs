@@ -140,7 +140,7 @@ impl PermitPart {
         match self.refilled_at {
             Some(refilled_at) => sharing.settle(&self.claim, actual, refilled_at, now),
             None if kind.period().is_some() => {
-                sharing.settle(&Claim { amount: 0, ..self.claim }, actual, now, now)
+                sharing.settle(&Claim { amount: 0, ..self.claim }, actual, now, now);
             }
             None => {}
         }

@@ -259,7 +259,7 @@ impl Fleet {
         while let Some(effect) = self.nodes[node].next_effect(self.now) {
             match effect {
                 Effect::Send(to, message) => {
-                    self.links.entry((node, index(&to))).or_default().push_back(message)
+                    self.links.entry((node, index(&to))).or_default().push_back(message);
                 }
                 Effect::Decide(ticket, decision) => {
                     match (self.waiting.remove(&(node, ticket)).unwrap(), decision) {

@@ -647,7 +647,7 @@ const fn tenant_limits() -> Limits {
         requests_per_min: Some(300),
         tokens_per_min: None,
         tokens_per_day: Some(5_000_000),
-        scope: None.into(),
+        scope: base::Since(None),
     }
 }
 
