@@ -112,6 +112,11 @@ impl NodeMetrics {
         self.handles.keys.clone()
     }
 
+    /// The metrics of one of the relay's queues.
+    pub(crate) fn queue(&self, name: &'static str) -> telemetry::metrics::QueueMetrics {
+        self.handles.queue(name)
+    }
+
     fn sample_clocks(&self, consensus: &Consensus) {
         let (status, seconds) = (consensus.clock_status(), |ms: i64| ms.unsigned_abs() / 1_000);
         let skew = status.skews_ms.iter().map(|(_node, ms)| seconds(*ms)).max();

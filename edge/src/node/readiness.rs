@@ -28,7 +28,7 @@ fn update(edge: &Edge) {
     edge.node.metrics.withdrawn.set(i64::from(readiness.withdrawn().is_some()));
     match (before, readiness.withdrawn()) {
         (None, Some(cause)) => {
-            tracing::warn!(why = cause.reason(), "reporting not ready while other edges can serve")
+            tracing::warn!(why = cause.reason(), "reporting not ready while other edges can serve");
         }
         (Some(_), None) if own.is_some() => tracing::info!("reporting ready again"),
         (_, _) => {}
