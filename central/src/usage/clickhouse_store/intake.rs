@@ -109,7 +109,8 @@ impl ClickHouseStore {
                 staged.and_then(|staged| Some((inbox_rows(day, &staged.range, &batch).ok()?, staged)));
             (encoded, batch)
         });
-        let (encoded, batch) = encoding.await.map_err(|gone| ProposeError::Stopped(gone.to_string()))?;
+        let (encoded, batch) =
+            encoding.await.map_err(|_gone| ProposeError::Stopped("the node is stopping".to_owned()))?;
         if let Some((rows, staged)) = encoded {
             let (done, inserted) = oneshot::channel();
             self.inbox.waiting.lock().push((rows, done));

@@ -49,7 +49,7 @@ impl Publisher {
         loop {
             let start = RevisionRange::new(Revision(0), Revision(1));
             let page = self.usage.copy_page(start, cursor).await?;
-            let BackfillPage::Hours { pruned, first, rows, next } = page else { return Ok(()) };
+            let BackfillPage::Hours { pruned, first, rows, next, .. } = page else { return Ok(()) };
             if first {
                 updates = TotalUpdates::default();
             }
