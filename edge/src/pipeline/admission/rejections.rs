@@ -251,7 +251,7 @@ fn exceeded_message(
         );
     }
     format!(
-        "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent, and too much of the rest is reserved for requests in progress or lost edges. Retry later{smaller}. {reset}"
+        "This request may need up to {most_shown} of the budget {name} ({limit} {span}): {spent} are spent, and requests in progress hold too much of the rest, or it is reserved for lost edges. Retry later{smaller}. {reset}"
     )
 }
 
