@@ -193,6 +193,25 @@ async fn a_full_disk_stops_strict_calls_until_it_has_room_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_that_has_filled_the_disk_frees_it_once_central_has_it() {
+    let (dir, (host, full)) = (tempfile::tempdir().unwrap(), small_host());
+    let (world, spool) = (World::on(host, dir.path(), 100).await, dir.path().join("spool"));
+    // Each of these receipts needs a segment of its own.
+    let large = Arc::new(wire::ledger::Receipt { served_by: Some("x".repeat(8 << 20)), ..receipt(1) });
+    for is_full in [false, false, true] {
+        full.store(is_full, Ordering::Relaxed);
+        world.purse.update(|state| state.spool.push(Some(Incarnation(1)), Arc::clone(&large)));
+        world.settled().await;
+    }
+    assert_eq!(world.hold(10).await.unwrap_err(), BudgetError::StorageFull);
+    let files = world.host.disk().list(&spool).await.unwrap().len();
+    world.purse.applied(Incarnation(1), 2);
+    world.host.sleep(Duration::from_millis(300)).await;
+    world.settled().await;
+    assert_eq!(world.host.disk().list(&spool).await.unwrap().len(), files - 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_second_process_cannot_open_the_same_journal() {
     let dir = tempfile::tempdir().unwrap();
     let _world = World::at(dir.path(), 100).await;
