@@ -113,7 +113,7 @@ class Mesh:
         self.verdicts.check(f"each request is reported once {when}", len(work) > 0 and not wrong, measured)
 
     def kill_after_insert(self, proxies: dict[str, Proxy], table: str) -> list[Node]:
-        """Arranges that the next node whose insert into `table` succeeds dies unaware of it. The list gets that node."""
+        """Kills the next node whose insert into `table` succeeds, before its response. The list gets that node."""
         once, killed = threading.Lock(), []
 
         def kill(node: Node, statement: bytes) -> None:
@@ -215,7 +215,9 @@ def replicated(mesh: Mesh, _options: argparse.Namespace) -> None:
             mesh.revoke("after the loss of a replica")
             mesh.serve(100)
         mesh.check_reports("after the loss of a replica")
-        staged = [int(one.sql("SELECT count() FROM portolan_receipts_inbox WHERE edge != ''")) for one in servers.values()]
+        staged = [
+            int(one.sql("SELECT count() FROM portolan_receipts_inbox WHERE edge != ''")) for one in servers.values()
+        ]
         mesh.verdicts.check("receipts bypassed the log, to each replica", min(staged) > 0, staged)
 
 

@@ -1,6 +1,6 @@
 //! The replicated state of a mesh that keeps its usage in ClickHouse.
 //!
-//! A node *stages* an edge's receipts by inserting them into an inbox table, and proposes only their totals. Applying
+//! A node *stages* an edge's receipts by inserting them into an inbox table, and proposes only their charges. Applying
 //! that command gives them their positions in the log. The leader then *publishes* all receipts in that order, staged or
 //! logged, into the tables that queries read. A row of the inbox that no applied command refers to counts nowhere.
 
@@ -20,6 +20,8 @@ const PLACES_PER_ENTRY: u64 = 1 << 20;
 const FIRST_STAGED_PLACE: u64 = PLACES_PER_ENTRY / 2;
 /// Maximum number of staged batches that wait to be published: about 4 MB of state.
 const MAX_STAGED_RANGES: usize = 65_536;
+/// Maximum number of sums in a step: under 10 MB with the longest names.
+const MAX_KEY_TOTALS: usize = 16_384;
 
 /// Where a mesh keeps its usage. A mesh only moves down this list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,8 +46,8 @@ pub enum UsageStoreCommand {
     Begin { history: u64 },
     /// A batch is in the inbox.
     Staged(StagedBatch),
-    /// All receipts up to this position are published, `count` of them in this step.
-    Published { upto: u64, count: u64, is_caught_up: bool },
+    /// More receipts are published.
+    Published(PublishedStep),
     /// Receipts up to this position are past their retention.
     Pruned { upto: u64 },
     /// The leader began or ceased to fail.
@@ -70,12 +72,10 @@ pub struct SpoolRange {
     pub count: u64,
 }
 
-/// What the replicated state needs to know of a batch of receipts.
+/// What the ledger needs to know of a batch of receipts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedBatch {
     pub range: SpoolRange,
-    /// For each kind, key and model: the number of receipts, and one with their sums and their latest time.
-    pub totals: Vec<(u64, Receipt)>,
     /// The sum of the charges to each account and window.
     pub charges: Vec<Charge>,
 }
@@ -84,19 +84,11 @@ impl StagedBatch {
     /// Sums a batch. Returns `None` if it has a crash receipt, which the ledger retains whole.
     #[must_use]
     pub fn of(era: Era, edge: &Name, batch: &ReceiptBatch) -> Option<Self> {
-        let (mut totals, mut charges) = (BTreeMap::new(), BTreeMap::new());
+        let mut charges = BTreeMap::new();
         for one in &batch.receipts {
             if one.kind == ReceiptKind::Crash {
                 return None;
             }
-            let key = (&one.key, &one.model, &one.tenant, one.tenant_generation.0, &one.app, one.kind);
-            let (count, sum) = totals.entry(key).or_insert_with(|| (0_u64, empty_sum(one)));
-            *count += 1;
-            sum.at = sum.at.max(one.at);
-            sum.cost = sum.cost.saturating_add(one.cost);
-            sum.usage.input = sum.usage.input.saturating_add(one.usage.input);
-            sum.usage.cached_input = sum.usage.cached_input.saturating_add(one.usage.cached_input);
-            sum.usage.output = sum.usage.output.saturating_add(one.usage.output);
             for charge in &one.charges {
                 let nothing = Charge { amount: Amount::ZERO, overrun: Amount::ZERO, ..*charge };
                 let sum = charges.entry((charge.budget, charge.window)).or_insert(nothing);
@@ -107,10 +99,42 @@ impl StagedBatch {
         let (incarnation, first, count) = (batch.incarnation, batch.first, batch.receipts.len() as u64);
         Some(Self {
             range: SpoolRange { era, edge: edge.clone(), incarnation, first, count },
-            totals: totals.into_values().collect(),
             charges: charges.into_values().collect(),
         })
     }
+}
+
+/// One step of publishing. It counts only if it starts where the last one ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishedStep {
+    pub after: u64,
+    pub upto: u64,
+    /// The number of receipts between the two positions.
+    pub count: u64,
+    /// Whether no later ones were waiting.
+    pub is_caught_up: bool,
+    /// The staged ones among them, by [`key_totals`]. Here they take one sum for all edges, not one for each.
+    pub totals: Vec<(u64, Receipt)>,
+}
+
+/// For each kind, key and model: the number of receipts, and one with their sums and their latest time. It stops reading
+/// when it has as many sums as fit a log entry.
+pub fn key_totals<'a>(receipts: impl Iterator<Item = &'a Receipt>) -> Vec<(u64, Receipt)> {
+    let mut totals = BTreeMap::new();
+    for one in receipts {
+        let key = (&one.key, &one.model, &one.tenant, one.tenant_generation.0, &one.app, one.kind);
+        let (count, sum) = totals.entry(key).or_insert_with(|| (0_u64, empty_sum(one)));
+        *count += 1;
+        sum.at = sum.at.max(one.at);
+        sum.cost = sum.cost.saturating_add(one.cost);
+        sum.usage.input = sum.usage.input.saturating_add(one.usage.input);
+        sum.usage.cached_input = sum.usage.cached_input.saturating_add(one.usage.cached_input);
+        sum.usage.output = sum.usage.output.saturating_add(one.usage.output);
+        if totals.len() >= MAX_KEY_TOTALS {
+            break;
+        }
+    }
+    totals.into_values().collect()
 }
 
 fn empty_sum(of: &Receipt) -> Receipt {
@@ -219,10 +243,12 @@ impl UsageStoreState {
         self.staged.push_back(range);
     }
 
-    pub(crate) fn record_published(&mut self, upto: u64, count: u64, is_caught_up: bool) {
+    /// Returns whether the step counts.
+    pub(crate) fn record_published(&mut self, step: &PublishedStep) -> bool {
+        let PublishedStep { after, upto, count, is_caught_up, .. } = *step;
         let progress = &mut self.progress;
-        if upto <= progress.published || upto > progress.head {
-            return;
+        if after != progress.published || upto <= after || upto > progress.head {
+            return false;
         }
         progress.published = upto;
         progress.published_count = progress.published_count.saturating_add(count);
@@ -230,8 +256,16 @@ impl UsageStoreState {
             progress.phase = StorePhase::ClickHouse;
         }
         let done = self.staged.partition_point(|range| range.last_place() <= upto);
-        let receipts: u64 = self.staged.drain(..done).map(|range| range.spool.count).sum();
+        let mut receipts: u64 = self.staged.drain(..done).map(|range| range.spool.count).sum();
+        if let Some(range) = self.staged.front_mut().filter(|range| range.place <= upto) {
+            let part = upto - range.place + 1;
+            range.place += part;
+            range.spool.first = range.spool.first.saturating_add(part);
+            range.spool.count -= part;
+            receipts += part;
+        }
         progress.staged_count = progress.staged_count.saturating_sub(receipts);
+        true
     }
 }
 

@@ -134,6 +134,7 @@ pub(super) async fn totals(
 
 async fn lifetime_totals(admin: &AdminState, reach: &Reach) -> Result<Vec<api::UsageRow>, AdminError> {
     admin.consensus.read_index().await?;
+    admin.usage.await_staged(&admin.consensus).await;
     Ok(admin.consensus.read(|state| {
         let totals =
             state.usage().totals().filter(|(who, _total)| reach.includes_id(&who.tenant, state.catalog()));

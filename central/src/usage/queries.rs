@@ -92,6 +92,13 @@ impl UsageService {
         staged_count.saturating_add(logged.unwrap_or_default())
     }
 
+    /// Waits briefly until the totals of the replicated state include the staged receipts that this node has applied.
+    pub(crate) async fn await_staged(&self, consensus: &Consensus) {
+        if progress(consensus).staged_count > 0 {
+            let _late = self.host.timeout(PARTIAL_PUBLISH_TIMEOUT, published(consensus)).await;
+        }
+    }
+
     /// The status of this node's inserts into ClickHouse as the store.
     pub(crate) fn clickhouse_status(&self, consensus: &Consensus) -> ExportStatus {
         if let Some(store) = self.clickhouse() {

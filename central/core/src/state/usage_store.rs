@@ -1,7 +1,7 @@
 //! Applies the commands of [`crate::usage_store`].
 
 use super::{ApplyTime, ReplicatedState};
-use crate::usage_store::{StagedBatch, StagedRange, UsageStoreCommand, UsageStoreState};
+use crate::usage_store::{PublishedStep, StagedBatch, StagedRange, UsageStoreCommand, UsageStoreState};
 use crate::{CommandReply, StateEffect};
 
 impl ReplicatedState {
@@ -24,16 +24,23 @@ impl ReplicatedState {
                 store.begin(self.era, now.stamp.revision, *history);
             }
             UsageStoreCommand::Staged(batch) => self.apply_staged(now, batch, effects),
-            UsageStoreCommand::Published { upto, count, is_caught_up } => {
-                store.record_published(*upto, *count, *is_caught_up);
-            }
+            UsageStoreCommand::Published(step) => self.apply_published(now, step),
             UsageStoreCommand::Failing(why) => store.failure.clone_from(why),
             UsageStoreCommand::Pruned { upto } => store.progress.pruned = store.progress.pruned.max(*upto),
         }
         CommandReply::Done
     }
 
-    /// Totals cannot be divided, so a batch counts only if it starts exactly at the next expected receipt. Otherwise the
+    fn apply_published(&mut self, now: ApplyTime, step: &PublishedStep) {
+        if self.usage_store.0.record_published(step) {
+            for (count, sum) in &step.totals {
+                self.usage.add_sum(sum, *count, &self.catalog);
+                self.key_records.record_use(sum, &self.catalog, now.at);
+            }
+        }
+    }
+
+    /// Sums cannot be divided, so a batch counts only if it starts exactly at the next expected receipt. Otherwise the
     /// edge sends it again from there.
     fn apply_staged(&mut self, now: ApplyTime, batch: &StagedBatch, effects: &mut Vec<StateEffect>) {
         let (range, revision) = (&batch.range, now.stamp.revision);
@@ -45,10 +52,6 @@ impl ReplicatedState {
         {
             next = next.saturating_add(range.count);
             closed = self.ledger.staged_receipts(batch);
-            for (count, sum) in &batch.totals {
-                self.usage.add_sum(sum, *count, &self.catalog);
-                self.key_records.record_use(sum, &self.catalog, now.at);
-            }
             self.usage_store
                 .0
                 .record_staged(revision, StagedRange { spool: range.clone(), place, taken: now.at });

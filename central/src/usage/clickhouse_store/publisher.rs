@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Mono};
-use central_core::usage_store::{StagedRange, StorePhase, StoreProgress, UsageStoreCommand};
+use central_core::usage_store::{
+    PublishedStep, StagedRange, StorePhase, StoreProgress, UsageStoreCommand, key_totals,
+};
 use usage_store::{
     Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal, RevisionRange,
 };
@@ -127,18 +129,27 @@ impl Publisher {
         let tables = store.open(progress.owner).await?;
         let mut logged = self.read_logged(&progress).await?;
         if logged.pruned_upto > progress.published && progress.phase == StorePhase::Migrating {
-            return self.copy_pruned_totals(tables, progress.first_era).await.map(|()| Duration::ZERO);
+            return self.copy_pruned_totals(tables, &progress).await.map(|()| Duration::ZERO);
         }
         upto = upto.min(logged.upto);
         ranges.retain(|range| range.last_place() <= upto);
-        logged.receipts.retain(|one| one.place <= upto);
-        let mut receipts = self.read_staged(tables, &scope, ranges, missing_since).await?;
-        receipts.append(&mut logged.receipts);
+        let mut staged = self.read_staged(tables, &scope, ranges, missing_since).await?;
+        let summing = tables.compute(move || {
+            let totals = key_totals(staged.iter().map(|one| &one.receipt));
+            let summed =
+                usize::try_from(totals.iter().map(|(count, _sum)| count).sum::<u64>()).unwrap_or(usize::MAX);
+            let upto = staged.get(summed).map_or(upto, |left_over| left_over.place - 1);
+            staged.append(&mut logged.receipts);
+            staged.retain(|one| one.place <= upto);
+            Ok((staged, totals, upto))
+        });
+        let (receipts, totals, upto) = summing.await?;
         let (count, is_caught_up) = (receipts.len() as u64, upto == progress.head);
         let (cache, cached_upto) = std::mem::take(&mut self.totals);
         let cache = if cached_upto == progress.published { cache } else { TotalCache::default() };
         self.totals = (tables.publish(scope, receipts, cache).await?, upto);
-        self.commit(UsageStoreCommand::Published { upto, count, is_caught_up }).await?;
+        let step = PublishedStep { after: progress.published, upto, count, is_caught_up, totals };
+        self.commit(UsageStoreCommand::Published(step)).await?;
         store.status.lock().exported += count;
         Ok(if is_caught_up { STEP_INTERVAL } else { Duration::ZERO })
     }

@@ -7,7 +7,9 @@ use std::ops::Range;
 
 use base::{Era, Incarnation, WallMs};
 use central_core::Command;
-use central_core::usage_store::{StagedBatch, StorePhase, StoreProgress, UsageStoreCommand};
+use central_core::usage_store::{
+    PublishedStep, StagedBatch, StorePhase, StoreProgress, UsageStoreCommand, key_totals,
+};
 use fastrand::Rng;
 use usage_store::{Dimension, ExportLimits, PrunePolicy, UsageQuery};
 use wire::ledger::{Receipt, ReceiptBatch, ReceiptKind};
@@ -119,12 +121,17 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
     let (node, plain) = (TestNode::start(&url, None).await, TestNode::start(&url, None).await);
     assert!(node.publish().await.unwrap_err().to_string().contains("HTTP interface"));
     node.propose(UsageStoreCommand::Begin { history: 0 }).await;
-    node.propose(UsageStoreCommand::Published { upto: node.progress().head, count: 0, is_caught_up: true })
-        .await;
+    let after = node.progress().head;
+    node.propose(UsageStoreCommand::Published(PublishedStep {
+        upto: after,
+        is_caught_up: true,
+        ..PublishedStep::default()
+    }))
+    .await;
     // A repetition, an overlap and a batch after a gap are ignored.
     for positions in [0..200, 0..200, 150..250, 210..300, 200..300] {
         let staged = StagedBatch::of(Era(0), &edge(), &node.batch(positions)).unwrap();
-        assert_eq!((staged.totals.len(), staged.charges.len()), (60, 1));
+        assert_eq!(staged.charges.len(), 1);
         node.propose(UsageStoreCommand::Staged(staged)).await;
     }
     let unstaged = node.stage(290..400).await;
@@ -132,6 +139,25 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
     node.propose(unstaged).await;
     assert_eq!((node.progress().staged_count, node.progress().logged_head), (300, node.progress().head));
 
+    // The first step ends within a batch, and a deposed leader's step overlaps it.
+    let (cut, head) =
+        (node.consensus.read(|state| state.usage_store().staged[0].place + 69), node.progress().head);
+    for (after, upto, positions, left) in
+        [(after, cut, 0..70, 230), (after, head, 0..300, 230), (cut, head, 70..300, 0)]
+    {
+        let totals = key_totals(node.batch(positions).receipts.iter());
+        node.propose(UsageStoreCommand::Published(PublishedStep {
+            after,
+            upto,
+            totals,
+            ..PublishedStep::default()
+        }))
+        .await;
+        let next = node
+            .consensus
+            .read(|state| state.usage_store().staged.front().map_or(300, |range| range.spool.first));
+        assert_eq!((node.progress().staged_count, next), (left, 300 - left));
+    }
     plain.log(plain.batch(0..400)).await;
     let calls_and_cost = |of: &TestNode| {
         let add =

@@ -103,7 +103,8 @@ impl Table {
                     keys.extend(positions.map(|position| (spool.to_owned(), position)));
                 }
             }
-            _receipts => return None,
+            // Only a restored leader finds receipts that it has yet to publish.
+            _receipts => {}
         }
         let (columns, mut result) = (query.strip_prefix("SELECT ")?.split_once(" FROM ")?.0, Vec::new());
         for row in keys.iter().filter_map(|key| self.rows.get(key)).flatten() {

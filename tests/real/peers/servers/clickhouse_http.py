@@ -67,7 +67,10 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["content-length"]))
-        if (self.headers.get("x-clickhouse-user"), self.headers.get("x-clickhouse-key", "")) != ("default", PASSWORD):
+        if (self.headers.get("x-clickhouse-user", "default"), self.headers.get("x-clickhouse-key", "")) != (
+            "default",
+            PASSWORD,
+        ):
             self.respond(403, b"Code: 516. DB::Exception: Authentication failed. (AUTHENTICATION_FAILED)\n")
             return
         settings = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(self.path).query))

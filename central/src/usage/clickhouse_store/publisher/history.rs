@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use base::{Era, Revision};
+use base::Revision;
 use central_core::ReplicatedState;
-use central_core::usage_store::{StorePhase, StoreProgress, USAGE_STORE_LEVEL, UsageStoreCommand};
+use central_core::usage_store::{
+    PublishedStep, StorePhase, StoreProgress, USAGE_STORE_LEVEL, UsageStoreCommand,
+};
 use usage_store::{BackfillPage, RevisionRange};
 
 use super::{Publisher, STEP_INTERVAL};
@@ -44,7 +46,12 @@ impl Publisher {
     }
 
     /// Each total is written once and whole, so a copy that starts again, even from another member's store, is harmless.
-    pub(super) async fn copy_pruned_totals(&self, tables: Tables<'_>, era: Era) -> Result<(), UsageError> {
+    pub(super) async fn copy_pruned_totals(
+        &self,
+        tables: Tables<'_>,
+        progress: &StoreProgress,
+    ) -> Result<(), UsageError> {
+        let (era, after) = (progress.first_era, progress.published);
         let (mut updates, mut cursor) = (TotalUpdates::default(), None);
         loop {
             let start = RevisionRange::new(Revision(0), Revision(1));
@@ -71,7 +78,8 @@ impl Publisher {
             if next.is_none() {
                 let is_caught_up = self.consensus.read(|state| state.usage_store().progress.head == upto);
                 self.commit(UsageStoreCommand::Pruned { upto }).await?;
-                return self.commit(UsageStoreCommand::Published { upto, count: 0, is_caught_up }).await;
+                let step = PublishedStep { after, upto, is_caught_up, ..PublishedStep::default() };
+                return self.commit(UsageStoreCommand::Published(step)).await;
             }
         }
     }

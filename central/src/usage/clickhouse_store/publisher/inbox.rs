@@ -18,6 +18,7 @@ use crate::usage::clickhouse_store::{ReadScope, Tables, sql};
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Publisher {
+    /// Returns the receipts of `ranges` in log order.
     pub(super) async fn read_staged(
         &mut self,
         tables: Tables<'_>,
@@ -31,12 +32,20 @@ impl Publisher {
         let (table, wanted) = (tables.name(Table::Inbox), sql::any(ranges.iter().map(rows_of)));
         let query = format!("SELECT era, incarnation, position, edge, receipt FROM {table} WHERE {wanted}");
         let rows = tables.select(query).await?;
-        let (receipts, incomplete) = tables.compute(move || assign(rows, ranges)).await?;
-        let mut lost = 0;
+        let (mut receipts, incomplete) = tables.compute(move || assign(rows, ranges)).await?;
+        let mut lost = 0_u64;
         for range in incomplete {
             // A restored state may refer to rows that were published and then left the inbox.
-            let last = scope.between(range.last_place() - 1, range.last_place());
-            lost += u64::from(tables.first(&last, "place", 1).await?.is_empty());
+            let count = usize::try_from(range.spool.count).unwrap_or_default();
+            let published =
+                tables.first(&scope.between(range.place - 1, range.last_place()), "place", count).await?;
+            if published.len() < count {
+                lost += 1;
+                continue;
+            }
+            let index_of = |place: u64| receipts.partition_point(|one| one.place < place);
+            let found = index_of(range.place)..index_of(range.last_place() + 1);
+            receipts.splice(found, published);
         }
         if lost > 0 {
             let now = self.store.host.now();
