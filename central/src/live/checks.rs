@@ -44,7 +44,7 @@ pub(super) struct CheckResults {
 pub(super) struct MemberCheck {
     pub(super) at: Mono,
     pub(super) reachable: BTreeMap<Name, bool>,
-    pub(super) problems: BTreeMap<Name, Vec<api::api::MemberProblem>>,
+    pub(super) problems: BTreeMap<Name, Vec<api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(super) suspended_keys: Vec<api::KeyRow>,
 }
@@ -115,7 +115,7 @@ impl LiveView {
                 ),
                 None => return None,
             };
-            Some((member.node.name, MemberProblem { kind: api::AttentionKind::Storage, message, fix: fix.to_owned() }))
+            Some((member.node.name, api::MemberProblem { kind: api::AttentionKind::Storage, message, fix: fix.to_owned() }))
         });
         problems.collect()
     }
