@@ -4,6 +4,7 @@
 //! errors appear at once, each with its position and a hint. Unknown keys are errors. The node's identity comes from
 //! its certificate, and the models and tenants from central.
 
+mod bucket;
 mod clients;
 mod cors;
 pub mod placement;
@@ -18,6 +19,7 @@ use telemetry::recent::RecentLimits;
 use telemetry::record::{RecordSampling, RecordSink};
 use wire::catalog::{Limits, Model};
 
+pub use bucket::BucketConfig;
 pub use clients::{AddressSource, ClientSettings};
 pub use cors::CorsOrigins;
 
@@ -46,6 +48,8 @@ pub struct Config {
     pub files: FilesConfig,
     /// Stored responses of the Responses API.
     pub responses: ResponsesConfig,
+    /// The region's bucket for files, batches and stored responses; `None` keeps them at this edge.
+    pub bucket: Option<BucketConfig>,
     /// Call records.
     pub record: RecordConfig,
     /// Trace export; `None` disables it.
@@ -217,6 +221,8 @@ pub struct FilesConfig {
     pub tenant_bytes: usize,
     /// UTC hours in which batches may start calls; `None` means all hours.
     pub batch_hours: Option<Vec<u8>>,
+    /// Time that a stopping edge has after its drain to hand over files, batches and stored responses.
+    pub handover_timeout: Duration,
 }
 
 impl Default for FilesConfig {
@@ -229,6 +235,7 @@ impl Default for FilesConfig {
             stored_bytes: 8 << 30,
             tenant_bytes: 2 << 30,
             batch_hours: None,
+            handover_timeout: Duration::from_secs(30),
         }
     }
 }

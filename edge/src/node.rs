@@ -223,6 +223,7 @@ impl BoundEdge {
         Ok(RunningEdge {
             host,
             edge,
+            objects,
             secrets,
             endpoint,
             calls,
@@ -437,6 +438,7 @@ async fn warm_up(edge: Arc<Edge>, egress: Egress, view: LinkView, acme: Arc<Acme
 pub struct RunningEdge {
     host: Host,
     edge: Arc<Edge>,
+    objects: Arc<StoredObjects>,
     secrets: watch::Sender<Arc<CredentialSet>>,
     endpoint: MeshEndpoint,
     calls: WaitGroup,
@@ -464,8 +466,10 @@ impl RunningEdge {
         }
     }
 
-    /// Waits until all calls of clients and of other nodes have ended, or until the drain timeout.
+    /// Waits until all calls of clients and of other nodes have ended, or until the drain timeout, and hands over the
+    /// stored objects.
     pub async fn drain(&mut self) {
+        let handover = stored::handover::Handover::begin(&self.objects);
         let (listening, calls, remaining) = (&mut self.listening, &self.calls, &self.edge.settlement.pending);
         let every_call = async {
             if let Some(listening) = listening.take() {
@@ -481,6 +485,7 @@ impl RunningEdge {
         self.edge.idempotency.flush().await;
         self.edge.responses.flush().await;
         self.edge.reporter.failures.flush().await;
+        handover.finish().await;
     }
 
     /// Closes the mesh endpoint without a drain or a final report.

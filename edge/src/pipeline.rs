@@ -224,7 +224,7 @@ impl OptionalStages {
     /// receives it. The cache then shares the body with identical requests, which have their own log entries and claims.
     async fn finish(self, mut result: HandlerResult) -> HandlerResult {
         if let Some(recorder) = self.recorder {
-            result = result.map(|response| recorder.tee(response));
+            result = recorder.tee(result).boxed().await;
         }
         result = result.map(|response| self.cache.finish(response));
         if let Some(policy) = self.policy {

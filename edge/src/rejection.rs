@@ -23,6 +23,9 @@ use crate::ingress::{ResponseBody, headers};
 /// The retry delay when the real one is unknown, as after a concurrency limit.
 pub(crate) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The kind of I/O error that every failure of the region's bucket has.
+pub(crate) const BUCKET_UNAVAILABLE: std::io::ErrorKind = std::io::ErrorKind::HostUnreachable;
+
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const SHOULD_RETRY: &str = "x-should-retry";
 

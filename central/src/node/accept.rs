@@ -161,6 +161,7 @@ impl MeshAcceptor {
             | StreamPurpose::EdgeQuery(_)
             | StreamPurpose::RouteQuery(_)
             | StreamPurpose::Stored
+            | StreamPurpose::Handover(_)
             | StreamPurpose::Responses(_)
             | StreamPurpose::Feedback(_)
             | StreamPurpose::Verification(_)
@@ -228,6 +229,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::EdgeQuery(_)
         | StreamPurpose::RouteQuery(_)
         | StreamPurpose::Stored
+        | StreamPurpose::Handover(_)
         | StreamPurpose::Responses(_)
         | StreamPurpose::Feedback(_)
         | StreamPurpose::Verification(_)

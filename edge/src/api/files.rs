@@ -1,9 +1,8 @@
-//! Routes of OpenAI's Files and Batch APIs. Each request counts once against the client's limits and goes to the edge
-//! named in the object's id. Lists are merged from all edges.
+//! Routes of OpenAI's Files and Batch APIs. Each request counts once against the client's limits and goes to an edge
+//! that has the object. Lists are merged from all edges.
 
 use dialect::ClientApi;
 use dialect::canon::ConversionError;
-use futures_util::future::join_all;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use serde_json::{Value, json};
@@ -82,7 +81,7 @@ async fn query(
     } else {
         "application/json"
     };
-    let mut response = Response::new(stored::query(endpoint, stored::owning_edge(id), query).await?);
+    let mut response = Response::new(Box::pin(stored::locate::query(endpoint, id, query)).await?);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     Ok(response)
 }
@@ -95,22 +94,16 @@ async fn list(endpoint: &EndpointRequest, query: StoredOperation, default_limit:
         .map_or(Some(default_limit), |given| given.parse().ok())
         .filter(|limit| (1..=10_000).contains(limit));
     let limit = limit.ok_or_else(|| ConversionError::new("limit", "must be from 1 to 10000"))?;
-    let lists = join_all(
-        stored::allowed_edges(&endpoint.edge, &endpoint.caller()?)
-            .iter()
-            .map(|edge| list_at_edge(endpoint, edge.as_str(), query.clone())),
-    )
-    .await;
-    let unreached = lists.iter().filter(|list| list.is_none()).count();
+    let (mut all, unreached) = Box::pin(stored::locate::list(endpoint, query)).await?;
     let compare = |one: &str, other: &str| {
         if order.as_deref() == Some("asc") { one.cmp(other) } else { other.cmp(one) }
     };
-    let mut all: Vec<_> = lists.into_iter().flatten().flatten().collect();
     all.retain(|one| {
         after.as_ref().is_none_or(|after| compare(text(one, "id"), after).is_gt())
             && purpose.as_ref().is_none_or(|purpose| text(one, "purpose") == purpose)
     });
     all.sort_by(|one, other| compare(text(one, "id"), text(other, "id")));
+    all.dedup_by(|one, other| text(one, "id") == text(other, "id"));
     let has_more = all.len() > limit;
     all.truncate(limit);
     let [first, last] = [all.first(), all.last()].map(|one| one.map(|one| text(one, "id")));
@@ -121,18 +114,6 @@ async fn list(endpoint: &EndpointRequest, query: StoredOperation, default_limit:
         response.headers_mut().insert(headers::UNREACHED_HEADER, unreached.into());
     }
     Ok(response)
-}
-
-async fn list_at_edge(endpoint: &EndpointRequest, edge: &str, query: StoredOperation) -> Option<Vec<Value>> {
-    serde_json::from_slice(
-        &stored::query(endpoint, edge, query)
-            .await
-            .ok()?
-            .read_to_end(endpoint.edge.dispatcher.response_memory())
-            .await
-            .ok()?,
-    )
-    .ok()
 }
 
 fn text<'a>(object: &'a Value, name: &str) -> &'a str {

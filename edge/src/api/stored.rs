@@ -1,31 +1,39 @@
-//! Objects that outlive a request: resumable streams, files and batches. Each is stored at the edge that created it,
-//! whose name is part of its id; other edges forward requests to that one (decision 0019).
+//! Objects that outlive a request: resumable streams, files and batches.
+//!
+//! Files and batches are in the region's bucket, where each of its edges serves them. Without a bucket they are on the
+//! disk of one edge, which hands them to another when it stops (decision 0019). A stream stays with its call.
 
 mod batch;
+mod content;
 mod files;
+pub(crate) mod handover;
 mod jsonl;
+mod leases;
+pub(crate) mod locate;
+mod results;
 pub(crate) mod resumable;
 mod runner;
 mod store;
 pub(crate) mod submitter;
+mod transfer;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Name, RequestId, Role, TenantId};
+use base::{Role, TenantId};
 use mesh::{FrameReceiver, FrameSender, MeshError};
+use runtime::{BoxFuture, Lock, StopHandle};
 use serde_json::Value;
-use wire::call::CallFailure;
-use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
-use wire::stored::{StoredOperation, StoredRequest};
+use wire::stored::{ObjectOwner, StoredOperation, StoredRequest};
 
-use crate::api::EndpointRequest;
 use crate::config::{Config, FilesConfig};
-use crate::identity::{self, Caller};
-use crate::ingress::{BodyEnd, ResponseBody};
+use crate::identity;
+use crate::ingress::ResponseBody;
 use crate::pipeline::services::Edge;
+use crate::pipeline::settle::wait_group::WaitGroup;
 use crate::rejection::Rejection;
 pub(crate) use batch::BatchRequest;
 pub(crate) use files::upload;
@@ -33,104 +41,117 @@ use resumable::ResumableStreams;
 pub(crate) use resumable::{is_resumable, resumable, resume};
 use store::ObjectStore;
 
-/// Timeouts for connecting to another edge, and for the start of its response.
-const PEER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(20));
-
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The resumable streams, files and batches of this edge.
+/// The resumable streams, files and batches that this edge serves.
 #[derive(Debug)]
 pub(crate) struct StoredObjects {
     edge: Arc<Edge>,
     config: FilesConfig,
-    store: ObjectStore,
+    /// The objects on this edge's disk. With a bucket, they are on their way there.
+    local: ObjectStore,
+    /// The objects in the bucket.
+    shared: Option<ObjectStore>,
     streams: ResumableStreams,
+    /// The ids of the batches that this process runs.
+    running: Lock<BTreeSet<String>>,
+    /// Handovers from other edges that are in progress.
+    adoptions: WaitGroup,
+    /// Signalled when the drain is over. Batches then abandon their open calls.
+    drained: StopHandle,
 }
 
 impl StoredObjects {
     /// Does not access the disk.
     pub(crate) fn new(edge: &Arc<Edge>, config: &Config) -> Self {
-        let store = ObjectStore::new(&edge.host, edge.uploads.scratch.dir.clone());
-        Self { edge: Arc::clone(edge), config: config.files.clone(), store, streams: ResumableStreams::new() }
+        let store = |bucket| ObjectStore::new(&edge.host, edge.uploads.scratch.dir.clone(), bucket);
+        Self {
+            edge: Arc::clone(edge),
+            config: config.files.clone(),
+            local: store(None),
+            shared: edge.responses.bucket.clone().map(|bucket| store(Some(bucket))),
+            streams: ResumableStreams::new(),
+            running: Lock::default(),
+            adoptions: WaitGroup::new(),
+            drained: StopHandle::new().0,
+        }
+    }
+
+    /// The store that takes new files, and whose batches run.
+    fn primary(&self) -> &ObjectStore {
+        self.shared.as_ref().unwrap_or(&self.local)
+    }
+
+    /// The store that may have the object `id`, with the object's current state.
+    async fn store_of(self: &Arc<Self>, owner: &ObjectOwner, id: &str) -> io::Result<&ObjectStore> {
+        let local = ObjectStore::open(self).await?;
+        let store = if local.get(id).is_some() { local } else { self.primary() };
+        store.refresh(&owner.tenant, id).await.map(|()| store)
+    }
+
+    async fn list(self: &Arc<Self>, owner: &ObjectOwner, prefix: &str) -> io::Result<Value> {
+        let mut all = ObjectStore::open(self).await?.list(owner, prefix);
+        if let Some(shared) = &self.shared {
+            shared.refresh_all(Some(&owner.tenant)).await?;
+            all.extend(shared.list(owner, prefix));
+        }
+        Ok(all.into())
+    }
+
+    /// Whether the node is about to stop, and so takes on no other edge's work.
+    fn is_stopping(&self) -> bool {
+        let node = &self.edge.node;
+        node.draining.is_requested() || node.lame_duck.load(std::sync::atomic::Ordering::Relaxed)
     }
 }
 
-/// Resumes the batches of an earlier process and removes expired objects, until the node drains.
+/// Resumes the batches of earlier processes and removes expired objects, until the node drains.
 pub(crate) async fn maintain(objects: Arc<StoredObjects>) {
     let edge = &objects.edge;
-    loop {
+    if objects.shared.is_some() {
+        drop(edge.host.spawn("batch-leases", leases::watch(Arc::clone(&objects))));
+        drop(edge.host.spawn("bucket-migration", transfer::migrate(Arc::clone(&objects))));
+    }
+    for round in 0..u64::MAX {
         if let Err(error) = async { ObjectStore::open(&objects).await?.sweep().await }.await {
             tracing::warn!(%error, "cannot use the files directory");
         }
         edge.cache.sweep();
+        if let Err(error) = Box::pin(sweep_bucket(&objects, round)).await {
+            tracing::debug!(%error, "cannot sweep the files in the bucket");
+        }
         if edge.host.timeout(SWEEP_INTERVAL, edge.node.draining.requested()).await.is_ok() {
             return;
         }
     }
 }
 
-/// Removes the files and batches of the tenants that are deleted.
+async fn sweep_bucket(objects: &StoredObjects, round: u64) -> io::Result<()> {
+    let Some(shared) = &objects.shared else { return Ok(()) };
+    shared.refresh_all(None).await?;
+    shared.sweep().await?;
+    if objects.edge.responses.peers.is_responsible("files") {
+        for entry in shared.running() {
+            leases::ensure(shared, &entry).await?;
+        }
+        // This lists every part, so it runs once an hour.
+        if round % 60 == 1 {
+            shared.remove_orphans().await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the files and batches of the tenants that are deleted, and all that the bucket has of them.
 pub(crate) async fn erase(
     objects: &Arc<StoredObjects>,
     is_deleted: &(dyn Fn(&TenantId) -> bool + Sync),
-) -> std::io::Result<()> {
-    ObjectStore::open(objects).await?.erase(is_deleted).await
-}
-
-/// The name of the edge that stores the object with this id.
-pub(crate) fn owning_edge(id: &str) -> &str {
-    id.trim_start_matches(files::PREFIX).split_once('-').map_or("", |(_number, edge)| edge)
-}
-
-/// The edges from which residency allows a client to fetch objects.
-pub(crate) fn allowed_edges(edge: &Edge, caller: &Caller) -> BTreeSet<Name> {
-    edge.snapshots
-        .nodes()
-        .iter()
-        .filter(|node| node.role == Role::Edge && may_fetch(edge, caller, node))
-        .map(|node| node.name.clone())
-        .chain([edge.node.name.clone()])
-        .collect()
-}
-
-fn may_fetch(edge: &Edge, caller: &Caller, from: &NodeAddr) -> bool {
-    caller.residency().allows(&from.region)
-        && caller.principal().steering.of_work_in(&from.region).allows(&edge.node.region)
-}
-
-/// Runs a client's operation at the edge `owner_edge`.
-pub(crate) async fn query(
-    endpoint: &EndpointRequest,
-    owner_edge: &str,
-    operation: StoredOperation,
-) -> Result<ResponseBody, Rejection> {
-    // Authentication checks residency, so nothing is brought into a region where it is not allowed.
-    let caller = endpoint.caller()?;
-    let (edge, request) = (&endpoint.edge, StoredRequest { api_key: endpoint.key?, operation });
-    let nodes = edge.snapshots.nodes();
-    // An id that names no other edge is looked up locally.
-    let other = nodes.iter().find(|node| {
-        node.role == Role::Edge && node.name.as_str() == owner_edge && node.name != edge.node.name
-    });
-    let Some(other) = other.filter(|other| may_fetch(edge, &caller, other)) else {
-        return execute(&endpoint.objects, request).await;
-    };
-    let reply = edge.host.timeout(PEER_TIMEOUTS.1, query_peer(edge, other, &request)).await.ok().flatten();
-    let mut receiver = reply.ok_or_else(|| {
-        Rejection::new(
-            Code::MeshUnreachable,
-            "The node that stores this object is unreachable. Retry shortly.",
-        )
-    })??;
-    Ok(ResponseBody::streaming(&edge.node.stall_monitor, |sender| async move {
-        loop {
-            match receiver.recv().await {
-                Ok(Some(frame)) => sender.send(frame.payload).await,
-                Ok(None) => return BodyEnd::Complete,
-                Err(_reset) => return BodyEnd::Aborted,
-            }
-        }
-    }))
+) -> io::Result<()> {
+    ObjectStore::open(objects).await?.erase(is_deleted).await?;
+    match &objects.edge.responses.bucket {
+        Some(bucket) => Box::pin(bucket.sweep_tenants()).await.map(drop),
+        None => Ok(()),
+    }
 }
 
 /// Serves another edge's request.
@@ -145,7 +166,7 @@ pub(crate) async fn serve(
     }
     let request: StoredRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
     let result = if objects.edge.snapshots.may_send(&request.api_key, &peer.region) {
-        execute(objects, request).await
+        Box::pin(execute(objects, request)).await
     } else {
         Err(identity::AuthError::ResidencyDenied.into())
     };
@@ -161,19 +182,6 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-async fn query_peer(
-    edge: &Edge,
-    node: &NodeAddr,
-    request: &StoredRequest,
-) -> Option<Result<FrameReceiver, CallFailure>> {
-    let connection =
-        edge.host.timeout(PEER_TIMEOUTS.0, edge.dispatcher.mesh().connect(node)).await.ok()?.ok()?;
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Stored).await.ok()?;
-    sender.send(FrameKind::RPC_REQUEST, request).await.ok()?;
-    sender.finish().ok()?;
-    Some(receiver.expect::<Result<(), CallFailure>>(FrameKind::RPC_REPLY).await.ok()?.map(|()| receiver))
-}
-
 async fn execute(
     objects: &Arc<StoredObjects>,
     StoredRequest { api_key, operation }: StoredRequest,
@@ -186,20 +194,20 @@ async fn execute(
             return resumable::attach(objects, &caller, (request, api_key), after);
         }
         StoredOperation::Content(id) => return files::content(objects, &owner, &id).await,
-        StoredOperation::Files => ObjectStore::open(objects).await?.list(&owner, files::PREFIX),
-        StoredOperation::Batches => ObjectStore::open(objects).await?.list(&owner, batch::PREFIX),
+        StoredOperation::Files => objects.list(&owner, files::PREFIX).await?,
+        StoredOperation::Batches => objects.list(&owner, batch::PREFIX).await?,
         StoredOperation::File(id) => {
-            ObjectStore::open(objects).await?.find(&owner, files::PREFIX, &id)?.to_json()
+            objects.store_of(&owner, &id).await?.find(&owner, files::PREFIX, &id)?.to_json()
         }
         StoredOperation::Batch(id) => {
-            ObjectStore::open(objects).await?.find(&owner, batch::PREFIX, &id)?.to_json()
+            objects.store_of(&owner, &id).await?.find(&owner, batch::PREFIX, &id)?.to_json()
         }
-        StoredOperation::Delete(id) => run_to_completion(edge, files::delete(own, owner, id)).await?,
-        StoredOperation::Cancel(id) => run_to_completion(edge, batch::cancel(own, owner, id)).await?,
+        StoredOperation::Delete(id) => run_to_completion(edge, Box::pin(files::delete(own, owner, id))).await?,
+        StoredOperation::Cancel(id) => run_to_completion(edge, Box::pin(batch::cancel(own, owner, id))).await?,
         StoredOperation::Submit(order, attribution) => {
             run_to_completion(
                 edge,
-                batch::submit(own, owner, api_key, BatchRequest::read(&order)?, attribution),
+                Box::pin(batch::submit(own, owner, api_key, BatchRequest::read(&order)?, attribution)),
             )
             .await?
         }
@@ -210,14 +218,10 @@ async fn execute(
 /// Runs a change to completion, even if its client disconnects.
 async fn run_to_completion(
     edge: &Edge,
-    change: impl Future<Output = Result<Value, Rejection>> + Send + 'static,
+    change: BoxFuture<'static, Result<Value, Rejection>>,
 ) -> Result<Value, Rejection> {
     edge.host
         .spawn("kept-change", change)
         .await
-        .map_err(|_gone| std::io::Error::from(std::io::ErrorKind::Interrupted))?
-}
-
-fn new_id(edge: &Edge, prefix: &str) -> String {
-    format!("{prefix}{:032x}-{}", RequestId::new(edge.host.wall(), edge.host.random_u128()).0, edge.node.name)
+        .map_err(|_gone| io::Error::from(io::ErrorKind::Interrupted))?
 }

@@ -70,6 +70,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
     let cors = fields.mapping("cors", super::cors::read);
     let files = fields.mapping("files", files);
     let responses = fields.mapping("responses", responses);
+    let bucket = fields.mapping("bucket", super::bucket::read);
     let record = fields.mapping("record", record);
     let traces = fields.mapping("traces", traces);
     let authorities = fields.optional("upstream_authorities", path);
@@ -96,6 +97,7 @@ fn root(fields: &mut FieldReader<'_, '_>) -> Option<Config> {
         cors: cors?.unwrap_or_default(),
         files: files?.unwrap_or_default(),
         responses: responses?.unwrap_or_default(),
+        bucket: bucket?,
         record: record?.unwrap_or_default(),
         traces: traces?,
         upstream_ca_file: authorities?,
@@ -280,6 +282,7 @@ fn files(fields: &mut FieldReader<'_, '_>) -> Option<FilesConfig> {
     }
     let stored_bytes = fields.or("stored_bytes", byte_limit, defaults.stored_bytes);
     let tenant_bytes = fields.or("tenant_bytes", byte_limit, defaults.tenant_bytes);
+    let handover_time = fields.or("handover_ms", millis, defaults.handover_timeout);
     let batch_hours = fields.list("batch_hours", |hour| ranged(hour, 0, 23).and_then(narrow))?;
     if batch_hours.as_ref().is_some_and(Vec::is_empty) {
         fields.invalid("batch_hours", "would never let a batch run; leave it out for all hours");
@@ -292,6 +295,7 @@ fn files(fields: &mut FieldReader<'_, '_>) -> Option<FilesConfig> {
         stored_bytes: stored_bytes?,
         tenant_bytes: tenant_bytes?,
         batch_hours,
+        handover_timeout: handover_time?,
     })
 }
 
@@ -381,7 +385,7 @@ fn body_bytes(value: &SettingValue) -> Result<usize, String> {
 }
 
 /// A byte limit of at most 1 TiB; anything larger would limit nothing.
-fn byte_limit(value: &SettingValue) -> Result<usize, String> {
+pub(super) fn byte_limit(value: &SettingValue) -> Result<usize, String> {
     ranged(value, 2 * 1024, 1024 * 1024 * 1024 * 1024).and_then(narrow)
 }
 

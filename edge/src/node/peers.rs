@@ -32,6 +32,16 @@ impl PeerServer {
         Self { edge: Arc::clone(edge), objects: Arc::clone(objects), calls: calls.clone() }
     }
 
+    fn spawn_stored(&self, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
+        let (objects, permit) = (Arc::clone(&self.objects), self.calls.try_enter());
+        drop(self.edge.host.spawn("kept", async move {
+            if let Err(error) = stored::serve(&objects, origin.peer(), sender, receiver).await {
+                tracing::debug!(%error, "failed to serve a stored object");
+            }
+            drop(permit);
+        }));
+    }
+
     async fn spawn_playground(&self, origin: &MeshConnection, streams: (FrameSender, FrameReceiver)) {
         let permit = self.calls.enter_unless_draining(&self.edge.node.draining).await;
         let serving = playground::serve(Arc::clone(&self.edge), origin.clone(), streams, permit);
@@ -178,16 +188,8 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 drop(host.spawn("explain", explain::serve(edge, origin, sender, receiver)));
             }
             StreamPurpose::Replay => drop(host.spawn("replay", serve_replay(edge, origin, sender, receiver))),
-            StreamPurpose::Stored => {
-                let (objects, peer, permit) =
-                    (Arc::clone(&server.objects), connection.peer().clone(), server.calls.try_enter());
-                drop(host.spawn("kept", async move {
-                    if let Err(error) = stored::serve(&objects, &peer, sender, receiver).await {
-                        tracing::debug!(%error, "failed to serve a stored object");
-                    }
-                    drop(permit);
-                }));
-            }
+            StreamPurpose::Stored => server.spawn_stored(origin, sender, receiver),
+            StreamPurpose::Handover(_) => stored::handover::accept(&server.objects, &origin, (sender, receiver)),
             StreamPurpose::Responses(_) => {
                 drop(host.spawn("responses", serve_store(edge, origin, sender, receiver)));
             }

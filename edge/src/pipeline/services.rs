@@ -28,6 +28,7 @@ use crate::pipeline::routing::Router;
 use crate::pipeline::settle::Settlement;
 use crate::pipeline::shadow::ShadowSender;
 use crate::pipeline::store::ResponseStore;
+use crate::pipeline::store::peers::PeerEdges;
 use crate::pipeline::upload::Uploads;
 use crate::rejection::Rejection;
 use crate::snapshot::SnapshotStore;
@@ -78,6 +79,7 @@ impl Edge {
         let dispatcher = Arc::new(Dispatcher::new(&node, &router, replicas, egress, links.clone()));
         let claims = IdempotencyClient::new(&node.host, &links, &node.snapshots, &budgets);
         let (providers, reply_memory) = (dispatcher.providers(), dispatcher.response_memory().clone());
+        let peers = PeerEdges::new(&node, links, router.regions.watch_silent_nodes());
         Self {
             host: node.host.clone(),
             snapshots: node.snapshots.clone(),
@@ -85,7 +87,7 @@ impl Edge {
             cors: config.cors.clone(),
             warm: AtomicBool::new(false),
             uploads: Uploads::new(&node, config),
-            responses: ResponseStore::start(&node, config, links, reply_memory, stop.clone()),
+            responses: ResponseStore::start(&node, config, peers, dispatcher.egress(), reply_memory, stop.clone()),
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
             idempotency: IdempotencyStore::start(&node, claims, stop.clone()),
             cache: Arc::new(EdgeCache::new(&node, &router, &admission)),

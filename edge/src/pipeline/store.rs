@@ -1,21 +1,25 @@
 //! The response store: the turns of Responses API conversations, and the ids that providers have given to tenants.
 //!
-//! Records are held in memory, by tenant, and written to disk in the background. A record that this edge lacks is
-//! requested from the other edges within the caller's residency, and copied here.
+//! Records are held in memory, by tenant, and written to the region's bucket, or else to disk in the background. A
+//! record that this edge lacks is read from the bucket, or requested from other edges within the caller's residency.
 
+pub(crate) mod bucket;
+mod deletions;
 mod disk;
+pub(crate) mod durability;
 pub(crate) mod lookup;
+pub(crate) mod peers;
 mod quota;
 pub(crate) mod remote;
 pub(crate) mod sealed;
 mod table;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::TenantId;
-use egress::MemoryBudget;
-use mesh::PeerLinks;
+use base::{Name, TenantId};
+use egress::{Egress, MemoryBudget};
 use runtime::{Lock, StopToken};
 use telemetry::metrics::StoreMetrics;
 use tokio::sync::{Mutex, Notify, watch};
@@ -25,7 +29,11 @@ use wire::stored::ObjectOwner;
 use crate::config::{Config, ResponsesConfig};
 use crate::pipeline::context::NodeContext;
 use crate::snapshot::SnapshotStore;
+use bucket::Bucket;
+use bucket::records::BucketRecords;
+use deletions::Deletions;
 use disk::RecordFiles;
+use peers::PeerEdges;
 use quota::LookupQuota;
 use table::{RecordTable, TableLimits};
 
@@ -38,11 +46,20 @@ const WRITE_DELAY: Duration = Duration::from_millis(200);
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The interval at which other edges are observed, and failed writes and deletions are repeated.
+const TICK: Duration = Duration::from_secs(1);
+
 /// One edge's stored responses and provider ids.
 #[derive(Debug)]
 pub(crate) struct ResponseStore {
     pub(crate) node: Arc<NodeContext>,
-    links: PeerLinks,
+    pub(crate) peers: PeerEdges,
+    pub(crate) bucket: Option<Arc<Bucket>>,
+    /// The records in the bucket, unless this edge keeps responses in memory only.
+    shared: Option<BucketRecords>,
+    /// The edges of other regions whose last reply covered their region's bucket.
+    bucket_edges: Lock<BTreeSet<Name>>,
+    deletions: Lock<Deletions>,
     /// Memory budget for the replies that edges exchange.
     reply_memory: MemoryBudget,
     pub(crate) config: ResponsesConfig,
@@ -63,7 +80,8 @@ impl ResponseStore {
     pub(crate) fn start(
         node: &Arc<NodeContext>,
         settings: &Config,
-        links: PeerLinks,
+        peers: PeerEdges,
+        egress: &Egress,
         reply_memory: MemoryBudget,
         stop: StopToken,
     ) -> Arc<Self> {
@@ -72,9 +90,16 @@ impl ResponseStore {
             let limits = TableLimits { total, per_tenant, retention: config.retention };
             Lock::new(RecordTable::new(kind, limits, metrics.clone()))
         };
+        let identity = peers.links.endpoint().identity();
+        let bucket = settings.bucket.as_ref().map(|one| Arc::new(Bucket::new(node, one, &identity.mesh, egress)));
+        let shared = bucket.clone().filter(|_bucket| config.persist);
         let started = Arc::new(Self {
             node: Arc::clone(node),
-            links,
+            peers,
+            bucket,
+            shared: shared.map(|bucket| BucketRecords::new(bucket, config.retention)),
+            bucket_edges: Lock::default(),
+            deletions: Lock::default(),
             reply_memory,
             config,
             turns: table("responses", (config.stored_bytes, config.tenant_bytes)),
@@ -92,6 +117,8 @@ impl ResponseStore {
                 biased;
                 () = stop.requested() => {}
                 () = store.maintain(&snapshots) => {}
+                () = Box::pin(store.maintain_bucket()) => {}
+                () = Box::pin(remote::follow_peers(&store)) => {}
             }
         }));
         started
@@ -112,7 +139,11 @@ impl ResponseStore {
     /// The owner's record with this id at this edge. Counts as a use.
     pub(crate) fn get(&self, owner: &ObjectOwner, id: &str) -> Option<Arc<StoreRecord>> {
         let now = self.node.host.wall();
-        [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(owner, id, now))
+        let record = [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(owner, id, now))?;
+        if let Some(shared) = &self.shared {
+            shared.record_use(&record, now);
+        }
+        Some(record)
     }
 
     /// Whether anyone in the tenant has a record with this id at this edge.
@@ -144,12 +175,17 @@ impl ResponseStore {
     async fn delete(&self, owner: &ObjectOwner, id: &str) -> bool {
         self.loaded().await;
         let now = self.node.host.wall();
+        self.deletions.lock().add(owner, id, now, BTreeSet::new());
         let existed =
             [&self.turns, &self.ids].map(|table| table.lock().delete(owner, id, now)).contains(&true);
         if existed {
             self.changed.notify_one();
         }
         existed
+    }
+
+    fn is_deleted(&self, record: &StoreRecord) -> bool {
+        self.deletions.lock().covers(record)
     }
 
     /// The first of `ids` that someone else owns at this edge.

@@ -101,6 +101,10 @@ impl From<BodyAbortedError> for Rejection {
 
 impl From<std::io::Error> for Rejection {
     fn from(error: std::io::Error) -> Self {
+        if error.kind() == super::BUCKET_UNAVAILABLE {
+            let message = "The bucket that stores files, batches and responses is unavailable. Retry shortly; requests that need no stored object are served.";
+            return Self::new(Code::StorageFull, message).retry_after(DEFAULT_RETRY_AFTER);
+        }
         tracing::warn!(%error, "cannot use the files directory");
         Self::new(Code::StorageFull, "This node cannot use its disk at the moment. Send the request again.")
             .retry_after(DEFAULT_RETRY_AFTER)

@@ -300,6 +300,7 @@ fn config(dir: &Path) -> Config {
             ..RecordConfig::default()
         },
         files: FilesConfig::default(),
+        bucket: None,
         responses: edge::config::ResponsesConfig::default(),
         traces: None,
         upstream_ca_file: None,

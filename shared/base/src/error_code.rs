@@ -233,9 +233,9 @@ codes! {
     /// Restore the edge's link to central.
     ConfigStale = "config_stale", 503, Mesh, No;
     /// The node's disk has no room for a file, or for receipts. Requests under strict budgets are rejected until
-    /// receipts fit again.
+    /// receipts fit again. Or the region's bucket is unavailable.
     ///
-    /// Free space. Put `[files] directory` on its own disk.
+    /// Free space. Put `[files] directory` on its own disk. For a bucket, the edge's log has the cause.
     StorageFull = "storage_unavailable", 503, Node, No;
     /// An internal error in Portolan.
     ///

@@ -59,6 +59,14 @@ mutants! {
     DeletedTenantKept,
     /// An edge erases the content of a tenant that a restored backup lacks.
     LostTenantErased,
+    /// An edge goes on with a batch that another has taken over.
+    BatchUnfenced,
+    /// A response reaches its client before it reaches the bucket.
+    ResponseSavedLate,
+    /// A stopping edge hands nothing over.
+    HandoverSkipped,
+    /// An edge with an old configuration erases a newer tenant from the bucket.
+    NewTenantErased,
     /// An unused hold is never released.
     HoldLeaked,
     /// Receipts are deleted as soon as they are sent.

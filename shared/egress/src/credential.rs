@@ -53,6 +53,16 @@ impl Credential {
         }))
     }
 
+    /// The current token of a cloud identity, for a recipient that the node's own configuration names.
+    ///
+    /// # Errors
+    /// A message for the operator, without secrets.
+    pub async fn identity_token(&self, egress: &crate::Egress) -> Result<Arc<str>, String> {
+        let (shared, proxy) = (&egress.shared, wire::catalog::network::ProxyChoice::Environment);
+        let token = Box::pin(token::get(&self.0, &shared.host, shared.options.tls.as_ref(), &proxy)).await;
+        token.map_err(|error| error.to_string())
+    }
+
     /// Whether the whole body must be buffered to sign the request.
     pub(crate) fn signs_body(&self) -> bool {
         matches!(

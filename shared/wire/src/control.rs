@@ -67,6 +67,8 @@ pub enum StreamPurpose {
     Capture(Only<2, ()>),
     /// A central node sends an edge a [`crate::edge_query::EdgeQuery`].
     EdgeQuery(Only<2, ()>),
+    /// A stopping edge gives stored objects to another of its region, with [`crate::stored::HandoverMessage`]s.
+    Handover(Only<3, ()>),
 }
 
 /// A provider's request not to use a key for a while.

@@ -91,6 +91,8 @@ pub struct StoreRequest {
     pub query: StoreQuery,
     /// The client; `None` below level 3.
     pub caller: Since<3, Option<ObjectOwner>>,
+    /// Whether the asking edge uses its region's bucket itself.
+    pub has_bucket: Since<3, bool>,
 }
 
 /// An operation on a tenant's records.
@@ -113,4 +115,21 @@ pub struct StoreReply {
     pub records: Vec<StoreRecord>,
     /// The id that someone else owns, or that was deleted.
     pub matched: Option<String>,
+    /// Whether the region's bucket answered; `None` if it was not asked.
+    pub bucket_answered: Since<3, Option<bool>>,
+}
+
+/// What a region's bucket holds under an id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BucketRecord {
+    /// The record whose first id it is.
+    Record {
+        record: Box<StoreRecord>,
+        /// Its last use before it was written.
+        used: WallMs,
+        /// The ids of its nearest predecessors, so that they can be read concurrently.
+        ancestors: Vec<String>,
+    },
+    /// The first id of the record that has it.
+    Alias(String),
 }

@@ -44,3 +44,18 @@ pub enum StoredOperation {
     /// Creates a batch from the client's JSON and the attribution headers for its calls.
     Submit(Bytes, Vec<(String, Vec<u8>)>),
 }
+
+/// A step of a handover. A number is the length of the bytes that follow in data frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HandoverMessage {
+    /// The receiver is ready, or has completed the last step. It refuses by resetting the stream.
+    Accepted,
+    /// Encoded [`crate::responses::StoreRecord`]s, each with the time of its last use.
+    Records(u64),
+    /// The metadata of files and batches, as JSON.
+    Objects(u64),
+    /// The next bytes of their contents.
+    Content(u64),
+    /// The sender will not run these batches again, so the receiver may.
+    Commit,
+}

@@ -183,6 +183,7 @@ pub(crate) fn of_edge(config: &mut edge::config::Config) -> PathFields<'_> {
         ("upstream_authorities", config.upstream_ca_file.as_mut()),
         ("tokenizers", Some(&mut config.tokenizers)),
         ("files.directory", config.files.directory.as_mut()),
+        ("bucket.credential_file", config.bucket.as_mut().and_then(|bucket| bucket.credential_file.as_mut())),
         ("record.directory", records),
         ("dns.round_trips", config.dns.as_mut().and_then(|dns| dns.round_trips.as_mut())),
     ]);

@@ -19,7 +19,7 @@ use crate::ingress::BodyError;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::store::ResponseStore;
 use crate::pipeline::store::lookup::{Lookup, LookupError};
-use crate::rejection::Rejection;
+use crate::rejection::{BUCKET_UNAVAILABLE, Rejection};
 
 pub(super) const PREVIOUS: &str = "previous_response_id";
 
@@ -136,6 +136,9 @@ impl<'a> Request<'a> {
         };
         if members.get("store") == Some(b"true") && !stores_responses(store, caller) {
             expansion.losses.push(("store".to_owned(), "the gateway does not store your responses"));
+        } else if members.get("store") == Some(b"true") {
+            // A request that merely omits `store` is served, and its response is written when the bucket returns.
+            store.check_bucket().map_err(|error| Rejection::from(error).with_param("store"))?;
         }
         let is_changed =
             expansion.resolve(&mut lookup, items, caller.shares_providers() || caller.is_end_user()).await?;
@@ -248,6 +251,9 @@ impl Expansion {
                         None => Some(json.clone()),
                     }
                 }
+                Some((_id, None)) if is_bare && lookup.missing() == LookupError::BucketUnavailable => {
+                    return Err(LookupError::BucketUnavailable.into());
+                }
                 // Conversion and passthrough drop and report the gateway's own reasoning, so later items keep their positions.
                 Some((id, None)) if id.starts_with("rs_gw") => Some(json.clone()),
                 Some((_id, None)) if is_bare => None,
@@ -356,7 +362,7 @@ fn no_previous(error: LookupError) -> Rejection {
             let failure = Rejection::new(Code::InvalidRequest, message).into_failure();
             CallFailure { upstream_status: Some(400), body: Some(body.to_string().into()), ..failure }.into()
         }
-        LookupError::Unreachable | LookupError::TooLong(_) | LookupError::RateLimited(_) => {
+        LookupError::Unreachable | LookupError::BucketUnavailable | LookupError::TooLong(_) | LookupError::RateLimited(_) => {
             Rejection::from(error).with_param(PREVIOUS)
         }
     }
@@ -373,6 +379,7 @@ impl From<LookupError> for Rejection {
                 Code::MeshUnreachable,
                 "A node that may store this object is unreachable. Retry shortly.",
             ),
+            LookupError::BucketUnavailable => std::io::Error::from(BUCKET_UNAVAILABLE).into(),
             LookupError::RateLimited(wait) => Self::new(
                 Code::RateLimited,
                 "Your tenant has sent too many ids that this node does not store. Retry shortly, and leave out ids that have expired.",

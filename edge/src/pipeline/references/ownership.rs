@@ -139,8 +139,8 @@ impl RequestIds {
         let is_passed =
             |id: &str| lacks_grants && (call.form().api != ClientApi::Responses || is_bucket_url(id));
         if let Some(unknown) = others.iter().find(|id| !is_passed(id)) {
-            let is_partial = lookup.missing() == LookupError::Unreachable;
-            return Err(if is_partial { LookupError::Unreachable.into() } else { refuse(unknown) });
+            let missing = lookup.missing();
+            return Err(if missing == LookupError::NotFound { refuse(unknown) } else { missing.into() });
         }
         others.extend(granted.iter().cloned());
         if let Some(foreign) = lookup.foreign(&others, |id| storage.names(id)).await? {

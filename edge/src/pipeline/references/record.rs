@@ -7,7 +7,6 @@ use base::{ModelName, TenantId};
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
-use http::Response;
 use json::RawObject;
 use json::framing::sse;
 use memchr::memmem;
@@ -18,10 +17,10 @@ use super::expand::{self, Expansion, GATEWAY_MARK, MAX_ID_BYTES, PREVIOUS};
 use super::ownership::{MAX_IDS, RequestIds};
 use crate::identity::Caller;
 use crate::ingress::event_stream::is_event_stream;
-use crate::ingress::observer::BodyObserver;
-use crate::ingress::{ResponseBody, headers};
+use crate::ingress::{BodyEnd, ResponseBody, headers};
 use crate::pipeline::settle::CallHook;
 use crate::pipeline::store::{ResponseStore, sealed};
+use crate::rejection::HandlerResult;
 
 /// The events that carry the final response object.
 const FINAL_EVENTS: [&str; 3] = ["response.completed", "response.incomplete", "response.failed"];
@@ -36,6 +35,8 @@ pub(crate) struct ResponseRecorder {
     expansion: Option<Box<Expansion>>,
     /// The model of the latest attempt.
     model: Lock<Option<ModelName>>,
+    /// The records that must reach the bucket before the client gets more of the response.
+    unsaved: Lock<Vec<Arc<StoreRecord>>>,
 }
 
 impl ResponseRecorder {
@@ -55,29 +56,51 @@ impl ResponseRecorder {
         }
         (ids.creates || expansion.is_some()).then(|| {
             let (store, caller) = (Arc::clone(store), caller.clone());
-            Arc::new(Self { store, caller, api, ids, expansion, model: Lock::default() })
+            Arc::new(Self { store, caller, api, ids, expansion, model: Lock::default(), unsaved: Lock::default() })
         })
     }
 
     /// Passes a response through.
-    pub(crate) fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
+    pub(crate) async fn tee(self: Arc<Self>, result: HandlerResult) -> HandlerResult {
+        let response = result?;
         // A cached response was recorded when it was new, and may have been deleted since.
         let is_cached = response.headers().get(headers::FALLBACK).is_some_and(|kind| kind == "cached");
         if !response.status().is_success() || is_cached {
-            return response;
+            return Ok(response);
         }
         if let Some(body) = response.body().as_buffered() {
             self.record_ids(body);
-            return match self.on_response(body, true) {
+            let patched = self.on_response(body, true);
+            self.persist().await;
+            return Ok(match patched {
                 Some(patched) => response.map(|_original| ResponseBody::buffered(patched)),
                 None => response,
-            };
+            });
         }
         if !is_event_stream(response.headers()) {
-            return response;
+            return Ok(response);
         }
         let stall_monitor = self.store.node.stall_monitor.clone();
-        response.map(|body| body.observed(&stall_monitor, self))
+        Ok(response.map(|mut body| {
+            ResponseBody::streaming(&stall_monitor, |sender| async move {
+                loop {
+                    let events = match body.next_chunk().await {
+                        Ok(Some(events)) => self.on_events(events),
+                        Ok(None) => return BodyEnd::Complete,
+                        Err(_aborted) => return BodyEnd::Aborted,
+                    };
+                    self.persist().await;
+                    sender.send(events).await;
+                }
+            })
+        }))
+    }
+
+    async fn persist(&self) {
+        let unsaved = std::mem::take(&mut *self.unsaved.lock());
+        for record in unsaved {
+            self.store.persist(record).await;
+        }
     }
 
     /// Takes whole events, and returns those to send.
@@ -212,7 +235,7 @@ impl ResponseRecorder {
         let has_owner =
             self.store.node.host.formats().in_force() >= TenantId::LEVEL || owner.tenant.generation != 0;
         let expansion = self.expansion.as_ref().filter(|_expansion| has_owner);
-        self.store.insert(Arc::new(StoreRecord {
+        let record = Arc::new(StoreRecord {
             tenant,
             residency,
             created: self.store.node.host.wall(),
@@ -220,7 +243,10 @@ impl ResponseRecorder {
             turn,
             owner: has_owner.then_some(owner).into(),
             confinements: expansion.map(|one| one.confinements.clone()).unwrap_or_default().into(),
-        }))
+        });
+        let is_stored = self.store.insert(Arc::clone(&record));
+        self.unsaved.lock().extend(is_stored.then_some(record));
+        is_stored
     }
 }
 
@@ -231,12 +257,6 @@ impl CallHook for ResponseRecorder {
         for (path, note) in self.expansion.iter().flat_map(|expansion| &expansion.losses) {
             losses.drop(path.as_str(), note);
         }
-    }
-}
-
-impl BodyObserver for Arc<ResponseRecorder> {
-    fn on_chunk(&mut self, events: Bytes) -> Bytes {
-        self.on_events(events)
     }
 }
 

@@ -1,19 +1,22 @@
-//! Finds a caller's records at this edge, or else at the others.
+//! Finds a caller's records at this edge, in the region's bucket, or else at other edges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use wire::responses::{StoreQuery, StoreRecord};
 use wire::stored::ObjectOwner;
 
 use super::quota::LookupCharge;
-use super::{ResponseStore, remote};
+use super::remote::{self, Replies};
+use super::{ResponseStore, table};
 use crate::identity::Caller;
 
 /// Most ids remembered as belonging to no one else.
 const MAX_UNOWNED_IDS: usize = 8_192;
+
+/// With a bucket, an id counts this many times against the quota of lookups, because each takes its own requests.
+const BUCKET_WEIGHT: usize = 4;
 
 /// Granted ids that no edge knew as someone else's. An id belongs to its creator from the start, so that stays true.
 pub(super) type UnownedIds = BTreeSet<(ObjectOwner, String)>;
@@ -25,11 +28,19 @@ pub(crate) enum LookupError {
     NotFound,
     #[error("an edge that may have the response is unreachable")]
     Unreachable,
+    #[error("a bucket that may have the response is unavailable")]
+    BucketUnavailable,
     #[error("the chain has more than {0} responses")]
     TooLong(u32),
     /// Holds the time until the lookup is allowed.
     #[error("the tenant has made too many lookups at other edges")]
     RateLimited(Duration),
+}
+
+impl From<std::io::Error> for LookupError {
+    fn from(_error: std::io::Error) -> Self {
+        Self::BucketUnavailable
+    }
 }
 
 /// The records that one request has found.
@@ -39,13 +50,15 @@ pub(crate) struct Lookup<'a> {
     caller: &'a Caller,
     /// Holds records from other edges too, which this edge may be unable to store.
     found: BTreeMap<String, Arc<StoreRecord>>,
-    /// Whether some edge gave no reply.
-    is_partial: bool,
+    /// The reason why a record that was not found may still exist.
+    failure: Option<LookupError>,
+    /// The bytes that may still be read from the bucket.
+    download_bytes: usize,
 }
 
 impl<'a> Lookup<'a> {
     pub(crate) const fn new(store: &'a ResponseStore, caller: &'a Caller) -> Self {
-        Self { store, caller, found: BTreeMap::new(), is_partial: false }
+        Self { store, caller, found: BTreeMap::new(), failure: None, download_bytes: store.config.tenant_bytes }
     }
 
     /// A record that [`Self::find`] has found.
@@ -54,8 +67,8 @@ impl<'a> Lookup<'a> {
     }
 
     /// The error for an id that was not found.
-    pub(crate) const fn missing(&self) -> LookupError {
-        if self.is_partial { LookupError::Unreachable } else { LookupError::NotFound }
+    pub(crate) fn missing(&self) -> LookupError {
+        self.failure.unwrap_or(LookupError::NotFound)
     }
 
     /// Finds the records with these ids, as far as they exist.
@@ -64,7 +77,7 @@ impl<'a> Lookup<'a> {
         ids.retain(|id| self.local(id).is_none());
         while !ids.is_empty() {
             let wanted = ids.len();
-            self.fetch(StoreQuery::Find(ids.clone()), &ids).await?;
+            Box::pin(self.fetch(StoreQuery::Find(ids.clone()), &ids)).await?;
             ids.retain(|id| !self.found.contains_key(id));
             if ids.len() == wanted {
                 break;
@@ -88,7 +101,7 @@ impl<'a> Lookup<'a> {
                 let ids = vec![id.clone()];
                 let query =
                     if has_fetched { StoreQuery::Chain(id.clone()) } else { StoreQuery::Find(ids.clone()) };
-                self.fetch(query, &ids).await?;
+                Box::pin(self.fetch(query, &ids)).await?;
                 has_fetched = true;
             }
             let record = self.response(&id)?;
@@ -122,16 +135,19 @@ impl<'a> Lookup<'a> {
         if open.is_empty() {
             return Ok(None);
         }
-        let query = StoreQuery::Foreign(open.clone());
-        let (mut replies, mut is_complete) =
-            (remote::ask_all(self.store, (owner, self.caller.residency()), query), true);
-        self.charge(replies.len(), open.len())?;
+        let mut replies = Replies::new(store, owner, self.caller.residency(), StoreQuery::Foreign(open.clone()));
+        self.charge(&replies, open.len())?;
+        if let Some(shared) = &store.shared
+            && let Some(id) = shared.foreign(owner, &open).await?
+        {
+            return Ok(Some(id));
+        }
         while let Some(reply) = replies.next().await {
-            is_complete &= reply.is_some();
-            if let Some(id) = reply.and_then(|reply| reply.matched) {
-                return Ok(Some(id));
+            if reply.matched.is_some() {
+                return Ok(reply.matched);
             }
         }
+        let is_complete = replies.missed_by().is_empty();
         let mut unowned = store.unowned.lock();
         if unowned.len() + open.len() > MAX_UNOWNED_IDS {
             unowned.clear();
@@ -140,25 +156,33 @@ impl<'a> Lookup<'a> {
         Ok(None)
     }
 
-    /// Deletes a response at every edge that may have a copy.
+    /// Deletes a response wherever it may have a copy. Edges that are away get the deletion when they return.
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
-        let owner = self.caller.owner();
-        let scope = (&owner, &self.caller.principal().steering.residency);
-        let replies = remote::ask_all(self.store, scope, StoreQuery::Delete(id.to_owned()));
-        let charge = self.charge(replies.len(), 1)?;
-        let mut existed = self.store.delete(&owner, id).await;
-        for reply in replies.collect::<Vec<_>>().await {
-            existed |= reply.ok_or(LookupError::Unreachable)?.matched.is_some();
+        let (store, owner, residency) = (self.store, self.caller.owner(), &self.caller.principal().steering.residency);
+        let mut replies = Replies::new(store, &owner, residency, StoreQuery::Delete(id.to_owned()));
+        let (charge, mut existed) = (self.charge(&replies, 1)?, false);
+        if let Some(shared) = &store.shared {
+            existed = shared.delete(&owner, id).await?;
+        }
+        existed |= store.delete(&owner, id).await;
+        while let Some(reply) = replies.next().await {
+            existed |= reply.matched.is_some();
+        }
+        if store.node.host.formats().in_force() >= remote::LEVEL {
+            let missed_by = &replies.missed_by() | &store.peers.unlisted();
+            store.deletions.lock().add(&owner, id, store.node.host.wall(), missed_by);
         }
         self.record_hit(charge.filter(|_charge| existed));
-        if existed { Ok(()) } else { Err(LookupError::NotFound) }
+        if existed { Ok(()) } else { Err(replies.failure().unwrap_or(LookupError::NotFound)) }
     }
 
-    /// Counts a query about `ids` ids against the tenant's quota, before it is sent. It is free if there are no `edges`
-    /// to ask.
-    fn charge(&self, edges: usize, ids: usize) -> Result<Option<LookupCharge>, LookupError> {
+    /// Counts a query about `ids` ids against the tenant's quota, before it is sent. It is free if there is nowhere to
+    /// send it.
+    fn charge(&self, replies: &Replies<'_>, ids: usize) -> Result<Option<LookupCharge>, LookupError> {
         let (tenant, now) = (&self.caller.principal().tenant, self.store.node.host.now());
-        let charge = (edges > 0).then(|| self.store.quota.lock().take(tenant, ids, now));
+        let has_bucket = self.store.shared.is_some();
+        let ids = if has_bucket { ids * BUCKET_WEIGHT } else { ids };
+        let charge = (has_bucket || !replies.is_empty()).then(|| self.store.quota.lock().take(tenant, ids, now));
         charge.transpose().map_err(LookupError::RateLimited)
     }
 
@@ -186,27 +210,37 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// Asks the other edges until all `wanted` ids are found or every edge has replied.
+    /// Asks the bucket and then other edges, until all `wanted` ids are found.
     async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) -> Result<(), LookupError> {
         let (store, owner) = (self.store, &self.caller.owner());
-        let mut replies = remote::ask_all(self.store, (owner, self.caller.residency()), query);
-        let charge = self.charge(replies.len(), wanted.len())?;
-        while let Some(reply) = replies.next().await {
-            self.is_partial |= reply.is_none();
-            for record in reply.into_iter().flat_map(|reply| reply.records) {
+        let mut replies = Replies::new(store, owner, self.caller.residency(), query.clone());
+        let charge = self.charge(&replies, wanted.len())?;
+        if let Some(shared) = &store.shared {
+            let downloaded = store.download(shared, owner, &query, self.download_bytes).await;
+            if downloaded.is_err() {
+                self.failure = Some(LookupError::BucketUnavailable);
+            }
+            for record in downloaded.unwrap_or_default() {
+                self.download_bytes = self.download_bytes.saturating_sub(table::size(&record));
+                self.add(record);
+            }
+        }
+        while wanted.iter().any(|id| self.local(id).is_none()) {
+            let Some(reply) = replies.next().await else {
+                self.failure = self.failure.or_else(|| replies.failure());
+                return Ok(());
+            };
+            for record in reply.records {
                 let is_new = record.ids.first().is_some_and(|id| self.local(id).is_none());
-                if is_new && record.belongs_to(owner) {
+                if is_new && record.belongs_to(owner) && !store.is_deleted(&record) {
                     let record = Arc::new(record);
                     self.add(Arc::clone(&record));
                     store.metrics.count("fetched");
                     store.insert(record);
                 }
             }
-            if wanted.iter().all(|id| self.found.contains_key(id)) {
-                self.record_hit(charge);
-                break;
-            }
         }
+        self.record_hit(charge);
         Ok(())
     }
 }

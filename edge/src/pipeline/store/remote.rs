@@ -1,12 +1,15 @@
 //! Requests between the response stores of edges. They need format level 2; below it, each edge is on its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only, Role, Since};
+use base::{Name, Only, RegionName, Role, Since, TenantId};
+use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
+use runtime::BoxFuture;
 use wire::catalog::Residency;
 use wire::codec;
 use wire::control::{NodeAddr, StreamPurpose};
@@ -14,52 +17,158 @@ use wire::frame::FrameKind;
 use wire::responses::{StoreQuery, StoreRecord, StoreReply, StoreRequest};
 use wire::stored::ObjectOwner;
 
-use super::{ResponseStore, table};
+use super::bucket::records::BucketRecords;
+use super::lookup::LookupError;
+use super::peers::GONE_AFTER;
+use super::{ResponseStore, TICK, table};
 
 /// The format level that adds these requests, and the tenants' grants.
 pub(crate) const LEVEL: u16 = 2;
 
-/// Timeouts for connecting to another edge, and for its whole reply.
-const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Other regions are asked for a record only if no edge of this one has sent it within this time.
+const REMOTE_DELAY: Duration = Duration::from_millis(10);
+
+/// The edges that are asked in another region that has a bucket.
+const EDGES_PER_BUCKET: usize = 2;
 
 /// A reply takes no further records once it has this many bytes. The asking edge then asks for the rest.
 const MAX_REPLY_BYTES: usize = 8 << 20;
 
-/// Sends a query to every other edge within `residency`. Yields the replies as they arrive, and `None` for each edge
-/// that gave none.
-pub(super) fn ask_all<'a>(
+/// The replies of other edges to one query.
+pub(super) struct Replies<'a> {
     store: &'a ResponseStore,
-    (owner, residency): (&ObjectOwner, &Residency),
-    query: StoreQuery,
-) -> FuturesUnordered<impl Future<Output = Option<StoreReply>> + use<'a>> {
-    let request = Arc::new(StoreRequest {
-        tenant: owner.tenant.name.clone(),
-        query,
-        caller: Since(Some(owner.clone())),
-    });
-    let is_supported = store.node.host.formats().in_force() >= LEVEL;
-    let is_asked = |node: &&NodeAddr| {
-        is_supported
-            && node.role == Role::Edge
-            && node.name != store.node.name
-            && residency.allows(&node.region)
-    };
-    let one = |node: &NodeAddr| {
-        let (node, request) = (node.clone(), Arc::clone(&request));
-        async move {
-            let reply = store.node.host.timeout(TIMEOUTS.1, ask(store, &node, &request)).await.ok().flatten();
-            if reply.is_none() {
-                store.metrics.count("peer_unreachable");
-            }
-            reply
-        }
-    };
-    store.node.snapshots.nodes().iter().filter(is_asked).map(one).collect()
+    pending: FuturesUnordered<BoxFuture<'a, (NodeAddr, Option<StoreReply>)>>,
+    /// The edges that gave no complete reply, each with the error that this causes.
+    failed: Vec<(NodeAddr, LookupError)>,
+    /// The regions whose buckets have answered. Their edges hold little else.
+    covered: BTreeSet<RegionName>,
 }
 
-async fn ask(store: &ResponseStore, node: &NodeAddr, request: &StoreRequest) -> Option<StoreReply> {
-    let connection = store.node.host.timeout(TIMEOUTS.0, store.links.connect(node)).await.ok()?.ok()?;
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Responses(Only(()))).await.ok()?;
+impl<'a> Replies<'a> {
+    /// Prepares a query to the edges within `residency`. Nothing is sent before [`Self::next`].
+    pub(super) fn new(store: &'a ResponseStore, owner: &ObjectOwner, residency: &Residency, query: StoreQuery) -> Self {
+        let (home, is_deletion) = (&store.node.region, matches!(query, StoreQuery::Delete(_)));
+        let mut edges = store.peers.listed();
+        edges.retain(|edge| store.node.host.formats().in_force() >= LEVEL && residency.allows(&edge.region));
+        if !is_deletion {
+            skip_redundant(store, &mut edges);
+        }
+        let is_staged = !is_deletion && store.shared.is_none() && edges.iter().any(|edge| edge.region == *home);
+        let (request, pending) = (Arc::new(request(store, owner, query)), FuturesUnordered::new());
+        for edge in edges {
+            let (request, is_sibling) = (Arc::clone(&request), edge.region == *home);
+            let has_bucket = if is_sibling { store.shared.is_some() } else { store.bucket_edges.lock().contains(&edge.name) };
+            let patience = if is_deletion || has_bucket { Duration::ZERO } else { GONE_AFTER };
+            let asking: BoxFuture<'a, _> = Box::pin(async move {
+                if is_staged && !is_sibling {
+                    store.node.host.sleep(REMOTE_DELAY).await;
+                }
+                let reply = ask(store, &edge, &request, patience).await;
+                (edge, reply)
+            });
+            pending.push(asking);
+        }
+        let covered = store.shared.iter().map(|_shared| home.clone()).collect();
+        Self { store, pending, failed: Vec::new(), covered }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) async fn next(&mut self) -> Option<StoreReply> {
+        loop {
+            let (edge, reply) = self.pending.next().await?;
+            let Some(reply) = reply else {
+                self.store.metrics.count("peer_unreachable");
+                self.failed.push((edge, LookupError::Unreachable));
+                continue;
+            };
+            self.store.bucket_edges.lock().remove(&edge.name);
+            match reply.bucket_answered.0 {
+                Some(true) => {
+                    self.store.bucket_edges.lock().insert(edge.name);
+                    self.covered.insert(edge.region);
+                }
+                Some(false) => self.failed.push((edge, LookupError::BucketUnavailable)),
+                None => {}
+            }
+            return Some(reply);
+        }
+    }
+
+    /// The reason why a record that no reply had may still exist. An edge that is gone is none.
+    pub(super) fn failure(&self) -> Option<LookupError> {
+        let matters = |edge: &NodeAddr| {
+            !self.covered.contains(&edge.region) && !self.store.peers.is_silent(&edge.name, GONE_AFTER)
+        };
+        self.failed.iter().find(|(edge, _error)| matters(edge)).map(|(_edge, error)| *error)
+    }
+
+    /// The edges that gave no complete reply.
+    pub(super) fn missed_by(&self) -> BTreeSet<Name> {
+        self.failed.iter().map(|(edge, _error)| edge.name.clone()).collect()
+    }
+}
+
+/// Of the edges that answer from the same bucket, keeps a few that are not silent.
+fn skip_redundant(store: &ResponseStore, edges: &mut Vec<NodeAddr>) {
+    let known = store.bucket_edges.lock();
+    if known.is_empty() {
+        return;
+    }
+    edges.sort_by_cached_key(|edge| (store.peers.is_silent(&edge.name, Duration::ZERO), store.node.host.random_u64()));
+    let mut asked = BTreeMap::<RegionName, usize>::new();
+    edges.retain(|edge| {
+        !known.contains(&edge.name)
+            || *asked.entry(edge.region.clone()).and_modify(|count| *count += 1).or_insert(1) <= EDGES_PER_BUCKET
+    });
+}
+
+/// Observes the other edges, and repeats to each the deletions that it has missed. Never returns.
+pub(super) async fn follow_peers(store: &ResponseStore) {
+    loop {
+        store.node.host.sleep(TICK).await;
+        let mut heard = store.peers.observe();
+        store.bucket_edges.lock().retain(|name| heard.iter().any(|edge| edge.name == *name));
+        let lagging = store.deletions.lock().lagging();
+        heard.retain(|edge| lagging.contains(&edge.name));
+        let repeats: Vec<_> = heard.iter().map(|edge| repeat_deletions(store, edge)).collect();
+        drop(store.node.host.timeout(2 * TICK, futures_util::future::join_all(repeats)).await);
+    }
+}
+
+async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
+    let missed = store.deletions.lock().missed_by(&edge.name);
+    for (owner, id) in missed {
+        // The edge may have written its copy to the bucket in the meantime.
+        let request = StoreRequest { has_bucket: Since(false), ..request(store, &owner, StoreQuery::Delete(id.clone())) };
+        let reply = ask(store, edge, &request, Duration::ZERO).await;
+        if reply.is_none_or(|reply| reply.bucket_answered.0 == Some(false)) {
+            return;
+        }
+        store.deletions.lock().confirm(&edge.name, owner, id);
+    }
+}
+
+fn request(store: &ResponseStore, owner: &ObjectOwner, query: StoreQuery) -> StoreRequest {
+    let (caller, has_bucket) = (Since(Some(owner.clone())), Since(store.shared.is_some()));
+    StoreRequest { tenant: owner.tenant.name.clone(), query, caller, has_bucket }
+}
+
+/// Gives up once the edge has been silent for `patience`.
+async fn ask(store: &ResponseStore, edge: &NodeAddr, request: &StoreRequest, patience: Duration) -> Option<StoreReply> {
+    tokio::select! {
+        biased;
+        () = store.peers.silence(&edge.name, patience) => None,
+        reply = store.node.host.timeout(REPLY_TIMEOUT, exchange(store, edge, request)) => reply.ok().flatten(),
+    }
+}
+
+async fn exchange(store: &ResponseStore, edge: &NodeAddr, request: &StoreRequest) -> Option<StoreReply> {
+    let (mut sender, mut receiver) = store.peers.open(edge, StreamPurpose::Responses(Only(()))).await?;
     sender.send(FrameKind::RPC_REQUEST, request).await.ok()?;
     sender.finish().ok()?;
     let mut reply = store.reply_memory.for_tenant(&request.tenant).buffer();
@@ -83,8 +192,12 @@ pub(crate) async fn serve(
     }
     let request: StoreRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
     store.loaded().await;
-    let encoded =
-        codec::encode_state(&answer(store, peer, request).await).map_err(|_large| MeshError::Reset)?;
+    let mut answer = Box::pin(answer(store, peer, request)).await;
+    // An edge of an earlier level can learn of a bucket's failure only as this edge's.
+    if store.node.host.formats().in_force() < TenantId::LEVEL && answer.bucket_answered.0.take() == Some(false) {
+        return Err(MeshError::Reset);
+    }
+    let encoded = codec::encode_state(&answer).map_err(|_large| MeshError::Reset)?;
     let mut reply = store.reply_memory.buffer();
     reply.push(encoded.into()).map_err(|_full| MeshError::Reset)?;
     sender.send_data(reply.finish()).await?;
@@ -96,7 +209,7 @@ pub(crate) async fn serve(
 async fn answer(
     store: &ResponseStore,
     peer: &NodeIdentity,
-    StoreRequest { tenant, query, caller }: StoreRequest,
+    StoreRequest { tenant, query, caller, has_bucket }: StoreRequest,
 ) -> StoreReply {
     let (snapshot, mut reply) = (store.node.snapshots.load(), StoreReply::default());
     // Below level 3 neither requests nor records name an app.
@@ -105,6 +218,12 @@ async fn answer(
     // Both the tenant's present residency and that of the call which made a record must allow the peer's region.
     let known = snapshot.catalog().tenant(&owner.tenant);
     let is_allowed = known.is_some_and(|known| known.steering.residency.allows(&peer.region));
+    let mut in_bucket = None;
+    if let Some(shared) = store.shared.as_ref().filter(|_shared| !has_bucket.0 || peer.region != store.node.region) {
+        let result = query_bucket(store, shared, &owner, &query).await;
+        reply.bucket_answered = Since(Some(result.is_ok()));
+        in_bucket = result.unwrap_or_default();
+    }
     let get = |id: &String| {
         store.get(&owner, id).filter(|record| is_allowed && record.residency.allows(&peer.region))
     };
@@ -115,10 +234,26 @@ async fn answer(
             let chain = std::iter::successors(get(&id), parent);
             reply.records = within_limit(chain.take(store.config.chain_length as usize));
         }
-        StoreQuery::Foreign(ids) => reply.matched = store.foreign(&owner, &ids).cloned(),
-        StoreQuery::Delete(id) => reply.matched = store.delete(&owner, &id).await.then_some(id),
+        StoreQuery::Foreign(ids) => reply.matched = store.foreign(&owner, &ids).cloned().or(in_bucket),
+        StoreQuery::Delete(id) => reply.matched = store.delete(&owner, &id).await.then_some(id).or(in_bucket),
     }
     reply
+}
+
+/// Caches the records that a query asks for, or returns the id that it matches.
+async fn query_bucket(
+    store: &ResponseStore,
+    shared: &BucketRecords,
+    owner: &ObjectOwner,
+    query: &StoreQuery,
+) -> io::Result<Option<String>> {
+    match query {
+        StoreQuery::Find(_) | StoreQuery::Chain(_) => {
+            store.download(shared, owner, query, MAX_REPLY_BYTES).await.map(|_cached| None)
+        }
+        StoreQuery::Foreign(ids) => shared.foreign(owner, ids).await,
+        StoreQuery::Delete(id) => Ok(shared.delete(owner, id).await?.then(|| id.clone())),
+    }
 }
 
 /// The first records, each once.

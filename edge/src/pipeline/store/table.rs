@@ -33,6 +33,8 @@ pub(super) struct RecordTable {
     records: TenantLru<u128, Arc<StoreRecord>, WallMs>,
     /// The number of the record that has each id.
     numbers: BTreeMap<TenantName, BTreeMap<String, u128>>,
+    /// The records that are not merely cached, with their tenants. Only these have files.
+    local: BTreeMap<u128, TenantName>,
     changes: Changes,
 }
 
@@ -47,7 +49,7 @@ pub(super) fn size(record: &StoreRecord) -> usize {
 impl RecordTable {
     pub(super) fn new(kind: &'static str, limits: TableLimits, metrics: StoreMetrics) -> Self {
         let records = TenantLru::new(limits.total, limits.per_tenant);
-        Self { kind, limits, metrics, records, numbers: BTreeMap::new(), changes: Changes::new() }
+        Self { kind, limits, metrics, records, numbers: BTreeMap::new(), local: BTreeMap::new(), changes: Changes::new() }
     }
 
     /// Adds a new record. Returns false if it is too large, or older than one of the same first id.
@@ -63,6 +65,42 @@ impl RecordTable {
     pub(super) fn restore(&mut self, number: u128, record: Arc<StoreRecord>) -> bool {
         let created = record.created;
         self.add(number, record, created)
+    }
+
+    /// Adds a record that the bucket has, unless the table has it too.
+    pub(super) fn cache(&mut self, number: u128, record: Arc<StoreRecord>, now: WallMs) {
+        if self.same(&record).is_none() && self.add(number, record, now) {
+            self.local.remove(&number);
+        }
+    }
+
+    /// Adds a record of another edge. Of two copies, the later use counts.
+    pub(super) fn adopt(&mut self, number: u128, record: Arc<StoreRecord>, used: WallMs) {
+        let own = self.same(&record).and_then(|own| self.records.peek(&record.tenant, &own));
+        let used = own.map_or(used, |(_own, own_use)| used.max(own_use));
+        self.insert(number, record, used);
+    }
+
+    /// Keeps a record only as a cached copy.
+    pub(super) fn release(&mut self, record: &StoreRecord) {
+        if let Some(number) = self.same(record) {
+            self.remove_file(number);
+        }
+    }
+
+    /// The records that are not merely cached, with their last uses.
+    pub(super) fn local(&self) -> impl Iterator<Item = (&Arc<StoreRecord>, WallMs)> {
+        self.local.iter().filter_map(|(number, tenant)| {
+            // A later record may have taken the first id of this one, which then cannot be released.
+            self.records.peek(tenant, number).filter(|(record, _used)| self.same(record) == Some(*number))
+        })
+    }
+
+    /// The ids of up to `limit` responses that a record continues, the nearest first.
+    pub(super) fn ancestors(&self, record: &StoreRecord, limit: usize) -> Vec<String> {
+        let previous = |record: &StoreRecord| record.turn.as_ref()?.previous.clone();
+        let parent = |id: &String| previous(self.records.peek(&record.tenant, &self.number(&record.tenant, id)?)?.0);
+        std::iter::successors(previous(record), parent).take(limit).collect()
     }
 
     /// Times of use are not saved. This recovers those that matter: a response was used when it was continued.
@@ -154,6 +192,7 @@ impl RecordTable {
             .or_default()
             .extend(record.ids.iter().map(|id| (id.clone(), number)));
         self.records.insert(&tenant, number, record, size, used);
+        self.local.insert(number, tenant);
         self.metrics.set_size(self.kind, self.records.count(), self.records.bytes());
         true
     }
@@ -176,10 +215,20 @@ impl RecordTable {
             }
         }
         self.metrics.set_size(self.kind, self.records.count(), self.records.bytes());
+        self.remove_file(number);
+    }
+
+    fn remove_file(&mut self, number: u128) {
         // A record that was never saved has no file, so a slow disk cannot make the list outgrow the table.
-        if self.changes.remove(&number).is_none() {
+        if self.local.remove(&number).is_some() && self.changes.remove(&number).is_none() {
             self.changes.insert(number, None);
         }
+    }
+
+    /// The number of this table's copy of a record.
+    fn same(&self, record: &StoreRecord) -> Option<u128> {
+        let (number, created) = self.identified(&record.tenant, record.ids.first()?)?;
+        (created == record.created).then_some(number)
     }
 
     fn number(&self, tenant: &TenantName, id: &str) -> Option<u128> {

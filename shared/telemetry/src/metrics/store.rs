@@ -14,7 +14,9 @@ metrics! {
              `disallowed`)";
         events: Counter[event] = "portolan_store_events",
             "Events of the response store, by event (`stored`, `too_large`, `fetched`, \
-             `peer_unreachable`, `id_refused`, `disk_error`)";
+             `peer_unreachable`, `id_refused`, `disk_error`, `bucket_deferred`, `handed_over`, `batch_taken_over`)";
+        bucket_requests: Counter[result] = "portolan_bucket_requests",
+            "Requests to the region's bucket, by result (`ok`, `failed`)";
     }
 }
 
@@ -28,6 +30,11 @@ impl StoreMetrics {
     /// Counts a record that was removed without its tenant's request.
     pub fn evicted(&self, reason: &'static str) {
         self.evictions.with_static([reason]).inc();
+    }
+
+    /// Counts a request to the bucket, including its retries.
+    pub fn count_bucket_request(&self, is_ok: bool) {
+        self.bucket_requests.with_static([if is_ok { "ok" } else { "failed" }]).inc();
     }
 
     /// Counts an event.

@@ -94,8 +94,8 @@ fn stored_responses() {
         StoreQuery::Delete(id()),
     ];
     let requests =
-        queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query, caller: None.into() });
-    golden("stored-responses", &(requests, StoreReply { records: vec![record], matched: Some(id()) }));
+        queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query, caller: None.into(), has_bucket: false.into() });
+    golden("stored-responses", &(requests, StoreReply { records: vec![record], matched: Some(id()), bucket_answered: None.into() }));
 }
 
 #[test]

@@ -1,0 +1,357 @@
+//! A client of the region's S3-compatible bucket. `rusty-s3` signs the requests, and the node's HTTP client sends them.
+//!
+//! A failed request triggers a probe. While the probe fails, every request fails at once.
+
+mod credentials;
+pub(crate) mod records;
+mod retention;
+pub(crate) mod tenants;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use base::{Name, WallMs};
+use bytes::Bytes;
+use egress::{Egress, FetchPool};
+use futures_util::future::try_join_all;
+use http::header::{CONTENT_LENGTH, DATE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::{Request, Response};
+use jiff::Timestamp;
+use runtime::BoxFuture;
+use rusty_s3::S3Action as _;
+use rusty_s3::actions::ListObjectsV2;
+use tokio::sync::{Notify, Semaphore};
+
+use crate::config::BucketConfig;
+use crate::pipeline::context::NodeContext;
+use crate::rejection::BUCKET_UNAVAILABLE;
+use credentials::CredentialSource;
+
+/// Concurrent requests of one operation.
+pub(crate) const WINDOW: usize = 16;
+/// Concurrent requests of the node.
+const MAX_REQUESTS: usize = 256;
+const MAX_OBJECT_BYTES: usize = 512 << 20;
+/// A listing ends after this many pages, of 1,000 keys each.
+const MAX_PAGES: usize = 2_000;
+
+/// The time for a request with its retries. Each MiB that it sends adds a second.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAYS_MS: [u64; 3] = [20, 100, 400];
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A signature is valid for this many seconds before and after this node's time.
+const MAX_SKEW_S: u64 = 300;
+
+/// The keys of one mesh and region in a bucket. Every error has the kind [`BUCKET_UNAVAILABLE`].
+#[derive(Debug)]
+pub(crate) struct Bucket {
+    node: Arc<NodeContext>,
+    config: BucketConfig,
+    root: String,
+    egress: Egress,
+    pool: FetchPool,
+    credentials: CredentialSource,
+    slots: Semaphore,
+    is_down: AtomicBool,
+    failed: Notify,
+    /// The `Date` of the latest response in Unix seconds.
+    server_time: AtomicU64,
+    registered: tenants::Registered,
+}
+
+/// An object's content and version.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) body: Bytes,
+    pub(crate) etag: String,
+}
+
+/// An object in a listing.
+#[derive(Debug)]
+pub(crate) struct ListedObject {
+    pub(crate) key: String,
+    pub(crate) etag: String,
+    pub(crate) size: u64,
+    pub(crate) modified: WallMs,
+}
+
+/// What must hold for a write to take effect.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Precondition<'a> {
+    None,
+    Absent,
+    Version(&'a str),
+}
+
+/// A request about one key, or for a listing about one prefix.
+#[derive(Clone, Copy)]
+enum Action<'a> {
+    Get,
+    Put(&'a Bytes, Precondition<'a>),
+    Delete,
+    /// Holds the continuation token.
+    List(Option<&'a str>),
+}
+
+impl Bucket {
+    pub(super) fn new(node: &Arc<NodeContext>, config: &BucketConfig, mesh: &Name, egress: &Egress) -> Self {
+        Self {
+            node: Arc::clone(node),
+            config: config.clone(),
+            root: format!("{}{mesh}/{}/", config.prefix, node.region),
+            egress: egress.clone(),
+            pool: FetchPool::default(),
+            credentials: CredentialSource::new(config),
+            slots: Semaphore::new(MAX_REQUESTS),
+            is_down: AtomicBool::new(false),
+            failed: Notify::new(),
+            server_time: AtomicU64::new(u64::MAX),
+            registered: tenants::Registered::default(),
+        }
+    }
+
+    /// Fails while the bucket is known to be down.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        if self.is_down.load(Ordering::Relaxed) { Err(BUCKET_UNAVAILABLE.into()) } else { Ok(()) }
+    }
+
+    /// The earlier of this node's time and the store's, so that one wrong clock expires nothing.
+    pub(crate) fn now(&self) -> WallMs {
+        let server = self.server_time.load(Ordering::Relaxed).saturating_mul(1_000);
+        self.node.host.wall().min(WallMs::from_millis(server))
+    }
+
+    pub(crate) async fn get(&self, key: &str) -> io::Result<Option<Object>> {
+        let response = self.request(key, Action::Get).await?;
+        Ok(response.map(|response| Object { etag: etag(&response), body: response.into_body() }))
+    }
+
+    /// Returns the new version, or `None` if the precondition failed. It may fail because of an earlier try of the
+    /// same write.
+    pub(crate) async fn put(&self, key: &str, body: &Bytes, only_if: Precondition<'_>) -> io::Result<Option<String>> {
+        Ok(self.request(key, Action::Put(body, only_if)).await?.as_ref().map(etag))
+    }
+
+    pub(crate) async fn delete(&self, key: &str) -> io::Result<()> {
+        self.request(key, Action::Delete).await.map(drop)
+    }
+
+    pub(crate) async fn get_all(&self, keys: &[String]) -> io::Result<Vec<Option<Object>>> {
+        let mut all = Vec::new();
+        for window in keys.chunks(WINDOW) {
+            let requests: Vec<_> = window.iter().map(|key| self.get(key)).collect();
+            all.extend(try_join_all(requests).await?);
+        }
+        Ok(all)
+    }
+
+    pub(crate) async fn put_all(&self, objects: &[(String, Bytes)]) -> io::Result<()> {
+        for window in objects.chunks(WINDOW) {
+            let requests: Vec<_> = window.iter().map(|(key, body)| self.put(key, body, Precondition::None)).collect();
+            try_join_all(requests).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn delete_all(&self, keys: &[String]) -> io::Result<()> {
+        for window in keys.chunks(WINDOW) {
+            let requests: Vec<_> = window.iter().map(|key| self.delete(key)).collect();
+            try_join_all(requests).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn delete_prefix(&self, prefix: &str) -> io::Result<()> {
+        let keys: Vec<_> = self.list(prefix).await?.into_iter().map(|one| one.key).collect();
+        self.delete_all(&keys).await
+    }
+
+    pub(crate) async fn list(&self, prefix: &str) -> io::Result<Vec<ListedObject>> {
+        let (mut all, mut token) = (Vec::new(), None::<String>);
+        for _page in 0..MAX_PAGES {
+            let response = self.request(prefix, Action::List(token.as_deref())).await?;
+            token = parse_page(&self.root, response.unwrap_or_default().body(), &mut all)?;
+            if token.is_none() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Probes the bucket at the start and after each failure.
+    pub(super) async fn watch(&self) {
+        loop {
+            let result = self.probe().await;
+            let (was_down, bucket) = (self.is_down.swap(result.is_err(), Ordering::Relaxed), self.config.location.0.base_url());
+            match &result {
+                Err(error) if !was_down => tracing::error!(%bucket, %error, "the bucket is unavailable"),
+                Ok(()) if was_down => tracing::info!(%bucket, "the bucket is available again"),
+                Ok(()) | Err(_) => {}
+            }
+            self.node.host.sleep(PROBE_INTERVAL).await;
+            if result.is_ok() {
+                self.failed.notified().await;
+            }
+        }
+    }
+
+    /// Tries each permission, and both preconditions: without them, two edges could run one batch.
+    async fn probe(&self) -> io::Result<()> {
+        let (key, body) = (format!("probes/{}", self.node.name), Bytes::from_static(b"probe"));
+        let written = self.send(&key, Action::Put(&body, Precondition::None)).await?.unwrap_or_default();
+        let version = etag(&written);
+        for (only_if, holds) in [
+            (Precondition::Absent, false),
+            (Precondition::Version("\"00000000000000000000000000000000\""), false),
+            (Precondition::Version(&version), true),
+        ] {
+            if self.send(&key, Action::Put(&body, only_if)).await?.is_some() != holds {
+                return Err(unavailable("the store does not support If-Match and If-None-Match on writes"));
+            }
+        }
+        let page = self.send(&key, Action::List(None)).await?.unwrap_or_default();
+        parse_page(&self.root, page.body(), &mut Vec::new())?;
+        self.send(&key, Action::Get).await?;
+        self.send(&key, Action::Delete).await.map(drop)
+    }
+
+    async fn request(&self, key: &str, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
+        self.check()?;
+        let slot = self.node.host.timeout(TIMEOUT, self.slots.acquire()).await;
+        let _slot = slot.map_err(|_elapsed| unavailable("too many requests wait for the bucket"))?;
+        // The wait may have outlasted a probe.
+        self.check()?;
+        self.send(key, action).await.inspect_err(|error| {
+            tracing::debug!(%error, "a request to the bucket failed");
+            self.failed.notify_one();
+        })
+    }
+
+    /// `None` if the key does not exist, or the precondition fails.
+    fn send<'a>(&'a self, key: &'a str, action: Action<'a>) -> BoxFuture<'a, io::Result<Option<Response<Bytes>>>> {
+        Box::pin(async move {
+            let host = &self.node.host;
+            let retrying = async {
+                let mut result = Box::pin(self.send_once(key, action)).await;
+                for delay in RETRY_DELAYS_MS {
+                    if result.is_err() {
+                        host.sleep(Duration::from_millis(delay)).await;
+                        result = Box::pin(self.send_once(key, action)).await;
+                    }
+                }
+                result
+            };
+            let sent_mib = if let Action::Put(body, _) = action { body.len() as u64 / (1 << 20) } else { 0 };
+            let result = host.timeout(TIMEOUT + Duration::from_secs(sent_mib), retrying).await;
+            let result = result.unwrap_or_else(|_elapsed| Err(unavailable("the request timed out")));
+            self.node.metrics.store.count_bucket_request(result.is_ok());
+            result
+        })
+    }
+
+    async fn send_once(&self, key: &str, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
+        let credentials = self.credentials.current(&self.node.host, &self.egress).await.map_err(unavailable)?;
+        let request = self.sign(&format!("{}{key}", self.root), action, &credentials);
+        let request = request.ok_or_else(|| unavailable("cannot build the request"))?;
+        let fetching = self.pool.fetch(&self.egress, &self.config.location.1, request, MAX_OBJECT_BYTES);
+        let response = Box::pin(fetching).await.map_err(unavailable)?;
+        self.server_time.store(date(&response).unwrap_or(u64::MAX), Ordering::Relaxed);
+        if response.status().is_success() {
+            return Ok(Some(response));
+        }
+        match (response.status().as_u16(), error_code(response.body()).unwrap_or_default(), action) {
+            (404, "NoSuchKey", Action::Get | Action::Delete | Action::Put(_, Precondition::Version(_)))
+            | (412, _, Action::Put(_, Precondition::Absent | Precondition::Version(_))) => Ok(None),
+            (status, code, _) => Err(unavailable(format!("the store answered {status} {code}"))),
+        }
+    }
+
+    fn sign(&self, key: &str, action: Action<'_>, credentials: &rusty_s3::Credentials) -> Option<Request<Bytes>> {
+        let from = (self.node.host.wall().as_millis() / 1_000).saturating_sub(MAX_SKEW_S);
+        let from = Timestamp::from_second(i64::try_from(from).ok()?).ok()?;
+        let (s3, signer, valid) = (&self.config.location.0, Some(credentials), Duration::from_secs(2 * MAX_SKEW_S));
+        let head = match action {
+            Action::Get => Request::get(s3.get_object(signer, key).sign_with_time(valid, &from).as_str()),
+            Action::Delete => Request::delete(s3.delete_object(signer, key).sign_with_time(valid, &from).as_str()),
+            Action::List(token) => {
+                let mut list = s3.list_objects_v2(signer);
+                list.with_prefix(key);
+                if let Some(token) = token {
+                    list.with_continuation_token(token);
+                }
+                Request::get(list.sign_with_time(valid, &from).as_str())
+            }
+            Action::Put(body, only_if) => {
+                let head = Request::put(s3.put_object(signer, key).sign_with_time(valid, &from).as_str());
+                let head = match only_if {
+                    Precondition::None => head,
+                    Precondition::Absent => head.header(IF_NONE_MATCH, "*"),
+                    Precondition::Version(etag) => head.header(IF_MATCH, etag),
+                };
+                return head.header(CONTENT_LENGTH, body.len()).body(body.clone()).ok();
+            }
+        };
+        head.body(Bytes::new()).ok()
+    }
+}
+
+pub(crate) fn unavailable(why: impl std::fmt::Display) -> io::Error {
+    io::Error::new(BUCKET_UNAVAILABLE, why.to_string())
+}
+
+/// Adds a page's objects below `root` to `all`, and returns the token of the next page.
+fn parse_page(root: &str, xml: &[u8], all: &mut Vec<ListedObject>) -> io::Result<Option<String>> {
+    let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(xml))
+        .map_err(|_invalid| unavailable("the store's listing is not that of S3's ListObjectsV2"))?;
+    for object in page.contents {
+        let modified = object.last_modified.and_then(|time| time.parse::<Timestamp>().ok());
+        let modified = modified.and_then(|time| u64::try_from(time.as_millisecond()).ok());
+        let Some(key) = object.key.strip_prefix(root) else { continue };
+        all.push(ListedObject {
+            key: key.to_owned(),
+            etag: object.etag.unwrap_or_default(),
+            size: object.size.unwrap_or_default(),
+            modified: WallMs::from_millis(modified.unwrap_or(u64::MAX)),
+        });
+    }
+    Ok(page.next_continuation_token)
+}
+
+fn etag(response: &Response<Bytes>) -> String {
+    response.headers().get(ETAG).and_then(|etag| etag.to_str().ok()).unwrap_or_default().to_owned()
+}
+
+fn date(response: &Response<Bytes>) -> Option<u64> {
+    let date = httpdate::parse_http_date(response.headers().get(DATE)?.to_str().ok()?).ok()?;
+    Some(date.duration_since(UNIX_EPOCH).ok()?.as_secs())
+}
+
+/// The rest of an error's body may repeat the request's signature and session token.
+fn error_code(xml: &[u8]) -> Option<&str> {
+    let (code, _rest) = str::from_utf8(xml).ok()?.split_once("<Code>")?.1.split_once('<')?;
+    (code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric())).then_some(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: &str = r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><IsTruncated>true</IsTruncated><Contents><Key>r/a%407</Key><ETag>&#34;d4&#34;</ETag><Size>3</Size><LastModified>1970-01-01T00:00:02Z</LastModified></Contents><NextContinuationToken>t</NextContinuationToken><EncodingType>url</EncodingType></ListBucketResult>"#;
+
+    #[test]
+    fn a_listing_is_read_and_a_mutated_one_yields_no_more_than_it_holds() {
+        let mut all = Vec::new();
+        assert_eq!(parse_page("r/", PAGE.as_bytes(), &mut all).unwrap().as_deref(), Some("t"));
+        let one = &all[0];
+        assert_eq!((&*one.key, &*one.etag, one.size, one.modified.as_millis()), ("a@7", "\"d4\"", 3, 2_000));
+        fuzzing::check(&[PAGE, "<Error><Code>NoSuchKey</Code></Error>"], |xml| {
+            let mut all = Vec::new();
+            drop(parse_page("r/", xml, &mut all));
+            assert!(all.len() <= memchr::memmem::find_iter(xml, "Contents").count());
+            assert!(error_code(xml).is_none_or(|code| code.len() <= 64));
+        });
+    }
+}

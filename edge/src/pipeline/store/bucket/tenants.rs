@@ -1,0 +1,113 @@
+//! The tenants that have content in the bucket, and the erasure of deleted ones.
+//!
+//! Keys have the form `KIND/TENANT@GENERATION@REST`. An edge may have a configuration from before a tenant was created,
+//! so the tenant's absence proves nothing. Before it stores content, an edge therefore writes its configuration's
+//! revision to `tenants/TENANT@GENERATION@ERA`. Only a configuration of that era and at least that revision, or a later
+//! generation of the name, shows a deletion.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use base::{Era, Mono, Stamp, TenantId};
+use runtime::Lock;
+
+use super::{Bucket, ListedObject, Precondition, records};
+
+/// The metadata of files and batches.
+pub(crate) const OBJECTS: &str = "objects/";
+/// The parts of files.
+pub(crate) const DATA: &str = "data/";
+/// The leases of unfinished batches.
+pub(crate) const LEASES: &str = "leases/";
+const TENANTS: &str = "tenants/";
+
+/// An edge that goes on storing repeats a registration after this long.
+const REGISTRATION_TTL: Duration = Duration::from_secs(30);
+
+/// A deleted tenant's registration is kept, and its erasure repeated, until it has this age.
+const REGISTRATION_GRACE: Duration = Duration::from_secs(600);
+
+/// When this process last registered each tenant.
+pub(super) type Registered = Lock<BTreeMap<TenantId, Mono>>;
+
+/// A key of a tenant, or with an empty `rest` the prefix of all its keys of one kind.
+pub(crate) fn key(kind: &str, tenant: &TenantId, rest: &str) -> String {
+    format!("{kind}{}@{}@{rest}", tenant.name, tenant.generation)
+}
+
+/// The tenant and the rest of a key.
+pub(crate) fn split_key(key: &str) -> Option<(TenantId, &str)> {
+    let mut parts = key.split_once('/')?.1.splitn(3, '@');
+    let tenant = TenantId { name: parts.next()?.parse().ok()?, generation: parts.next()?.parse().ok()? };
+    Some((tenant, parts.next()?))
+}
+
+impl Bucket {
+    /// Must precede the writing of a tenant's content.
+    pub(crate) async fn register(&self, tenant: &TenantId) -> io::Result<()> {
+        let now = self.node.host.now();
+        if self.registered.lock().get(tenant).is_some_and(|at| now.since(*at) < REGISTRATION_TTL) {
+            return Ok(());
+        }
+        let snapshot = self.node.snapshots.load();
+        if !snapshot.catalog().has_tenant(tenant) {
+            return Err(super::unavailable("the tenant is not in this edge's configuration"));
+        }
+        self.write_registration(tenant, snapshot.stamp()).await?;
+        self.registered.lock().insert(tenant.clone(), now);
+        Ok(())
+    }
+
+    /// Erases the content of deleted tenants, and the responses that a tenant may no longer have here. Returns the
+    /// tenants that exist.
+    pub(crate) async fn sweep_tenants(&self) -> io::Result<Vec<TenantId>> {
+        let (now, mut present) = (self.node.host.now(), Vec::new());
+        self.registered.lock().retain(|_tenant, at| now.since(*at) < REGISTRATION_TTL);
+        for listed in self.list(TENANTS).await? {
+            let Some((id, era)) = split_key(&listed.key) else { continue };
+            let snapshot = self.node.snapshots.load();
+            let (stamp, catalog) = (snapshot.stamp(), snapshot.catalog());
+            let Some(tenant) = catalog.tenant(&id) else {
+                let has_successor = catalog.tenants.get(&id.name).is_some_and(|one| one.policy.generation.0 > id.generation);
+                if has_successor || self.is_covered(&listed, stamp).await? || base::mutant!(NewTenantErased) {
+                    self.erase(&id, &listed).await?;
+                }
+                continue;
+            };
+            if era.parse().is_ok_and(|era| Era(era) < stamp.era) {
+                self.write_registration(&id, stamp).await?;
+                self.delete(&listed.key).await?;
+            }
+            let is_excluded = !tenant.steering.residency.allows(&self.node.region);
+            if (is_excluded || tenant.storage.discards_responses) && self.is_covered(&listed, stamp).await? {
+                records::erase(self, &id, is_excluded).await?;
+            }
+            present.push(id);
+        }
+        Ok(present)
+    }
+
+    async fn write_registration(&self, tenant: &TenantId, stamp: Stamp) -> io::Result<()> {
+        let (key, body) = (key(TENANTS, tenant, &stamp.era.0.to_string()), serde_json::to_vec(&stamp)?);
+        self.put(&key, &body.into(), Precondition::None).await.map(drop)
+    }
+
+    /// Whether the configuration `own` includes all changes up to a registration.
+    async fn is_covered(&self, registration: &ListedObject, own: Stamp) -> io::Result<bool> {
+        let object = self.get(&registration.key).await?;
+        let written = object.and_then(|object| serde_json::from_slice::<Stamp>(&object.body).ok());
+        Ok(written.is_some_and(|written| written.era == own.era && written <= own))
+    }
+
+    async fn erase(&self, tenant: &TenantId, registration: &ListedObject) -> io::Result<()> {
+        for kind in [OBJECTS, LEASES, DATA] {
+            self.delete_prefix(&key(kind, tenant, "")).await?;
+        }
+        records::erase(self, tenant, true).await?;
+        if self.now().since(registration.modified) >= REGISTRATION_GRACE {
+            self.delete(&registration.key).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Recent deletions of responses. They keep a copy from coming back, and are repeated to the edges that missed them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{Name, TenantName, WallMs};
+use wire::responses::StoreRecord;
+use wire::stored::ObjectOwner;
+
+/// Beyond this many, the oldest deletion is forgotten.
+const MAX_DELETIONS: usize = 8_192;
+
+/// No stored response has a longer id.
+const MAX_ID_BYTES: usize = 1_024;
+
+/// Deletions by tenant and id.
+#[derive(Debug, Default)]
+pub(super) struct Deletions(BTreeMap<(TenantName, String), Deletion>);
+
+/// A client's request to delete a response.
+#[derive(Debug)]
+struct Deletion {
+    owner: ObjectOwner,
+    at: WallMs,
+    missed_by: BTreeSet<Name>,
+}
+
+impl Deletions {
+    pub(super) fn add(&mut self, owner: &ObjectOwner, id: &str, at: WallMs, missed_by: BTreeSet<Name>) {
+        if id.len() > MAX_ID_BYTES {
+            return;
+        }
+        let new = || Deletion { owner: owner.clone(), at, missed_by: BTreeSet::new() };
+        let deletion = self.0.entry((owner.tenant.name.clone(), id.to_owned())).or_insert_with(new);
+        (deletion.owner, deletion.at) = (owner.clone(), at);
+        deletion.missed_by.extend(missed_by);
+        if self.0.len() > MAX_DELETIONS {
+            let oldest = self.0.values().map(|one| one.at).min();
+            self.0.retain(|_key, one| Some(one.at) != oldest);
+        }
+    }
+
+    /// Whether a record was deleted. A server may give its id to a later response.
+    pub(super) fn covers(&self, record: &StoreRecord) -> bool {
+        let found = record.ids.first().and_then(|id| self.0.get(&(record.tenant.clone(), id.clone())));
+        found.is_some_and(|one| record.belongs_to(&one.owner) && record.created < one.at)
+    }
+
+    /// The edges that have missed a deletion.
+    pub(super) fn lagging(&self) -> BTreeSet<Name> {
+        let names: BTreeSet<_> = self.0.values().flat_map(|one| &one.missed_by).collect();
+        names.into_iter().cloned().collect()
+    }
+
+    pub(super) fn missed_by(&self, edge: &Name) -> Vec<(ObjectOwner, String)> {
+        let missed = self.0.iter().filter(|(_key, one)| one.missed_by.contains(edge));
+        missed.map(|((_tenant, id), one)| (one.owner.clone(), id.clone())).collect()
+    }
+
+    pub(super) fn confirm(&mut self, edge: &Name, owner: ObjectOwner, id: String) {
+        if let Some(deletion) = self.0.get_mut(&(owner.tenant.name, id)) {
+            deletion.missed_by.remove(edge);
+        }
+    }
+}
