@@ -14,6 +14,7 @@ mod guardrails;
 mod identities;
 mod inspect;
 mod keys;
+mod limits;
 mod live;
 mod mcp;
 mod me;
@@ -27,9 +28,12 @@ mod rollouts;
 mod route;
 mod sign_in;
 mod spend;
+mod storage;
 mod usage;
+mod usage_store;
 mod verification;
 
+pub use self::usage_store::{MigrationState, UsageStoreKind, UsageStoreResponse};
 pub use acme::CertificateRow;
 pub use audit::{AuditFormat, AuditPage};
 pub use cache::{CacheEdgeRow, CacheResponse, PurgeCacheRequest};
@@ -42,7 +46,7 @@ pub use credit::{
     BudgetAccount, BudgetHolder, BudgetsResponse, CorrectionRequest, CrashRefundRequest, CrashRow,
     CrashesResponse, DecisionAction, DecisionResponse, DecisionRow, DecisionsResponse, LostEdgeRequest,
 };
-pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse};
+pub use diagnostics::{ClockRow, ClocksResponse, FailureResponse, MemberProblem};
 pub use edit::{EditRequest, RevocationsRequest};
 pub use events::{
     ExportedReceipt, ReceiptExportPage, WebhookEventRow, WebhookRow, WebhookTestResponse, WebhooksResponse,
@@ -55,6 +59,7 @@ pub use inspect::{EpochResponse, NodeCertificateRow, NodeCertificatesResponse, P
 pub use keys::{
     ApiKeyRow, CreateKeyRequest, IssuedKey, KeyBudget, KeyLimits, KeyPage, KeyState, RotateKeyRequest,
 };
+pub use limits::{LimitDefault, LimitsRequest, LimitsResponse};
 pub use live::{
     AttentionItem, AttentionKind, AttentionSeverity, LiveCoordinates, LiveEdge, LiveFlow, LiveLink, LiveMark,
     LiveMarkKind, LiveMember, LiveModel, LiveModelHealth, LiveModelRegion, LivePoint, LiveProvider,
@@ -88,6 +93,7 @@ pub use sign_in::{
     AdminTokenPage, AdminTokenRow, CreateAdminTokenRequest, CreatedAdminToken, SignInIssuer, SignInResponse,
 };
 pub use spend::{Currency, CurrencyRequest, CurrencyResponse, SpendReport, SpendRow, SpendStep, SpendTotal};
+pub use storage::{AcceptGapsRequest, EdgeDiskRow, GapRow, GapState, MemberStorageRow, StorageResponse};
 pub use usage::{
     ChargeRow, ReceiptRow, ReceiptsResponse, UnknownFilter, UsageGroup, UsageReport, UsageResponse, UsageRow,
 };
@@ -247,7 +253,7 @@ pub struct LedgerRow {
     pub settling: Amount,
     /// Held or available at edges.
     pub outstanding: Amount,
-    /// The part of `outstanding` at incarnations that ended without a final report.
+    /// Reserved at incarnations that expired, or ended without a final report.
     pub orphaned: Amount,
     /// Credit that lost incarnations may have spent; counts as spent.
     #[serde(default)]
@@ -400,6 +406,9 @@ pub struct MemberRow {
     pub sessions: Option<usize>,
     /// Round-trip times that the node measured.
     pub links: Vec<LinkRow>,
+    /// What needs an operator at this node.
+    #[serde(default)]
+    pub problems: Vec<MemberProblem>,
 }
 
 /// A measured round-trip time.
@@ -425,10 +434,16 @@ pub struct EdgeRow {
     pub epoch: Option<Epoch>,
     /// Calls in progress.
     pub in_flight: Option<u32>,
+    /// The edge's limit of open files.
+    #[serde(default)]
+    pub open_files: Option<u64>,
     /// Whether the edge is shutting down.
     pub draining: bool,
     /// Whether the edge has shut down gracefully.
     pub left: bool,
+    /// Whether the edge fell silent, and the mesh no longer waits for it.
+    #[serde(default)]
+    pub expired: bool,
     /// The software version.
     pub build: String,
     /// Round-trip times that the edge measured.
@@ -479,6 +494,12 @@ pub struct BudgetRow {
     pub held: Amount,
     /// Credit that may still be granted.
     pub left: Amount,
+    /// The part of `held` at edges that have expired or lost their data. It is neither spent nor billed.
+    #[serde(default)]
+    pub reserved: Amount,
+    /// The limit less spending, shown as "remaining". A rolling budget counts only recent spending.
+    #[serde(default)]
+    pub unspent: Option<Amount>,
 }
 
 /// Request body of `POST /v1/members`. The node joins as a learner and becomes a voter once it has caught up.
@@ -497,6 +518,9 @@ pub struct AddMemberRequest {
     /// A member to remove in the same membership change.
     #[serde(default)]
     pub replaces: Option<NodeId>,
+    /// Whether the node stays without a vote. It relays requests, but does not count towards a majority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_vote: bool,
 }
 
 /// Response to `GET /v1/members` and to membership changes.

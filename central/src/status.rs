@@ -1,6 +1,7 @@
 //! Collects the mesh's status. The node that receives the request queries every central node for its view of itself and
 //! its edges.
 
+mod problems;
 pub(crate) mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,9 @@ struct NodeView {
     edges: Vec<EdgeView>,
     links: Vec<(Name, u32)>,
     keys: Vec<KeyView>,
+    /// Sent in a frame after the view, which older builds do not read.
+    #[serde(skip)]
+    findings: problems::OwnFindings,
 }
 
 /// State of a provider's key at one central node.
@@ -124,6 +128,7 @@ impl StatusCollector {
         sender.send(FrameKind::RPC_REPLY, &missing).await?;
         sender.send(FrameKind::RPC_REPLY, &supported).await?;
         sender.send(FrameKind::RPC_REPLY, &stamps).await?;
+        sender.send(FrameKind::RPC_REPLY, &serde_json::to_string(&view.findings).unwrap_or_default()).await?;
         sender.finish()?;
         sender.stopped().await;
         Ok(())
@@ -145,6 +150,7 @@ impl StatusCollector {
             edges: self.sessions.attached().into_iter().map(edge).collect(),
             links: self.links.rtts().into_iter().map(|(to, rtt)| (to, micros(rtt))).collect(),
             keys: self.relay.egress().keys().into_iter().map(|key| key_view(self.name(), key)).collect(),
+            findings: self.own_findings(),
         }
     }
 
@@ -175,6 +181,9 @@ impl StatusCollector {
                 for edge in &mut view.edges {
                     edge.stamp = stamps.get(&edge.edge).copied();
                 }
+            }
+            if let Some(frame) = receiver.recv().await? {
+                view.findings = serde_json::from_str(&frame.decode::<String>()?).unwrap_or_default();
             }
             Ok::<_, MeshError>(view)
         };
@@ -223,6 +232,13 @@ impl StatusCollector {
             keys.extend(view.keys.into_iter().map(key_row));
         }
         (edges, keys)
+    }
+
+    /// The disks of the attached edges that report them.
+    pub(crate) async fn edge_disks(&self) -> BTreeMap<Name, base::disk::DiskOutlook> {
+        let (_members, views) = self.gather(&self.consensus.status()).await;
+        let edges = views.into_iter().flat_map(|(_central, view)| view.edges);
+        edges.filter_map(|edge| Some((edge.edge, edge.health.disk.0?))).collect()
     }
 
     /// The status of the whole mesh.
@@ -320,6 +336,7 @@ impl StatusCollector {
             rows.push(member_row(member, view.as_ref()));
             views.extend(view.map(|view| (member.node.name.clone(), view)));
         }
+        problems::mark_lagging(&mut rows, &views);
         (rows, views)
     }
 }
@@ -336,6 +353,7 @@ fn member_row(member: &MemberStatus, view: Option<&NodeView>) -> api::MemberRow 
         applied: view.map(|view| view.applied.0),
         sessions: view.map(|view| view.edges.len()),
         links: view.map(|view| links(&view.links)).unwrap_or_default(),
+        problems: view.map(|view| view.findings.problems.clone()).unwrap_or_default(),
     }
 }
 
@@ -386,8 +404,10 @@ fn edge_row(name: &Name, edge: &EdgeNode, attached: Option<(Name, EdgeView)>) ->
         attached_to: central,
         epoch: seen.as_ref().and_then(|seen| seen.epoch),
         in_flight: seen.as_ref().map(|seen| seen.health.in_flight),
+        open_files: seen.as_ref().and_then(|seen| seen.health.open_files.0),
         draining: seen.as_ref().is_some_and(|seen| seen.health.draining),
-        left: edge.left,
+        left: edge.left && !edge.has_failed(),
+        expired: edge.has_failed(),
         build: edge.build.clone(),
         links: seen.as_ref().map(|seen| links(&seen.health.links)).unwrap_or_default(),
         missing_tokenizers: seen
@@ -435,6 +455,8 @@ fn budget_row(budget: &Budget, row: Option<&LedgerRow>) -> api::BudgetRow {
         held: row.map(|row| row.outstanding.saturating_add(row.orphaned)).unwrap_or_default(),
         // A window without any credit request yet has its whole limit left.
         left: row.map_or(budget.limit, |row| row.left),
+        reserved: row.map(|row| row.orphaned).unwrap_or_default(),
+        unspent: Some(row.map_or(budget.limit, |row| row.unspent)),
     }
 }
 

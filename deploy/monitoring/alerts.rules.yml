@@ -73,6 +73,21 @@ groups:
         annotations:
           summary: 'Requests in region {{ $labels.region }} wait {{ $value | humanizeDuration }} for a model server'
           runbook: docs/operate/monitoring.md#portolanqueuewaithigh
+      - alert: PortolanShedding
+        expr: |
+          sum by (region, queue) (rate(portolan_queue_shed_total{queue!="limit"}[5m]) or rate(portolan_relay_shed_total[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning, signal: errors}
+        annotations:
+          summary: 'The {{ $labels.queue }} queues of region {{ $labels.region }} shed {{ $value | humanize }} requests a second'
+          runbook: docs/operate/monitoring.md#portolanshedding
+      - alert: PortolanEdgeWithdrawn
+        expr: sum by (region) (portolan_edge_withdrawn) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} edges of region {{ $labels.region }} cannot serve, and leave their clients to the others'
+          runbook: docs/operate/monitoring.md#portolanedgewithdrawn
 
   - name: portolan.traffic
     rules:
@@ -166,6 +181,16 @@ groups:
         annotations:
           summary: 'Budget {{ $labels.budget }} is used up'
           runbook: docs/operate/monitoring.md#portolanbudgetexhausted
+      - alert: PortolanBudgetReserved
+        expr: |
+          max by (budget) (
+            portolan_budget_stranded / (portolan_budget_limit > 0) and on (job, instance) portolan_raft_is_leader == 1
+          ) > 0.05 and budget:portolan_budget_window_left:seconds > 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of budget {{ $labels.budget }} is reserved for lost edges'
+          runbook: docs/operate/monitoring.md#portolanbudgetreserved
       - alert: PortolanSpendBurnRateHigh
         expr: |
           tenant:portolan_spend_usd:per_hour > 10
@@ -300,6 +325,27 @@ groups:
         annotations:
           summary: 'Central has no leader'
           runbook: docs/operate/monitoring.md#portolancentralnoleader
+      - alert: PortolanMemberLagging
+        expr: portolan_raft_applied_index < scalar(max(portolan_raft_committed_index offset 2m))
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is behind the other central nodes'
+          runbook: docs/operate/monitoring.md#portolanmemberlagging
+      - alert: PortolanClockWrong
+        expr: portolan_clock_skew_seconds > 60 or portolan_clock_jump_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} sees a wrong clock'
+          runbook: docs/operate/monitoring.md#portolanclockwrong
+      - alert: PortolanProviderUnreachable
+        expr: portolan_unreachable_providers > 0
+        for: 6m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot connect to a provider'
+          runbook: docs/operate/monitoring.md#portolanproviderunreachable
       - alert: PortolanEdgeDetached
         expr: portolan_config_age_seconds > 120
         for: 2m
@@ -315,12 +361,26 @@ groups:
           summary: '{{ $labels.instance }} holds {{ $value | humanize }} receipts that central has not applied'
           runbook: docs/operate/monitoring.md#portolanreceiptsbacklog
       - alert: PortolanUsageStoreFailing
-        expr: portolan_usage_failing == 1
+        expr: portolan_usage_failing == 1 or portolan_usage_refusing == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot write its usage store'
           runbook: docs/operate/monitoring.md#portolanusagestorefailing
+      - alert: PortolanDiskFilling
+        expr: portolan_disk_full_in_days < 7
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} will be full in {{ $value | printf "%.1f" }} days'
+          runbook: docs/operate/monitoring.md#portolandiskfilling
+      - alert: PortolanReceiptsLost
+        expr: max(portolan_usage_lost_entries) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No central node has the receipts of some period
+          runbook: docs/operate/monitoring.md#portolanreceiptslost
       - alert: PortolanReceiptExportFailing
         expr: max(portolan_kafka_failing) == 1 or max(portolan_clickhouse_failing) == 1
         for: 15m
@@ -362,3 +422,13 @@ groups:
         annotations:
           summary: 'An edge cannot fetch the lists of MCP server {{ $labels.server }}'
           runbook: docs/operate/monitoring.md#portolanmcpserverdown
+
+  - name: portolan.limits
+    rules:
+      - alert: PortolanLimitsPartitioned
+        expr: max(portolan_shared_limit_unreachable_nodes) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Some nodes cannot reach each other to share rate and concurrency limits'
+          runbook: docs/operate/monitoring.md#portolanlimitspartitioned

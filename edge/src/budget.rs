@@ -67,6 +67,7 @@ struct BudgetsInner {
     /// Whether the journal's or the spool's disk is full.
     journal_full: AtomicBool,
     spool_full: AtomicBool,
+    disk: Lock<Option<base::disk::DiskOutlook>>,
 }
 
 /// The wallet, the spool and the calls that wait for credit, which change together under one lock.
@@ -177,9 +178,10 @@ impl Budgets {
                 link: Notify::new(),
                 journal_full: AtomicBool::new(false),
                 spool_full: AtomicBool::new(false),
+                disk: Lock::default(),
             }),
         };
-        let writer = BudgetWriter::new(budgets.clone(), journal, log);
+        let writer = BudgetWriter::new(budgets.clone(), journal, log, data.to_owned());
         Ok((budgets, writer))
     }
 
@@ -255,6 +257,13 @@ impl Budgets {
         &self.shared.intents
     }
 
+    /// Whether calls are refused because they could not be recorded.
+    pub(crate) fn lacks_storage(&self) -> bool {
+        let BudgetsInner { spool_full, journal_full, backlogged, intents, .. } = &*self.shared;
+        [spool_full, journal_full, backlogged].iter().any(|flag| flag.load(Ordering::Relaxed))
+            || intents.is_failing()
+    }
+
     /// Whether a session with central is established.
     pub(crate) fn is_attached(&self) -> bool {
         self.shared.state.lock().wallet.is_attached()
@@ -309,7 +318,7 @@ impl Budgets {
             }
             HoldDecision::Wait { id, until } => {
                 let (answer, receiver) = oneshot::channel();
-                state.waiting.insert(id, tenant, answer);
+                state.waiting.insert(id, tenant, answer, now);
                 let waiting = PendingHold::new(self.clone(), id, until, receiver);
                 Ok(HoldAttempt::Waiting { waiting, for_credit: state.wallet.lacks_credit(id) })
             }
@@ -398,7 +407,7 @@ impl BudgetsState {
                 return;
             }
             for (id, answer) in decided {
-                let undelivered = match self.waiting.remove(id) {
+                let undelivered = match self.waiting.remove(id, answer.is_ok()) {
                     Some(caller) => caller.send(answer).err(),
                     None => Some(answer),
                 };

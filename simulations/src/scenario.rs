@@ -3,6 +3,8 @@
 //! The same file runs in the simulator and against real processes. Ranges are sampled separately for each seed (see
 //! [`crate::schedule`]). Unknown fields are rejected with their location in the file.
 
+mod autoscaler;
+mod clickhouse;
 mod crowd;
 mod expectations;
 mod fault;
@@ -22,12 +24,14 @@ use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
 
+pub use autoscaler::Autoscaler;
+pub use clickhouse::ClickHouseSpec;
 pub use crowd::{Crowd, LimitsSpec};
 pub use expectations::{ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
 pub(crate) use levels::dollars;
 pub use levels::{AccountKey, BudgetOwner, BudgetSpec, BudgetUnit, SCENARIO, ThresholdSpec};
-pub use load::{DisconnectRates, LoadSpec};
+pub use load::{Balance, DisconnectRates, LoadSpec};
 pub use population::{Population, PopulationTenant};
 pub use range::{CountRange, DurationRange, Probability};
 pub use rollout::RolloutPlan;
@@ -69,6 +73,10 @@ pub struct Scenario {
     pub fault: Vec<Spanned<FaultSpec>>,
     /// Faults drawn beside them.
     pub swarm: Option<Swarm>,
+    /// Adds and ends edges. A scenario without `topology.edges` has one by default.
+    pub autoscaler: Option<Autoscaler>,
+    /// Makes ClickHouse the usage store.
+    pub clickhouse: Option<ClickHouseSpec>,
     /// How long each part of a run takes.
     #[serde(default)]
     pub phases: Phases,
@@ -118,8 +126,11 @@ pub struct Expectations {
     pub written_within: Option<DurationRange>,
     /// The healed mesh is whole again within this.
     pub converge_within: DurationRange,
-    /// Every call of a sustained region gets the first byte of an answer within this.
+    /// Every call of a sustained region gets the first byte of an answer within this. One that a node may have
+    /// received before it fell silent has six seconds more.
     pub answered_within: Option<DurationRange>,
+    /// Whether no call may reach a model server twice.
+    pub sent_once: bool,
     /// Codes that some call must be refused with.
     pub refused: Vec<String>,
     /// What nodes must say, or must not.
@@ -128,6 +139,12 @@ pub struct Expectations {
     pub share: Vec<ExpectedShare>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
+    /// Whether the usage report of every central node is checked at the end.
+    pub usage: bool,
+    /// Whether every call must succeed, except those in progress at an edge that is destroyed.
+    pub unnoticed_scaling: bool,
+    /// Whether limits must hold for all edges together. Needs one region, whose edges stay connected.
+    pub shared_limits: bool,
     /// Types of events that a webhook must receive; with none, central has no webhook.
     pub webhooks: Vec<String>,
 }
@@ -142,10 +159,14 @@ impl Default for Expectations {
             recover_within: None,
             written_within: None,
             answered_within: None,
+            sent_once: false,
             refused: Vec::new(),
             logged: Vec::new(),
             share: Vec::new(),
             audit: false,
+            usage: false,
+            unnoticed_scaling: false,
+            shared_limits: false,
             webhooks: Vec::new(),
             converge_within: DurationRange::exactly(Duration::from_secs(20)),
         }
@@ -207,6 +228,7 @@ impl Scenario {
         let scenario: Self = toml::from_str(text).map_err(|error| {
             wrong(line(error.span().map_or(0, |span| span.start)), error.message().to_owned())
         })?;
+        let scenario = scenario.with_default_fleet();
         for spec in &scenario.fault {
             let checked = spec.get_ref().check(&scenario);
             checked.map_err(|what| wrong(line(spec.span().start), what))?;

@@ -141,6 +141,8 @@ pub enum StateEffect {
     },
     /// Receipts applied for the first time, to be written to the usage stores.
     Receipts(Arc<Vec<(Name, Receipt)>>),
+    /// This many receipts were applied for the first time by their totals; ClickHouse has them.
+    ReceiptsStaged(usize),
     /// An incarnation is closed permanently.
     Closed {
         edge: Name,
@@ -164,7 +166,7 @@ pub enum StateEffect {
     CredentialsChanged,
     /// Entries and messages of a new format level may follow. A build that does not support it must stop.
     LevelRaised(u16),
-    /// An operator declared an incarnation lost. If its process is still running, it must register again.
+    /// An edge expired, or an operator declared its incarnation lost. If its process is still running, it must register again.
     Lost {
         edge: Name,
         /// Boot ID of the process.

@@ -1,6 +1,8 @@
 //! Usage totals, summed from receipts when they are first applied. There is at most one total per key and model, plus
 //! one per key for crash charges.
 
+mod deleted;
+
 use base::{ModelName, Name, NanoUsd, SharedMap, TenantId, Tokens};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
@@ -35,6 +37,7 @@ pub struct UsageTotal {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageTotals {
     totals: SharedMap<UsageKey, UsageTotal>,
+    deleted: base::Since<3, deleted::DeletedKeys>,
 }
 
 impl UsageTotals {
@@ -44,6 +47,11 @@ impl UsageTotals {
     }
 
     pub(crate) fn add(&mut self, receipt: &Receipt, catalog: &Catalog) {
+        self.add_sum(receipt, 1, catalog);
+    }
+
+    /// Adds a receipt that has the sums of `count` receipts.
+    pub(crate) fn add_sum(&mut self, receipt: &Receipt, count: u64, catalog: &Catalog) {
         let mut key = UsageKey {
             tenant: receipt.tenant_id(),
             app: receipt.app.clone(),
@@ -54,9 +62,9 @@ impl UsageTotals {
             key.model = self.overflow_pattern(&key, catalog).cloned().or(key.model);
         }
         let mut total = self.totals.get(&key).copied().unwrap_or_default();
-        total.calls = total
-            .calls
-            .saturating_add(u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)));
+        total.calls = total.calls.saturating_add(
+            count * u64::from(matches!(receipt.kind, ReceiptKind::Call | ReceiptKind::Shadow)),
+        );
         total.input = total.input.saturating_add(receipt.usage.input);
         total.cached_input = total.cached_input.saturating_add(receipt.usage.cached_input);
         total.output = total.output.saturating_add(receipt.usage.output);
@@ -65,7 +73,7 @@ impl UsageTotals {
     }
 
     /// The wildcard model that a new total is counted under, if its API key has too many. Callers choose these names,
-    /// and totals are never removed.
+    /// and totals last as long as their key.
     fn overflow_pattern<'a>(&self, key: &UsageKey, catalog: &'a Catalog) -> Option<&'a ModelName> {
         let name = key.model.as_ref().filter(|name| !catalog.models.contains_key(*name))?;
         let patterns = catalog.models.keys().filter(|pattern| pattern.covers(name.as_str()));

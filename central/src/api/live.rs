@@ -274,6 +274,12 @@ pub enum AttentionKind {
     RegionDown,
     /// A central node does not answer.
     MemberUnreachable,
+    /// A central node answers, but does not keep up with the log.
+    MemberLagging,
+    /// A central node cannot connect to a provider. The subject is that node.
+    ProviderUnreachable,
+    /// A clock is wrong or has jumped, or the ledger is ahead. The subject is the central node that found it.
+    Clock,
     /// An edge does not report, while others of its region do.
     EdgeSilent,
     /// An edge has not applied the current epoch.
@@ -292,6 +298,8 @@ pub enum AttentionKind {
     VaultFailing,
     /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
     Replica,
+    /// A central node's usage store takes no receipts, or receipts are lost. The subject is that node.
+    Storage,
 }
 
 /// A problem that needs an operator.

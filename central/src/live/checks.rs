@@ -13,7 +13,7 @@ use usage_store::{Dimension, UsageFilter, UsageQuery};
 use wire::catalog::{BudgetScope, Catalog, Window};
 
 use super::{LiveFilter, LiveView};
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 use crate::{api, ledger_scan};
 
 const MEMBERS_TTL: Duration = Duration::from_secs(2);
@@ -44,6 +44,7 @@ pub(super) struct CheckResults {
 pub(super) struct MemberCheck {
     pub(super) at: Mono,
     pub(super) reachable: BTreeMap<Name, bool>,
+    pub(super) problems: BTreeMap<Name, Vec<api::api::MemberProblem>>,
     /// Provider keys that a node has suspended, wholly or for some model.
     pub(super) suspended_keys: Vec<api::KeyRow>,
 }
@@ -83,13 +84,40 @@ impl LiveView {
         if self.checks.latest().members.is_some_and(|check| self.host.now() < check.at + MEMBERS_TTL) {
             return;
         }
-        let (members, mut suspended_keys) = self.status.members_and_keys().await;
+        let ((mut members, mut suspended_keys), mut storage) =
+            futures_util::future::join(self.status.members_and_keys(), self.storage_problems()).await;
+        for member in &mut members {
+            member.problems.extend(storage.remove(&member.name));
+        }
         suspended_keys.retain(|key| {
             key.suspended_ms.is_some() || key.models.iter().any(|model| model.suspended_ms.is_some())
         });
+        let problems = members.iter().map(|member| (member.name.clone(), member.problems.clone())).collect();
         let reachable = members.into_iter().map(|member| (member.name, member.reachable)).collect();
-        let check = MemberCheck { at: self.host.now(), reachable, suspended_keys };
+        let check = MemberCheck { at: self.host.now(), reachable, problems, suspended_keys };
         self.checks.results.lock().members = Some(Arc::new(check));
+    }
+
+    /// The members whose usage store takes no receipts, and this one if receipts are lost.
+    async fn storage_problems(&self) -> BTreeMap<Name, api::MemberProblem> {
+        let raft = self.status.consensus.status();
+        let reports = self.usage.reports(&self.status.links, &raft.members).await;
+        let has_loss = !self.usage.unaccepted(&self.status.consensus).is_empty();
+        let problems = raft.members.into_iter().zip(reports).filter_map(|(member, report)| {
+            let (message, fix) = match report?.refusal {
+                Some(why) => (
+                    format!("The usage store of {} takes no receipts: {why}", member.node.name),
+                    "Add or free disk space. Receipts wait at the edges until a majority of stores takes them.",
+                ),
+                None if has_loss && member.id == raft.id => (
+                    "Some receipts are lost, so reports of their period fail".to_owned(),
+                    "See `portolan storage show`, then run `portolan storage accept-gaps`.",
+                ),
+                None => return None,
+            };
+            Some((member.node.name, MemberProblem { kind: api::AttentionKind::Storage, message, fix: fix.to_owned() }))
+        });
+        problems.collect()
     }
 
     async fn check_budgets(&self) {
@@ -104,7 +132,7 @@ impl LiveView {
         }
     }
 
-    /// Reads this node's own usage store, which needs no majority. `None` if the store fails.
+    /// Needs no majority. `None` if the store fails.
     pub(super) async fn spend_today(&self, filter: &LiveFilter) -> Option<SpendSample> {
         let midnight = WallMs::from_millis(self.status.consensus.wall().as_millis() / DAY_MS * DAY_MS);
         let model = filter.model.as_ref().map(|model| (Dimension::Model, model.to_string()));
@@ -112,10 +140,11 @@ impl LiveView {
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
         let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
-        let totals = self.usage.query_now(move |view| view.totals(&query)).await;
+        let usage = self.usage.queries(&self.status.consensus, Freshness::Now).during(query.filter.period());
+        let totals = usage.totals(query).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;
         let cost = NanoUsd(totals.groups.first().map_or(0, |group| group.total.cost));
-        Some(SpendSample { at, cost, is_partial: missing_entries(&self.usage.status()) > 0 })
+        Some(SpendSample { at, cost, is_partial: usage.missing_entries() > 0 })
     }
 }
 

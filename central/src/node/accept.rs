@@ -134,12 +134,17 @@ impl MeshAcceptor {
             StreamPurpose::Claims => {
                 claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
+            StreamPurpose::Receipts(_) => self.sessions.receive_batch(&peer.node, receiver).await,
             StreamPurpose::Regions => self.regions.serve(peer, sender, receiver).await,
             StreamPurpose::Credentials(_) => {
                 self.relay.deliver(&self.host, || self.sessions.has_quorum(), peer, sender).await
             }
             StreamPurpose::Acme(_) => {
                 self.acme.serve(|| self.sessions.has_quorum(), peer, (sender, receiver)).await
+            }
+            StreamPurpose::Limits(_) => {
+                self.relay.egress().shared_limits().clone().serve(peer.clone(), (sender, receiver)).await;
+                Ok(())
             }
             StreamPurpose::KeyPauses(_) => self.relay.exchange_pauses(peer, (sender, receiver)).await,
             StreamPurpose::Detour(_) => self.detour(connection, sender, receiver).await,
@@ -149,6 +154,7 @@ impl MeshAcceptor {
             StreamPurpose::Capture(_) => {
                 self.relay.egress().serve_capture_command(connection, (sender, receiver)).await
             }
+            StreamPurpose::Clock(_) => self.consensus.serve_clock(&peer.node, sender, receiver).await,
             StreamPurpose::Ping(_) => MeshConnection::pong(sender).await,
             StreamPurpose::Rpc => self.consensus.serve_rpc(connection, sender, receiver).await,
             StreamPurpose::Status => self.overview.serve(connection, sender).await,
@@ -166,6 +172,7 @@ impl MeshAcceptor {
             | StreamPurpose::Feedback(_)
             | StreamPurpose::Verification(_)
             | StreamPurpose::Playground(_)
+            | StreamPurpose::Sibling(_)
             | StreamPurpose::Health => Ok(()),
         }
     }
@@ -210,14 +217,17 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         StreamPurpose::Control
         | StreamPurpose::Call
         | StreamPurpose::Claims
+        | StreamPurpose::Receipts(_)
         | StreamPurpose::Regions
         | StreamPurpose::Credentials(_)
         | StreamPurpose::Acme(_)
         | StreamPurpose::Identity(_)
         | StreamPurpose::Registration(_)
         | StreamPurpose::Spend(_)
+        | StreamPurpose::Clock(_)
         | StreamPurpose::Detour(_) => role == Role::Edge,
         StreamPurpose::KeyPauses(_)
+        | StreamPurpose::Limits(_)
         | StreamPurpose::Capture(_)
         | StreamPurpose::Ping(_)
         | StreamPurpose::Rpc
@@ -234,6 +244,7 @@ fn may_open(role: Role, opening: StreamPurpose) -> bool {
         | StreamPurpose::Feedback(_)
         | StreamPurpose::Verification(_)
         | StreamPurpose::Playground(_)
+        | StreamPurpose::Sibling(_)
         | StreamPurpose::Health => false,
     }
 }

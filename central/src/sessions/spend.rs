@@ -16,11 +16,12 @@ pub(crate) async fn serve(
     mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
     let accounts: Vec<BudgetId> = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let now = consensus.wall();
     let reply: SpendReply = sessions.has_quorum().then(|| {
         consensus.read(|state| {
             // An account has no row until it asks for credit in the open window.
-            let spend = |&account: &BudgetId| match state.ledger().current_row(account) {
-                Some(row) => AccountSpend { account, window: row.window, spent: row.spent },
+            let spend = |&account: &BudgetId| match state.ledger().spending(account, now) {
+                Some((window, spent)) => AccountSpend { account, window, spent },
                 None => AccountSpend { account, ..AccountSpend::default() },
             };
             accounts.iter().take(MAX_ACCOUNTS).map(spend).collect()

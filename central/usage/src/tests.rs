@@ -5,9 +5,11 @@
 mod attributes;
 mod crash;
 mod export;
+mod gaps;
 mod model;
 mod packs;
 mod queries;
+mod search;
 mod spend;
 
 use base::{Amount, BudgetId, ModelName, NanoUsd, RequestId, Tokens, UserHash, WindowId};

@@ -31,7 +31,9 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 mod serve;
+pub(crate) mod storage;
 mod usage;
+pub(crate) mod usage_store;
 mod validate;
 mod verify;
 
@@ -224,6 +226,11 @@ pub(crate) enum Command {
     Receipts(Receipts),
     #[command(flatten)]
     Events(events::EventsCommand),
+    /// Show disk space and the usage stores, or accept a loss of receipts
+    Storage {
+        #[command(subcommand)]
+        command: storage::StorageCommand,
+    },
     /// Reconcile a provider's bill with recorded usage
     Bills {
         #[command(subcommand)]
@@ -238,6 +245,11 @@ pub(crate) enum Command {
     Requests {
         #[command(subcommand)]
         command: requests::RequestsCommand,
+    },
+    /// Show where usage is stored, or move it to ClickHouse
+    UsageStore {
+        #[command(subcommand)]
+        command: usage_store::UsageStoreCommand,
     },
     /// Show or purge the edges' response caches
     Cache {
@@ -284,6 +296,14 @@ pub(crate) enum Command {
     Level {
         /// Level to enable; `portolan status` shows the current level
         to: u16,
+        #[command(flatten)]
+        report: ReportArgs,
+    },
+    /// Show or set whether nodes share the rate and concurrency limits that have no scope
+    Limits {
+        /// Share them (the default of a new mesh), or let each edge count alone
+        #[arg(long, value_name = "HOW", value_parser = ["shared", "edge"])]
+        default: Option<String>,
         #[command(flatten)]
         report: ReportArgs,
     },

@@ -19,6 +19,7 @@ pub(crate) mod identities;
 pub(crate) mod keys;
 mod leases;
 mod ledger;
+pub(crate) mod limits;
 pub(crate) mod login;
 pub(crate) mod mcp;
 mod members;
@@ -32,7 +33,9 @@ pub(crate) mod requests;
 pub(crate) mod rollout;
 pub(crate) mod route;
 pub(crate) mod status;
+pub(crate) mod storage;
 mod usage;
+pub(crate) mod usage_store;
 pub(crate) mod whoami;
 
 use std::future::Future;
@@ -93,6 +96,9 @@ pub(crate) fn ledger(command: &LedgerCommand) -> CliResult {
     match command {
         LedgerCommand::Check(report) => {
             with_admin(&report.reach, |admin| async move { ledger::check(&admin, report.json).await })
+        }
+        LedgerCommand::AcceptTime(report) => {
+            with_admin(&report.reach, |admin| async move { ledger::accept_time(&admin, report.json).await })
         }
         LedgerCommand::Crashes(report) => {
             with_admin(&report.reach, |admin| async move { decisions::crashes(&admin, report.json).await })
@@ -162,8 +168,8 @@ pub(crate) fn members(command: args::Members) -> CliResult {
         args::Members::List(report) => {
             with_admin(&report.reach, |admin| async move { members::list(&admin, report.json).await })
         }
-        args::Members::Add { id, name, region, mesh_address, replaces, report } => {
-            let new = members::add_request(id, name, region, mesh_address, replaces);
+        args::Members::Add { id, name, region, mesh_address, replaces, no_vote, report } => {
+            let new = members::add_request(id, name, region, mesh_address, replaces, no_vote);
             with_admin(&report.reach, |admin| async move { members::add(&admin, &new, report.json).await })
         }
         args::Members::Remove { id, confirm: ask, report } => with_admin(&report.reach, |admin| async move {

@@ -32,7 +32,7 @@ log:
 central:
   # An existing Secret with the entry seal.keys, the same in every region.
   sealKeysSecret: portolan-seal-keys
-  drainSeconds: 30
+  drainSeconds: 120
   # The Service of the admin API, which requires an operator certificate.
   adminService:
     type: ClusterIP
@@ -45,10 +45,25 @@ central:
     annotations: {}
     loadBalancerSourceRanges: []
   storage:
+    # The usage store takes up to 70 % of it, and then deletes its oldest receipts; their hourly totals stay.
     size: 20Gi
     className: ""
   resources:
     requests: {cpu: 500m, memory: 1Gi}
+  # With a URL, usage is kept in ClickHouse. Use the same values in every region.
+  clickhouse:
+    url: ""
+    database: default
+    table: portolan_receipts
+    user: ""
+    # An existing Secret with the entry `password`.
+    passwordSecret: ""
+    # An existing Secret with the entry ca.crt, for a server with a private CA.
+    caSecret: ""
+    # Creates replicated tables on this cluster.
+    cluster: ""
+    # Also exports receipts to `table`.
+    export: false
   # TOML for central.toml: top-level settings first, then tables such as [usage] or [vault].
   extraConfig: ""
   env: []

@@ -55,8 +55,8 @@ pub(crate) struct StoredObjects {
     streams: ResumableStreams,
     /// The ids of the batches that this process runs.
     running: Lock<BTreeSet<String>>,
-    /// Handovers from other edges that are in progress.
-    adoptions: WaitGroup,
+    /// Handovers from other edges and moves into the bucket that are in progress.
+    transfers: WaitGroup,
     /// Signalled when the drain is over. Batches then abandon their open calls.
     drained: StopHandle,
 }
@@ -72,7 +72,7 @@ impl StoredObjects {
             shared: edge.responses.bucket.clone().map(|bucket| store(Some(bucket))),
             streams: ResumableStreams::new(),
             running: Lock::default(),
-            adoptions: WaitGroup::new(),
+            transfers: WaitGroup::new(),
             drained: StopHandle::new().0,
         }
     }

@@ -21,6 +21,8 @@ mod mutants;
 mod pool_sync;
 mod preview;
 mod quotes;
+mod relays;
+pub(crate) mod siblings;
 mod single;
 
 use std::sync::Arc;
@@ -67,6 +69,7 @@ pub(crate) struct Dispatcher {
     view: LinkView,
     regions: Arc<RegionSteering>,
     retry_budget: Lock<RetryBudget>,
+    relay_failures: relays::RelayFailures,
 }
 
 impl Dispatcher {
@@ -88,6 +91,7 @@ impl Dispatcher {
             view: router.view.clone(),
             regions: Arc::clone(&router.regions),
             retry_budget: Lock::new(RetryBudget::new(host.now())),
+            relay_failures: relays::RelayFailures::default(),
         }
     }
 
@@ -166,7 +170,7 @@ impl Dispatcher {
         while let Some((mut planned, queue_timeout)) = next {
             let attempt = &planned.attempt;
             let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;
-            let limited = state.acquire_model_limit(route, &attempt.candidate).err();
+            let limited = state.acquire_model_limit(route, &attempt.candidate).await.err();
             if limited.is_some() || !state.renew_provider_holds(attempt).await {
                 let reason =
                     limited.as_ref().map_or(ExclusionReason::HoldNotRenewed, |_| ExclusionReason::ModelLimit);
@@ -187,7 +191,7 @@ impl Dispatcher {
                 }
             };
             let is_translated = outbound.translation.as_ref().is_some_and(ResponseTranslator::converts);
-            let failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
+            let mut failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
@@ -197,13 +201,12 @@ impl Dispatcher {
                     }
                     return Ok(started);
                 }
-                Err(mut failed) => {
-                    quotes::remove(&mut failed.notes, call);
-                    failed
-                }
+                Err(failed) => failed,
             };
+            quotes::remove(&mut failed.notes, call);
             state.on_attempt_failed(&failed);
-            match self.search_issuer(&planned, &failed, call, route, state) {
+            let other_relay = self.next_relay(&planned, &failed, route, state).map(IssuerSearch::Next);
+            match other_relay.or_else(|| self.search_issuer(&planned, &failed, call, route, state)) {
                 Some(IssuerSearch::Next(other)) => {
                     next = Some((*other, queue_timeout));
                     continue;
@@ -255,6 +258,7 @@ impl Dispatcher {
     ) -> Result<StartedResponse, Box<CallError>> {
         let OutboundCall { mut head, body, losses, mut translation } = outbound;
         head.retries.0 = route.retries_left(&planned.attempt.candidate);
+        self.avoid_failed_relay(&mut planned.attempt, route);
         state.begin_attempt(&planned.attempt, bound, losses);
         route.trace_attempt(planned);
         if !state.record_intent(head.queue_timeout_ms > 0) {
@@ -282,6 +286,7 @@ impl Dispatcher {
         };
         let mut started = match sent {
             Ok(mut reply) => {
+                self.relay_failures.clear(&planned.attempt);
                 quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
                 self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
@@ -296,6 +301,8 @@ impl Dispatcher {
                 )
                 .await
             }
+            // The provider's health is unknown while another relay may reach it.
+            Err(failed) if self.blame_relay(&planned.attempt, &failed, route) => return Err(failed),
             Err(failed) => Err(failed),
         };
         let outcome = started.as_ref().map(StartedResponse::tail).map_err(AsRef::as_ref);
@@ -382,26 +389,22 @@ impl Dispatcher {
         (head, body): (CallHead, Payload),
         mut state: Option<&mut CallState>,
     ) -> CallResult {
-        let connection = match self.links.live(link.first_hop()) {
-            Some(connection) if link.via.is_some() => {
-                self.regions.metrics.record_move("detoured");
-                connection.toward(link.node.clone())
-            }
-            Some(connection) => connection,
-            None if link.via.is_some() => return Err(unreachable(link, false)),
-            None => {
-                let timeout = egress::link_timeout(&head);
-                let address = link.address();
-                match self.host.timeout(timeout, self.links.connect(&address)).await {
-                    Ok(Ok(connection)) => connection,
-                    Ok(Err(error)) => {
-                        tracing::debug!(node = %link.node, %error, "failed to connect to a mesh node");
-                        return Err(unreachable(link, false));
-                    }
-                    Err(_late) => return Err(unreachable(link, false)),
-                }
-            }
+        let connecting = async {
+            let first = match self.links.live(link.first_hop()) {
+                Some(connection) => connection,
+                None if link.via.is_some() => return None,
+                None => self.links.connect(&link.address()).await.ok()?,
+            };
+            Some(self.links.with_room(first).await)
         };
+        let Ok(Some(mut connection)) = self.host.timeout(egress::link_timeout(&head), connecting).await
+        else {
+            return Err(unreachable(link, false));
+        };
+        if link.via.is_some() {
+            self.regions.metrics.record_move("detoured");
+            connection = connection.toward(link.node.clone());
+        }
         if let Some(state) = &mut state {
             state.on_connected(self.host.now());
         }
@@ -410,7 +413,7 @@ impl Dispatcher {
 
     /// Decides whether to retry: `None` if not, else how the same target may be tried again. An attempt that `is_free`
     /// never left this process, so its retry does not use the retry budget. Nor does moving on from a refusal, or one
-    /// tenant could use up the budget at will.
+    /// tenant could use up the budget at will, or from a node that declines the call.
     fn decide_retry(
         &self,
         tries: &mut RetryState,
@@ -424,10 +427,12 @@ impl Dispatcher {
             RetryDecision::Failover { same_target: Some(SameTargetRetry::Queue) } => {
                 Some(Some(SameTargetRetry::Queue))
             }
-            RetryDecision::Failover { same_target } => {
-                (is_free || attempt_result.is_refusal() || self.retry_budget.lock().try_withdraw(now))
-                    .then_some(same_target)
-            }
+            RetryDecision::Failover { same_target } => (is_free
+                || attempt_result.is_declined()
+                || attempt_result.is_refusal()
+                || attempt_result.is_full()
+                || self.retry_budget.lock().try_withdraw(now))
+            .then_some(same_target),
         }
     }
 

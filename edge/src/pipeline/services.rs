@@ -1,7 +1,8 @@
 //! Builds the service of each stage, and authenticates callers. Only the modules that run stages see [`Edge`].
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use base::KeyHash;
 use egress::EgressOptions;
@@ -23,6 +24,7 @@ use crate::pipeline::guardrails::Guardrails;
 use crate::pipeline::idempotency::{IdempotencyClient, IdempotencyStore};
 use crate::pipeline::mcp_servers::McpServers;
 use crate::pipeline::observe::CallReporter;
+use crate::pipeline::pacing::RequestPacer;
 use crate::pipeline::request::{CallRequest, RequestDetails};
 use crate::pipeline::routing::Router;
 use crate::pipeline::settle::Settlement;
@@ -44,6 +46,7 @@ pub(crate) struct Edge {
     pub(crate) cors: CorsOrigins,
     /// Set once mesh links and upstream pools are connected, or warm-up has timed out.
     pub(crate) warm: AtomicBool,
+    pub(crate) pacer: RequestPacer,
     pub(crate) uploads: Uploads,
     /// Stored responses of the Responses API, and the ids that providers have given to tenants.
     pub(crate) responses: Arc<ResponseStore>,
@@ -71,12 +74,14 @@ impl Edge {
         stop: &StopToken,
     ) -> Self {
         let node = Arc::new(node);
+        let pacer = RequestPacer::new(&node, &egress.cpu_gate);
         let replicas = egress::Egress::new(&node.host, egress.clone());
         let router = Arc::new(Router::new(&node, &budgets, replicas.prefixes()));
-        let admission = Arc::new(Admission::new(&node, &router.view, &budgets));
+        let admission = Arc::new(Admission::new(&node, &router.view, &budgets, egress.limits.clone()));
         let reporter = Arc::new(CallReporter::start(&node, config, &router.regions, &budgets, stop));
         let settlement = Arc::new(Settlement::new(&node, &router, &admission, &reporter));
         let dispatcher = Arc::new(Dispatcher::new(&node, &router, replicas, egress, links.clone()));
+        share_limits(&node, &links, &admission, &dispatcher, stop.clone());
         let claims = IdempotencyClient::new(&node.host, &links, &node.snapshots, &budgets);
         let (providers, reply_memory) = (dispatcher.providers(), dispatcher.response_memory().clone());
         let peers = PeerEdges::new(&node, links, router.regions.watch_silent_nodes());
@@ -86,11 +91,12 @@ impl Edge {
             token_verifier: TokenVerifier::new(&node.host, &node.snapshots),
             cors: config.cors.clone(),
             warm: AtomicBool::new(false),
+            pacer,
             uploads: Uploads::new(&node, config),
             responses: ResponseStore::start(&node, config, peers, dispatcher.egress(), reply_memory, stop.clone()),
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
             idempotency: IdempotencyStore::start(&node, claims, stop.clone()),
-            cache: Arc::new(EdgeCache::new(&node, &router, &admission)),
+            cache: Arc::new(EdgeCache::new(&node, &router, &admission, &dispatcher)),
             shadows: Arc::new(ShadowSender::new(&node, &router, &admission, &dispatcher, &settlement)),
             mcp: Arc::new(McpServers::new(&node, &dispatcher)),
             node,
@@ -101,6 +107,23 @@ impl Edge {
             settlement,
             reporter,
         }
+    }
+
+    /// The stage of its start or shutdown in which the edge takes no clients.
+    pub(crate) fn why_not_serving(&self) -> Option<&'static str> {
+        if self.node.draining.is_requested() || self.node.lame_duck.load(Ordering::Relaxed) {
+            Some("draining")
+        } else if self.snapshots.age(self.host.now()) == Duration::MAX {
+            Some("no configuration yet")
+        } else {
+            (!self.warm.load(Ordering::Relaxed)).then_some("warming up")
+        }
+    }
+
+    /// The reason why load balancers and DNS should send clients elsewhere.
+    pub(crate) fn why_not_ready(&self) -> Option<&'static str> {
+        let withdrawn = self.dispatcher.regions().readiness.lock().withdrawn();
+        self.why_not_serving().or_else(|| Some(withdrawn?.reason()))
     }
 
     /// Starts a call: takes a slot of the node's limiter before any of the body is read.
@@ -186,4 +209,33 @@ impl Edge {
     ) -> Result<identity::Caller, identity::AuthError> {
         identity::identify(key, &self.snapshots, self.host.now(), || self.host.wall())
     }
+}
+
+/// Shares limits with other nodes until `stop`.
+fn share_limits(
+    node: &NodeContext,
+    links: &PeerLinks,
+    admission: &Admission,
+    dispatcher: &Dispatcher,
+    stop: StopToken,
+) {
+    let (snapshots, queue) = (node.snapshots.clone(), admission.limit_queue.clone());
+    let pools = [dispatcher.egress().clone(), dispatcher.providers().clone()];
+    let sharing = admission.limit_queue.shared_limits().start(
+        &node.host,
+        links.clone(),
+        node.metrics.shared_limits.clone(),
+        Box::new(move || snapshots.nodes().to_vec()),
+        Box::new(move || {
+            queue.wake_waiters();
+            pools.iter().for_each(egress::Egress::wake_queues);
+        }),
+    );
+    drop(node.host.spawn("shared-limits", async move {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = sharing => {}
+        }
+    }));
 }

@@ -34,6 +34,7 @@ mod risk;
 mod rollout;
 mod segments;
 mod service;
+mod tags;
 pub(crate) mod wait_group;
 
 use std::sync::Arc;
@@ -139,7 +140,7 @@ impl CallState {
     ///
     /// # Errors
     /// [`LimitRefusal`] if the model is at its limit.
-    pub(crate) fn acquire_model_limit(
+    pub(crate) async fn acquire_model_limit(
         &mut self,
         route: &CallRoute,
         model: &ModelCandidate,
@@ -149,7 +150,7 @@ impl CallState {
         let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
             return Ok(());
         };
-        open.permit.switch_model(limit_request, open.services.now())
+        open.permit.switch_model(limit_request, open.services.now()).await
     }
 
     /// Records the start of an attempt.
@@ -486,6 +487,7 @@ impl OpenCall {
                 rule: self.details.rule.clone(),
                 rollout: self.rollout_arm(),
                 tool: self.billing.tool.clone(),
+                attributes: Since(self.attributes()),
                 prompt_cache_saved: Since(
                     self.price().map_or(0, |price| price.prompt_cache_saving(&bill.usage)),
                 ),

@@ -53,6 +53,15 @@ impl RegionSteering {
         self.neighbours.lock().is_deaf_to(node, self.host.now())
     }
 
+    /// How long the link to a node has not worked both ways, at least.
+    pub(crate) fn silence(&self, node: &Name) -> Duration {
+        let now = self.host.now();
+        self.neighbours.lock().all.get(node).map_or(Duration::ZERO, |neighbour| {
+            let unheard = neighbour.deaf_since.map(|since| now.since(since) + ONE_WAY_TIMEOUT);
+            now.since(neighbour.last_seen).max(unheard.unwrap_or_default())
+        })
+    }
+
     /// Receives a connection's load reports until it ends.
     pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection, prefixes: &SharedPrefixes) {
         let (peer, mut newest) = (connection.peer(), 0);
@@ -68,6 +77,9 @@ impl RegionSteering {
             }
             if report.sequence >= newest {
                 newest = report.sequence;
+                if let Some(LoadSignal::Impairments(theirs)) = report.signals.last().filter(|_| is_sibling) {
+                    self.readiness.lock().on_report(&peer.node, theirs.0, now);
+                }
                 neighbour.apply_report(report, is_sibling, now);
             }
             for replica in changed {
@@ -86,7 +98,7 @@ impl Neighbour {
                 LoadSignal::InFlight { replica, calls, prefill_us } if is_sibling => {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
-                LoadSignal::InFlight { .. } => {}
+                LoadSignal::InFlight { .. } | LoadSignal::Impairments(_) => {}
                 LoadSignal::Speed(speed) => self.speeds.extend([speed.0]),
             }
         }

@@ -37,12 +37,22 @@ mutants! {
     GrantBeforeCommit,
     /// Credit of an edge's earlier incarnations is granted again.
     LapsedCreditGranted,
+    /// The credit of an expired edge is granted again.
+    ExpiredCreditGranted,
     /// The cumulative `returned` counter is treated as an increment.
     ReturnsSummed,
     /// A clock that is behind takes the ledger back into a window that ended.
     WindowReopened,
+    /// The ledger is set back when the clocks show a time that has passed.
+    SlowClocksBelieved,
     /// Receipt positions are ignored, so a repeated batch is applied twice.
     ReceiptsTwice,
+    /// A repeated step of publishing adds its receipts to ClickHouse's totals again.
+    PublishedTwice,
+    /// The totals of a batch are committed although its insert into ClickHouse failed.
+    StagedWithoutInsert,
+    /// Central acknowledges receipts that no usage store can write, and discards them.
+    UnwrittenReceiptsDropped,
     /// A crashed edge's possible spending beyond its receipts is not charged.
     CrashForgotten,
     /// A configuration change that an edge missed is treated as delivered when it reconnects.
@@ -87,6 +97,10 @@ mutants! {
     ResidencyForgotten,
     /// An edge does not notice that a peer has stopped sending.
     SilenceUnheard,
+    /// The coordinator of a concurrency limit does not count calls in progress.
+    SharedSlotsUncounted,
+    /// A call that a silent node has received is sent elsewhere at once.
+    SuspectLinkAbandoned,
     /// A region that was down gets all its calls back at once.
     ReturnUnramped,
     /// The age of a saved snapshot is counted from when it was written, not from when it was last confirmed current.
@@ -111,6 +125,8 @@ mutants! {
     PaceIgnored,
     /// A call stays in the queue after its client disconnects.
     WaiterKept,
+    /// An overloaded queue serves its oldest call first, and sheds nothing.
+    OverloadIgnored,
     /// Queues ignore tenant weights.
     WeightIgnored,
     /// Batch calls have the same queue priority as interactive ones.

@@ -2,7 +2,6 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
 use telemetry::trace::TraceContext;
@@ -15,7 +14,7 @@ use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttemp
 use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
-use crate::pool::waiting::{SlotRequest, TriedTargets};
+use crate::pool::waiting::TriedTargets;
 use crate::pool::{EgressState, SlotResult};
 use crate::spans::{AttemptOutcome, AttemptTrace};
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
@@ -23,6 +22,7 @@ use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamRespon
 /// The attempts of one call so far.
 struct AttemptHistory<'a> {
     shared: &'a EgressState,
+    call: &'a CallHead,
     /// Set if this node traces the call.
     trace: Option<TraceContext>,
     tried: TriedTargets,
@@ -81,20 +81,7 @@ impl Egress {
             if now >= timeouts.deadline && !(call.shortened.total && history.last.is_none()) {
                 break;
             }
-            let slot = match shared.acquire(&call, &history.tried, now) {
-                SlotResult::Full { .. } if call.queue_timeout_ms > 0 => {
-                    let until =
-                        (now + Duration::from_millis(call.queue_timeout_ms.into())).min(timeouts.deadline);
-                    // Only a stream queues for a configured rate. Other clients are told when to return.
-                    match shared.over_rate_until(SlotRequest::new(&call, &history.tried), now) {
-                        Some(ready) if !call.stream || ready > until.max(now + MAX_RATE_WAIT) => {
-                            SlotResult::OverRate(ready)
-                        }
-                        Some(_) | None => shared.wait_for_slot(&call, &history.tried, until).await,
-                    }
-                }
-                decided => decided,
-            };
+            let slot = shared.obtain_slot(&call, &history.tried, now, timeouts.deadline).await;
             let now = shared.host.now();
             let permit = match slot {
                 SlotResult::Acquired(permit) => permit,
@@ -109,6 +96,12 @@ impl Egress {
                 Ok(response) => return Ok(self.reply(response, history.into_attempts())),
                 Err(error) => error,
             };
+            if error.verdict.code == Code::UpstreamUnreachable
+                && !error.reached_upstream
+                && !error.stale_connection
+            {
+                instance.note_connect_error(&error.upstream_message, shared.host.now());
+            }
             // The edge must pay for a provider's billed attempt, and hold credit again, before the next.
             let is_billed = call.serve_at == ServeAt::Provider
                 && error.usage.is_some_and(|usage| usage != Usage::default());
@@ -142,9 +135,10 @@ impl Egress {
 }
 
 impl<'a> AttemptHistory<'a> {
-    fn new(shared: &'a EgressState, call: &CallHead, progress: Option<&'a mut CallProgress>) -> Self {
+    fn new(shared: &'a EgressState, call: &'a CallHead, progress: Option<&'a mut CallProgress>) -> Self {
         Self {
             shared,
+            call,
             trace: shared.options.tracer.sampled_context(call.traceparent.as_deref()),
             tried: TriedTargets::excluded_for(shared, call),
             current: None,
@@ -271,6 +265,11 @@ impl Drop for AttemptHistory<'_> {
             usage = attempt_progress.usage.as_deref().copied();
             self.reached |= attempt_progress.reached_upstream();
             self.record_hop(&attempt_progress, None, Code::CallerGone, usage);
+            if self.call.queue_timeout_ms > 0
+                && let Some(queue) = self.shared.queue(&self.call.model)
+            {
+                queue.record_abandoned(&self.call.tenant, self.call.priority);
+            }
         }
         if let Some(progress) = self.progress.take() {
             *progress = CallProgress::Known(CallTail {
@@ -293,9 +292,6 @@ fn failure_from_attempt(error: AttemptError, retry_after_ms: Option<u32>) -> Cal
         retry_after_ms,
     }
 }
-
-/// A per-minute rate admits a call within this time. A stream does not queue for a daily limit that is further away.
-const MAX_RATE_WAIT: Duration = Duration::from_secs(60);
 
 /// Retry hint when waiting for calls in flight, whose end cannot be predicted.
 const RETRY_AFTER_MS: u32 = 1_000;

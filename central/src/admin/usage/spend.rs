@@ -18,7 +18,7 @@ use crate::admin::http::extract::QueryParams;
 use crate::admin::http::routes::Routes;
 use crate::admin::{ActorExtension, SharedState, currency};
 use crate::api;
-use crate::usage::missing_entries;
+use crate::usage::Freshness;
 
 /// Default and maximum number of rows per page.
 const ROW_LIMITS: (usize, usize) = (50, 1_000);
@@ -63,11 +63,15 @@ async fn spend(
     if is_csv {
         (query.ranks, query.charted) = (0..usize::MAX, 0);
     }
-    let asked = query.clone();
-    let page = admin.usage.query(&admin.consensus, partial, move |view| view.spend(&asked)).await?;
+    let usage = admin.usage.queries(&admin.consensus, Freshness::partial_if(partial));
+    let start = |hour: u64| Some(WallMs::from_millis(hour.saturating_mul(HOUR_MS)));
+    let period = (start(query.hours.start), start(query.hours.end));
+    let page = usage.during(period).spend(query.clone()).await?;
     let kept_from = page.kept_from.unwrap_or_default().max(admin.usage.hours_kept_from(now));
     let shown = admin.consensus.read(|state| state.events().currency.clone());
-    let missing_entries = missing_entries(&admin.usage.status());
+    // The report compares with the period before.
+    let earlier = start(query.hours.start.saturating_mul(2).saturating_sub(query.hours.end));
+    let missing_entries = usage.during((earlier, period.1)).missing_entries();
     admin
         .compute(move || {
             let currency = shown.as_ref().map(currency::row);
@@ -163,9 +167,10 @@ fn csv(report: &api::SpendReport, currency: Option<&DisplayCurrency>) -> String 
     let savings = if has_savings { ",saved_usd" } else { "" };
     let has_caching = report.rows.iter().any(|row| row.total.sums.prompt_cache_saved.0 != 0);
     let caching = if has_caching { ",cached_share,prompt_cache_saved_usd" } else { "" };
+    let by = report.by.to_string();
     let mut text = format!(
         "{},calls,attempts,estimated,input,cached_input,output,cost,cost_usd,previous_cost_usd{converted}{savings}{caching}\n",
-        report.by
+        if by.contains(['"', ';']) { text_cell(&by) } else { by }
     );
     text.extend(report.rows.iter().map(|row| {
         let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved, .. } = row.total.sums;
@@ -197,7 +202,7 @@ fn convert(cost: u64, currency: &DisplayCurrency) -> String {
 
 /// Quotes a cell, and keeps spreadsheets from reading it as a formula.
 fn text_cell(value: &str) -> String {
-    let is_formula = value.trim_start().starts_with(['=', '+', '-', '@']);
+    let is_formula = value.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     format!("\"{}{}\"", if is_formula { "'" } else { "" }, value.replace('"', "\"\""))
 }
 

@@ -49,10 +49,20 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if let Ok(summary) = admin.get::<LiveSummary>("/v1/live").await {
             configuration(summary, is_local, findings);
         }
+        // A node of an earlier release has no such route.
+        if let Ok(limits) = admin.get::<central::api::LimitsResponse>("/v1/limits").await {
+            limit_default(limits, &status, findings);
+        }
+        if let Ok(storage) = admin.get("/v1/storage").await {
+            super::storage::check(&storage, findings);
+        }
         super::replicas::check(&admin.get("/v1/regions").await?, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;
+            if let Ok(store) = admin.get("/v1/usage/store").await {
+                super::usage_store::check(&store, findings);
+            }
             // A node of an earlier release has no webhooks, and no route for them.
             if let Ok(response) = admin.get::<WebhooksResponse>("/v1/webhooks").await {
                 webhooks(&response.webhooks, findings);
@@ -79,6 +89,26 @@ fn configuration(summary: LiveSummary, is_local: bool, findings: &mut Findings) 
             findings.problem(Area::Configuration, message, item.fix);
         }
     }
+}
+
+fn limit_default(limits: central::api::LimitsResponse, status: &StatusResponse, findings: &mut Findings) {
+    if limits.default == central::api::LimitDefault::Shared || limits.unscoped == 0 {
+        return;
+    }
+    let is_single = status.members.len() <= 1 && status.edges.iter().filter(|edge| !edge.left).count() <= 1;
+    let first = if status.level < wire::limits::SHARING_LEVEL {
+        "upgrade every node, run `portolan level 3`, and then "
+    } else {
+        ""
+    };
+    let message =
+        "limits count per edge, so each further edge raises them; objects whose limits have no scope";
+    findings.add(
+        if is_single { Severity::Ok } else { Severity::Warning },
+        Area::Configuration,
+        format!("{message}: {}", limits.unscoped),
+        format!("{first}run `portolan limits --default shared`, or give each limit a scope"),
+    );
 }
 
 fn listener_certificates(status: &StatusResponse, findings: &mut Findings) {
@@ -136,6 +166,10 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         );
         findings.problem(Area::Reachability, format!("{} cannot reach {}", status.node, member.name), fix);
     }
+    for problem in status.members.iter().flat_map(|member| &member.problems) {
+        let area = if problem.kind == AttentionKind::Clock { Area::Clocks } else { Area::Reachability };
+        findings.problem(area, &problem.message, &problem.fix);
+    }
     let voters = status.members.iter().filter(|member| member.voter).count();
     if voters.is_multiple_of(2) {
         let message = format!("central has {voters} voters, which tolerate no more failures than one fewer");
@@ -150,9 +184,18 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         format!("edges attached to central: {}", attached.len()),
         "start an edge",
     );
-    for edge in detached {
+    for edge in &attached {
+        machine::open_files(edge.name.as_str(), edge.open_files.unwrap_or(u64::MAX), findings);
+    }
+    reserved_credit(status, findings);
+    // An expired edge needs no operator while another serves its region.
+    for edge in detached
+        .into_iter()
+        .filter(|edge| !edge.expired || attached.iter().all(|other| other.region != edge.region))
+    {
+        let command = if status.level >= 3 { "nodes remove" } else { "leases lost" };
         let fix = format!(
-            "run `portolan doctor --config` there; if it is gone for good, `portolan leases lost {}`",
+            "if it runs, UDP to central is probably blocked: run `portolan doctor --config` there; if it is gone for good, `portolan {command} {}`",
             edge.name
         );
         findings.problem(Area::Reachability, format!("{} is not attached to central", edge.name), fix);
@@ -170,6 +213,23 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         let message = format!("provider {} rejected its key {} at {}", key.provider, key.key, key.node);
         findings.problem(Area::Configuration, message, "apply the provider with a valid `credential`");
     }
+}
+
+/// Reports the budgets of which more than a twentieth is reserved.
+fn reserved_credit(status: &StatusResponse, findings: &mut Findings) {
+    let fixed =
+        status.budgets.iter().filter(|row| !matches!(row.window, wire::catalog::Window::Rolling { .. }));
+    // The amounts of a per-user budget are sums, and its limit is not.
+    let mut affected = fixed
+        .filter(|row| row.reserved.0 > row.spent.saturating_add(row.unspent.unwrap_or(row.limit)).0 / 20);
+    let Some(first) = affected.next() else { return };
+    let message = format!(
+        "budgets with over 5 % reserved for lost edges: {}, such as {}",
+        affected.count() + 1,
+        first.name
+    );
+    let fix = "see `portolan leases`; for an edge that is destroyed, run `portolan leases lost EDGE --refund --reason WHY`";
+    findings.warning(Area::Configuration, message, fix);
 }
 
 async fn clocks(host: &Host, admin: &AdminClient, status: &StatusResponse, findings: &mut Findings) {

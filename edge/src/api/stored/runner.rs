@@ -2,26 +2,31 @@
 //! server is retried until the batch expires.
 //!
 //! No call is executed twice. A call is durably marked open before it is made, and its result is durable before the
-//! mark is cleared. A call that a new process finds open is reported as failed.
+//! mark is cleared. A call that a new runner finds open is reported as failed.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{Code, Mono, RequestId};
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use futures_util::stream::FuturesUnordered;
 use prometheus_client::metrics::gauge::Gauge;
-use runtime::{DiskFile, OpenMode};
+use serde_json::json;
 
 use super::batch::{BatchJob, BatchProgress, BatchStatus, ResultFile};
 use super::jsonl::{self, BatchInput, BatchLine};
-use super::store::{ObjectStore, StoredEntry, StoredObject};
-use super::{StoredObjects, files, submitter};
+use super::content::{Content, ContentReader, until_available};
+use super::results::{self, ResultWriter};
+use super::store::{BatchChange, ObjectStore, StoredEntry, StoredObject};
+use super::{StoredObjects, files, leases, submitter};
 use crate::api::EndpointRequest;
 use crate::ingress::ConnectionInfo;
+use crate::pipeline::services::Edge;
+use crate::pipeline::upload::temp_file::StoredBytes;
 use crate::rejection::Rejection;
 
 /// Concurrent calls per batch. The limit halves after each rejection and grows by one after each response.
@@ -39,6 +44,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// what crashes the server.
 const MAX_UNREACHABLE_TRIES: u8 = 12;
 
+/// An edge whose configuration is older than this may lack a key that exists.
+const MAX_CONFIG_AGE: Duration = Duration::from_secs(10);
+
 const INTERRUPTED: (&str, &str) = (
     "batch_interrupted",
     "The node stopped during this call, which may have been charged. It was not made again.",
@@ -51,7 +59,11 @@ struct BatchRunner<'a> {
     entry: StoredEntry,
     batch: BatchJob,
     input: BatchInput,
-    results: [Box<dyn DiskFile>; 2],
+    results: [ResultWriter; 2],
+    /// The fencing token; 0 on disk.
+    token: u64,
+    /// Set when another edge has asked for the batch's cancellation.
+    is_cancelled: &'a AtomicBool,
     /// Current progress, which is ahead of `batch.progress` until the next commit.
     progress: BatchProgress,
     unreachable_tries: BTreeMap<u64, u8>,
@@ -65,44 +77,88 @@ struct BatchRunner<'a> {
 /// A line's offset, its `custom_id` and its result.
 type LineResult = (u64, String, Result<Bytes, Rejection>);
 
-/// Runs a batch until it finishes or the node drains. A drain waits for its open calls.
-pub(super) fn start(objects: &Arc<StoredObjects>, id: String) {
-    let own = Arc::clone(objects);
+/// Runs a batch until it finishes or the node drains. A drain waits for its open calls. A batch that is on its way from
+/// the disk to the bucket is not run.
+pub(super) fn start(objects: &Arc<StoredObjects>, entry: &StoredEntry) {
+    let is_runnable = objects.primary().get(&entry.id).is_some_and(|entry| entry.running().is_some());
+    if !is_runnable || !objects.running.lock().insert(entry.id.clone()) {
+        return;
+    }
+    let (own, entry, awaited) = (Arc::clone(objects), entry.clone(), objects.edge.settlement.pending.try_enter());
     drop(objects.edge.host.spawn("batch", async move {
-        let _awaited = own.edge.settlement.pending.try_enter();
-        while let Err(error) = Box::pin(run(&own, &id)).await
-            && own.store.get(&id).is_some()
-        {
-            tracing::warn!(batch = id, %error, "batch failed on a disk error; retrying");
-            if own.edge.host.timeout(MAX_BACKOFF, own.edge.node.draining.requested()).await.is_ok() {
-                return;
+        match &own.edge.responses.bucket {
+            Some(bucket) => {
+                if let Err(error) = Box::pin(leases::run(&own, bucket, &entry)).await {
+                    tracing::warn!(batch = entry.id, %error, "a batch stopped here; any edge may resume it");
+                }
             }
+            None => run_on_disk(&own, &entry.id).await,
         }
+        own.running.lock().remove(&entry.id);
+        drop(awaited);
     }));
 }
 
-async fn run(objects: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
-    let store = &objects.store;
-    let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
-        return Ok(());
+/// Whether this edge's configuration is recent enough for another edge's object. Each line would fail without its key.
+pub(super) fn can_adopt(edge: &Edge, entry: &StoredEntry) -> bool {
+    edge.snapshots.has_tenant(&entry.owner.tenant)
+        && entry.running().is_none_or(|batch| {
+            edge.identify(Ok(batch.api_key)).is_ok() || edge.snapshots.age(edge.host.now()) < MAX_CONFIG_AGE
+        })
+}
+
+async fn run_on_disk(objects: &Arc<StoredObjects>, id: &str) {
+    let (edge, is_cancelled) = (&objects.edge, AtomicBool::new(false));
+    while let Err(error) = Box::pin(run(objects, id, 0, &is_cancelled)).await
+        && objects.local.get(id).is_some()
+    {
+        tracing::warn!(batch = id, %error, "batch failed on a disk error; retrying");
+        if edge.host.timeout(MAX_BACKOFF, edge.node.draining.requested()).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// Changes a batch, waiting while the bucket is down, so that no result that was paid for is dropped.
+async fn update(store: &ObjectStore, id: &str, token: u64, change: BatchChange<'_>) -> io::Result<()> {
+    Box::pin(until_available(&store.host, || store.update(id, Some(token), change))).await.map(drop)
+}
+
+/// Opens a batch's input, and validates it once.
+async fn open_input(store: &ObjectStore, id: &str, token: u64) -> io::Result<BatchInput> {
+    let empty = BatchInput { data: ContentReader::Local(StoredBytes::Memory(Bytes::new())), size: 0 };
+    let entry = store.get(id).ok_or(io::ErrorKind::NotFound)?;
+    let Some(batch) = entry.running() else { return Ok(empty) };
+    store.refresh(&entry.owner.tenant, &batch.order.input_file_id).await?;
+    let Some(content) = store.get(&batch.order.input_file_id).as_ref().and_then(Content::of_file) else {
+        // Another edge deleted the file while this batch was being created.
+        let fail = |batch: &mut BatchJob| {
+            batch.errors = vec![json!({"code": "invalid_request", "message": "The input file was deleted."})];
+            batch.progress.ending = Some(BatchStatus::Failed);
+        };
+        return update(store, id, token, &fail).await.map(|()| empty);
     };
-    let input = files::open(objects, &batch.order.input_file_id)
-        .await
-        .map(|(data, size)| BatchInput { data, size })?;
+    let input = BatchInput { size: content.bytes, data: store.reader(content).await? };
     if !batch.history.contains_key(&BatchStatus::InProgress) {
         let found = input.validate(&batch.order.endpoint).await?;
         let status = if found.1.is_empty() { BatchStatus::InProgress } else { BatchStatus::Failed };
         let validated = |batch: &mut BatchJob| {
             batch.history.insert(status, store.now());
-            (batch.total, batch.errors) = found;
+            (batch.total, batch.errors) = found.clone();
         };
-        if store.update(id, validated).await?.running().is_none() {
-            return Ok(());
-        }
+        update(store, id, token, &validated).await?;
     }
-    let [successes, failures] = &batch.progress.results;
-    let (results, progress) =
-        ([reopen(objects, successes).await?, reopen(objects, failures).await?], batch.progress.clone());
+    Ok(input)
+}
+
+pub(super) async fn run(objects: &Arc<StoredObjects>, id: &str, token: u64, is_cancelled: &AtomicBool) -> io::Result<()> {
+    let store = objects.primary();
+    let input = Box::pin(open_input(store, id, token)).await?;
+    let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
+        return Ok(());
+    };
+    let ([successes, failures], progress) = (&batch.progress.results, batch.progress.clone());
+    let results = [ResultWriter::open(store, successes).await?, ResultWriter::open(store, failures).await?];
     let (endpoint, backoff) = (batch_endpoint(objects, &batch), (Mono::ZERO, Duration::ZERO));
     BatchRunner {
         store,
@@ -111,6 +167,8 @@ async fn run(objects: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
         batch,
         input,
         results,
+        token,
+        is_cancelled,
         progress,
         unreachable_tries: BTreeMap::new(),
         deferred_cursor: 0,
@@ -124,13 +182,14 @@ async fn run(objects: &Arc<StoredObjects>, id: &str) -> io::Result<()> {
 impl BatchRunner<'_> {
     async fn run(mut self) -> io::Result<()> {
         let (edge, mut calls) = (Arc::clone(&self.endpoint.edge), FuturesUnordered::new());
+        let drained = self.endpoint.objects.drained.subscribe();
         for (at, request) in std::mem::take(&mut self.progress.open) {
-            let (line, _next) = self.input.line(at).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            let Some((line, _next)) = self.input.line(at).await? else { continue };
             self.append(false, jsonl::error_line(&line.custom_id, request, INTERRUPTED)).await?;
         }
         loop {
-            if self.store.get(&self.entry.id).is_none() {
-                // The batch was erased with its tenant.
+            if self.store.get(&self.entry.id).is_none_or(|entry| entry.running().is_none()) {
+                // The batch was erased with its tenant, or another edge has finished it.
                 return Ok(());
             }
             let (final_status, mut due) = (self.final_status(), Vec::new());
@@ -144,15 +203,24 @@ impl BatchRunner<'_> {
                     line,
                 ));
             }
-            self.commit().await?;
+            Box::pin(self.commit()).await?;
             calls.extend(
                 due.into_iter().map(|one| edge.host.spawn("batch-call", self.execute(one)).abort_on_drop()),
             );
-            match (calls.next().await, final_status) {
-                (Some(result), _) => {
-                    self.record_result(result.map_err(|_gone| io::ErrorKind::Interrupted)?).await?;
+            let next = tokio::select! {
+                biased;
+                () = drained.requested() => return Ok(()),
+                next = calls.next() => next,
+            };
+            match (next, final_status) {
+                (mut ready @ Some(_), _) => {
+                    // One commit covers all results that are there.
+                    while let Some(result) = ready {
+                        self.record_result(result.map_err(|_gone| io::ErrorKind::Interrupted)?).await?;
+                        ready = calls.next().now_or_never().flatten();
+                    }
                 }
-                (None, Some(status)) => return self.finish(status).await,
+                (None, Some(status)) => return Box::pin(self.finish(status)).await,
                 (None, None)
                     if edge.host.timeout(POLL_INTERVAL, edge.node.draining.requested()).await.is_ok() =>
                 {
@@ -169,11 +237,11 @@ impl BatchRunner<'_> {
         let (batch, done) =
             (entry.running()?, self.progress.results.iter().map(|file| file.lines).sum::<u64>());
         let ends = [
-            (batch.status() == BatchStatus::Cancelling, BatchStatus::Cancelled),
+            (batch.status() == BatchStatus::Cancelling || self.is_cancelled.load(Ordering::Relaxed), BatchStatus::Cancelled),
             (done >= batch.total as u64, BatchStatus::Completed),
             (self.store.now() >= batch.expires_at(&entry), BatchStatus::Expired),
         ];
-        ends.into_iter().find_map(|(holds, status)| holds.then_some(status))
+        self.progress.ending.or_else(|| ends.into_iter().find_map(|(holds, status)| holds.then_some(status)))
     }
 
     fn may_begin(&self) -> bool {
@@ -265,91 +333,64 @@ impl BatchRunner<'_> {
     }
 
     async fn append(&mut self, is_success: bool, line: Bytes) -> io::Result<()> {
-        let ([successes, failures], [successes_file, failures_file]) =
-            (&mut self.progress.results, &self.results);
-        let (results, file) =
-            if is_success { (successes, successes_file) } else { (failures, failures_file) };
-        let at = results.bytes;
-        (results.lines, results.bytes) = (results.lines + 1, at + line.len() as u64);
-        file.write_at(at, line).await
+        let ([successes, failures], [successes_writer, failures_writer]) = (&mut self.progress.results, &mut self.results);
+        let (results, writer) = if is_success { (successes, successes_writer) } else { (failures, failures_writer) };
+        writer.append(results, line).await
     }
 
     async fn commit(&mut self) -> io::Result<()> {
         if self.progress == self.batch.progress {
             return Ok(());
         }
-        self.sync().await?;
-        self.batch.progress.clone_from(&self.progress);
-        self.store.update(&self.entry.id, |batch| batch.progress.clone_from(&self.progress)).await.map(drop)
-    }
-
-    async fn sync(&self) -> io::Result<()> {
-        for ((file, now), before) in
-            self.results.iter().zip(&self.progress.results).zip(&self.batch.progress.results)
-        {
-            if now != before {
-                file.sync_data().await?;
-            }
+        for writer in &mut self.results {
+            writer.sync().await?;
         }
+        let advance = |batch: &mut BatchJob| batch.progress.clone_from(&self.progress);
+        update(self.store, &self.entry.id, self.token, &advance).await?;
+        for file in &mut self.progress.results {
+            results::flush(self.store, &self.entry.owner.tenant, file, false).await?;
+        }
+        self.batch.progress.clone_from(&self.progress);
         Ok(())
     }
 
     /// Ends the batch and writes an error result for every remaining line.
     async fn finish(mut self, status: BatchStatus) -> io::Result<()> {
-        let (store, code) =
-            (self.store, if status == BatchStatus::Cancelled { "batch_cancelled" } else { "batch_expired" });
-        while let Some((_at, line)) = self.take_line().await? {
-            self.append(
-                false,
-                jsonl::error_line(
-                    &line.custom_id,
-                    self.endpoint.next_request_id(),
-                    (code, "The call was not made."),
-                ),
-            )
-            .await?;
-        }
-        self.sync().await?;
-        for (ResultFile { id, bytes, .. }, kind) in
-            self.progress.results.clone().into_iter().zip(["output", "error"])
-        {
-            let file = files::StoredFile {
-                filename: format!("{}_{kind}.jsonl", self.entry.id),
-                purpose: "batch_output".to_owned(),
-                bytes,
-            };
-            match bytes {
-                0 => store.remove(&id).await?,
-                _some => {
-                    store
-                        .put(store.entry(
-                            id,
-                            self.entry.owner.clone(),
-                            self.batch.order.retention_s,
-                            StoredObject::File(file),
-                        ))
-                        .await?;
-                }
-            }
-        }
-        let over = |batch: &mut BatchJob| {
-            batch.history.insert(status, store.now());
-            batch.progress = self.progress;
+        let error = match status {
+            BatchStatus::Cancelled => ("batch_cancelled", "The call was not made."),
+            BatchStatus::Failed => INTERRUPTED,
+            _expired => ("batch_expired", "The call was not made."),
         };
-        store.update(&self.entry.id, over).await.map(drop)
-    }
-}
-
-/// Opens a result file and truncates anything written after the last commit.
-async fn reopen(objects: &StoredObjects, results: &ResultFile) -> io::Result<Box<dyn DiskFile>> {
-    let (disk, path) = (objects.edge.host.disk(), objects.store.data_path(&results.id));
-    let file = match disk.open(&path, OpenMode::Write).await {
-        Err(absent) if absent.kind() == io::ErrorKind::NotFound && results.bytes == 0 => {
-            disk.open(&path, OpenMode::Create).await?
+        while let Some((_at, line)) = self.take_line().await? {
+            self.append(false, jsonl::error_line(&line.custom_id, self.endpoint.next_request_id(), error)).await?;
         }
-        opened => opened?,
-    };
-    file.set_len(results.bytes).await.map(|()| file)
+        self.progress.ending = Some(status);
+        self.commit().await?;
+        let [successes, failures] = self.progress.results.clone();
+        self.publish(successes, "output").await?;
+        self.publish(failures, "error").await?;
+        let now = self.store.now();
+        let over = |batch: &mut BatchJob| {
+            batch.history.insert(status, now);
+            batch.progress.results.iter_mut().for_each(|file| file.tail = Bytes::new());
+        };
+        update(self.store, &self.entry.id, self.token, &over).await
+    }
+
+    /// Makes committed results a file of their own.
+    async fn publish(&self, mut written: ResultFile, kind: &str) -> io::Result<()> {
+        let (store, owner) = (self.store, &self.entry.owner);
+        if written.bytes == 0 {
+            return store.remove(&owner.tenant, &written.id).await;
+        }
+        results::flush(store, &owner.tenant, &mut written, true).await?;
+        let file = StoredObject::File(files::StoredFile {
+            filename: format!("{}_{kind}.jsonl", self.entry.id),
+            purpose: files::RESULT_PURPOSE.to_owned(),
+            bytes: written.bytes,
+        });
+        store.put(store.entry(written.id, owner.clone(), self.batch.order.retention_s, file)).await.map(drop)
+    }
 }
 
 fn batch_endpoint(objects: &Arc<StoredObjects>, batch: &BatchJob) -> EndpointRequest {

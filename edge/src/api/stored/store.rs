@@ -1,12 +1,17 @@
-//! Disk storage of files and batches. `ID.json` holds the metadata and is replaced atomically. `ID.data` holds a file's
-//! bytes and is synced before the metadata is written. Clients see only durable objects.
+//! The metadata of files and batches, on this edge's disk or in the region's bucket. Clients see only durable objects.
+//!
+//! On disk, `ID.json` holds the metadata and is replaced atomically. `ID.data` holds a file's bytes and is synced before
+//! the metadata is written. Of a bucket, the entries are a cache that [`mirror`] refreshes.
+
+mod mirror;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use base::{Code, TenantId};
+use base::{Code, Mono, TenantId};
 use runtime::{Host, Lock, write_atomic};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -17,7 +22,8 @@ use super::batch::{self, BatchJob};
 use super::files::{self, StoredFile};
 use super::{StoredObjects, runner};
 use crate::config::FilesConfig;
-use crate::rejection::Rejection;
+use crate::pipeline::store::bucket::{Bucket, unavailable};
+use crate::rejection::{DEFAULT_RETRY_AFTER, Rejection};
 
 /// Retention in seconds: 30 days, as for OpenAI's batch files.
 pub(super) const RETENTION_S: u64 = 30 * 86_400;
@@ -25,11 +31,22 @@ pub(super) const RETENTION_S: u64 = 30 * 86_400;
 /// Minimum size counted per object, so that byte quotas also bound the number of objects.
 pub(super) const MIN_ACCOUNTED_BYTES: u64 = 256 * 1024;
 
-/// The files and batches stored at this edge.
+/// Tries of a change that other edges' changes overtake, and the pause between them.
+const CONFLICT_RETRIES: (usize, Duration) = (200, Duration::from_millis(25));
+
+/// A change to a batch. It may be applied more than once.
+pub(super) type BatchChange<'a> = &'a (dyn Fn(&mut BatchJob) + Sync);
+
+/// The files and batches of one disk or bucket.
 #[derive(Debug)]
 pub(super) struct ObjectStore {
-    host: Host,
-    dir: PathBuf,
+    pub(super) host: Host,
+    pub(super) dir: PathBuf,
+    pub(super) bucket: Option<Arc<Bucket>>,
+    /// The objects that are being moved, or just were, each with the time until which clients are told so.
+    pub(super) moving: Lock<BTreeMap<String, Mono>>,
+    /// Batches that the bucket may have, although their clients got an error.
+    discarded: Lock<Vec<(TenantId, String)>>,
     /// Each entry with whether it is durable. One that is not already counts against the quotas.
     entries: Lock<BTreeMap<String, (StoredEntry, bool)>>,
     /// The objects of deleted tenants that may still have files.
@@ -48,6 +65,12 @@ pub(super) struct StoredEntry {
     pub(super) retained_until: u64,
     #[serde(rename = "thing")]
     pub(super) object: StoredObject,
+    /// The number of changes.
+    #[serde(default)]
+    version: u64,
+    /// The bucket's name for this version.
+    #[serde(skip)]
+    etag: Option<String>,
 }
 
 /// The metadata of a stored file or batch.
@@ -76,7 +99,7 @@ impl StoredEntry {
         }
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         MIN_ACCOUNTED_BYTES.max(match &self.object {
             StoredObject::File(file) => file.bytes,
             StoredObject::Batch(_) => {
@@ -87,10 +110,13 @@ impl StoredEntry {
 }
 
 impl ObjectStore {
-    pub(super) fn new(host: &Host, dir: PathBuf) -> Self {
+    pub(super) fn new(host: &Host, dir: PathBuf, bucket: Option<Arc<Bucket>>) -> Self {
         Self {
             host: host.clone(),
             dir,
+            bucket,
+            moving: Lock::default(),
+            discarded: Lock::default(),
             entries: Lock::default(),
             erasing: Lock::default(),
             opened: OnceCell::new(),
@@ -98,14 +124,14 @@ impl ObjectStore {
         }
     }
 
-    /// The edge's store. The first call loads it and resumes its batches.
+    /// The store on the edge's disk. The first call loads it and resumes its batches.
     pub(super) async fn open(retain: &Arc<StoredObjects>) -> io::Result<&Self> {
-        let store = &retain.store;
+        let store = &retain.local;
         let opening = || async {
             store
                 .load()
                 .await
-                .map(|()| store.running().into_iter().for_each(|entry| runner::start(retain, entry.id)))
+                .map(|()| store.running().into_iter().for_each(|entry| runner::start(retain, &entry)))
         };
         store.opened.get_or_try_init(opening).await?;
         Ok(store)
@@ -123,7 +149,7 @@ impl ObjectStore {
         retention_s: u64,
         object: StoredObject,
     ) -> StoredEntry {
-        StoredEntry { id, owner, created_at: self.now(), retained_until: self.now() + retention_s, object }
+        StoredEntry { id, owner, created_at: self.now(), retained_until: self.now() + retention_s, object, version: 0, etag: None }
     }
 
     pub(super) fn get(&self, id: &str) -> Option<StoredEntry> {
@@ -136,16 +162,25 @@ impl ObjectStore {
 
     /// Looks up an object. One of another owner is reported as not found.
     pub(super) fn find(&self, owner: &ObjectOwner, prefix: &str, id: &str) -> Result<StoredEntry, Rejection> {
-        let kind = prefix.trim_end_matches(['-', '_']);
-        self.get(id).filter(|entry| entry.owner == *owner && id.starts_with(prefix)).ok_or_else(|| {
-            Rejection::new(
-                Code::NotFound,
-                format!("Your application has no such {kind}; it may have expired."),
-            )
-        })
+        let found = self.get(id).filter(|entry| entry.owner == *owner && id.starts_with(prefix));
+        found.ok_or_else(|| self.check_unmoved(id).err().unwrap_or_else(|| not_found(prefix)))
     }
 
-    pub(super) fn list(&self, owner: &ObjectOwner, prefix: &str) -> Value {
+    /// Fails while an object is being moved. The edge that has the client then looks for it again.
+    pub(super) fn check_unmoved(&self, id: &str) -> Result<(), Rejection> {
+        if self.moving.lock().get(id).is_none_or(|until| self.host.now() >= *until) {
+            return Ok(());
+        }
+        let message = "This object is being moved to another node. Retry shortly.";
+        Err(Rejection::new(Code::Draining, message).retry_after(DEFAULT_RETRY_AFTER))
+    }
+
+    /// The rejection for an operation that failed, perhaps because its object was moved meanwhile.
+    pub(super) fn explain(&self, id: &str, error: io::Error) -> Rejection {
+        self.check_unmoved(id).err().unwrap_or_else(|| error.into())
+    }
+
+    pub(super) fn list(&self, owner: &ObjectOwner, prefix: &str) -> Vec<Value> {
         self.filter(|entry| entry.owner == *owner && entry.id.starts_with(prefix))
             .iter()
             .map(StoredEntry::to_json)
@@ -164,7 +199,11 @@ impl ObjectStore {
         !self.filter(|entry| entry.running().is_some_and(|batch| entry.id == id || uses(batch))).is_empty()
     }
 
-    /// Checks the tenant's and the node's byte quotas.
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.entries.lock().values().map(|(entry, _durable)| entry.bytes()).sum()
+    }
+
+    /// Checks the tenant's and the store's byte quotas.
     pub(super) fn check_quota(&self, tenant: &TenantId, config: &FilesConfig) -> Result<(), Rejection> {
         let entries = self.entries.lock();
         let sum = |all: bool| {
@@ -181,7 +220,7 @@ impl ObjectStore {
             ));
         }
         if sum(true) > config.stored_bytes as u64 {
-            Err(Rejection::new(Code::StorageFull, "This node's file storage is full. Contact your operator."))
+            Err(Rejection::new(Code::StorageFull, "The gateway's file storage is full. Contact your operator."))
         } else {
             Ok(())
         }
@@ -194,23 +233,28 @@ impl ObjectStore {
         config: &FilesConfig,
         first: impl Future<Output = io::Result<()>>,
     ) -> Result<Value, Rejection> {
-        let (id, json) = (entry.id.clone(), entry.to_json());
+        let (id, tenant) = (&entry.id, &entry.owner.tenant);
         self.entries.lock().insert(id.clone(), (entry.clone(), false));
         let adding = async {
-            self.check_quota(&entry.owner.tenant, config)?;
-            self.host.disk().create_dir_all(&self.dir).await?;
+            self.check_quota(tenant, config)?;
             first.await?;
-            Ok(self.put(entry).await?)
+            self.put(entry.clone()).await.map_err(Rejection::from)
         };
         let added = adding.await;
         if added.is_err() {
-            self.entries.lock().remove(&id);
-            drop(self.remove(&id).await);
+            self.entries.lock().remove(id);
+            if self.remove(tenant, id).await.is_err() && self.bucket.is_some() && entry.running().is_some() {
+                self.discard_later(tenant, id);
+            }
         }
-        added.map(|()| json)
+        added.map(|_is_first_try| entry.to_json())
     }
 
-    pub(super) async fn put(&self, entry: StoredEntry) -> io::Result<()> {
+    /// Returns false if the bucket has another version than the one from which `entry` was made, and caches that.
+    pub(super) async fn put(&self, entry: StoredEntry) -> io::Result<bool> {
+        if let Some(bucket) = &self.bucket {
+            return Box::pin(self.put_in(bucket, entry)).await;
+        }
         write_atomic(
             &**self.host.disk(),
             &self.dir.join(format!("{}.json", entry.id)),
@@ -218,7 +262,7 @@ impl ObjectStore {
         )
         .await?;
         self.entries.lock().insert(entry.id.clone(), (entry, true));
-        Ok(())
+        Ok(true)
     }
 
     /// The lock to hold across a read-modify-write of entries.
@@ -226,20 +270,30 @@ impl ObjectStore {
         self.changing.lock().await
     }
 
-    pub(super) async fn update(
-        &self,
-        id: &str,
-        change: impl FnOnce(&mut BatchJob),
-    ) -> io::Result<StoredEntry> {
-        let _changing = self.lock_changes().await;
-        let mut entry = self.get(id).ok_or(io::ErrorKind::NotFound)?;
-        if let StoredObject::Batch(batch) = &mut entry.object {
-            change(batch);
+    /// Changes a batch. Fails with `NotFound` if it is gone, being moved, or taken over from `runner`.
+    pub(super) async fn update(&self, id: &str, runner: Option<u64>, change: BatchChange<'_>) -> io::Result<StoredEntry> {
+        let _changing = if self.bucket.is_none() { Some(self.lock_changes().await) } else { None };
+        for tries in 0..CONFLICT_RETRIES.0 {
+            let mut entry = self.get(id).filter(|_entry| self.check_unmoved(id).is_ok()).ok_or(io::ErrorKind::NotFound)?;
+            match &mut entry.object {
+                StoredObject::Batch(batch) if runner.is_none_or(|runner| batch.is_run_by(runner)) => change(batch),
+                StoredObject::Batch(_) | StoredObject::File(_) => return Err(io::ErrorKind::NotFound.into()),
+            }
+            entry.version += 1;
+            if self.put(entry.clone()).await? {
+                return Ok(entry);
+            }
+            if tries > 0 {
+                self.host.sleep(CONFLICT_RETRIES.1).await;
+            }
         }
-        self.put(entry.clone()).await.map(|()| entry)
+        Err(unavailable("other edges keep changing the batch"))
     }
 
-    pub(super) async fn remove(&self, id: &str) -> io::Result<()> {
+    pub(super) async fn remove(&self, tenant: &TenantId, id: &str) -> io::Result<()> {
+        if let Some(bucket) = &self.bucket {
+            return Box::pin(self.remove_from(bucket, tenant, id)).await;
+        }
         self.unlink(id).await?;
         self.host.disk().sync_dir(&self.dir).await
     }
@@ -284,23 +338,24 @@ impl ObjectStore {
                 && matches!(&entry.object, StoredObject::Batch(batch) if batch.is_finished())
         });
         for entry in over.iter().rev().skip(retain) {
-            self.remove(&entry.id).await?;
+            self.remove(tenant, &entry.id).await?;
         }
         Ok(())
     }
 
     pub(super) async fn sweep(&self) -> io::Result<()> {
-        let now = self.now();
+        self.moving.lock().retain(|_id, until| self.host.now() < *until);
+        let now = self.bucket.as_ref().map_or_else(|| self.now(), |bucket| bucket.now().as_millis() / 1_000);
         for entry in self.filter(|entry| entry.retained_until <= now) {
             let _changing = self.lock_changes().await;
             if !self.is_in_use(&entry.id) {
-                self.remove(&entry.id).await?;
+                self.remove(&entry.owner.tenant, &entry.id).await?;
             }
         }
         Ok(())
     }
 
-    fn filter(&self, predicate: impl Fn(&StoredEntry) -> bool) -> Vec<StoredEntry> {
+    pub(super) fn filter(&self, predicate: impl Fn(&StoredEntry) -> bool) -> Vec<StoredEntry> {
         self.entries
             .lock()
             .values()
@@ -337,7 +392,12 @@ impl ObjectStore {
     }
 }
 
-fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub(super) fn not_found(prefix: &str) -> Rejection {
+    let kind = prefix.trim_end_matches(['-', '_']);
+    Rejection::new(Code::NotFound, format!("Your application has no such {kind}; it may have expired."))
+}
+
+pub(super) fn ignore_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }

@@ -1,0 +1,124 @@
+//! Takes the stored objects of a stopping edge. A tenant's quota does not apply, since the objects are acknowledged.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use base::Role;
+use mesh::{FrameReceiver, FrameSender, MeshConnection};
+use wire::codec;
+use wire::stored::HandoverMessage;
+
+use super::channel::Channel;
+use crate::api::stored::content::Content;
+use crate::api::stored::store::{ObjectStore, StoredEntry};
+use crate::api::stored::{StoredObjects, locate, runner};
+
+/// Serves a handover from another edge of this region, unless this one is stopping too.
+pub(crate) fn accept(objects: &Arc<StoredObjects>, origin: &MeshConnection, (sender, receiver): (FrameSender, FrameReceiver)) {
+    // The permit comes first: this edge's own handover waits for it, and so passes on what arrives here.
+    let (permit, peer, own) = (objects.transfers.try_enter(), origin.peer(), Arc::clone(objects));
+    if permit.is_none() || objects.is_stopping() || peer.role != Role::Edge || peer.region != own.edge.node.region {
+        return;
+    }
+    drop(objects.edge.host.spawn("adoption", async move {
+        if let Err(error) = Box::pin(receive(&own, Channel { edge: &own.edge, sender, receiver })).await {
+            tracing::debug!(%error, "a handover from another edge ended early");
+        }
+        drop(permit);
+    }));
+}
+
+async fn receive(objects: &Arc<StoredObjects>, mut channel: Channel<'_>) -> io::Result<()> {
+    channel.send(HandoverMessage::Accepted).await?;
+    let offer = channel.receive().await?;
+    match offer {
+        HandoverMessage::Records(length) => {
+            let records = codec::decode_state(&channel.receive_bytes(length).await?).map_err(io::Error::other)?;
+            if !objects.edge.responses.adopt(records).await {
+                return Err(ErrorKind::Unsupported.into());
+            }
+        }
+        HandoverMessage::Objects(length) => {
+            let entries: Vec<StoredEntry> = serde_json::from_slice(&channel.receive_bytes(length).await?)?;
+            let store = ObjectStore::open(objects).await?;
+            check(objects, &entries)?;
+            if let Err(error) = receive_objects(objects, &mut channel, &entries).await {
+                discard(store, &entries).await?;
+                return Err(error);
+            }
+        }
+        HandoverMessage::Accepted | HandoverMessage::Content(_) | HandoverMessage::Commit => {
+            return Err(ErrorKind::InvalidData.into());
+        }
+    }
+    channel.confirm().await
+}
+
+fn check(objects: &StoredObjects, entries: &[StoredEntry]) -> io::Result<()> {
+    let is_valid = |entry: &StoredEntry| {
+        let mut ids = Content::all_of(entry).into_iter().map(|content| content.id).chain([entry.id.clone()]);
+        ids.all(|id| locate::parse_id(&id).is_some()) && runner::can_adopt(&objects.edge, entry)
+    };
+    let bytes = entries.iter().map(StoredEntry::bytes).fold(objects.local.total_bytes(), u64::saturating_add);
+    if !entries.iter().all(is_valid) {
+        Err(ErrorKind::InvalidData.into())
+    } else if bytes > objects.config.stored_bytes as u64 {
+        Err(ErrorKind::StorageFull.into())
+    } else {
+        Ok(())
+    }
+}
+
+async fn receive_objects(objects: &Arc<StoredObjects>, channel: &mut Channel<'_>, entries: &[StoredEntry]) -> io::Result<()> {
+    let (store, mut new) = (&objects.local, Vec::<&StoredEntry>::new());
+    store.host.disk().create_dir_all(&store.dir).await?;
+    for entry in entries {
+        // The confirmation of an earlier handover may have been lost.
+        let is_new = store.get(&entry.id).is_none();
+        new.extend(is_new.then_some(entry));
+        for content in Content::all_of(entry) {
+            receive_content(store, channel, &content, is_new && !has_content(store, &content)).await?;
+        }
+    }
+    channel.send(HandoverMessage::Accepted).await?;
+    channel.wait_for(HandoverMessage::Commit).await?;
+    let _changing = store.lock_changes().await;
+    for entry in new {
+        store.put(entry.clone()).await?;
+        runner::start(objects, entry);
+    }
+    Ok(())
+}
+
+async fn receive_content(store: &ObjectStore, channel: &mut Channel<'_>, content: &Content, is_wanted: bool) -> io::Result<()> {
+    let file = if is_wanted { Some(store.create_file(content).await?) } else { None };
+    let mut at = 0_u64;
+    while at < content.bytes {
+        let HandoverMessage::Content(length) = channel.receive().await? else { return Err(ErrorKind::InvalidData.into()) };
+        let chunk = channel.receive_bytes(length).await?;
+        if let Some(file) = &file {
+            file.write_at(at, chunk).await?;
+        }
+        at += length;
+    }
+    match &file {
+        Some(file) => file.sync_data().await,
+        None => Ok(()),
+    }
+}
+
+/// Removes the bytes of an aborted handover.
+async fn discard(store: &ObjectStore, entries: &[StoredEntry]) -> io::Result<()> {
+    for entry in entries {
+        for content in Content::all_of(entry) {
+            if !has_content(store, &content) {
+                store.remove(&entry.owner.tenant, &content.id).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn has_content(store: &ObjectStore, content: &Content) -> bool {
+    store.get(&content.id).is_some() || store.is_in_use(&content.id)
+}

@@ -1,0 +1,123 @@
+//! Takes files and batches off this edge's disk, and moves them into the bucket.
+//!
+//! An unfinished batch moves together with its input. While they move they can be read, but not changed.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Mono;
+
+use super::content::{Content, RESULT_PART_BYTES};
+use super::store::{ObjectStore, StoredEntry, StoredObject};
+use super::{StoredObjects, leases};
+
+/// For this long after a move, a search that began before it is told to start again.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+
+const MIGRATION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Objects that move together. They cannot be changed until this is dropped.
+pub(super) struct Transfer<'a> {
+    pub(super) store: &'a ObjectStore,
+    /// A finished batch, or a file followed by the unfinished batches that read it.
+    pub(super) entries: Vec<StoredEntry>,
+}
+
+impl<'a> Transfer<'a> {
+    /// The ids with which transfers begin: first the inputs of unfinished batches, then the newest objects.
+    pub(super) fn candidates(objects: &StoredObjects) -> Vec<String> {
+        let running = objects.local.running();
+        let batches = || running.iter().filter_map(StoredEntry::running);
+        let mut all = objects.local.filter(|entry| {
+            entry.running().is_none()
+                && objects.edge.snapshots.has_tenant(&entry.owner.tenant)
+                && batches().all(|batch| batch.progress.results.iter().all(|file| file.id != entry.id))
+        });
+        all.sort_by_cached_key(|entry| (batches().any(|batch| batch.order.input_file_id == entry.id), entry.created_at));
+        all.into_iter().rev().map(|entry| entry.id).collect()
+    }
+
+    /// `None` if the object is gone or moving, or one of its batches has a runner.
+    pub(super) async fn begin(objects: &'a StoredObjects, id: &str) -> Option<Self> {
+        let store = &objects.local;
+        let _changing = store.lock_changes().await;
+        store.check_unmoved(id).ok()?;
+        let mut entries = vec![store.get(id)?];
+        entries.extend(store.filter(|one| one.running().is_some_and(|batch| batch.order.input_file_id == id)));
+        if objects.shared.is_none() && entries.iter().any(|entry| objects.running.lock().contains(&entry.id)) {
+            return None;
+        }
+        store.moving.lock().extend(entries.iter().map(|entry| (entry.id.clone(), Mono::FAR)));
+        Some(Self { store, entries })
+    }
+
+    /// Removes the objects from the disk.
+    pub(super) async fn complete(&self) -> io::Result<()> {
+        for entry in self.entries.iter().rev() {
+            self.store.remove(&entry.owner.tenant, &entry.id).await?;
+            for content in Content::all_of(entry) {
+                if content.id != entry.id {
+                    self.store.remove(&entry.owner.tenant, &content.id).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Can be repeated: it replaces no entry, and writes only parts that never change.
+    pub(super) async fn move_to_bucket(&self, shared: &ObjectStore) -> io::Result<()> {
+        for mut entry in self.entries.clone() {
+            if let Some(content) = Content::of_file(&entry) {
+                shared.write(&content, &self.store.open_file(&content).await?, 0..content.bytes).await?;
+            } else if let StoredObject::Batch(batch) = &mut entry.object
+                && !batch.is_finished()
+            {
+                for file in &mut batch.progress.results {
+                    let content = Content::of_results(&entry.owner.tenant, file);
+                    let data = self.store.open_file(&content).await?;
+                    let in_parts = file.bytes - file.bytes % RESULT_PART_BYTES as u64;
+                    shared.write(&content, &data, 0..in_parts).await?;
+                    file.tail = data.read_prefix(in_parts..file.bytes, RESULT_PART_BYTES).await?;
+                }
+            }
+            shared.put(entry.clone()).await?;
+            if entry.running().is_some() {
+                leases::ensure(shared, &entry).await?;
+            }
+        }
+        self.complete().await
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        for entry in &self.entries {
+            let is_gone = self.store.get(&entry.id).is_none();
+            let until = if is_gone { self.store.host.now() + SEARCH_TIME } else { Mono::ZERO };
+            self.store.moving.lock().insert(entry.id.clone(), until);
+        }
+    }
+}
+
+/// Moves into the bucket what the disk has from before it, or gets from an edge without it, until the node drains.
+pub(super) async fn migrate(objects: Arc<StoredObjects>) {
+    let (edge, mut has_warned) = (&objects.edge, false);
+    let Some((shared, bucket)) = objects.shared.as_ref().zip(edge.responses.bucket.as_ref()) else { return };
+    while edge.host.timeout(MIGRATION_INTERVAL, edge.node.draining.requested()).await.is_err() {
+        if ObjectStore::open(&objects).await.is_err() {
+            continue;
+        }
+        for id in Transfer::candidates(&objects) {
+            if bucket.check().is_ok()
+                && !edge.node.draining.is_requested()
+                && let Some(_awaited) = objects.transfers.try_enter()
+                && let Some(transfer) = Transfer::begin(&objects, &id).await
+                && let Err(error) = Box::pin(transfer.move_to_bucket(shared)).await
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!(id, %error, "cannot move a stored object into the bucket; retrying");
+            }
+        }
+    }
+}
