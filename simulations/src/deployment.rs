@@ -277,7 +277,20 @@ impl Deployment {
 
     /// Starts the node called `name`, after killing its process if one runs.
     pub fn start(&self, name: &str) {
-        let Some(node) = self.nodes.get(name) else { return };
+        if let Some(node) = self.nodes.get(name) {
+            self.start_node(name, node);
+        }
+    }
+
+    /// Starts an edge with further `tables` in its file.
+    pub(crate) fn start_edge_with(&self, name: &str, tables: &str) {
+        if let Some(DeployedNode { machine, kind: DeployedKind::Edge(text) }) = self.nodes.get(name) {
+            let kind = DeployedKind::Edge(format!("{text}{tables}"));
+            self.start_node(name, &DeployedNode { machine: machine.clone(), kind });
+        }
+    }
+
+    fn start_node(&self, name: &str, node: &DeployedNode) {
         let host = node.machine.start();
         let (stopper, stop) = StopHandle::new();
         self.stoppers.lock().insert(name.to_owned(), stopper);

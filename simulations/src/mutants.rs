@@ -5,6 +5,7 @@
 
 mod deleted_tenants;
 mod duplicate_identity;
+mod stored_objects;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use crate::schedule::Schedule;
 pub const TWINS: &str = "(twins)";
 /// The same for the world in which tenants are deleted and central is restored.
 const DELETIONS: &str = "(deletions)";
+/// The same for the worlds in which stored objects outlive their edges.
+const OBJECTS: &str = "(objects)";
 
 /// The scenarios that are to find a mutant, the likeliest first.
 #[must_use]
@@ -51,6 +54,8 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
         Mutant::DeletedTenantKept | Mutant::LostTenantErased => &[DELETIONS],
+        Mutant::BatchUnfenced | Mutant::ResponseSavedLate => &[OBJECTS],
+        Mutant::HandoverSkipped | Mutant::NewTenantErased => &[OBJECTS],
         Mutant::AskedBehindAnswer | Mutant::CutAsFinished => &["model-instance-dies"],
         Mutant::AgeForgotten => &["edge-out-of-date"],
         Mutant::FirstModelHeld | Mutant::FirstModelBilled => &["dear-substitute"],
@@ -166,6 +171,9 @@ impl MutantSearch {
     }
 
     fn play(&self, name: &str, seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
+        if name == OBJECTS {
+            return stored_objects::play_all(seed, mutant);
+        }
         if name == DELETIONS {
             return deleted_tenants::play(seed, mutant);
         }
@@ -191,7 +199,7 @@ mod tests {
     fn every_mutant_is_hunted_in_scenarios_that_exist() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         for mutant in Mutant::ALL {
-            for name in scenarios(*mutant).iter().filter(|name| ![TWINS, DELETIONS].contains(name)) {
+            for name in scenarios(*mutant).iter().filter(|name| ![TWINS, OBJECTS, DELETIONS].contains(name)) {
                 Scenario::load(&directory.join(format!("{name}.toml"))).unwrap();
             }
         }

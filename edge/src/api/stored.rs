@@ -202,8 +202,12 @@ async fn execute(
         StoredOperation::Batch(id) => {
             objects.store_of(&owner, &id).await?.find(&owner, batch::PREFIX, &id)?.to_json()
         }
-        StoredOperation::Delete(id) => run_to_completion(edge, Box::pin(files::delete(own, owner, id))).await?,
-        StoredOperation::Cancel(id) => run_to_completion(edge, Box::pin(batch::cancel(own, owner, id))).await?,
+        StoredOperation::Delete(id) => {
+            run_to_completion(edge, Box::pin(files::delete(own, owner, id))).await?
+        }
+        StoredOperation::Cancel(id) => {
+            run_to_completion(edge, Box::pin(batch::cancel(own, owner, id))).await?
+        }
         StoredOperation::Submit(order, attribution) => {
             run_to_completion(
                 edge,

@@ -88,7 +88,9 @@ fn prefix(value: &SettingValue) -> Result<String, String> {
     match text(value)?.trim_matches('/') {
         "" => Ok(String::new()),
         prefix if prefix.len() <= 256 && prefix.split('/').all(is_segment) => Ok(format!("{prefix}/")),
-        _other => Err("must be plain names between slashes, such as gateways/prod, in at most 256 bytes".to_owned()),
+        _other => {
+            Err("must be plain names between slashes, such as gateways/prod, in at most 256 bytes".to_owned())
+        }
     }
 }
 
@@ -106,7 +108,10 @@ mod tests {
         for (table, expected) in [
             ("name = 'b'\nregion = 'eu-west-1'", "https://b.s3.eu-west-1.amazonaws.com/ true"),
             ("name = 'a.b'\nregion = 'cn-north-1'", "https://s3.cn-north-1.amazonaws.com.cn/a.b/ true"),
-            ("name = 'b'\nendpoint = 'http://[::1]:9/s3/'\nprefix = '/x/y'", "http://[::1]:9/s3/b/x/y/ false"),
+            (
+                "name = 'b'\nendpoint = 'http://[::1]:9/s3/'\nprefix = '/x/y'",
+                "http://[::1]:9/s3/b/x/y/ false",
+            ),
             ("name = 'b'", "is required for Amazon S3"),
             ("name = 's3://b'\nregion = 'r'", "not a URL"),
             ("name = 'b'\nendpoint = 'https://key:secret@host'", "without a user name"),

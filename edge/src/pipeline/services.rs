@@ -84,7 +84,7 @@ impl Edge {
         share_limits(&node, &links, &admission, &dispatcher, stop.clone());
         let claims = IdempotencyClient::new(&node.host, &links, &node.snapshots, &budgets);
         let (providers, reply_memory) = (dispatcher.providers(), dispatcher.response_memory().clone());
-        let peers = PeerEdges::new(&node, links, router.regions.watch_silent_nodes());
+        let peers = PeerEdges::new(&node, links, &router.regions);
         Self {
             host: node.host.clone(),
             snapshots: node.snapshots.clone(),
@@ -93,7 +93,14 @@ impl Edge {
             warm: AtomicBool::new(false),
             pacer,
             uploads: Uploads::new(&node, config),
-            responses: ResponseStore::start(&node, config, peers, dispatcher.egress(), reply_memory, stop.clone()),
+            responses: ResponseStore::start(
+                &node,
+                config,
+                peers,
+                dispatcher.egress(),
+                reply_memory,
+                stop.clone(),
+            ),
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
             idempotency: IdempotencyStore::start(&node, claims, stop.clone()),
             cache: Arc::new(EdgeCache::new(&node, &router, &admission, &dispatcher)),

@@ -91,7 +91,8 @@ impl ResponseStore {
             Lock::new(RecordTable::new(kind, limits, metrics.clone()))
         };
         let identity = peers.links.endpoint().identity();
-        let bucket = settings.bucket.as_ref().map(|one| Arc::new(Bucket::new(node, one, &identity.mesh, egress)));
+        let bucket =
+            settings.bucket.as_ref().map(|one| Arc::new(Bucket::new(node, one, &identity.mesh, egress)));
         let shared = bucket.clone().filter(|_bucket| config.persist);
         let started = Arc::new(Self {
             node: Arc::clone(node),
@@ -139,7 +140,8 @@ impl ResponseStore {
     /// The owner's record with this id at this edge. Counts as a use.
     pub(crate) fn get(&self, owner: &ObjectOwner, id: &str) -> Option<Arc<StoreRecord>> {
         let now = self.node.host.wall();
-        let record = [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(owner, id, now))?;
+        let record =
+            [&self.turns, &self.ids].into_iter().find_map(|table| table.lock().get(owner, id, now))?;
         if let Some(shared) = &self.shared {
             shared.record_use(&record, now);
         }
@@ -238,7 +240,7 @@ impl ResponseStore {
 
     /// Removes expired records, and those of tenants that have opted out or may no longer use this region.
     pub(crate) fn sweep(&self, snapshots: &SnapshotStore) {
-        let (snapshot, now) = (snapshots.load(), self.node.host.wall());
+        let (snapshot, now) = (snapshots.load(), self.node.host.retention_wall());
         self.quota.lock().sweep(self.node.host.now());
         for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
             table.lock().sweep(now, |name| {

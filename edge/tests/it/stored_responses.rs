@@ -520,7 +520,12 @@ fn path(response: &Value) -> String {
 async fn record(edge: &TestEdge, response: &Value) -> Option<StoreRecord> {
     let query = StoreQuery::Find(vec![response["id"].as_str().unwrap().to_owned()]);
     edge.queries
-        .stored(&StoreRequest { tenant: "acme".parse().unwrap(), query, caller: None.into(), has_bucket: false.into() })
+        .stored(&StoreRequest {
+            tenant: "acme".parse().unwrap(),
+            query,
+            caller: None.into(),
+            has_bucket: false.into(),
+        })
         .await
         .records
         .pop()

@@ -90,7 +90,8 @@ class SeaweedFS:
         assert status in (200, 409), (status, body)
         # The first write allocates volumes, and writes beside it may fail.
         assert self.request("PUT", f"portolan-{region}/first", b"1")[0] == 200
-        return f'[bucket]\nname = "portolan-{region}"\nendpoint = "{self.url}"\ncredential_file = "{self.directory}/credential"\n'
+        file = self.directory / "credential"
+        return f'[bucket]\nname = "portolan-{region}"\nendpoint = "{self.url}"\ncredential_file = "{file}"\n'
 
     def keys(self, region: str) -> list[str]:
         """All keys in the bucket of a region."""

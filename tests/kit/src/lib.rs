@@ -12,6 +12,7 @@
 )]
 
 pub mod body;
+pub mod bucket;
 mod client;
 pub mod counting_host;
 mod executor;

@@ -12,8 +12,8 @@ use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
 use wire::stored::ObjectOwner;
 
-use super::store::{MIN_ACCOUNTED_BYTES, RETENTION_S, StoredEntry, StoredObject};
 use super::locate::new_id;
+use super::store::{MIN_ACCOUNTED_BYTES, RETENTION_S, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, runner};
 use crate::ingress::{CallKind, CallTarget};
 use crate::rejection::Rejection;
@@ -231,7 +231,8 @@ pub(super) async fn submit(
         errors: Vec::new(),
         progress: BatchProgress { results, ..BatchProgress::default() },
     };
-    let entry = store.entry(new_id(&objects.edge, PREFIX), owner, RETENTION_S, StoredObject::Batch(Box::new(batch)));
+    let entry =
+        store.entry(new_id(&objects.edge, PREFIX), owner, RETENTION_S, StoredObject::Batch(Box::new(batch)));
     let json = store.add(entry.clone(), &objects.config, leases::renew(store, &entry)).await?;
     runner::start(&objects, &entry);
     Ok(json)

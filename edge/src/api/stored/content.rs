@@ -77,7 +77,11 @@ impl Content {
         for part in bucket.get_all(&keys).await? {
             data.extend_from_slice(&part.ok_or(io::ErrorKind::NotFound)?.body);
         }
-        if range.start + data.len() as u64 == end { Ok(data.into()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+        if range.start + data.len() as u64 == end {
+            Ok(data.into())
+        } else {
+            Err(io::ErrorKind::UnexpectedEof.into())
+        }
     }
 
     fn key(&self, at: u64) -> String {
@@ -87,7 +91,12 @@ impl Content {
 
 impl ObjectStore {
     /// Stores `range` of `source` as the start of a file, durably.
-    pub(super) async fn write(&self, content: &Content, source: &StoredBytes, range: Range<u64>) -> io::Result<()> {
+    pub(super) async fn write(
+        &self,
+        content: &Content,
+        source: &StoredBytes,
+        range: Range<u64>,
+    ) -> io::Result<()> {
         let mut at = 0;
         if let Some(bucket) = &self.bucket {
             let mut windows = source.read(range, WINDOW_BYTES);
@@ -121,7 +130,9 @@ impl ObjectStore {
 
     pub(super) async fn reader(&self, content: Content) -> io::Result<ContentReader> {
         Ok(match self.bucket.clone() {
-            Some(bucket) => ContentReader::Bucket(self.host.clone(), bucket, Box::new(content), Lock::default()),
+            Some(bucket) => {
+                ContentReader::Bucket(self.host.clone(), bucket, Box::new(content), Lock::default())
+            }
             None => ContentReader::Local(self.open_file(&content).await?),
         })
     }
@@ -164,7 +175,10 @@ impl ContentReader {
 }
 
 /// Repeats an operation for as long as the bucket is unavailable.
-pub(super) async fn until_available<T, F: Future<Output = io::Result<T>>>(host: &Host, mut operation: impl FnMut() -> F) -> io::Result<T> {
+pub(super) async fn until_available<T, F: Future<Output = io::Result<T>>>(
+    host: &Host,
+    mut operation: impl FnMut() -> F,
+) -> io::Result<T> {
     loop {
         match operation().await {
             Err(error) if error.kind() == BUCKET_UNAVAILABLE => {}

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wire::stored::ObjectOwner;
 
-use super::{StoredObjects, locate};
 use super::content::Content;
 use super::store::{ObjectStore, RETENTION_S, StoredEntry, StoredObject, not_found};
+use super::{StoredObjects, locate};
 use crate::identity::Caller;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::upload::MultipartForm;
@@ -65,7 +65,8 @@ pub(crate) async fn upload(
         ObjectStore::open(&own).await?;
         let store = own.primary();
         store.refresh_all(Some(&owner.tenant)).await?;
-        let entry = store.entry(locate::new_id(&own.edge, PREFIX), owner, retention_s, StoredObject::File(file));
+        let entry =
+            store.entry(locate::new_id(&own.edge, PREFIX), owner, retention_s, StoredObject::File(file));
         let content = Content::of_file(&entry).ok_or_else(|| not_found(PREFIX))?;
         store.add(entry, &own.config, store.write(&content, &source, range)).await
     };
@@ -92,7 +93,9 @@ pub(super) async fn content(
         while let Some(chunk) = chunks.next().await {
             let Ok(chunk) = chunk else { return BodyEnd::Aborted };
             // Small pieces show that a slow client is still reading.
-            for piece in chunk.chunks(CHUNK_BYTES) { sender.send(chunk.slice_ref(piece)).await; }
+            for piece in chunk.chunks(CHUNK_BYTES) {
+                sender.send(chunk.slice_ref(piece)).await;
+            }
         }
         BodyEnd::Complete
     }))

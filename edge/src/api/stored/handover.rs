@@ -63,7 +63,12 @@ impl Handover {
         let records = responses.local_records(usize::MAX).await.len();
         let files_and_batches = objects.local.filter(|_entry| true).len();
         if records + files_and_batches > 0 {
-            tracing::warn!(files_and_batches, records, timed_out, "no other edge took these stored objects; they return only with this data directory");
+            tracing::warn!(
+                files_and_batches,
+                records,
+                timed_out,
+                "no other edge took these stored objects; they return only with this data directory"
+            );
         }
     }
 }
@@ -119,7 +124,9 @@ async fn give_object(objects: &StoredObjects, id: &str, receivers: &[NodeAddr]) 
     for receiver in order {
         match Box::pin(send_objects(objects, &mut transfer, &receiver)).await {
             Ok(()) => return remove_given(objects, &transfer).await,
-            Err(error) => tracing::debug!(id, edge = %receiver.name, %error, "an edge did not take a stored object"),
+            Err(error) => {
+                tracing::debug!(id, edge = %receiver.name, %error, "an edge did not take a stored object")
+            }
         }
     }
 }

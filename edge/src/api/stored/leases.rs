@@ -40,7 +40,11 @@ pub(super) async fn watch(objects: Arc<StoredObjects>) {
 }
 
 /// Runs a batch whose lease this edge has just written, until it ends, the node stops, or another edge takes it.
-pub(super) async fn run(objects: &Arc<StoredObjects>, bucket: &Bucket, entry: &StoredEntry) -> io::Result<()> {
+pub(super) async fn run(
+    objects: &Arc<StoredObjects>,
+    bucket: &Bucket,
+    entry: &StoredEntry,
+) -> io::Result<()> {
     let (store, drained) = (objects.primary(), objects.drained.subscribe());
     let (token, is_cancelled) = (store.host.random_u64(), AtomicBool::new(false));
     let claim = |batch: &mut BatchJob| batch.runner = token;
@@ -74,7 +78,13 @@ pub(super) async fn request_cancellation(store: &ObjectStore, entry: &StoredEntr
 }
 
 /// Renews the lease, and follows other edges' changes. Returns if the batch is erased or has another runner.
-async fn hold(store: &ObjectStore, bucket: &Bucket, entry: &StoredEntry, token: u64, is_cancelled: &AtomicBool) {
+async fn hold(
+    store: &ObjectStore,
+    bucket: &Bucket,
+    entry: &StoredEntry,
+    token: u64,
+    is_cancelled: &AtomicBool,
+) {
     loop {
         store.host.sleep(INTERVAL).await;
         drop(until_available(&store.host, || store.refresh(&entry.owner.tenant, &entry.id)).await);
@@ -89,7 +99,11 @@ async fn hold(store: &ObjectStore, bucket: &Bucket, entry: &StoredEntry, token: 
     }
 }
 
-async fn take_expired(objects: &Arc<StoredObjects>, bucket: &Bucket, before: &FirstSeen) -> io::Result<FirstSeen> {
+async fn take_expired(
+    objects: &Arc<StoredObjects>,
+    bucket: &Bucket,
+    before: &FirstSeen,
+) -> io::Result<FirstSeen> {
     objects.primary().remove_discarded().await?;
     // Time in which the bucket does not answer is not the runner's fault.
     let asked = objects.edge.host.now();

@@ -48,7 +48,11 @@ fn region_hash(region: &RegionName) -> u128 {
 }
 
 /// Runs a client's operation on the file or batch `id`, wherever that is.
-pub(crate) async fn query(endpoint: &EndpointRequest, id: &str, operation: StoredOperation) -> Result<ResponseBody, Rejection> {
+pub(crate) async fn query(
+    endpoint: &EndpointRequest,
+    id: &str,
+    operation: StoredOperation,
+) -> Result<ResponseBody, Rejection> {
     let (edge, request) = (&endpoint.edge, StoredRequest { api_key: endpoint.key?, operation });
     // A change is sent to one edge only, so a read must find that edge first.
     let read = match &request.operation {
@@ -70,7 +74,8 @@ pub(crate) async fn query(endpoint: &EndpointRequest, id: &str, operation: Store
             }
             Err(error) => Err(error),
         };
-        if !result.as_ref().is_err_and(|error| error.code() == Code::Draining) || edge.host.now() >= deadline {
+        if !result.as_ref().is_err_and(|error| error.code() == Code::Draining) || edge.host.now() >= deadline
+        {
             return result;
         }
         edge.host.sleep(RETRY_DELAY).await;
@@ -78,7 +83,11 @@ pub(crate) async fn query(endpoint: &EndpointRequest, id: &str, operation: Store
 }
 
 /// Runs a client's operation at the edge `name`, or here if that is no other edge.
-pub(super) async fn query_edge(endpoint: &EndpointRequest, name: &str, operation: StoredOperation) -> Result<ResponseBody, Rejection> {
+pub(super) async fn query_edge(
+    endpoint: &EndpointRequest,
+    name: &str,
+    operation: StoredOperation,
+) -> Result<ResponseBody, Rejection> {
     let (edges, request) = (allowed_edges(endpoint)?, StoredRequest { api_key: endpoint.key?, operation });
     let other = edges.into_iter().find(|one| one.name.as_str() == name);
     match other {
@@ -88,12 +97,17 @@ pub(super) async fn query_edge(endpoint: &EndpointRequest, name: &str, operation
 }
 
 /// The objects that all edges list, with duplicates, and the number of edges whose objects are missing.
-pub(crate) async fn list(endpoint: &EndpointRequest, operation: StoredOperation) -> Result<(Vec<Value>, usize), Rejection> {
+pub(crate) async fn list(
+    endpoint: &EndpointRequest,
+    operation: StoredOperation,
+) -> Result<(Vec<Value>, usize), Rejection> {
     let (edges, request) = (allowed_edges(endpoint)?, StoredRequest { api_key: endpoint.key?, operation });
     let (edge, request) = (&*endpoint.edge, &request);
     let mut others = Vec::new();
     for other in &edges {
-        others.push(async move { read_list(edge, ask(edge, other, request, Duration::ZERO).await.ok()?).await });
+        others.push(
+            async move { read_list(edge, ask(edge, other, request, Duration::ZERO).await.ok()?).await },
+        );
     }
     let (own, others) = join(Box::pin(execute(&endpoint.objects, request.clone())), join_all(others)).await;
     let (mut all, mut unreached) = (read_list(edge, own?).await.unwrap_or_default(), 0);
@@ -109,7 +123,12 @@ async fn read_list(edge: &Edge, body: ResponseBody) -> Option<Vec<Value>> {
 }
 
 /// The first successful response to `read`, and the edge that gave it, unless that is this one.
-async fn find(endpoint: &EndpointRequest, id: &str, read: &StoredRequest, patience: Duration) -> Result<(Option<NodeAddr>, ResponseBody), Rejection> {
+async fn find(
+    endpoint: &EndpointRequest,
+    id: &str,
+    read: &StoredRequest,
+    patience: Duration,
+) -> Result<(Option<NodeAddr>, ResponseBody), Rejection> {
     let (edge, peers) = (&*endpoint.edge, &endpoint.edge.responses.peers);
     let is_batch = matches!(read.operation, StoredOperation::Batch(_));
     let mut failure = store::not_found(if is_batch { batch::PREFIX } else { files::PREFIX });
@@ -167,14 +186,22 @@ fn allowed_edges(endpoint: &EndpointRequest) -> Result<Vec<NodeAddr>, Rejection>
 }
 
 /// Gives up once the other edge has been silent for `patience`.
-async fn ask(edge: &Edge, other: &NodeAddr, request: &StoredRequest, patience: Duration) -> Result<ResponseBody, Rejection> {
+async fn ask(
+    edge: &Edge,
+    other: &NodeAddr,
+    request: &StoredRequest,
+    patience: Duration,
+) -> Result<ResponseBody, Rejection> {
     let reply = tokio::select! {
         biased;
         () = edge.responses.peers.silence(&other.name, patience) => None,
         reply = edge.host.timeout(TIMEOUT, Box::pin(exchange(edge, other, request))) => reply.ok().flatten(),
     };
     let mut receiver = reply.ok_or_else(|| {
-        Rejection::new(Code::MeshUnreachable, "The node that stores this object is unreachable. Retry shortly.")
+        Rejection::new(
+            Code::MeshUnreachable,
+            "The node that stores this object is unreachable. Retry shortly.",
+        )
     })??;
     Ok(ResponseBody::streaming(&edge.node.stall_monitor, |sender| async move {
         loop {
@@ -187,7 +214,11 @@ async fn ask(edge: &Edge, other: &NodeAddr, request: &StoredRequest, patience: D
     }))
 }
 
-async fn exchange(edge: &Edge, other: &NodeAddr, request: &StoredRequest) -> Option<Result<FrameReceiver, CallFailure>> {
+async fn exchange(
+    edge: &Edge,
+    other: &NodeAddr,
+    request: &StoredRequest,
+) -> Option<Result<FrameReceiver, CallFailure>> {
     let (mut sender, mut receiver) = edge.responses.peers.open(other, StreamPurpose::Stored).await?;
     sender.send(FrameKind::RPC_REQUEST, request).await.ok()?;
     sender.finish().ok()?;

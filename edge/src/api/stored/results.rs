@@ -58,7 +58,12 @@ impl ResultWriter {
 }
 
 /// Moves the whole parts of a committed tail to the bucket, and with `is_final` the rest too.
-pub(super) async fn flush(store: &ObjectStore, tenant: &TenantId, results: &mut ResultFile, is_final: bool) -> io::Result<()> {
+pub(super) async fn flush(
+    store: &ObjectStore,
+    tenant: &TenantId,
+    results: &mut ResultFile,
+    is_final: bool,
+) -> io::Result<()> {
     let length = results.tail.len();
     let due = if is_final { length } else { length - length % RESULT_PART_BYTES };
     let Some(bucket) = store.bucket.as_ref().filter(|_bucket| due > 0) else { return Ok(()) };

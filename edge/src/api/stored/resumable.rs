@@ -159,7 +159,8 @@ pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
             "The header `Last-Event-ID` must be the `id` of the last event that was read.",
         )
     })?;
-    let mut response = Response::new(Box::pin(super::locate::query_edge(endpoint, owner_edge, operation)).await?);
+    let mut response =
+        Response::new(Box::pin(super::locate::query_edge(endpoint, owner_edge, operation)).await?);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     disable_buffering(response.headers_mut());
     Ok(response)

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use base::{Code, Mono, RequestId};
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use prometheus_client::metrics::gauge::Gauge;
 use serde_json::json;
 
 use super::batch::{BatchJob, BatchProgress, BatchStatus, ResultFile};
-use super::jsonl::{self, BatchInput, BatchLine};
 use super::content::{Content, ContentReader, until_available};
+use super::jsonl::{self, BatchInput, BatchLine};
 use super::results::{self, ResultWriter};
 use super::store::{BatchChange, ObjectStore, StoredEntry, StoredObject};
 use super::{StoredObjects, files, leases, submitter};
@@ -84,7 +84,8 @@ pub(super) fn start(objects: &Arc<StoredObjects>, entry: &StoredEntry) {
     if !is_runnable || !objects.running.lock().insert(entry.id.clone()) {
         return;
     }
-    let (own, entry, awaited) = (Arc::clone(objects), entry.clone(), objects.edge.settlement.pending.try_enter());
+    let (own, entry, awaited) =
+        (Arc::clone(objects), entry.clone(), objects.edge.settlement.pending.try_enter());
     drop(objects.edge.host.spawn("batch", async move {
         match &own.edge.responses.bucket {
             Some(bucket) => {
@@ -151,7 +152,12 @@ async fn open_input(store: &ObjectStore, id: &str, token: u64) -> io::Result<Bat
     Ok(input)
 }
 
-pub(super) async fn run(objects: &Arc<StoredObjects>, id: &str, token: u64, is_cancelled: &AtomicBool) -> io::Result<()> {
+pub(super) async fn run(
+    objects: &Arc<StoredObjects>,
+    id: &str,
+    token: u64,
+    is_cancelled: &AtomicBool,
+) -> io::Result<()> {
     let store = objects.primary();
     let input = Box::pin(open_input(store, id, token)).await?;
     let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
@@ -237,7 +243,10 @@ impl BatchRunner<'_> {
         let (batch, done) =
             (entry.running()?, self.progress.results.iter().map(|file| file.lines).sum::<u64>());
         let ends = [
-            (batch.status() == BatchStatus::Cancelling || self.is_cancelled.load(Ordering::Relaxed), BatchStatus::Cancelled),
+            (
+                batch.status() == BatchStatus::Cancelling || self.is_cancelled.load(Ordering::Relaxed),
+                BatchStatus::Cancelled,
+            ),
             (done >= batch.total as u64, BatchStatus::Completed),
             (self.store.now() >= batch.expires_at(&entry), BatchStatus::Expired),
         ];
@@ -333,8 +342,10 @@ impl BatchRunner<'_> {
     }
 
     async fn append(&mut self, is_success: bool, line: Bytes) -> io::Result<()> {
-        let ([successes, failures], [successes_writer, failures_writer]) = (&mut self.progress.results, &mut self.results);
-        let (results, writer) = if is_success { (successes, successes_writer) } else { (failures, failures_writer) };
+        let ([successes, failures], [successes_writer, failures_writer]) =
+            (&mut self.progress.results, &mut self.results);
+        let (results, writer) =
+            if is_success { (successes, successes_writer) } else { (failures, failures_writer) };
         writer.append(results, line).await
     }
 
@@ -362,7 +373,8 @@ impl BatchRunner<'_> {
             _expired => ("batch_expired", "The call was not made."),
         };
         while let Some((_at, line)) = self.take_line().await? {
-            self.append(false, jsonl::error_line(&line.custom_id, self.endpoint.next_request_id(), error)).await?;
+            self.append(false, jsonl::error_line(&line.custom_id, self.endpoint.next_request_id(), error))
+                .await?;
         }
         self.progress.ending = Some(status);
         self.commit().await?;

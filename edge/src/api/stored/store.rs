@@ -149,7 +149,15 @@ impl ObjectStore {
         retention_s: u64,
         object: StoredObject,
     ) -> StoredEntry {
-        StoredEntry { id, owner, created_at: self.now(), retained_until: self.now() + retention_s, object, version: 0, etag: None }
+        StoredEntry {
+            id,
+            owner,
+            created_at: self.now(),
+            retained_until: self.now() + retention_s,
+            object,
+            version: 0,
+            etag: None,
+        }
     }
 
     pub(super) fn get(&self, id: &str) -> Option<StoredEntry> {
@@ -220,7 +228,10 @@ impl ObjectStore {
             ));
         }
         if sum(true) > config.stored_bytes as u64 {
-            Err(Rejection::new(Code::StorageFull, "The gateway's file storage is full. Contact your operator."))
+            Err(Rejection::new(
+                Code::StorageFull,
+                "The gateway's file storage is full. Contact your operator.",
+            ))
         } else {
             Ok(())
         }
@@ -271,12 +282,22 @@ impl ObjectStore {
     }
 
     /// Changes a batch. Fails with `NotFound` if it is gone, being moved, or taken over from `runner`.
-    pub(super) async fn update(&self, id: &str, runner: Option<u64>, change: BatchChange<'_>) -> io::Result<StoredEntry> {
+    pub(super) async fn update(
+        &self,
+        id: &str,
+        runner: Option<u64>,
+        change: BatchChange<'_>,
+    ) -> io::Result<StoredEntry> {
         let _changing = if self.bucket.is_none() { Some(self.lock_changes().await) } else { None };
         for tries in 0..CONFLICT_RETRIES.0 {
-            let mut entry = self.get(id).filter(|_entry| self.check_unmoved(id).is_ok()).ok_or(io::ErrorKind::NotFound)?;
+            let mut entry = self
+                .get(id)
+                .filter(|_entry| self.check_unmoved(id).is_ok())
+                .ok_or(io::ErrorKind::NotFound)?;
             match &mut entry.object {
-                StoredObject::Batch(batch) if runner.is_none_or(|runner| batch.is_run_by(runner)) => change(batch),
+                StoredObject::Batch(batch) if runner.is_none_or(|runner| batch.is_run_by(runner)) => {
+                    change(batch)
+                }
                 StoredObject::Batch(_) | StoredObject::File(_) => return Err(io::ErrorKind::NotFound.into()),
             }
             entry.version += 1;
@@ -345,8 +366,8 @@ impl ObjectStore {
 
     pub(super) async fn sweep(&self) -> io::Result<()> {
         self.moving.lock().retain(|_id, until| self.host.now() < *until);
-        let now = self.bucket.as_ref().map_or_else(|| self.now(), |bucket| bucket.now().as_millis() / 1_000);
-        for entry in self.filter(|entry| entry.retained_until <= now) {
+        let now = self.bucket.as_ref().map_or_else(|| self.host.retention_wall(), |bucket| bucket.now());
+        for entry in self.filter(|entry| entry.retained_until <= now.as_millis() / 1_000) {
             let _changing = self.lock_changes().await;
             if !self.is_in_use(&entry.id) {
                 self.remove(&entry.owner.tenant, &entry.id).await?;

@@ -34,7 +34,9 @@ impl<'a> Transfer<'a> {
                 && objects.edge.snapshots.has_tenant(&entry.owner.tenant)
                 && batches().all(|batch| batch.progress.results.iter().all(|file| file.id != entry.id))
         });
-        all.sort_by_cached_key(|entry| (batches().any(|batch| batch.order.input_file_id == entry.id), entry.created_at));
+        all.sort_by_cached_key(|entry| {
+            (batches().any(|batch| batch.order.input_file_id == entry.id), entry.created_at)
+        });
         all.into_iter().rev().map(|entry| entry.id).collect()
     }
 
@@ -44,8 +46,10 @@ impl<'a> Transfer<'a> {
         let _changing = store.lock_changes().await;
         store.check_unmoved(id).ok()?;
         let mut entries = vec![store.get(id)?];
-        entries.extend(store.filter(|one| one.running().is_some_and(|batch| batch.order.input_file_id == id)));
-        if objects.shared.is_none() && entries.iter().any(|entry| objects.running.lock().contains(&entry.id)) {
+        entries
+            .extend(store.filter(|one| one.running().is_some_and(|batch| batch.order.input_file_id == id)));
+        if objects.shared.is_none() && entries.iter().any(|entry| objects.running.lock().contains(&entry.id))
+        {
             return None;
         }
         store.moving.lock().extend(entries.iter().map(|entry| (entry.id.clone(), Mono::FAR)));

@@ -362,9 +362,10 @@ fn no_previous(error: LookupError) -> Rejection {
             let failure = Rejection::new(Code::InvalidRequest, message).into_failure();
             CallFailure { upstream_status: Some(400), body: Some(body.to_string().into()), ..failure }.into()
         }
-        LookupError::Unreachable | LookupError::BucketUnavailable | LookupError::TooLong(_) | LookupError::RateLimited(_) => {
-            Rejection::from(error).with_param(PREVIOUS)
-        }
+        LookupError::Unreachable
+        | LookupError::BucketUnavailable
+        | LookupError::TooLong(_)
+        | LookupError::RateLimited(_) => Rejection::from(error).with_param(PREVIOUS),
     }
 }
 

@@ -56,7 +56,15 @@ impl ResponseRecorder {
         }
         (ids.creates || expansion.is_some()).then(|| {
             let (store, caller) = (Arc::clone(store), caller.clone());
-            Arc::new(Self { store, caller, api, ids, expansion, model: Lock::default(), unsaved: Lock::default() })
+            Arc::new(Self {
+                store,
+                caller,
+                api,
+                ids,
+                expansion,
+                model: Lock::default(),
+                unsaved: Lock::default(),
+            })
         })
     }
 

@@ -121,7 +121,7 @@ impl Bucket {
     /// The earlier of this node's time and the store's, so that one wrong clock expires nothing.
     pub(crate) fn now(&self) -> WallMs {
         let server = self.server_time.load(Ordering::Relaxed).saturating_mul(1_000);
-        self.node.host.wall().min(WallMs::from_millis(server))
+        self.node.host.retention_wall().min(WallMs::from_millis(server))
     }
 
     pub(crate) async fn get(&self, key: &str) -> io::Result<Option<Object>> {
@@ -131,7 +131,12 @@ impl Bucket {
 
     /// Returns the new version, or `None` if the precondition failed. It may fail because of an earlier try of the
     /// same write.
-    pub(crate) async fn put(&self, key: &str, body: &Bytes, only_if: Precondition<'_>) -> io::Result<Option<String>> {
+    pub(crate) async fn put(
+        &self,
+        key: &str,
+        body: &Bytes,
+        only_if: Precondition<'_>,
+    ) -> io::Result<Option<String>> {
         Ok(self.request(key, Action::Put(body, only_if)).await?.as_ref().map(etag))
     }
 
@@ -150,7 +155,8 @@ impl Bucket {
 
     pub(crate) async fn put_all(&self, objects: &[(String, Bytes)]) -> io::Result<()> {
         for window in objects.chunks(WINDOW) {
-            let requests: Vec<_> = window.iter().map(|(key, body)| self.put(key, body, Precondition::None)).collect();
+            let requests: Vec<_> =
+                window.iter().map(|(key, body)| self.put(key, body, Precondition::None)).collect();
             try_join_all(requests).await?;
         }
         Ok(())
@@ -185,7 +191,8 @@ impl Bucket {
     pub(super) async fn watch(&self) {
         loop {
             let result = self.probe().await;
-            let (was_down, bucket) = (self.is_down.swap(result.is_err(), Ordering::Relaxed), self.config.location.0.base_url());
+            let (was_down, bucket) =
+                (self.is_down.swap(result.is_err(), Ordering::Relaxed), self.config.location.0.base_url());
             match &result {
                 Err(error) if !was_down => tracing::error!(%bucket, %error, "the bucket is unavailable"),
                 Ok(()) if was_down => tracing::info!(%bucket, "the bucket is available again"),
@@ -231,7 +238,11 @@ impl Bucket {
     }
 
     /// `None` if the key does not exist, or the precondition fails.
-    fn send<'a>(&'a self, key: &'a str, action: Action<'a>) -> BoxFuture<'a, io::Result<Option<Response<Bytes>>>> {
+    fn send<'a>(
+        &'a self,
+        key: &'a str,
+        action: Action<'a>,
+    ) -> BoxFuture<'a, io::Result<Option<Response<Bytes>>>> {
         Box::pin(async move {
             let host = &self.node.host;
             let retrying = async {
@@ -253,7 +264,8 @@ impl Bucket {
     }
 
     async fn send_once(&self, key: &str, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
-        let credentials = self.credentials.current(&self.node.host, &self.egress).await.map_err(unavailable)?;
+        let credentials =
+            self.credentials.current(&self.node.host, &self.egress).await.map_err(unavailable)?;
         let request = self.sign(&format!("{}{key}", self.root), action, &credentials);
         let request = request.ok_or_else(|| unavailable("cannot build the request"))?;
         let fetching = self.pool.fetch(&self.egress, &self.config.location.1, request, MAX_OBJECT_BYTES);
@@ -269,13 +281,21 @@ impl Bucket {
         }
     }
 
-    fn sign(&self, key: &str, action: Action<'_>, credentials: &rusty_s3::Credentials) -> Option<Request<Bytes>> {
+    fn sign(
+        &self,
+        key: &str,
+        action: Action<'_>,
+        credentials: &rusty_s3::Credentials,
+    ) -> Option<Request<Bytes>> {
         let from = (self.node.host.wall().as_millis() / 1_000).saturating_sub(MAX_SKEW_S);
         let from = Timestamp::from_second(i64::try_from(from).ok()?).ok()?;
-        let (s3, signer, valid) = (&self.config.location.0, Some(credentials), Duration::from_secs(2 * MAX_SKEW_S));
+        let (s3, signer, valid) =
+            (&self.config.location.0, Some(credentials), Duration::from_secs(2 * MAX_SKEW_S));
         let head = match action {
             Action::Get => Request::get(s3.get_object(signer, key).sign_with_time(valid, &from).as_str()),
-            Action::Delete => Request::delete(s3.delete_object(signer, key).sign_with_time(valid, &from).as_str()),
+            Action::Delete => {
+                Request::delete(s3.delete_object(signer, key).sign_with_time(valid, &from).as_str())
+            }
             Action::List(token) => {
                 let mut list = s3.list_objects_v2(signer);
                 list.with_prefix(key);

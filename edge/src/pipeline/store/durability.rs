@@ -36,7 +36,9 @@ impl ResponseStore {
 
     /// Writes a new record to the bucket, if there is one. After a failure it stays local, and is written later.
     pub(crate) async fn persist(&self, record: Arc<StoreRecord>) {
-        let Some(shared) = self.shared.as_ref().filter(|_shared| !base::mutant!(ResponseSavedLate)) else { return };
+        let Some(shared) = self.shared.as_ref().filter(|_shared| !base::mutant!(ResponseSavedLate)) else {
+            return;
+        };
         let used = record.created;
         if Box::pin(self.upload(shared, (record, used))).await.is_err() {
             self.metrics.count("bucket_deferred");
@@ -84,7 +86,9 @@ impl ResponseStore {
     /// Takes over the records of a stopping edge. Returns false if this edge cannot.
     pub(crate) async fn adopt(&self, records: Vec<UsedRecord>) -> bool {
         self.loaded().await;
-        if !self.config.store || records.iter().any(|(one, _used)| !self.node.snapshots.has_tenant(&one.tenant_id())) {
+        if !self.config.store
+            || records.iter().any(|(one, _used)| !self.node.snapshots.has_tenant(&one.tenant_id()))
+        {
             return false;
         }
         for (record, used) in records {
@@ -158,14 +162,16 @@ impl ResponseStore {
                 }
             }
         };
-        let ((), (), (), ()) = futures_util::future::join4(bucket.watch(), uploading, flushing, sweeping).await;
+        let ((), (), (), ()) =
+            futures_util::future::join4(bucket.watch(), uploading, flushing, sweeping).await;
     }
 
     async fn sweep_bucket(&self, bucket: &Bucket, is_due: bool) -> io::Result<()> {
         let (tenants, mut result) = (bucket.sweep_tenants().await?, Ok(()));
         let Some(shared) = &self.shared else { return result };
         for tenant in tenants {
-            let swept = shared.sweep(&tenant, is_due && self.peers.is_responsible(tenant.name.as_str())).await;
+            let swept =
+                shared.sweep(&tenant, is_due && self.peers.is_responsible(tenant.name.as_str())).await;
             result = result.and(swept);
         }
         result

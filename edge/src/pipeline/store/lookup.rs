@@ -58,7 +58,13 @@ pub(crate) struct Lookup<'a> {
 
 impl<'a> Lookup<'a> {
     pub(crate) const fn new(store: &'a ResponseStore, caller: &'a Caller) -> Self {
-        Self { store, caller, found: BTreeMap::new(), failure: None, download_bytes: store.config.tenant_bytes }
+        Self {
+            store,
+            caller,
+            found: BTreeMap::new(),
+            failure: None,
+            download_bytes: store.config.tenant_bytes,
+        }
     }
 
     /// A record that [`Self::find`] has found.
@@ -135,7 +141,8 @@ impl<'a> Lookup<'a> {
         if open.is_empty() {
             return Ok(None);
         }
-        let mut replies = Replies::new(store, owner, self.caller.residency(), StoreQuery::Foreign(open.clone()));
+        let mut replies =
+            Replies::new(store, owner, self.caller.residency(), StoreQuery::Foreign(open.clone()));
         self.charge(&replies, open.len())?;
         if let Some(shared) = &store.shared
             && let Some(id) = shared.foreign(owner, &open).await?
@@ -158,7 +165,8 @@ impl<'a> Lookup<'a> {
 
     /// Deletes a response wherever it may have a copy. Edges that are away get the deletion when they return.
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
-        let (store, owner, residency) = (self.store, self.caller.owner(), &self.caller.principal().steering.residency);
+        let (store, owner, residency) =
+            (self.store, self.caller.owner(), &self.caller.principal().steering.residency);
         let mut replies = Replies::new(store, &owner, residency, StoreQuery::Delete(id.to_owned()));
         let (charge, mut existed) = (self.charge(&replies, 1)?, false);
         if let Some(shared) = &store.shared {
@@ -182,7 +190,8 @@ impl<'a> Lookup<'a> {
         let (tenant, now) = (&self.caller.principal().tenant, self.store.node.host.now());
         let has_bucket = self.store.shared.is_some();
         let ids = if has_bucket { ids * BUCKET_WEIGHT } else { ids };
-        let charge = (has_bucket || !replies.is_empty()).then(|| self.store.quota.lock().take(tenant, ids, now));
+        let charge =
+            (has_bucket || !replies.is_empty()).then(|| self.store.quota.lock().take(tenant, ids, now));
         charge.transpose().map_err(LookupError::RateLimited)
     }
 

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use wire::control::{NodeAddr, StreamPurpose};
 
 use crate::pipeline::context::NodeContext;
+use crate::regions::RegionSteering;
 
 /// An edge that has been silent for this long is not waited for, whether or not central still lists it.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(4);
@@ -26,13 +27,15 @@ const MEMORY: Duration = Duration::from_secs(3_600);
 pub(crate) struct PeerEdges {
     node: Arc<NodeContext>,
     pub(super) links: PeerLinks,
+    regions: Arc<RegionSteering>,
     silent: watch::Receiver<Arc<BTreeSet<Name>>>,
     last_heard: Lock<BTreeMap<Name, Mono>>,
 }
 
 impl PeerEdges {
-    pub(crate) fn new(node: &Arc<NodeContext>, links: PeerLinks, silent: watch::Receiver<Arc<BTreeSet<Name>>>) -> Self {
-        Self { node: Arc::clone(node), links, silent, last_heard: Lock::default() }
+    pub(crate) fn new(node: &Arc<NodeContext>, links: PeerLinks, regions: &Arc<RegionSteering>) -> Self {
+        let (regions, silent) = (Arc::clone(regions), regions.watch_silent_nodes());
+        Self { node: Arc::clone(node), links, regions, silent, last_heard: Lock::default() }
     }
 
     /// The other edges that central lists.
@@ -59,7 +62,7 @@ impl PeerEdges {
     /// Whether an edge is silent, and has been for `at_least`.
     pub(crate) fn is_silent(&self, edge: &Name, at_least: Duration) -> bool {
         let is_silent = self.silent.borrow().contains(edge);
-        is_silent && self.last_heard.lock().get(edge).is_none_or(|at| self.node.host.now().since(*at) >= at_least)
+        is_silent && self.regions.silence(edge) >= at_least
     }
 
     /// Waits until [`Self::is_silent`] holds.
@@ -69,12 +72,17 @@ impl PeerEdges {
         }
     }
 
-    pub(crate) async fn open(&self, edge: &NodeAddr, purpose: StreamPurpose) -> Option<(FrameSender, FrameReceiver)> {
-        let connection = self.node.host.timeout(CONNECT_TIMEOUT, self.links.connect(edge)).await.ok()?.ok()?;
+    pub(crate) async fn open(
+        &self,
+        edge: &NodeAddr,
+        purpose: StreamPurpose,
+    ) -> Option<(FrameSender, FrameReceiver)> {
+        let connection =
+            self.node.host.timeout(CONNECT_TIMEOUT, self.links.connect(edge)).await.ok()?.ok()?;
         connection.open(purpose).await.ok()
     }
 
-    /// Notes and returns the edges that are not silent. Must be called about once a second.
+    /// Notes and returns the edges that are not silent.
     pub(super) fn observe(&self) -> Vec<NodeAddr> {
         let (now, mut heard) = (self.node.host.now(), self.listed());
         heard.retain(|one| !self.is_silent(&one.name, Duration::ZERO));
@@ -87,7 +95,12 @@ impl PeerEdges {
     /// The edges that were heard lately and are no longer listed.
     pub(super) fn unlisted(&self) -> BTreeSet<Name> {
         let listed = self.listed();
-        self.last_heard.lock().keys().filter(|name| listed.iter().all(|one| one.name != **name)).cloned().collect()
+        self.last_heard
+            .lock()
+            .keys()
+            .filter(|name| listed.iter().all(|one| one.name != **name))
+            .cloned()
+            .collect()
     }
 }
 

@@ -48,18 +48,28 @@ pub(super) struct Replies<'a> {
 
 impl<'a> Replies<'a> {
     /// Prepares a query to the edges within `residency`. Nothing is sent before [`Self::next`].
-    pub(super) fn new(store: &'a ResponseStore, owner: &ObjectOwner, residency: &Residency, query: StoreQuery) -> Self {
+    pub(super) fn new(
+        store: &'a ResponseStore,
+        owner: &ObjectOwner,
+        residency: &Residency,
+        query: StoreQuery,
+    ) -> Self {
         let (home, is_deletion) = (&store.node.region, matches!(query, StoreQuery::Delete(_)));
         let mut edges = store.peers.listed();
         edges.retain(|edge| store.node.host.formats().in_force() >= LEVEL && residency.allows(&edge.region));
         if !is_deletion {
             skip_redundant(store, &mut edges);
         }
-        let is_staged = !is_deletion && store.shared.is_none() && edges.iter().any(|edge| edge.region == *home);
+        let is_staged =
+            !is_deletion && store.shared.is_none() && edges.iter().any(|edge| edge.region == *home);
         let (request, pending) = (Arc::new(request(store, owner, query)), FuturesUnordered::new());
         for edge in edges {
             let (request, is_sibling) = (Arc::clone(&request), edge.region == *home);
-            let has_bucket = if is_sibling { store.shared.is_some() } else { store.bucket_edges.lock().contains(&edge.name) };
+            let has_bucket = if is_sibling {
+                store.shared.is_some()
+            } else {
+                store.bucket_edges.lock().contains(&edge.name)
+            };
             let patience = if is_deletion || has_bucket { Duration::ZERO } else { GONE_AFTER };
             let asking: BoxFuture<'a, _> = Box::pin(async move {
                 if is_staged && !is_sibling {
@@ -119,11 +129,14 @@ fn skip_redundant(store: &ResponseStore, edges: &mut Vec<NodeAddr>) {
     if known.is_empty() {
         return;
     }
-    edges.sort_by_cached_key(|edge| (store.peers.is_silent(&edge.name, Duration::ZERO), store.node.host.random_u64()));
+    edges.sort_by_cached_key(|edge| {
+        (store.peers.is_silent(&edge.name, Duration::ZERO), store.node.host.random_u64())
+    });
     let mut asked = BTreeMap::<RegionName, usize>::new();
     edges.retain(|edge| {
         !known.contains(&edge.name)
-            || *asked.entry(edge.region.clone()).and_modify(|count| *count += 1).or_insert(1) <= EDGES_PER_BUCKET
+            || *asked.entry(edge.region.clone()).and_modify(|count| *count += 1).or_insert(1)
+                <= EDGES_PER_BUCKET
     });
 }
 
@@ -144,7 +157,10 @@ async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
     let missed = store.deletions.lock().missed_by(&edge.name);
     for (owner, id) in missed {
         // The edge may have written its copy to the bucket in the meantime.
-        let request = StoreRequest { has_bucket: Since(false), ..request(store, &owner, StoreQuery::Delete(id.clone())) };
+        let request = StoreRequest {
+            has_bucket: Since(false),
+            ..request(store, &owner, StoreQuery::Delete(id.clone()))
+        };
         let reply = ask(store, edge, &request, Duration::ZERO).await;
         if reply.is_none_or(|reply| reply.bucket_answered.0 == Some(false)) {
             return;
@@ -159,7 +175,12 @@ fn request(store: &ResponseStore, owner: &ObjectOwner, query: StoreQuery) -> Sto
 }
 
 /// Gives up once the edge has been silent for `patience`.
-async fn ask(store: &ResponseStore, edge: &NodeAddr, request: &StoreRequest, patience: Duration) -> Option<StoreReply> {
+async fn ask(
+    store: &ResponseStore,
+    edge: &NodeAddr,
+    request: &StoreRequest,
+    patience: Duration,
+) -> Option<StoreReply> {
     tokio::select! {
         biased;
         () = store.peers.silence(&edge.name, patience) => None,
@@ -194,7 +215,9 @@ pub(crate) async fn serve(
     store.loaded().await;
     let mut answer = Box::pin(answer(store, peer, request)).await;
     // An edge of an earlier level can learn of a bucket's failure only as this edge's.
-    if store.node.host.formats().in_force() < TenantId::LEVEL && answer.bucket_answered.0.take() == Some(false) {
+    if store.node.host.formats().in_force() < TenantId::LEVEL
+        && answer.bucket_answered.0.take() == Some(false)
+    {
         return Err(MeshError::Reset);
     }
     let encoded = codec::encode_state(&answer).map_err(|_large| MeshError::Reset)?;
@@ -219,7 +242,9 @@ async fn answer(
     let known = snapshot.catalog().tenant(&owner.tenant);
     let is_allowed = known.is_some_and(|known| known.steering.residency.allows(&peer.region));
     let mut in_bucket = None;
-    if let Some(shared) = store.shared.as_ref().filter(|_shared| !has_bucket.0 || peer.region != store.node.region) {
+    if let Some(shared) =
+        store.shared.as_ref().filter(|_shared| !has_bucket.0 || peer.region != store.node.region)
+    {
         let result = query_bucket(store, shared, &owner, &query).await;
         reply.bucket_answered = Since(Some(result.is_ok()));
         in_bucket = result.unwrap_or_default();

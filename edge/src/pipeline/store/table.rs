@@ -49,7 +49,15 @@ pub(super) fn size(record: &StoreRecord) -> usize {
 impl RecordTable {
     pub(super) fn new(kind: &'static str, limits: TableLimits, metrics: StoreMetrics) -> Self {
         let records = TenantLru::new(limits.total, limits.per_tenant);
-        Self { kind, limits, metrics, records, numbers: BTreeMap::new(), local: BTreeMap::new(), changes: Changes::new() }
+        Self {
+            kind,
+            limits,
+            metrics,
+            records,
+            numbers: BTreeMap::new(),
+            local: BTreeMap::new(),
+            changes: Changes::new(),
+        }
     }
 
     /// Adds a new record. Returns false if it is too large, or older than one of the same first id.
@@ -99,7 +107,8 @@ impl RecordTable {
     /// The ids of up to `limit` responses that a record continues, the nearest first.
     pub(super) fn ancestors(&self, record: &StoreRecord, limit: usize) -> Vec<String> {
         let previous = |record: &StoreRecord| record.turn.as_ref()?.previous.clone();
-        let parent = |id: &String| previous(self.records.peek(&record.tenant, &self.number(&record.tenant, id)?)?.0);
+        let parent =
+            |id: &String| previous(self.records.peek(&record.tenant, &self.number(&record.tenant, id)?)?.0);
         std::iter::successors(previous(record), parent).take(limit).collect()
     }
 

@@ -93,9 +93,16 @@ fn stored_responses() {
         StoreQuery::Foreign(vec![id()]),
         StoreQuery::Delete(id()),
     ];
-    let requests =
-        queries.map(|query| StoreRequest { tenant: record.tenant.clone(), query, caller: None.into(), has_bucket: false.into() });
-    golden("stored-responses", &(requests, StoreReply { records: vec![record], matched: Some(id()), bucket_answered: None.into() }));
+    let requests = queries.map(|query| StoreRequest {
+        tenant: record.tenant.clone(),
+        query,
+        caller: None.into(),
+        has_bucket: false.into(),
+    });
+    golden(
+        "stored-responses",
+        &(requests, StoreReply { records: vec![record], matched: Some(id()), bucket_answered: None.into() }),
+    );
 }
 
 #[test]

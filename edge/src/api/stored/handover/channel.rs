@@ -42,7 +42,11 @@ impl<'a> Channel<'a> {
         step(self.edge, self.sender.send(FrameKind::RPC_REQUEST, &message)).await
     }
 
-    pub(super) async fn send_bytes(&mut self, message: fn(u64) -> HandoverMessage, data: Bytes) -> io::Result<()> {
+    pub(super) async fn send_bytes(
+        &mut self,
+        message: fn(u64) -> HandoverMessage,
+        data: Bytes,
+    ) -> io::Result<()> {
         self.send(message(data.len() as u64)).await?;
         step(self.edge, self.sender.send_data(data)).await
     }
@@ -60,7 +64,8 @@ impl<'a> Channel<'a> {
         let mut all = self.edge.dispatcher.response_memory().buffer();
         while (all.len() as u64) < length {
             let frame = step(self.edge, self.receiver.recv()).await?;
-            let frame = frame.filter(|frame| frame.kind == FrameKind::DATA).ok_or(io::ErrorKind::InvalidData)?;
+            let frame =
+                frame.filter(|frame| frame.kind == FrameKind::DATA).ok_or(io::ErrorKind::InvalidData)?;
             all.push(frame.payload).map_err(|_full| io::ErrorKind::OutOfMemory)?;
         }
         Ok(all.finish())

@@ -14,10 +14,18 @@ use crate::api::stored::store::{ObjectStore, StoredEntry};
 use crate::api::stored::{StoredObjects, locate, runner};
 
 /// Serves a handover from another edge of this region, unless this one is stopping too.
-pub(crate) fn accept(objects: &Arc<StoredObjects>, origin: &MeshConnection, (sender, receiver): (FrameSender, FrameReceiver)) {
+pub(crate) fn accept(
+    objects: &Arc<StoredObjects>,
+    origin: &MeshConnection,
+    (sender, receiver): (FrameSender, FrameReceiver),
+) {
     // The permit comes first: this edge's own handover waits for it, and so passes on what arrives here.
     let (permit, peer, own) = (objects.transfers.try_enter(), origin.peer(), Arc::clone(objects));
-    if permit.is_none() || objects.is_stopping() || peer.role != Role::Edge || peer.region != own.edge.node.region {
+    if permit.is_none()
+        || objects.is_stopping()
+        || peer.role != Role::Edge
+        || peer.region != own.edge.node.region
+    {
         return;
     }
     drop(objects.edge.host.spawn("adoption", async move {
@@ -33,7 +41,8 @@ async fn receive(objects: &Arc<StoredObjects>, mut channel: Channel<'_>) -> io::
     let offer = channel.receive().await?;
     match offer {
         HandoverMessage::Records(length) => {
-            let records = codec::decode_state(&channel.receive_bytes(length).await?).map_err(io::Error::other)?;
+            let records =
+                codec::decode_state(&channel.receive_bytes(length).await?).map_err(io::Error::other)?;
             if !objects.edge.responses.adopt(records).await {
                 return Err(ErrorKind::Unsupported.into());
             }
@@ -69,7 +78,11 @@ fn check(objects: &StoredObjects, entries: &[StoredEntry]) -> io::Result<()> {
     }
 }
 
-async fn receive_objects(objects: &Arc<StoredObjects>, channel: &mut Channel<'_>, entries: &[StoredEntry]) -> io::Result<()> {
+async fn receive_objects(
+    objects: &Arc<StoredObjects>,
+    channel: &mut Channel<'_>,
+    entries: &[StoredEntry],
+) -> io::Result<()> {
     let (store, mut new) = (&objects.local, Vec::<&StoredEntry>::new());
     store.host.disk().create_dir_all(&store.dir).await?;
     for entry in entries {
@@ -90,11 +103,18 @@ async fn receive_objects(objects: &Arc<StoredObjects>, channel: &mut Channel<'_>
     Ok(())
 }
 
-async fn receive_content(store: &ObjectStore, channel: &mut Channel<'_>, content: &Content, is_wanted: bool) -> io::Result<()> {
+async fn receive_content(
+    store: &ObjectStore,
+    channel: &mut Channel<'_>,
+    content: &Content,
+    is_wanted: bool,
+) -> io::Result<()> {
     let file = if is_wanted { Some(store.create_file(content).await?) } else { None };
     let mut at = 0_u64;
     while at < content.bytes {
-        let HandoverMessage::Content(length) = channel.receive().await? else { return Err(ErrorKind::InvalidData.into()) };
+        let HandoverMessage::Content(length) = channel.receive().await? else {
+            return Err(ErrorKind::InvalidData.into());
+        };
         let chunk = channel.receive_bytes(length).await?;
         if let Some(file) = &file {
             file.write_at(at, chunk).await?;

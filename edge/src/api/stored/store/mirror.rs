@@ -25,7 +25,9 @@ impl ObjectStore {
     /// Reads one entry from the bucket, if there is one.
     pub(crate) async fn refresh(&self, tenant: &TenantId, id: &str) -> io::Result<()> {
         match &self.bucket {
-            Some(bucket) if locate::parse_id(id).is_some() => self.reload(bucket, &[key(OBJECTS, tenant, id)]).await,
+            Some(bucket) if locate::parse_id(id).is_some() => {
+                self.reload(bucket, &[key(OBJECTS, tenant, id)]).await
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -34,8 +36,10 @@ impl ObjectStore {
     pub(crate) async fn refresh_all(&self, tenant: Option<&TenantId>) -> io::Result<()> {
         let Some(bucket) = &self.bucket else { return Ok(()) };
         let cached = self.filter(|entry| tenant.is_none_or(|tenant| entry.owner.tenant == *tenant));
-        let mut cached: BTreeMap<_, _> =
-            cached.into_iter().map(|entry| (key(OBJECTS, &entry.owner.tenant, &entry.id), entry.etag)).collect();
+        let mut cached: BTreeMap<_, _> = cached
+            .into_iter()
+            .map(|entry| (key(OBJECTS, &entry.owner.tenant, &entry.id), entry.etag))
+            .collect();
         let prefix = tenant.map_or_else(|| OBJECTS.to_owned(), |tenant| key(OBJECTS, tenant, ""));
         let mut listed = bucket.list(&prefix).await?;
         listed.retain(|one| cached.remove(&one.key).flatten().as_ref() != Some(&one.etag));
@@ -59,7 +63,10 @@ impl ObjectStore {
             }
         }
         for ((tenant, id), parts) in old {
-            if self.get(&id).is_none() && !self.is_in_use(&id) && bucket.get(&key(OBJECTS, &tenant, &id)).await?.is_none() {
+            if self.get(&id).is_none()
+                && !self.is_in_use(&id)
+                && bucket.get(&key(OBJECTS, &tenant, &id)).await?.is_none()
+            {
                 bucket.delete_all(&parts).await?;
             }
         }

@@ -40,7 +40,9 @@ impl CredentialSource {
             return self.read_file(host, file).await;
         }
         let variables = host.environment();
-        if let Some((id, secret)) = variables.get("AWS_ACCESS_KEY_ID").zip(variables.get("AWS_SECRET_ACCESS_KEY")) {
+        if let Some((id, secret)) =
+            variables.get("AWS_ACCESS_KEY_ID").zip(variables.get("AWS_SECRET_ACCESS_KEY"))
+        {
             return Ok(key(id, secret, variables.get("AWS_SESSION_TOKEN")));
         }
         let identity = self.identity.as_ref().ok_or(
@@ -54,7 +56,9 @@ impl CredentialSource {
         if let Some((key, _read)) = cached.filter(|(_key, read)| host.now().since(*read) < FILE_TTL) {
             return Ok(key);
         }
-        let text = runtime::read_text(host, file).await.map_err(|error| format!("`bucket.credential_file`: {error}"))?;
+        let text = runtime::read_text(host, file)
+            .await
+            .map_err(|error| format!("`bucket.credential_file`: {error}"))?;
         let key = parse(&String::from_utf8_lossy(&text))
             .ok_or("`bucket.credential_file` must hold one line, ACCESS_KEY_ID:SECRET_ACCESS_KEY")?;
         *self.cached.lock() = Some((key.clone(), host.now()));

@@ -46,11 +46,15 @@ impl BucketRecords {
 
     pub(crate) async fn save(&self, SavedRecord { record, used, ancestors }: SavedRecord) -> io::Result<()> {
         let Some(first) = record.ids.first() else { return Ok(()) };
-        let whole = encode(&BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors })?;
+        let whole =
+            encode(&BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors })?;
         let (tenant, alias) = (record.tenant_id(), encode(&BucketRecord::Alias(first.clone()))?);
         let mut objects = Vec::new();
         for id in &record.ids {
-            objects.push((key(kind(&record), &tenant, id), if id == first { whole.clone() } else { alias.clone() }));
+            objects.push((
+                key(kind(&record), &tenant, id),
+                if id == first { whole.clone() } else { alias.clone() },
+            ));
             if record.turn.is_none() {
                 objects.push((owner_key(id), Bytes::from(tenant.to_string())));
             }
@@ -62,7 +66,12 @@ impl BucketRecords {
     }
 
     /// A tenant's records with these ids, whoever owns them. It stops once they have `max_bytes`.
-    pub(crate) async fn find(&self, tenant: &TenantId, ids: &[String], max_bytes: usize) -> io::Result<Vec<SavedRecord>> {
+    pub(crate) async fn find(
+        &self,
+        tenant: &TenantId,
+        ids: &[String],
+        max_bytes: usize,
+    ) -> io::Result<Vec<SavedRecord>> {
         let (mut found, mut known, mut bytes) = (Vec::new(), BTreeSet::<String>::new(), 0);
         for kind in [TURNS, IDS] {
             for window in ids.chunks(WINDOW) {
@@ -97,7 +106,8 @@ impl BucketRecords {
         let keys: Vec<_> = ids.iter().map(|id| owner_key(id)).collect();
         let tenants = self.bucket.get_all(&keys).await?;
         for (id, tenant) in ids.iter().zip(tenants) {
-            let tenant = tenant.and_then(|object| str::from_utf8(&object.body).ok()?.parse::<TenantId>().ok());
+            let tenant =
+                tenant.and_then(|object| str::from_utf8(&object.body).ok()?.parse::<TenantId>().ok());
             let Some(tenant) = tenant else { continue };
             let found = self.find(&tenant, std::slice::from_ref(id), usize::MAX).await?;
             if found.iter().any(|one| !one.record.belongs_to(owner)) {
@@ -110,7 +120,9 @@ impl BucketRecords {
     /// Deletes the owner's record whose first id is `id`. Returns whether there was one.
     pub(crate) async fn delete(&self, owner: &ObjectOwner, id: &str) -> io::Result<bool> {
         let mut found = self.find(&owner.tenant, &[id.to_owned()], usize::MAX).await?;
-        found.retain(|one| one.record.belongs_to(owner) && one.record.ids.first().is_some_and(|first| first == id));
+        found.retain(|one| {
+            one.record.belongs_to(owner) && one.record.ids.first().is_some_and(|first| first == id)
+        });
         for one in &found {
             self.remove(&one.record).await?;
         }
@@ -137,8 +149,10 @@ pub(super) async fn erase(bucket: &Bucket, tenant: &TenantId, is_total: bool) ->
 
 /// Removes records and aliases, after the objects that name their tenant.
 pub(super) async fn remove_keys(bucket: &Bucket, keys: Vec<String>) -> io::Result<()> {
-    let owners: Vec<_> =
-        keys.iter().filter_map(|key| Some(format!("{OWNERS}{}", key.strip_prefix(IDS)?.rsplit_once('@')?.1))).collect();
+    let owners: Vec<_> = keys
+        .iter()
+        .filter_map(|key| Some(format!("{OWNERS}{}", key.strip_prefix(IDS)?.rsplit_once('@')?.1)))
+        .collect();
     bucket.delete_all(&owners).await?;
     bucket.delete_all(&keys).await
 }

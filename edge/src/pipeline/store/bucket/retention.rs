@@ -64,7 +64,11 @@ impl BucketRecords {
     }
 
     /// Drops those of a tenant's records that have expired but are not swept yet.
-    pub(crate) async fn drop_expired(&self, tenant: &TenantId, found: &mut Vec<SavedRecord>) -> io::Result<()> {
+    pub(crate) async fn drop_expired(
+        &self,
+        tenant: &TenantId,
+        found: &mut Vec<SavedRecord>,
+    ) -> io::Result<()> {
         let (now, period) = (self.bucket.node.host.wall(), self.retention.period);
         if found.iter().any(|one| now.since(one.used) >= period) {
             let (uses, _keys) = self.read_uses(tenant).await?;
@@ -92,7 +96,11 @@ impl BucketRecords {
                 bytes = bytes.saturating_add(object.size.max(MIN_ACCOUNTED_BYTES));
                 let is_expired = now.since(used) >= self.retention.period + GRACE;
                 if is_expired || bytes > limit {
-                    self.bucket.node.metrics.store.evicted(if is_expired { "expired" } else { "tenant_full" });
+                    self.bucket.node.metrics.store.evicted(if is_expired {
+                        "expired"
+                    } else {
+                        "tenant_full"
+                    });
                     removed.push(object.key);
                 } else if uses.contains_key(&hash) {
                     kept.insert(hash, used);

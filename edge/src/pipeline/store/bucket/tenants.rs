@@ -69,7 +69,8 @@ impl Bucket {
             let snapshot = self.node.snapshots.load();
             let (stamp, catalog) = (snapshot.stamp(), snapshot.catalog());
             let Some(tenant) = catalog.tenant(&id) else {
-                let has_successor = catalog.tenants.get(&id.name).is_some_and(|one| one.policy.generation.0 > id.generation);
+                let has_successor =
+                    catalog.tenants.get(&id.name).is_some_and(|one| one.policy.generation.0 > id.generation);
                 if has_successor || self.is_covered(&listed, stamp).await? || base::mutant!(NewTenantErased) {
                     self.erase(&id, &listed).await?;
                 }

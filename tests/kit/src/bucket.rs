@@ -1,0 +1,98 @@
+//! An imitation of one S3 bucket in memory: objects, conditional writes and listings. It checks no signature.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::WallMs;
+use bytes::Bytes;
+use http::{Request, Response};
+use percent_encoding::percent_decode_str;
+use runtime::{Host, Lock};
+
+use crate::{Body, Handler, body, response};
+
+/// Few, so that most listings have several pages.
+const PAGE_KEYS: usize = 7;
+
+/// The objects of a bucket, and the ways in which it misbehaves.
+#[derive(Debug, Default)]
+pub struct TestBucket {
+    /// Each object's content, version and time of writing.
+    pub objects: BTreeMap<String, (Bytes, String, WallMs)>,
+    /// If not 0, one write in this many takes effect and is answered with an error.
+    pub fails_after_every: u64,
+    pub ignores_preconditions: bool,
+    writes: u64,
+}
+
+impl TestBucket {
+    /// Serves `bucket` under any name, in path style.
+    pub fn handler(bucket: &Arc<Lock<Self>>, host: &Host) -> Handler {
+        let (bucket, host) = (Arc::clone(bucket), host.clone());
+        Handler::immediate(move |request| bucket.lock().respond(&request, host.wall()))
+    }
+
+    fn respond(&mut self, request: &Request<Bytes>, now: WallMs) -> Response<Body> {
+        let key = decode(request.uri().path().splitn(3, '/').nth(2).unwrap_or_default());
+        let version = self.objects.get(&key).map(|(_body, version, _at)| version.clone());
+        let header = |name: &str| request.headers().get(name).filter(|_value| !self.ignores_preconditions);
+        let (if_match, if_absent) = (header("if-match"), header("if-none-match").is_some());
+        match (request.method().as_str(), version) {
+            ("GET", _) if key.is_empty() => self.list(request.uri().query().unwrap_or_default()),
+            ("GET", Some(version)) => versioned(self.objects[&key].0.clone(), &version),
+            ("DELETE", _) => {
+                self.objects.remove(&key);
+                response(204, "text/xml", body::full(""))
+            }
+            ("PUT", Some(version)) if if_absent || if_match.is_some_and(|wanted| *wanted != version) => {
+                error(412, "PreconditionFailed")
+            }
+            ("PUT", version) if version.is_some() || if_match.is_none() => {
+                self.writes += 1;
+                // As at Amazon, equal contents have equal versions.
+                let digest = ring::digest::digest(&ring::digest::SHA256, request.body());
+                let version =
+                    format!("\"{:x}\"", u128::from_be_bytes(*digest.as_ref().first_chunk().unwrap()));
+                self.objects.insert(key, (request.body().clone(), version.clone(), now));
+                if self.writes.is_multiple_of(self.fails_after_every) {
+                    error(500, "InternalError")
+                } else {
+                    versioned(Bytes::new(), &version)
+                }
+            }
+            _absent => error(404, "NoSuchKey"),
+        }
+    }
+
+    fn list(&self, query: &str) -> Response<Body> {
+        let [prefix, from] = ["prefix=", "continuation-token="].map(|name| {
+            decode(query.split('&').find_map(|pair| pair.strip_prefix(name)).unwrap_or_default())
+        });
+        let mut found =
+            self.objects.iter().filter(|(key, _object)| key.starts_with(&prefix) && **key >= from);
+        let mut xml = r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#.to_owned();
+        for (key, (body, version, at)) in found.by_ref().take(PAGE_KEYS) {
+            let (size, at) =
+                (body.len(), jiff::Timestamp::from_millisecond(at.as_millis().try_into().unwrap()).unwrap());
+            xml += &format!(
+                "<Contents><Key>{key}</Key><ETag>{version}</ETag><Size>{size}</Size><LastModified>{at}</LastModified></Contents>"
+            );
+        }
+        if let Some((next, _object)) = found.next() {
+            xml += &format!("<NextContinuationToken>{next}</NextContinuationToken>");
+        }
+        response(200, "text/xml", body::full(xml + "</ListBucketResult>"))
+    }
+}
+
+fn versioned(content: Bytes, version: &str) -> Response<Body> {
+    Response::builder().header("etag", version).body(body::full(content)).unwrap()
+}
+
+fn error(status: u16, code: &str) -> Response<Body> {
+    response(status, "text/xml", body::full(format!("<Error><Code>{code}</Code></Error>")))
+}
+
+fn decode(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
