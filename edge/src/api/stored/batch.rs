@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{Code, KeyHash, RequestId};
+use bytes::Bytes;
 use dialect::canon::{ConversionError, ObjectReader};
 use dialect::{ClientApi, ClientFormat};
 use serde::{Deserialize, Serialize};
@@ -11,14 +12,15 @@ use serde_json::{Map, Value, json};
 use wire::catalog::Operation;
 use wire::stored::ObjectOwner;
 
-use super::store::{MIN_ACCOUNTED_BYTES, ObjectStore, RETENTION_S, StoredEntry, StoredObject};
-use super::{StoredObjects, files, new_id, runner};
+use super::locate::new_id;
+use super::store::{MIN_ACCOUNTED_BYTES, RETENTION_S, StoredEntry, StoredObject};
+use super::{StoredObjects, files, leases, runner};
 use crate::ingress::{CallKind, CallTarget};
 use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "batch_";
 
-/// Maximum unfinished batches at one edge: in total, and per tenant.
+/// Maximum unfinished batches in one store: for each edge that runs them, and per tenant.
 const MAX_RUNNING: (usize, usize) = (128, 16);
 
 /// The API allows 16 metadata values of 512 characters.
@@ -63,6 +65,9 @@ pub(super) struct BatchJob {
     /// Validation errors of the input file.
     pub(super) errors: Vec<Value>,
     pub(super) progress: BatchProgress,
+    /// In a bucket, the fencing token of the runner that may change `progress`.
+    #[serde(default)]
+    pub(super) runner: u64,
 }
 
 /// A batch's status. The greatest one reached is current.
@@ -89,6 +94,9 @@ pub(super) struct BatchProgress {
     pub(super) deferred: BTreeSet<u64>,
     /// The files of successes and of failures.
     pub(super) results: [ResultFile; 2],
+    /// The final status, once no further call may be made.
+    #[serde(default)]
+    pub(super) ending: Option<BatchStatus>,
 }
 
 /// The id and current size of a batch's file of successes or of failures.
@@ -97,6 +105,9 @@ pub(super) struct ResultFile {
     pub(super) id: String,
     pub(super) lines: u64,
     pub(super) bytes: u64,
+    /// In a bucket, the last of those bytes, which are in no part yet.
+    #[serde(skip)]
+    pub(super) tail: Bytes,
 }
 
 impl BatchRequest {
@@ -158,6 +169,10 @@ impl BatchJob {
         self.status() > BatchStatus::Cancelling
     }
 
+    pub(super) fn is_run_by(&self, runner: u64) -> bool {
+        self.runner == runner || base::mutant!(BatchUnfenced)
+    }
+
     pub(super) const fn expires_at(&self, entry: &StoredEntry) -> u64 {
         entry.created_at + self.order.hours * 3_600
     }
@@ -187,11 +202,14 @@ pub(super) async fn submit(
     order: BatchRequest,
     attribution: Vec<(String, Vec<u8>)>,
 ) -> Result<Value, Rejection> {
-    let store = ObjectStore::open(&objects).await?;
+    let store = objects.store_of(&owner, &order.input_file_id).await?;
+    store.refresh_all(Some(&owner.tenant)).await?;
     let _changing = store.lock_changes().await;
     store.find(&owner, files::PREFIX, &order.input_file_id)?;
+    store.check_unmoved(&order.input_file_id)?;
+    let siblings = if store.bucket.is_some() { objects.edge.responses.peers.siblings("").len() } else { 0 };
     let running = store.running();
-    if running.len() >= MAX_RUNNING.0
+    if running.len() >= MAX_RUNNING.0 * (1 + siblings)
         || running.iter().filter(|entry| entry.owner.tenant == owner.tenant).count() >= MAX_RUNNING.1
     {
         return Err(Rejection::new(
@@ -202,25 +220,21 @@ pub(super) async fn submit(
     let within_an_eighth = objects.config.tenant_bytes as u64 / 8 / MIN_ACCOUNTED_BYTES;
     store.prune_batches(&owner.tenant, within_an_eighth.try_into().unwrap_or(usize::MAX)).await?;
     let results =
-        [(); 2].map(|()| ResultFile { id: new_id(&objects.edge, files::PREFIX), lines: 0, bytes: 0 });
+        [(); 2].map(|()| ResultFile { id: new_id(&objects.edge, files::PREFIX), ..ResultFile::default() });
     let batch = BatchJob {
         order,
         api_key,
         attribution,
         history: BTreeMap::new(),
         total: 0,
+        runner: 0,
         errors: Vec::new(),
         progress: BatchProgress { results, ..BatchProgress::default() },
     };
-    let id = new_id(&objects.edge, PREFIX);
-    let json = store
-        .add(
-            store.entry(id.clone(), owner, RETENTION_S, StoredObject::Batch(Box::new(batch))),
-            &objects.config,
-            async { Ok(()) },
-        )
-        .await?;
-    runner::start(&objects, id);
+    let entry =
+        store.entry(new_id(&objects.edge, PREFIX), owner, RETENTION_S, StoredObject::Batch(Box::new(batch)));
+    let json = store.add(entry.clone(), &objects.config, leases::renew(store, &entry)).await?;
+    runner::start(&objects, &entry);
     Ok(json)
 }
 
@@ -230,12 +244,16 @@ pub(super) async fn cancel(
     owner: ObjectOwner,
     id: String,
 ) -> Result<Value, Rejection> {
-    let store = ObjectStore::open(&objects).await?;
-    store.find(&owner, PREFIX, &id)?;
+    let store = objects.store_of(&owner, &id).await?;
+    let entry = store.find(&owner, PREFIX, &id)?;
+    if entry.running().is_none() {
+        return Ok(entry.to_json());
+    }
+    leases::request_cancellation(store, &entry).await?;
     let cancel = |batch: &mut BatchJob| {
         if batch.status() < BatchStatus::Cancelling {
             batch.history.insert(BatchStatus::Cancelling, store.now());
         }
     };
-    Ok(store.update(&id, cancel).await?.to_json())
+    Ok(store.update(&id, None, &cancel).await.map_err(|error| store.explain(&id, error))?.to_json())
 }

@@ -1,25 +1,26 @@
 //! OpenAI's Files API, for batch inputs and results. Files are never sent to model servers.
 
-use std::io;
 use std::sync::Arc;
 
 use base::Code;
 use dialect::canon::ConversionError;
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use runtime::OpenMode;
+use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use wire::stored::ObjectOwner;
 
-use super::StoredObjects;
-use super::store::{ObjectStore, RETENTION_S, StoredEntry, StoredObject};
+use super::content::Content;
+use super::store::{ObjectStore, RETENTION_S, StoredEntry, StoredObject, not_found};
+use super::{StoredObjects, locate};
 use crate::identity::Caller;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::upload::MultipartForm;
-use crate::pipeline::upload::temp_file::{CHUNK_BYTES, StoredBytes};
+use crate::pipeline::upload::temp_file::CHUNK_BYTES;
 use crate::rejection::Rejection;
 
 pub(super) const PREFIX: &str = "file-";
+
+pub(super) const RESULT_PURPOSE: &str = "batch_output";
 
 /// Metadata of a batch input or result file, without its content.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -58,24 +59,18 @@ pub(crate) async fn upload(
     let part = form.file("file")?;
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
     let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size() };
-    let (mut chunks, owner, own) =
-        (form.stored.read(part.range.clone(), CHUNK_BYTES), caller.owner(), Arc::clone(objects));
+    let (source, range) = (form.stored.clone(), part.range.clone());
+    let (owner, own) = (caller.owner(), Arc::clone(objects));
     let storing = async move {
-        let (store, id) = (ObjectStore::open(&own).await?, super::new_id(&own.edge, PREFIX));
-        let copying = async {
-            let (data, mut at) =
-                (own.edge.host.disk().open(&store.data_path(&id), OpenMode::Create).await?, 0);
-            while let Some(chunk) = chunks.try_next().await? {
-                data.write_at(at, chunk).await?;
-                at += CHUNK_BYTES as u64;
-            }
-            data.sync_data().await
-        };
-        store
-            .add(store.entry(id.clone(), owner, retention_s, StoredObject::File(file)), &own.config, copying)
-            .await
+        ObjectStore::open(&own).await?;
+        let store = own.primary();
+        store.refresh_all(Some(&owner.tenant)).await?;
+        let entry =
+            store.entry(locate::new_id(&own.edge, PREFIX), owner, retention_s, StoredObject::File(file));
+        let content = Content::of_file(&entry).ok_or_else(|| not_found(PREFIX))?;
+        store.add(entry, &own.config, store.write(&content, &source, range)).await
     };
-    super::run_to_completion(&objects.edge, storing).await
+    super::run_to_completion(&objects.edge, Box::pin(storing)).await
 }
 
 /// A file's retention in seconds: the `given` value if it is valid, else the default.
@@ -91,27 +86,19 @@ pub(super) async fn content(
     owner: &ObjectOwner,
     id: &str,
 ) -> Result<ResponseBody, Rejection> {
-    let (data, size) = open(objects, &ObjectStore::open(objects).await?.find(owner, PREFIX, id)?.id).await?;
-    let mut chunks = data.read(0..size, CHUNK_BYTES);
+    let store = objects.store_of(owner, id).await?;
+    let content = Content::of_file(&store.find(owner, PREFIX, id)?).ok_or_else(|| not_found(PREFIX))?;
+    let mut chunks = store.read(content).await.map_err(|error| store.explain(id, error))?;
     Ok(ResponseBody::streaming(&objects.edge.node.stall_monitor, |sender| async move {
         while let Some(chunk) = chunks.next().await {
             let Ok(chunk) = chunk else { return BodyEnd::Aborted };
-            sender.send(chunk).await;
+            // Small pieces show that a slow client is still reading.
+            for piece in chunk.chunks(CHUNK_BYTES) {
+                sender.send(chunk.slice_ref(piece)).await;
+            }
         }
         BodyEnd::Complete
     }))
-}
-
-/// Opens a file's data and returns it with its recorded size.
-pub(super) async fn open(objects: &StoredObjects, id: &str) -> io::Result<(StoredBytes, u64)> {
-    let store = &objects.store;
-    let Some(StoredEntry { object: StoredObject::File(file), .. }) = store.get(id) else {
-        return Err(io::ErrorKind::NotFound.into());
-    };
-    Ok((
-        StoredBytes::of(objects.edge.host.disk().open(&store.data_path(id), OpenMode::Read).await?),
-        file.bytes,
-    ))
 }
 
 pub(super) async fn delete(
@@ -119,15 +106,17 @@ pub(super) async fn delete(
     owner: ObjectOwner,
     id: String,
 ) -> Result<Value, Rejection> {
-    let store = ObjectStore::open(&objects).await?;
+    let store = objects.store_of(&owner, &id).await?;
+    store.refresh_all(Some(&owner.tenant)).await?;
     let _changing = store.lock_changes().await;
     store.find(&owner, PREFIX, &id)?;
+    store.check_unmoved(&id)?;
     if store.is_in_use(&id) {
         return Err(Rejection::new(
             Code::InvalidRequest,
             "A batch is using this file. Cancel the batch, or wait until it finishes.",
         ));
     }
-    store.remove(&id).await?;
+    store.remove(&owner.tenant, &id).await?;
     Ok(json!({"id": id, "object": "file", "deleted": true}))
 }

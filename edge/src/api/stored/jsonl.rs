@@ -10,8 +10,8 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::content::ContentReader;
 use crate::pipeline::upload::json_text::BYTE_ORDER_MARK;
-use crate::pipeline::upload::temp_file::StoredBytes;
 
 /// Calls per batch, as in OpenAI's API.
 const MAX_CALLS: usize = 50_000;
@@ -22,7 +22,7 @@ const MAX_REPORTED_ERRORS: usize = 20;
 
 /// The stored JSONL file that holds a batch's requests.
 pub(super) struct BatchInput {
-    pub(super) data: StoredBytes,
+    pub(super) data: ContentReader,
     pub(super) size: u64,
 }
 
