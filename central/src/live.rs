@@ -145,6 +145,7 @@ impl LiveView {
         let listening = now.since(*self.listening_since.lock());
         let reports = self.regions.reports.lock().clone();
         MeshSnapshot {
+            usage_failure: self.status.consensus.read(|state| state.usage_store().failure.clone()),
             now,
             at,
             mesh: identity.mesh,

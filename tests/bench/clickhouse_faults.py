@@ -3,11 +3,13 @@
 faults      under load, kills a node between its insert and its commit, then the leader, and stops the server
 migration   moves a history as a user who may not create tables, and kills the leader on the way
 replicated  uses three replicas, each central node another, and loses one
+restore     loses all of central, and restores a backup that is older than the tables
 """
 
 import argparse
 import itertools
 import json
+import shutil
 import subprocess
 import threading
 import time
@@ -134,7 +136,7 @@ def faults(mesh: Mesh, options: argparse.Namespace) -> None:
         with mesh.load():
             mesh.serve(20)
             mesh.follow_cursor()
-            use_clickhouse(mesh.cluster, lambda node: proxies[node.name].url)
+            use_clickhouse(mesh.cluster, lambda node: proxies[node.name].url, more="export = true")
             wait_until_in_use(mesh.cluster)
             for table in ("inbox", "totals", "store"):
                 killed = mesh.kill_after_insert(proxies, table)
@@ -149,6 +151,9 @@ def faults(mesh: Mesh, options: argparse.Namespace) -> None:
             wait_until_in_use(mesh.cluster)
             mesh.serve(50)
         mesh.check_reports(f"after an outage of {options.outage} s")
+        requests = str(sum(map(len, mesh.upstream.work.values())))
+        exported = "SELECT count() FROM portolan_receipts_once WHERE notEmpty(tags)"
+        wait_for(f"{requests} rows of the export", lambda: server.sql(exported) == requests, 90, 1)
 
 
 def outage(mesh: Mesh, seconds: int) -> None:
@@ -221,13 +226,37 @@ def replicated(mesh: Mesh, _options: argparse.Namespace) -> None:
         mesh.verdicts.check("receipts bypassed the log, to each replica", min(staged) > 0, staged)
 
 
+def restore(mesh: Mesh, options: argparse.Namespace) -> None:
+    """The restored log uses positions again that the tables already have."""
+    cluster, file = mesh.cluster, str(mesh.cluster.home / "backup")
+    with ClickHouse(options.engine) as server:
+        use_clickhouse(cluster, lambda _node: server.url)
+        wait_until_in_use(cluster)
+        with mesh.load():
+            mesh.serve(30)
+            cluster.operate("backup", file)
+            mesh.serve(60)
+        mesh.check_reports("before the loss of central")
+        # As a day later: the backup refers to rows that have left the inbox.
+        server.sql("TRUNCATE TABLE portolan_receipts_inbox")
+        for node in mesh.centrals:
+            cluster.stop(node)
+            shutil.rmtree(cluster.data / "data" / node.name)
+        subprocess.check_output([cluster.binary, "restore", file, "--config", mesh.centrals[0].config])
+        restart(cluster, mesh.centrals[0])
+        wait_for("the edges", lambda: not cluster.query("status")["awaited_edges"], poll_s=1)
+        with mesh.load():
+            mesh.serve(40)
+        mesh.check_reports("after the restore")
+
+
 def main() -> None:
     """Runs one case."""
-    cases = {case.__name__: case for case in (faults, migration, replicated)}
+    cases = {case.__name__: case for case in (faults, migration, replicated, restore)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("portolan", help="the executable")
     parser.add_argument("case", choices=cases)
-    parser.add_argument("--engine", choices=ENGINES, default="debian", help="the server of `faults`")
+    parser.add_argument("--engine", choices=ENGINES, default="debian", help="the server of `faults` and `restore`")
     parser.add_argument("--outage", type=int, default=300, help="seconds for which `faults` stops it")
     parser.add_argument("--history", type=int, default=12_000, help="requests before `migration`")
     options, verdicts = parser.parse_args(), Verdicts()

@@ -296,6 +296,8 @@ pub enum AttentionKind {
     FilesNotApplied,
     /// The responding node, which leads, cannot read credentials from Vault.
     VaultFailing,
+    /// The leader cannot write usage to ClickHouse.
+    UsageNotPublished,
     /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
     Replica,
     /// A central node's usage store takes no receipts, or receipts are lost. The subject is that node.

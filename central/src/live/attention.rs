@@ -92,6 +92,12 @@ fn configuration(mesh: &MeshSnapshot) -> impl Iterator<Item = AttentionItem> {
             "Credentials cannot be read from Vault, so their last versions stay in use.",
             "Check Vault, and the [vault] settings of central.",
         ),
+        (
+            AttentionKind::UsageNotPublished,
+            &mesh.usage_failure,
+            "Usage cannot be written to ClickHouse, so receipts wait.",
+            "Check ClickHouse, and the [usage.clickhouse] settings of central.",
+        ),
     ];
     problems.into_iter().filter_map(|(kind, detail, message, fix)| {
         let detail = Some(detail.clone()?);

@@ -20,6 +20,8 @@ const FIRST_REPORT_GRACE: Duration = Duration::from_secs(5);
 /// The state of the mesh as this node sees it.
 #[derive(Debug)]
 pub(super) struct MeshSnapshot {
+    /// Why the leader cannot write usage to ClickHouse.
+    pub(super) usage_failure: Option<String>,
     pub(super) now: Mono,
     pub(super) at: WallMs,
     pub(super) mesh: Name,

@@ -292,6 +292,7 @@ fn silent_mesh() -> MeshSnapshot {
         (name(edge), RunningEdge { region: name(region), registered: WallMs::default() })
     };
     MeshSnapshot {
+        usage_failure: None,
         now: Mono::ZERO,
         at: WallMs::from_millis(1_000_000),
         mesh: name("test"),

@@ -9,6 +9,7 @@ function target({ kind, subject }) {
   if (kind === "budget") return { label: "Open the budget", href: href(["budgets", subject]) };
   if (kind === "key_suspended") return { label: "Open the provider", href: siteHref(`provider:${subject}`) };
   if (kind === "edge_lagging" || kind === "files_not_applied") return { label: "Open changes", href: href("changes") };
+  if (kind === "usage_not_published") return { label: "Open spend", href: href("spend") };
   if (kind === "vault_failing") return { label: "Open models", href: href("models") };
   if (["region_down", "link_cut", "latch", "replica"].includes(kind)) return { label: `Open ${subject}`, href: href(["regions", subject]) };
   return { label: "Open regions", href: href("regions") };
