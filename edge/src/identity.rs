@@ -199,7 +199,13 @@ impl Caller {
     /// The owner of the objects that the caller stores and may use, in every API.
     pub(crate) fn owner(&self) -> ObjectOwner {
         let user = self.external.and_then(|external| Some((external.subject, external.user?)));
-        ObjectOwner { tenant: self.principal.tenant_id.clone(), app: self.principal.app.clone(), user }
+        let id = (self.principal.tenant.clone(), self.principal.app.clone());
+        let later =
+            self.snapshot.catalog().apps.get(&id).filter(|app| app.generation.0 != 0).and_then(|app| {
+                let digest = blake3::hash(format!("{}@{}", app.name, app.generation.0).as_bytes());
+                digest.to_hex().get(..32)?.parse().ok()
+            });
+        ObjectOwner { tenant: self.principal.tenant_id.clone(), app: later.unwrap_or(id.1), user }
     }
 
     /// Whether a token names the end user, who then owns objects apart from the app's other users.

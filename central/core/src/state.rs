@@ -78,6 +78,7 @@ pub struct ReplicatedState {
     used_names: Since<3, crate::tenants::UsedNames>,
     /// The log clock at the last step of compaction.
     compacted: Since<3, Option<LogMs>>,
+    deleted_apps: Since<3, crate::tenants::apps::DeletedApps>,
 }
 
 /// The assigned budget IDs. A removed budget that is added again with the same identity gets its old ID, and with it

@@ -3,6 +3,8 @@
 //! A generation is fixed when the predecessor is deleted, and not when the tenant is created. So a tenant that a restored
 //! backup lacks gets its id, and its content at the edges, back when its files are applied again.
 
+pub(crate) mod apps;
+
 use std::sync::Arc;
 
 use base::{Revision, SharedMap, TenantId, TenantName, WallMs};
@@ -44,6 +46,7 @@ impl UsedNames {
     /// # Errors
     /// If another tenant has one of the names now, because the earlier one's keys would then reach its content.
     pub(crate) fn restore(&self, old: &mut Catalog, current: &Catalog) -> Result<Vec<TenantId>, String> {
+        apps::carry_over(old, current);
         let mut returning = Vec::new();
         for id in old.tenants_missing_in(current) {
             if current.tenants.contains_key(&id.name) {
@@ -75,8 +78,9 @@ impl UsedNames {
     }
 }
 
-/// Gives `next` the generations of the tenants that are in `current`, because files do not know them.
+/// Gives `next` the generations of the tenants and apps that are in `current`, because files do not know them.
 pub(crate) fn carry_over(next: &mut Catalog, current: &Catalog) {
+    apps::carry_over(next, current);
     for id in current.tenants_missing_in(next) {
         set_generation(next, &id.name, id.generation);
     }

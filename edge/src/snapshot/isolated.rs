@@ -134,6 +134,7 @@ fn own_caller() -> [CatalogObject; 3] {
             name: name.clone(),
             limits,
             policy: Since::default(),
+            generation: Since(0),
         }),
         CatalogObject::Key(Key {
             name: name.clone(),

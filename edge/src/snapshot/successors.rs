@@ -60,6 +60,7 @@ fn base() -> Catalog {
             name: "a".parse().unwrap(),
             limits: Limits::default(),
             policy: base::Since::default(),
+            generation: base::Since(0),
         };
         catalog.apply(tenant(name, 1));
         catalog.apply(Change::Put(CatalogObject::App(app)));

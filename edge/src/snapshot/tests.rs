@@ -86,7 +86,13 @@ fn catalog() -> Catalog {
     let limits = Limits::default();
     catalog.apps.insert(
         (tenant.clone(), app.clone()),
-        App { tenant: tenant.clone(), name: app.clone(), limits, policy: base::Since::default() },
+        App {
+            tenant: tenant.clone(),
+            name: app.clone(),
+            limits,
+            policy: base::Since::default(),
+            generation: base::Since(0),
+        },
     );
     catalog.keys.insert(
         key.clone(),

@@ -424,6 +424,20 @@ async fn a_response_belongs_to_its_app_at_every_edge_unless_it_is_from_before_le
     }
 }
 
+#[tokio::test]
+async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
+    let mesh = Mesh { level: 3, ..Mesh::start().await };
+    let (edge, mut catalog) = (mesh.edge("here", "", |_| {}).await, mesh.catalog(""));
+    let earlier = respond(&edge.caller(), json!({"input": "one"})).await.json();
+    let id: (base::TenantName, base::Name) = ("acme".parse().unwrap(), "web".parse().unwrap());
+    catalog.apps.get_mut(&id).unwrap().generation.0 = 7;
+    edge.install(2, catalog).await;
+    let own = respond(&edge.caller(), json!({"input": "one"})).await.json();
+    for (response, status) in [(earlier, 404), (own, 200)] {
+        assert_eq!(send(&edge.caller(), Method::GET, &path(&response)).await.status, status);
+    }
+}
+
 /// A mesh whose models are all served by one scripted server.
 struct Mesh {
     authority: IssuedCertificate,

@@ -127,6 +127,9 @@ pub struct App {
     /// Labels and routing settings. They take precedence over the tenant's.
     #[serde(default)]
     pub policy: base::Since<2, Option<Arc<policy::CallerPolicy>>>,
+    /// Tells it from earlier apps of its name, as [`base::TenantId::generation`] does. Central assigns it.
+    #[serde(default)]
+    pub generation: base::Since<3, u64>,
 }
 
 /// An API key (virtual key). Only the hash of its secret is stored.

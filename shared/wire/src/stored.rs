@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectOwner {
     pub tenant: TenantId,
+    /// The app's name, or a digest of its name and generation if it had a predecessor.
     pub app: Name,
     /// The hashes of the subject and of the end user, if a token named the end user.
     #[serde(default)]

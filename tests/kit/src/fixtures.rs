@@ -42,8 +42,13 @@ pub fn catalog() -> Catalog {
             policy: base::Since::default(),
         },
     );
-    let app =
-        App { tenant: tenant.clone(), name: "web".parse().unwrap(), limits, policy: base::Since::default() };
+    let app = App {
+        tenant: tenant.clone(),
+        name: "web".parse().unwrap(),
+        limits,
+        policy: base::Since::default(),
+        generation: base::Since(0),
+    };
     catalog.apps.insert((tenant.clone(), app.name.clone()), app);
     for (name, secret, revoked) in [("k1", "sk-test", false), ("k2", "sk-revoked", true)] {
         let name: Name = name.parse().unwrap();

@@ -54,6 +54,7 @@ impl ReplicatedState {
         }
         next.keep_placed(&self.catalog);
         self.used_names.assign(&mut next, &self.catalog);
+        self.deleted_apps.assign(&mut next, &self.catalog);
         crate::cache_purge::carry_over(&mut next, &self.catalog);
         crate::tool_approvals::carry_over(&mut next, &self.catalog);
         rollouts::catalog::carry_over(&mut next, &self.catalog, |_all| true);

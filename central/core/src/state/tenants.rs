@@ -43,6 +43,7 @@ impl ReplicatedState {
         if self.level() < TenantId::LEVEL {
             return;
         }
+        self.deleted_apps.record(old, &self.catalog, now.at);
         let created = self.catalog.tenants_missing_in(old);
         if !created.is_empty() {
             // A token's creation may have been committed just after its tenant's deletion.

@@ -46,6 +46,7 @@ pub(crate) fn add_owners(next: &mut Catalog, current: &Catalog, implied: &BTreeS
                     name: name.clone(),
                     limits: Limits::default(),
                     policy: base::Since::default(),
+                    generation: base::Since(0),
                 };
                 (CatalogObject::App(app), !with_apps.contains(tenant))
             }

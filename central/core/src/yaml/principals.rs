@@ -118,6 +118,7 @@ section! {
     /// Rate and concurrency limits for all its keys together.
     limits: nested_or_default(Limits, limits);
     policy: flatten(Option<Arc<CallerPolicy>>, callers::read_optional(fields));
+    generation: computed(Some(0));
 }
 
 fn fallback(value: &SettingValue) -> Result<IdempotencyFallback, String> {

@@ -119,6 +119,7 @@ fn base_objects() -> Vec<Change> {
         name: "chat".parse().unwrap(),
         limits: Limits::default(),
         policy: base::Since::default(),
+        generation: base::Since(0),
     };
     vec![Change::Put(tenant("acme")), Change::Put(CatalogObject::App(app)), Change::Put(key(false))]
 }

@@ -692,6 +692,7 @@ fn all_objects() -> Vec<CatalogObject> {
             name: "chat".parse().unwrap(),
             limits: Limits { concurrency: Some(2), ..Limits::default() },
             policy: base::Since::default(),
+            generation: base::Since(0),
         }),
         CatalogObject::Key(Key {
             name: "k1".parse().unwrap(),

@@ -97,7 +97,13 @@ fn a_deleted_object_is_compared_with_its_last_version() {
 fn a_key_whose_name_passed_to_another_tenant_comes_back_revoked() {
     let mut log = log();
     let (owner, name) = ("beta".parse().unwrap(), "chat".parse().unwrap());
-    let app = App { tenant: owner, name, limits: Limits::default(), policy: base::Since::default() };
+    let app = App {
+        tenant: owner,
+        name,
+        limits: Limits::default(),
+        policy: base::Since::default(),
+        generation: base::Since(0),
+    };
     log.change(vec![Change::Put(tenant("beta")), Change::Put(CatalogObject::App(app)), put_key(8, "beta")]);
     roll_back(&mut log, 1);
     let key = &log.state.catalog().keys["k"];

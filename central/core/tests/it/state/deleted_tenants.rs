@@ -36,6 +36,27 @@ fn a_later_tenant_has_its_own_id_budgets_and_history_and_none_of_the_tokens() {
 }
 
 #[test]
+fn a_later_app_has_its_own_generation_from_level_3_and_a_rollback_restores_the_earlier() {
+    let of_app = |log: &Log| log.state.catalog().apps.values().next().unwrap().generation.0;
+    for level in [2, 3] {
+        let mut log = started(level);
+        apply(&mut log, "tenants: [{name: other}, {name: acme}]");
+        apply(&mut log, WITH);
+        let later = of_app(&log);
+        assert_eq!(later != 0, level == 3);
+
+        assert_eq!(crate::files::resolved(log.state.catalog(), WITH, true).changes, []);
+        apply(&mut log, &WITH.replace("name: web}", "name: web, limits: {concurrency: 2}}"));
+        assert_eq!(of_app(&log), later);
+        assert_eq!(roll_back(&mut log, 1), CommandReply::Changed(Epoch(5)));
+        assert_eq!(of_app(&log), later, "the present app keeps its objects");
+        apply(&mut log, "tenants: [{name: other}, {name: acme}]");
+        assert_eq!(roll_back(&mut log, 1), CommandReply::Changed(Epoch(7)));
+        assert_eq!(of_app(&log), 0);
+    }
+}
+
+#[test]
 fn files_edits_and_rollbacks_keep_the_id_of_a_present_tenant() {
     let mut log = started(3);
     apply(&mut log, WITHOUT);

@@ -37,7 +37,13 @@ fn app_id(number: u32) -> ObjectId {
 fn put_app(number: u32, streams: u32) -> Vec<Change> {
     let (tenant, name) = ("acme".parse().unwrap(), format!("a{number}").parse().unwrap());
     let limits = Limits { streams: Some(streams), ..Limits::default() };
-    vec![Change::Put(CatalogObject::App(App { tenant, name, limits, policy: base::Since::default() }))]
+    vec![Change::Put(CatalogObject::App(App {
+        tenant,
+        name,
+        limits,
+        policy: base::Since::default(),
+        generation: base::Since(0),
+    }))]
 }
 
 /// Each epoch creates an app, and deletes the one before.
