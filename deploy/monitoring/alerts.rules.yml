@@ -432,3 +432,13 @@ groups:
         annotations:
           summary: 'Some nodes cannot reach each other to share rate and concurrency limits'
           runbook: docs/operate/monitoring.md#portolanlimitspartitioned
+
+  - name: portolan.bucket
+    rules:
+      - alert: PortolanBucketFailing
+        expr: sum(rate(portolan_bucket_requests_total{result="failed"}[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Requests to a bucket keep failing, so files, batches and stored responses are unavailable'
+          runbook: docs/operate/monitoring.md#portolanbucketfailing

@@ -614,3 +614,17 @@ tests:
         expr: *firing
         exp_samples:
           - {labels: '{alertname="PortolanLimitsPartitioned"}', value: 1}
+
+  - name: a bucket that fails once, and later for good
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_bucket_requests_total{result="failed"}', values: 0x3 1x10 11+10x15}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanBucketFailing"}', value: 1}

@@ -66,6 +66,8 @@ pub(crate) struct RegionSteering {
     pub(crate) fleet: Lock<Option<Fleet>>,
     /// The replicas that this edge found in DNS, and the lookups that fail, for the report to central.
     pub(crate) discovered: Lock<(Vec<DiscoveredReplicas>, Vec<wire::regions::ReplicaProblem>)>,
+    /// The result of the last probe of the bucket, for the report to central.
+    pub(crate) bucket: Lock<Option<wire::stored::BucketStatus>>,
     /// Heartbeats of the servers that registered themselves, for the report to central.
     pub(crate) registrations: registrations::Registrations,
     /// Ended requests, for the report to central.
@@ -95,6 +97,7 @@ impl RegionSteering {
             digest: watch::Sender::default(),
             fleet: Lock::default(),
             discovered: Lock::default(),
+            bucket: Lock::default(),
             registrations: registrations::Registrations::default(),
             traffic: traffic::TrafficCounter::default(),
             metrics,

@@ -140,6 +140,7 @@ test_templates() {
     local all=edge.autoscaling.enabled=true,edge.tls.acme=api,ipv6=true,edge.service.type=LoadBalancer,placement.enabled=true
     all+=',placement.nodes[0].name=a,placement.nodes[0].gpus=8,edge.meshServices.enabled=true,edge.meshServices.domain=mesh.test'
     all+=,central.clickhouse.url=https://rows.test,central.clickhouse.passwordSecret=rows,central.clickhouse.caSecret=rows-ca
+    all+=,edge.bucket.name=objects,edge.bucket.endpoint=https://s3.test,edge.bucket.credentialSecret=s3
     check "the chart lints" helm lint --strict "$chart"
     check "the chart lints with all options" helm lint --strict "$chart" --set "$all,podMonitor.enabled=true"
     helm template all "$chart" -n eu --set "$all" >all.yaml
@@ -153,6 +154,7 @@ edge.drainSeconds=0 /edge/drainSeconds
 region=eu members[0].address: is required
 edge.tls.acme=a,edge.tls.secretName=b exclude each other
 edge.meshServices.enabled=true edge.meshServices.domain: is required
+edge.bucket.name=objects edge.bucket.region: is required
 placement.enabled=true placement.nodes: is required
 CASES
     check "the pod standard is enforced" fails_with 'violates PodSecurity' kubectl -n eu run root --image none --dry-run=server

@@ -300,6 +300,8 @@ pub enum AttentionKind {
     Replica,
     /// A central node's usage store takes no receipts, or receipts are lost. The subject is that node.
     Storage,
+    /// An edge cannot use its region's bucket. The subject is the region.
+    Bucket,
 }
 
 /// A problem that needs an operator.

@@ -9,6 +9,7 @@ use scheduler::placement::PlacementCost;
 use serde::{Deserialize, Serialize};
 use wire::catalog::Residency;
 use wire::regions::{Fleet, Latch, ReplicaOutage, ReplicaProblem, SiteName, SiteStatus};
+use wire::stored::BucketStatus;
 
 /// Response to `GET /v1/regions`, based on the reports that the responding node received in the last 3 s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -55,6 +56,9 @@ pub struct SiteRow {
     /// The replicas that the site's edges have found in DNS.
     #[serde(default)]
     pub discovered: BTreeSet<DiscoveredRow>,
+    /// The bucket of each of the site's edges that has one.
+    #[serde(default)]
+    pub buckets: BTreeMap<Name, BucketStatus>,
 }
 
 /// The servers of a replica with `discover`. Edges that disagree have a row each.

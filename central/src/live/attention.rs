@@ -158,6 +158,14 @@ fn replicas(mesh: &MeshSnapshot) -> Vec<AttentionItem> {
             let message = format!("In {region}, {problem}");
             warning(AttentionKind::Replica, region, message, problem.kind.fix(), "regions")
         }));
+        let failure = mesh
+            .current_in(region)
+            .into_iter()
+            .find_map(|reports| reports.latest.bucket.0.as_ref()?.error.clone());
+        items.extend(failure.map(|error| {
+            let message = format!("In {region}, the bucket is unavailable: {error}");
+            warning(AttentionKind::Bucket, region, message, wire::stored::BucketStatus::FIX, "doctor")
+        }));
     }
     items
 }

@@ -131,6 +131,10 @@ impl MeshObservations {
             problems: wire::regions::ReplicaProblem::merge(
                 own.values().flat_map(|observed| observed.digest.problems.iter()),
             ),
+            buckets: own
+                .iter()
+                .filter_map(|(edge, observed)| Some(((*edge).clone(), *observed.digest.bucket.0.clone()?)))
+                .collect(),
             discovered: own
                 .values()
                 .flat_map(|observed| observed.digest.discovered.iter())

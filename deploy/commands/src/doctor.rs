@@ -1,6 +1,7 @@
 //! `portolan doctor`: checks a node's file, the directory of `portolan serve` or a running mesh, and gives the fix for
 //! each finding. It changes nothing.
 
+mod buckets;
 mod cluster;
 mod findings;
 mod machine;

@@ -89,11 +89,24 @@ edge:
   joinTokenSecret: portolan-join-token
   # Edges are named PREFIX-0, PREFIX-1 and so on. Defaults to edge-REGION.
   namePrefix: ""
-  # A stopping edge keeps serving, then finishes its requests, then settles with central.
+  # A stopping edge keeps serving, then finishes its requests, hands over its stored objects, and settles with central.
   lameDuckSeconds: 10
   drainSeconds: 120
   deregisterSeconds: 30
   maxUnavailable: 1
+  # An existing S3-compatible bucket in this region. With it, files, batches and stored responses survive a lost volume.
+  bucket:
+    name: ""
+    # Required for Amazon S3.
+    region: ""
+    # The URL of another store.
+    endpoint: ""
+    prefix: ""
+    # An existing Secret with the entry `credential`: ACCESS_KEY_ID:SECRET_ACCESS_KEY. Without it, edges use the
+    # variables in `env`, or at Amazon S3 the role of their service account.
+    credentialSecret: ""
+    # Further TOML for the table [bucket].
+    extraConfig: ""
   autoscaling:
     enabled: false
     minReplicas: 2

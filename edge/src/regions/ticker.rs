@@ -395,6 +395,7 @@ impl RegionTicker {
             coordinates: self.edge.coordinates.clone().into(),
             problems: problems.into(),
             discovered: discovered.into(),
+            bucket: self.regions.bucket.lock().clone().map(Box::new).into(),
         }
     }
 }

@@ -60,3 +60,18 @@ pub enum HandoverMessage {
     /// The sender will not run these batches again, so the receiver may.
     Commit,
 }
+
+/// An edge's view of its region's bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct BucketStatus {
+    /// The URL under which it keeps objects.
+    pub url: String,
+    /// Why it cannot use the bucket.
+    pub error: Option<String>,
+}
+
+impl BucketStatus {
+    /// What an operator can do about an error.
+    pub const FIX: &'static str =
+        "Check the store, and `[bucket]` in edge.toml. Its key must get, put, delete and list objects.";
+}

@@ -56,7 +56,9 @@ pub(super) async fn check(host: &Host, access: MeshAccess, is_local: bool, findi
         if let Ok(storage) = admin.get("/v1/storage").await {
             super::storage::check(&storage, findings);
         }
-        super::replicas::check(&admin.get("/v1/regions").await?, findings);
+        let regions = admin.get("/v1/regions").await?;
+        super::replicas::check(&regions, findings);
+        super::buckets::check(&regions, findings);
         if status.leader.is_some() {
             let CatalogResponse { catalog, .. } = admin.get("/v1/catalog").await?;
             upstreams(host, &catalog, is_local, findings).await;

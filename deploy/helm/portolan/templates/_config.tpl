@@ -64,6 +64,25 @@ public_port = {{ include "portolan.clientPort" $root }}
 [[ingress]]
 listen = "{{ $any }}:9100"
 metrics = true
+{{- with $edge.bucket }}
+{{- if or .name .region .endpoint .credentialSecret }}
+{{- if not (or .region .endpoint) }}
+{{- fail "edge.bucket.region: is required for Amazon S3; for another store, set edge.bucket.endpoint" }}
+{{- end }}
+
+[bucket]
+name = {{ required "edge.bucket.name: is required with the other settings of a bucket" .name | quote }}
+{{- range $field, $value := pick . "region" "endpoint" "prefix" }}
+{{- if $value }}
+{{ $field }} = {{ quote $value }}
+{{- end }}
+{{- end }}
+{{- if .credentialSecret }}
+credential_file = "/etc/portolan/bucket/credential"
+{{- end }}
+{{ .extraConfig }}
+{{- end }}
+{{- end }}
 {{- if eq (last .) "placement" }}
 {{- with $root.Values.placement }}
 

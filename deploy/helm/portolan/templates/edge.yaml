@@ -35,7 +35,8 @@ spec:
       {{- include "portolan.podMetadata" (append $role $config) | nindent 6 }}
     spec:
       {{- include "portolan.pod" $role | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add $edge.lameDuckSeconds $edge.drainSeconds $edge.deregisterSeconds 15 }}
+      # Includes 30 s for the handover of stored objects.
+      terminationGracePeriodSeconds: {{ add $edge.lameDuckSeconds $edge.drainSeconds $edge.deregisterSeconds 45 }}
       initContainers:
         # Does nothing if the volume already holds this edge's valid certificate.
         - name: join
@@ -80,6 +81,9 @@ spec:
             {{- if $edge.tls.secretName }}
             - {name: tls, mountPath: /etc/portolan/tls, readOnly: true}
             {{- end }}
+            {{- if ($edge.bucket).credentialSecret }}
+            - {name: bucket, mountPath: /etc/portolan/bucket, readOnly: true}
+            {{- end }}
             {{- with $edge.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -97,6 +101,12 @@ spec:
             optional: true
         {{- with $edge.tls.secretName }}
         - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+        {{- end }}
+        {{- with ($edge.bucket).credentialSecret }}
+        - name: bucket
           secret:
             secretName: {{ quote . }}
             defaultMode: 288 # 0440

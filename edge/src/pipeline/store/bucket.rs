@@ -19,10 +19,11 @@ use futures_util::future::try_join_all;
 use http::header::{CONTENT_LENGTH, DATE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{Request, Response};
 use jiff::Timestamp;
-use runtime::BoxFuture;
+use runtime::{BoxFuture, Lock};
 use rusty_s3::S3Action as _;
 use rusty_s3::actions::ListObjectsV2;
 use tokio::sync::{Notify, Semaphore};
+use wire::stored::BucketStatus;
 
 use crate::config::BucketConfig;
 use crate::pipeline::context::NodeContext;
@@ -187,19 +188,18 @@ impl Bucket {
         Ok(all)
     }
 
-    /// Probes the bucket at the start and after each failure.
-    pub(super) async fn watch(&self) {
+    /// Probes the bucket at the start and after each failure, and keeps `status` current.
+    pub(super) async fn watch(&self, status: &Lock<Option<BucketStatus>>) {
+        let url = format!("{}{}", self.config.location.0.base_url(), self.root);
+        *status.lock() = Some(BucketStatus { url: url.clone(), error: None });
         loop {
-            let result = self.probe().await;
-            let (was_down, bucket) =
-                (self.is_down.swap(result.is_err(), Ordering::Relaxed), self.config.location.0.base_url());
-            match &result {
-                Err(error) if !was_down => tracing::error!(%bucket, %error, "the bucket is unavailable"),
-                Ok(()) if was_down => tracing::info!(%bucket, "the bucket is available again"),
-                Ok(()) | Err(_) => {}
+            let error = self.probe().await.err().map(|error| error.to_string());
+            if self.is_down.swap(error.is_some(), Ordering::Relaxed) != error.is_some() {
+                log_change(&url, error.as_deref());
             }
+            *status.lock() = Some(BucketStatus { url: url.clone(), error });
             self.node.host.sleep(PROBE_INTERVAL).await;
-            if result.is_ok() {
+            if self.check().is_ok() {
                 self.failed.notified().await;
             }
         }
@@ -320,6 +320,13 @@ impl Bucket {
 
 pub(crate) fn unavailable(why: impl std::fmt::Display) -> io::Error {
     io::Error::new(BUCKET_UNAVAILABLE, why.to_string())
+}
+
+fn log_change(url: &str, error: Option<&str>) {
+    match error {
+        Some(error) => tracing::error!(url, error, "the bucket is unavailable"),
+        None => tracing::info!(url, "the bucket is available again"),
+    }
 }
 
 /// Adds a page's objects below `root` to `all`, and returns the token of the next page.

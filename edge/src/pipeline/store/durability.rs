@@ -162,8 +162,13 @@ impl ResponseStore {
                 }
             }
         };
-        let ((), (), (), ()) =
-            futures_util::future::join4(bucket.watch(), uploading, flushing, sweeping).await;
+        let ((), (), (), ()) = futures_util::future::join4(
+            bucket.watch(&self.peers.regions.bucket),
+            uploading,
+            flushing,
+            sweeping,
+        )
+        .await;
     }
 
     async fn sweep_bucket(&self, bucket: &Bucket, is_due: bool) -> io::Result<()> {

@@ -27,7 +27,7 @@ const MEMORY: Duration = Duration::from_secs(3_600);
 pub(crate) struct PeerEdges {
     node: Arc<NodeContext>,
     pub(super) links: PeerLinks,
-    regions: Arc<RegionSteering>,
+    pub(super) regions: Arc<RegionSteering>,
     silent: watch::Receiver<Arc<BTreeSet<Name>>>,
     last_heard: Lock<BTreeMap<Name, Mono>>,
 }

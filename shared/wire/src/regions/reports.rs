@@ -44,6 +44,8 @@ pub struct EdgeObservations {
     pub discovered: base::Since<3, Vec<DiscoveredReplicas>>,
     /// The listed nodes from which it receives nothing.
     pub silent_nodes: base::Since<3, BTreeSet<Name>>,
+    /// Its bucket, if it has one.
+    pub bucket: base::Since<3, Option<Box<crate::stored::BucketStatus>>>,
 }
 
 /// One edge's view of one pool.
