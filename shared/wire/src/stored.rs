@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ObjectOwner {
     pub tenant: TenantId,
+    /// The app's name, or a digest of its name and generation if it had a predecessor.
     pub app: Name,
     /// The hashes of the subject and of the end user, if a token named the end user.
     #[serde(default)]
@@ -58,4 +59,19 @@ pub enum HandoverMessage {
     Content(u64),
     /// The sender will not run these batches again, so the receiver may.
     Commit,
+}
+
+/// An edge's view of its region's bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct BucketStatus {
+    /// The URL under which it keeps objects.
+    pub url: String,
+    /// Why it cannot use the bucket.
+    pub error: Option<String>,
+}
+
+impl BucketStatus {
+    /// What an operator can do about an error.
+    pub const FIX: &'static str =
+        "Check the store, and `[bucket]` in edge.toml. Its key must get, put, delete and list objects.";
 }
