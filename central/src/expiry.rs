@@ -69,7 +69,7 @@ async fn expire(mesh: &StatusCollector, due: Vec<(Name, WallMs)>) {
         let command = IdentityCommand::Expire(Only((edge.clone(), registered)));
         match mesh.consensus.propose(Command::Identity(Only(command))).await {
             Ok(CommandReply::Done) => {
-                tracing::info!(%edge, "a silent edge has expired; its credit is reserved")
+                tracing::info!(%edge, "a silent edge has expired; its credit is reserved");
             }
             result => tracing::debug!(%edge, ?result, "failed to expire an edge"),
         }
