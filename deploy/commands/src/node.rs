@@ -81,10 +81,6 @@ fn load_edge(file: &Path) -> Result<(edge::config::Config, ResolvedPaths), CliEr
     Ok((config, resolved))
 }
 
-pub(crate) fn central_config(file: &Path) -> Result<central::config::CentralConfig, CliError> {
-    load_central(file).map(|(config, _paths)| config)
-}
-
 fn load_central(file: &Path) -> Result<(central::config::CentralConfig, ResolvedPaths), CliError> {
     let text = files::read(file)?;
     let mut config = central::config::CentralConfig::parse(&file.display().to_string(), &text)

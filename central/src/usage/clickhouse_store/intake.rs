@@ -171,7 +171,7 @@ impl ClickHouseStore {
 fn log_change(was_failing: bool, failure: Option<&str>) {
     match (was_failing, failure) {
         (false, Some(why)) => {
-            tracing::warn!(why, "cannot insert receipts into ClickHouse; they wait in the embedded store")
+            tracing::warn!(why, "cannot insert receipts into ClickHouse; they wait in the embedded store");
         }
         (true, None) => tracing::info!("ClickHouse takes receipts again"),
         _unchanged => {}
