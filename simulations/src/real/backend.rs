@@ -255,7 +255,7 @@ impl Backend for RealBackend {
     fn erase_data(&self, name: &str) {
         let Some(node) = self.nodes.get(name) else { return };
         let data = node.root.join(crate::deployment::configs::DATA.trim_start_matches('/'));
-        if let Err(error) = crate::files::make_empty(&data) {
+        if let Err(error) = files::make_empty(&data) {
             self.state.lock().ended.push(format!("{name}: {error}"));
         }
     }
