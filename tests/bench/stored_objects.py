@@ -1,0 +1,147 @@
+#!/usr/bin/env python3
+"""Files, batches and conversations while edges stop and die, first without a bucket and then with SeaweedFS.
+
+Usage: stored_objects.py PORTOLAN
+"""
+
+import json
+import random
+import signal
+import sys
+
+from harness import catalog
+from harness.cluster import Json, Node, Verdicts, request, wait_for
+from harness.fleet import Fleet
+from harness.model_server import ModelServer
+from harness.seaweedfs import SeaweedFS
+
+KEY, CHAT, LINES = catalog.secret(0), "/v1/chat/completions", 64
+MAX_IN_FLIGHT = 8
+"""The lines of one batch that an edge runs at once."""
+
+
+def fetch(edge: Node, path: str, body: Json | bytes | None = None, **headers: str) -> bytes:
+    status, answer = request(edge, KEY, path, body, **headers)
+    assert status == 200, f"{path} at {edge.name}: {status} {answer!r}"
+    return answer
+
+
+def upload(edge: Node, content: bytes) -> str:
+    part = b"--BOUNDARY\r\nContent-Disposition: form-data; name="
+    form = b"%bpurpose\r\n\r\nbatch\r\n%bfile; filename=f\r\n\r\n%b\r\n--BOUNDARY--\r\n" % (part, part, content)
+    return str(json.loads(fetch(edge, "/v1/files", form, content_type="multipart/form-data; boundary=BOUNDARY"))["id"])
+
+
+def respond(edge: Node, previous: str | None = None) -> str:
+    """One streamed turn. Returns its id."""
+    body = {"model": "m", "input": "Hello.", "stream": True, "previous_response_id": previous}
+    last = [line for line in fetch(edge, "/v1/responses", body).splitlines() if line.startswith(b"data: {")][-1]
+    return str(json.loads(last[6:])["response"]["id"])
+
+
+class Work:
+    """An empty and a large file, a running batch whose input has several parts, and a conversation."""
+
+    def __init__(self, name: str, edge: Node, server: ModelServer) -> None:
+        self.name, self.server, self.tags = name, server, [f"{name}-{number}" for number in range(LINES)]
+        self.files = {upload(edge, content): content for content in (b"", random.randbytes(5_000_000))}
+        lines = ({"custom_id": tag, "method": "POST", "url": CHAT, "body": catalog.chat("m", tag)} for tag in self.tags)
+        file = upload(edge, "\n".join(json.dumps(line) + " " * 40_000 for line in lines).encode())
+        first = respond(edge)
+        order = {"input_file_id": file, "endpoint": CHAT, "completion_window": "24h"}
+        self.batch = "/v1/batches/" + json.loads(fetch(edge, "/v1/batches", order))["id"]
+        wait_for("the batch to begin", lambda: self.tags[3] in server.work)
+        self.response = respond(edge, first)
+
+    def check(self, verdicts: Verdicts, edges: list[Node], interrupted: int = 0) -> None:
+        for edge in edges:
+            intact = [fetch(edge, f"/v1/files/{file}/content") == content for file, content in self.files.items()]
+            items = json.loads(fetch(edge, f"/v1/responses/{respond(edge, self.response)}/input_items"))["data"]
+            verdicts.check(
+                f"{self.name}: {edge.name} has the files and all turns", all(intact) and len(items) == 5, intact
+            )
+        edge = edges[0]
+        wait_for("the batch to end", lambda: json.loads(fetch(edge, self.batch))["status"] != "in_progress", 120, 0.5)
+        batch = json.loads(fetch(edge, self.batch))
+        files = [
+            fetch(edge, f"/v1/files/{batch[name]}/content")
+            for name in ("output_file_id", "error_file_id")
+            if batch[name]
+        ]
+        results = sorted(json.loads(line)["custom_id"] for line in b"".join(files).splitlines())
+        counts = batch["request_counts"]
+        verdicts.check(
+            f"{self.name}: each line has one result",
+            results == sorted(self.tags) and counts["failed"] <= interrupted,
+            counts,
+        )
+        repeated = [tag for tag in self.tags if len(self.server.work[tag]) > 1]
+        verdicts.check(f"{self.name}: no line reached the model twice", not repeated, repeated)
+
+
+def outage(fleet: Fleet, store: SeaweedFS, work: Work, verdicts: Verdicts) -> None:
+    edge = fleet.edges("eu")[0]
+    store.stop()
+    wait_for(
+        "doctor to report the bucket",
+        lambda: f"{edge.name} cannot use the bucket" in fleet.run("doctor").stdout,
+        poll_s=1,
+    )
+    stored = {"model": "m", "input": "Hello.", "store": True}
+    calls = [("/v1/files", None), (work.batch, None), ("/v1/responses", stored), (CHAT, catalog.chat("m", "plain"))]
+    statuses = [request(edge, KEY, path, body)[0] for path, body in calls]
+    verdicts.check("outage: only what needs the bucket gets 503", statuses == [503, 503, 503, 200], statuses)
+    work.response = respond(edge, respond(edge))
+    store.start()
+    wait_for(
+        "the edges to use the bucket",
+        lambda: all(request(one, KEY, "/v1/files")[0] == 200 for one in fleet.edges()),
+        poll_s=0.5,
+    )
+    work.check(verdicts, fleet.edges())
+
+
+def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts) -> None:
+    def content() -> list[str]:
+        return [key for key in store.keys("eu") + store.keys("us") if "tenant-0@" in key and "/tenants/" not in key]
+
+    before, file = len(content()), fleet.home / "other.yaml"
+    file.write_text("tenants: [{name: other}]")
+    fleet.operate("apply", "-f", str(file), "--prune")
+    wait_for("the tenant's erasure", lambda: not content(), poll_s=1)
+    verdicts.check("a deleted tenant's objects leave the buckets", before > 0, f"{before} objects")
+
+
+def main() -> None:
+    verdicts, server, size = Verdicts(), ModelServer(output_tokens=40, tokens_per_s=40), catalog.Size(1, 1, 1)
+    with Fleet(sys.argv[1]) as fleet, SeaweedFS(fleet.home / "s3") as store:
+        model = catalog.model("m", replicas=catalog.replicas(server.url, "eu", "us"))
+        fleet.apply({**catalog.tenants(size), **catalog.keys(size, range(1)), "models": [model]})
+        first, second, bucket = fleet.add_edge("eu"), fleet.add_edge("eu"), store.edge_table("eu")
+        handed_over = Work("handover", first, server)
+        fleet.end_edge(first, signal.SIGTERM)
+        handed_over.check(verdicts, [second])
+
+        work, third = Work("migration", second, server), fleet.add_edge("eu", bucket)
+        fleet.end_edge(second, signal.SIGTERM)
+        work.check(verdicts, [third])
+
+        fleet.add_edge("us", store.edge_table("us"))
+        for name, how, interrupted in [("kill", signal.SIGKILL, MAX_IN_FLIGHT), ("stop", signal.SIGTERM, 0)]:
+            old = fleet.edges("eu")[0]
+            fleet.add_edge("eu", bucket)
+            work = Work(name, old, server)
+            fleet.end_edge(old, how)
+            work.check(verdicts, fleet.edges(), interrupted)
+        handed_over.check(verdicts, fleet.edges())
+
+        outage(fleet, store, Work("outage", fleet.edges("eu")[0], server), verdicts)
+        billed = sum(receipt["cost"] for receipt in fleet.receipts() if receipt["tenant"] == "tenant-0")
+        served = sum(one.cost() for works in server.work.values() for one in works)
+        verdicts.check("no more is billed than was served", 0 < billed <= served, f"{billed} of {served} nano-dollars")
+        erasure(fleet, store, verdicts)
+        verdicts.finish()
+
+
+if __name__ == "__main__":
+    main()
