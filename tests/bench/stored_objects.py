@@ -136,8 +136,8 @@ def main() -> None:
         handed_over.check(verdicts, fleet.edges())
 
         outage(fleet, store, Work("outage", fleet.edges("eu")[0], server), verdicts)
-        billed = sum(receipt["cost"] for receipt in fleet.receipts() if receipt["tenant"] == "tenant-0")
-        served = sum(one.cost() for works in server.work.values() for one in works)
+        billed = sum(receipt["cost"] for receipt in fleet.receipts() if receipt["values"]["tenant"] == "tenant-0")
+        served = sum(one.cost for works in server.work.values() for one in works)
         verdicts.check("no more is billed than was served", 0 < billed <= served, f"{billed} of {served} nano-dollars")
         erasure(fleet, store, verdicts)
         verdicts.finish()

@@ -22,7 +22,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Role, TenantId};
+use base::{Code, Role, TenantId};
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use runtime::{BoxFuture, Lock, StopHandle};
 use serde_json::Value;
@@ -55,7 +55,7 @@ pub(crate) struct StoredObjects {
     streams: ResumableStreams,
     /// The ids of the batches that this process runs.
     running: Lock<BTreeSet<String>>,
-    /// Handovers from other edges and moves into the bucket that are in progress.
+    /// Other edges' handovers and changes, and moves into the bucket, that are in progress.
     transfers: WaitGroup,
     /// Signalled when the drain is over. Batches then abandon their open calls.
     drained: StopHandle,
@@ -165,7 +165,15 @@ pub(crate) async fn serve(
         return Ok(());
     }
     let request: StoredRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
-    let result = if objects.edge.snapshots.may_send(&request.api_key, &peer.region) {
+    let is_change = matches!(
+        request.operation,
+        StoredOperation::Submit(..) | StoredOperation::Cancel(_) | StoredOperation::Delete(_)
+    );
+    // The exit must not interrupt a change, which the other edge could then not repeat elsewhere.
+    let _awaited = is_change.then(|| objects.transfers.try_enter());
+    let result = if is_change && objects.drained.subscribe().is_requested() {
+        Err(Rejection::new(Code::Draining, "The node that has this object is stopping. Retry shortly."))
+    } else if objects.edge.snapshots.may_send(&request.api_key, &peer.region) {
         Box::pin(execute(objects, request)).await
     } else {
         Err(identity::AuthError::ResidencyDenied.into())

@@ -1,14 +1,16 @@
 //! Stored responses and the ownership of provider ids, with two tenants and two edges.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use edge::config::Config;
 use http::Method;
 use mesh::pki::{self, IssuedCertificate};
-use runtime::Host;
+use runtime::{Host, Lock};
 use serde_json::{Value, json};
-use test_kit::TestResponse;
+use test_kit::bucket::TestBucket;
+use test_kit::{TestResponse, TestServer};
 use wire::catalog::Catalog;
 use wire::responses::{StoreQuery, StoreRecord, StoreRequest};
 
@@ -436,6 +438,44 @@ async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
     for (response, status) in [(earlier, 404), (own, 200)] {
         assert_eq!(send(&edge.caller(), Method::GET, &path(&response)).await.status, status);
     }
+}
+
+#[tokio::test]
+async fn a_bucket_keeps_the_owners_of_provider_ids_and_no_response_of_a_tenant_that_leaves_the_region() {
+    let (mesh, host) = (Mesh { level: 3, ..Mesh::start().await }, Host::real());
+    let (bucket, dir) = (Arc::<Lock<TestBucket>>::default(), tempfile::tempdir().unwrap());
+    let (server, key) =
+        (TestServer::start(&host, TestBucket::handler(&bucket, &host)).await, dir.path().join("key"));
+    runtime::write_atomic(&**host.disk(), &key, "id:secret\r\n".into()).await.unwrap();
+    let file = format!(
+        "data = 'd'\ncentral = ['127.0.0.1:1']\nmesh = {{listen = '127.0.0.1:0', credentials = 'c'}}\n\
+         [[ingress]]\nlisten = '127.0.0.1:0'\n[bucket]\nname = 'b'\nendpoint = '{}'\ncredential_file = '{}'",
+        server.url(),
+        key.display()
+    );
+    let with_bucket = |config: &mut Config| config.bucket = Config::parse("edge.toml", &file).unwrap().bucket;
+    // Neither edge knows of the other.
+    let first = mesh.edge("here", "", with_bucket).await;
+    let second = mesh.edge("here/2", "provider_ids: [{ids: ['*']}]", with_bucket).await;
+    let response = respond(&first.caller(), json!({"input": "one"})).await.json();
+    assert_eq!(follow(&second.caller().with_key(OTHER), &response, "two").await.status, 400);
+    let by_item = json!({"input": [{"role": "user", "content": "two"}, {"id": response["output"][0]["id"]}]});
+    respond(&second.caller(), by_item).await;
+    assert_eq!(mesh.last_texts(), ["two", "hello"]);
+    assert_eq!(send(&second.caller(), Method::DELETE, &path(&response)).await.status, 200);
+    let responses = || bucket.lock().objects.keys().filter(|key| key.contains("/responses/")).count();
+    assert_eq!(responses(), 2, "the second response and its item remain");
+
+    mesh.server.does(Behaviour::Fail(200, SPOKEN));
+    let speak = json!({"model": "m", "modalities": ["text", "audio"], "messages": [{"role": "user", "content": "hi"}]});
+    first.caller().with_key(OTHER).chat(speak.to_string()).await;
+    let again = json!({"model": "m", "messages": [{"role": "assistant", "audio": {"id": "audio_1"}}]});
+    assert_eq!(second.caller().chat(again.to_string()).await.status, 400);
+    assert_eq!(second.caller().with_key(OTHER).chat(again.to_string()).await.status, 200);
+
+    second.install(2, mesh.catalog("residency: [there]")).await;
+    skip_to_next_sweep().await;
+    until(async || (responses() == 0).then_some(())).await;
 }
 
 /// A mesh whose models are all served by one scripted server.

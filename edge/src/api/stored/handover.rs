@@ -32,6 +32,8 @@ const LEVEL: u16 = 3;
 
 /// The interval of attempts during the drain.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
+/// The attempts after the drain.
+const FINAL_PASSES: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 const CONCURRENT_TRANSFERS: usize = 8;
@@ -82,8 +84,21 @@ async fn run(objects: Arc<StoredObjects>) {
     while !objects.running.lock().is_empty() {
         host.sleep(POLL_INTERVAL).await;
     }
-    join(Box::pin(give_objects(&objects)), Box::pin(give_records(&objects))).await;
+    for passes_left in (0..FINAL_PASSES).rev() {
+        join(Box::pin(give_objects(&objects)), Box::pin(give_records(&objects))).await;
+        if passes_left == 0 || !is_worth_repeating(&objects).await {
+            break;
+        }
+        host.sleep(PASS_INTERVAL).await;
+    }
     objects.edge.responses.flush_uses().await;
+}
+
+/// An edge that has just started may lack a link or a tenant for a moment.
+async fn is_worth_repeating(objects: &StoredObjects) -> bool {
+    let store = &objects.edge.responses;
+    let is_done = Transfer::candidates(objects).is_empty() && store.local_records(1).await.is_empty();
+    !is_done && objects.edge.host.formats().in_force() >= LEVEL && !store.peers.siblings("").is_empty()
 }
 
 /// The edges that accept a handover now.

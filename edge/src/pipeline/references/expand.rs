@@ -17,14 +17,11 @@ use wire::responses::{Confinement, StoreRecord, StoredTurn};
 use crate::identity::Caller;
 use crate::ingress::BodyError;
 use crate::pipeline::context::NodeContext;
-use crate::pipeline::store::ResponseStore;
 use crate::pipeline::store::lookup::{Lookup, LookupError};
+use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore};
 use crate::rejection::{BUCKET_UNAVAILABLE, Rejection};
 
 pub(super) const PREVIOUS: &str = "previous_response_id";
-
-/// Longer ids are not looked up or stored. OpenAI's have at most 64 bytes; some proxies' have several hundred.
-pub(super) const MAX_ID_BYTES: usize = 1_024;
 
 /// Most items that one request may give by id.
 const MAX_REFERENCES: usize = 8_192;

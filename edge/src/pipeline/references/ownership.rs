@@ -11,11 +11,10 @@ use dialect::ClientApi;
 use dialect::canon::ConversionError;
 use json::OutlinedJson;
 
-use super::expand::MAX_ID_BYTES;
 use crate::identity::Caller;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::store::lookup::{Lookup, LookupError};
-use crate::pipeline::store::{ResponseStore, remote};
+use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore, remote};
 use crate::rejection::Rejection;
 
 /// Most distinct ids in one request or response.
@@ -108,8 +107,9 @@ impl RequestIds {
         let is_local = |id: &String| store.get(&owner, id).is_some();
         if !caller.shares_providers() && !caller.is_end_user() {
             // The account is the tenant's own, so other edges are not asked about the many ids that none knows.
-            let foreign = self.named.keys().find(|id| !is_local(id) && store.contains(&owner.tenant, id));
-            return foreign.map_or(Ok(Vec::new()), |id| Err(self.refusal(store, id)));
+            let unknown: Vec<_> = self.named.keys().filter(|id| !is_local(id)).cloned().collect();
+            let foreign = Lookup::new(store, caller).foreign_nearby(unknown).await;
+            return foreign.map_or(Ok(Vec::new()), |id| Err(self.refusal(store, &id)));
         }
         if self.named.len() > MAX_IDS {
             return Err(ConversionError::new(

@@ -13,13 +13,13 @@ use memchr::memmem;
 use runtime::Lock;
 use wire::responses::{StoreRecord, StoredTurn};
 
-use super::expand::{self, Expansion, GATEWAY_MARK, MAX_ID_BYTES, PREVIOUS};
+use super::expand::{self, Expansion, GATEWAY_MARK, PREVIOUS};
 use super::ownership::{MAX_IDS, RequestIds};
 use crate::identity::Caller;
 use crate::ingress::event_stream::is_event_stream;
 use crate::ingress::{BodyEnd, ResponseBody, headers};
 use crate::pipeline::settle::CallHook;
-use crate::pipeline::store::{ResponseStore, sealed};
+use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore, sealed};
 use crate::rejection::HandlerResult;
 
 /// The events that carry the final response object.

@@ -6,11 +6,10 @@ use base::{Name, TenantName, WallMs};
 use wire::responses::StoreRecord;
 use wire::stored::ObjectOwner;
 
+use super::MAX_ID_BYTES;
+
 /// Beyond this many, the oldest deletion is forgotten.
 const MAX_DELETIONS: usize = 8_192;
-
-/// No stored response has a longer id.
-const MAX_ID_BYTES: usize = 1_024;
 
 /// Deletions by tenant and id.
 #[derive(Debug, Default)]

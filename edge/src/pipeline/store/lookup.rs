@@ -9,7 +9,7 @@ use wire::stored::ObjectOwner;
 
 use super::quota::LookupCharge;
 use super::remote::{self, Replies};
-use super::{ResponseStore, table};
+use super::{MAX_ID_BYTES, ResponseStore, table};
 use crate::identity::Caller;
 
 /// Most ids remembered as belonging to no one else.
@@ -154,13 +154,36 @@ impl<'a> Lookup<'a> {
                 return Ok(reply.matched);
             }
         }
-        let is_complete = replies.missed_by().is_empty();
-        let mut unowned = store.unowned.lock();
-        if unowned.len() + open.len() > MAX_UNOWNED_IDS {
+        if replies.missed_by().is_empty() {
+            self.remember_unowned(owner, open);
+        }
+        Ok(None)
+    }
+
+    /// One of `ids`, none of which this edge has for the caller, that it or its bucket knows as someone else's. An
+    /// unavailable bucket knows none.
+    pub(crate) async fn foreign_nearby(&self, mut ids: Vec<String>) -> Option<String> {
+        let (store, owner) = (self.store, &self.caller.owner());
+        if let Some(id) = ids.iter().find(|id| store.contains(&owner.tenant, id)) {
+            return Some(id.clone());
+        }
+        let shared = store.shared.as_ref()?;
+        ids.retain(|id| {
+            id.len() <= MAX_ID_BYTES && !store.unowned.lock().contains(&(owner.clone(), id.clone()))
+        });
+        let foreign = shared.foreign(owner, &ids).await.ok()?;
+        if foreign.is_none() {
+            self.remember_unowned(owner, ids);
+        }
+        foreign
+    }
+
+    fn remember_unowned(&self, owner: &ObjectOwner, ids: Vec<String>) {
+        let mut unowned = self.store.unowned.lock();
+        if unowned.len() + ids.len() > MAX_UNOWNED_IDS {
             unowned.clear();
         }
-        unowned.extend(open.into_iter().filter(|_id| is_complete).map(|id| (owner.clone(), id)));
-        Ok(None)
+        unowned.extend(ids.into_iter().map(|id| (owner.clone(), id)));
     }
 
     /// Deletes a response wherever it may have a copy. Edges that are away get the deletion when they return.
