@@ -201,7 +201,7 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
             StreamPurpose::Replay => drop(host.spawn("replay", serve_replay(edge, origin, sender, receiver))),
             StreamPurpose::Stored => server.spawn_stored(origin, sender, receiver),
             StreamPurpose::Handover(_) => {
-                stored::handover::accept(&server.objects, &origin, (sender, receiver))
+                stored::handover::accept(&server.objects, &origin, (sender, receiver));
             }
             StreamPurpose::Responses(_) => {
                 drop(host.spawn("responses", serve_store(edge, origin, sender, receiver)));

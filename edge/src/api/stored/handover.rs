@@ -140,7 +140,7 @@ async fn give_object(objects: &StoredObjects, id: &str, receivers: &[NodeAddr]) 
         match Box::pin(send_objects(objects, &mut transfer, &receiver)).await {
             Ok(()) => return remove_given(objects, &transfer).await,
             Err(error) => {
-                tracing::debug!(id, edge = %receiver.name, %error, "an edge did not take a stored object")
+                tracing::debug!(id, edge = %receiver.name, %error, "an edge did not take a stored object");
             }
         }
     }

@@ -296,7 +296,7 @@ impl ObjectStore {
                 .ok_or(io::ErrorKind::NotFound)?;
             match &mut entry.object {
                 StoredObject::Batch(batch) if runner.is_none_or(|runner| batch.is_run_by(runner)) => {
-                    change(batch)
+                    change(batch);
                 }
                 StoredObject::Batch(_) | StoredObject::File(_) => return Err(io::ErrorKind::NotFound.into()),
             }
