@@ -181,7 +181,7 @@ impl Consensus {
         state: ReplicatedState,
     ) -> Result<(Self, mpsc::Receiver<ApplyEvent>), ConsensusStartError> {
         let starting = Self::start_on_host(host.clone(), options, endpoint.clone(), state);
-        host.scope(starting).await
+        host.scope(Box::pin(starting)).await
     }
 
     async fn start_on_host(
