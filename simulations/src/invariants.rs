@@ -57,6 +57,7 @@ mod serving_model_price;
 mod session_budget;
 mod settlement_matches_records;
 mod shadow_isolation;
+mod shared_rates;
 mod single_outcome;
 mod standing_credit;
 mod steering_expectations;
@@ -130,6 +131,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("rested", provider_key_cooldown::judge),
     ("features", threshold_enforcement::judge),
     ("places", concurrency_limits::judge),
+    ("rates", shared_rates::judge),
     ("waited", queue_timeout::judge),
     ("goodput", goodput::judge),
     ("crowded", queue_capacity::judge),
