@@ -14,7 +14,7 @@ use crate::api::stored::{self, BatchRequest};
 use crate::identity::Caller;
 use crate::ingress::{self, PathError, RequestBody, headers};
 use crate::limits::LimitPermits;
-use crate::pipeline::upload::{MultipartForm, body, media_type};
+use crate::pipeline::upload::{MultipartForm, body, body_tags, media_type};
 use crate::rejection::{HandlerResult, Rejection};
 
 pub(super) async fn files(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
@@ -39,10 +39,14 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
     match (endpoint.head.method.as_str(), segments(endpoint).as_slice()) {
         ("POST", []) => {
             media_type::check_json_headers(&endpoint.head.headers)?;
-            headers::parse_attribution(&endpoint.head.headers)?;
-            let attribution = stored::submitter::describe(endpoint, &caller);
+            let mut tags = headers::parse_attribution(&endpoint.head.headers)?.tags;
+            let mut attribution = stored::submitter::describe(endpoint, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
-            let body = crate::pipeline::upload::json_text::without_mark(body);
+            let mut body = crate::pipeline::upload::json_text::without_mark(body);
+            if body_tags::read_json(dialect::ClientApi::Openai, &body, &mut tags)? {
+                body = body_tags::without_tags(&body);
+            }
+            attribution.extend(crate::ingress::tags::as_header(&tags));
             query(endpoint, &BatchRequest::read(&body)?.input_file_id, |_file| {
                 StoredOperation::Submit(body, attribution)
             })

@@ -21,16 +21,23 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<TextSet, &'static str>
     for name in HEADERS {
         for value in headers.get_all(name) {
             let text = str::from_utf8(value.as_bytes()).ok();
-            tags = text.and_then(|text| extended(&tags, text.split(','))).ok_or(name)?;
+            tags = text.and_then(|text| extended(&tags, [text])).ok_or(name)?;
         }
     }
     Ok(tags)
 }
 
-/// Adds tags without their surrounding whitespace. Returns `None` if the result exceeds a bound.
-pub(crate) fn extended<'a>(tags: &'a TextSet, more: impl Iterator<Item = &'a str>) -> Option<TextSet> {
+/// The name and value of a header with `tags`, if there are any.
+pub(crate) fn as_header(tags: &TextSet) -> Option<(String, Vec<u8>)> {
+    let [name, _alias] = HEADERS;
+    (!tags.is_empty()).then(|| (name.to_owned(), tags.to_vec().join(",").into_bytes()))
+}
+
+/// Adds the tags of comma-separated lists, trimmed. Returns `None` if the result exceeds a bound.
+pub(crate) fn extended<'a>(tags: &'a TextSet, more: impl IntoIterator<Item = &'a str>) -> Option<TextSet> {
     let mut all: Vec<&str> = tags.iter().collect();
-    for tag in more.map(str::trim).filter(|tag| !tag.is_empty()) {
+    for tag in more.into_iter().flat_map(|list| list.split(',')).map(str::trim).filter(|tag| !tag.is_empty())
+    {
         if !all.contains(&tag) {
             all.push(tag);
         }

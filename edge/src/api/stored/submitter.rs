@@ -23,7 +23,6 @@ pub(crate) fn describe(
     let is_read = |map, key: &str| caller.rules().reads_entry(map, key);
     let kept = head.headers.iter().filter(|(name, _value)| {
         [headers::USER, headers::SCENARIO].contains(&name.as_str())
-            || ingress::tags::HEADERS.contains(&name.as_str())
             || (**name != IDEMPOTENCY_KEY && is_read(MapVariable::Headers, name.as_str()))
     });
     let mut fields: Vec<_> =

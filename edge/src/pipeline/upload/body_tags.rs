@@ -26,7 +26,7 @@ pub(crate) fn read_json(api: ClientApi, body: &[u8], all: &mut TextSet) -> Resul
         let Some(holder) = object.get(name).and_then(RawObject::parse) else { continue };
         let Some(value) = holder.get(TAGS) else { continue };
         let more = match holder.string(TAGS) {
-            Some(text) => tags::extended(all, text.split(',')),
+            Some(text) => tags::extended(all, [text.as_str()]),
             None => strings(value).and_then(|list| tags::extended(all, list.iter().map(String::as_str))),
         };
         // A string is valid metadata at OpenAI, which the client may have meant for it alone.
