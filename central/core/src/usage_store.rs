@@ -23,7 +23,7 @@ const MAX_STAGED_RANGES: usize = 65_536;
 /// Maximum number of sums in a step: under 10 MB with the longest names.
 const MAX_KEY_TOTALS: usize = 16_384;
 
-/// Where a mesh keeps its usage. A mesh only moves down this list.
+/// Where a mesh keeps its usage. The last phase is final.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum StorePhase {
     /// In each member's SQLite file.
@@ -52,6 +52,8 @@ pub enum UsageStoreCommand {
     Pruned { upto: u64 },
     /// The leader began or ceased to fail.
     Failing(Option<String>),
+    /// An operator gives up a migration that has not ended.
+    Cancel,
 }
 
 impl From<UsageStoreCommand> for Command {

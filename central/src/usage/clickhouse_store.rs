@@ -40,6 +40,9 @@ const MAX_RESULT_BYTES: usize = 128 * 1024 * 1024;
 const MAX_READERS: usize = 8;
 /// How long a check of the tables is valid. A failed request ends that sooner.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The error of a replica that has yet to fetch the last insert, and how long a query waits for it.
+const REPLICA_BEHIND: &str = "Code: 289";
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's access to the tables.
 pub(crate) struct ClickHouseStore {
@@ -135,7 +138,16 @@ impl Tables<'_> {
     /// Runs a query whose columns are all strings or 64-bit integers.
     async fn select(&self, query: String) -> Result<RowReader, UsageError> {
         let body = (query + " FORMAT RowBinary").into_bytes();
-        Ok(RowReader::new(self.store.post(&self.features.read_settings(), body).await?))
+        let (settings, host) = (self.features.read_settings(), &self.store.host);
+        let deadline = host.now() + REPLICA_TIMEOUT;
+        loop {
+            match self.store.post(&settings, body.clone()).await {
+                Err(UsageError::ClickHouse(why)) if why.contains(REPLICA_BEHIND) && host.now() < deadline => {
+                    host.sleep(REPLICA_TIMEOUT / 10).await;
+                }
+                outcome => return outcome.map(RowReader::new),
+            }
+        }
     }
 
     async fn insert(&self, table: Table, rows: &[u8]) -> Result<(), UsageError> {

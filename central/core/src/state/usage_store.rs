@@ -1,7 +1,9 @@
 //! Applies the commands of [`crate::usage_store`].
 
 use super::{ApplyTime, ReplicatedState};
-use crate::usage_store::{PublishedStep, StagedBatch, StagedRange, UsageStoreCommand, UsageStoreState};
+use crate::usage_store::{
+    PublishedStep, StagedBatch, StagedRange, StorePhase, UsageStoreCommand, UsageStoreState,
+};
 use crate::{CommandReply, StateEffect};
 
 impl ReplicatedState {
@@ -23,6 +25,8 @@ impl ReplicatedState {
             UsageStoreCommand::Begin { history } => {
                 store.begin(self.era, now.stamp.revision, *history);
             }
+            UsageStoreCommand::Cancel if store.progress.phase == StorePhase::ClickHouse => {}
+            UsageStoreCommand::Cancel => *store = UsageStoreState::default(),
             UsageStoreCommand::Staged(batch) => self.apply_staged(now, batch, effects),
             UsageStoreCommand::Published(step) => self.apply_published(now, step),
             UsageStoreCommand::Failing(why) => store.failure.clone_from(why),

@@ -21,6 +21,10 @@ pub(super) fn routes(routes: &mut Routes) {
         .post("/v1/usage/store/migrate", migrate, Permission::Administer)
         .describe("migrate_usage_store", "Starts to move usage to ClickHouse, unless that has begun.")
         .status(StatusCode::CONFLICT);
+    routes
+        .delete("/v1/usage/store/migrate", cancel, Permission::Administer)
+        .describe("cancel_usage_migration", "Gives up a migration that has not ended; usage stays in SQLite.")
+        .status(StatusCode::CONFLICT);
 }
 
 async fn status(State(admin): SharedState) -> ApiResult<UsageStoreResponse> {
@@ -56,5 +60,29 @@ async fn migrate(State(admin): SharedState, Extension(by): ActorExtension) -> Ap
     let done = admin.consensus.propose(request.into()).await.map_err(AdminError::from);
     audit(&by, "migrate usage", "ClickHouse", &done);
     done?;
+    status(State(admin)).await
+}
+
+async fn cancel(State(admin): SharedState, Extension(by): ActorExtension) -> ApiResult<UsageStoreResponse> {
+    admin.consensus.read_index().await?;
+    match admin.consensus.read(|state| state.usage_store().progress.phase) {
+        StorePhase::Embedded => {}
+        StorePhase::ClickHouse => {
+            return Err(AdminError::conflict(
+                "the migration has ended, and only ClickHouse has the usage since then",
+            ));
+        }
+        _running if admin.usage.clickhouse().is_some() => {
+            return Err(AdminError::conflict(
+                "first remove `store` from [usage] of every central.toml, and restart the nodes",
+            ));
+        }
+        _running => {
+            let done =
+                admin.consensus.propose(UsageStoreCommand::Cancel.into()).await.map_err(AdminError::from);
+            audit(&by, "cancel the migration of usage", "ClickHouse", &done);
+            done?;
+        }
+    }
     status(State(admin)).await
 }

@@ -128,6 +128,8 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
         ..PublishedStep::default()
     }))
     .await;
+    node.propose(UsageStoreCommand::Cancel).await;
+    assert_eq!(node.progress().phase, StorePhase::ClickHouse);
     // A repetition, an overlap and a batch after a gap are ignored.
     for positions in [0..200, 0..200, 150..250, 210..300, 200..300] {
         let staged = StagedBatch::of(Era(0), &edge(), &node.batch(positions)).unwrap();
@@ -157,6 +159,13 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
             .consensus
             .read(|state| state.usage_store().staged.front().map_or(300, |range| range.spool.first));
         assert_eq!((node.progress().staged_count, next), (left, 300 - left));
+    }
+    for command in [
+        UsageStoreCommand::Request { owner: 1 },
+        UsageStoreCommand::Begin { history: 0 },
+        UsageStoreCommand::Cancel,
+    ] {
+        plain.propose(command).await;
     }
     plain.log(plain.batch(0..400)).await;
     let calls_and_cost = |of: &TestNode| {

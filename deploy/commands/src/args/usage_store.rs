@@ -14,6 +14,9 @@ pub(crate) enum UsageStoreCommand {
     /// Move receipts and totals from SQLite to ClickHouse; run it again to resume
     #[command(after_help = "Examples:\n  portolan usage-store migrate")]
     Migrate(ReportArgs),
+    /// Give up a migration that has not ended, and keep usage in SQLite
+    #[command(after_help = "Examples:\n  portolan usage-store cancel")]
+    Cancel(ReportArgs),
     /// Print the statements that create the tables in ClickHouse
     #[command(after_help = "Examples:\n  portolan usage-store schema --config central.toml")]
     Schema {

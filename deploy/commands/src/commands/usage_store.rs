@@ -13,6 +13,7 @@ use crate::failure::{CliError, CliResult, ExitReason};
 use crate::out;
 
 const PATH: &str = "/v1/usage/store";
+const MIGRATION_PATH: &str = "/v1/usage/store/migrate";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A migration that fails for this many polls ends the command. A change of leader takes fewer.
 const MAX_FAILED_POLLS: u32 = 20;
@@ -27,6 +28,9 @@ pub(crate) fn run(command: &UsageStoreCommand) -> CliResult {
         UsageStoreCommand::Migrate(report) => {
             with_admin(&report.reach, |admin| async move { print(&migrate(&admin).await?, report.json) })
         }
+        UsageStoreCommand::Cancel(report) => with_admin(&report.reach, |admin| async move {
+            print(&admin.delete(MIGRATION_PATH).await?, report.json)
+        }),
         UsageStoreCommand::Schema { config, server_version, json } => schema(config, *server_version, *json),
     }
 }
@@ -34,7 +38,7 @@ pub(crate) fn run(command: &UsageStoreCommand) -> CliResult {
 /// Starts the migration, which the leader carries out, and follows it to its end.
 async fn migrate(admin: &AdminClient) -> Result<UsageStoreResponse, CliError> {
     let host = runtime::current().unwrap_or_else(Host::real);
-    let mut store: UsageStoreResponse = admin.post("/v1/usage/store/migrate", &serde_json::json!({})).await?;
+    let mut store: UsageStoreResponse = admin.post(MIGRATION_PATH, &serde_json::json!({})).await?;
     let (mut shown, mut idle, mut failed) = (String::new(), 0, 0);
     while store.migration != MigrationState::Done {
         if summary(&store) != shown {

@@ -5,10 +5,12 @@ use central::api::{MigrationState, UsageStoreKind, UsageStoreResponse};
 use super::findings::{Area, Findings};
 
 pub(super) fn check(store: &UsageStoreResponse, findings: &mut Findings) {
-    if store.configured == UsageStoreKind::Sqlite
-        && store.migration != MigrationState::Done
-        && store.waiting == 0
-    {
+    if store.configured == UsageStoreKind::Sqlite && store.migration != MigrationState::Done {
+        if store.migration != MigrationState::NotStarted {
+            let message = "a migration to ClickHouse has begun, but this node is not set up for it";
+            let fix = "set `store` in [usage] of every central.toml, or run `portolan usage-store cancel`";
+            findings.warning(Area::Configuration, message, fix);
+        }
         return;
     }
     if let Some(why) = &store.problem {

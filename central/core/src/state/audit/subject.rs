@@ -106,6 +106,9 @@ impl ReplicatedState {
                 },
                 AuditCommand::Record(_) | AuditCommand::Expire(_) => subject("audit", false),
             },
+            Command::UsageStore(command) if *command.0 == crate::usage_store::UsageStoreCommand::Cancel => {
+                subject("usage.cancel_migration", is_requested)
+            }
             Command::UsageStore(_) => subject("usage.migrate", is_requested),
             Command::Events(command) => event_subject(command),
             Command::Staged(_) => subject("config.change", false),
