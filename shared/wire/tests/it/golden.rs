@@ -659,7 +659,6 @@ const fn tenant_limits() -> Limits {
 }
 
 fn all_objects() -> Vec<CatalogObject> {
-    let limits = tenant_limits();
     let budget = |scope, window, unit| {
         CatalogObject::Budget(Budget {
             id: BudgetId(7),
@@ -678,7 +677,7 @@ fn all_objects() -> Vec<CatalogObject> {
     vec![
         CatalogObject::Tenant(Tenant {
             name: "acme".parse().unwrap(),
-            limits,
+            limits: tenant_limits(),
             max_stale_s: 86_400,
             idempotency_fallback: wire::idempotency::IdempotencyFallback::Refuse,
             weight: 3,
