@@ -20,7 +20,8 @@ use crate::{FairQueue, WaitResult};
 
 const LIMITS: QueueLimits =
     QueueLimits { total: 12_288, per_tenant: 12_288, batch_aging: Duration::from_secs(10) };
-const MAX_WAIT: Duration = Duration::from_secs(20);
+/// Longer than in a model's queue, which also defers shedding: a slow node reads a burst slowly, so that it seems to last.
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The requests per round are halved after a longer round of the scheduler, and otherwise increased by one.
 const TARGET_ROUND: Duration = Duration::from_millis(10);
 const MAX_STARTS_PER_WORKER: usize = 16;

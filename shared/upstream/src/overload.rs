@@ -14,6 +14,8 @@ pub const TARGET_DELAY: Duration = Duration::from_secs(1);
 /// The growth, or the number of abandoned calls, that makes a sign.
 const CALLS_PER_SIGN: usize = 3;
 const SIGNS_TO_SHED: u32 = 4;
+/// While no clients give up, shedding needs a sign for each such part of the time that calls may wait.
+const PATIENCE_PER_SIGN: Duration = Duration::from_secs(5);
 /// Overload ends after this time and this many served calls without a sign. The count adapts the time to a slow model.
 const CALM: (Duration, usize) = (Duration::from_secs(3), 8);
 
@@ -21,6 +23,8 @@ const CALM: (Duration, usize) = (Duration::from_secs(3), 8);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OverloadDetector {
     signs: u32,
+    /// Whether clients that gave up were among the signs.
+    has_lost_clients: bool,
     /// The time of the last sign, or of the end of the last calm period.
     since: Mono,
     /// The calls that were served, and that were abandoned, after `since`.
@@ -47,7 +51,15 @@ impl OverloadDetector {
             && !base::mutant!(OverloadIgnored)
         {
             let signs = self.signs.saturating_add(1);
-            *self = Self { signs, since: now, mark: backlog, lost: self.lost, ..Self::default() };
+            let has_lost_clients = self.has_lost_clients || is_deserted;
+            *self = Self {
+                signs,
+                has_lost_clients,
+                since: now,
+                mark: backlog,
+                lost: self.lost,
+                ..Self::default()
+            };
         }
         is_growing && self.is_shedding()
     }
@@ -75,6 +87,12 @@ impl OverloadDetector {
     #[must_use]
     pub const fn is_overloaded(&self) -> bool {
         self.signs > 0
+    }
+
+    /// Whether the overload has lasted long enough to shed calls that may wait for `patience`.
+    #[must_use]
+    pub fn outlasts(&self, patience: Duration) -> bool {
+        self.has_lost_clients || PATIENCE_PER_SIGN.saturating_mul(self.signs) >= patience
     }
 
     #[must_use]

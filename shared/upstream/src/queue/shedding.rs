@@ -71,13 +71,10 @@ impl<T> WeightedFairQueue<T> {
             return Vec::new();
         };
         let waiting = if is_only_resource { queue.len() } else { rivals().count() };
-        let sheds = detectors.entry((resource, priority)).or_default().on_arrival(
-            waiting,
-            now.since(oldest.since),
-            now,
-        );
+        let detector = detectors.entry((resource, priority)).or_default();
+        let sheds = detector.on_arrival(waiting, now.since(oldest.since), now);
         let exposed = rivals().take(if sheds { waiting.saturating_sub(KEPT_CALLS) } else { 0 });
-        let late = exposed.take_while(|entry| entry.is_late(1, now));
+        let late = exposed.take_while(|entry| entry.is_late(detector, 1, now));
         late.map(|entry| (arrival.tenant.clone(), priority, entry.id)).collect()
     }
 
@@ -93,8 +90,9 @@ impl<T> WeightedFairQueue<T> {
         let mut late = Vec::new();
         if state.detector.on_arrival(state.waiting, delay, now) && queues.clone().count() > MANY_TENANTS {
             for (tenant, queue, _delay) in queues {
-                let old =
-                    queue.iter().take_while(|entry| entry.resource == resource && entry.is_late(2, now));
+                let old = queue
+                    .iter()
+                    .take_while(|entry| entry.resource == resource && entry.is_late(&state.detector, 2, now));
                 late.extend(old.map(|entry| (tenant.clone(), Priority::Interactive, entry.id)));
             }
         }
@@ -141,10 +139,11 @@ impl<T> WeightedFairQueue<T> {
 }
 
 impl<T> QueueEntry<T> {
-    /// Whether the call has waited for `multiple` times its target delay.
-    fn is_late(&self, multiple: u32, now: Mono) -> bool {
-        now.since(self.since) / multiple
-            >= TARGET_DELAY.max(self.until.since(self.since) / PATIENCE_PER_TARGET)
+    /// Whether the call has waited for `multiple` times its target delay, in an overload that it cannot outwait.
+    fn is_late(&self, overload: &OverloadDetector, multiple: u32, now: Mono) -> bool {
+        let patience = self.until.since(self.since);
+        overload.outlasts(patience)
+            && now.since(self.since) / multiple >= TARGET_DELAY.max(patience / PATIENCE_PER_TARGET)
     }
 }
 

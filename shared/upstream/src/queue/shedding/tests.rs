@@ -63,6 +63,23 @@ fn lasting_overload_is_refused_after_the_target_delay() {
 }
 
 #[test]
+fn calls_that_may_wait_longer_are_shed_later_unless_clients_give_up() {
+    for (clients_give_up, expected) in [(false, 12_000..13_000), (true, 5_000..7_000)] {
+        let (mut queue, mut ids) = (WeightedFairQueue::new(LIMITS), Vec::new());
+        let first_shed = (0..20_000).step_by(200).find(|ms| {
+            if clients_give_up && *ms >= 5_000 {
+                queue.remove(ids.remove(0));
+            }
+            let waiter = QueueRequest { until: at(*ms + 60_000), ..request(0, *ms) };
+            let shed = queue.shed(&waiter, at(*ms));
+            ids.push(queue.enqueue(waiter, *ms, at(*ms)).unwrap());
+            !shed.is_empty()
+        });
+        assert!(expected.contains(&first_shed.unwrap()), "{first_shed:?}");
+    }
+}
+
+#[test]
 fn a_full_queue_drops_batch_work_and_then_the_longest_tenants_calls() {
     let mut queue = WeightedFairQueue::new(QueueLimits { total: 4, ..LIMITS });
     let mut arrive = |tenant, priority, name| {
