@@ -28,7 +28,7 @@ SIZE = catalog.Size(models=3, tenants=2, keys=2)
 MODELS = ("everywhere", "hosted", "only-us")
 """The local, relayed and peer paths. Each tenant has an agent for each."""
 MONTHLY_USD = 10_000
-"""About what a tenant's load would cost in a month."""
+"""In a month, a tenant's load would use about two thirds of it."""
 TURNS = 6
 TOOL_OUTPUT = "The test suite ran and printed one warning about an unused import in the parser. " * 14
 BATCH_LINES = 40

@@ -156,6 +156,11 @@ async fn a_providers_bill_is_checked_line_by_line() {
     assert_eq!((code, &report["states"]["agrees"]), (Some(0), &json!(rows.len())), "{told} {report}");
     assert!(report["totals"]["cost"]["counted"].as_u64().unwrap() > 0, "{report}");
 
+    // Empty years take no queries.
+    let file = mesh.dir().join("bill.csv");
+    let (since, until) = ("--since=1971-01-01", "--until=9000-01-01");
+    mesh.operate(&["bills", "check", file.to_str().unwrap(), "--provider=seller", since, until]).unwrap();
+
     // One line too dear, one model forgotten, and one that nobody called.
     let days: BTreeSet<&str> = honest.iter().map(|line| line.split(',').next().unwrap()).collect();
     let mut lines: Vec<String> =
