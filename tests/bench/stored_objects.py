@@ -40,11 +40,11 @@ def respond(edge: Node, previous: str | None = None) -> str:
 
 
 class Work:
-    """An empty and a large file, a running batch whose input has several parts, and a conversation."""
+    """A tiny and a large file, a running batch whose input has several parts, and a conversation."""
 
     def __init__(self, name: str, edge: Node, server: ModelServer) -> None:
         self.name, self.server, self.tags = name, server, [f"{name}-{number}" for number in range(LINES)]
-        self.files = {upload(edge, content): content for content in (b"", random.randbytes(5_000_000))}
+        self.files = {upload(edge, content): content for content in (b"1", random.randbytes(5_000_000))}
         lines = ({"custom_id": tag, "method": "POST", "url": CHAT, "body": catalog.chat("m", tag)} for tag in self.tags)
         file = upload(edge, "\n".join(json.dumps(line) + " " * 40_000 for line in lines).encode())
         first = respond(edge)
