@@ -26,6 +26,8 @@ const AVERAGING_PERIOD: (Duration, Duration) = (Duration::from_secs(10), Duratio
 const SPECULATIVE_DIVISOR: u64 = 4_000;
 /// Spending counts as sustained once it has lasted this long.
 const SUSTAINED_AFTER: Duration = Duration::from_secs(30);
+/// A pause counts towards that with at most the first time, and one as long as the second starts it anew.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 /// Until then it is extrapolated over at most this time, times the square of the fraction that has passed.
 const MAX_EARLY_FORECAST_MS: u128 = 600_000;
 /// The holds of this long fit under the ceiling.
@@ -64,12 +66,16 @@ struct ChargeAverage {
     sum: u64,
     /// The time that `sum` covers.
     span: Duration,
+    /// How long the spending has lasted.
+    lasted: Duration,
     updated: Option<Mono>,
 }
 
 impl ChargeAverage {
     fn add(&mut self, charged: u128, now: Mono) {
-        let span = self.span.saturating_add(self.updated.replace(now).map_or(TICK, |at| now.since(at)));
+        let pause = self.updated.replace(now).map_or(TICK, |at| now.since(at));
+        self.lasted = if pause < PAUSE.1 { self.lasted.saturating_add(pause.min(PAUSE.0)) } else { TICK };
+        let span = self.span.saturating_add(pause);
         self.span = span.min(AVERAGING_PERIOD.1);
         let kept = u128::from(self.sum) * self.span.as_millis() / span.as_millis().max(1);
         self.sum = saturate(kept.saturating_add(charged)).0;
@@ -77,10 +83,10 @@ impl ChargeAverage {
 
     /// The part of `ms` over which the spending so far may be extrapolated.
     fn forecast(&self, ms: u128) -> u128 {
-        if self.span >= SUSTAINED_AFTER {
+        if self.lasted >= SUSTAINED_AFTER {
             return ms;
         }
-        ms.min(MAX_EARLY_FORECAST_MS * self.span.as_millis().pow(2) / SUSTAINED_AFTER.as_millis().pow(2))
+        ms.min(MAX_EARLY_FORECAST_MS * self.lasted.as_millis().pow(2) / SUSTAINED_AFTER.as_millis().pow(2))
     }
 
     /// The charges of `ms` at this rate.
@@ -261,6 +267,16 @@ mod tests {
             demand.tick(now, Amount(1_000));
         }
         demand.standing_credit(Amount(10_000_000), Amount(500_000), Duration::from_secs(600)).0
+    }
+
+    #[test]
+    fn a_burst_after_a_pause_is_not_sustained_spending() {
+        let mut spending = ChargeAverage::default();
+        let forecasts = [0, 60, 120, 180, 3_600].map(|second| {
+            spending.add(100, Mono::ZERO + Duration::from_secs(second));
+            spending.forecast(600_000) / 1_000
+        });
+        assert_eq!(forecasts, [0, 70, 273, 600, 0]);
     }
 
     #[test]
