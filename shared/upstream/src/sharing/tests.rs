@@ -17,6 +17,7 @@ fn a_single_node_sends_nothing_and_one_that_joins_counts_its_calls() {
         assert!(!fleet.admits(node));
     }
     fleet.end(0);
+    fleet.deliver_all();
     assert!(fleet.admits(5));
 }
 
