@@ -115,9 +115,9 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) 
         // A guard's time is not part of the upload, and a replay does not pay for a guard again.
         optional.policy =
             edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
-        let call = edge.router.apply_rules(request, received.call).await?;
+        let mut call = edge.router.apply_rules(request, received.call).await?;
         received.references.confine(&edge.router, request, &call);
-        let mut call = receive::remove_tags(&edge.node, request, call)?;
+        call = receive::remove_tags(&edge.node, request, call)?;
         optional.clearance = Clearance::if_repeatable(request, call.model());
         let digest = cache::stale_digest(request, &call, received.content);
         let recorder = received.references.authorize(&edge.responses, request, &call).await?;

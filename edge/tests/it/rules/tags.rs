@@ -20,7 +20,7 @@ async fn tags_of_every_api_reach_rules_and_receipts_but_no_upstream() {
     })
     .await;
     let _central = setup.world.fund(&budget);
-    for (path, body) in REQUESTS.into_iter().chain([("/v1/embeddings", r#"{"model":"r","input":"hi"}"#)]) {
+    for (path, body) in REQUESTS.into_iter().chain([("/v1/embeddings", r#"{"model":"good","input":"hi"}"#)]) {
         let body =
             body.replacen('{', r#"{"metadata":{"tags":["job:7","a"]},"litellm_metadata":{"tags":["é"]},"#, 1);
         let response =
