@@ -231,10 +231,9 @@ impl LedgerAccount {
     pub(super) fn own_amounts(&self) -> InheritedAmounts {
         let holders = self.holders.values().filter(|holder| !holder.lost);
         InheritedAmounts {
-            spent: self.totals.corrected.saturating_add_unsigned(self.own_spending() - self.totals.unsettled),
-            held: holders.fold(saturating_amount(self.totals.unsettled), |sum, holder| {
-                sum.saturating_add(holder.unspent())
-            }),
+            spent: self.totals.corrected.saturating_add_unsigned(self.own_spending()),
+            held: holders
+                .fold(saturating_amount(self.reserved()), |sum, holder| sum.saturating_add(holder.unspent())),
             returnable: Amount::ZERO,
         }
     }
@@ -250,13 +249,16 @@ impl LedgerAccount {
     /// corrections, and the spending of earlier versions.
     pub(super) fn spent(&self) -> Amount {
         let adjustment = self.totals.corrected + self.inherited().spent;
-        let reserved = if self.sealed { 0 } else { self.totals.unsettled };
-        saturating_amount((self.own_spending() - reserved).saturating_add_signed(adjustment))
+        saturating_amount(self.own_spending().saturating_add_signed(adjustment))
     }
 
-    /// Includes the unsettled credit.
+    /// The unspent credit of dropped leases.
+    const fn reserved(&self) -> u128 {
+        if self.sealed { 0 } else { self.totals.unsettled }
+    }
+
     fn own_spending(&self) -> u128 {
-        self.totals.spent(&self.holders) + u128::from(self.carried.0.0)
+        self.totals.spent(&self.holders) + u128::from(self.carried.0.0) - self.reserved()
     }
 
     /// Adds to a holder's grant, and returns its lease if it has one. The caller must stay within [`Self::pool`].

@@ -53,7 +53,7 @@ fn an_edge_that_restarted_during_an_outage_regains_standing_credit_when_central_
     world.run(10_000);
     world.begin_incarnation(2);
     assert_eq!(world.served, 2);
-    assert!(world.edges[0].unspent() >= 1_600, "{}", world.edges[0].unspent());
+    assert!(world.edges[0].unspent() >= 2 * CALL.hold, "{}", world.edges[0].unspent());
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn standing_credit_that_an_outage_used_up_is_refilled_when_central_returns() {
     world.run(5_000);
     world.attach(0);
     world.run(3_000);
-    assert!(world.edges[0].unspent() >= 1_600, "{}", world.edges[0].unspent());
+    assert!(world.edges[0].unspent() >= 15 * CALL.hold, "{}", world.edges[0].unspent());
     assert_eq!(world.edges[0].wallet.active_accounts(), 0);
 }
 
@@ -102,7 +102,7 @@ fn idle_after_one_call() -> World {
     let mut world = World::new(100_000, &[100, 10]);
     world.call(0, CALL);
     world.run(6_000);
-    assert!(world.edges[0].unspent() >= 1_600);
+    assert_eq!(world.edges[0].unspent(), 2 * CALL.hold + 16 * CALL.cost);
     world
 }
 

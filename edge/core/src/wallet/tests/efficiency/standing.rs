@@ -8,6 +8,8 @@ use crate::wallet::{HoldRejectReason, JournalRecord};
 
 const CALL: Call = Call { hold: 100, cost: 1, time: 3_000, tries: 1 };
 const MINUTE: u64 = 60_000;
+/// The standing credit after one call.
+const STANDING: u64 = 2 * CALL.hold + 16 * CALL.cost;
 
 #[test]
 fn a_call_waits_for_a_slow_grant_after_quick_ones() {
@@ -102,10 +104,10 @@ fn active_tenants_are_served_through_ten_minutes_without_central() {
 
 #[test]
 fn idle_standing_credit_is_bounded_costs_no_work_and_is_not_charged_by_a_crash() {
-    let mut world = World::new(10_000, &[100]);
+    let mut world = World::new(4_000, &[100]);
     world.call(0, CALL);
     world.run(6_000);
-    assert_eq!(world.ledger.check()[0].outstanding, Amount(9_999 / 20));
+    assert_eq!(world.ledger.check()[0].outstanding, Amount(3_999 / 20));
     let (wallet, events) = (&world.edges[0].wallet, world.number);
     assert_eq!(wallet.active_accounts(), 0);
     assert!(matches!(wallet.journal_snapshot()[1], JournalRecord::Mark(mark) if mark.ceiling == Amount(1)));
@@ -135,7 +137,7 @@ fn standing_credit_shrinks_as_other_edges_use_the_budget_up() {
     let mut world = World::new(100_000, &[100, 10]);
     world.call(0, CALL);
     world.run(6_000);
-    assert!(world.edges[0].unspent() >= 1_600);
+    assert_eq!(world.edges[0].unspent(), STANDING);
     for _call in 0..96 {
         world.call(1, Call { hold: 1_000, cost: 1_000, time: 1, tries: 1 });
         world.run(1_500);
@@ -163,6 +165,6 @@ fn standing_credit_moves_to_the_next_window_without_a_call() {
     world.call(0, CALL);
     world.run(MINUTE + 2_000);
     let outstanding: Vec<_> = world.ledger.check().iter().map(|row| (row.open, row.outstanding.0)).collect();
-    assert_eq!(outstanding, [(false, 0), (true, 9_999 / 20)]);
-    assert_eq!(world.edges[0].wallet.status(BUDGET).unwrap().free, Amount(9_999 / 20));
+    assert_eq!(outstanding, [(false, 0), (true, STANDING)]);
+    assert_eq!(world.edges[0].wallet.status(BUDGET).unwrap().free, Amount(STANDING));
 }
