@@ -189,6 +189,9 @@ impl From<UsageError> for AdminError {
             UsageError::Failing(_) | UsageError::Incomplete(_) => Self::unavailable(format!(
                 "{error}; query another central node, or accept incomplete results with partial=true"
             )),
+            UsageError::Store(UsageStoreError::Damaged(_)) => {
+                Self::unavailable(format!("{error}; this node now rebuilds it, see `portolan storage show`"))
+            }
             UsageError::Lost(_) => Self::unavailable(format!(
                 "{error}; query another period, use partial=true, or run `portolan storage accept-gaps`"
             )),
