@@ -92,7 +92,7 @@ class Mesh:
     def follow_cursor(self) -> None:
         """Reads the receipts after the saved cursor, if that is possible now."""
         done = self.cluster.run("export-receipts", "--cursor-file", str(self.cluster.home / "cursor"))
-        self._exported += map(json.loads, done.stdout.splitlines())
+        self._exported += [json.loads(line)["receipt"] for line in done.stdout.splitlines()]
 
     def check_reports(self, when: str) -> None:
         """Compares every kind of report with the model server's bill."""

@@ -21,7 +21,7 @@ use crate::consensus::Consensus;
 
 /// How long a query waits for the leader to publish the receipts that were acknowledged before it.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(8);
-/// The same for a query that accepts an incomplete result.
+/// The same for a query that accepts an incomplete result, and while inserts fail.
 const PARTIAL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Unpublished receipts of the embedded store are counted up to this many.
 const MAX_BACKLOG_COUNT: u64 = 1_000_000;
@@ -258,12 +258,16 @@ impl<'a> UsageQueries<'a> {
         }
         if self.freshness != Freshness::Now {
             let is_partial = self.freshness != Freshness::Complete;
-            let timeout = if is_partial { PARTIAL_PUBLISH_TIMEOUT } else { PUBLISH_TIMEOUT };
+            let at_leader = self.consensus.read(|state| state.usage_store().failure.clone());
+            let failure = store.status().failing.or(at_leader);
+            let timeout =
+                if is_partial || failure.is_some() { PARTIAL_PUBLISH_TIMEOUT } else { PUBLISH_TIMEOUT };
             if self.usage.host.timeout(timeout, published(self.consensus)).await.is_err() && !is_partial {
                 return Err(UsageError::ClickHouse(format!(
-                    "ClickHouse does not have the newest {} receipts yet; see `portolan usage-store status`, or \
+                    "ClickHouse does not have the newest {} receipts yet{}; see `portolan usage-store status`, or \
                      accept incomplete results with partial=true",
-                    self.usage.unpublished(self.consensus).await
+                    self.usage.unpublished(self.consensus).await,
+                    failure.map(|why| format!(" ({why})")).unwrap_or_default()
                 )));
             }
         }

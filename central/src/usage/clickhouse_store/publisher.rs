@@ -6,6 +6,7 @@
 mod history;
 mod inbox;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ use crate::usage::{UsageError, UsageService};
 const STEP_RECEIPTS: usize = 32_768;
 /// Maximum number of staged batches in a step, which bounds the length of its query.
 const STEP_RANGES: usize = 500;
+/// The size of a usual row of the table of receipts.
+const ROW_BYTES: usize = 450;
 /// Minimum interval between steps that catch up. Each insert makes a part that ClickHouse has to merge.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which an idle node looks for work.
@@ -209,25 +212,24 @@ impl Tables<'_> {
     pub(super) async fn publish(
         &self,
         scope: ReadScope,
-        mut receipts: Vec<PositionedReceipt>,
+        receipts: Vec<PositionedReceipt>,
         cache: TotalCache,
     ) -> Result<TotalCache, UsageError> {
         let encoding = self.compute(move || {
-            receipts.sort_unstable_by_key(|one| one.place);
-            let (mut rows, mut updates) = (Vec::new(), TotalUpdates::default());
+            let (mut rows, mut groups) = (Vec::with_capacity(receipts.len() * ROW_BYTES), BTreeMap::new());
             for one in receipts {
                 let (era, dimensions) = (scope.era_of(one.place), Dimensions::of(&one.receipt));
                 let columns = dimension_columns(&dimensions, false);
                 put_receipt(&mut rows, era, &one, &columns)?;
-                let (hour, total) = (one.receipt.at.as_millis() / HOUR_MS, ReceiptTotal::of(&one.receipt));
+                // The checksum only makes comparisons short.
+                let key = (crc32c::crc32c(&columns), era, one.receipt.at.as_millis() / HOUR_MS, columns);
+                let group = groups.entry(key).or_insert_with(|| (Box::new(dimensions), Vec::new()));
+                group.1.push((one.place, ReceiptTotal::of(&one.receipt)));
+            }
+            let mut updates = TotalUpdates::default();
+            for ((_checksum, era, hour, _columns), (dimensions, usage)) in groups {
                 // The history counts as one era, because the totals of its pruned receipts have none.
-                updates.add(
-                    era.max(scope.progress.first_era),
-                    hour,
-                    &dimensions,
-                    columns,
-                    (one.place, total),
-                );
+                updates.add(era.max(scope.progress.first_era), hour, &dimensions, &usage);
             }
             Ok((rows, updates))
         });

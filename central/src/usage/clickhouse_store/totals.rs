@@ -83,26 +83,15 @@ pub(super) struct TotalCache(BTreeMap<u128, Placed>);
 pub(super) struct TotalUpdates(BTreeMap<TotalKey, Vec<Placed>>);
 
 impl TotalUpdates {
-    /// Adds usage, whose [`dimension_columns`] are `detail`, to its total of each grain.
-    pub(super) fn add(
-        &mut self,
-        era: Era,
-        hour: u64,
-        dimensions: &Dimensions,
-        detail: Vec<u8>,
-        usage: Placed,
-    ) {
-        let (summary, end_of_day) =
-            (dimension_columns(dimensions, true), hour - hour % HOURS_PER_DAY + (HOURS_PER_DAY - 1));
-        for (grain, last_hour, columns) in [
-            (Grain::Detail, hour, detail),
-            (Grain::Hour, hour, summary.clone()),
-            (Grain::Day, end_of_day, summary),
-        ] {
+    /// Adds usage of one hour and combination of dimensions to its total of each grain.
+    pub(super) fn add(&mut self, era: Era, hour: u64, dimensions: &Dimensions, usage: &[Placed]) {
+        let end_of_day = hour - hour % HOURS_PER_DAY + (HOURS_PER_DAY - 1);
+        for (grain, last_hour) in [(Grain::Detail, hour), (Grain::Hour, hour), (Grain::Day, end_of_day)] {
+            let columns = dimension_columns(dimensions, grain != Grain::Detail);
             let parts = self.0.entry(TotalKey { last_hour, grain, era, columns }).or_default();
-            match parts.last_mut() {
-                Some((place, total)) if *place == usage.0 => total.add(&usage.1),
-                _later => parts.push(usage),
+            match (parts.last_mut(), usage) {
+                (Some((last, total)), [(place, more)]) if *last == *place => total.add(more),
+                _other_places => parts.extend_from_slice(usage),
             }
         }
     }
@@ -173,12 +162,13 @@ impl Tables<'_> {
     }
 }
 
-/// Adds the parts that a total does not include yet. They are in log order.
-fn advance((mut upto, mut total): Placed, parts: &[Placed]) -> Placed {
+/// Adds the parts that a total does not include yet.
+fn advance((included, mut total): Placed, parts: &[Placed]) -> Placed {
+    let mut upto = included;
     for (place, part) in parts {
-        if *place > upto || base::mutant!(PublishedTwice) {
+        if *place > included || base::mutant!(PublishedTwice) {
             total.add(part);
-            upto = *place;
+            upto = upto.max(*place);
         }
     }
     (upto, total)

@@ -30,14 +30,14 @@ def quote(value: str) -> str:
 def query(sql: str, output_format: str, settings: dict[str, str]) -> bytes:
     """Runs one statement. The settings apply to that statement only."""
     with lock:
-        for name, value in settings.items():
-            database.query(f"SET {name} = {quote(value)}")
+        if settings:
+            database.query("SET " + ", ".join(f"{name} = {quote(value)}" for name, value in settings.items()))
         try:
             result = database.query(sql, output_format)
             return b"" if result is None else result.bytes()
         finally:
-            for name in settings:
-                database.query(f"SET {name} = DEFAULT")
+            if settings:
+                database.query("SET " + ", ".join(f"{name} = DEFAULT" for name in settings))
 
 
 def execute(body: bytes, settings: dict[str, str]) -> bytes:

@@ -12,7 +12,6 @@ use usage_store::{BackfillPage, RevisionRange};
 use super::{Publisher, STEP_INTERVAL};
 use crate::usage::UsageError;
 use crate::usage::clickhouse_store::Tables;
-use crate::usage::clickhouse_store::rows::dimension_columns;
 use crate::usage::clickhouse_store::schema::Table;
 use crate::usage::clickhouse_store::totals::TotalUpdates;
 
@@ -63,8 +62,7 @@ impl Publisher {
             let upto = usage_store::last_position(pruned);
             let encoding = tables.compute(move || {
                 for row in &rows {
-                    let columns = dimension_columns(&row.dimensions, false);
-                    updates.add(era, row.hour.unsigned_abs(), &row.dimensions, columns, (upto, row.total));
+                    updates.add(era, row.hour.unsigned_abs(), &row.dimensions, &[(upto, row.total)]);
                 }
                 let unfinished = rows
                     .last()
