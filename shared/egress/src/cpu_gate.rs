@@ -24,6 +24,8 @@ const LIMITS: QueueLimits =
 const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The requests per round are halved after a longer round of the scheduler, and otherwise increased by one.
 const TARGET_ROUND: Duration = Duration::from_millis(10);
+/// A worker that finishes early must find another request to take.
+const MIN_STARTS_PER_WORKER: usize = 2;
 const MAX_STARTS_PER_WORKER: usize = 16;
 const MAX_JOBS_PER_WORKER: usize = 4;
 /// Even a node that never catches up starts requests this often, so that a quiet tenant is served.
@@ -140,7 +142,7 @@ impl ThreadPool {
 /// The requests to start after a round that took `round`, by additive increase and multiplicative decrease.
 fn next_window(window: usize, round: Duration, workers: usize) -> usize {
     let next = if round > TARGET_ROUND { window / 2 } else { window.saturating_add(1) };
-    next.clamp(workers, workers * MAX_STARTS_PER_WORKER)
+    next.clamp(workers * MIN_STARTS_PER_WORKER, workers * MAX_STARTS_PER_WORKER)
 }
 
 #[cfg(test)]
@@ -171,8 +173,8 @@ mod tests {
     }
 
     #[test]
-    fn long_rounds_shrink_the_window_to_one_request_for_each_worker() {
+    fn long_rounds_shrink_the_window_to_two_requests_for_each_worker() {
         let after = |round| (0..40).fold(8, |window, _nth| next_window(window, round, 2));
-        assert_eq!((after(TARGET_ROUND * 2), after(TARGET_ROUND)), (2, 32));
+        assert_eq!((after(TARGET_ROUND * 2), after(TARGET_ROUND)), (4, 32));
     }
 }
