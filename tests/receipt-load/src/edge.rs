@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base::{Amount, Only, Role, Since, WindowId};
+use base::{Amount, Mono, Only, Role, Since, WindowId};
 use edge_core::delivery::DeliveryWindow;
 use mesh::{
     ConnectionPurpose, ExpectedPeer, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint,
@@ -22,6 +22,8 @@ use crate::workload::{self, Workload};
 
 /// A real edge syncs its spool, and then sends, at this interval.
 const SEND_INTERVAL: Duration = Duration::from_millis(10);
+/// Attempts to attach, half a second apart.
+const ATTEMPTS: usize = 60;
 /// The credit that is leased once from each budget: $100,000.
 const CREDIT: Amount = Amount(100_000_000_000_000);
 
@@ -51,14 +53,57 @@ struct Session {
 pub(crate) async fn run(host: &Host, options: &EdgeOptions) -> Fallible<()> {
     let credentials = NodeCredentials::load(host, &options.credentials).await?;
     let endpoint = MeshEndpoint::bind(host, (Ipv4Addr::LOCALHOST, 0).into(), credentials)?;
+    let boot = host.random_u64();
+    let (mut session, mut receiver, catalog) = attach(&endpoint, options.central, boot).await?;
+    let (now, lasts) = (host.wall(), Duration::from_millis(options.count * 1_000 / options.rate));
+    let period = if options.month { workload::month_before(now) } else { now..now.plus(lasts) };
+    let mut workload = Workload::new(host.random_u64(), period, options.count)?;
+    workload.charge_to(&catalog, now)?;
+    let (began, acked) = (host.now(), Lock::new(0));
+    loop {
+        let ended = tokio::select! {
+            biased;
+            ended = read_acknowledgements(&mut receiver, &acked) => ended,
+            done = session.deliver(host, began, options, &workload, &acked) => done,
+        };
+        let Err(why) = ended else { return Ok(()) };
+        writeln!(std::io::stderr(), "the session of a synthetic edge ended: {why}")?;
+        (session, receiver, _) = attach(&endpoint, options.central, boot).await?;
+    }
+}
+
+/// Opens a session. One with the same `boot` continues the incarnation.
+async fn attach(
+    endpoint: &MeshEndpoint,
+    central: SocketAddr,
+    boot: u64,
+) -> Fallible<(Session, FrameReceiver, Catalog)> {
+    let (host, mut attempts) = (runtime::current().ok_or("there is no host")?, 1..ATTEMPTS);
+    loop {
+        let opening =
+            host.timeout(Duration::from_secs(10), Box::pin(open_session(&host, endpoint, central, boot)));
+        let opened = opening.await.unwrap_or_else(|_late| Err("central did not respond".into()));
+        if opened.is_ok() || attempts.next().is_none() {
+            return opened;
+        }
+        host.sleep(Duration::from_millis(500)).await;
+    }
+}
+
+async fn open_session(
+    host: &Host,
+    endpoint: &MeshEndpoint,
+    central: SocketAddr,
+    boot: u64,
+) -> Fallible<(Session, FrameReceiver, Catalog)> {
     let expected = ExpectedPeer { role: Role::Central, region: None, node: None };
-    let connection = endpoint.connect(options.central, &expected, ConnectionPurpose::Calls).await?;
+    let connection = endpoint.connect(central, &expected, ConnectionPurpose::Calls).await?;
     let (mut control, mut receiver) = connection.open(StreamPurpose::Control).await?;
     control.set_priority(1);
     let hello = Hello {
         level: host.formats().supported(),
         build: env!("CARGO_PKG_VERSION").to_owned(),
-        boot: host.random_u64(),
+        boot,
         resume: None,
         last: None,
         mesh: endpoint.local_addr()?,
@@ -70,17 +115,7 @@ pub(crate) async fn run(host: &Host, options: &EdgeOptions) -> Fallible<()> {
     host.formats().raise(welcome.level);
     control.send(FrameKind::TO_CENTRAL, &credit_request(&welcome, &catalog)).await?;
     while !matches!(receive(&mut receiver).await?, ToEdge::Grants(_)) {}
-
-    let (now, lasts) = (host.wall(), Duration::from_millis(options.count * 1_000 / options.rate));
-    let period = if options.month { workload::month_before(now) } else { now..now.plus(lasts) };
-    let mut workload = Workload::new(host.random_u64(), period, options.count)?;
-    workload.charge_to(&catalog, now)?;
-    let (mut session, acked) = (Session { connection, control, welcome }, Lock::new(0));
-    tokio::select! {
-        biased;
-        ended = read_acknowledgements(&mut receiver, &acked) => ended,
-        done = session.deliver(host, options, &workload, &acked) => done,
-    }
+    Ok((Session { connection, control, welcome }, receiver, catalog))
 }
 
 impl Session {
@@ -88,11 +123,12 @@ impl Session {
     async fn deliver(
         &mut self,
         host: &Host,
+        began: Mono,
         options: &EdgeOptions,
         workload: &Workload,
         acked: &Lock<u64>,
     ) -> Fallible<()> {
-        let (began, mut window, mut printed) = (host.now(), DeliveryWindow::default(), 0);
+        let (mut window, mut printed) = (DeliveryWindow::default(), 0);
         loop {
             let (now, acked) = (host.now(), *acked.lock());
             let ms = u64::try_from(now.since(began).as_millis())?;
