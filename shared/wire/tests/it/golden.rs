@@ -68,7 +68,9 @@ fn detours_and_credentials() {
 
 #[test]
 fn stored_responses() {
+    use wire::responses::BucketRecord::{Alias, Record};
     use wire::responses::{StoreQuery, StoreRecord, StoreReply, StoreRequest, StoredTurn};
+    use wire::stored::HandoverMessage::{Accepted, Commit, Content, Objects, Records};
 
     let turn = StoredTurn {
         previous: Some("p".to_owned()),
@@ -87,6 +89,9 @@ fn stored_responses() {
         confinements: Vec::new().into(),
     };
     let id = || "i".to_owned();
+    let (used, ancestors) = (WallMs::from_millis(8), vec!["p".to_owned()]);
+    let saved = [Record { record: Box::new(record.clone()), used, ancestors }, Alias(id())];
+    golden("bucket-and-handover", &(saved, [Accepted, Records(5), Objects(6), Content(7), Commit]));
     let queries = [
         StoreQuery::Find(vec![id()]),
         StoreQuery::Chain(id()),
