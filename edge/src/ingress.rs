@@ -3,6 +3,7 @@
 //! Matches paths, reads request bodies, and protects the node from slow, large and numerous clients. It does not
 //! authenticate or route calls. Every request of every HTTP version goes through one [`RequestHandler`].
 
+mod accept_pace;
 mod acme;
 mod aliases;
 mod body;

@@ -313,6 +313,7 @@ async fn accept_tcp(
     stop: StopToken,
 ) {
     let tls = bound.tls.clone().map(TlsAcceptor::from);
+    let mut pace = super::accept_pace::AcceptPace::new();
     let mut quiet_until = Mono::ZERO;
     loop {
         let accepted = tokio::select! {
@@ -328,10 +329,7 @@ async fn accept_tcp(
                 let serving =
                     http::serve(stream, peer.ip(), tls.clone(), Arc::clone(&context), stop.clone(), permit);
                 drop(context.host.spawn("connection", serving));
-                // Refusals cost processor time too. When they alone exceed it, further clients wait in the kernel.
-                if context.host.scheduler_load().is_some_and(runtime::SchedulerLoad::is_backlogged) {
-                    runtime::next_round().await;
-                }
+                pace.after_accept(&context.host).await;
             }
             Err(error) => {
                 tracing::warn!(%error, at = %bound.at, "cannot accept a connection");
