@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::Mono;
 use edge_core::plan::NodeLinks;
@@ -12,6 +13,7 @@ use tokens::Tokenizer;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use wire::control::MissingTokenizer;
 use wire::credentials::CredentialSet;
+use wire::regions::{PlanMetadata, TrafficTable};
 use wire::rollout::RolloutReport;
 
 use crate::budget::Budgets;
@@ -61,6 +63,16 @@ impl EdgeHandle {
     /// Waits until the pools have the upstreams of the configuration in force.
     pub async fn pools_installed(&self) {
         self.edge.dispatcher.pool_sync().wait().await;
+    }
+
+    /// Replaces the traffic plan. It takes effect in the background.
+    pub fn install_plan(&self, table: &TrafficTable, metadata: PlanMetadata) {
+        self.edge.dispatcher.regions().install(table, &Arc::new(metadata), Duration::ZERO, true);
+    }
+
+    /// Whether a plan that covers the model has taken effect.
+    pub fn has_router(&self, model: &str) -> bool {
+        self.edge.dispatcher.regions().has_router(model)
     }
 
     /// Whether the MCP servers no longer delay the end of warm-up.

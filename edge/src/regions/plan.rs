@@ -80,7 +80,13 @@ impl RegionSteering {
         }
     }
 
-    fn install(&self, table: &TrafficTable, notice: &Arc<PlanMetadata>, age: Duration, is_confirmed: bool) {
+    pub(crate) fn install(
+        &self,
+        table: &TrafficTable,
+        notice: &Arc<PlanMetadata>,
+        age: Duration,
+        is_confirmed: bool,
+    ) {
         let now = self.host.now();
         self.plan.send_if_modified(|plan| {
             let is_new = plan.schedule.install(table.clone(), age, now);
@@ -93,6 +99,11 @@ impl RegionSteering {
             }
             is_new
         });
+    }
+
+    /// Whether the plan in force lets this edge choose among the model's regions.
+    pub(crate) fn has_router(&self, model: &str) -> bool {
+        self.routers.load().pools.contains_key(model)
     }
 
     /// Installs the plan on disk, if there is a valid one.

@@ -306,6 +306,8 @@ impl Policy {
         let is_model = operation != Operation::Mcp;
         let withheld_if = |is_withheld| if is_withheld { Outcome::Withheld } else { Outcome::Sent };
         match self {
+            // Such a tool cannot be counted.
+            Self::ProviderTools if entry == Entry::CountTokens => Outcome::Withheld,
             _any if path == Path::Moderation => self.outcome_at_guard(),
             // The edge counts tokens itself.
             _any if entry == Entry::CountTokens => Outcome::Withheld,

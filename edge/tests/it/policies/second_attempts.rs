@@ -3,6 +3,7 @@
 use futures_util::future::{Either, join_all, select};
 use serde_json::{Value, json};
 use wire::catalog::Operation;
+use wire::regions::{PlanMetadata, TrafficTable};
 
 use super::entries::{CHAT, Entry};
 use super::mesh::PolicyEdge;
@@ -24,6 +25,11 @@ const ROWS: [(Policy, Outcome); 5] = [
 async fn check((policy, expected): (Policy, Outcome), marker: &str, adjust: fn(&mut Value)) {
     let edge = Box::pin(PolicyEdge::start_in_two_regions()).await;
     edge.apply(policy, adjust).await;
+    let (handle, mut plan) = (&edge.world.edge, PlanMetadata::default());
+    let stamp = handle.snapshots.load().stamp();
+    plan.ids.reassign(handle.snapshots.load().catalog(), std::iter::empty(), base::level::NEWEST_LEVEL);
+    handle.install_plan(&TrafficTable { stamp, ..TrafficTable::default() }, plan);
+    until(async || handle.has_router("other").then_some(())).await;
     let mut body = Entry::Openai(Operation::Chat).body("other", &format!("{marker} {MAIL}"));
     body["stream"] = json!(true);
     let at_both = until(async || edge.own.received(marker).pop().zip(edge.other.received(marker).pop()));
