@@ -169,11 +169,13 @@ impl LimitPermits {
             }
         }
         let is_allowed = model.is_none() && others.is_none();
-        let entered: Vec<_> = if is_allowed {
+        let taken: Vec<_> = if is_allowed {
             limit_requests
                 .iter()
                 .zip(&mut limiters)
-                .map(|(limit_request, limiter)| limiter.acquire(now, limit_request.cost))
+                .map(|(request, limiter)| {
+                    (request.level, Arc::clone(&request.limiter), limiter.acquire(now, request.cost))
+                })
                 .collect()
         } else {
             Vec::new()
@@ -197,12 +199,6 @@ impl LimitPermits {
         if let Some(limited) = LimitRefusal::of(model, others, rate_limits) {
             return Err(limited);
         }
-        let taken = limit_requests.iter().zip(entered);
-        let taken = taken
-            .map(|(limit_request, entered)| {
-                (limit_request.level, Arc::clone(&limit_request.limiter), entered)
-            })
-            .collect();
         Ok((Self { taken, shares, used_tokens: None, limit_queue: limit_queue.clone() }, rate_limits))
     }
 
@@ -259,11 +255,10 @@ impl LimitPermits {
         Self::acquire(&self.limit_queue, limit_requests, now)
     }
 
-    /// Splits off the permits of one level.
+    /// Splits off the permits of `level` and the later ones.
     pub(crate) fn split(&mut self, level: LimitLevel) -> Self {
-        let (apart, taken) = std::mem::take(&mut self.taken).into_iter().partition(|(of, ..)| *of == level);
-        self.taken = taken;
-        let shares = self.shares.extract_if(.., |(of, _share)| *of == level).collect();
+        let apart = self.taken.split_off(self.taken.partition_point(|(of, ..)| *of < level));
+        let shares = self.shares.extract_if(.., |(of, _share)| *of >= level).collect();
         Self { taken: apart, shares, used_tokens: self.used_tokens, limit_queue: self.limit_queue.clone() }
     }
 

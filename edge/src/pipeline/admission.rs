@@ -319,14 +319,13 @@ fn limit_requests(
     let cost = Cost { is_new_call: true, stream: route.stream(), tokens: route.likely_tokens() };
     let limit_request =
         |level, limiter: &SharedLimiter, cost| LimitRequest { level, limiter: Arc::clone(limiter), cost };
-    let mut limit_requests = vec![
+    let of_caller = [
         limit_request(LimitLevel::Node, &admission.limiter, Cost { is_new_call: false, ..cost }),
         limit_request(LimitLevel::Tenant, &principal.tenant_limiter, cost),
         limit_request(LimitLevel::App, &principal.app_limiter, cost),
         limit_request(LimitLevel::Key, &principal.key_limiter, cost),
     ];
-    limit_requests.extend(model.and_then(|model| model_limit_request(caller, route, model)));
-    limit_requests
+    of_caller.into_iter().chain(model.and_then(|model| model_limit_request(caller, route, model))).collect()
 }
 
 /// The call's request to the limiter of one model of its route.
