@@ -306,8 +306,10 @@ impl<'a> Candidate<'a> {
 /// Whether a condition holds; `None` if it is not about dimensions.
 fn decide(condition: &SearchCondition, dims: &Dimensions) -> Option<bool> {
     match condition {
-        SearchCondition::Equal(dimension, value) => Some(dims.text(*dimension) == value.as_str()),
-        SearchCondition::Prefix(dimension, start) => Some(dims.text(*dimension).starts_with(start.as_str())),
+        SearchCondition::Equal(dimension, value) => Some(dims.has(*dimension, value)),
+        SearchCondition::Prefix(dimension, start) => {
+            Some(dims.values(*dimension).any(|value| value.starts_with(start.as_str())))
+        }
         SearchCondition::FailedWith(code) => {
             Some(dims.outcome == Outcome::Failed && dims.text(Dimension::Code) == *code)
         }
