@@ -46,7 +46,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
             if body_tags::read_json(ClientApi::Openai, &body, &mut tags)? {
                 body = body_tags::without_tags(&body);
             }
-            attribution.extend(crate::ingress::tags::as_header(&tags));
+            attribution.extend(ingress::tags::as_header(&tags));
             query(endpoint, &BatchRequest::read(&body)?.input_file_id, |_file| {
                 StoredOperation::Submit(body, attribution)
             })
