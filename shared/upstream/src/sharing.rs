@@ -205,6 +205,9 @@ impl LimitSharing {
                 self.serve_all(now);
             }
             LimitMessage::Report(id, report) => {
+                if report.received.messages == 0 {
+                    self.members.note_report(from, &id, now);
+                }
                 let account =
                     self.accounts.entry(id.clone()).or_insert_with(|| Account::new(&id, report.limit));
                 account.merge(from, &report, now);
@@ -335,6 +338,14 @@ fn sweep<T>(
 
 fn usage_of(bucket: &RateBucket, now: Mono) -> RateUsage {
     RateUsage { limit: bucket.limit(), full_in: bucket.full_at().since(now) }
+}
+
+/// A bucket's usage as the same fraction of `limit`. Use beyond a full `period` does not grow with the limit.
+fn usage_as_part_of(limit: u64, bucket: &RateBucket, period: Duration, now: Mono) -> RateUsage {
+    let full_in = bucket.full_at().since(now);
+    let excess = full_in.saturating_sub(period).as_nanos() * u128::from(bucket.limit().min(limit));
+    let excess = u64::try_from(excess / u128::from(limit.max(1))).unwrap_or(u64::MAX);
+    RateUsage { limit, full_in: full_in.min(period) + Duration::from_nanos(excess) }
 }
 
 /// Takes a positive amount from a bucket, and refunds a negative one.

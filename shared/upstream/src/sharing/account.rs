@@ -10,7 +10,7 @@ use wire::limits::{
 };
 
 use super::members::{Members, Support};
-use super::{Effect, adjust, usage_of};
+use super::{Effect, adjust, usage_as_part_of, usage_of};
 
 /// No spare capacity is leased for this long after a call did not fit.
 const SCARCITY: Duration = Duration::from_secs(1);
@@ -26,6 +26,7 @@ pub(super) struct Account {
     /// The configured limit.
     limit: u64,
     is_rate: bool,
+    period: Duration,
     /// Has the limit in force, which is lower in a partition. For slots, nothing else of it has a meaning.
     bucket: RateBucket,
     leases: BTreeMap<Member, Lease>,
@@ -71,6 +72,7 @@ impl Account {
         Self {
             limit,
             is_rate: id.kind.period().is_some(),
+            period: id.kind.period().unwrap_or_default(),
             bucket: RateBucket::new(limit, id.kind.period().unwrap_or_default()),
             leases: BTreeMap::new(),
             waiters: VecDeque::new(),
@@ -188,7 +190,7 @@ impl Account {
 
     pub(super) fn backup(&self, id: &LimitId, members: &Members, now: Mono) -> Option<Effect> {
         let successor = members.successor(id).filter(|_node| self.bucket.full_at() > now)?;
-        let usage = RateUsage { limit: self.limit, ..usage_of(&self.bucket, now) };
+        let usage = usage_as_part_of(self.limit, &self.bucket, self.period, now);
         Some(Effect::Send(successor.clone(), LimitMessage::Backup(id.clone(), usage)))
     }
 
@@ -202,7 +204,8 @@ impl Account {
     /// Changes the limit in force, and keeps the fraction that is used.
     fn resize(&mut self, limit: u64, now: Mono) {
         if limit != self.bucket.limit() {
-            self.bucket = self.bucket.with_state(limit, self.bucket.full_at().since(now), now);
+            let usage = usage_as_part_of(limit, &self.bucket, self.period, now);
+            self.bucket = self.bucket.with_state(limit, usage.full_in, now);
         }
     }
 

@@ -74,6 +74,13 @@ impl Members {
         self.peers.insert(peer.clone(), view).is_none()
     }
 
+    /// Notes a peer's report. One that its last view does not explain precedes a new view, and so begins that change.
+    pub(super) fn note_report(&mut self, peer: &Member, id: &LimitId, now: Mono) {
+        if self.peers.get(peer).is_some_and(|view| choose(id, view.iter()) != Some(&self.me)) {
+            (self.changed, self.version) = (now, self.version + 1);
+        }
+    }
+
     /// Returns whether the peer was connected.
     pub(super) fn remove(&mut self, peer: &Member, now: Mono) -> bool {
         let was_connected = self.peers.remove(peer).is_some();

@@ -5,9 +5,9 @@ use std::mem;
 use std::time::Duration;
 
 use base::{Mono, RateBucket};
-use wire::limits::{GrantTotals, LimitId, LimitMessage, Member, RateUsage, ShareGrant, ShareReport};
+use wire::limits::{GrantTotals, LimitId, LimitMessage, Member, ShareGrant, ShareReport};
 
-use super::{Claim, Decision, Effect, LimitStatus, adjust, usage_of};
+use super::{Claim, Decision, Effect, LimitStatus, adjust, usage_as_part_of};
 
 /// A share that is unused for this long is returned.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -193,8 +193,10 @@ impl Share {
         let report = ShareReport {
             lease: self.lease,
             wanted: self.wanted(),
-            usage: (is_first && self.period.is_some())
-                .then(|| RateUsage { limit: self.state.limit, ..usage_of(&before, now) }),
+            usage: self
+                .period
+                .filter(|_period| is_first)
+                .map(|period| usage_as_part_of(self.state.limit, &before, period, now)),
             is_queueing: self.state.is_queueing && !self.has_offer,
             is_active: mem::take(&mut self.state.is_active),
             used: mem::take(&mut self.state.used),

@@ -77,6 +77,33 @@ fn a_node_that_is_cut_off_keeps_its_share_and_the_majority_has_the_whole_limit()
 }
 
 #[test]
+fn the_first_node_to_miss_a_coordinator_waits_for_the_others() {
+    for offset in 1..4 {
+        let mut fleet = Fleet::new(4, LimitKind::TokensPerMin, 1_000);
+        fleet.claim.amount = 100;
+        let lost = fleet.coordinator();
+        let first = (lost + offset) % 4;
+        fleet.call(first, false);
+        fleet.links.clear();
+        fleet.nodes[first].disconnect(&member(lost), fleet.now);
+        fleet.drain(first);
+        fleet.deliver_all();
+        assert_eq!(fleet.waiting.len(), 1);
+        fleet.cut_off(lost);
+        fleet.deliver_all();
+        assert_eq!((0..20).filter(|_call| fleet.admits(first)).count(), 9);
+    }
+}
+
+#[test]
+fn a_call_larger_than_a_minoritys_part_is_not_multiplied_afterwards() {
+    let minute = Duration::from_secs(60);
+    let mut part = RateBucket::new(100, minute);
+    part.take(600, Mono::ZERO);
+    assert_eq!(usage_as_part_of(1_000, &part, minute, Mono::ZERO).full_in, Duration::from_secs(90));
+}
+
+#[test]
 fn a_refund_excludes_what_has_refilled() {
     let mut fleet = Fleet::new(2, LimitKind::TokensPerMin, 600);
     fleet.claim.amount = 300;
