@@ -147,7 +147,7 @@ async fn give_object(objects: &StoredObjects, id: &str, receivers: &[NodeAddr]) 
 }
 
 async fn remove_given(objects: &StoredObjects, transfer: &Transfer<'_>) {
-    objects.edge.responses.metrics.count("handed_over");
+    objects.edge.responses.metrics.count_transfer("handed_over");
     if let Err(error) = transfer.complete().await {
         tracing::warn!(%error, "cannot remove a stored object that another edge has taken");
     }
@@ -190,7 +190,7 @@ async fn give_records(objects: &StoredObjects) {
         if send_records(objects, &records, &receiver).await.is_ok() {
             for (record, _used) in &records {
                 store.release(record);
-                store.metrics.count("handed_over");
+                store.metrics.count_transfer("handed_over");
             }
             records = store.local_records(RECORD_BYTES).await;
             receivers.insert(0, receiver);

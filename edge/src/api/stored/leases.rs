@@ -134,7 +134,7 @@ async fn take(objects: &Arc<StoredObjects>, bucket: &Bucket, lease: &ListedObjec
         && bucket.put(&lease.key, &new_lease(store), Precondition::Version(&lease.etag)).await?.is_some()
     {
         tracing::info!(batch = id, "taking over a batch");
-        edge.responses.metrics.count("batch_taken_over");
+        edge.responses.metrics.count_transfer("batch_taken_over");
         runner::start(objects, &entry);
     }
     Ok(())

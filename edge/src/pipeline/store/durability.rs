@@ -41,7 +41,7 @@ impl ResponseStore {
         };
         let used = record.created;
         if Box::pin(self.upload(shared, (record, used))).await.is_err() {
-            self.metrics.count("bucket_deferred");
+            self.metrics.count_transfer("bucket_deferred");
         }
     }
 

@@ -14,7 +14,10 @@ metrics! {
              `disallowed`)";
         events: Counter[event] = "portolan_store_events",
             "Events of the response store, by event (`stored`, `too_large`, `fetched`, \
-             `peer_unreachable`, `id_refused`, `disk_error`, `bucket_deferred`, `handed_over`, `batch_taken_over`)";
+             `peer_unreachable`, `id_refused`, `disk_error`)";
+        transfers: Counter[event] = "portolan_store_transfers",
+            "Stored objects that changed edges or wait for the bucket, by event (`handed_over`, \
+             `batch_taken_over`, `bucket_deferred`)";
         bucket_requests: Counter[result] = "portolan_bucket_requests",
             "Requests to the region's bucket, by result (`ok`, `failed`)";
     }
@@ -35,6 +38,11 @@ impl StoreMetrics {
     /// Counts a request to the bucket, including its retries.
     pub fn count_bucket_request(&self, is_ok: bool) {
         self.bucket_requests.with_static([if is_ok { "ok" } else { "failed" }]).inc();
+    }
+
+    /// Counts an object that changes edges, or waits for the bucket.
+    pub fn count_transfer(&self, event: &'static str) {
+        self.transfers.with_static([event]).inc();
     }
 
     /// Counts an event.
