@@ -395,7 +395,8 @@ impl Drill {
         let is_spent = async || {
             let Ok(ledger) = operator.ledger("central-eu").await else { return false };
             let row = &ledger.rows[0];
-            row.left.0 + row.outstanding.0 + row.orphaned.0 < CENT
+            // The credit of an incarnation that its edge has forgotten stays reserved.
+            row.left.0 + row.outstanding.0 + if exact { row.orphaned.0 } else { 0 } < CENT
         };
         self.until("the budget is spent", is_spent).await;
         self.world.sleep(2 * SECOND).await;
