@@ -4,7 +4,8 @@
 //! If two middle clocks disagree, the time goes on by the monotonic clock.
 //!
 //! All clocks can be wrong together, as on a single machine. The *steady time* therefore follows a jump only once it has
-//! lasted [`PROBATION`]. Deletion by age never runs ahead of it, and the ledger is not set back behind it.
+//! lasted [`PROBATION`]. Deletion by age never runs ahead of it, and the ledger is not set back behind it. A jump back
+//! must also last as long as it is large: setting the ledger back earlier would forget spending in the real window.
 //!
 //! A clock is held as its offset from this node's monotonic clock, in milliseconds.
 
@@ -159,8 +160,9 @@ impl ClusterClock {
         } else if before.is_none() || jump.is_some() {
             self.tentative_until = now + TENTATIVE;
         }
+        let behind = Duration::from_millis(self.steady.saturating_sub(agreed).max(0).unsigned_abs());
         if agreed.abs_diff(self.steady) <= JUMP_MS
-            || now >= self.jumped_at.unwrap_or(self.first_agreed_at) + PROBATION
+            || now >= self.jumped_at.unwrap_or(self.first_agreed_at) + PROBATION.max(behind)
         {
             self.steady = agreed;
         }
@@ -225,6 +227,17 @@ mod tests {
         }
         decide(&mut clock, 4 + PROBATION.as_secs(), FAST, Some(FAST));
         assert_eq!((clock.steady, clock.open_jump_ms()), (FAST, None));
+    }
+
+    #[test]
+    fn slow_clocks_are_not_believed_until_they_reach_the_time_that_they_left() {
+        let mut clock = single();
+        for (second, is_behind) in
+            [(0, true), (PROBATION.as_secs(), true), (39 * 86_400, true), (40 * 86_400, false)]
+        {
+            decide(&mut clock, second, SLOW, Some(SLOW));
+            assert_eq!(clock.is_behind(), is_behind, "after {second} s");
+        }
     }
 
     #[test]
