@@ -1,10 +1,14 @@
 //! Streams, files and batches that are stored at one edge and requested at the other.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use edge::config::Config;
 use http::Method;
+use runtime::{Host, Lock};
 use serde_json::{Value, json};
-use test_kit::TestResponse;
+use test_kit::bucket::TestBucket;
+use test_kit::{TestResponse, TestServer};
 use wire::ledger::Outcome;
 
 use super::caller::Transport;
@@ -112,11 +116,40 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
 }
 
 #[tokio::test]
+async fn a_batch_whose_input_leaves_the_bucket_fails_and_keeps_its_results() {
+    let (host, bucket, dir) =
+        (Host::real(), Arc::<Lock<TestBucket>>::default(), tempfile::tempdir().unwrap());
+    let (server, key) =
+        (TestServer::start(&host, TestBucket::handler(&bucket, &host)).await, dir.path().join("key"));
+    runtime::write_atomic(&**host.disk(), &key, "id:secret".into()).await.unwrap();
+    let file = format!(
+        "data = 'd'\ncentral = ['127.0.0.1:1']\nmesh = {{listen = '127.0.0.1:0', credentials = 'c'}}\n\
+         [[ingress]]\nlisten = '127.0.0.1:0'\n[bucket]\nname = 'b'\nendpoint = '{}'\ncredential_file = '{}'",
+        server.url(),
+        key.display()
+    );
+    let with_bucket = |config: &mut Config| config.bucket = Config::parse("edge.toml", &file).unwrap().bucket;
+    let stage = TwoEdgeSetup::with(&format!("{PRICE}, output_cap: 9"), "http", 1 << 40, with_bucket).await;
+    for world in [&stage.here, &stage.there] {
+        world.host.formats().raise(wire::LEVEL);
+    }
+    // The input has three parts, and only the first is in memory during the first call.
+    let long = ["b", "c", "d", "e"].map(|id| line(id, &"m".repeat(600_000))).join("\n");
+    let batch = submit(&stage, &[line("a", "m"), long].join("\n")).await;
+    let first = stage.asked().await;
+    bucket.lock().objects.retain(|_key, object| object.0.len() < 100_000);
+    first.answer(JSON).1.say(COMPLETION);
+    let over = comes_to(&stage, &batch, "status", json!("failed")).await;
+    let output = format!("/v1/files/{}/content", over["output_file_id"].as_str().unwrap());
+    assert!(ask(&stage, Method::GET, &output, "").await.text().contains(COMPLETION), "{over}");
+}
+
+#[tokio::test]
 async fn a_batch_runs_under_an_allow_list_although_no_client_is_connected() {
     let stage = TwoEdgeSetup::start(&format!("{PRICE}, output_cap: 9")).await;
     for world in [&stage.here, &stage.there] {
         let mut catalog = world.edge.snapshots.load().catalog().clone();
-        let policy = std::sync::Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0);
+        let policy = Arc::make_mut(&mut catalog.tenants.get_mut("acme").unwrap().policy.0);
         policy.caller.allowed_ips = vec!["127.0.0.1".parse().unwrap()];
         world.install(2, catalog).await;
     }
@@ -127,7 +160,7 @@ async fn a_batch_runs_under_an_allow_list_although_no_client_is_connected() {
 
 #[tokio::test]
 async fn outside_its_hours_a_batch_makes_no_call() {
-    let night = u8::try_from((runtime::Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
+    let night = u8::try_from((Host::real().wall().as_millis() / 3_600_000 + 12) % 24).unwrap();
     let stage =
         TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.batch_hours = Some(vec![night])).await;
     let batch = submit(&stage, &line("a", "nobody")).await;

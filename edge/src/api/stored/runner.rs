@@ -125,6 +125,21 @@ async fn update(store: &ObjectStore, id: &str, token: u64, change: BatchChange<'
     Box::pin(until_available(&store.host, || store.update(id, Some(token), change))).await.map(drop)
 }
 
+/// `None` if a read found the input's bytes gone, which no retry repairs.
+fn unless_missing<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}
+
+fn fail_without_input(batch: &mut BatchJob) {
+    batch.errors = vec![json!({"code": "invalid_request", "message": "The input file was deleted."})];
+    batch.progress.ending = Some(BatchStatus::Failed);
+}
+
 /// Opens a batch's input, and validates it once.
 async fn open_input(store: &ObjectStore, id: &str, token: u64) -> io::Result<BatchInput> {
     let empty = BatchInput { data: ContentReader::Local(StoredBytes::Memory(Bytes::new())), size: 0 };
@@ -133,15 +148,16 @@ async fn open_input(store: &ObjectStore, id: &str, token: u64) -> io::Result<Bat
     store.refresh(&entry.owner.tenant, &batch.order.input_file_id).await?;
     let Some(content) = store.get(&batch.order.input_file_id).as_ref().and_then(Content::of_file) else {
         // Another edge deleted the file while this batch was being created.
-        let fail = |batch: &mut BatchJob| {
-            batch.errors = vec![json!({"code": "invalid_request", "message": "The input file was deleted."})];
-            batch.progress.ending = Some(BatchStatus::Failed);
-        };
-        return update(store, id, token, &fail).await.map(|()| empty);
+        return update(store, id, token, &fail_without_input).await.map(|()| empty);
     };
-    let input = BatchInput { size: content.bytes, data: store.reader(content).await? };
+    let Some(data) = unless_missing(store.reader(content.clone()).await)? else {
+        return update(store, id, token, &fail_without_input).await.map(|()| empty);
+    };
+    let input = BatchInput { size: content.bytes, data };
     if !batch.history.contains_key(&BatchStatus::InProgress) {
-        let found = input.validate(&batch.order.endpoint).await?;
+        let Some(found) = unless_missing(input.validate(&batch.order.endpoint).await)? else {
+            return update(store, id, token, &fail_without_input).await.map(|()| empty);
+        };
         let status = if found.1.is_empty() { BatchStatus::InProgress } else { BatchStatus::Failed };
         let validated = |batch: &mut BatchJob| {
             batch.history.insert(status, store.now());
@@ -190,7 +206,7 @@ impl BatchRunner<'_> {
         let (edge, mut calls) = (Arc::clone(&self.endpoint.edge), FuturesUnordered::new());
         let drained = self.endpoint.objects.drained.subscribe();
         for (at, request) in std::mem::take(&mut self.progress.open) {
-            let Some((line, _next)) = self.input.line(at).await? else { continue };
+            let Some((line, _next)) = self.line(at).await? else { continue };
             self.append(false, jsonl::error_line(&line.custom_id, request, INTERRUPTED)).await?;
         }
         loop {
@@ -267,18 +283,30 @@ impl BatchRunner<'_> {
     /// New lines come first, then deferred ones in rotation, so that a line that no budget covers does not block the
     /// others.
     async fn take_line(&mut self) -> io::Result<Option<(u64, BatchLine)>> {
-        let BatchProgress { next, deferred, .. } = &mut self.progress;
-        if deferred.len() < MAX_DEFERRED
-            && let Some((line, after)) = self.input.line(*next).await?
+        let next = self.progress.next;
+        if self.progress.deferred.len() < MAX_DEFERRED
+            && let Some((line, after)) = self.line(next).await?
         {
-            return Ok(Some((std::mem::replace(next, after), line)));
+            self.progress.next = after;
+            return Ok(Some((next, line)));
         }
+        let deferred = &mut self.progress.deferred;
         let Some(&at) = deferred.range(self.deferred_cursor..).next().or_else(|| deferred.first()) else {
             return Ok(None);
         };
         deferred.remove(&at);
         self.deferred_cursor = at + 1;
-        Ok(self.input.line(at).await?.map(|(line, _after)| (at, line)))
+        Ok(self.line(at).await?.map(|(line, _after)| (at, line)))
+    }
+
+    /// Reads a line. If its bytes are gone, the batch fails once its open calls have ended, and keeps its results.
+    async fn line(&mut self, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
+        let found = unless_missing(self.input.line(at).await)?;
+        if found.is_none() {
+            update(self.store, &self.entry.id, self.token, &fail_without_input).await?;
+            self.progress.ending = Some(BatchStatus::Failed);
+        }
+        Ok(found.flatten())
     }
 
     fn execute(
