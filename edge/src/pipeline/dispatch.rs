@@ -389,18 +389,15 @@ impl Dispatcher {
         (head, body): (CallHead, Payload),
         mut state: Option<&mut CallState>,
     ) -> CallResult {
-        let connecting = async {
-            let first = match self.links.live(link.first_hop()) {
-                Some(connection) => connection,
-                None if link.via.is_some() => return None,
-                None => self.links.connect(&link.address()).await.ok()?,
-            };
-            Some(self.links.with_room(first).await)
-        };
-        let Ok(Some(mut connection)) = self.host.timeout(egress::link_timeout(&head), connecting).await
-        else {
-            return Err(unreachable(link, false));
-        };
+        let mut first = self.links.live(link.first_hop());
+        if first.is_none() && link.via.is_none() {
+            let address = link.address();
+            let dialled = self.host.timeout(egress::link_timeout(&head), self.links.connect(&address)).await;
+            first = dialled.ok().and_then(Result::ok);
+        }
+        let Some(first) = first else { return Err(unreachable(link, false)) };
+        let with_room = self.host.timeout(egress::stream_timeout(&head), self.links.with_room(first)).await;
+        let Ok(mut connection) = with_room else { return Err(unreachable(link, false)) };
         if link.via.is_some() {
             self.regions.metrics.record_move("detoured");
             connection = connection.toward(link.node.clone());

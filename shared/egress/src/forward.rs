@@ -79,6 +79,14 @@ pub fn link_timeout(call: &CallHead) -> Duration {
     Duration::from_millis(call.timeouts.connect_ms.max(least).into())
 }
 
+/// The time to get a stream to a node that is connected. A burst of calls waits here for further connections and their
+/// stream limits, which take a busy node longer than a handshake.
+#[must_use]
+pub fn stream_timeout(call: &CallHead) -> Duration {
+    const BUSY_NODE_MS: u32 = 10_000;
+    link_timeout(call).max(Duration::from_millis(call.timeouts.total_ms.min(BUSY_NODE_MS).into()))
+}
+
 impl Egress {
     /// Forwards `call` to the peer of `connection`. Dropping the response or this future resets the stream, which
     /// cancels the call there. A dropped future records in `progress` how far the call got; if the call was sent, the
@@ -102,7 +110,7 @@ impl Egress {
         let timeouts = AttemptTimeouts::new(&call, host.now());
         let (stream, target) =
             (call.stream && call.operation.uses_sse(), target_of(call.dialect, *call.native_responses));
-        let opened = host.timeout(link_timeout(&call), connection.open(StreamPurpose::Call)).await;
+        let opened = host.timeout(stream_timeout(&call), connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.disarm();
             return Err(unreachable(false));
