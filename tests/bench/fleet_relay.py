@@ -3,7 +3,7 @@
 
     tests/bench/fleet_relay.py target/release/portolan
 
-Each stream has a strict budget and gets a token a second. The relay is paused while all are open. Clients and the
+Each stream has a strict budget and gets a token every 5 s. The relay is paused while all are open. Clients and the
 provider do the counting. The hard limit of open files must exceed the number of streams.
 """
 
@@ -27,8 +27,9 @@ from harness.cluster import Json, Node, Verdicts, request, wait_for
 from harness.fleet import Fleet
 
 SIZE = catalog.Size(models=1, tenants=10, keys=10)
-NEW_PER_S = 500
-ALL_OPEN_S = 15
+NEW_PER_S = 250
+TOKEN_S = 5
+ALL_OPEN_S = 20
 PAUSE_S = 2
 REQUESTS, OPEN, PEAK = range(3)
 """Positions of the provider's counters."""
@@ -59,7 +60,7 @@ async def provide(listener: socket.socket, tokens: int, counts: MutableSequence[
                 for _ in range(tokens):
                     writer.write(token)
                     await writer.drain()
-                    await asyncio.sleep(1)
+                    await asyncio.sleep(TOKEN_S)
                 writer.write(event({}, "stop", usage=usage) + b"data: [DONE]\n\n")
             finally:
                 counts[OPEN] -= 1
@@ -82,7 +83,7 @@ async def stream(edge: Node, number: int, tokens: int) -> str:
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", urlsplit(edge.url or "").port)
         writer.write((head + body).encode())
-        response = await asyncio.wait_for(reader.read(), tokens + 60)
+        response = await asyncio.wait_for(reader.read(), tokens * TOKEN_S + 60)
         writer.close()
     except OSError as error:
         return type(error).__name__
@@ -95,7 +96,7 @@ async def stream(edge: Node, number: int, tokens: int) -> str:
 async def run(edge: Node, relay: Node, streams: int, tokens: int) -> tuple[Counter[str], int]:
     """Returns the outcomes, and the relay's open files while all streams run."""
     clients = asyncio.gather(*(stream(edge, number, tokens) for number in range(streams)))
-    await asyncio.sleep(tokens - ALL_OPEN_S / 2)
+    await asyncio.sleep(tokens * TOKEN_S - ALL_OPEN_S / 2)
     files = sum(1 for _ in os.scandir(f"/proc/{relay.pid}/fd"))
     os.kill(relay.pid, signal.SIGSTOP)
     try:
@@ -126,7 +127,7 @@ def main() -> None:
     if not 0 < streams < most_files - 1_000:
         parser.error(f"--streams must be positive, and 1,000 below the hard limit of open files ({most_files})")
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    tokens, verdicts = streams // NEW_PER_S + ALL_OPEN_S, Verdicts()
+    tokens, verdicts = (streams // NEW_PER_S + ALL_OPEN_S) // TOKEN_S, Verdicts()
     listener, processes = socket.create_server(("127.0.0.1", 0)), multiprocessing.get_context("fork")
     counts = cast("MutableSequence[int]", processes.RawArray("i", 3))
     processes.Process(target=lambda: asyncio.run(provide(listener, tokens, counts)), daemon=True).start()
