@@ -265,6 +265,7 @@ test("the longest names, and text with markup, stay text and fit a phone", async
     [`#/tenants/${tenant}?key=${name}`, label],
     [`#/budgets/${name}.budget`, `Pays for key ${name}`],
     [`#/spend?tenant=${tenant}&by=key`, name],
+    [`#/spend?tenant=${tenant}&by=label:note`, label],
     [`#/requests/${id}`, name],
     [`#/tenants/${typed}`, MARKUP],
     [`#/budgets/${typed}`, MARKUP],

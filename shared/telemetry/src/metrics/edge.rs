@@ -132,12 +132,13 @@ metrics! {
         link_rtt: FloatGauge[node] = LINK_RTT_SECONDS.name, LINK_RTT_SECONDS.help;
         connections: Gauge[version] = "portolan_connections", "Open client connections, by HTTP version";
         queue_depth: Gauge[queue, priority] = "portolan_queue_depth",
-            "Queued calls, by queue (server: waiting for a model server; limit: for a limit; guard: for an external \
-             guard; cpu: for the node's processors) and priority";
+            "Queued calls, by queue (server: waiting for a model server; limit: waiting for a limit) and \
+             priority";
         pub withdrawn: Gauge = "portolan_edge_withdrawn",
             "1 while this edge is not ready because another edge of its region can serve what it cannot";
         queue_shed: Counter[queue] = "portolan_queue_shed",
-            "Calls that a queue dropped because it was overloaded or full";
+            "Calls that a queue dropped because it was overloaded or full, by queue (server, limit; guard: \
+             waiting for an external guard; cpu: waiting for the node's processors)";
         queue_wait: Histogram(SECONDS)[queue, priority] = "portolan_queue_wait_seconds",
             "Time that served calls spent queued, in seconds, by queue and priority";
         batch_sizes: Histogram(BATCH_SIZES) = "portolan_micro_batch_calls",
