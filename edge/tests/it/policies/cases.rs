@@ -62,6 +62,22 @@ async fn a_confined_request_is_moderated_in_house_or_refused() {
 }
 
 #[tokio::test]
+async fn stored_turns_that_a_provider_may_moderate_are_still_answered_in_house() {
+    let edge = PolicyEdge::start(Family::Openai, Path::Moderation).await;
+    edge.apply(Policy::ConfiningRule, |config| {
+        except(config, "moderation");
+        config["front"]["targets"] = json!(["other", "own"]);
+    })
+    .await;
+    let first = json!({"model": "front", "input": "plans", "store": true});
+    let first = edge.ask(edge.post("/v1/responses", first.to_string())).await.json();
+    let next = json!({"model": "front", "input": "go on", "previous_response_id": first["id"]});
+    let next = edge.ask(edge.world.caller().post("/v1/responses", next.to_string())).await;
+    assert_eq!(edge.own.received("plans").len(), 2, "{}", next.text());
+    assert_eq!(edge.other.received("messages"), [""; 0]);
+}
+
+#[tokio::test]
 async fn a_batch_keeps_the_query_that_a_rule_reads() {
     let edge = PolicyEdge::start(Family::Openai, Path::Named).await;
     edge.apply(Policy::ConfiningRule, |config| {

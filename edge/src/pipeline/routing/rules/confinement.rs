@@ -8,6 +8,7 @@ use bytes::Bytes;
 use json::RawObject;
 use ring::digest::{Context, SHA256};
 use rules::{Facts, MapVariable, RuleSet, Value, Variable};
+use wire::catalog::policy::rule::RuleException;
 use wire::responses::Confinement;
 
 use super::facts::CallFacts;
@@ -45,7 +46,7 @@ pub(crate) fn apply(
     }
 }
 
-/// `None` unless the call's rule confines it without exceptions, and would not match without the request's attributes.
+/// `None` unless the call's rule lets no other model answer it, and would not match without the request's attributes.
 fn of_call(
     facts: CallFacts<'_>,
     conditions: &RuleSet,
@@ -53,7 +54,8 @@ fn of_call(
     attributes: Option<[u8; 32]>,
 ) -> Option<Confinement> {
     let (rule, targets) = call.applied_rule().zip(call.rule_route())?;
-    if !rule.exceptions.is_empty() || (rule.targets.is_empty() && rule.replica_tags.is_empty()) {
+    let is_preference = rule.exceptions.iter().any(|exception| *exception != RuleException::Moderation);
+    if is_preference || (rule.targets.is_empty() && rule.replica_tags.is_empty()) {
         return None;
     }
     let body = members(conditions, call).map(|mut members| {

@@ -41,8 +41,16 @@ impl ModerationRestriction {
         }
         let models = &caller.snapshot().catalog().models;
         let is_own = |name: &ModelName| models.get(name).is_none_or(|model| model.provider.is_none());
-        let kept =
-            stored.iter().find(|one| one.models.as_ref().is_some_and(|names| names.iter().all(is_own)))?;
+        let name = caller.routes().resolve(call.model());
+        let route = caller.rules().find(caller.routes().pattern_of(name).map_or(name, ModelName::as_str));
+        let is_excepted = |rule: &Name| {
+            let mut rules = route.iter().flat_map(|route| route.rules.iter());
+            rules
+                .any(|one| one.rule.name == *rule && one.rule.exceptions.contains(&RuleException::Moderation))
+        };
+        let kept = stored.iter().find(|one| {
+            one.models.as_ref().is_some_and(|names| names.iter().all(is_own)) && !is_excepted(&one.rule)
+        })?;
         Some(Self { rule: kept.rule.clone(), refusal: RuleRefusal::Moderation })
     }
 
