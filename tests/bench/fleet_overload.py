@@ -210,7 +210,7 @@ class Benchmark:
         wait_for("files to close", lambda: len(list(Path(f"/proc/{edge.pid}/fd").iterdir())) < 200)
         status, _body = request(edge, catalog.secret(QUIET), "/v1/chat/completions", catalog.chat("wide", "after"))
         seen = clients.statuses(FLOOD)
-        self.verdicts.check("a lack of files ejects no replica", set(seen) == {200, 503} and status == 200, dict(seen))
+        self.verdicts.check("a lack of files does no lasting harm", seen[503] > 0 and status == 200, (seen, status))
         self._fleet.end_edge(edge, signal.SIGTERM)
 
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::happy_eyeballs;
+use crate::open_files::check_reserve;
 use crate::{BoxFuture, ByteStream, HostNetwork, Lock, StreamListener};
 
 /// TCP keep-alive of outbound connections. It keeps NAT entries alive while a model computes, and detects a dead peer
@@ -97,7 +99,11 @@ async fn probe(at: SocketAddr) -> io::Result<()> {
 }
 
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
-    TcpStream::connect(address).await.inspect_err(|error| note_shortage(error, address.is_ipv4()))
+    let note = |error: &io::Error| note_shortage(error, address.is_ipv4());
+    let opened = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let socket = opened.inspect_err(note)?;
+    check_reserve(socket.as_raw_fd()).inspect_err(note)?;
+    socket.connect(address).await.inspect_err(note)
 }
 
 /// `EADDRNOTAVAIL` means that no local port is free only for IPv4. A host without IPv6 gives it too.
@@ -121,6 +127,7 @@ impl StreamListener for SystemListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(ByteStream, SocketAddr)>> {
         Box::pin(async move {
             let (stream, peer) = self.0.accept().await.inspect_err(|error| note_shortage(error, false))?;
+            check_reserve(stream.as_raw_fd()).inspect_err(|error| note_shortage(error, false))?;
             stream.set_nodelay(true)?;
             Ok((Box::new(stream) as ByteStream, peer))
         })
