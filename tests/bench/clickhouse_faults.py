@@ -22,7 +22,7 @@ from functools import partial
 from harness import catalog
 from harness.clickhouse import ENGINES, ClickHouse, Proxy, ZooKeeper, restart, use_clickhouse, wait_until_in_use
 from harness.cluster import Cluster, Json, Node, Verdicts, request, wait_for
-from harness.model_server import ModelServer
+from harness.model_server import ModelServer, Work
 
 SIZE = catalog.Size(models=1, tenants=3, keys=40)
 LOAD_KEYS = 6
@@ -94,9 +94,13 @@ class Mesh:
         done = self.cluster.run("export-receipts", "--cursor-file", str(self.cluster.home / "cursor"))
         self._exported += [json.loads(line)["receipt"] for line in done.stdout.splitlines()]
 
+    def counted(self) -> list[Work]:
+        """The clients' requests that reached the model server. The edges' own health checks have no tag."""
+        return [one for tag, works in list(self.upstream.work.items()) if tag != "untagged" for one in works]
+
     def check_reports(self, when: str) -> None:
         """Compares every kind of report with the model server's bill."""
-        work = [one for works in self.upstream.work.values() for one in works]
+        work = self.counted()
         billed = (len(work), sum(one.cost for one in work))
 
         def reported(by: str) -> tuple[int, int]:
@@ -151,7 +155,7 @@ def faults(mesh: Mesh, options: argparse.Namespace) -> None:
             wait_until_in_use(mesh.cluster)
             mesh.serve(50)
         mesh.check_reports(f"after an outage of {options.outage} s")
-        requests = str(sum(map(len, mesh.upstream.work.values())))
+        requests = str(len(mesh.counted()))
         exported = "SELECT count() FROM portolan_receipts_once WHERE notEmpty(tags)"
         wait_for(f"{requests} rows of the export", lambda: server.sql(exported) == requests, 90, 1)
 

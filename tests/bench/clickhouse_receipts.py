@@ -58,7 +58,7 @@ class ClickHouseBenchmark(Benchmark):
 
     def month(self) -> None:
         """Every key and model has usage in every hour."""
-        with self.mesh("eu") as cluster:
+        with self.mesh() as cluster:
             self._generate_totals(members.settings(members.leader(cluster))["usage"]["clickhouse"]["database"])
             for by in ("tenant,model", "key"):
                 times = []
