@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use central_core::identities::IdentityRejection;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::join::JoinToken;
@@ -122,7 +123,11 @@ async fn ask_until_answered(
     request: &JoinRequest,
 ) -> Result<(String, String), CliError> {
     let started = host.now();
-    loop {
+    let may_retry = || host.now().since(started) < Duration::from_secs(options.wait);
+    // A refusal has no code. The rest of its text differs between releases.
+    let name_taken = IdentityRejection::NameTaken(request.name.clone()).to_string();
+    let is_name_taken = |why: &str| why.split(';').next() == name_taken.split(';').next();
+    'retry: loop {
         let (addresses, mut failures) = resolve(host, &options.central).await;
         let ask = async |(turn, at): (u32, SocketAddr)| {
             host.sleep(STAGGER * turn).await;
@@ -134,6 +139,11 @@ async fn ask_until_answered(
             match response {
                 Ok(JoinResponse::Granted { certificate, authorities }) => {
                     return Ok((certificate, authorities));
+                }
+                // The name's holder may be about to expire.
+                Ok(JoinResponse::Refused(why)) if is_name_taken(&why) && may_retry() => {
+                    host.sleep(RETRY_DELAY).await;
+                    continue 'retry;
                 }
                 Ok(JoinResponse::Refused(why)) => {
                     return Err(CliError::new(
@@ -156,7 +166,7 @@ async fn ask_until_answered(
             return Err(CliError::new(ExitReason::Refused, message)
                 .hint("check --central and this machine's clock, and use a token that this mesh created with its current CA"));
         }
-        if host.now().since(started) >= Duration::from_secs(options.wait) {
+        if !may_retry() {
             return Err(CliError::new(ExitReason::Unreachable, format!("no central node is available\n  {list}"))
                 .hint("if central runs, UDP is probably blocked: open its mesh port in both directions. --central takes mesh addresses (UDP), not admin addresses; repeat the command with the same --out"));
         }
