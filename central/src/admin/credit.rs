@@ -177,7 +177,7 @@ impl AdminState {
             if let Some(central) = at {
                 return Err(AdminError::conflict(format!(
                     "{edge} is attached to {central} and is still using its credit: stop it first, or name an earlier incarnation of \
-                     it (`portolan leases`)"
+                     it with --life (see `portolan leases`)"
                 )));
             }
         }

@@ -50,7 +50,13 @@ pub(super) async fn show(admin: &AdminClient, only: Option<&Name>, as_json: bool
 fn cells(row: &BudgetAccount) -> Vec<String> {
     let of = |value: Amount| amount(row.unit, value.0.into());
     let holders = row.holders.iter().filter(|holder| holder.held > Amount::ZERO);
-    let holders: Vec<_> = holders.map(|holder| format!("{} {}", holder.edge, of(holder.held))).collect();
+    let holders: Vec<_> = holders
+        .map(|holder| {
+            let ended =
+                if holder.lives { String::new() } else { format!(" (life {}, ended)", holder.life.0) };
+            format!("{} {}{ended}", holder.edge, of(holder.held))
+        })
+        .collect();
     let span = row.until.map_or_else(|| window(row.since), |end| format!("until {}", utc(end.as_millis())));
     vec![
         row.budget.to_string(),

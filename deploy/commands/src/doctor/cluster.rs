@@ -230,7 +230,7 @@ fn reserved_credit(status: &StatusResponse, findings: &mut Findings) {
         affected.count() + 1,
         first.name
     );
-    let fix = "see `portolan leases`; for an edge that is destroyed, run `portolan leases lost EDGE --refund --reason WHY`";
+    let fix = "for an edge that is destroyed, find its life in `portolan leases`, and run `portolan leases lost EDGE --life LIFE --refund --reason WHY`";
     findings.warning(Area::Configuration, message, fix);
 }
 
