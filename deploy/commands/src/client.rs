@@ -323,6 +323,11 @@ fn no_node_error(tried: &[String], certificates: usize, is_bearer: bool) -> CliE
             "inspect the certificate with `portolan pki show`; issue an operator certificate for this mesh with `portolan pki issue --role operator`"
         });
     }
+    if tried.iter().any(|why| why.contains("ClickHouse")) {
+        let message = format!("central cannot read usage from ClickHouse\n  {}", tried.join("\n  "));
+        return CliError::new(ExitReason::Unreachable, message)
+            .hint("check that ClickHouse is running, and see `portolan usage-store status`");
+    }
     let message = format!("no central node is available\n  {}", tried.join("\n  "));
     CliError::new(ExitReason::Unreachable, message)
         .hint("check that central is running, and list its nodes with --admin HOST:PORT,…")

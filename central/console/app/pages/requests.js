@@ -42,7 +42,7 @@ function Histogram({ result: { histogram, sampled, kept_from, counted_from, from
       </ul>
       <div class="row small muted">
         ${sampled && html`<${Badge} title="Under load, edges keep a sample. Requests with a receipt are all listed.">Sampled: counts are estimates<//>`}
-        ${kept_from != null && kept_from > from && html`<${Badge} title="Some older records are no longer kept.">Partial before ${fmt.dateTime(kept_from)}<//>`}
+        ${kept_from != null && kept_from > from && html`<${Badge} title="Some older records are no longer kept, or could not be searched.">Partial before ${fmt.dateTime(kept_from)}<//>`}
         ${counted_from != null && html`<${Badge} title="There are too many requests to count. The list has them all.">Counts are partial before ${fmt.dateTime(counted_from)}<//>`}
         <span class="wide-only">Drag to narrow the time</span>
       </div>

@@ -69,3 +69,10 @@ async fn cluster(responses: &[(u16, &'static str)]) -> (AdminClient, Vec<AbortOn
     }
     (AdminClient::new(&host, &addresses, &credentials).unwrap(), nodes)
 }
+
+#[test]
+fn an_outage_of_clickhouse_is_not_blamed_on_central() {
+    let error = |why: &str| format!("{:?}", no_node_error(&[why.to_owned()], 0, false));
+    assert!(error("c1: cannot reach ClickHouse: refused").contains("cannot read usage from ClickHouse"));
+    assert!(error("c1: timed out").contains("no central node is available"));
+}

@@ -88,10 +88,12 @@ async fn search(admin: &AdminClient, options: &SearchArgs) -> CliResult {
         out::stderr_line("hint: edges sampled some of these requests, so similar ones may be missing");
     }
     if let Some(from) = found.kept_from {
-        out::stderr_line(format_args!(
-            "hint: some requests from before {} are no longer kept",
-            utc(from.as_millis())
-        ));
+        let state = if found.notice.is_some() {
+            "are missing, because the receipts were not searched"
+        } else {
+            "are no longer kept"
+        };
+        out::stderr_line(format_args!("hint: some requests from before {} {state}", utc(from.as_millis())));
     }
     Ok(())
 }
