@@ -17,12 +17,16 @@ const DEFAULT_LIMIT_PERCENT: u64 = 70;
 /// The space of the log, the reserve, SQLite's own log and the headroom, which the default limit leaves on a small disk.
 const OTHER_BYTES: u64 = 384 << 20;
 const REFILL_INTERVAL: Duration = Duration::from_secs(2);
+/// For this long after the start, the history is too short to forecast beyond [`EARLY_HORIZON_S`].
+const FORECAST_WARM_UP: Duration = Duration::from_secs(600);
+const EARLY_HORIZON_S: u64 = 3_600;
 
 /// Measures the disk for the store's writer.
 #[derive(Debug, Default)]
 pub(super) struct SpaceMonitor {
     max_bytes: Option<u64>,
     forecast: DiskForecast,
+    first_measured: Option<Mono>,
     refill_due: Mono,
     /// The bytes that the log's reserve lacks.
     reserve_lacks: u64,
@@ -48,7 +52,11 @@ impl SpaceMonitor {
         let room = available.saturating_sub(headroom);
         // Growth that ends at the store's limit does not fill the disk.
         let growth = limit.map(|limit| limit.saturating_sub(size.used)).filter(|growth| *growth < room);
-        let disk = self.forecast.observe(host.now(), space, room - growth.unwrap_or_default());
+        let mut disk = self.forecast.observe(host.now(), space, room - growth.unwrap_or_default());
+        let started = *self.first_measured.get_or_insert_with(|| host.now());
+        if host.now().since(started) < FORECAST_WARM_UP {
+            disk.full_in_s = disk.full_in_s.filter(|seconds| *seconds <= EARLY_HORIZON_S);
+        }
         queue.status.send_modify(|status| {
             if room == 0 && !status.is_short_of_space {
                 tracing::error!("the disk is nearly full, so the usage store takes no receipts; see `portolan storage show`");

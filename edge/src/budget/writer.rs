@@ -20,6 +20,9 @@ use crate::budget::spool::SpoolLog;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Interval between measurements of the disk's free space.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
+/// For this long after the start, the history is too short to forecast beyond [`EARLY_HORIZON_S`].
+const FORECAST_WARM_UP: Duration = Duration::from_secs(600);
+const EARLY_HORIZON_S: u64 = 3_600;
 /// The spool is synced at most this often, unless a full batch waits. No call waits for the spool, and the intent log
 /// and the journal's ceilings cover the receipts that are not synced yet.
 const SPOOL_SYNC_INTERVAL: Duration = Duration::from_millis(10);
@@ -77,9 +80,16 @@ async fn tick(budgets: &Budgets) {
 
 async fn measure_disk(budgets: &Budgets, data: &Path) {
     let (host, mut forecast) = (&budgets.shared.host, DiskForecast::default());
+    let started = host.now();
     loop {
         let space = host.disk().space(data).await;
-        *budgets.shared.disk.lock() = space.map(|space| forecast.observe(host.now(), space, space.free));
+        *budgets.shared.disk.lock() = space.map(|space| {
+            let mut disk = forecast.observe(host.now(), space, space.free);
+            if host.now().since(started) < FORECAST_WARM_UP {
+                disk.full_in_s = disk.full_in_s.filter(|seconds| *seconds <= EARLY_HORIZON_S);
+            }
+            disk
+        });
         host.sleep(DISK_INTERVAL).await;
     }
 }

@@ -10,6 +10,7 @@ use crate::commands::storage::describe_gap;
 /// A disk that fills sooner is a warning.
 const WARNING_DAYS: f64 = 14.0;
 const CENTRAL_FIX: &str = "add or free space, or lower `max_mib` in [usage]; see docs/operate/storage.md";
+const OTHER_FILES_FIX: &str = "add or free space: the usage store takes under 1 % of what is used";
 const EDGE_FIX: &str = "add or free space: an edge with a full disk refuses requests under strict budgets";
 
 pub(super) fn check(storage: &StorageResponse, findings: &mut Findings) {
@@ -34,7 +35,9 @@ fn store(member: &MemberStorageRow, findings: &mut Findings) {
             CENTRAL_FIX,
         );
     } else if let Some(outlook) = member.disk {
-        disk(name, outlook, CENTRAL_FIX, findings);
+        let used = outlook.size_bytes.saturating_sub(outlook.free_bytes);
+        let is_small = member.stored_bytes.is_some_and(|bytes| bytes < used / 100);
+        disk(name, outlook, if is_small { OTHER_FILES_FIX } else { CENTRAL_FIX }, findings);
     }
     match (member.stored_bytes, member.limit_bytes) {
         (Some(_bytes), None) => findings.warning(
