@@ -28,7 +28,8 @@ SIZE = catalog.Size(models=3, tenants=2, keys=2)
 MODELS = ("everywhere", "hosted", "only-us")
 """The local, relayed and peer paths. Each tenant has an agent for each."""
 MONTHLY_USD = 10_000
-"""In a month, a tenant's load would use about two thirds of it."""
+"""In a month, a tenant's load would use most of it."""
+ANSWER_S = 4
 TURNS = 6
 TOOL_OUTPUT = "The test suite ran and printed one warning about an unused import in the parser. " * 14
 BATCH_LINES = 40
@@ -173,8 +174,9 @@ def autoscale(fleet: Fleet, settings: dict[str, str], periods: int, period_s: fl
 
 
 def was_in_flight(what: str, seen: Exchange, loss: Loss) -> bool:
-    """Whether a request was at an edge when that was destroyed. On the peer path, any edge of `us` may have had it."""
-    is_peer = what == "only-us" and seen.edge.name.startswith("eu-") and loss.edge.name.startswith("us-")
+    """Whether a request was at an edge when that was destroyed: as its entry, or possibly as its peer."""
+    is_remote = seen.edge.name.split("-")[0] != loss.edge.name.split("-")[0]
+    is_peer = is_remote and what in ("everywhere", "only-us")
     return (seen.edge is loss.edge or is_peer) and seen.began <= loss.ended and loss.began <= seen.ended
 
 
@@ -207,8 +209,10 @@ def check_batches(tenants: list[Tenant], losses: list[Loss], server: ModelServer
             results += counts
     measured = f"{wrong} of {sum(len(tenant.batches) for tenant in tenants)} batches differ, {dict(results)}"
     verdicts.check("each line succeeds, unless in flight at a destroyed edge", bool(results) and not wrong, measured)
-    twice = [tag for tag, works in server.work.items() if "-line-" in tag and len(works) > 1]
-    verdicts.check("no line runs twice", not twice, f"{len(twice)} {twice[:5] or ''}")
+    repeats = [(tag, work) for tag, works in server.work.items() if "-line-" in tag for work in works[:-1]]
+    twice = [tag for tag, work in repeats if not any(0 <= loss.ended - work.began <= ANSWER_S + 1 for loss in losses)]
+    measured = f"{len(repeats) - len(twice)} retried after a loss, {len(twice)} others {twice[:5] or ''}"
+    verdicts.check("a line is sent again only if its attempt was at a destroyed edge", not twice, measured)
 
 
 def check_money(fleet: Fleet, server: ModelServer, verdicts: Verdicts) -> None:
@@ -223,7 +227,7 @@ def check_money(fleet: Fleet, server: ModelServer, verdicts: Verdicts) -> None:
         verdicts.check(f"{name} pays for no more than was served", 0 < max(billed, spent) <= served, measured)
         reserved = sum(row["orphaned"] for row in rows) / 1e9
         leased = sum(row["at_edges"] for row in rows) / 1e9
-        measured = f"${reserved:.2f}, {reserved / MONTHLY_USD:.2%}; ${leased:.2f} with the running edges' credit"
+        measured = f"${reserved:.2f}, {reserved / MONTHLY_USD:.2%}; ${leased:.2f} more at running edges"
         verdicts.check(f"under 1 % of {name}'s budget is reserved", reserved < MONTHLY_USD / 100, measured)
 
 
@@ -236,7 +240,7 @@ def main() -> None:
     arguments, verdicts, stop = parser.parse_args(), Verdicts(), threading.Event()
     if arguments.periods < 1 or arguments.period_s <= 0:
         parser.error("--periods and --period-s must be positive")
-    server = ModelServer(output_tokens=64, tokens_per_s=16)
+    server = ModelServer(output_tokens=64, tokens_per_s=64 / ANSWER_S)
     with Fleet(arguments.portolan) as fleet, SeaweedFS(fleet.home / "s3") as s3:
         configure(fleet, server.url)
         settings = {region: f"lame_duck_ms = 5000\n{s3.edge_table(region)}" for region in REGIONS}

@@ -8,6 +8,7 @@ import asyncio
 import json
 import re
 import threading
+import time
 import uuid
 from collections import defaultdict
 from collections.abc import Iterator
@@ -30,6 +31,7 @@ class Work:
     input: int
     output: int = 0
     id: str = field(default_factory=lambda: uuid.uuid4().hex)
+    began: float = field(default_factory=time.monotonic)
 
     @property
     def cost(self) -> int:
