@@ -29,7 +29,7 @@ from harness.model_server import WORDS, ModelServer
 
 TIMEOUT_S = 5
 SLOTS = 8
-CPU_SHARE = 0.2
+CPU_SHARE = 0.1
 MAX_CONNECTIONS = 8_000
 FLOOD, QUIET = 0, 1
 
@@ -51,7 +51,8 @@ class Clients:
         self.results: list[Result] = []
         self._ports = [urlparse(edge.url or "").port or 0 for edge in edges]
         self._idle: dict[tuple[int, int], list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = defaultdict(list)
-        text = "Ticket load: NUMBER " + " ".join(random.choices(WORDS, k=words))
+        # The model server counts joined words as one, so it is not the bottleneck.
+        text = "Ticket load: NUMBER " + "_".join(random.choices(WORDS, k=words))
         self._body = json.dumps({"model": model, "messages": [{"role": "user", "content": text}]}).encode()
 
     async def _exchange(self, key: int) -> int:
