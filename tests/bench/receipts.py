@@ -88,14 +88,14 @@ class Benchmark:
         opener.open(self.options.clickhouse, statement.encode(), timeout=120).close()
 
     @contextlib.contextmanager
-    def mesh(self, regions: str = "eu,us,ap") -> Iterator[Cluster]:
-        """A member in each region, no edge, and a strict budget for each tenant."""
+    def mesh(self) -> Iterator[Cluster]:
+        """Three members, no edge, and a strict budget for each tenant."""
         with contextlib.ExitStack() as stack:
             database = f"bench_{uuid.uuid4().hex}"
             if self.options.clickhouse:
                 self.sql(f"CREATE DATABASE {database}")
                 stack.callback(self.sql, f"DROP DATABASE {database}")
-            cluster = stack.enter_context(Cluster(self.options.portolan, "--regions", regions))
+            cluster = stack.enter_context(Cluster(self.options.portolan))
             for edge in cluster.with_role("edge"):
                 cluster.stop(edge, signal.SIGTERM)
             if self.options.clickhouse:
@@ -182,26 +182,29 @@ class Benchmark:
             self.verdicts.check("a backlog drains", rate >= self.required(8_000, 50_000), f"{rate} a second")
 
     def report(self) -> None:
-        """The embedded store is written directly, so that its receipts seem to have arrived during the month."""
+        """One member's embedded store is written directly, as if its receipts had arrived during the month."""
         count = self.options.receipts or self.required(10**7, 10**8)
-        with self.mesh("eu") as cluster:
+        with self.mesh() as cluster:
+            asked = cluster.with_role("central")[0]
             if self.options.clickhouse:
-                self.deliver(cluster, addresses_of(cluster), count, AT_ONCE, "--month")
+                self.deliver(cluster, addresses_of(cluster)[:1], count, AT_ONCE, "--month")
             else:
-                filled, data = cluster.home / "usage.db", members.data_dir(cluster.with_role("central")[0])
+                filled, data = cluster.home / "usage.db", members.data_dir(asked)
                 subprocess.run([self.options.load, "fill", filled, str(count)], check=True)
                 print(f"{count} receipts and their totals take {filled.stat().st_size / count:.0f} B each")
-
-                def install(_node: object) -> None:
-                    for old in data.glob("usage.db*"):
-                        old.unlink()
-                    filled.rename(data / filled.name)
-
-                members.restart_members(cluster, prepare=install)
+                cluster.stop(asked, signal.SIGTERM)
+                for old in data.glob("usage.db*"):
+                    old.unlink()
+                filled.rename(data / filled.name)
+                cluster.start(asked)
+                wait_for("all members", lambda: all(row["reachable"] for row in cluster.query("status")["members"]))
+                members.leader(cluster)
             times = []
             for _round in range(5):
                 began = time.monotonic()
-                rows = cluster.query("usage", "--by", "tenant,model", "--since", "31d", "--limit", "10000")["rows"]
+                rows = members.query_at(cluster, asked, "usage", "--by=tenant,model", "--since=31d", "--limit=9999")[
+                    "rows"
+                ]
                 times.append(time.monotonic() - began)
             calls, median = sum(row["calls"] for row in rows), statistics.median(times)
             measured = f"{len(rows)} rows of {calls} requests in {median:.2f} s; the first time {times[0]:.2f} s"
