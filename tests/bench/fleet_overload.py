@@ -29,7 +29,7 @@ from harness.model_server import WORDS, ModelServer
 
 TIMEOUT_S = 5
 SLOTS = 8
-CPU_SHARE = 0.1
+CPU_SHARE = float(os.environ.get("CPU_SHARE", "0.05"))
 MAX_CONNECTIONS = 8_000
 FLOOD, QUIET = 0, 1
 
