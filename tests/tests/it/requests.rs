@@ -32,8 +32,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     let far = served(&mesh, "ap", &key, "near").await;
     let refused = ask(&mesh, "eu", &key, "nonsense").await.1;
     let refused_far = ask(&mesh, "ap", &key, "nonsense").await.1;
-    let ids = |terms: &[&str]| -> Vec<String> {
-        let found = report(&mesh, &[&["requests", "search", "tenant:acme"], terms].concat());
+    let ids = |mesh: &Mesh, terms: &[&str]| -> Vec<String> {
+        let found = report(mesh, &[&["requests", "search", "tenant:acme"], terms].concat());
         found["requests"]
             .as_array()
             .unwrap()
@@ -41,8 +41,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
             .map(|row| row["request"].as_str().unwrap().to_owned())
             .collect()
     };
-    assert_eq!(ids(&["country:jp", "outcome:complete"]), [far.as_str()]);
-    assert_eq!(ids(&["region:eu", "outcome:refused"]), [refused.as_str()]);
+    assert_eq!(ids(&mesh, &["country:jp", "outcome:complete"]), [far.as_str()]);
+    assert_eq!(ids(&mesh, &["region:eu", "outcome:refused"]), [refused.as_str()]);
 
     let shown = until("the receipt has arrived", async || {
         Some(report(&mesh, &["requests", "show", &far])).filter(|shown| shown["receipts"] != json!([]))
@@ -55,7 +55,10 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
 
     mesh::kill(mesh.edge("ap").pid);
     assert_eq!(report(&mesh, &["requests", "search"])["unresponsive"], json!(["edge-ap"]));
-    assert_eq!(ids(&["edge:edge-ap", "served_by:peer", "status:2xx", "--since", "30d"]), [far.as_str()]);
+    assert_eq!(
+        ids(&mesh, &["edge:edge-ap", "served_by:peer", "status:2xx", "--since", "30d"]),
+        [far.as_str()]
+    );
     mesh.restart("edge-ap");
     let forgotten = until("the edge answers again", async || {
         Some(report(&mesh, &["requests", "show", &far])).filter(|shown| shown["unresponsive"] == json!([]))
@@ -63,8 +66,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     .await;
     assert_eq!((&forgotten["source"], &forgotten["request"]["input"]), (&json!("receipt"), &json!(7)));
     assert!(forgotten["notice"].as_str().unwrap().contains("not sampled"), "{forgotten}");
-    assert_eq!(ids(&["country:jp", "region:ap", "model:nonsense"]), [refused_far.as_str()]);
-    assert!(ids(&["model:nonsense", "outcome:failed"]).is_empty());
+    assert_eq!(ids(&mesh, &["country:jp", "region:ap", "model:nonsense"]), [refused_far.as_str()]);
+    assert!(ids(&mesh, &["model:nonsense", "outcome:failed"]).is_empty());
 }
 
 #[tokio::test]
