@@ -23,6 +23,8 @@ use wire::ledger::Outcome;
 use super::{BillingIdentity, BudgetError, Budgets, StorageError};
 
 const BUDGET: BudgetId = BudgetId(1);
+/// A limit beside which the credit for a burst is negligible, so that the first call earns it.
+const AMPLE: u64 = 100_000_000;
 
 #[tokio::test(start_paused = true)]
 async fn a_call_waits_for_its_first_credit_and_leaves_one_receipt() {
@@ -55,7 +57,7 @@ async fn receipts_of_a_steady_load_share_their_syncs() {
 
 #[tokio::test(start_paused = true)]
 async fn holds_are_taken_and_thresholds_read_while_the_wallet_is_locked() {
-    let world = World::new(1_000).await;
+    let world = World::new(AMPLE).await;
     let (first, ()) = tokio::join!(world.hold(10), world.exchange());
     let locked = world.purse.shared.state.lock();
     let holds = [(); 3].map(|()| world.hold(10).now_or_never());
@@ -64,12 +66,12 @@ async fn holds_are_taken_and_thresholds_read_while_the_wallet_is_locked() {
     drop(locked);
     assert!(first.is_ok() && holds.iter().all(|hold| matches!(hold, Some(Ok(_)))));
     assert_eq!((held, world.purse.open_calls()), (Some(Amount(40)), 4));
-    assert_eq!(used, Some((0, Amount(1_000), Amount::ZERO)));
+    assert_eq!(used, Some((0, Amount(AMPLE), Amount::ZERO)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_raises_the_ceiling_before_it_reaches_it() {
-    let world = World::new(100_000).await;
+    let world = World::new(AMPLE).await;
     let (_first, ()) = tokio::join!(world.hold(10), world.exchange());
     let before = ceiling(&world.purse);
     let _burst: Vec<_> =
