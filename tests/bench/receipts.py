@@ -199,13 +199,14 @@ class Benchmark:
                 cluster.start(asked)
                 wait_for("all members", lambda: all(row["reachable"] for row in cluster.query("status")["members"]))
                 members.leader(cluster)
-            times = []
+            times, cpu_before = [], asked.cpu_s()
             for _round in range(5):
                 began = time.monotonic()
                 rows = members.query_at(cluster, asked, "usage", "--by=tenant,model", "--since=31d", "--limit=9999")[
                     "rows"
                 ]
                 times.append(time.monotonic() - began)
+            print(f"a report takes {(asked.cpu_s() - cpu_before) / len(times):.2f} s of CPU at the member")
             calls, median = sum(row["calls"] for row in rows), statistics.median(times)
             measured = f"{len(rows)} rows of {calls} requests in {median:.2f} s; the first time {times[0]:.2f} s"
             self.verdicts.check("a month by tenant and model within 1 s", calls == count and median <= 1, measured)
