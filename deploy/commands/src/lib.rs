@@ -55,6 +55,7 @@ pub fn main() -> ExitCode {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each command")]
 fn run(arguments: CliArgs) -> CliResult {
     match arguments.command {
         Command::Pki { command, json } => pki::run(command, json),
