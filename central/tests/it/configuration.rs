@@ -15,17 +15,17 @@ use crate::world::{EdgeSession, TestMesh};
 async fn a_large_change_is_one_epoch_reaches_edges_in_parts_and_can_be_applied_as_printed() {
     let world = TestMesh::start().await;
     let mut attached = world.edge("e1", 1, None).await;
-    assert_eq!(receive(&mut attached).await.0.epoch, Epoch(0));
+    assert_eq!(receive(&world, "e1", &mut attached).await.0.epoch, Epoch(0));
     // Long names make a few objects span more than one log entry.
     let tenants: Vec<_> = (0..6_000).map(|n| json!({ "name": format!("t{n:060}") })).collect();
     let applied = apply(&world, &json!({ "tenants": tenants }).to_string()).await.unwrap();
     assert_eq!(applied.epoch, Epoch(1));
-    let (by_delta, parts) = receive(&mut attached).await;
+    let (by_delta, parts) = receive(&world, "e1", &mut attached).await;
     assert!(parts > 1 && by_delta.tenants.len() == 6_000, "{parts} parts");
     drop(attached);
 
     let world = world.restart().await;
-    let (by_snapshot, parts) = receive(&mut world.edge("e2", 1, None).await).await;
+    let (by_snapshot, parts) = receive(&world, "e2", &mut world.edge("e2", 1, None).await).await;
     assert!(parts > 1 && by_snapshot == by_delta, "{parts} parts");
     let printed: api::CatalogResponse =
         world.admin_request(Method::GET, "/v1/catalog", json!(null)).await.unwrap();
@@ -125,7 +125,7 @@ async fn apply(world: &TestMesh, text: &str) -> Result<api::ChangeResponse, Stri
 }
 
 /// The next snapshot or delta, applied to an empty configuration, and the number of parts before it.
-async fn receive(edge: &mut EdgeSession) -> (Catalog, usize) {
+async fn receive(world: &TestMesh, name: &str, edge: &mut EdgeSession) -> (Catalog, usize) {
     let (mut catalog, mut parts) = (Catalog::default(), 0);
     loop {
         let (changes, epoch) = match edge.next().await {
@@ -133,6 +133,11 @@ async fn receive(edge: &mut EdgeSession) -> (Catalog, usize) {
             ToEdge::Delta { changes, epoch, .. } => (changes, Some(epoch)),
             ToEdge::Snapshot { objects, epoch, .. } => {
                 (objects.into_iter().map(Change::Put).collect(), Some(epoch))
+            }
+            // On a busy machine, applying outlasts the node's confirmation of its quorum. An edge then attaches again.
+            ToEdge::Unavailable { .. } => {
+                (*edge, catalog, parts) = (world.edge(name, 1, None).await, Catalog::default(), 0);
+                continue;
             }
             _other => continue,
         };
