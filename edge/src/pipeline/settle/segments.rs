@@ -262,8 +262,9 @@ impl OpenCall {
         );
         let cost = NanoUsd(beyond(whole_cost.0, before_cost.0, cost_of(total).0));
         let actual = self.permit.payers.iter().filter(|payer| payer.pays_overhead(attempt)).map(|payer| {
-            let (unit, all) = (payer.budget.unit, amount(payer.budget.unit, &whole, whole_cost));
-            (payer.id(), if payer.pays(attempt) { all } else { all.min(amount(unit, &usage, cost)) })
+            // The overhead exceeds the whole segment if its report lowers the client's earlier estimate.
+            let (usage, cost) = if payer.pays(attempt) { (&whole, whole_cost) } else { (&usage, cost) };
+            (payer.id(), amount(payer.budget.unit, usage, cost))
         });
         let price_from = self.price().map(|price| price.from);
         Some(CallBill { actual: actual.collect(), usage, estimated: reported.is_none(), price_from, cost })
