@@ -19,7 +19,7 @@ use http::{HeaderName, HeaderValue};
 use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
 
-/// What a limit is set on, in locking order.
+/// The kind of object that has a limit, in locking order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LimitLevel {
     Node,

@@ -74,7 +74,7 @@ pub struct SpoolRange {
     pub count: u64,
 }
 
-/// What the ledger needs to know of a batch of receipts.
+/// The range, charges and totals of a batch of receipts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedBatch {
     pub range: SpoolRange,

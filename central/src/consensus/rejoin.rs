@@ -28,7 +28,7 @@ const MAX_SURVEY: Duration = Duration::from_secs(30);
 /// The longest wait for one answer.
 const MAX_ANSWER_TIME: Duration = Duration::from_secs(3);
 
-/// What a member has learned from others about entries that it may have acknowledged.
+/// Other members' reports of entries that this member may have acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct KnownLogs {
     committed: Option<LogId>,

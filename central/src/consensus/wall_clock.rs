@@ -28,7 +28,7 @@ const STARTUP_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Durat
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What one member finds wrong with clocks.
+/// The clock errors that one member has detected.
 #[derive(Debug)]
 pub(crate) struct ClockStatus {
     /// The milliseconds by which the clocks of this node and its edges are ahead of the mesh's time.

@@ -12,7 +12,7 @@ use super::pending::SavedReceipts;
 /// The file's name in the data directory.
 pub(crate) const PENDING_FILE: &str = "usage.pending";
 
-/// What is known of the file.
+/// The state of the file of unwritten receipts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SavedFile {
     Unread,

@@ -44,7 +44,7 @@ enum BackfillError {
     Local(#[from] UsageError),
 }
 
-/// Where missing receipts are read.
+/// The source of missing receipts.
 #[derive(Clone, Copy, Debug)]
 enum PageSource<'a> {
     Member(&'a PeerLinks, &'a NodeAddr),

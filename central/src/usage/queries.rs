@@ -26,7 +26,7 @@ const PARTIAL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Unpublished receipts of the embedded store are counted up to this many.
 const MAX_BACKLOG_COUNT: u64 = 1_000_000;
 
-/// Which receipts an answer must include.
+/// The receipts that an answer must include.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// All that were acknowledged before the query.

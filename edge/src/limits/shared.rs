@@ -5,7 +5,7 @@ use edge_core::limits::{Cost, LimitExceeded, Limiter, RateKind, RateStatus};
 use egress::{LimitTier, SharePermit, ShareRefusal, ShareRequest, SharedLimits};
 use wire::limits::LimitKind;
 
-/// What a call needs of a limiter's shared limits.
+/// A call's demand on a limiter's shared limits.
 pub(crate) fn request(limiter: &Limiter, cost: Cost) -> Option<ShareRequest<'_>> {
     Some(ShareRequest {
         tier: LimitTier::Admission,

@@ -45,7 +45,7 @@ pub enum ThreadPool {
 #[derive(Debug, Default)]
 pub struct CpuGate(Option<(Arc<GateState>, AbortOnDrop<()>)>);
 
-/// What requests share with the task that paces them.
+/// The state that requests share with the task that paces them.
 #[derive(Debug)]
 struct GateState {
     host: Host,

@@ -26,7 +26,7 @@ pub use permit::SharePermit;
 #[derive(Clone, Debug, Default)]
 pub struct SharedLimits(Arc<OnceLock<Arc<SharingNode>>>);
 
-/// What a limit is set on, which decides the nodes that share it.
+/// The kind of object that has a limit, which decides the nodes that share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitTier {
     /// A tenant, app, key or model.
@@ -35,7 +35,7 @@ pub enum LimitTier {
     ProviderKey,
 }
 
-/// What a call needs of one subject's limits.
+/// A call's demand on one subject's limits.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareRequest<'a> {
     pub tier: LimitTier,

@@ -30,7 +30,7 @@ pub const TICK: Duration = Duration::from_millis(250);
 /// Shares and accounts that one tick examines for idleness.
 const SWEEP_BATCH: usize = 1_024;
 
-/// What a call needs of one limit.
+/// A call's demand on one limit.
 #[derive(Clone, Debug)]
 pub struct Claim {
     pub id: LimitId,

@@ -78,7 +78,7 @@ pub enum ClaimResponse {
     Archived(Only<3, ArchivedClaim>),
 }
 
-/// What central retains of an old claim.
+/// The compact record of an old claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedClaim {
     /// Whether its request is known to have had another path or body.

@@ -126,7 +126,7 @@ pub struct Member {
 /// Identifies one limit at every node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LimitId {
-    /// What is limited, such as `tenant/acme`.
+    /// The limited object, such as `tenant/acme`.
     pub subject: Arc<str>,
     pub kind: LimitKind,
     /// `None` for the whole mesh.

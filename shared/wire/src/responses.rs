@@ -119,7 +119,7 @@ pub struct StoreReply {
     pub bucket_answered: Since<3, Option<bool>>,
 }
 
-/// What a region's bucket holds under an id.
+/// The record that a region's bucket holds under an id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketRecord {
     /// The record whose first id it is.

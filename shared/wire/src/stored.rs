@@ -71,7 +71,7 @@ pub struct BucketStatus {
 }
 
 impl BucketStatus {
-    /// What an operator can do about an error.
+    /// The operator's remedy for an error.
     pub const FIX: &'static str =
         "Check the store, and `[bucket]` in edge.toml. Its key must get, put, delete and list objects.";
 }

@@ -1,4 +1,4 @@
-//! What central wrote to ClickHouse.
+//! The rows that central wrote to ClickHouse.
 
 use std::collections::BTreeMap;
 

@@ -21,7 +21,7 @@ const LOOK_BACK_MS: [u64; 5] = [5_000, 120_000, HOUR_MS, 2 * DAY_MS, u64::MAX];
 /// How far the first attempt to fill a batch looks ahead: the positions of 64 log entries.
 const FIRST_LOOK_AHEAD: u64 = 64 << 20;
 
-/// What a query needs of the replicated state.
+/// The part of the replicated state that a query needs.
 #[derive(Clone, Debug)]
 pub(in crate::usage) struct ReadScope {
     pub(in crate::usage) progress: StoreProgress,

@@ -117,7 +117,7 @@ pub fn create_statements(config: &ClickHouseConfig, version: Option<u32>) -> Vec
     Table::ALL.iter().map(|table| table.create(config, is_modern)).collect()
 }
 
-/// What decides the settings of a request.
+/// The server's features that decide the settings of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ServerFeatures {
     is_modern: bool,

@@ -79,7 +79,7 @@ pub(crate) struct ListedObject {
     pub(crate) modified: WallMs,
 }
 
-/// What must hold for a write to take effect.
+/// The condition of a conditional write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Precondition<'a> {
     None,
