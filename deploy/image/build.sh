@@ -5,7 +5,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/../package/common.sh"
 
 usage="usage: $0 [--executable FILE] [--tag NAME] [--engine PROGRAM]
-  --executable FILE  use this executable instead of building one with the profile dist
+  --executable FILE  use this executable instead of building one with the profile dist and PGO
   --tag NAME         name of the image [default: localhost/portolan:VERSION]
   --engine PROGRAM   podman or docker [default: the first of them that is installed]"
 executable='' tag='' engine=$(command -v podman || echo docker)

@@ -5,7 +5,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 usage="usage: $0 [--executable FILE] [--out DIR] [--revision N]
-  --executable FILE  package this executable instead of building one with the profile dist
+  --executable FILE  package this executable instead of building one with the profile dist and PGO
   --out DIR          where to write the packages [default: target/dist]
   --revision N       Debian revision; raise it to upgrade to another build of the same version [default: 1]"
 executable='' out=$repository/target/dist revision=1

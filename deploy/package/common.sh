@@ -12,10 +12,13 @@ require() {
     for program; do command -v "$program" >/dev/null || fail "$program is not installed"; done
 }
 
-# Writes a stripped copy of the executable $1 to $2. If $1 is empty, builds one with the profile `dist` first.
+# Writes a stripped copy of the executable $1 to $2. If $1 is empty, builds one with the profile `dist` and PGO first.
 stage_executable() {
-    local executable=$1
-    if [ -z "$executable" ]; then
+    local executable=$1 missing
+    if [ -z "$executable" ] && missing=$("$repository/deploy/package/pgo.sh" --check 2>&1); then
+        executable=$("$repository/deploy/package/pgo.sh")
+    elif [ -z "$executable" ]; then
+        echo "warning: building a slower executable, without profile-guided optimization: ${missing#error: }" >&2
         executable=$(cd "$repository" && cargo build --profile dist --locked -p portolan --message-format json-render-diagnostics |
             sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     fi

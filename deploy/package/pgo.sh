@@ -4,19 +4,16 @@ set -euo pipefail
 # shellcheck source=deploy/package/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
-usage="usage: $0
-Writes pgo/portolan in Cargo's target directory, and prints its path.
+usage="usage: $0 [--check]
+Writes pgo/portolan in Cargo's target directory, and prints its path. --check only checks the requirements.
 LLVM_PROFDATA names an llvm-profdata of rustc's LLVM version [default: that of rustup's llvm-tools, or the one on PATH]."
 case ${1:-} in
-'') ;;
+'' | --check) ;;
 -h | --help) echo "$usage" && exit ;;
 *) fail "unknown argument $1"$'\n'"$usage" 2 ;;
 esac
-require cargo rustc python3
+require cargo rustc python3 h2load
 [ -z "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ] || fail "unset RUSTFLAGS and CARGO_ENCODED_RUSTFLAGS: they would replace this build's flags"
-[ "$(nproc)" -ge 2 ] || fail "the training load needs two cores"
-# The benchmark installs h2load only as root, and only after the first build.
-[ "$(id -u)" = 0 ] || require h2load
 
 work=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}/pgo")
 [[ $work != *\'* ]] || fail "the path $work has an apostrophe; set CARGO_TARGET_DIR to one without"
@@ -26,6 +23,7 @@ profdata=${LLVM_PROFDATA:-$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:
 [[ $("$profdata" merge --version 2>/dev/null) == *"LLVM version $llvm."* ]] ||
     fail "${profdata:-llvm-profdata} is missing, or is not of LLVM $llvm: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA to such a program"
 profdata=$(realpath -s "$(command -v "$profdata")")
+[ $# = 0 ] || exit 0
 cd "$repository"
 
 # The profile names functions by their symbols, which depend on Cargo's profile. So both builds use the same one, and differ only in
@@ -37,7 +35,7 @@ build() {
 # Counters are inserted before link-time optimization, so the instrumented build can skip it.
 build "'-Cprofile-generate=$work/profiles','-Clto=off','-Clinker-plugin-lto=no'"
 rm -rf "$work/profiles" "$work"/*.profdata
-env -u LLVM_PROFILE_FILE python3 -B tests/bench/overhead.py "$work/$host/dist/portolan" --train >&2 || fail "the training load failed"
+env -u LLVM_PROFILE_FILE python3 -B tests/bench/training.py "$work/$host/dist/portolan" >&2 || fail "the training load failed"
 "$profdata" merge --output "$work/merged" "$work/profiles"
 # Cargo notices a new profile only by its name.
 profile=$work/$(sha256sum <"$work/merged" | cut -c1-16).profdata

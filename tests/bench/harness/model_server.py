@@ -100,8 +100,8 @@ def _closing(anthropic: bool, work: Work) -> Iterator[str]:
 
 
 def _prompt(body: Json) -> str:
-    contents = (message["content"] for message in body["messages"])
-    return " ".join(c if isinstance(c, str) else " ".join(part["text"] for part in c) for c in contents)
+    contents = (message.get("content") or "" for message in body["messages"])
+    return " ".join(c if isinstance(c, str) else " ".join(part.get("text", "") for part in c) for c in contents)
 
 
 class ModelServer:
