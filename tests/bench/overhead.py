@@ -66,9 +66,6 @@ def parse_arguments() -> argparse.Namespace:
     add("portolan", help="a release build")
     add("cases", nargs="*", metavar="CASE", help="default: all")
     add("--quick", action="store_true", help="one round of 2 s, without LiteLLM; by default only the cases `targets`")
-    add(
-        "--train", action="store_true", help="the load for a PGO build: the cases `training`, alone and without targets"
-    )
     add("--rounds", type=count(99), metavar="N", help="measurements per case and gateway (default: 3)")
     add("--seconds", type=positive, help="length of a measurement (default: 5)")
     add("--streams", type=count(4000), default=1000, metavar="N", help="parallel streams (default: 1000)")
@@ -78,8 +75,6 @@ def parse_arguments() -> argparse.Namespace:
     add("--plot", type=Path, metavar="FILE", help="also draw the targets that compare gateways, as SVG")
     add("--profile", type=Path, metavar="DIR", help="save Portolan's profiles as DIR/CASE.data; needs perf")
     options = parser.parse_intermixed_args()
-    if options.train:
-        options.quick, options.against, options.cases = True, "none", options.cases or ["training"]
     default_against = OTHERS[:2] if options.quick else OTHERS
     options.against = options.against.lower().split(",") if options.against else default_against
     if unknown := (set(options.cases) - set(names)) | (set(options.against) - {*OTHERS, "none"}):
@@ -229,14 +224,14 @@ def main() -> None:
     except KeyboardInterrupt:
         versions = {}
         results.checks.append(Verdict("The run is complete", False, "interrupted, so rounds and checks are missing"))
-    facts, verdicts = machine.facts(), results.verdicts([] if options.train else TARGET_ROWS)
+    facts, verdicts = machine.facts(), results.verdicts(TARGET_ROWS)
     method = f"Medians of {options.rounds} rounds of {options.seconds:g} s; ± is half their range."
     if options.rounds == 1:
         method = f"One round of {options.seconds:g} s, so the noise is unknown."
     context = "\n".join([method, *(f"{name.replace('_', ' ')}: {value}" for name, value in (facts | versions).items())])
     tables = [results.table(TARGET_ROWS), results.table(OTHER_ROWS), results.soak_table()]
     print(*filter(None, tables), context, "\n".join(map(str, verdicts)), sep="\n\n")
-    if not options.train and (busy := facts["other_programs_cpu_percent"]) > QUIET_PERCENT:
+    if (busy := facts["other_programs_cpu_percent"]) > QUIET_PERCENT:
         progress(f"warning: other programs used {busy} % of the CPU; repeat the run on a quiet machine")
     if options.json:
         run = {"machine": facts, "versions": versions}

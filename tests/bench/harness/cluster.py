@@ -8,7 +8,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -122,9 +122,9 @@ class Cluster:
         os.kill(node.pid, how)
         wait_for(f"{node.name} to exit", lambda: not node.is_running())
 
-    def start(self, node: Node, binary: str | None = None) -> None:
-        """Starts a stopped node on its data directory."""
-        command = [binary or self.binary, node.role, "--config", node.config]
+    def start(self, node: Node, binary: str | None = None, wrapper: Sequence[str] = ()) -> None:
+        """Starts a stopped node on its data directory. A `wrapper` must run it in its own process, as valgrind does."""
+        command = [*wrapper, binary or self.binary, node.role, "--config", node.config]
         node.pid, node.stopped = self._spawn(command, Path(node.log)).pid, False
 
     def exited_by_themselves(self) -> list[str]:

@@ -44,6 +44,7 @@ CASES = {
     "1kb-converted": Case("1 KB, converted", _messages(KB), gateways=ALL),
     "100kb-converted": Case("100 KB, converted", _messages(100 * KB), connections=8),
     "agent": Case("conversation of 100 KB to 1 MB", conversation, connections=4),
+    "agent-guarded": Case("that conversation, tokenizer and masking", conversation, connections=4, model="guarded"),
     "latency": Case(f"{RATE:,} requests/s", load=Trial.fixed_rate, gateways=("direct", *PROXIES), connections=64),
     "streams": Case("streams", load=Trial.streams),
     "streams-converted": Case("converted streams", _messages(KB), Trial.streams),
@@ -52,19 +53,17 @@ CASES = {
     "100kb-messages": Case("100 KB, messages API", _messages(100 * KB), gateways=ALL, connections=8, model="messages"),
     "1mb-messages": Case("1 MB, messages API", _messages(MB), gateways=ALL, connections=8, model="messages"),
     "streams-messages": Case("streams, messages API", _messages(KB), Trial.streams, ALL, model="messages"),
+    "1mb-responses": Case("1 MB, Responses API", lambda: text(MB).in_responses_api(), connections=8, model="responses"),
+    "1mb-gemini": Case("1 MB, Gemini's API", lambda: text(MB).in_gemini_api("gemini"), connections=8, model="gemini"),
     "http2": Case("1 KB, TLS and HTTP/2", load=Trial.h2load_http2),
     "http3": Case("1 KB, HTTP/3", load=Trial.http3, gateways=("Envoy", "Portolan")),
     "keys": Case("1 KB, 10,000 keys", gateways=("nginx", "Portolan"), keys=10_000),
 }
 LINEAR_SERIES = {"text": ("100kb", "1mb", "10mb"), "base64": ("100kb-base64", "1mb-base64", "10mb-base64")}
 """Each case is ten times the size of the one before it."""
-GROUPS = {
-    "targets": ("1kb", "peer", "relay", "h2load", "100kb", "latency", "streams"),
+GROUPS: dict[str, tuple[str, ...]] = {
+    "apis": ("1mb", "1mb-messages", "1mb-responses", "1mb-gemini"),
     "linearity": LINEAR_SERIES["text"] + LINEAR_SERIES["base64"],
-    "training": (
-        *("1kb", "peer", "relay", "100kb", "1mb-base64", "1kb-converted", "100kb-converted", "agent"),
-        *("streams", "streams-converted", "1kb-messages", "100kb-messages", "streams-messages", "http2"),
-    ),
 }
 
 
@@ -77,30 +76,34 @@ class Row:
     figure: str = "cpu_us"
     limit: float | None = None
     """The target for that ratio."""
-    base: str = "nginx"
+    base: str = "Envoy"
     base_case: str | None = None
 
 
-def _cpu(case: str, limit: float | None = None, base: str = "nginx", base_case: str | None = None) -> Row:
+def _cpu(case: str, limit: float | None = None, base: str = "Envoy", base_case: str | None = None) -> Row:
     return Row(f"CPU per request, {CASES[case].title}, µs", case, "cpu_us", limit, base, base_case)
 
 
 TARGET_ROWS = [
-    _cpu("1kb", 3),
-    _cpu("h2load", 3),
+    _cpu("1kb", 1),
+    _cpu("h2load", 1),
     _cpu("peer", 2, "Portolan", "1kb"),
     _cpu("relay", 2, "Portolan", "1kb"),
-    _cpu("100kb", 3),
-    Row(f"p99 at {RATE:,} requests/s, ms", "latency", "p99_ms", 1, "Envoy"),
-    Row("CPU per stream chunk, µs", "streams", "cpu_us", 1.25),
-    Row("Memory per stream, KiB", "streams", "stream_kib", 1.4),
+    _cpu("100kb", 1.3),
+    _cpu("agent", 1.3),
+    _cpu("agent-guarded", 2),
+    *(_cpu(case, 1.5) for case in GROUPS["apis"]),
+    Row(f"p99 at {RATE:,} requests/s, ms", "latency", "p99_ms", 1),
+    Row("CPU per stream chunk, µs", "streams", "cpu_us", 0.9),
+    Row("Memory per stream, KiB", "streams", "stream_kib", 0.9),
 ]
+GROUPS["targets"] = tuple(dict.fromkeys(row.case for row in TARGET_ROWS))
 OTHER_ROWS = [
     Row("CPU per request, 1 KB, all nodes, µs", "1kb", "all_nodes_cpu_us"),
-    *(_cpu(case) for case in ("1mb", "10mb", *LINEAR_SERIES["base64"], "1kb-converted", "100kb-converted", "agent")),
-    *(_cpu(case) for case in ("1kb-messages", "100kb-messages", "1mb-messages")),
+    *(_cpu(case) for case in ("10mb", *LINEAR_SERIES["base64"], "1kb-converted", "100kb-converted")),
+    *(_cpu(case) for case in ("1kb-messages", "100kb-messages")),
     _cpu("http2"),
-    _cpu("http3", base="Envoy"),
+    _cpu("http3"),
     _cpu("keys"),
     _cpu("two-cores"),
     Row("Requests/s, 1 KB, one core", "1kb", "per_s"),

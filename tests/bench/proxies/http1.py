@@ -61,8 +61,7 @@ class Load:
         head = f"POST {path} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\ncontent-type: application/json\r\n{headers}"
         head += "anthropic-version: 2023-06-01\r\n" if path == "/v1/messages" else ""
         self._heads = itertools.cycle([f"{head}authorization: Bearer {key}\r\n".encode() for key in keys])
-        halves = [body.split(SERIAL.encode()) for body in bodies]
-        self._turns = [(b"content-length: %d\r\n\r\n%b" % (len(a) + len(SERIAL) + len(b), a), b) for a, b in halves]
+        self._turns = [(b"content-length: %d\r\n\r\n%b" % (len(body), body)).split(SERIAL.encode()) for body in bodies]
         self._poll = select.epoll()
         self._connections: dict[int, Connection] = {}
 
@@ -85,9 +84,10 @@ class Load:
     def _send(self, connection: Connection) -> None:
         if connection.turn == 0:
             connection.serial = b"%012d" % next(self.serials)
-        before, after = self._turns[connection.turn]
+        pieces = self._turns[connection.turn]
         connection.turn = (connection.turn + 1) % len(self._turns)
-        connection.unsent = [next(self._heads), before, connection.serial, after]
+        connection.unsent = [next(self._heads), *[connection.serial] * (2 * len(pieces) - 1)]
+        connection.unsent[1::2] = pieces
         self._flush(connection)
 
     def _flush(self, connection: Connection) -> None:

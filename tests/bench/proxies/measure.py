@@ -10,13 +10,13 @@ import subprocess
 import time
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness import catalog
 from harness.cluster import wait_for
 
-from . import system, wire, workloads
+from . import system, wire
 from .gateways import BENCH, Gateway, fetch
 from .http1 import STREAMS_OPENED_PER_S, Load
 from .portolan import Portolan
@@ -76,8 +76,7 @@ class Trial:
         self._requests += 1
         require(response.status == 200, f"status {response.status}: {response.body[:400]!r}")
         self.sample |= self.gateway.inspect(response)
-        parsed, messages = json.loads(response.body), self.workload.path == "/v1/messages"
-        text = parsed["content"][0]["text"] if messages else parsed["choices"][0]["message"]["content"]
+        text = self.workload.answer(json.loads(response.body))
         require(text == wire.digest(json.loads(body)), "the prompt changed on its way to the upstream")
 
     @contextlib.contextmanager
@@ -129,7 +128,7 @@ class Trial:
     def closed_loop(self) -> None:
         """As many requests as the gateway serves. The warm-up uses every key once."""
         pids = self.gateway.pids()
-        with self._load(self.connections, replace(workloads.text(1000), path=self.workload.path)) as load:
+        with self._load(self.connections, self.workload.shortened()) as load:
             load.closed_loop(min(1, self.seconds / 4), at_least=self.key_count)
         system.reset_peak_memory(pids)
         resident = system.status(pids, "VmRSS")

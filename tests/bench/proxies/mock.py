@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from .responses import STREAM_END, STREAM_HEAD, Api, Chat, Messages, mcp_response, response
+from .responses import STREAM_END, STREAM_HEAD, Api, Chat, Gemini, Messages, Responses, WholeApi, mcp_response, response
 from .wire import ANSWER, CHUNK_GAP_S, CHUNK_TOKENS, CONTENT_LENGTH, LAST_CHUNK, chunk_text, dechunk, digest
 
 KEPT_BYTES = 4096
@@ -25,6 +25,12 @@ KEPT_BYTES = 4096
 OUTPUT_TOKENS = 150
 BYTES_PER_TOKEN = 5
 CHAT, MESSAGES = Chat(), Messages()
+BY_START: dict[bytes, WholeApi] = {
+    b"POST /v1/mess": MESSAGES,
+    b"POST /v1/resp": Responses(),
+    b"POST /v1beta/": Gemini(),
+}
+"""The other APIs than chat, by a request's first 13 bytes."""
 MCP_METHOD = re.compile(rb"\r\nmcp-method: *(\S+)", re.IGNORECASE)
 MCP_ID = re.compile(rb'"id": *("[^"]*"|\d+)')
 
@@ -38,7 +44,7 @@ class Connection:
     discard: int = 0
     """Bytes that remain of a body that is not kept."""
     length: int = 0
-    api: Api = CHAT
+    api: WholeApi = CHAT
     mcp: tuple[bytes, bytes] | None = None
     """The method and the id of an MCP request."""
 
@@ -52,7 +58,7 @@ class Mock:
         self._poll.register(self.listener, select.EPOLLIN)
         self._connections: dict[int, Connection] = {}
         self._scratch = memoryview(bytearray(1 << 18))
-        self._completions: dict[tuple[Api, int], bytes] = {}
+        self._completions: dict[tuple[WholeApi, int], bytes] = {}
         self._deltas: dict[Api, list[bytes]] = {}
         # When each stream is due, and its remaining writes. All have the same gap, so the queue stays sorted.
         self._due: deque[tuple[float, socket.socket, Iterator[bytes]]] = deque()
@@ -94,7 +100,7 @@ class Mock:
         start = received.find(b"\r\n\r\n") + 4
         if start < 4:
             return
-        connection.api = MESSAGES if received.startswith(b"POST /v1/messages") else CHAT
+        connection.api = BY_START.get(bytes(received[:13]), CHAT)
         connection.mcp = None
         if received.startswith(b"POST /mcp") and (method := MCP_METHOD.search(received, 0, start)):
             if not (request_id := MCP_ID.search(received, start)):
@@ -117,7 +123,7 @@ class Mock:
         received.clear()
 
     def _respond(self, connection: Connection, body: bytes | bytearray) -> None:
-        client, api, input_tokens = connection.socket, connection.api, len(body) // BYTES_PER_TOKEN
+        client, input_tokens = connection.socket, len(body) // BYTES_PER_TOKEN
         if connection.received.startswith(b"POST /control"):
             wanted = json.loads(body)
             self._digest = wanted.get("digest", False)
@@ -126,9 +132,10 @@ class Mock:
             client.sendall(response(self._served))
         elif self._digest and not connection.mcp:
             self._served += 1
-            client.sendall(api.whole(digest(json.loads(body)), (input_tokens, OUTPUT_TOKENS)))
+            client.sendall(connection.api.whole(digest(json.loads(body)), (input_tokens, OUTPUT_TOKENS)))
         elif len(body) <= KEPT_BYTES and b'"stream"' in body and (request := json.loads(body))["stream"]:
             self._served += 1
+            api: Api = MESSAGES if connection.api is MESSAGES else CHAT
             usage = (input_tokens, len(self._deltas[api]) * CHUNK_TOKENS)
             client.sendall(STREAM_HEAD + api.opening(usage))
             writes = itertools.chain(self._deltas[api], [api.ending(usage, request) + STREAM_END])

@@ -21,8 +21,9 @@ TENANT = "bench"
 BUDGET_USD = 1_000_000
 LIMITS = {"requests_per_s": 1_000_000, "tokens_per_min": 10**12, "concurrency": 60_000}
 """High enough to reject nothing, so that only the cost of checking them is measured."""
-SERVED_BY = {"local": "local", "messages": "local", "peer": "peer:us", "relay": "relay:"}
-"""The models, and how `served_by` begins in their records."""
+SERVED_BY = {"peer": "peer:us", "relay": "relay:"}
+"""The models that are not served locally, and how `served_by` begins in their records."""
+DETECTORS = ("email", "phone", "card", "iban", "secret")
 RECORDS_KEPT = 500_000
 """An edge deletes its oldest record files, so longer loads cannot count their records."""
 
@@ -57,6 +58,8 @@ class Portolan(Gateway):
         self.mesh, self.edge, self._cores = mesh, mesh.nodes["edge-eu"], cores
         self.model = "local"
         """Selects the path of requests, and with it the nodes that are measured. Set it before `start`."""
+        self.wrapper: Sequence[str] = ()
+        """The command under which `start` runs the edge."""
         nodes = json.loads((mesh.data / "mesh.json").read_text())["nodes"]
         self.tls_port = urlparse(next(node["url"] for node in nodes if node["name"] == self.edge.name)).port or 0
         self.port = urlparse(self.edge.url or "").port or 0
@@ -70,9 +73,14 @@ class Portolan(Gateway):
         # The context admits 10 MB of text. Health checks would add requests to the mock's count.
         common = {"context": 20_000_000, "price": {"input": 0.1, "output": 0.4}}
         served = {**common, "serving": {"probe": False}}
+        local = {**served, "replicas": catalog.replicas(url, "eu")}
+        rules = [{"name": name, "detect": name, "action": "mask"} for name in DETECTORS]
         models = [
-            catalog.model("local", **served, replicas=catalog.replicas(url, "eu")),
-            catalog.model("messages", **served, replicas=catalog.replicas(url, "eu"), dialect="anthropic"),
+            catalog.model("local", **local),
+            catalog.model("messages", **local, dialect="anthropic"),
+            catalog.model("responses", **local, dialect="responses"),
+            catalog.model("gemini", **local, dialect="gemini"),
+            catalog.model("counted", **local, tokenizer="o200k_base"),
             catalog.model("peer", **served, replicas=catalog.replicas(url, "us")),
             catalog.model("relay", **common, provider="mock"),
         ]
@@ -82,6 +90,8 @@ class Portolan(Gateway):
                 "apps": [{"tenant": TENANT, "name": "app"}],
                 "providers": [{"name": "mock", "base_url": url}],
                 "models": models,
+                "guardrails": [{"name": "masking", "rules": rules}],
+                "routes": [{"name": "guarded", "targets": ["counted"], "guardrails": ["masking"]}],
                 **_keys([0]),
             }
         )
@@ -103,7 +113,7 @@ class Portolan(Gateway):
             self._keys = len(keys)
         self.mesh.stop(self.edge, signal.SIGTERM)
         with system.running_on(cores):
-            self.mesh.start(self.edge)
+            self.mesh.start(self.edge, wrapper=self.wrapper)
         wait_for("the restarted edge", self._serves)
         wait_for("the first request to be counted", lambda: self._complete_calls() == 1)
         # The edge writes its records in batches.
@@ -120,7 +130,7 @@ class Portolan(Gateway):
         return response.status == 200
 
     def pids(self) -> list[int]:
-        return [self.edge.pid] if SERVED_BY[self.model] == "local" else self.all_pids()
+        return self.all_pids() if self.model in SERVED_BY else [self.edge.pid]
 
     def all_pids(self) -> list[int]:
         """All edges and central nodes."""
@@ -138,7 +148,7 @@ class Portolan(Gateway):
         return sum(int(float(value)) for found, value in lines if all(label in found for label in labels))
 
     def _complete_calls(self) -> int:
-        return self._metric("portolan_calls", f'model="{self.model}"', 'outcome="complete"')
+        return self._metric("portolan_calls", 'outcome="complete"')
 
     def _new_records(self, text: bytes) -> int:
         """Occurrences of `text` in the records written since `start`."""
@@ -149,7 +159,7 @@ class Portolan(Gateway):
         self._unchecked_starts -= 1
         wait_for(f"the metrics to count {count} requests", lambda: self._complete_calls() == count + 1, 20, 0.2)
         require(self._metric("portolan_records_dropped") == 0, "the edge has dropped records")
-        path = f'"served_by":"{SERVED_BY[self.model]}'.encode()
+        path = f'"served_by":"{SERVED_BY.get(self.model, "local")}'.encode()
         if count <= RECORDS_KEPT:
             wait_for(f"{count} records with {path.decode()}", lambda: self._new_records(path) == count, 20, 0.2)
 

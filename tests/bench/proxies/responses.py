@@ -1,4 +1,4 @@
-"""The mock upstream's responses in OpenAI's chat API, Anthropic's messages API and MCP, as bytes ready to send."""
+"""The mock upstream's responses in each API and in MCP, as bytes ready to send."""
 
 import json
 from typing import Protocol
@@ -43,11 +43,15 @@ def _http_chunk(text: str) -> bytes:
     return f"{len(text):x}\r\n{text}\r\n".encode()
 
 
-class Api(Protocol):
-    """The responses of one API."""
+class WholeApi(Protocol):
+    """The complete responses of one API."""
 
     def whole(self, text: str, usage: Usage) -> bytes:
         """A response that is not streamed."""
+
+
+class Api(WholeApi, Protocol):
+    """The same with streams."""
 
     def opening(self, usage: Usage) -> bytes:
         """The events before a stream's text."""
@@ -117,3 +121,23 @@ class Messages:
         stop = {"stop_reason": "end_turn", "stop_sequence": None}
         delta = self._event("message_delta", delta=stop, usage={"output_tokens": usage[1]})
         return self._event("content_block_stop", index=0) + delta + self._event("message_stop")
+
+
+class Responses:
+    """OpenAI's Responses API."""
+
+    def whole(self, text: str, usage: Usage) -> bytes:
+        content = [{"type": "output_text", "text": text, "annotations": []}]
+        output = [{"id": "msg_mock", "type": "message", "role": "assistant", "status": "completed", "content": content}]
+        counts = {"input_tokens": usage[0], "output_tokens": usage[1], "total_tokens": sum(usage)}
+        frame = {"id": "resp_mock", "object": "response", "created_at": 1700000000, "model": "mock", "store": False}
+        return response({**frame, "status": "completed", "output": output, "usage": counts})
+
+
+class Gemini:
+    """Gemini's API."""
+
+    def whole(self, text: str, usage: Usage) -> bytes:
+        candidate = {"content": {"role": "model", "parts": [{"text": text}]}, "finishReason": "STOP", "index": 0}
+        counts = {"promptTokenCount": usage[0], "candidatesTokenCount": usage[1], "totalTokenCount": sum(usage)}
+        return response({"candidates": [candidate], "usageMetadata": counts, "modelVersion": "mock"})

@@ -11,7 +11,9 @@ from typing import Self
 from harness.cluster import Json
 
 SERIAL = "#" * 12
-"""Stands at the start of each prompt. The load generator replaces it with twelve digits."""
+"""Stands at the start of each long text. The load generator replaces it with twelve digits."""
+ADDRESS = "team@example.com"
+"""Gives a guardrail something to mask in every turn of the conversation."""
 VOCABULARY = (
     "the a of to and in that for with customer order parcel warehouse returned tracking should whether because "
     'function value index result error None True self.items[0] {"id": 42} path/to/file.py:118 café naïve — "quoted" '
@@ -29,18 +31,52 @@ class Workload:
 
     def bodies(self, model: str) -> list[bytes]:
         """The requests as JSON."""
-        compact = (",", ":")
-        return [
-            json.dumps({"model": model, **r}, ensure_ascii=False, separators=compact).encode() for r in self.requests
-        ]
+        compact, named = (",", ":"), {} if "/models/" in self.path else {"model": model}
+        return [json.dumps(named | r, ensure_ascii=False, separators=compact).encode() for r in self.requests]
 
     def in_messages_api(self) -> Self:
         """The same for Anthropic's API, in which a request of plain text has the same form."""
         return replace(self, path="/v1/messages")
 
+    def in_responses_api(self) -> Self:
+        """The same plain text for OpenAI's Responses API, not stored, as agents send it."""
+        requests = [
+            {"max_output_tokens": r["max_tokens"], "input": r["messages"], "store": False} for r in self.requests
+        ]
+        return replace(self, requests=requests, path="/v1/responses")
+
+    def in_gemini_api(self, model: str) -> Self:
+        """The same plain text for Gemini's API, which names the model in the path."""
+        requests = [
+            {
+                "contents": [{"role": m["role"], "parts": [{"text": m["content"]}]} for m in r["messages"]],
+                "generationConfig": {"maxOutputTokens": r["max_tokens"]},
+            }
+            for r in self.requests
+        ]
+        return replace(self, requests=requests, path=f"/v1beta/models/{model}:generateContent")
+
+    def answer(self, response: Json) -> str:
+        """The text of a response in this API."""
+        if self.path == "/v1/messages":
+            return str(response["content"][0]["text"])
+        if self.path == "/v1/responses":
+            return str(response["output"][0]["content"][0]["text"])
+        if "/models/" in self.path:
+            return str(response["candidates"][0]["content"]["parts"][0]["text"])
+        return str(response["choices"][0]["message"]["content"])
+
+    def shortened(self) -> Self:
+        """The first request with short texts, for a warm-up that raises no peak of memory."""
+        return replace(self, requests=[json.loads(json.dumps(self.requests[0]), object_hook=_shorten)])
+
     def streaming(self, max_tokens: int) -> Self:
         """The same with streamed responses."""
         return replace(self, requests=[{**r, "stream": True, "max_tokens": max_tokens} for r in self.requests])
+
+
+def _shorten(fields: Json) -> Json:
+    return {name: value[:1002] if isinstance(value, str) else value for name, value in fields.items()}
 
 
 def _prose(size: int, seed: int = 0) -> str:
@@ -82,13 +118,15 @@ def conversation() -> Workload:
     tools = [{"type": "function", "function": function} for function in functions]
     messages: list[Json] = [
         {"role": "system", "content": f"{SERIAL} {_prose(20_000)}"},
-        {"role": "user", "content": _prose(58_000, 1)},
+        {"role": "user", "content": f"Send the summary to {ADDRESS}."},
+        {"role": "user", "content": f"{SERIAL} {_prose(58_000, 1)}"},
     ]
     turns = [_chat(*messages, tools=tools)]
     for turn in range(30):
         function = {"name": f"tool_{turn % 20}", "arguments": json.dumps({"path": f"src/file_{turn}.py"})}
         call = {"id": f"call_{turn}", "type": "function", "function": function}
+        result = f"{SERIAL} {_prose(29_800, 100 + turn)}"
         messages.append({"role": "assistant", "content": None, "tool_calls": [call]})
-        messages.append({"role": "tool", "tool_call_id": call["id"], "content": _prose(29_800, 100 + turn)})
+        messages.append({"role": "tool", "tool_call_id": call["id"], "content": result})
         turns.append(_chat(*messages, tools=tools))
     return Workload(turns)
