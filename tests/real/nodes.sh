@@ -172,13 +172,15 @@ refused "no token without a delegated CA" "pki delegate" operate tokens create -
 await operate pki delegate --validity 20s
 operate tokens create --region eu --uses 2 >token 2>>pki.log
 join token e1 >>pki.log
+# A join retries a name that is taken, so e1 must renew its certificate meanwhile.
+edge e1
 refused "a joined node keeps its name" "belongs to another node" join token e1 other
 refused "a member keeps its name" "belongs to another node" join token c1 other
 join token e2 >>pki.log
 first=$((EPOCHSECONDS + 20))
 refused "a token is used up" "used up" join token e3
 mount --bind e2 e2 && mount -o remount,ro,bind e2
-edge e1 && edge e2
+edge e2
 await call e1
 await call e2
 same "both edges are registered" "$(state e1) $(state e2)" "registered registered"
