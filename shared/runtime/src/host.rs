@@ -185,12 +185,10 @@ impl Host {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let job = self.parts.tasks.count_request_job();
-        self.compute(move || {
-            let _counted = job;
-            work()
-        })
-        .await
+        match self.parts().tasks.request_jobs() {
+            Some(jobs) => jobs.run(self, work).await,
+            None => self.compute(work).await,
+        }
     }
 
     /// The load on the host's threads; `None` if work takes no time, as in a simulation.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::{Mono, WallMs};
 use tokio::task::AbortHandle;
 
-use crate::{Disk, HostNetwork, SchedulerLoad};
+use crate::{Disk, HostNetwork, RequestJobs, SchedulerLoad};
 
 /// A boxed future, as object-safe traits require.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -30,8 +30,8 @@ pub trait TaskSpawner: fmt::Debug + Send + Sync {
     /// Runs blocking or CPU-heavy `work` off the async worker threads, or inline in a simulation.
     fn compute(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// A token that counts in [`SchedulerLoad::request_jobs`] until it is dropped.
-    fn count_request_job(&self) -> Option<Arc<()>> {
+    /// The queue of requests' jobs; `None` if work takes no time.
+    fn request_jobs(&self) -> Option<&RequestJobs> {
         None
     }
 

@@ -12,12 +12,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base::{Mono, WallMs};
 use tokio::task::AbortHandle;
 
-use crate::{BoxFuture, Entropy, HostClock, HostParts, SchedulerLoad, TaskSpawner};
+use crate::{BoxFuture, Entropy, HostClock, HostParts, RequestJobs, SchedulerLoad, TaskSpawner};
 
 pub(crate) fn parts() -> HostParts {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     HostParts {
         clock: Arc::new(SystemClock { start: tokio::time::Instant::now() }),
-        tasks: Arc::new(TokioTasks { request_jobs: Arc::new(()) }),
+        tasks: Arc::new(TokioTasks { request_jobs: RequestJobs::new(cores) }),
         net: Arc::new(net::SystemNet),
         disk: Arc::new(disk::SystemDisk),
         entropy: Arc::new(SystemEntropy),
@@ -44,8 +45,7 @@ impl HostClock for SystemClock {
 /// Spawns a host's tasks on the tokio runtime.
 #[derive(Debug)]
 struct TokioTasks {
-    /// Each job holds a reference.
-    request_jobs: Arc<()>,
+    request_jobs: RequestJobs,
 }
 
 impl TaskSpawner for TokioTasks {
@@ -57,8 +57,8 @@ impl TaskSpawner for TokioTasks {
         drop(tokio::task::spawn_blocking(work));
     }
 
-    fn count_request_job(&self) -> Option<Arc<()>> {
-        Some(Arc::clone(&self.request_jobs))
+    fn request_jobs(&self) -> Option<&RequestJobs> {
+        Some(&self.request_jobs)
     }
 
     fn load(&self) -> Option<SchedulerLoad> {
@@ -66,7 +66,7 @@ impl TaskSpawner for TokioTasks {
         Some(SchedulerLoad {
             workers: metrics.num_workers(),
             shared_tasks: metrics.global_queue_depth(),
-            request_jobs: Arc::strong_count(&self.request_jobs) - 1,
+            request_jobs: self.request_jobs.unfinished(),
         })
     }
 }
