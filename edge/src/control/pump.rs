@@ -1,6 +1,7 @@
 //! Runs one session over one mesh stream. Reads and writes are concurrent, so that neither end can block the other by
 //! not reading.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Central sends four messages a second. After this much silence the session is abandoned, so that another is
 /// established within a second.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(800);
+/// Silence is measured in steps of this length.
+const SILENCE_STEP: Duration = Duration::from_millis(200);
 /// Messages are batched for at least this long, so that a burst of calls produces few reports.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -59,7 +62,7 @@ async fn read(
 ) -> SessionEnd {
     loop {
         let timeout = if session.is_welcomed() { SILENCE_TIMEOUT } else { WELCOME_TIMEOUT };
-        let frame = match host.timeout(timeout, receiver.recv()).await {
+        let frame = match listen_for(host, timeout, receiver.recv()).await {
             Ok(Ok(Some(frame))) => frame,
             Ok(Ok(None) | Err(_)) if session.has_left() => return SessionEnd::Left,
             Ok(Ok(None)) => return SessionEnd::Lost("central ended the session".to_owned()),
@@ -88,6 +91,25 @@ async fn read(
             Err(why) => return SessionEnd::Lost(why),
         }
     }
+}
+
+/// A timeout in which a step that ends late counts only a quarter. This process was then paused or short of processor time,
+/// and central's messages may be unread in its socket.
+async fn listen_for<T>(
+    host: &Host,
+    mut time: Duration,
+    receiving: impl Future<Output = T>,
+) -> Result<T, runtime::Elapsed> {
+    let mut receiving = pin!(receiving);
+    while !time.is_zero() {
+        let began = host.now();
+        if let Ok(received) = host.timeout(SILENCE_STEP, receiving.as_mut()).await {
+            return Ok(received);
+        }
+        let is_late = host.now().since(began) > SILENCE_STEP + SILENCE_STEP / 4;
+        time = time.saturating_sub(if is_late { SILENCE_STEP / 4 } else { SILENCE_STEP });
+    }
+    Err(runtime::Elapsed)
 }
 
 async fn write(
@@ -146,5 +168,26 @@ async fn send_batch(host: Host, connection: MeshConnection, batch: ReceiptBatch)
     };
     if !matches!(host.timeout(STREAM_TIMEOUT, sending).await, Ok(Ok(()))) {
         tracing::debug!("failed to send a batch of receipts; it will be sent again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_this_process_is_not_silence_of_central() {
+        let host = Host::real();
+        for pause in [Duration::ZERO, Duration::from_secs(5)] {
+            let mut listening = pin!(listen_for(&host, SILENCE_TIMEOUT, std::future::pending::<()>()));
+            assert!(listening.as_mut().now_or_never().is_none());
+            tokio::time::advance(pause).await;
+            let resumed = host.now();
+            assert!(listening.await.is_err());
+            let listened = host.now().since(resumed);
+            assert!((SILENCE_TIMEOUT..SILENCE_TIMEOUT + SILENCE_STEP).contains(&listened), "{listened:?}");
+        }
     }
 }
