@@ -36,6 +36,7 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
+pub(crate) use accept_pace::AcceptPace;
 pub(crate) use acme::AcmeSlots;
 pub(crate) use aliases::resolve_alias;
 pub(crate) use body::{BodyError, BodyLimits, RequestBody};

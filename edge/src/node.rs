@@ -187,7 +187,7 @@ impl BoundEdge {
 
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
-        let options = control_options(&config, bound, &metrics, drain);
+        let options = control_options(&config, bound, &metrics, pace, drain);
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
 
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
@@ -354,7 +354,7 @@ async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServe
     if let Some(gate) = gate {
         gate.wait(&edge, &drain).await;
     }
-    let metrics = edge.node.metrics.clone();
+    let (metrics, pace) = (edge.node.metrics.clone(), edge.pacer.accept_pace());
     let handler: RequestHandler = Arc::new(move |request, via| {
         Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&objects), request, Arc::clone(via)))
     });

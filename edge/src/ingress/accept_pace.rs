@@ -1,29 +1,38 @@
-//! Bounds the connections that a listener accepts in one round of the scheduler, so that a flood leaves time for
-//! requests and control traffic. The rounds of an idle node are too short for the bound to matter.
+//! Accepts a flood of connections only as fast as the node's [`CpuGate`]s allow. The others wait in the kernel, where they
+//! take no processor time.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Mono;
+use egress::CpuGate;
 use runtime::Host;
 
-/// Twice the requests that a saturated node starts in a round.
-const MAX_PER_WORKER: usize = 4;
+/// A listener accepts a batch at least this often. One with fewer connections, such as that of health checks, never waits.
+const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The connections that a listener has accepted since it last waited.
-#[derive(Debug)]
-pub(super) struct AcceptPace {
-    accepted: usize,
+#[derive(Clone, Debug)]
+pub(crate) struct AcceptPace {
+    gates: [Arc<CpuGate>; 2],
+    accepted: u32,
+    next_batch: Mono,
 }
 
 impl AcceptPace {
-    pub(super) const fn new() -> Self {
-        Self { accepted: 0 }
+    pub(crate) const fn new(gates: [Arc<CpuGate>; 2]) -> Self {
+        Self { gates, accepted: 0, next_batch: Mono::ZERO }
     }
 
     /// Counts an accepted connection, and returns when the next may follow.
     pub(super) async fn after_accept(&mut self, host: &Host) {
-        let Some(load) = host.scheduler_load() else { return };
         self.accepted += 1;
-        if self.accepted >= load.workers * MAX_PER_WORKER || load.is_backlogged() {
-            self.accepted = 0;
-            runtime::next_round().await;
+        if self.accepted < CpuGate::ACCEPT_BATCH {
+            return;
         }
+        for gate in &self.gates {
+            let _in_time = host.timeout(self.next_batch.since(host.now()), gate.wait_to_accept()).await;
+        }
+        (self.accepted, self.next_batch) = (0, host.now() + MAX_BATCH_INTERVAL);
     }
 }

@@ -18,8 +18,8 @@ use tokio_rustls::TlsAcceptor;
 use super::certificate::{CertificateReloader, ListenerCertificate, TlsError};
 use super::shares::TenantShares;
 use super::{
-    AcmeSlots, ClientCertificate, ClientLocation, ClientPeer, ConnectionInfo, RequestHandler, forwarded,
-    http, http3,
+    AcceptPace, AcmeSlots, ClientCertificate, ClientLocation, ClientPeer, ConnectionInfo, RequestHandler,
+    forwarded, http, http3,
 };
 use crate::config::{AddressSource, ClientSettings, IngressConfig, NodeLimits, TlsFiles, TlsSource};
 
@@ -181,7 +181,13 @@ impl Listeners {
     }
 
     /// Serves until `stop`, then waits until every connection has finished its requests.
-    pub(crate) async fn run(self, handler: &RequestHandler, metrics: &EdgeMetrics, stop: StopToken) {
+    pub(crate) async fn run(
+        self,
+        handler: &RequestHandler,
+        metrics: &EdgeMetrics,
+        pace: AcceptPace,
+        stop: StopToken,
+    ) {
         let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
         for mut bound in self.bound {
             let challenges = bound.challenges_only.then(|| self.acme.challenge_handler());
@@ -198,11 +204,17 @@ impl Listeners {
                 tasks.push(self.host.spawn("certificate", watch));
             }
             if let Some(udp) = bound.udp.clone() {
-                let accept =
-                    accept_quic(udp, Arc::clone(&context), Arc::clone(&self.connection_slots), stop.clone());
+                let accept = accept_quic(
+                    udp,
+                    Arc::clone(&context),
+                    Arc::clone(&self.connection_slots),
+                    pace.clone(),
+                    stop.clone(),
+                );
                 tasks.push(self.host.spawn("accept-quic", accept));
             }
-            let accept = accept_tcp(bound, context, Arc::clone(&self.connection_slots), stop.clone());
+            let accept =
+                accept_tcp(bound, context, Arc::clone(&self.connection_slots), pace.clone(), stop.clone());
             tasks.push(self.host.spawn("accept", accept));
         }
         for task in tasks {
@@ -310,10 +322,10 @@ async fn accept_tcp(
     bound: BoundListener,
     context: Arc<ListenerContext>,
     slots: Arc<Semaphore>,
+    mut pace: AcceptPace,
     stop: StopToken,
 ) {
     let tls = bound.tls.clone().map(TlsAcceptor::from);
-    let mut pace = super::accept_pace::AcceptPace::new();
     let mut quiet_until = Mono::ZERO;
     loop {
         let accepted = tokio::select! {
@@ -343,6 +355,7 @@ async fn accept_quic(
     udp: quinn::Endpoint,
     context: Arc<ListenerContext>,
     slots: Arc<Semaphore>,
+    mut pace: AcceptPace,
     stop: StopToken,
 ) {
     let mut quiet_until = Mono::ZERO;
@@ -365,6 +378,7 @@ async fn accept_quic(
             Some(permit) => {
                 let serving = http3::serve(incoming, Arc::clone(&context), stop.clone(), permit);
                 drop(context.host.spawn("connection", serving));
+                pace.after_accept(&context.host).await;
             }
             None => incoming.refuse(),
         }

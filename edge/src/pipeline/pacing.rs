@@ -9,6 +9,7 @@ use egress::{CpuGate, ThreadPool};
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 
+use crate::ingress::AcceptPace;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::request::CallRequest;
@@ -22,15 +23,19 @@ const MIN_COMPUTE_BYTES: usize = 1_024;
 pub(crate) struct RequestPacer {
     /// The calls that other edges forward pass it too.
     workers: Arc<CpuGate>,
-    compute: CpuGate,
+    compute: Arc<CpuGate>,
 }
 
 impl RequestPacer {
     pub(crate) fn new(node: &NodeContext, workers: &Arc<CpuGate>) -> Self {
         Self {
             workers: Arc::clone(workers),
-            compute: CpuGate::new(&node.host, ThreadPool::Compute, node.metrics.queue("cpu")),
+            compute: Arc::new(CpuGate::new(&node.host, ThreadPool::Compute, node.metrics.queue("cpu"))),
         }
+    }
+
+    pub(crate) fn accept_pace(&self) -> AcceptPace {
+        AcceptPace::new([Arc::clone(&self.compute), Arc::clone(&self.workers)])
     }
 
     /// Waits until the node has time for a client's request. Calls that the edge makes itself do not wait.
@@ -43,7 +48,7 @@ impl RequestPacer {
         }
         let principal = caller.principal();
         let priority = principal.priority.max(arrival.attribution.priority);
-        for (gate, applies) in [(&self.compute, may_need_compute(&arrival.headers)), (&*self.workers, true)] {
+        for (gate, applies) in [(&self.compute, may_need_compute(&arrival.headers)), (&self.workers, true)] {
             if !applies || gate.try_pass() {
                 continue;
             }

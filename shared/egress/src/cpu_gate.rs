@@ -4,6 +4,9 @@
 //! excess therefore waits in a [`FairQueue`], which sheds it, and not in the scheduler, where it would delay requests in
 //! progress and control traffic. The gate needs no estimate of capacity: it opens whenever the scheduler is idle. An idle
 //! stream does not count, and a pause of the process only delays.
+//!
+//! Refusals and new connections take processor time too. They spend permits that each round adds in proportion to the
+//! requests that it may start, so that no flood takes all the time.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -28,8 +31,11 @@ const TARGET_ROUND: Duration = Duration::from_millis(10);
 const MIN_STARTS_PER_WORKER: usize = 2;
 const MAX_STARTS_PER_WORKER: usize = 16;
 const MAX_JOBS_PER_WORKER: usize = 4;
-/// Refusals in one round. Each frees a connection for the next request, so without a bound they can take all the time.
-const MAX_REFUSALS_PER_WORKER: usize = 4;
+/// A refusal costs one permit, and takes a fifth to a tenth of the time of the cheapest request.
+const PERMITS_PER_START: usize = 4;
+const MAX_PERMITS_PER_WORKER: usize = 64;
+/// A new connection takes about as long as two refusals. Rounds continue until this many permits are free.
+const PERMITS_PER_ACCEPT_BATCH: u32 = 2 * CpuGate::ACCEPT_BATCH;
 /// Even a node that never catches up starts requests this often, so that a quiet tenant is served.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// The interval at which a gate looks whether a job has ended.
@@ -54,12 +60,15 @@ struct GateState {
     /// Requests that may pass before the next round.
     credits: AtomicUsize,
     exhausted: Notify,
-    /// A shed request holds a permit for one round.
-    refusals: Semaphore,
+    /// The allowance for refusals and new connections.
+    permits: Semaphore,
     queue: FairQueue<(), ()>,
 }
 
 impl CpuGate {
+    /// The connections that a listener accepts after [`Self::wait_to_accept`].
+    pub const ACCEPT_BATCH: u32 = 16;
+
     #[must_use]
     pub fn new(host: &Host, pool: ThreadPool, metrics: QueueMetrics) -> Self {
         Self(host.scheduler_load().map(|load| {
@@ -67,7 +76,7 @@ impl CpuGate {
                 host: host.clone(),
                 credits: AtomicUsize::new(load.workers),
                 exhausted: Notify::new(),
-                refusals: Semaphore::new(load.workers * MAX_REFUSALS_PER_WORKER),
+                permits: Semaphore::new(load.workers * MAX_PERMITS_PER_WORKER),
                 queue: FairQueue::new(host.clone(), LIMITS, metrics),
             });
             (Arc::clone(&state), host.spawn("cpu-gate", state.pace(pool)).abort_on_drop())
@@ -89,21 +98,39 @@ impl CpuGate {
     /// Waits for a request's turn. Returns false if the request is shed. Cancel safe.
     pub async fn wait(&self, tenant: &TenantName, weight: u32, priority: Priority) -> bool {
         let Some((state, _pacer)) = &self.0 else { return true };
-        let (tenant, until) = (tenant.clone(), state.host.now() + MAX_WAIT);
-        let waiter = QueueRequest { tenant, weight, priority, until, resource: ResourceId::default() };
-        let waiting = Box::pin(state.queue.wait(waiter, (), || state.exhausted.notify_one()));
-        let is_served = matches!(waiting.await, WaitResult::Served(()));
-        if !is_served {
-            Box::pin(state.wait_to_refuse()).await;
+        let (tenant, now) = (tenant.clone(), state.host.now());
+        let waiter =
+            QueueRequest { tenant, weight, priority, until: now + MAX_WAIT, resource: ResourceId::default() };
+        if !state.queue.refuse_excess(&waiter, now) {
+            let waiting = Box::pin(state.queue.wait(waiter, (), || state.exhausted.notify_one()));
+            if matches!(waiting.await, WaitResult::Served(())) {
+                return true;
+            }
         }
-        is_served
+        Box::pin(state.spend(1)).await;
+        false
+    }
+
+    /// Waits until the node has time for a batch of new connections, behind the refusals that are due. Cancel safe.
+    pub async fn wait_to_accept(&self) {
+        if let Some((state, _pacer)) = &self.0 {
+            state.spend(PERMITS_PER_ACCEPT_BATCH).await;
+        }
     }
 }
 
 impl GateState {
-    async fn wait_to_refuse(&self) {
-        let _permit = self.refusals.acquire().await;
-        runtime::next_round().await;
+    async fn spend(&self, permits: u32) {
+        if let Ok(spent) = self.permits.acquire_many(permits).await {
+            spent.forget();
+        }
+        if self.lacks_permits() {
+            self.exhausted.notify_one();
+        }
+    }
+
+    fn lacks_permits(&self) -> bool {
+        self.permits.available_permits() < PERMITS_PER_ACCEPT_BATCH as usize
     }
 
     async fn pace(self: Arc<Self>, pool: ThreadPool) {
@@ -123,7 +150,11 @@ impl GateState {
             } else if pool == ThreadPool::Compute {
                 self.host.sleep(JOB_POLL_INTERVAL).await;
             }
-            is_idle = self.release(credits);
+            let has_credits = self.release(credits);
+            let missing =
+                (load.workers * MAX_PERMITS_PER_WORKER).saturating_sub(self.permits.available_permits());
+            self.permits.add_permits(pool.permits(credits, load).min(missing));
+            is_idle = has_credits && !self.lacks_permits();
         }
     }
 
@@ -148,7 +179,19 @@ impl ThreadPool {
         match self {
             Self::Async if load.is_backlogged() => 0,
             Self::Async => usize::MAX,
-            Self::Compute => (load.workers * MAX_JOBS_PER_WORKER).saturating_sub(load.request_jobs),
+            Self::Compute if load.request_jobs >= load.workers * MAX_JOBS_PER_WORKER => 0,
+            // A request becomes a job only some rounds later, when its body has been read.
+            Self::Compute if load.request_jobs >= load.workers => load.workers,
+            Self::Compute => load.workers * MAX_JOBS_PER_WORKER,
+        }
+    }
+
+    /// The permits of a round that may start `credits` requests.
+    fn permits(self, credits: usize, load: SchedulerLoad) -> usize {
+        match self {
+            Self::Async => PERMITS_PER_START * credits,
+            // The longer the jobs take, the more rounds start nothing, and the more refusals a request is worth.
+            Self::Compute => PERMITS_PER_START * credits.max(load.workers * MIN_STARTS_PER_WORKER),
         }
     }
 }
@@ -184,6 +227,32 @@ mod tests {
         }
         let place = order.lock().iter().position(|tenant| *tenant == "quiet").unwrap();
         assert!(place < 100, "the quiet tenant was number {place}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_connections_and_the_waiting_requests_take_turns() {
+        let host = Host::real();
+        let gate = Arc::new(CpuGate::new(&host, ThreadPool::Async, QueueMetrics::default()));
+        let started = Arc::new(AtomicUsize::new(0));
+        for _request in 0..1_000 {
+            let (gate, started) = (Arc::clone(&gate), Arc::clone(&started));
+            drop(host.spawn("request", async move {
+                let name: TenantName = "flood".parse().unwrap();
+                assert!(gate.wait(&name, 1, Priority::Interactive).await);
+                started.fetch_add(1, Ordering::Relaxed);
+            }));
+        }
+        let listener = host.spawn("listener", async move {
+            let mut progress = Vec::new();
+            for _batch in 0..200 {
+                gate.wait_to_accept().await;
+                progress.push(started.load(Ordering::Relaxed));
+            }
+            progress
+        });
+        let progress = listener.await.unwrap();
+        assert!((300..=500).contains(&progress[50]), "requests started by each batch: {progress:?}");
+        assert_eq!(progress.last(), Some(&1_000));
     }
 
     #[test]

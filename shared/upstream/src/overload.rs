@@ -18,6 +18,8 @@ const SIGNS_TO_SHED: u32 = 4;
 const PATIENCE_PER_SIGN: Duration = Duration::from_secs(5);
 /// Overload ends after this time and this many served calls without a sign. The count adapts the time to a slow model.
 const CALM: (Duration, usize) = (Duration::from_secs(3), 8);
+/// A lower rate of service counts as this many calls a second.
+const MIN_RATE: usize = 16;
 
 /// The state of one queue since it was last empty.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +36,10 @@ pub struct OverloadDetector {
     lost: usize,
     /// The backlog from which growth is measured.
     mark: usize,
+    /// Served calls a second, as of the last sign.
+    rate: usize,
+    /// Whether [`Self::limit_depth`] has taken effect.
+    is_limited: bool,
 }
 
 impl OverloadDetector {
@@ -58,10 +64,30 @@ impl OverloadDetector {
                 since: now,
                 mark: backlog,
                 lost: self.lost,
+                rate: self.rate_at(now),
+                is_limited: self.is_limited,
                 ..Self::default()
             };
         }
         is_growing && self.is_shedding()
+    }
+
+    /// The rate falls slowly, so that one pause of the process changes it little.
+    fn rate_at(&self, now: Mono) -> usize {
+        let millis =
+            usize::try_from(now.since(self.since).max(TARGET_DELAY).as_millis()).unwrap_or(usize::MAX);
+        (self.served.saturating_mul(1_000) / millis).max(self.rate - self.rate / 4).max(MIN_RATE)
+    }
+
+    /// Limits the queue to the calls of one second if it cannot catch up: it already loses calls, or its backlog would take a
+    /// fifth of `patience` to serve. Returns the limit, which holds until the overload ends.
+    pub(crate) fn limit_depth(&mut self, waiting: usize, patience: Duration) -> Option<usize> {
+        if self.is_shedding() && !self.is_limited {
+            let backlog_s = ((waiting + self.lost) / self.rate.max(1)) as u64;
+            self.is_limited = (self.lost > 0 && self.outlasts(patience))
+                || backlog_s * PATIENCE_PER_SIGN.as_secs() >= patience.as_secs();
+        }
+        self.is_limited.then_some(self.rate)
     }
 
     pub fn on_served(&mut self, now: Mono) {
@@ -83,10 +109,11 @@ impl OverloadDetector {
         self.abandoned += 1;
     }
 
-    /// Whether the newest call goes first, since its client is the most likely to wait for the response.
+    /// Whether the newest call goes first, since its client is the most likely to wait for the response. A limited queue
+    /// is short enough to keep its order.
     #[must_use]
     pub const fn is_overloaded(&self) -> bool {
-        self.signs > 0
+        self.signs > 0 && !self.is_limited
     }
 
     /// Whether the overload has lasted long enough to shed calls that may wait for `patience`.

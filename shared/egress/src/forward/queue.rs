@@ -112,6 +112,13 @@ impl<T, S> FairQueue<T, S> {
         self.dispatch_while(|| true, try_acquire)
     }
 
+    /// Whether a call is refused without waiting; see [`WeightedFairQueue::refuse_excess`].
+    pub(crate) fn refuse_excess(&self, waiter: &QueueRequest, now: Mono) -> bool {
+        let Some(shed) = self.state.lock().queue.refuse_excess(waiter, now) else { return false };
+        self.metrics.record_shed(shed.len() + 1);
+        true
+    }
+
     /// Records that a client left after its call had waited for the default resource and been served.
     pub(crate) fn record_abandoned(&self, tenant: &TenantName, priority: Priority) {
         self.state.lock().queue.record_abandoned(tenant, priority, ResourceId::default());

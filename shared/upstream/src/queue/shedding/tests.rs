@@ -96,6 +96,52 @@ fn a_full_queue_drops_batch_work_and_then_the_longest_tenants_calls() {
     assert_eq!(arrive(0, Priority::Interactive, "fourth"), (vec![], false));
 }
 
+#[test]
+fn a_lasting_excess_is_refused_at_once_and_the_rest_waits_about_a_second() {
+    for (per_s, from_ms) in [(200, 16_000), (1_000, 5_000)] {
+        let mut calls = steady(per_s, 1);
+        calls.extend((0..40).map(|_nth| (20_000, QUIET)));
+        let (served, refused) = run_refusing(calls);
+        let late: Vec<_> = served.iter().filter(|(ms, _waited)| (from_ms..40_000).contains(ms)).collect();
+        assert_eq!(late.len() as u64, (40_000 - from_ms) / 10, "the server was idle at {per_s}/s");
+        assert_eq!(late.iter().find(|(_ms, waited)| *waited > 1_500), None, "at {per_s}/s");
+        assert!(refused.len() as u64 >= (per_s - 100) * (39_000 - from_ms) / 1_000, "{}", refused.len());
+        assert!(!refused.contains(&QUIET));
+    }
+}
+
+#[test]
+fn a_short_or_small_excess_is_not_refused() {
+    for (per_s, until_ms) in [(1_000, 3_900), (200, 10_000)] {
+        let mut calls = steady(per_s, 1);
+        calls.retain(|(ms, _tenant)| *ms < until_ms);
+        let sent = calls.len();
+        assert_eq!(run_refusing(calls).0.len(), sent, "at {per_s}/s");
+    }
+}
+
+/// Serves 100 calls a second, which may wait for a minute and whose disconnects go unseen. Returns the time and wait of
+/// each served call, and the tenant of each that was refused at once.
+fn run_refusing(mut calls: Vec<(u64, u64)>) -> (Vec<(u64, u64)>, Vec<u64>) {
+    calls.sort_unstable_by(|one, other| other.cmp(one));
+    let mut queue =
+        WeightedFairQueue::<u64>::new(QueueLimits { total: 10_000, per_tenant: 10_000, ..LIMITS });
+    let (mut served, mut refused) = (Vec::new(), Vec::new());
+    for ms in (0..60_000).step_by(10) {
+        while let Some((_sent, tenant)) = calls.pop_if(|call| call.0 <= ms) {
+            let arrival = QueueRequest { until: at(ms + 60_000), ..request(tenant, ms) };
+            if queue.refuse_excess(&arrival, at(ms)).is_some() {
+                refused.push(tenant);
+            } else {
+                queue.shed(&arrival, at(ms));
+                queue.enqueue(arrival, ms, at(ms)).unwrap();
+            }
+        }
+        served.extend(queue.next(at(ms), |_sent| Ok(())).map(|next| (ms, ms - next.item)));
+    }
+    (served, refused)
+}
+
 const QUIET: u64 = 999;
 
 /// A server, and the behaviour of its clients.
