@@ -6,11 +6,22 @@ use std::fmt;
 #[derive(Clone, Copy, Debug)]
 pub struct Hex128(pub u128);
 
+impl Hex128 {
+    /// The digits in ASCII.
+    #[must_use]
+    pub fn digits(self) -> [u8; 32] {
+        let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+        let mut digits = [0; 32];
+        for (pair, byte) in digits.as_chunks_mut::<2>().0.iter_mut().zip(self.0.to_be_bytes()) {
+            *pair = [digit(byte >> 4), digit(byte & 0xf)];
+        }
+        digits
+    }
+}
+
 impl fmt::Display for Hex128 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
-        let digits = self.0.to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 0xf)]);
-        f.write_str(str::from_utf8(digits.as_flattened()).map_err(|_ascii| fmt::Error)?)
+        f.write_str(str::from_utf8(&self.digits()).map_err(|_ascii| fmt::Error)?)
     }
 }
 

@@ -33,8 +33,8 @@ pub enum HostedTool {
 }
 
 /// The number of uses of each hosted tool. It is stored as a map, so that tools can be added.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "BTreeMap<HostedTool, u16>", into = "BTreeMap<HostedTool, u16>")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "BTreeMap<HostedTool, u16>")]
 pub struct ToolUses([u16; HostedTool::ALL.len()]);
 
 /// The hosted tools that a request offers to a model.
@@ -134,6 +134,15 @@ impl ToolUses {
     /// The tools that have uses, each with their number.
     pub fn used(self) -> impl Iterator<Item = (HostedTool, u16)> {
         HostedTool::ALL.into_iter().zip(self.0).filter(|(_tool, uses)| *uses > 0)
+    }
+}
+
+impl Serialize for ToolUses {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if *self == Self::NONE {
+            return serializer.collect_map(std::iter::empty::<(HostedTool, u16)>());
+        }
+        BTreeMap::<HostedTool, u16>::from(*self).serialize(serializer)
     }
 }
 

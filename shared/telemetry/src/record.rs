@@ -4,17 +4,20 @@
 
 mod attempt;
 mod guardrail;
+mod line;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, ModelName, Mono, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
+use base::{Code, Hex128, ModelName, Mono, Name, NanoUsd, RegionName, RequestId, TenantName, Tokens, WallMs};
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
-use runtime::{Host, OpenMode, StopToken};
+use runtime::{Host, Lock, OpenMode, StopToken};
 use serde::Serialize;
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
+use wire::call::{AttemptNote, Hop};
 use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
@@ -22,31 +25,30 @@ use crate::sampling::AdaptiveSampler;
 pub use attempt::AttemptRecord;
 pub use guardrail::{GuardrailRecord, GuardrailResult, GuardrailStage};
 
-/// Maximum records queued for the sink.
-const QUEUE_CAPACITY: usize = 8_192;
-/// Maximum records in one write.
-const MAX_BATCH: usize = 256;
-/// The pause after a write that had room for more records, so that a steady load does not cost a write per call.
-const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum bytes queued for the sink: about 9,000 records.
+const MAX_QUEUED_BYTES: usize = 12 << 20;
+/// A write of this size is followed by the next at once. It is also the most memory that an empty buffer keeps.
+const FULL_BATCH_BYTES: usize = 1 << 20;
+/// The pause after a smaller write, so that a steady load does not cost a write per call.
+const BATCH_INTERVAL: Duration = Duration::from_millis(25);
 /// The size at which a record file is rotated.
 const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The access log record of one call. Times are microseconds since the request's first byte arrived.
-#[derive(Clone, Debug, Serialize)]
-pub struct CallRecord {
+#[derive(Clone, Debug)]
+pub struct CallRecord<'a> {
     /// The request id.
-    pub request: String,
+    pub request: RequestId,
     /// When the request's first byte arrived.
     pub at: WallMs,
     /// The edge that received the call.
-    pub node: Name,
+    pub node: &'a Name,
     /// That edge's region.
-    pub region: RegionName,
+    pub region: &'a RegionName,
     /// The trace id, as 32 hexadecimal digits.
-    pub trace: Option<String>,
+    pub trace: Hex128,
     /// The authenticated caller. Absent if the key was rejected.
-    #[serde(flatten)]
-    pub caller: Option<CallerRecord>,
+    pub caller: Option<CallerRecord<'a>>,
     /// The client's country code, if its address is in the edge's database.
     pub country: Option<String>,
     /// The request's HTTP version.
@@ -54,35 +56,35 @@ pub struct CallRecord {
     /// Absent if the path was unknown.
     pub operation: Option<Operation>,
     /// The requested model name. Absent if the body has none or was not read that far.
-    pub asked: Option<ModelName>,
+    pub asked: Option<&'a ModelName>,
     /// The physical model of the last attempt.
-    pub model: Option<ModelName>,
+    pub model: Option<&'a ModelName>,
     /// Whether a streaming response was requested.
     pub stream: bool,
     /// The last attempt's path: `local`, `peer:REGION`, `relay:NODE` or `direct`.
-    pub served_by: Option<String>,
+    pub served_by: Option<&'a str>,
     /// The provider, when central served the call.
-    pub provider: Option<Name>,
+    pub provider: Option<&'a Name>,
     /// The name of the provider key used.
-    pub provider_key: Option<Name>,
+    pub provider_key: Option<&'a Name>,
     /// The id that the upstream gave to the last attempt.
-    pub upstream_request_id: Option<String>,
+    pub upstream_request_id: Option<&'a str>,
     /// The scenario that the client named.
-    pub scenario: Option<Name>,
+    pub scenario: Option<&'a Name>,
     /// The environment of the key, or else of its app or tenant.
-    pub environment: Option<Name>,
+    pub environment: Option<&'a Name>,
     /// The labels of the key, its app and its tenant.
     pub labels: std::collections::BTreeMap<String, String>,
     /// The tags that the client sent.
     pub tags: Vec<String>,
     /// The routing rule that matched.
-    pub rule: Option<Name>,
+    pub rule: Option<&'a Name>,
     /// The result of each guardrail at each stage.
     pub guardrails: Vec<GuardrailRecord>,
     /// The system prompts that were added, each as `NAME@VERSION`.
     pub prompts: Vec<String>,
     /// The rollout that the call took part in.
-    pub rollout: Option<Name>,
+    pub rollout: Option<&'a Name>,
     /// The call's arm of that rollout.
     pub arm: Option<wire::rollout::Arm>,
     /// The hash of the end user that the client named.
@@ -102,21 +104,20 @@ pub struct CallRecord {
     /// How the call ended.
     pub outcome: Outcome,
     /// The error code, if the call did not succeed.
-    #[serde(serialize_with = "attempt::stable")]
     pub code: Option<Code>,
     /// How budgets made the call cheaper.
     pub downgrade: Vec<&'static str>,
     /// Features that budget thresholds disabled.
-    pub features_off: Vec<&'static str>,
+    pub features_off: &'a [&'static str],
     /// The output cap in tokens, if it was lowered to fit a budget.
     pub lowered_output_cap: Option<u64>,
     /// Request fields that the target's API could not represent, by the client's names, and how each was handled.
     pub lost: Vec<String>,
     /// The budget that rejected the call or ran out during its stream.
-    pub budget: Option<Name>,
+    pub budget: Option<&'a Name>,
     /// The limit that rejected the call: its level (`node`, `tenant`, `app`, `key` or `model`) and name, such as
     /// `key.requests_per_s`.
-    pub limit: Option<String>,
+    pub limit: Option<&'a str>,
     /// Time until the caller was authenticated.
     pub identified_us: Option<u32>,
     /// Time until limits and budgets admitted the call.
@@ -142,13 +143,21 @@ pub struct CallRecord {
     /// The cost charged for the call.
     pub cost: NanoUsd,
     /// Failed attempts that providers may bill. Not included in `cost`.
-    pub overhead: Vec<OverheadRecord>,
+    pub overhead: &'a [OverheadRecord],
     /// Whether the call waited for credit.
     pub waited_for_credit: bool,
     /// Every attempt at every hop, in order.
-    pub hops: Vec<AttemptRecord>,
+    pub hops: RecordedHops<'a>,
     /// The number of calls that the record stands for under sampling.
     pub weight: f64,
+}
+
+/// A call's hops, which its record shows as [`AttemptRecord`]s.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecordedHops<'a> {
+    pub hops: &'a [Hop],
+    /// Upstreams' error notes, each with the index of its hop.
+    pub notes: &'a [(usize, AttemptNote)],
 }
 
 /// The amount that an attempt was charged to its provider's budgets.
@@ -165,12 +174,12 @@ pub struct OverheadRecord {
 }
 
 /// The authenticated caller of a call.
-#[derive(Clone, Debug, Serialize)]
-pub struct CallerRecord {
-    pub tenant: TenantName,
-    pub app: Name,
+#[derive(Clone, Debug)]
+pub struct CallerRecord<'a> {
+    pub tenant: &'a TenantName,
+    pub app: &'a Name,
     /// The key's name.
-    pub key: Name,
+    pub key: &'a Name,
 }
 
 /// The destination of call records.
@@ -247,7 +256,7 @@ impl RecordSampler {
 /// Queues call records for the sink. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct CallRecorder {
-    queue: Option<mpsc::Sender<CallRecord>>,
+    queue: Option<Arc<LineQueue>>,
     dropped: Counter,
 }
 
@@ -258,7 +267,7 @@ impl CallRecorder {
         if sink == RecordSink::Off {
             return Self { queue: None, dropped };
         }
-        let (queue, records) = mpsc::channel(QUEUE_CAPACITY);
+        let queue = Arc::<LineQueue>::default();
         let writer = RecordWriter {
             host: host.clone(),
             sink,
@@ -267,7 +276,7 @@ impl CallRecorder {
             failing: false,
             dropped: dropped.clone(),
         };
-        drop(host.spawn("records", writer.run(records, stop)));
+        drop(host.spawn("records", writer.run(Arc::clone(&queue), stop)));
         Self { queue: Some(queue), dropped }
     }
 
@@ -278,12 +287,44 @@ impl CallRecorder {
     }
 
     /// Queues a record without blocking.
-    pub fn record(&self, record: CallRecord) {
+    pub fn record(&self, record: &CallRecord<'_>) {
         if let Some(queue) = &self.queue
-            && queue.try_send(record).is_err()
+            && !queue.push(&record.to_line())
         {
             self.dropped.inc();
         }
+    }
+}
+
+/// The lines that wait for the writer.
+#[derive(Debug, Default)]
+struct LineQueue {
+    batch: Lock<LineBatch>,
+    /// Notified by the first line of a batch.
+    started: Notify,
+}
+
+#[derive(Debug, Default)]
+struct LineBatch {
+    lines: Vec<u8>,
+    count: usize,
+    /// Whether the writer has stopped.
+    is_closed: bool,
+}
+
+impl LineQueue {
+    /// Returns whether the queue took the line.
+    fn push(&self, line: &[u8]) -> bool {
+        let mut batch = self.batch.lock();
+        if batch.is_closed || batch.lines.len() + line.len() > MAX_QUEUED_BYTES {
+            return false;
+        }
+        batch.lines.extend_from_slice(line);
+        batch.count += 1;
+        if batch.count == 1 {
+            self.started.notify_one();
+        }
+        true
     }
 }
 
@@ -298,26 +339,29 @@ struct RecordWriter {
 }
 
 impl RecordWriter {
-    async fn run(mut self, mut records: mpsc::Receiver<CallRecord>, stop: StopToken) {
-        let mut batch = Vec::with_capacity(MAX_BATCH);
+    async fn run(mut self, queue: Arc<LineQueue>, stop: StopToken) {
+        let mut spare = Vec::new();
         loop {
-            let count = tokio::select! {
+            let is_closed = tokio::select! {
                 biased;
-                count = records.recv_many(&mut batch, MAX_BATCH) => count,
-                () = stop.requested() => {
-                    records.close();
-                    records.recv_many(&mut batch, MAX_BATCH).await
-                }
+                () = stop.requested() => true,
+                () = queue.started.notified() => false,
             };
-            if count == 0 {
+            let next = LineBatch { lines: spare, count: 0, is_closed };
+            let batch = std::mem::replace(&mut *queue.batch.lock(), next);
+            let lines = Bytes::from(batch.lines);
+            if batch.count > 0 {
+                self.write_all(lines.clone(), batch.count).await;
+            }
+            if is_closed {
                 return;
             }
-            let lines = lines(&batch);
-            batch.clear();
-            self.write_all(lines, count).await;
-            if count < MAX_BATCH && !stop.is_requested() {
-                self.host.sleep(BATCH_INTERVAL).await;
+            if lines.len() < FULL_BATCH_BYTES {
+                let _stopped = self.host.timeout(BATCH_INTERVAL, stop.requested()).await;
             }
+            spare = Vec::from(lines);
+            spare.clear();
+            spare.shrink_to(FULL_BATCH_BYTES);
         }
     }
 
@@ -383,24 +427,9 @@ fn number(name: &str) -> Option<u64> {
     name.strip_prefix("calls-")?.strip_suffix(".jsonl")?.parse().ok()
 }
 
-fn lines(records: &[CallRecord]) -> Bytes {
-    const USUAL_LINE_BYTES: usize = 1024;
-    let mut lines = Vec::with_capacity(records.len() * USUAL_LINE_BYTES);
-    for record in records {
-        let start = lines.len();
-        // A record has only strings, numbers and lists, so serialization cannot fail.
-        match serde_json::to_writer(&mut lines, record) {
-            Ok(()) => lines.push(b'\n'),
-            Err(_impossible) => lines.truncate(start),
-        }
-    }
-    lines.into()
-}
-
 #[cfg(test)]
 mod tests {
     use runtime::StopHandle;
-    use wire::call::{AttemptNote, Hop};
 
     use super::*;
 
@@ -410,7 +439,7 @@ mod tests {
         let host = Host::real();
         let (stopper, stop) = StopHandle::new();
         let sink = RecordSink::Directory { path: dir.path().to_owned(), keep: 2 };
-        let (queue, records) = mpsc::channel(QUEUE_CAPACITY);
+        let queue = Arc::<LineQueue>::default();
         let writer = RecordWriter {
             host: host.clone(),
             sink,
@@ -419,10 +448,10 @@ mod tests {
             failing: false,
             dropped: Counter::default(),
         };
-        let task = host.spawn("records", writer.run(records, stop));
+        let task = host.spawn("records", writer.run(Arc::clone(&queue), stop));
         let recorder = CallRecorder { queue: Some(queue), dropped: Counter::default() };
-        recorder.record(record());
-        recorder.record(record());
+        recorder.record(&record());
+        recorder.record(&record());
         stopper.stop();
         task.await.unwrap();
         let text = host.disk().read(&dir.path().join("calls-0.jsonl")).await.unwrap();
@@ -480,8 +509,9 @@ mod tests {
             usage: base::Since(Some(Usage::default())),
             request_id: base::Since(Some("their-77".to_owned())),
         };
-        let hops = vec![AttemptRecord::new(&hop, Some(&note))];
-        let record = serde_json::to_value(CallRecord { hops, ..record() }).unwrap();
+        let hops = RecordedHops { hops: &[hop], notes: &[(0, note)] };
+        let record: serde_json::Value =
+            serde_json::from_slice(&CallRecord { hops, ..record() }.to_line()).unwrap();
         let fields =
             |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
         let outcomes = [Outcome::Complete, Outcome::CallerGone, Outcome::Cut, Outcome::Failed, Outcome::Lost]
@@ -497,19 +527,28 @@ mod tests {
         assert_eq!(listed, known);
     }
 
-    fn record() -> CallRecord {
-        let principal = CallerRecord {
-            tenant: "acme".parse().unwrap(),
-            app: "web".parse().unwrap(),
-            key: "web-1".parse().unwrap(),
-        };
+    #[test]
+    fn records_beyond_the_queues_size_are_dropped_and_counted() {
+        let recorder = CallRecorder { queue: Some(Arc::default()), dropped: Counter::default() };
+        let record = record();
+        for _call in 0..MAX_QUEUED_BYTES / record.to_line().len() + 3 {
+            recorder.record(&record);
+        }
+        assert_eq!(recorder.dropped.get(), 3);
+    }
+
+    fn record() -> CallRecord<'static> {
+        static NAMES: std::sync::LazyLock<(TenantName, Name, RegionName)> = std::sync::LazyLock::new(|| {
+            ("acme".parse().unwrap(), "web".parse().unwrap(), "eu".parse().unwrap())
+        });
+        let (tenant, name, region) = &*NAMES;
         CallRecord {
-            request: RequestId(1).to_string(),
+            request: RequestId(1),
             at: WallMs::default(),
-            node: "edge-eu".parse().unwrap(),
-            region: "eu".parse().unwrap(),
-            trace: None,
-            caller: Some(principal),
+            node: name,
+            region,
+            trace: Hex128(2),
+            caller: Some(CallerRecord { tenant, app: name, key: name }),
             country: None,
             http: "1.1",
             operation: Some(Operation::Chat),
@@ -540,7 +579,7 @@ mod tests {
             code: None,
             budget: None,
             downgrade: Vec::new(),
-            features_off: Vec::new(),
+            features_off: &[],
             lowered_output_cap: None,
             lost: Vec::new(),
             limit: None,
@@ -556,9 +595,9 @@ mod tests {
             usage: Usage::default(),
             estimated: false,
             cost: NanoUsd(0),
-            overhead: Vec::new(),
+            overhead: &[],
             waited_for_credit: false,
-            hops: Vec::new(),
+            hops: RecordedHops::default(),
             weight: 1.0,
         }
     }

@@ -84,7 +84,11 @@ impl TraceContext {
 impl fmt::Display for TraceContext {
     /// Formats the `traceparent` header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "00-{}-{:016x}-{:02x}", base::Hex128(self.trace), self.span, u8::from(self.sampled))
+        let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
+        text[3..35].copy_from_slice(&base::Hex128(self.trace).digits());
+        text[36..52].copy_from_slice(&base::Hex128(self.span.into()).digits()[16..]);
+        text[54] += u8::from(self.sampled);
+        f.write_str(str::from_utf8(&text).map_err(|_ascii| fmt::Error)?)
     }
 }
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use base::{Mono, NanoUsd};
-use telemetry::record::{CallRecord, CallerRecord};
+use telemetry::record::{CallRecord, CallerRecord, RecordedHops};
+use wire::attributes::Attributes;
 
 use crate::identity::Caller;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::losses;
 use crate::pipeline::observe::CallReporter;
-use crate::pipeline::observe::attempts::AttemptHistory;
 use crate::pipeline::observe::summary::{CallEnd, CallSummary, SettledCall};
 
 /// Logs a request. Only settled calls are subject to sampling.
@@ -21,47 +21,52 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
         reporter.sampling.weight(receipt.request, receipt.outcome, summary.duration(), summary.ended)
     });
     if let Some(weight) = weight {
-        reporter.access_log.record(call_record(&reporter.node, summary, weight));
+        let attributes = summary.caller.map(Caller::attributes).unwrap_or_default();
+        reporter.access_log.record(&call_record(&reporter.node, summary, &attributes, weight));
     }
 }
 
-fn call_record(node: &NodeContext, summary: &CallSummary<'_>, weight: f64) -> CallRecord {
+fn call_record<'a>(
+    node: &'a NodeContext,
+    summary: &CallSummary<'a>,
+    attributes: &'a Attributes,
+    weight: f64,
+) -> CallRecord<'a> {
     let (CallSummary { arrival, details, response, .. }, settled) = (*summary, summary.settled());
     let (receipt, attempts) = settled.map(|settled| (settled.receipt, settled.attempts)).unzip();
     let permit = settled.map(|settled| settled.permit);
     let times = settled.map(|settled| *settled.times).unwrap_or_default();
     let rollout = receipt.and_then(|receipt| receipt.routing.rollout.as_ref());
     let since = |at: Option<Mono>| at.map(|at| micros(at.since(arrival.started)));
-    let attributes = summary.caller.map(Caller::attributes).unwrap_or_default();
     CallRecord {
-        request: arrival.request.to_string(),
+        request: arrival.request,
         at: arrival.at,
-        node: node.name.clone(),
-        region: node.region.clone(),
-        trace: Some(base::Hex128(arrival.trace.trace).to_string()),
+        node: &node.name,
+        region: &node.region,
+        trace: base::Hex128(arrival.trace.trace),
         caller: summary.caller.map(Caller::principal).map(|principal| CallerRecord {
-            tenant: principal.tenant.clone(),
-            app: principal.app.clone(),
-            key: principal.key.clone(),
+            tenant: &principal.tenant,
+            app: &principal.app,
+            key: &principal.key,
         }),
         country: summary.country(),
         http: arrival.connection.http,
         operation: Some(arrival.operation),
-        asked: details.requested_model.clone(),
-        model: summary.target().map(|target| target.candidate.served_name().clone()),
+        asked: details.requested_model.as_ref(),
+        model: summary.target().map(|target| target.candidate.served_name()),
         stream: details.stream,
-        served_by: receipt.and_then(|receipt| receipt.served_by.clone()),
-        provider: receipt.and_then(|receipt| receipt.provider.clone()),
-        provider_key: receipt.and_then(|receipt| receipt.provider_key.clone()),
-        upstream_request_id: attempts.and_then(|attempts| attempts.upstream_request_id.clone()),
-        scenario: receipt.map_or(&arrival.attribution.scenario, |receipt| &receipt.scenario).clone(),
+        served_by: receipt.and_then(|receipt| receipt.served_by.as_deref()),
+        provider: receipt.and_then(|receipt| receipt.provider.as_ref()),
+        provider_key: receipt.and_then(|receipt| receipt.provider_key.as_ref()),
+        upstream_request_id: attempts.and_then(|attempts| attempts.upstream_request_id.as_deref()),
+        scenario: receipt.map_or(&arrival.attribution.scenario, |receipt| &receipt.scenario).as_ref(),
         labels: attributes.label_map(),
-        environment: attributes.environment,
+        environment: attributes.environment.as_ref(),
         tags: arrival.attribution.tags.to_vec(),
-        rule: details.rule.clone(),
+        rule: details.rule.as_ref(),
         guardrails: summary.guardrails(),
         prompts: summary.prompts(),
-        rollout: rollout.map(|of| of.rollout.clone()),
+        rollout: rollout.map(|of| &of.rollout),
         arm: rollout.map(|of| of.arm),
         user: arrival.attribution.named_user().map(|user| user.to_string()),
         idempotency_key: arrival.idempotency_key.map(|key| key.to_string()),
@@ -73,11 +78,11 @@ fn call_record(node: &NodeContext, summary: &CallSummary<'_>, weight: f64) -> Ca
         outcome: summary.outcome(),
         code: summary.code(),
         downgrade: permit.iter().flat_map(|permit| permit.downgrade.names()).collect(),
-        features_off: details.disabled_features.clone(),
+        features_off: &details.disabled_features,
         lowered_output_cap: permit.and_then(|permit| Some(permit.lowered_cap.as_ref()?.cap.0)),
         lost: attempts.map(|attempts| losses::describe(&attempts.losses)).unwrap_or_default(),
-        budget: details.budget.clone(),
-        limit: details.limit.clone(),
+        budget: details.budget.as_ref(),
+        limit: details.limit.as_deref(),
         identified_us: since(details.identified).filter(|_| !matches!(summary.end, CallEnd::Replayed)),
         admitted_us: since(times.admitted),
         head_us: since(times.head),
@@ -90,9 +95,11 @@ fn call_record(node: &NodeContext, summary: &CallSummary<'_>, weight: f64) -> Ca
         usage: receipt.map(|receipt| receipt.usage).unwrap_or_default(),
         estimated: receipt.is_some_and(|receipt| receipt.estimated),
         cost: receipt.map_or(NanoUsd(0), |receipt| receipt.cost),
-        overhead: attempts.map(|attempts| attempts.overhead.clone()).unwrap_or_default(),
+        overhead: attempts.map(|attempts| attempts.overhead.as_slice()).unwrap_or_default(),
         waited_for_credit: times.waited_for_credit,
-        hops: attempts.map(AttemptHistory::records).unwrap_or_default(),
+        hops: attempts
+            .map(|attempts| RecordedHops { hops: &attempts.hops, notes: &attempts.notes })
+            .unwrap_or_default(),
         weight,
     }
 }

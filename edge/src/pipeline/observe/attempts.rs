@@ -81,8 +81,7 @@ impl AttemptHistory {
 
     /// The hops with their upstreams' notes, for records and debug output.
     pub(crate) fn hop_reports<'a>(&self, hops: impl Iterator<Item = &'a Hop>) -> Vec<AttemptRecord> {
-        let note = |at: usize| self.notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
-        hops.enumerate().map(|(at, hop)| AttemptRecord::new(hop, note(at))).collect()
+        AttemptRecord::list(hops, &self.notes)
     }
 
     /// The provider, when the last attempt went to one.

@@ -165,6 +165,7 @@ metrics! {
     }
     state {
         exporter: OnceLock<MetricsExporter>;
+        answered_by_path: [OnceLock<Counter>; 4];
     }
 }
 
@@ -265,11 +266,11 @@ impl EdgeMetrics {
 
     /// Counts a finished attempt under `ok` or its error code.
     pub fn record_attempt(&self, path: AttemptPath, result: Result<(), Code>) {
-        let result = match result {
-            Ok(()) => "ok",
-            Err(code) => code.as_str(),
+        let series = || self.attempts.with_static([path.as_str(), result.err().map_or("ok", Code::as_str)]);
+        match self.answered_by_path.get(path as usize).filter(|_| result.is_ok()) {
+            Some(answered) => answered.get_or_init(series).inc(),
+            None => series().inc(),
         };
-        self.attempts.with_static([path.as_str(), result]).inc();
     }
 
     /// Counts a failed attempt that its upstream may bill.

@@ -59,6 +59,12 @@ impl AttemptRecord {
         }
     }
 
+    /// The records of `hops`. Each of the `notes` has the index of its hop.
+    pub fn list<'a>(hops: impl Iterator<Item = &'a Hop>, notes: &[(usize, AttemptNote)]) -> Vec<Self> {
+        let note = |at: usize| notes.iter().find(|(hop, _note)| *hop == at).map(|(_hop, note)| note);
+        hops.enumerate().map(|(at, hop)| Self::new(hop, note(at))).collect()
+    }
+
     /// Removes the upstream's message, which is for operators only, for the client's debug header.
     #[must_use]
     pub fn without_message(self) -> Self {
