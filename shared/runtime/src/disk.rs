@@ -96,6 +96,17 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     /// Makes contents and length durable (`fdatasync`).
     fn sync_data(&self) -> BoxFuture<'_, io::Result<()>>;
 
+    /// Writes `bytes` at `offset` and makes them durable. Only then it writes `marker` behind them, without a sync. A
+    /// real disk does all three in one job of its blocking pool.
+    fn commit(&self, offset: u64, bytes: Bytes, marker: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let end = offset.saturating_add(bytes.len() as u64);
+            self.write_at(offset, bytes).await?;
+            self.sync_data().await?;
+            if marker.is_empty() { Ok(()) } else { self.write_at(end, marker).await }
+        })
+    }
+
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
 

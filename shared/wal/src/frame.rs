@@ -5,8 +5,6 @@
 //! the records, so that a stale record is never mistaken for a new one. The synced offset is how much of the segment
 //! was durable before this record was written: a crash cannot cause damage below it.
 
-use bytes::{BufMut, BytesMut};
-
 pub(crate) const HEADER_LEN: usize = 32;
 pub(crate) const ALIGN: usize = 8;
 
@@ -43,16 +41,17 @@ pub(crate) const fn size(payload: usize) -> usize {
 }
 
 /// Appends a frame to `out` and returns its checksum.
-pub(crate) fn put(out: &mut BytesMut, head: RecordHeader, payload: &[u8]) -> u32 {
+pub(crate) fn put(out: &mut Vec<u8>, head: RecordHeader, payload: &[u8]) -> u32 {
     let len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let front = front(head.kind, len);
     let back = back(head.prev, head.seq, head.synced);
     let crc = checksum(front, back, payload);
-    out.put_slice(&front);
-    out.put_u32_le(crc);
-    out.put_slice(&back);
-    out.put_slice(payload);
-    out.put_bytes(0, size(payload.len()) - HEADER_LEN - payload.len());
+    let end = out.len() + size(payload.len());
+    out.extend_from_slice(&front);
+    out.extend_from_slice(&crc.to_le_bytes());
+    out.extend_from_slice(&back);
+    out.extend_from_slice(payload);
+    out.resize(end, 0);
     crc
 }
 
@@ -93,10 +92,9 @@ fn front(kind: u8, len: u32) -> [u8; 8] {
 
 fn back(prev: u32, seq: u64, synced: u64) -> [u8; 20] {
     let mut bytes = [0; 20];
-    let mut out = bytes.as_mut_slice();
-    out.put_u32_le(prev);
-    out.put_u64_le(seq);
-    out.put_u64_le(synced);
+    bytes[..4].copy_from_slice(&prev.to_le_bytes());
+    bytes[4..12].copy_from_slice(&seq.to_le_bytes());
+    bytes[12..].copy_from_slice(&synced.to_le_bytes());
     bytes
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use runtime::{Disk, Host};
 use tokio::sync::{mpsc, oneshot};
 
@@ -62,7 +62,7 @@ pub(crate) struct WalWriter {
 /// Encoded records that are not yet written, and their acknowledgement channels.
 #[derive(Debug, Default)]
 struct WriteBatch {
-    bytes: BytesMut,
+    bytes: Vec<u8>,
     done: Vec<(u64, AckSender)>,
 }
 
@@ -93,9 +93,6 @@ impl WalWriter {
                 }
             }
             self.flush().await;
-            if queue.is_empty() {
-                self.mark_synced().await;
-            }
         }
         closers
     }
@@ -127,6 +124,7 @@ impl WalWriter {
             drop(done.send(Err(error)));
             return;
         }
+        self.batch.bytes.reserve(size(records));
         for (kind, payload) in records {
             self.encode(*kind, payload);
         }
@@ -177,7 +175,7 @@ impl WalWriter {
             return;
         }
         let result = match self.check_healthy() {
-            Ok(()) => self.write(bytes.freeze()).await.inspect_err(|error| self.record_error(error)),
+            Ok(()) => self.write(bytes.into()).await.inspect_err(|error| self.record_error(error)),
             Err(error) => Err(error),
         };
         for (seq, done) in done {
@@ -186,38 +184,23 @@ impl WalWriter {
         }
     }
 
+    /// Makes `bytes` durable, and then writes a marker after them to show that they are. The marker itself is not
+    /// synced, so damage to the last record can be distinguished from a torn write only if the marker survives.
     async fn write(&mut self, bytes: Bytes) -> Result<(), WalError> {
         let Some(active) = &mut self.tail.active else { return Ok(()) };
-        let len = bytes.len() as u64;
-        let written = async {
-            active.file.write_at(active.end, bytes).await?;
-            if base::mutant!(LostSync) {
-                return Ok(());
-            }
-            active.file.sync_data().await
-        };
-        written.await.map_err(|error| WalError::failed(&error))?;
-        active.end += len;
-        Ok(())
-    }
-
-    /// Writes a marker after the last record to show that everything before it is synced. The marker itself is not
-    /// synced, so damage to the last record can be distinguished from a torn write only if the marker survives.
-    async fn mark_synced(&mut self) {
-        let Some(active) = self.tail.active.as_ref().filter(|_| self.check_healthy().is_ok()) else { return };
-        let head = RecordHeader {
-            kind: frame::KIND_SYNCED,
-            prev: self.tail.chain,
-            seq: self.tail.next_seq,
-            synced: active.end,
-        };
-        let mut mark = BytesMut::new();
-        frame::put(&mut mark, head, &[]);
-        if active.end + mark.len() as u64 <= active.capacity
-            && let Err(error) = active.file.write_at(active.end, mark.freeze()).await
-        {
-            self.record_error(&WalError::failed(&error));
+        let (end, mut marker) = (active.end + bytes.len() as u64, Vec::new());
+        if end + frame::size(0) as u64 <= active.capacity {
+            let (prev, seq) = (self.tail.chain, self.tail.next_seq);
+            frame::put(&mut marker, RecordHeader { kind: frame::KIND_SYNCED, prev, seq, synced: end }, &[]);
         }
+        let writing = if base::mutant!(LostSync) {
+            active.file.write_at(active.end, [&*bytes, marker.as_slice()].concat().into())
+        } else {
+            active.file.commit(active.end, bytes, marker.into())
+        };
+        writing.await.map_err(|error| WalError::failed(&error))?;
+        active.end = end;
+        Ok(())
     }
 
     async fn purge(&mut self, before: u64, carry: &[(u8, Bytes)]) -> Result<u64, WalError> {

@@ -163,6 +163,15 @@ impl DiskFile for SystemFile {
         blocking(move || file.sync_data())
     }
 
+    fn commit(&self, offset: u64, bytes: Bytes, marker: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        let file = Arc::clone(&self.0);
+        blocking(move || {
+            file.write_all_at(&bytes, offset)?;
+            file.sync_data()?;
+            file.write_all_at(&marker, offset.saturating_add(bytes.len() as u64))
+        })
+    }
+
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
         let file = Arc::clone(&self.0);
         blocking(move || file.set_len(len))
