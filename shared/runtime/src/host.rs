@@ -28,8 +28,11 @@ pub fn current() -> Option<Host> {
 
 /// A node's handle to time, tasks, network, disk and entropy, real or simulated. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Host {
-    parts: Arc<HostParts>,
+pub struct Host(Arc<HostInner>);
+
+#[derive(Clone, Debug)]
+struct HostInner {
+    parts: HostParts,
     formats: FormatLevels,
     environment: Arc<Environment>,
     time: Arc<MeshTime>,
@@ -53,78 +56,80 @@ impl Host {
     /// Creates a host from custom implementations.
     #[must_use]
     pub fn from_parts(parts: HostParts) -> Self {
-        Self {
-            parts: Arc::new(parts),
+        Self(Arc::new(HostInner {
+            parts,
             formats: FormatLevels::new(base::level::NEWEST_LEVEL),
             environment: Arc::default(),
             time: Arc::default(),
-        }
+        }))
     }
 
     /// The same host with the environment that the executable has read.
     #[must_use]
     pub fn with_environment(self, environment: Environment) -> Self {
-        Self { environment: Arc::new(environment), ..self }
+        Self(Arc::new(HostInner { environment: Arc::new(environment), ..Arc::unwrap_or_clone(self.0) }))
     }
 
     /// The environment of this process. Empty unless one was supplied.
     #[must_use]
     pub fn environment(&self) -> &Environment {
-        &self.environment
+        &self.0.environment
     }
 
     /// The same host for a new process that supports formats only up to `level`, as an older release does.
     #[must_use]
     pub fn supporting(self, level: u16) -> Self {
-        Self { formats: FormatLevels::new(level), ..self }
+        Self(Arc::new(HostInner { formats: FormatLevels::new(level), ..Arc::unwrap_or_clone(self.0) }))
     }
 
     /// The format levels of this process.
     #[must_use]
-    pub const fn formats(&self) -> &FormatLevels {
-        &self.formats
+    #[inline]
+    pub fn formats(&self) -> &FormatLevels {
+        &self.0.formats
     }
 
     /// The host's implementations, for building a host that replaces one of them.
     #[must_use]
     pub fn parts(&self) -> &HostParts {
-        &self.parts
+        &self.0.parts
     }
 
     /// Monotonic time since the host started.
     #[must_use]
+    #[inline]
     pub fn now(&self) -> Mono {
-        self.parts.clock.mono()
+        self.0.parts.clock.mono()
     }
 
     /// Wall-clock time: the system's, unless that is more than two seconds from the mesh's. It may jump in either direction.
     #[must_use]
     pub fn wall(&self) -> WallMs {
-        self.time.wall(self.now(), self.system_wall())
+        self.0.time.wall(self.now(), self.system_wall())
     }
 
     /// The time by which data is deleted for its age. It is never after [`Host::wall`], and follows a jump of all clocks
     /// only hours later.
     #[must_use]
     pub fn retention_wall(&self) -> WallMs {
-        self.time.retention(self.now(), self.system_wall())
+        self.0.time.retention(self.now(), self.system_wall())
     }
 
     /// The mesh's time, if this process has learned it recently.
     #[must_use]
     pub fn mesh_time(&self) -> Option<WallMs> {
-        self.time.agreed(self.now())
+        self.0.time.agreed(self.now())
     }
 
     /// Sets the mesh's time, and that of [`Host::retention_wall`].
     pub fn set_mesh_time(&self, wall: WallMs, retention: WallMs) {
-        self.time.set(self.now(), wall, retention);
+        self.0.time.set(self.now(), wall, retention);
     }
 
     /// This machine's own wall clock, for comparison with others.
     #[must_use]
     pub fn system_wall(&self) -> WallMs {
-        self.parts.clock.wall()
+        self.0.parts.clock.wall()
     }
 
     /// Waits for `time`.
@@ -155,7 +160,7 @@ impl Host {
     {
         let (done, result) = oneshot::channel();
         let scoped = CURRENT.scope(self.clone(), Reporting::new(work, done));
-        let abort = self.parts.tasks.spawn(name, Box::pin(scoped));
+        let abort = self.0.parts.tasks.spawn(name, Box::pin(scoped));
         Task { result, abort }
     }
 
@@ -173,7 +178,7 @@ impl Host {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
         let (done, result) = oneshot::channel();
-        self.parts.tasks.compute(Box::new(move || drop(done.send(work()))));
+        self.0.parts.tasks.compute(Box::new(move || drop(done.send(work()))));
         result.await.map_err(|_dropped| JoinError)
     }
 
@@ -185,7 +190,7 @@ impl Host {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let job = self.parts.tasks.count_request_job();
+        let job = self.0.parts.tasks.count_request_job();
         self.compute(move || {
             let _counted = job;
             work()
@@ -196,13 +201,13 @@ impl Host {
     /// The load on the host's threads; `None` if work takes no time, as in a simulation.
     #[must_use]
     pub fn scheduler_load(&self) -> Option<SchedulerLoad> {
-        self.parts.tasks.load()
+        self.0.parts.tasks.load()
     }
 
     /// See [`crate::HostNetwork::lacks_sockets`].
     #[must_use]
     pub fn lacks_sockets(&self) -> bool {
-        self.parts.net.lacks_sockets()
+        self.0.parts.net.lacks_sockets()
     }
 
     /// Binds a datagram socket for QUIC. Port 0 picks a free port.
@@ -210,7 +215,7 @@ impl Host {
     /// # Errors
     /// The network error, such as an address in use.
     pub fn datagram(&self, at: SocketAddr) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
-        self.parts.net.datagram(at)
+        self.0.parts.net.datagram(at)
     }
 
     /// Listens for byte streams. Port 0 picks a free port.
@@ -218,7 +223,7 @@ impl Host {
     /// # Errors
     /// The network error, such as an address in use.
     pub async fn listen(&self, at: SocketAddr) -> io::Result<Box<dyn StreamListener>> {
-        self.parts.net.listen(at).await
+        self.0.parts.net.listen(at).await
     }
 
     /// Resolves `host`, a name or an address, to socket addresses with `port`.
@@ -226,7 +231,7 @@ impl Host {
     /// # Errors
     /// The name resolution error.
     pub async fn lookup(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        self.parts.net.lookup(host, port).await
+        self.0.parts.net.lookup(host, port).await
     }
 
     /// Connects a byte stream to `host` (a name or an address) and `port`.
@@ -234,18 +239,18 @@ impl Host {
     /// # Errors
     /// The network or name resolution error.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<ByteStream> {
-        self.parts.net.connect(host, port).await
+        self.0.parts.net.connect(host, port).await
     }
 
     /// The host's disk.
     #[must_use]
     pub fn disk(&self) -> &Arc<dyn Disk> {
-        &self.parts.disk
+        &self.0.parts.disk
     }
 
     /// Fills `bytes` with cryptographically secure random bytes.
     pub fn fill_random(&self, bytes: &mut [u8]) {
-        self.parts.entropy.fill(bytes);
+        self.0.parts.entropy.fill(bytes);
     }
 
     /// A random number.
