@@ -64,6 +64,8 @@ struct BudgetsInner {
     journal: Notify,
     spool: Notify,
     link: Notify,
+    /// Wakes the control session for receipts, which may wait for a larger batch.
+    delivery: Notify,
     /// Whether the journal's or the spool's disk is full.
     journal_full: AtomicBool,
     spool_full: AtomicBool,
@@ -176,6 +178,7 @@ impl Budgets {
                 journal: Notify::new(),
                 spool: Notify::new(),
                 link: Notify::new(),
+                delivery: Notify::new(),
                 journal_full: AtomicBool::new(false),
                 spool_full: AtomicBool::new(false),
                 disk: Lock::default(),
@@ -222,7 +225,9 @@ impl Budgets {
     ) -> Result<Hold, BudgetError> {
         let (held, waited) = match self.request_hold(&identity.tenant, amounts)? {
             HoldAttempt::Held(held) => (held, false),
-            HoldAttempt::Waiting { waiting, for_credit } => (waiting.decision(queue).await?, for_credit),
+            HoldAttempt::Waiting { waiting, for_credit } => {
+                (Box::pin(waiting.decision(queue)).await?, for_credit)
+            }
         };
         Ok(Hold::new(self.clone(), request, identity, held, waited))
     }

@@ -36,10 +36,10 @@ impl Hold {
 
     /// Settles at the call's `actual` cost under each budget; budgets that are not listed pay nothing. Returns the
     /// spooled receipt, with its charges filled in.
-    pub fn settle(mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+    pub fn settle(mut self, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Arc<Receipt> {
         match self.held.take() {
             Some(held) => self.budgets.settle(held, receipt, actual),
-            None => receipt,
+            None => Arc::new(receipt),
         }
     }
 
@@ -114,7 +114,7 @@ impl Drop for Hold {
 }
 
 impl Budgets {
-    fn settle(&self, held: WalletHold, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+    fn settle(&self, held: WalletHold, receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Arc<Receipt> {
         self.update(|state| {
             self.count_closed();
             state.bill(held, receipt, actual)
@@ -131,10 +131,16 @@ impl Budgets {
 }
 
 impl BudgetsState {
-    fn bill(&mut self, held: WalletHold, mut receipt: Receipt, actual: &[(BudgetId, Amount)]) -> Receipt {
+    fn bill(
+        &mut self,
+        held: WalletHold,
+        mut receipt: Receipt,
+        actual: &[(BudgetId, Amount)],
+    ) -> Arc<Receipt> {
         let settled = self.wallet.settle(held, actual);
         receipt.charges = settled.charges;
-        self.spool.push(settled.incarnation, Arc::new(receipt.clone()));
+        let receipt = Arc::new(receipt);
+        self.spool.push(settled.incarnation, Arc::clone(&receipt));
         receipt
     }
 }

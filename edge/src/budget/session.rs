@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base::{Amount, BudgetId, Incarnation};
+use edge_core::delivery::BACKLOG_RECEIPTS;
 use edge_core::wallet::RecallStats;
 use wire::control::Welcome;
 use wire::ledger::{CreditGrants, CreditReport, FinalReport, ReceiptBatch};
@@ -123,7 +124,14 @@ impl Budgets {
 
     pub(crate) fn applied(&self, incarnation: Incarnation, next: u64) {
         self.update(|state| state.spool.acked(incarnation, next));
-        self.shared.link.notify_one();
+        self.wake_delivery();
+    }
+
+    /// Tells the session that more receipts may be sent. A backlog does not wait for a larger batch.
+    pub(super) fn wake_delivery(&self) {
+        let has_backlog = self.shared.state.lock().spool.unacknowledged() >= BACKLOG_RECEIPTS;
+        let waiter = if has_backlog { &self.shared.link } else { &self.shared.delivery };
+        waiter.notify_one();
     }
 
     pub(crate) fn closed(&self, incarnation: Incarnation) {
@@ -149,8 +157,18 @@ impl Budgets {
             && state.spool.is_empty()
     }
 
-    /// Waits until there is something to send to central.
-    pub(crate) async fn wait_for_update(&self) {
-        self.shared.link.notified().await;
+    /// Waits until there is something to send to central. Receipts alone end the wait only after `linger`.
+    pub(crate) async fn wait_for_update(&self, linger: Duration) {
+        let receipts = async {
+            if !linger.is_zero() {
+                self.shared.host.sleep(linger).await;
+            }
+            self.shared.delivery.notified().await;
+        };
+        tokio::select! {
+            biased;
+            () = self.shared.link.notified() => {}
+            () = receipts => {}
+        }
     }
 }

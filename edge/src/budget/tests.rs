@@ -56,6 +56,30 @@ async fn receipts_of_a_steady_load_share_their_syncs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn receipts_of_a_steady_load_share_their_deliveries() {
+    let world = World::new(1_000_000).await;
+    let (_first, ()) = tokio::join!(world.hold(1_000), world.exchange());
+    let load = async {
+        for number in 0..400 {
+            drop(world.hold(1).await.unwrap().settle(receipt(number), &[(BUDGET, Amount(1))]));
+            world.host.sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let deliveries = async {
+        let (mut next, mut sent, mut batches) = (0, 0, 0);
+        while next < 400 {
+            world.purse.wait_for_update(edge_core::delivery::linger(sent)).await;
+            drop(world.purse.report());
+            sent = world.purse.batch(Incarnation(1), next, 1_000).map_or(0, |batch| batch.receipts.len());
+            (next, batches) = (next + sent as u64, batches + u32::from(sent > 0));
+        }
+        batches
+    };
+    let ((), batches) = tokio::join!(load, deliveries);
+    assert!(batches <= 16, "{batches} batches for 400 receipts in 400 ms");
+}
+
+#[tokio::test(start_paused = true)]
 async fn holds_are_taken_and_thresholds_read_while_the_wallet_is_locked() {
     let world = World::new(AMPLE).await;
     let (first, ()) = tokio::join!(world.hold(10), world.exchange());

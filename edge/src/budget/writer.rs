@@ -167,7 +167,7 @@ async fn write_spool(budgets: &Budgets, log: &mut SpoolLog, stop: &StopToken) ->
         };
         clear_full_flag(full, "spool");
         budgets.update(|state| state.spool.written(entries.len(), floor));
-        budgets.shared.link.notify_one();
+        budgets.wake_delivery();
         if log.needs_purge() {
             purge(budgets, log).await?;
         }

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use edge_core::delivery::linger;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerDirectory};
 use runtime::Host;
 use wire::control::{StreamPurpose, ToCentral, ToEdge};
@@ -115,8 +116,12 @@ async fn write(
                 sender.send(FrameKind::RPC_REPLY, &part).await?;
             }
         }
+        let mut receipts = 0;
         if session.is_welcomed() {
             for message in session.outgoing() {
+                if let ToCentral::Receipts(batch) = &message {
+                    receipts += batch.receipts.len();
+                }
                 sender.send(FrameKind::TO_CENTRAL, &message).await?;
             }
             for batch in session.take_stream_batches() {
@@ -133,7 +138,7 @@ async fn write(
             return Ok(());
         }
         host.sleep(BATCH_DELAY).await;
-        let _woken = host.timeout(REPORT_INTERVAL, session.wait_for_update()).await;
+        let _woken = host.timeout(REPORT_INTERVAL, session.wait_for_update(linger(receipts))).await;
     }
 }
 

@@ -5,6 +5,8 @@
 //! level 1 begins with the byte `0xFF` and its level. bincode begins no wide integer, length, tag or boolean with that
 //! byte. A root type that begins with a raw byte cannot carry the prefix, and must stay at level 1.
 
+use std::ops::RangeInclusive;
+
 use base::level::{FIRST_LEVEL, with_level};
 use bincode::enc::write::{SizeWriter, Writer};
 use bincode::error::{DecodeError, EncodeError};
@@ -69,6 +71,19 @@ pub fn encode_at<T: Serialize + ?Sized>(message: &T, ceiling: u16) -> Result<Vec
     encode_within(message, ceiling, MAX_MESSAGE)
 }
 
+/// Appends a message to `buffer` at the lowest of `levels` that holds it. Each level that is tried costs a pass, so a
+/// frequent writer starts at one that all its readers know. The type must [carry a level](can_carry_level).
+///
+/// # Errors
+/// As [`encode_at`]. The buffer is then unchanged.
+pub fn append<T: Serialize + ?Sized>(
+    buffer: &mut Vec<u8>,
+    message: &T,
+    levels: RangeInclusive<u16>,
+) -> Result<(), CodecError> {
+    append_within(buffer, &|output| write_body(message, output), levels, MAX_MESSAGE)
+}
+
 /// Encodes a state, which may be larger than a message.
 ///
 /// # Errors
@@ -100,7 +115,7 @@ pub fn decode_receipt(bytes: &[u8]) -> Result<Receipt, CodecError> {
 /// # Errors
 /// [`CodecError::Encode`] when the type is not plain.
 pub fn required_level<T: Serialize + ?Sized>(value: &T) -> Result<u16, CodecError> {
-    at_lowest_level(LEVEL, |level| {
+    at_lowest_level(FIRST_LEVEL..=LEVEL, |level| {
         write_body(value, Output(None))?;
         Ok(level)
     })
@@ -109,7 +124,7 @@ pub fn required_level<T: Serialize + ?Sized>(value: &T) -> Result<u16, CodecErro
 /// The size of `value` as the decoder counts it, with every integer at its full width; `usize::MAX` when it cannot be
 /// encoded. The first release decodes no message for which this exceeds [`MAX_MESSAGE`].
 pub fn decoded_size<T: Serialize + ?Sized>(value: &T) -> usize {
-    let size = at_lowest_level(LEVEL, |_level| {
+    let size = at_lowest_level(FIRST_LEVEL..=LEVEL, |_level| {
         let mut size = SizeWriter::default();
         bincode::serde::encode_into_writer(value, &mut size, bincode::config::legacy())?;
         Ok(size.bytes_written)
@@ -122,23 +137,37 @@ fn encode_within<T: Serialize + ?Sized>(
     ceiling: u16,
     limit: usize,
 ) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = at_lowest_level(ceiling, |level| {
-        let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
-        if level > FIRST_LEVEL {
-            let level = u8::try_from(level).map_err(|_wide| EncodeError::Other("a level above 255"))?;
-            bytes.extend([LEVEL_PREFIX, level]);
-        }
-        write_body(value, Output(Some(&mut bytes)))?;
-        Ok(bytes)
-    })?;
-    if bytes.len() > limit {
-        return Err(CodecError::Encode(format!("{} bytes exceed the limit of {limit}", bytes.len())));
-    }
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
+    append_within(&mut bytes, &|output| write_body(value, output), FIRST_LEVEL..=ceiling, limit)?;
     // Logs and queues keep many small messages.
     if bytes.len() < INITIAL_CAPACITY {
         bytes.shrink_to_fit();
     }
     Ok(bytes)
+}
+
+fn append_within(
+    buffer: &mut Vec<u8>,
+    write: &dyn Fn(Output<'_>) -> Result<(), EncodeError>,
+    levels: RangeInclusive<u16>,
+    limit: usize,
+) -> Result<(), CodecError> {
+    let start = buffer.len();
+    let written = at_lowest_level(levels, |level| {
+        buffer.truncate(start);
+        if level > FIRST_LEVEL {
+            let level = u8::try_from(level).map_err(|_wide| EncodeError::Other("a level above 255"))?;
+            buffer.extend([LEVEL_PREFIX, level]);
+        }
+        write(Output(Some(&mut *buffer)))
+    });
+    let len = buffer.len() - start;
+    if written.is_ok() && len <= limit {
+        return Ok(());
+    }
+    buffer.truncate(start);
+    written?;
+    Err(CodecError::Encode(format!("{len} bytes exceed the limit of {limit}")))
 }
 
 fn write_body<T: Serialize + ?Sized>(value: &T, output: Output<'_>) -> Result<(), EncodeError> {
@@ -149,17 +178,39 @@ fn write_body<T: Serialize + ?Sized>(value: &T, output: Output<'_>) -> Result<()
 struct Output<'a>(Option<&'a mut Vec<u8>>);
 
 impl Writer for Output<'_> {
+    /// Most fields are one byte, which is not worth a call of `memcpy`.
+    #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        if let Some(buffer) = &mut self.0 {
-            buffer.extend_from_slice(bytes);
+        match bytes {
+            [byte] => self.push(*byte),
+            _longer => self.extend(bytes),
         }
         Ok(())
     }
 }
 
-/// Runs `pass` at level 1, and again at each higher level that the value turns out to require.
-fn at_lowest_level<R>(ceiling: u16, pass: impl Fn(u16) -> Result<R, EncodeError>) -> Result<R, CodecError> {
-    let mut level = FIRST_LEVEL;
+impl Output<'_> {
+    #[inline(never)]
+    fn push(&mut self, byte: u8) {
+        if let Some(buffer) = &mut self.0 {
+            buffer.push(byte);
+        }
+    }
+
+    #[inline(never)]
+    fn extend(&mut self, bytes: &[u8]) {
+        if let Some(buffer) = &mut self.0 {
+            buffer.extend_from_slice(bytes);
+        }
+    }
+}
+
+/// Runs `pass` at the first of `levels`, and again at each higher level that the value turns out to require.
+fn at_lowest_level<R>(
+    levels: RangeInclusive<u16>,
+    mut pass: impl FnMut(u16) -> Result<R, EncodeError>,
+) -> Result<R, CodecError> {
+    let (mut level, ceiling) = levels.into_inner();
     loop {
         match with_level(level, ceiling, || pass(level)) {
             (_, Some(required)) if required > ceiling => {

@@ -14,6 +14,7 @@ use crate::budget::StorageError;
 const ENTRY_KIND: u8 = 1;
 const OPTIONS: WalOptions = WalOptions { segment_bytes: 16 * 1024 * 1024, max_record: codec::MAX_MESSAGE };
 const MAX_BATCH_ENTRIES: usize = 1_000;
+const USUAL_ENTRY_BYTES: usize = 256;
 /// Bytes written before acknowledged records are purged.
 const PURGE_AFTER: usize = 12 * 1024 * 1024;
 
@@ -85,6 +86,14 @@ impl SpoolLog {
 /// Fields above `level` are left out, so that an older release can still open the spool. A receipt of a newer kind proves
 /// that the mesh has that level, which a restarted edge may not know yet.
 fn encode(entries: &[SpoolEntry], level: u16) -> Result<Vec<(u8, Bytes)>, StorageError> {
-    let payload = |entry| codec::encode_at(entry, level).or_else(|_too_new| codec::encode(entry));
-    entries.iter().map(|entry| Ok((ENTRY_KIND, payload(entry)?.into()))).collect()
+    let mut buffer = Vec::with_capacity(entries.len() * USUAL_ENTRY_BYTES);
+    let mut ranges = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let start = buffer.len();
+        codec::append(&mut buffer, entry, level..=level)
+            .or_else(|_too_new| codec::append(&mut buffer, entry, level..=wire::LEVEL))?;
+        ranges.push(start..buffer.len());
+    }
+    let buffer = Bytes::from(buffer);
+    Ok(ranges.into_iter().map(|range| (ENTRY_KIND, buffer.slice(range))).collect())
 }

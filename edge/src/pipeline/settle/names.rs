@@ -35,10 +35,10 @@ impl ModelNameLimiter {
 impl OpenCall {
     /// The scenario name for receipts.
     pub(super) fn scenario(&self) -> Option<Name> {
-        let (services, requested) = (&self.services, self.arrival.attribution.scenario.as_ref());
+        let (services, requested) = (&self.services, self.arrival.attribution.scenario.as_ref()?);
         services.admission.scenarios.receipt_name(
             &self.caller.principal().tenant,
-            requested,
+            Some(requested),
             services.node.host.now(),
         )
     }
@@ -46,6 +46,9 @@ impl OpenCall {
     /// The environment, labels and tags for receipts.
     pub(super) fn attributes(&self) -> Attributes {
         let (tenant, sent) = (&self.caller.principal().tenant, &self.arrival.attribution.tags);
+        if sent.is_empty() {
+            return self.caller.attributes();
+        }
         Attributes {
             tags: self.services.tags.receipt_tags(tenant, sent, self.services.now()),
             ..self.caller.attributes()

@@ -49,6 +49,16 @@ fn one_new_value_raises_the_level_of_the_whole_payload() {
 }
 
 #[test]
+fn an_append_starts_at_the_given_level_and_a_failed_one_leaves_nothing() {
+    let mut buffer = vec![42];
+    append(&mut buffer, &grown(None), 2..=2).unwrap();
+    assert!(append(&mut buffer, &Message::New(Only(1)), 1..=1).is_err());
+    append(&mut buffer, &grown(Some(9)), 1..=3).unwrap();
+    assert_eq!(buffer, [42, 0xFF, 2, 7, 1, b'a', 0, 0xFF, 2, 7, 1, b'a', 1, 9]);
+    assert_eq!(decode(&buffer[1..7]), Ok(grown(None)));
+}
+
+#[test]
 fn a_ceiling_leaves_out_new_fields_and_refuses_new_variants() {
     assert_eq!(encode_at(&grown(Some(9)), 1), encode(&released()));
     assert_eq!(encode_at(&Message::Old(1), 1).unwrap(), [0, 1]);

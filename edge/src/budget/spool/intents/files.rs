@@ -15,6 +15,7 @@ use super::table::{IntentRecord, IntentTable};
 
 const NAMES: [&str; 2] = ["0.log", "1.log"];
 const HEADER: usize = 16;
+const FRAME_HEADER: usize = 8;
 /// Bytes that are allocated for each file. It is used up to here, or to twice its checkpoint if that is more.
 const ALLOCATED_BYTES: u64 = 1024 * 1024;
 
@@ -30,6 +31,8 @@ pub(super) struct IntentFiles {
     /// Offsets in the active file: of the next record, and of the end of the usable space.
     end: u64,
     limit: u64,
+    /// The buffer in which each record is framed.
+    frame: Vec<u8>,
 }
 
 /// The result of an append.
@@ -62,17 +65,33 @@ impl IntentFiles {
             found = None;
         }
         let generation = generation(&bytes).unwrap_or(0);
-        Ok((Self { host: host.clone(), active, spare, generation, seed: 0, end: 0, limit: 0 }, found))
+        Ok((
+            Self {
+                host: host.clone(),
+                active,
+                spare,
+                generation,
+                seed: 0,
+                end: 0,
+                limit: 0,
+                frame: Vec::new(),
+            },
+            found,
+        ))
     }
 
     pub(super) fn append(&mut self, record: &IntentRecord) -> io::Result<AppendResult> {
-        let payload = codec::encode(record).map_err(io::Error::other)?;
-        let bytes = framed(&[], self.seed, &payload)?;
-        let end = self.end.saturating_add(bytes.len() as u64);
+        self.frame.resize(FRAME_HEADER, 0);
+        let levels = self.host.formats().in_force()..=wire::LEVEL;
+        codec::append(&mut self.frame, record, levels).map_err(io::Error::other)?;
+        if let Some((header, payload)) = self.frame.split_first_chunk_mut::<FRAME_HEADER>() {
+            *header = frame_header(self.seed, payload)?;
+        }
+        let end = self.end.saturating_add(self.frame.len() as u64);
         if end > self.limit {
             return Ok(AppendResult::Full);
         }
-        self.active.write_now(self.end, &bytes)?;
+        self.active.write_now(self.end, &self.frame)?;
         self.end = end;
         Ok(AppendResult::Written)
     }
@@ -82,7 +101,8 @@ impl IntentFiles {
         let generation = self.generation.saturating_add(1);
         let header = [generation.to_le_bytes(), self.host.random_u64().to_le_bytes()].concat();
         let seed = crc32c::crc32c(&header);
-        let bytes = framed(&header, seed, &codec::encode_state(table).map_err(io::Error::other)?)?;
+        let payload = codec::encode_state(table).map_err(io::Error::other)?;
+        let bytes = [header.as_slice(), &frame_header(seed, &payload)?, &payload].concat();
         self.spare.write_now(0, &bytes)?;
         std::mem::swap(&mut self.active, &mut self.spare);
         let end = bytes.len() as u64;
@@ -110,9 +130,9 @@ async fn open_one(host: &Host, path: &Path) -> io::Result<(Box<dyn DiskFile>, by
     Ok((file, bytes))
 }
 
-fn framed(before: &[u8], seed: u32, payload: &[u8]) -> io::Result<Vec<u8>> {
+fn frame_header(seed: u32, payload: &[u8]) -> io::Result<[u8; FRAME_HEADER]> {
     let len = u32::try_from(payload.len()).map_err(io::Error::other)?;
-    Ok([before, &len.to_le_bytes(), &crc32c::crc32c_append(seed, payload).to_le_bytes(), payload].concat())
+    Ok(((u64::from(crc32c::crc32c_append(seed, payload)) << 32) | u64::from(len)).to_le_bytes())
 }
 
 /// The payloads of a file, up to the first frame that is torn or of another generation.

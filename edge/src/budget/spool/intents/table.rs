@@ -36,7 +36,7 @@ pub(super) struct IntentTable {
     pub(super) counts: BTreeMap<Incarnation, u64>,
     /// Spool entries that may not be synced, with their numbers, oldest first.
     pub(super) unsynced: VecDeque<(u64, SpoolEntry)>,
-    pub(super) in_flight: BTreeMap<RequestId, AttemptIntent>,
+    pub(super) in_flight: BTreeMap<RequestId, Box<AttemptIntent>>,
     /// The latest time at which the process is known to have run.
     pub(super) alive_ms: u64,
 }
@@ -63,7 +63,7 @@ impl IntentTable {
             }
             IntentRecord::Attempt(intent) => {
                 self.alive_ms = self.alive_ms.max(intent.begun_ms);
-                self.in_flight.insert(intent.receipt.request, *intent);
+                self.in_flight.insert(intent.receipt.request, intent);
             }
             IntentRecord::Progress { request, output, at_ms } => {
                 self.alive_ms = self.alive_ms.max(at_ms);
@@ -82,8 +82,9 @@ impl IntentTable {
 
     /// Forgets the spool's entries below this number.
     pub(super) fn synced(&mut self, durable: u64) {
-        let synced = self.unsynced.partition_point(|(number, _entry)| *number < durable);
-        self.unsynced.drain(..synced);
+        while self.unsynced.front().is_some_and(|(number, _entry)| *number < durable) {
+            self.unsynced.pop_front();
+        }
     }
 
     fn spooled(&mut self, entry: &SpoolEntry, next: u64) {
