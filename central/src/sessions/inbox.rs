@@ -103,11 +103,15 @@ impl EdgeSessions {
         edge: &Name,
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        let reading = receiver.expect::<ReceiptBatch>(FrameKind::RPC_REQUEST);
-        let Ok(batch) = self.shared.host.timeout(STREAM_TIMEOUT, reading).await else { return Ok(()) };
+        let (host, expected) = (&self.shared.host, FrameKind::RPC_REQUEST);
+        let Ok(received) = host.timeout(STREAM_TIMEOUT, receiver.recv()).await else { return Ok(()) };
+        let frame = match received? {
+            Some(frame) if frame.kind == expected => frame,
+            other => return Err(MeshError::Unexpected { expected, found: other.map(|frame| frame.kind) }),
+        };
         let inbox = self.shared.inboxes.lock().get(edge).and_then(Weak::upgrade);
         if let Some(inbox) = inbox {
-            inbox.add(batch?);
+            inbox.add(wire::codec::decode_receipt_batch(&frame.payload, host.formats().supported())?);
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Identifiers. Names are validated when they are parsed, so later code can rely on them being well formed.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -32,9 +33,14 @@ pub enum IdError {
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident, $max:literal, $pattern:literal, $allowed:literal, $check:expr $(, $wildcard:expr)?) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-        #[serde(try_from = "String")]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
+
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                read_name(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
 
         impl Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -117,6 +123,19 @@ macro_rules! name {
             }
         }
     };
+}
+
+/// Reads the text of a name, without a copy if the format is binary. A receipt has six or more.
+fn read_name<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Cow<'de, str>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(transparent)]
+    struct Borrowed<'a>(#[serde(borrow)] Cow<'a, str>);
+
+    if deserializer.is_human_readable() {
+        String::deserialize(deserializer).map(Cow::Owned)
+    } else {
+        Borrowed::deserialize(deserializer).map(|text| text.0)
+    }
 }
 
 /// The JSON Schema of a name, for the admin API's description.

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::LEVEL;
-use crate::ledger::Receipt;
+use crate::ledger::{Receipt, ReceiptBatch};
 
 /// Largest encoded message, in bytes.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
@@ -92,13 +92,16 @@ pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Vec<u8>, CodecEr
     encode_within(state, LEVEL, MAX_STATE)
 }
 
-/// [`encode`] for a receipt. Generic code is compiled in the caller's package, and central's is optimized for size.
+/// Encodes a receipt for ClickHouse, which is a store from level 3 on.
+///
+/// Generic code is compiled in the caller's package, and central's is optimized for size.
 ///
 /// # Errors
 /// As [`encode`].
 #[inline(never)]
 pub fn encode_receipt(receipt: &Receipt) -> Result<Vec<u8>, CodecError> {
-    encode(receipt)
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
+    append(&mut bytes, receipt, 3..=LEVEL).map(|()| bytes)
 }
 
 /// The inverse of [`encode_receipt`].
@@ -108,6 +111,15 @@ pub fn encode_receipt(receipt: &Receipt) -> Result<Vec<u8>, CodecError> {
 #[inline(never)]
 pub fn decode_receipt(bytes: &[u8]) -> Result<Receipt, CodecError> {
     decode(bytes)
+}
+
+/// [`decode_at`] for a batch of receipts, compiled for speed like [`encode_receipt`].
+///
+/// # Errors
+/// As [`decode_at`].
+#[inline(never)]
+pub fn decode_receipt_batch(bytes: &[u8], newest: u16) -> Result<ReceiptBatch, CodecError> {
+    decode_at(bytes, newest)
 }
 
 /// The lowest level that holds all of `value`.

@@ -2,6 +2,7 @@
 //! history and whatever arrived while ClickHouse was away.
 //!
 //! A step inserts totals, then receipts, and then commits its position. The next leader repeats an unfinished step.
+//! Under a backlog, the receipts of the next step are read meanwhile.
 
 mod history;
 mod inbox;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use base::{Backoff, Mono};
 use central_core::usage_store::{
-    PublishedStep, StagedRange, StorePhase, StoreProgress, UsageStoreCommand, key_totals,
+    PublishedStep, StagedRange, StorePhase, StoreProgress, UsageStoreCommand, UsageStoreState, key_totals,
 };
 use usage_store::{
     Dimensions, ExportBatch, ExportLimits, HOUR_MS, PositionedReceipt, ReceiptTotal, RevisionRange,
@@ -45,6 +46,7 @@ pub(super) struct Publisher {
     consensus: Consensus,
     /// The cache, and the position up to which it is complete.
     totals: (TotalCache, u64),
+    read_ahead: inbox::ReadAhead,
     /// Since when the server has answered without some staged receipts.
     missing_since: Option<Mono>,
     /// Whether the history was found too large to be copied unasked.
@@ -58,6 +60,7 @@ impl Publisher {
             usage: usage.clone(),
             consensus: consensus.clone(),
             totals: (TotalCache::default(), 0),
+            read_ahead: inbox::ReadAhead::default(),
             missing_since: None,
             awaits_request: false,
         }
@@ -86,6 +89,7 @@ impl Publisher {
 
     fn follow(&mut self) -> Duration {
         (self.totals.0, self.missing_since) = (TotalCache::default(), None);
+        self.read_ahead = inbox::ReadAhead::default();
         STEP_INTERVAL
     }
 
@@ -110,12 +114,8 @@ impl Publisher {
     /// Does the next piece of work, and returns the interval from its start to the next.
     pub(super) async fn step(&mut self) -> Result<Duration, UsageError> {
         let (scope, mut ranges, mut upto) = self.consensus.read(|state| {
-            let (store, mut count) = (state.usage_store(), 0_u64);
-            let fits = |range: &&StagedRange| {
-                count += range.spool.count;
-                count - range.spool.count < STEP_RECEIPTS as u64
-            };
-            let ranges: Vec<_> = store.staged.iter().take(STEP_RANGES).take_while(fits).cloned().collect();
+            let store = state.usage_store();
+            let ranges = step_ranges(store, 0);
             let last = ranges.last().filter(|_last| ranges.len() < store.staged.len());
             let upto = last.map_or(store.progress.head, StagedRange::last_place);
             (ReadScope::of(state), ranges, upto)
@@ -151,9 +151,20 @@ impl Publisher {
         let (count, is_caught_up) = (receipts.len() as u64, upto == progress.head);
         let (cache, cached_upto) = std::mem::take(&mut self.totals);
         let cache = if cached_upto == progress.published { cache } else { TotalCache::default() };
-        self.totals = (tables.publish(scope, receipts, cache).await?, upto);
         let step = PublishedStep { after: progress.published, upto, count, is_caught_up, totals };
-        self.commit(UsageStoreCommand::Published(step)).await?;
+        let consensus = &self.consensus;
+        let publishing = async {
+            let cache = tables.publish(scope, receipts, cache).await?;
+            commit(consensus, UsageStoreCommand::Published(step)).await.map(|()| cache)
+        };
+        let next = if is_caught_up {
+            Vec::new()
+        } else {
+            consensus.read(|state| step_ranges(state.usage_store(), upto))
+        };
+        let (cache, read_ahead) =
+            tokio::join!(biased; Box::pin(publishing), Box::pin(tables.read_ahead(next)));
+        (self.totals, self.read_ahead) = ((cache?, upto), read_ahead);
         store.status.lock().exported += count;
         Ok(if is_caught_up { STEP_INTERVAL } else { Duration::ZERO })
     }
@@ -199,6 +210,17 @@ impl Publisher {
     async fn commit(&self, command: UsageStoreCommand) -> Result<(), UsageError> {
         commit(&self.consensus, command).await
     }
+}
+
+/// The staged ranges of a step that follows the position `after`.
+fn step_ranges(store: &UsageStoreState, after: u64) -> Vec<StagedRange> {
+    let mut count = 0_u64;
+    let fits = |range: &&StagedRange| {
+        count += range.spool.count;
+        count - range.spool.count < STEP_RECEIPTS as u64
+    };
+    let later = store.staged.iter().skip_while(|range| range.last_place() <= after);
+    later.take(STEP_RANGES).take_while(fits).cloned().collect()
 }
 
 pub(super) async fn commit(consensus: &Consensus, command: UsageStoreCommand) -> Result<(), UsageError> {

@@ -17,6 +17,37 @@ use crate::usage::clickhouse_store::{ReadScope, Tables, sql};
 /// How long a replica may take to get acknowledged rows. After that they count as lost, and publishing goes on.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// All receipts of some ranges, read before their step. A step uses them only if it begins with exactly these ranges.
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    ranges: Vec<StagedRange>,
+    receipts: Vec<PositionedReceipt>,
+}
+
+impl Tables<'_> {
+    /// Reads `ranges` early. Errors and missing rows are left to the step that needs them.
+    pub(super) async fn read_ahead(&self, ranges: Vec<StagedRange>) -> ReadAhead {
+        match self.read_inbox(ranges.clone()).await {
+            Ok((receipts, incomplete)) if incomplete.is_empty() => ReadAhead { ranges, receipts },
+            Ok(_) | Err(_) => ReadAhead::default(),
+        }
+    }
+
+    /// The inbox's receipts of `ranges` in log order, and the ranges that lack a row.
+    async fn read_inbox(
+        &self,
+        ranges: Vec<StagedRange>,
+    ) -> Result<(Vec<PositionedReceipt>, Vec<StagedRange>), UsageError> {
+        if ranges.is_empty() {
+            return Ok((Vec::new(), ranges));
+        }
+        let (table, wanted) = (self.name(Table::Inbox), sql::any(ranges.iter().map(rows_of)));
+        let query = format!("SELECT era, incarnation, position, edge, receipt FROM {table} WHERE {wanted}");
+        let rows = self.select(query).await?;
+        self.compute(move || assign(rows, ranges)).await
+    }
+}
+
 impl Publisher {
     /// Returns the receipts of `ranges` in log order.
     pub(super) async fn read_staged(
@@ -26,13 +57,17 @@ impl Publisher {
         ranges: Vec<StagedRange>,
         missing_since: Option<Mono>,
     ) -> Result<Vec<PositionedReceipt>, UsageError> {
-        if ranges.is_empty() {
-            return Ok(Vec::new());
+        let ahead = std::mem::take(&mut self.read_ahead);
+        let (mut receipts, unread) = match ranges.strip_prefix(ahead.ranges.as_slice()) {
+            Some(rest) => (ahead.receipts, rest.to_vec()),
+            None => (Vec::new(), ranges),
+        };
+        let (later, incomplete) = tables.read_inbox(unread).await?;
+        if receipts.is_empty() {
+            receipts = later;
+        } else {
+            receipts.extend(later);
         }
-        let (table, wanted) = (tables.name(Table::Inbox), sql::any(ranges.iter().map(rows_of)));
-        let query = format!("SELECT era, incarnation, position, edge, receipt FROM {table} WHERE {wanted}");
-        let rows = tables.select(query).await?;
-        let (mut receipts, incomplete) = tables.compute(move || assign(rows, ranges)).await?;
         let mut lost = 0_u64;
         for range in incomplete {
             // A restored state may refer to rows that were published and then left the inbox.
@@ -48,7 +83,7 @@ impl Publisher {
             receipts.splice(found, published);
         }
         if lost > 0 {
-            let now = self.store.host.now();
+            let (now, table) = (self.store.host.now(), tables.name(Table::Inbox));
             if now.since(*self.missing_since.insert(missing_since.unwrap_or(now))) < REPLICATION_TIMEOUT {
                 return Err(UsageError::ClickHouse(format!(
                     "the table {table} lacks {lost} batches of receipts that ClickHouse acknowledged; they are \
