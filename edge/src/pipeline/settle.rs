@@ -152,7 +152,7 @@ impl CallState {
         let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
             return Ok(());
         };
-        open.permit.switch_model(limit_request, open.services.now()).await
+        Box::pin(open.permit.switch_model(limit_request, open.services.now())).await
     }
 
     /// Records the start of an attempt.
