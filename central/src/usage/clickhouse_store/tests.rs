@@ -218,6 +218,32 @@ async fn at_clickhouse_staged_and_logged_receipts_are_published_in_order_once_an
 
 #[tokio::test]
 #[ignore = "needs a ClickHouse server"]
+async fn at_clickhouse_a_backlog_of_two_steps_is_published_once_with_receipts_that_follow_those_read_ahead() {
+    let node = TestNode::start(&server(), None).await;
+    node.publish().await.unwrap();
+    for positions in [0..16_384, 16_384..32_768, 32_768..32_800] {
+        node.propose(node.stage(positions).await).await;
+    }
+    let mut publisher = Publisher::new(&node.store, &node.usage, &node.consensus);
+    Box::pin(publisher.step()).await.unwrap();
+    let first_step = node.progress();
+    assert_eq!(first_step.staged_count, 32);
+    node.log(node.batch(32_800..32_810)).await;
+    node.propose(node.stage(32_810..32_820).await).await;
+    Box::pin(publisher.step()).await.unwrap();
+
+    let usage = node.usage.queries(&node.consensus, Freshness::Complete);
+    let exported = usage.export_batch(first_step.published, None, EVERYTHING).await.unwrap().receipts;
+    assert_eq!(
+        exported.into_iter().map(|one| one.receipt).collect::<Vec<_>>(),
+        node.batch(32_768..32_820).receipts
+    );
+    let total = usage.totals(UsageQuery { limit: 1, ..UsageQuery::default() }).await.unwrap().groups[0].total;
+    assert_eq!((total.calls, total.cost), (32_820, 32_819 * 32_820 / 2));
+}
+
+#[tokio::test]
+#[ignore = "needs a ClickHouse server"]
 async fn at_clickhouse_a_receipt_that_is_delivered_again_after_a_restore_counts_once() {
     let node = TestNode::start(&server(), None).await;
     node.log(node.batch(0..10)).await;
