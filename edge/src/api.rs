@@ -35,8 +35,8 @@ use crate::identity::{AuthError, Caller};
 use crate::ingress::idempotency_key::IDEMPOTENCY_KEY;
 use crate::ingress::{CallTarget, ConnectionInfo, Endpoint, PathError, RequestBody, headers};
 use crate::pipeline;
+use crate::pipeline::arrival::RequestHead;
 use crate::pipeline::arrival::origin::CallOrigin;
-use crate::pipeline::arrival::{Arrival, RequestHead};
 use crate::pipeline::services::Edge;
 use crate::rejection::{HandlerResult, Rejection};
 use stored::StoredObjects;
@@ -93,12 +93,9 @@ impl EndpointRequest {
             edge.arrive(RequestHead { request, key, target, connection, headers }, CallOrigin::Endpoint);
         let token = self.token.clone();
         async move {
-            pipeline::call_boxed(
-                &edge,
-                Arrival { debug, uri, token, ..arrival? },
-                RequestBody::Buffered(Some(body)),
-            )
-            .await
+            let mut arrival = arrival?;
+            (arrival.debug, arrival.uri, arrival.token) = (debug, uri, token);
+            pipeline::call_boxed(&edge, arrival, RequestBody::Buffered(Some(body))).await
         }
         .boxed()
     }

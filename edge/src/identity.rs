@@ -28,6 +28,7 @@ use wire::stored::ObjectOwner;
 use crate::ingress::{CertificateRefusal, ClientLocation};
 use crate::snapshot::external::ExternalCaller;
 use crate::snapshot::rules::RuleTable;
+use crate::snapshot::views::ServingView;
 use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
 use verifier::SentToken;
 
@@ -100,6 +101,8 @@ pub(crate) enum Credential {
 pub(crate) struct Caller {
     principal: Arc<Principal>,
     snapshot: Arc<ConfigSnapshot>,
+    /// The tenant's routes and rules, unless they are the public ones.
+    own_view: Option<ServingView>,
     residency: Residency,
     /// Provider ids in the call that only a grant allows.
     granted_ids: Vec<String>,
@@ -112,10 +115,7 @@ pub(crate) struct Caller {
 impl Caller {
     /// The environment and the labels of the caller's key, app and tenant.
     pub(crate) fn attributes(&self) -> wire::attributes::Attributes {
-        let catalog = self.snapshot().catalog();
-        let policies = self.principal().definition(catalog).map(|key| rules::caller_policies(catalog, key));
-        let [key, app, tenant] = policies.unwrap_or_default();
-        wire::attributes::Attributes::of_caller([tenant, app, key])
+        self.principal.attributes(self.snapshot.catalog()).clone()
     }
 
     /// The regions that the call must stay in; always includes this edge's.
@@ -162,6 +162,7 @@ impl Caller {
     /// Another `principal` with this caller's configuration and residency.
     pub(crate) fn replaced_by(&self, principal: Principal) -> Self {
         Self {
+            own_view: self.snapshot.own_view(&principal),
             principal: Arc::new(principal),
             granted_ids: Vec::new(),
             confinements: Vec::new(),
@@ -181,12 +182,16 @@ impl Caller {
 
     /// The model names that the tenant is offered.
     pub(crate) fn routes(&self) -> &RouteTable {
-        &self.snapshot.view_of(&self.principal).routes
+        &self.view().routes
     }
 
     /// The rules of those routes.
     pub(crate) fn rules(&self) -> &RuleTable {
-        &self.snapshot.view_of(&self.principal).rules
+        &self.view().rules
+    }
+
+    fn view(&self) -> &ServingView {
+        self.own_view.as_ref().unwrap_or_else(|| self.snapshot.public_view())
     }
 
     /// The configured route that a name, an alias or a dated name leads to.
@@ -262,6 +267,7 @@ pub(crate) fn identify(
             Err(AuthError::ResidencyDenied)
         }
         Some(principal) => Ok(Caller {
+            own_view: snapshot.own_view(&principal),
             residency: principal.steering.residency.clone(),
             external: principal.external_key.as_ref().and_then(|_key| ExternalCaller::of(&key)),
             principal,
@@ -280,28 +286,36 @@ pub(crate) fn extract_credential<'a>(
     headers: &HeaderMap,
     query: impl Iterator<Item = &'a str>,
 ) -> Result<Credential, AuthError> {
-    let plain =
-        KEY_HEADERS.iter().flat_map(|name| headers.get_all(*name)).map(|value| Cow::from(value.as_bytes()));
-    let in_query = query.filter_map(|pair| pair.strip_prefix("key="));
-    let in_query = in_query.map(|key| Cow::from(percent_decode_str(key)));
     let mut known = bearer(headers)?.map(credential).transpose()?;
-    let in_protocol = protocols(headers)
-        .filter_map(|protocol| protocol.strip_prefix(KEY_PROTOCOL))
-        .map(|key| Cow::from(key.as_bytes()));
-    for key in plain.chain(in_query).chain(in_protocol) {
-        let key = key.trim_ascii();
-        // Some clients send the header empty when they have no key of that kind.
-        if key.is_empty() {
-            continue;
+    let mut has_protocols = false;
+    for (name, value) in headers {
+        has_protocols |= *name == SEC_WEBSOCKET_PROTOCOL;
+        if KEY_HEADERS.contains(&name.as_str()) {
+            add_key(&mut known, value.as_bytes())?;
         }
-        let sent = credential(key)?;
-        if *known.get_or_insert_with(|| sent.clone()) != sent {
-            return Err(AuthError::Conflicting);
+    }
+    for key in query.filter_map(|pair| pair.strip_prefix("key=")) {
+        add_key(&mut known, &Cow::<[u8]>::from(percent_decode_str(key)))?;
+    }
+    if has_protocols {
+        for key in protocols(headers).filter_map(|protocol| protocol.strip_prefix(KEY_PROTOCOL)) {
+            add_key(&mut known, key.as_bytes())?;
         }
     }
     let azure = || headers.get(AZURE_KEY_HEADER).map(|value| value.as_bytes().trim_ascii());
     let azure = || azure().filter(|key| !key.is_empty()).and_then(|key| credential(key).ok());
     known.or_else(azure).ok_or(AuthError::Missing)
+}
+
+/// Sets the `known` credential, or checks that `key` is the same.
+fn add_key(known: &mut Option<Credential>, key: &[u8]) -> Result<(), AuthError> {
+    let key = key.trim_ascii();
+    // Some clients send the header empty when they have no key of that kind.
+    if key.is_empty() {
+        return Ok(());
+    }
+    let sent = credential(key)?;
+    if *known.get_or_insert_with(|| sent.clone()) == sent { Ok(()) } else { Err(AuthError::Conflicting) }
 }
 
 fn credential(sent: &[u8]) -> Result<Credential, AuthError> {

@@ -12,6 +12,7 @@ mod client_certificate;
 mod decompress;
 pub(crate) mod event_stream;
 mod forwarded;
+mod header_timer;
 pub(crate) mod headers;
 mod http;
 mod http3;

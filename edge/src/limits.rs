@@ -4,17 +4,17 @@
 //! of [`LimitLevel`], checks each, and enters them only if all agree, so a call that one level refuses takes nothing at
 //! another. Limits that edges share also need [`LimitPermits::confirm`].
 
+mod headers;
 pub(crate) mod queue;
 pub(crate) mod shared;
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, WallMs};
-use dialect::{ClientApi, anthropic, openai};
+use base::Mono;
 use edge_core::limits::{Cost, LimitExceeded, LimiterPermit, RateKind, RateStatus};
 use egress::SharePermit;
-use http::{HeaderName, HeaderValue};
 
 use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
@@ -42,12 +42,18 @@ impl LimitLevel {
     }
 }
 
-/// A call's request to one limiter.
+/// A call's request to one limiter. It must own the limiter only to wait in the queue.
 #[derive(Debug)]
-pub(crate) struct LimitRequest {
+pub(crate) struct LimitRequest<L = SharedLimiter> {
     pub(crate) level: LimitLevel,
-    pub(crate) limiter: SharedLimiter,
+    pub(crate) limiter: L,
     pub(crate) cost: Cost,
+}
+
+impl LimitRequest<&SharedLimiter> {
+    pub(crate) fn cloned(self) -> LimitRequest {
+        LimitRequest { level: self.level, limiter: Arc::clone(self.limiter), cost: self.cost }
+    }
 }
 
 /// The details of a refusal by a rate or concurrency limit.
@@ -100,30 +106,6 @@ pub(crate) struct RateLimitStatus {
 }
 
 impl RateLimitStatus {
-    /// The rate limit headers in the client's API.
-    pub(crate) fn headers(
-        &self,
-        api: ClientApi,
-        now: WallMs,
-    ) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
-        let convert = |rate: RateStatus| openai::RateLimitInfo {
-            limit: rate.limit,
-            remaining: rate.remaining,
-            reset: rate.reset,
-        };
-        let (requests, tokens) = (self.requests.map(convert), self.tokens.map(convert));
-        let headers = match api {
-            // Gemini's API has no rate limit headers of its own.
-            ClientApi::Openai | ClientApi::Gemini | ClientApi::Responses => {
-                openai::rate_headers(requests, tokens)
-            }
-            ClientApi::Anthropic => anthropic::rate_headers(requests, tokens, now),
-        };
-        let header =
-            |(name, value)| Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?));
-        headers.into_iter().filter_map(header)
-    }
-
     fn add(&mut self, per: RateKind, status: RateStatus) {
         let tightest = if per.counts_tokens() { &mut self.tokens } else { &mut self.requests };
         let is_tighter = |than: &RateStatus| {
@@ -153,15 +135,17 @@ impl LimitPermits {
     ///
     /// # Errors
     /// [`LimitRefusal`] with the refusal that lasts longest.
-    pub(crate) fn acquire(
+    pub(crate) fn acquire<L: Borrow<SharedLimiter>>(
         limit_queue: &LimitQueue,
-        limit_requests: &[LimitRequest],
+        limit_requests: &[LimitRequest<L>],
         now: Mono,
     ) -> Result<(Self, RateLimitStatus), Box<LimitRefusal>> {
-        let mut limiters: Vec<_> =
-            limit_requests.iter().map(|limit_request| limit_request.limiter.lock()).collect();
+        let limiters: Vec<_> =
+            limit_requests.iter().map(|limit_request| L::borrow(&limit_request.limiter).lock()).collect();
         let (mut model, mut others, sharing) = (None, None, limit_queue.shared_limits());
-        for (limit_request, limiter) in limit_requests.iter().zip(&limiters) {
+        for (limit_request, limiter) in
+            limit_requests.iter().zip(&limiters).filter(|(_request, limiter)| limiter.has_limits())
+        {
             match (shared::check(sharing, limiter, limit_request.cost, now), limit_request.level) {
                 (Ok(()), _) => {}
                 (Err(refused), LimitLevel::Model) => model = Some(refused),
@@ -169,37 +153,31 @@ impl LimitPermits {
             }
         }
         let is_allowed = model.is_none() && others.is_none();
-        let taken: Vec<_> = if is_allowed {
-            limit_requests
-                .iter()
-                .zip(&mut limiters)
-                .map(|(request, limiter)| {
-                    (request.level, Arc::clone(&request.limiter), limiter.acquire(now, request.cost))
-                })
-                .collect()
-        } else {
-            Vec::new()
-        };
-        let shares = limit_requests.iter().zip(&limiters).filter(|_level| is_allowed);
-        let shares = shares
-            .filter_map(|(request, limiter)| {
-                Some((request.level, shared::reserve(sharing, limiter, request.cost)?))
-            })
-            .collect();
+        let (mut taken, mut shares) = (Vec::with_capacity(limit_requests.len()), Vec::new());
         let mut rate_limits = RateLimitStatus::default();
-        for (_request, limiter) in limit_requests
-            .iter()
-            .zip(&limiters)
-            .filter(|(limit_request, _limiter)| limit_request.level != LimitLevel::Node)
-        {
-            shared::rate_statuses(sharing, limiter, now)
+        for (request, mut limiter) in limit_requests.iter().zip(limiters) {
+            let (level, cost) = (request.level, request.cost);
+            if is_allowed {
+                taken.push((level, Arc::clone(L::borrow(&request.limiter)), limiter.acquire(now, cost)));
+            }
+            if level == LimitLevel::Node || !limiter.has_limits() {
+                continue;
+            }
+            if is_allowed {
+                shares.extend(shared::reserve(sharing, &limiter, cost).map(|share| (level, share)));
+            }
+            shared::rate_statuses(sharing, &limiter, now)
                 .for_each(|(per, status)| rate_limits.add(per, status));
         }
-        drop(limiters);
         if let Some(limited) = LimitRefusal::of(model, others, rate_limits) {
             return Err(limited);
         }
         Ok((Self { taken, shares, used_tokens: None, limit_queue: limit_queue.clone() }, rate_limits))
+    }
+
+    /// Whether this edge's shares of the limits cover the call.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.shares.iter().all(|(_level, share)| share.is_confirmed())
     }
 
     /// Obtains what this edge's shares of the limits did not cover, and then updates `rate_limits`.
@@ -210,7 +188,7 @@ impl LimitPermits {
         &mut self,
         rate_limits: &mut RateLimitStatus,
     ) -> Result<(), Box<LimitRefusal>> {
-        if self.shares.iter().all(|(_level, share)| share.is_confirmed()) {
+        if self.is_confirmed() {
             return Ok(());
         }
         Box::pin(self.ask_coordinators(rate_limits)).await

@@ -355,9 +355,7 @@ async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServe
         gate.wait(&edge, &drain).await;
     }
     let (metrics, pace) = (edge.node.metrics.clone(), edge.pacer.accept_pace());
-    let handler: RequestHandler = Arc::new(move |request, via| {
-        Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&objects), request, Arc::clone(via)))
-    });
+    let handler: RequestHandler = Arc::new(move |request, via| router::handle(&edge, &objects, request, via));
     listeners.run(&handler, &metrics, drain).await;
 }
 

@@ -66,6 +66,7 @@ pub(crate) mod store;
 pub(crate) mod upload;
 pub(crate) mod websocket;
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, TryFutureExt as _};
@@ -73,12 +74,12 @@ use runtime::BoxFuture;
 use wire::catalog::Operation;
 
 use crate::ingress::RequestBody;
-use crate::rejection::HandlerResult;
+use crate::rejection::{HandlerResult, Rejection};
 use admission::AdmissionPermit;
 use arrival::Arrival;
 use arrival::origin::CallOrigin;
 use background::BackgroundRun;
-use cache::{CacheHit, CacheLookup, CacheUse, CachedResponse};
+use cache::{CacheHit, CacheLookup, CacheSlot, CacheUse, CachedResponse};
 use convert::ParsedCall;
 use destination::clearance::Clearance;
 use guardrails::response::ResponseGuard;
@@ -86,14 +87,18 @@ use guardrails::{CallPolicy, CallRunner};
 use idempotency::{ClaimGuard, ClaimOutcome};
 use observe::PendingRequest;
 use references::ResponseRecorder;
+use request::CallRequest;
 use respond::continuer::StreamContinuer;
 use respond::{Dispatched, StreamStages};
 use routing::CallRoute;
 use services::Edge;
-use settle::{CallHook, CallHooks};
+use settle::{CallHook, CallHooks, CallState};
 
 /// Runs the stages of a call, in order.
-pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) -> HandlerResult {
+///
+/// Every request allocates and copies this future. Large values therefore pass between the stages in boxes, and a stage
+/// boxes the future of any work that most requests do not need.
+pub(crate) async fn call(edge: &Arc<Edge>, arrival: Box<Arrival>, body: RequestBody) -> HandlerResult {
     // Authentication comes before the body is read, so that an unauthenticated client cannot upload much.
     let (mut request, mut optional) = (edge.authenticate_call(arrival)?, OptionalStages::default());
     edge.pacer.wait(&request).await?;
@@ -102,91 +107,142 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Arrival, body: RequestBody) 
 
     // Until admission, a rejection or a disconnect is reported but not billed.
     let pending = PendingRequest::new(&edge.reporter, &mut request);
-    let accepted = async {
-        let request = &mut *pending.request;
-        request.arrival.share = request.arrival.connection.count_call(&request.caller)?;
-        request.read_overrides()?;
-        let mut received =
-            receive::read(&edge.uploads, &edge.responses, &edge.admission, request, body).await?;
-        // Idempotency comes before token limits and budgets, which the first call may have used up.
-        match edge.idempotency.claim(request, &received.content).await? {
-            ClaimOutcome::NoKey => {}
-            ClaimOutcome::First(claim) => optional.claim = Some(claim),
-            ClaimOutcome::Repeat(first) => {
-                return edge.admission.admit_replay(request).await.map(|()| Accepted::Repeat(first));
+    let accepted = accept(edge, &mut *pending.request, body, &mut optional).await;
+    let result = match pending.decide(accepted) {
+        Ok(Accepted::Upstream(call, route, permit)) => {
+            if let CallOrigin::DryRun(dry_run) = &request.arrival.origin {
+                return edge.dispatcher.preview(dry_run, &request, &call, *route, &permit);
             }
+            optional.background = edge.background.prepare(&request, &call, &route);
+            let guard = ResponseGuard::of(optional.policy.as_ref(), &request.arrival);
+            // From here on `state` settles and reports the call exactly once, at the latest when it is dropped.
+            let (state, headers) = edge.settlement.open(request, &call, *permit, optional.hooks());
+            let admitted = AdmittedCall { call, route, state, guard, slot: optional.cache.slot.clone() };
+            let result = if admitted.outlives_headers() || optional.background.is_some() {
+                admitted.respond_early(edge, optional.background.as_deref()).await
+            } else {
+                respond::start_response(&edge.node, admitted.dispatch(edge).await)
+            };
+            result.map(|response| headers.add_to(response))
         }
-        // A guard's time is not part of the upload, and a replay does not pay for a guard again.
-        optional.policy =
-            edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
-        let mut call = edge.router.apply_rules(request, received.call).await?;
-        received.references.confine(&edge.router, request, &call);
-        call = receive::remove_tags(&edge.node, request, call)?;
-        optional.clearance = Clearance::if_repeatable(request, call.model());
-        let digest = cache::stale_digest(request, &call, received.content);
-        let recorder = received.references.authorize(&edge.responses, request, &call).await?;
-        // The cache's key covers the request as guardrails and rules have left it.
-        match edge.cache.look_up(request, &call, optional.policy.as_ref(), digest).await? {
-            CacheLookup::Hit(hit) => return Ok(Accepted::CacheHit(call, hit)),
-            CacheLookup::Forward(cache) => (optional.cache, optional.recorder) = (cache, recorder),
-        }
-        let mut route = edge.router.route(request, &mut call).await?;
-        let permit = edge.admission.admit(request, &mut call, &mut route).await?;
-        optional.cache.slot.iter().for_each(|slot| slot.check_route(&route));
-        Ok(Accepted::Upstream(call, route, permit))
-    }
-    .await;
-    let (mut call, mut route, permit) = match pending.decide(accepted) {
-        Ok(Accepted::Upstream(call, route, permit)) => (call, route, permit),
         Ok(Accepted::CacheHit(call, hit)) => {
-            let response = hit.respond(&edge.settlement, request, call, optional.hooks());
-            return optional.finish(Ok(response)).await;
+            Ok(hit.respond(&edge.settlement, request, *call, optional.hooks()))
         }
-        Ok(Accepted::Repeat(first)) => return Ok(idempotency::replay(&edge.reporter, &request, first)),
-        Err(rejection) => return optional.finish(Err(rejection)).await,
+        Ok(Accepted::Repeat(first)) => return Ok(idempotency::replay(&edge.reporter, &request, *first)),
+        Err(rejection) => Err(rejection),
     };
-    if let CallOrigin::DryRun(dry_run) = &request.arrival.origin {
-        return edge.dispatcher.preview(dry_run, &request, &call, route, &permit);
+    optional.finish(result).await
+}
+
+/// Runs the stages from the reading of the body to admission.
+async fn accept(
+    edge: &Arc<Edge>,
+    request: &mut CallRequest,
+    body: RequestBody,
+    optional: &mut OptionalStages,
+) -> Result<Accepted, Rejection> {
+    request.arrival.share = request.arrival.connection.count_call(&request.caller)?;
+    request.read_overrides()?;
+    let mut received = receive::read(&edge.uploads, &edge.responses, &edge.admission, request, body).await?;
+    // Idempotency comes before token limits and budgets, which the first call may have used up.
+    match edge.idempotency.claim(request, &received.content).await? {
+        ClaimOutcome::NoKey => {}
+        ClaimOutcome::First(claim) => optional.claim = Some(claim),
+        ClaimOutcome::Repeat(first) => {
+            return edge.admission.admit_replay(request).await.map(|()| Accepted::Repeat(Box::new(first)));
+        }
+    }
+    // A guard's time is not part of the upload, and a replay does not pay for a guard again.
+    optional.policy =
+        edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
+    let mut call = edge.router.apply_rules(request, received.call.into()).await?;
+    received.references.confine(&edge.router, request, &call);
+    call = receive::remove_tags(&edge.node, request, call)?;
+    optional.clearance = Clearance::if_repeatable(request, call.model());
+    let digest = cache::stale_digest(request, &call, received.content);
+    let recorder = received.references.authorize(&edge.responses, request, &call).await?;
+    // The cache's key covers the request as guardrails and rules have left it.
+    match edge.cache.look_up(request, &call, optional.policy.as_ref(), digest).await? {
+        CacheLookup::Hit(hit) => return Ok(Accepted::CacheHit(call, hit)),
+        CacheLookup::Forward(cache) => (optional.cache, optional.recorder) = (cache, recorder),
+    }
+    let mut route = edge.router.route(request, &mut call).await?;
+    let permit = edge.admission.admit(request, &mut call, &mut route).await?;
+    optional.cache.slot.iter().for_each(|slot| slot.check_route(&route));
+    Ok(Accepted::Upstream(call, route, Box::new(permit)))
+}
+
+/// The inputs of dispatch. It owns them, because it goes on in the response's body once a stream needs keep-alives.
+struct AdmittedCall {
+    call: Box<ParsedCall>,
+    route: Box<CallRoute>,
+    state: CallState,
+    guard: Option<ResponseGuard>,
+    slot: Option<Arc<CacheSlot>>,
+}
+
+impl AdmittedCall {
+    /// Whether the call is a stream or a session.
+    fn outlives_headers(&self) -> bool {
+        self.call.stream() || self.call.operation() == Operation::Realtime
     }
 
-    // From here on `state` settles and reports the call exactly once, at the latest when it is dropped.
-    optional.background = edge.background.prepare(&request, &call, &route);
-    let guard = ResponseGuard::of(optional.policy.as_ref(), &request.arrival);
-    let (mut state, headers) = edge.settlement.open(request, &call, permit, optional.hooks());
-    if call.operation() == Operation::Realtime {
-        let result = realtime::open(edge, call, route, state).boxed().await;
-        return optional.finish(result.map(|response| headers.add_to(response))).await;
-    }
-    // Dispatch owns what it uses, because it goes on in the response's body once a stream needs keep-alives.
-    let events = (call.stream() && call.operation().uses_sse()).then(|| call.form());
-    let (node, edge, slot) = (&edge.node, Arc::clone(edge), optional.cache.slot.clone());
-    let dispatching = Box::pin(async move {
-        let (result, continuer) = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
+    /// Tries the call's targets, then its fallbacks, and checks the start of the response.
+    async fn dispatch(self, edge: &Arc<Edge>) -> Dispatched {
+        let Self { mut call, mut route, mut state, guard, slot } = self;
+        let (mut result, continuer) = match edge.dispatcher.dispatch(&call, &mut route, &mut state).await {
             Ok(mut started) => {
                 if route.is_last_resort() {
-                    fallback::mark_last_resort(&edge, &mut started);
+                    fallback::mark_last_resort(edge, &mut started);
                 }
                 edge.shadows.sample(&call, &mut state);
                 (Ok(started), StreamContinuer::of(&edge.dispatcher, call, route, &mut state))
             }
             Err(error) => {
-                (Box::pin(fallback::fall_back(&edge, slot, &mut call, &route, &mut state, error)).await, None)
+                (boxed(|| fallback::fall_back(edge, slot, &mut call, &route, &mut state, error)).await, None)
             }
         };
-        let result = match (result, &guard) {
-            (Ok(started), Some(guard)) => Box::pin(guard.check(started, &mut state)).err_into().await,
-            (unchecked, _) => unchecked,
-        };
+        if let Some(guard) = &guard {
+            result = match result {
+                Ok(started) => boxed(|| guard.check(started, &mut state)).err_into().await,
+                Err(failure) => Err(failure),
+            };
+        }
         Dispatched { result, state, stages: StreamStages { guard, continuer } }
-    });
-    let result = optional.respond(node, dispatching, events).await;
-    optional.finish(result.map(|response| headers.add_to(response))).await
+    }
+
+    /// Serves a stream, a session or a `background` response, which go on after the response's headers.
+    #[inline(never)]
+    fn respond_early<'a>(
+        self,
+        edge: &'a Arc<Edge>,
+        background: Option<&'a BackgroundRun>,
+    ) -> BoxFuture<'a, HandlerResult> {
+        if self.call.operation() == Operation::Realtime {
+            let Self { call, route, state, .. } = self;
+            return realtime::open(edge, *call, *route, state).boxed();
+        }
+        let events = (self.call.stream() && self.call.operation().uses_sse()).then(|| self.call.form());
+        let (node, edge) = (Arc::clone(&edge.node), Arc::clone(edge));
+        let dispatching = async move { self.dispatch(&edge).await }.boxed();
+        let responding = async move { respond::respond(&node, dispatching, events).await }.boxed();
+        match background {
+            Some(run) => run.supervise(responding).boxed(),
+            None => responding,
+        }
+    }
+}
+
+/// Builds a large future outside its caller, whose every poll would otherwise reserve and touch stack for it.
+#[inline(never)]
+fn boxed<F: Future>(build: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(build())
 }
 
 /// [`call`] for every caller but the HTTP router. The compiler would check the whole future again for each.
 pub(crate) fn call_boxed(
     edge: &Arc<Edge>,
-    arrival: Arrival,
+    arrival: Box<Arrival>,
     body: RequestBody,
 ) -> BoxFuture<'_, HandlerResult> {
     Box::pin(call(edge, arrival, body))
@@ -202,12 +258,11 @@ pub(crate) fn call_runner(edge: &Arc<Edge>) -> CallRunner {
 }
 
 /// The source of an accepted request's response.
-#[expect(clippy::large_enum_variant, reason = "the largest variant is the usual one")]
 enum Accepted {
-    Upstream(ParsedCall, CallRoute, AdmissionPermit),
-    CacheHit(ParsedCall, Box<CacheHit>),
+    Upstream(Box<ParsedCall>, Box<CallRoute>, Box<AdmissionPermit>),
+    CacheHit(Box<ParsedCall>, Box<CacheHit>),
     /// The first response to its idempotency key.
-    Repeat(CachedResponse),
+    Repeat(Box<CachedResponse>),
 }
 
 /// What the optional stages keep of a request until they see its response.
@@ -233,18 +288,6 @@ impl OptionalStages {
         hooks.extend(self.cache.slot.clone().map(|slot| slot as Arc<dyn CallHook>));
         hooks.extend(self.recorder.clone().map(|recorder| recorder as Arc<dyn CallHook>));
         hooks
-    }
-
-    /// Runs `dispatching`, which for a background response may outlive the request.
-    async fn respond(
-        &self,
-        node: &Arc<context::NodeContext>,
-        dispatching: BoxFuture<'static, Dispatched>,
-        events: Option<dialect::ClientFormat>,
-    ) -> HandlerResult {
-        let Some(run) = &self.background else { return respond::respond(node, dispatching, events).await };
-        let node = Arc::clone(node);
-        run.supervise(async move { respond::respond(&node, dispatching, events).await }.boxed()).boxed().await
     }
 
     /// Shows the response to each stage. The recorder is first, because it edits the body and stores an id before any client

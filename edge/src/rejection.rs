@@ -32,9 +32,12 @@ const SHOULD_RETRY: &str = "x-should-retry";
 /// The result of handling a request.
 pub(crate) type HandlerResult = Result<Response<ResponseBody>, Rejection>;
 
-/// An error response for a client.
+/// An error response for a client. It is one pointer, because every stage's result has room for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rejection {
+pub(crate) struct Rejection(Box<RejectionDetails>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct RejectionDetails {
     code: Code,
     message: Cow<'static, str>,
     param: Option<Cow<'static, str>>,
@@ -53,8 +56,9 @@ pub(crate) struct Rejection {
 }
 
 impl Rejection {
+    #[cold]
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Self {
+        Self(Box::new(RejectionDetails {
             code,
             message: message.into(),
             param: None,
@@ -65,105 +69,111 @@ impl Rejection {
             headers: None,
             debug: None,
             token_error: None,
-        }
+        }))
     }
 
     /// Adds the debug header.
-    pub(crate) fn with_debug_header(self, value: Option<HeaderValue>) -> Self {
-        Self { debug: value.map(Box::new), ..self }
+    pub(crate) fn with_debug_header(mut self, value: Option<HeaderValue>) -> Self {
+        self.0.debug = value.map(Box::new);
+        self
     }
 
     /// Adds the id under which the upstream knows the failed request.
     pub(crate) fn with_upstream_request_id(mut self, id: Option<&str>) -> Self {
         if let Some(id) = id.and_then(|id| HeaderValue::from_str(id).ok()) {
-            self.headers.get_or_insert_default().insert(egress::call::headers::UPSTREAM_REQUEST_ID, id);
+            self.0.headers.get_or_insert_default().insert(egress::call::headers::UPSTREAM_REQUEST_ID, id);
         }
         self
     }
 
     /// Marks the error of a call that was billed, so that clients and batches do not repeat it on their own.
     pub(crate) fn without_retry(mut self, cost: Option<HeaderValue>) -> Self {
-        self.headers.get_or_insert_default().extend(cost.map(|cost| (headers::COST, cost)));
-        self.headers.get_or_insert_default().insert(SHOULD_RETRY, HeaderValue::from_static("false"));
+        self.0.headers.get_or_insert_default().extend(cost.map(|cost| (headers::COST, cost)));
+        self.0.headers.get_or_insert_default().insert(SHOULD_RETRY, HeaderValue::from_static("false"));
         self
     }
 
     pub(crate) fn allows_retry(&self) -> bool {
-        self.headers.as_ref().is_none_or(|headers| !headers.contains_key(SHOULD_RETRY))
+        self.0.headers.as_ref().is_none_or(|headers| !headers.contains_key(SHOULD_RETRY))
     }
 
-    pub(crate) fn with_token_error(self, token_error: Option<TokenErrorKind>) -> Self {
-        Self { token_error, ..self }
+    pub(crate) fn with_token_error(mut self, token_error: Option<TokenErrorKind>) -> Self {
+        self.0.token_error = token_error;
+        self
     }
 
-    pub(crate) const fn token_error(&self) -> Option<TokenErrorKind> {
-        self.token_error
+    pub(crate) fn token_error(&self) -> Option<TokenErrorKind> {
+        self.0.token_error
     }
 
-    pub(crate) fn with_param(self, param: impl Into<Cow<'static, str>>) -> Self {
-        Self { param: Some(param.into()), ..self }
+    pub(crate) fn with_param(mut self, param: impl Into<Cow<'static, str>>) -> Self {
+        self.0.param = Some(param.into());
+        self
     }
 
     /// Sets the `Allow` header of a 405 response.
-    pub(crate) fn allow(self, methods: &'static str) -> Self {
-        Self { allow: Some(methods), ..self }
+    pub(crate) fn allow(mut self, methods: &'static str) -> Self {
+        self.0.allow = Some(methods);
+        self
     }
 
-    pub(crate) fn rate_limit_headers(self, value: HeaderMap) -> Self {
-        Self { headers: (!value.is_empty()).then(|| Box::new(value)), ..self }
+    pub(crate) fn rate_limit_headers(mut self, value: HeaderMap) -> Self {
+        self.0.headers = (!value.is_empty()).then(|| Box::new(value));
+        self
     }
 
-    pub(crate) fn retry_after(self, wait: Duration) -> Self {
-        Self { retry_after: Some(wait), ..self }
+    pub(crate) fn retry_after(mut self, wait: Duration) -> Self {
+        self.0.retry_after = Some(wait);
+        self
     }
 
-    pub(crate) const fn code(&self) -> Code {
-        self.code
+    pub(crate) fn code(&self) -> Code {
+        self.0.code
     }
 
     pub(crate) fn message(&self) -> &str {
-        &self.message
+        &self.0.message
     }
 
     /// Whether an upstream's response caused the error.
-    pub(crate) const fn is_from_upstream(&self) -> bool {
-        self.upstream_status.is_some()
+    pub(crate) fn is_from_upstream(&self) -> bool {
+        self.0.upstream_status.is_some()
     }
 
     pub(crate) fn status(&self) -> u16 {
-        self.upstream.as_ref().map_or_else(|| self.code.status(), |upstream| upstream.0)
+        self.0.upstream.as_ref().map_or_else(|| self.0.code.status(), |upstream| upstream.0)
     }
 
     /// The error as the last event of a stream whose headers were already sent.
     pub(crate) fn event(&self, form: ClientFormat) -> Bytes {
-        form.error_event(self.code, &self.message)
+        form.error_event(self.0.code, &self.0.message)
     }
 
     /// The error as an HTTP response in `api`.
     pub(crate) fn response(self, api: ClientApi) -> Response<ResponseBody> {
         let status = StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let body = match self.upstream {
+        let body = match self.0.upstream {
             Some(upstream) => upstream.1,
-            None => api.error_body(self.code, &self.message, self.param.as_deref(), self.retry_after),
+            None => api.error_body(self.0.code, &self.0.message, self.0.param.as_deref(), self.0.retry_after),
         };
         let mut response = Response::new(ResponseBody::buffered(body));
         *response.status_mut() = status;
         let headers = response.headers_mut();
-        headers.extend(self.headers.map(|more| *more).unwrap_or_default());
+        headers.extend(self.0.headers.map(|more| *more).unwrap_or_default());
         headers.insert(CONTENT_TYPE, JSON);
         // The body may have the API's or the upstream's own word for the code.
-        headers.insert(headers::ERROR, HeaderValue::from_static(self.code.as_str()));
-        if let Some(wait) = self.retry_after {
+        headers.insert(headers::ERROR, HeaderValue::from_static(self.0.code.as_str()));
+        if let Some(wait) = self.0.retry_after {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds(wait)));
         }
         // OpenAI's and Anthropic's clients retry every 409 unless this header is set.
-        if self.code == Code::IdempotencyKeyUsed {
+        if self.0.code == Code::IdempotencyKeyUsed {
             headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
         }
-        if let Some(methods) = self.allow {
+        if let Some(methods) = self.0.allow {
             headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
-        if let Some(value) = self.debug {
+        if let Some(value) = self.0.debug {
             headers.insert(headers::DEBUG, *value);
         }
         if status == StatusCode::UNAUTHORIZED {
@@ -185,12 +195,10 @@ impl From<CallFailure> for Rejection {
             (Some(_) | None, Some(_) | None) => None,
         };
         let retry_after = failure.retry_after_ms.map(|ms| Duration::from_millis(ms.into()));
-        Self {
-            retry_after,
-            upstream,
-            upstream_status: failure.upstream_status,
-            ..Self::new(failure.code, failure.message)
-        }
+        let mut rejection = Self::new(failure.code, failure.message);
+        (rejection.0.retry_after, rejection.0.upstream) = (retry_after, upstream);
+        rejection.0.upstream_status = failure.upstream_status;
+        rejection
     }
 }
 

@@ -99,11 +99,18 @@ impl ConfigSnapshot {
         self.views.of(&self.catalog, tenant)
     }
 
-    /// The view for a principal's calls. A guardrail may use a public model that the tenant's own list leaves out.
-    pub(crate) fn view_of(&self, principal: &Principal) -> &views::ServingView {
+    pub(crate) const fn public_view(&self) -> &views::ServingView {
+        &self.views.public
+    }
+
+    /// The view for a principal's calls, unless it is the public one. A guardrail may use a public model that the tenant's
+    /// own list leaves out.
+    pub(crate) fn own_view(&self, principal: &Principal) -> Option<views::ServingView> {
         let own = self.view(&principal.tenant);
         let is_unlisted = |model: &ModelName| own.routes.find(model.as_str()).is_none();
-        if principal.guard_model.as_ref().is_some_and(is_unlisted) { &self.views.public } else { own }
+        let is_public =
+            std::ptr::eq(own, self.public_view()) || principal.guard_model.as_ref().is_some_and(is_unlisted);
+        (!is_public).then(|| own.clone())
     }
 
     pub(crate) const fn guardrails(&self) -> &guardrails::GuardrailTable {

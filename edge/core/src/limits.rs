@@ -155,6 +155,13 @@ impl Limiter {
         &self.limits
     }
 
+    /// Whether any limit is set. A limiter without one only counts calls, for a limit that is set later.
+    #[must_use]
+    #[inline]
+    pub fn has_limits(&self) -> bool {
+        !self.rates.is_empty() || self.limits.concurrency.is_some() || self.limits.streams.is_some()
+    }
+
     /// Changes the limits. Lower limits reject new calls but do not end calls in progress.
     pub fn set_limits(&mut self, limits: Limits, now: Mono) {
         if self.limits == limits {
@@ -179,10 +186,8 @@ impl Limiter {
         let streams = cost.stream && full(self.limits.streams, self.streams);
         let late = self.exceeded_rates(now, *cost).map(|(kind, until)| LimitExceeded::Rate(kind, until));
         let in_progress =
-            [calls.then_some(LimitExceeded::Concurrency), streams.then_some(LimitExceeded::Streams)]
-                .into_iter()
-                .flatten();
-        in_progress.chain(late).reduce(LimitExceeded::longer).map_or(Ok(()), Err)
+            if calls { Some(LimitExceeded::Concurrency) } else { streams.then_some(LimitExceeded::Streams) };
+        late.reduce(LimitExceeded::longer).or(in_progress).map_or(Ok(()), Err)
     }
 
     /// The rates that have no room for `cost`, each with the time at which it will.

@@ -164,6 +164,25 @@ impl FailoverPlan {
         })
     }
 
+    /// The model of [`Self::next`]. A model of this region needs no list of paths until an attempt has failed.
+    #[must_use]
+    pub fn next_model(
+        &self,
+        links: &NodeLinks,
+        usable: &dyn Fn(&ModelCandidate) -> bool,
+    ) -> Option<Arc<ModelCandidate>> {
+        if let Some(first) = self.route.leading_model()
+            && first.local
+            && self.excluded.is_empty()
+            && self.tags.is_empty()
+            && first.model.operations.contains(&self.operation)
+            && usable(first)
+        {
+            return Some(Arc::clone(first));
+        }
+        self.next(links, usable).map(|attempt| attempt.candidate)
+    }
+
     /// Passes each model and its paths, nearest first, to `pick` until it returns a value. A second pass, flagged as
     /// the last resort, includes nodes that appear partitioned.
     pub fn choose<T>(
@@ -172,17 +191,26 @@ impl FailoverPlan {
         usable: impl Fn(&ModelCandidate) -> bool,
         mut pick: impl FnMut(&Arc<ModelCandidate>, Vec<UpstreamPath>, bool) -> Option<T>,
     ) -> Option<T> {
-        [false, true].into_iter().find_map(|last_resort| {
-            self.route
-                .in_order(self.random)
-                .filter(|candidate| candidate.model.operations.contains(&self.operation) && usable(candidate))
-                .find_map(|candidate| {
-                    let paths = self.paths(candidate, links, last_resort);
-                    let regular = candidate.paths_before_standby(&paths, &self.tags);
-                    regular
-                        .and_then(|regular| pick(candidate, regular, last_resort))
-                        .or_else(|| pick(candidate, paths, last_resort))
-                })
+        let mut offer = |candidate: &Arc<ModelCandidate>, last_resort: bool| {
+            if !candidate.model.operations.contains(&self.operation) || !usable(candidate) {
+                return None;
+            }
+            let paths = self.paths(candidate, links, last_resort);
+            let regular = candidate.paths_before_standby(&paths, &self.tags);
+            regular
+                .and_then(|regular| pick(candidate, regular, last_resort))
+                .or_else(|| pick(candidate, paths, last_resort))
+        };
+        let leading = self.route.leading_model();
+        leading.and_then(|first| offer(first, false)).or_else(|| {
+            [(false, usize::from(leading.is_some())), (true, 0)].into_iter().find_map(
+                |(last_resort, offered)| {
+                    self.route
+                        .in_order(self.random)
+                        .skip(offered)
+                        .find_map(|candidate| offer(candidate, last_resort))
+                },
+            )
         })
     }
 
@@ -239,7 +267,11 @@ impl FailoverPlan {
             self.is_eligible_peer(candidate, link)
                 && (last_resort || self.excluded.is_empty() || !partitioned(link))
         });
-        let mut paths: Vec<_> = local.into_iter().chain(peers.cloned().map(UpstreamPath::Peer)).collect();
+        let mut paths: Vec<UpstreamPath> = Vec::with_capacity(candidate.regions.len() + 1);
+        paths.extend(local);
+        if !candidate.regions.is_empty() {
+            paths.extend(peers.cloned().map(UpstreamPath::Peer));
+        }
         if candidate.relayed
             && self.residency.allows(&candidate.provider_region)
             && !self.is_excluded(&Exclusion::Provider(candidate.index))
@@ -285,9 +317,10 @@ impl FailoverPlan {
 
     fn is_eligible_peer(&self, candidate: &ModelCandidate, link: &NodeLink) -> bool {
         candidate.regions.contains(&link.region)
-            && self.may_use(link)
-            && self.may_know_model(candidate, link)
-            && !self.is_excluded(&Exclusion::Region(candidate.index, link.region.clone()))
+            && (self.excluded.is_empty()
+                || (self.may_use(link)
+                    && self.may_know_model(candidate, link)
+                    && !self.is_excluded(&Exclusion::Region(candidate.index, link.region.clone()))))
     }
 
     fn may_know_model(&self, candidate: &ModelCandidate, link: &NodeLink) -> bool {

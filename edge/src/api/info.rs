@@ -31,7 +31,7 @@ pub(crate) fn models(
     api: ClientApi,
     uri: &http::Uri,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let caller = edge.identify_client(key, connection)?;
+    let caller = edge.identify_client(edge.host.now(), key, connection)?;
     let names = caller.routes().names().map(|name| name.as_str());
     let known = caller.routes().known_names();
     let of_wildcards = known.iter().filter_map(|(full, short)| {
@@ -55,7 +55,7 @@ pub(crate) fn model(
     api: ClientApi,
     name: &str,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let caller = edge.identify_client(key, connection)?;
+    let caller = edge.identify_client(edge.host.now(), key, connection)?;
     let name = caller.routes().resolve(name);
     let model = listed(&caller, name).ok_or(crate::pipeline::routing::RouteError::ModelNotFound)?;
     Ok(json(match api {

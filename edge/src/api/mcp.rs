@@ -14,8 +14,8 @@ use wire::catalog::{Catalog, Issuer, Operation};
 
 use super::EndpointRequest;
 use crate::ingress::{CallKind, CallTarget, MCP_METADATA, PathError, RequestBody, ResponseBody};
+use crate::pipeline::arrival::RequestHead;
 use crate::pipeline::arrival::origin::CallOrigin;
-use crate::pipeline::arrival::{Arrival, RequestHead};
 use crate::pipeline::mcp;
 use crate::pipeline::services::Edge;
 use crate::rejection::HandlerResult;
@@ -26,8 +26,9 @@ pub(super) async fn handle(request: EndpointRequest, body: RequestBody) -> Handl
     let target = CallTarget { verb: CallKind::Other(Operation::Mcp), ..CallTarget::default() };
     let call = RequestHead { request: id, key, target, connection, headers: head.headers };
     let mut response = match edge.arrive(call, CallOrigin::Endpoint) {
-        Ok(arrival) => {
-            Box::pin(mcp::handle(&edge, Arrival { token, ..arrival }, (&head.method, &endpoint), body)).await
+        Ok(mut arrival) => {
+            arrival.token = token;
+            Box::pin(mcp::handle(&edge, arrival, (&head.method, &endpoint), body)).await
         }
         Err(rejection) => mcp::rejection_response(&edge.node, rejection, &ReplyTo::default()),
     };

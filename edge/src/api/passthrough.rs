@@ -7,8 +7,8 @@ use wire::catalog::Operation;
 
 use super::EndpointRequest;
 use crate::ingress::{CallKind, CallTarget, PathError, RequestBody};
+use crate::pipeline::arrival::RequestHead;
 use crate::pipeline::arrival::origin::CallOrigin;
-use crate::pipeline::arrival::{Arrival, RequestHead};
 use crate::pipeline::passthrough;
 use crate::rejection::HandlerResult;
 
@@ -23,7 +23,8 @@ pub(super) async fn handle(request: EndpointRequest, body: RequestBody) -> Handl
     }
     let target = CallTarget { verb: CallKind::Other(Operation::Passthrough), ..CallTarget::default() };
     let call = RequestHead { request: id, key, target, connection, headers: head.headers };
-    let arrival = Arrival { uri: head.uri, ..edge.arrive(call, CallOrigin::Client)? };
+    let mut arrival = edge.arrive(call, CallOrigin::Client)?;
+    arrival.uri = head.uri;
     // The pipeline has recorded its failure, which the router would do again.
     Ok(Box::pin(passthrough::call(&edge, arrival, &head.method, body)).await.unwrap_or_else(|rejection| {
         edge.node.metrics.record_rejection(rejection.code());

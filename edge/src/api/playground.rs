@@ -18,8 +18,8 @@ use crate::ingress::{
     RequestBody, ResponseBody, headers,
 };
 use crate::pipeline;
+use crate::pipeline::arrival::RequestHead;
 use crate::pipeline::arrival::origin::CallOrigin;
-use crate::pipeline::arrival::{Arrival, RequestHead};
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
 
@@ -99,8 +99,8 @@ async fn respond(edge: &Arc<Edge>, request: RelayedRequest) -> Response<Response
         )
     });
     let handled = match arrived {
-        Ok(arrival) => {
-            let arrival = Arrival { uri, debug, ..arrival };
+        Ok(mut arrival) => {
+            (arrival.uri, arrival.debug) = (uri, debug);
             pipeline::call_boxed(edge, arrival, RequestBody::Buffered(Some(request.body))).await
         }
         Err(rejection) => {

@@ -1,5 +1,6 @@
 //! The HTTP router: sends each request to the pipeline or to its endpoint, and adds the headers that every response has.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use base::{KeyHash, RequestId};
@@ -7,145 +8,223 @@ use dialect::ClientApi;
 use futures_util::FutureExt as _;
 use http::header::{ALT_SVC, CONNECTION, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Request, Response};
+use http::{HeaderName, Request, Response};
 
 use crate::api::stored::{self, StoredObjects};
 use crate::api::{EndpointRequest, cors, count_tokens, info};
 use crate::identity::verifier::SentToken;
-use crate::identity::{self, AuthError};
+use crate::identity::{self, AuthError, Credential};
 use crate::ingress::{
-    self, CallKind, ConnectionInfo, PathError, PathMatch, RequestBody, ResponseBody, headers,
+    self, CallKind, ConnectionInfo, PathError, PathMatch, RequestBody, ResponseBody, ResponseFuture, headers,
 };
 use crate::pipeline;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::arrival::{Arrival, RequestHead};
 use crate::pipeline::services::Edge;
+use crate::rejection::HandlerResult;
 
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The request id header that clients of Anthropic's API read.
 const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 
-/// Routes one HTTP request to its endpoint. Every response, including an error, carries the request id.
-pub(crate) async fn handle(
+/// One request's services, and the inputs of the headers that every response has.
+struct Exchange {
     edge: Arc<Edge>,
-    objects: Arc<StoredObjects>,
-    request: Request<RequestBody>,
     connection: Arc<ConnectionInfo>,
-) -> Response<ResponseBody> {
+    id: RequestId,
+    api: ClientApi,
+    /// The value of `Access-Control-Allow-Origin`.
+    origin: Option<HeaderValue>,
+}
+
+/// A request whose path has been matched.
+struct MatchedRequest {
+    head: Parts,
+    body: RequestBody,
+    path: Result<PathMatch, PathError>,
+}
+
+/// Routes one HTTP request to its endpoint. Every response, including an error, carries the request id.
+///
+/// Each kind of request gets a future of its own, so that a call does not allocate and copy the state of the others.
+pub(crate) fn handle(
+    edge: &Arc<Edge>,
+    objects: &Arc<StoredObjects>,
+    request: Request<RequestBody>,
+    connection: &Arc<ConnectionInfo>,
+) -> ResponseFuture {
     let id = RequestId::new(edge.host.wall(), edge.node.rng.next_u128());
     let (mut head, body) = request.into_parts();
     let deployment = ingress::resolve_alias(&mut head.uri);
-    let origin = cors::allowed_origin(&edge.cors, &head);
-    if let Some(mut response) = cors::preflight(&head, origin.is_some()) {
-        add_common_headers(response.headers_mut(), (id, ClientApi::Openai), origin, &connection);
-        return response;
+    let (origin, form) = (cors::allowed_origin(&edge.cors, &head), ingress::form(&head.uri, &head.headers));
+    let exchange =
+        Exchange { edge: Arc::clone(edge), connection: Arc::clone(connection), id, api: form.api, origin };
+    if let Some(response) = cors::preflight(&head, exchange.origin.is_some()) {
+        return Box::pin(ready(Exchange { api: ClientApi::Openai, ..exchange }.finish(Ok(response))));
     }
-    let form = ingress::form(&head.uri, &head.headers);
-    let path_match = ingress::check_header_size(&head, edge.node.limits.header_bytes).and_then(|()| {
+    let mut path = ingress::check_header_size(&head, edge.node.limits.header_bytes).and_then(|()| {
         match ingress::match_endpoint(&head) {
             Some(endpoint) => Ok(PathMatch::Endpoint(endpoint)),
-            None => ingress::match_path(&head.method, &head.uri, form, &connection),
+            None => ingress::match_path(&head.method, &head.uri, form, connection),
         }
     });
-    let (key, token) = resolve_client(&edge, &head, form.api, &connection).await;
-    // The pipeline records its own failures.
-    let mut is_recorded = false;
-    let handled = match path_match {
-        Ok(PathMatch::Call(mut target)) => {
-            target.model = deployment.unwrap_or(target.model);
-            let (debug, verb) = (headers::requests_debug(&head.headers, &head.uri), target.verb);
-            let resumable = key.ok().filter(|_key| stored::is_resumable(&head.headers));
-            let connection = Arc::clone(&connection);
-            let arrived = edge.arrive(
-                RequestHead { request: id, key, target, connection, headers: head.headers },
-                CallOrigin::Client,
-            );
-            match arrived.map(|arrival| Arrival { uri: head.uri, ..arrival }) {
-                Ok(arrival) if verb == CallKind::CountTokens => {
-                    count_tokens::handle(&edge, arrival, body).await
-                }
-                Ok(arrival) => {
-                    is_recorded = true;
-                    pipeline::call(&edge, Arrival { debug, ..arrival }, body).await.map(|response| {
-                        match resumable {
-                            Some(key) => stored::resumable(&objects, id, key, response),
-                            None => response,
-                        }
-                    })
-                }
-                Err(rejection) => Err(rejection),
-            }
-        }
-        Ok(PathMatch::Endpoint(endpoint)) => {
-            let endpoint_request = EndpointRequest {
-                edge: Arc::clone(&edge),
-                objects,
-                request: id,
-                key,
-                token,
-                connection: Arc::clone(&connection),
-                head,
-            };
-            endpoint_request.handle(endpoint, body).boxed().await
-        }
-        Ok(PathMatch::Models) => info::models(&edge, key, &connection, form.api, &head.uri),
-        Ok(PathMatch::Model(name)) => info::model(&edge, key, &connection, form.api, &name),
-        Ok(PathMatch::Health) => Ok(info::health()),
-        Ok(PathMatch::Ready) => Ok(info::ready(&edge)),
-        Ok(PathMatch::Metrics) => info::metrics(&edge, &head.headers),
-        // An oversized token gets the response of every other bad token.
-        Err(PathError::HeadersTooLarge { .. }) if matches!(key, Err(AuthError::InvalidToken(_))) => {
-            Err(key.err().unwrap_or(AuthError::InvalidToken(None)).into())
-        }
-        Err(no_call) => Err(no_call.into()),
-    };
-    let mut response = handled.unwrap_or_else(|rejection| {
-        edge.node.metrics.record_rejection(rejection.code());
-        if !is_recorded {
-            edge.reporter.log_failure(id, &rejection);
-        }
-        rejection.response(form.api)
-    });
-    add_common_headers(response.headers_mut(), (id, form.api), origin, &connection);
-    response
-}
-
-/// The key that the request's credential or its connection's certificate stands for, and the credential if it is a token.
-async fn resolve_client(
-    edge: &Edge,
-    head: &Parts,
-    api: ClientApi,
-    connection: &ConnectionInfo,
-) -> (Result<KeyHash, AuthError>, Option<SentToken>) {
+    if let (Ok(PathMatch::Call(target)), Some(model)) = (&mut path, deployment) {
+        target.model = model;
+    }
     // Only Gemini's API has keys in its URLs.
-    let query = ingress::query(&head.uri).filter(|_pair| api == ClientApi::Gemini);
+    let query = (form.api == ClientApi::Gemini).then(|| ingress::query(&head.uri)).into_iter().flatten();
     let credential = identity::extract_credential(&head.headers, query);
-    let (key, token) = edge.resolve_credential(credential, connection).await;
-    let has_certificate = connection.peer.as_ref().is_some_and(|peer| peer.certificate.is_some());
-    let uses_certificate = has_certificate && cors::may_use_certificate(&edge.cors, head);
-    (if uses_certificate { edge.key_or_certificate(key, connection) } else { key }, token)
+    let request = MatchedRequest { head, body, path };
+    match credential {
+        Ok(Credential::Key(key)) => exchange.route(objects, request, Ok(key), None),
+        Ok(Credential::Token(token)) => {
+            Box::pin(exchange.route_with_token(Arc::clone(objects), request, token))
+        }
+        Err(error) => exchange.route(objects, request, Err(error), None),
+    }
 }
 
-fn add_common_headers(
-    headers: &mut HeaderMap,
-    (id, api): (RequestId, ClientApi),
-    origin: Option<HeaderValue>,
-    connection: &ConnectionInfo,
-) {
-    if let Some(origin) = origin {
-        cors::allow(headers, origin);
+impl Exchange {
+    async fn route_with_token(
+        self,
+        objects: Arc<StoredObjects>,
+        request: MatchedRequest,
+        token: SentToken,
+    ) -> Response<ResponseBody> {
+        let client = self.connection.peer.as_ref().and_then(|peer| peer.address);
+        let key = self.edge.token_verifier.resolve(&token, client, &self.edge.node.metrics).await;
+        self.route(&objects, request, key, Some(token)).await
     }
-    if let Ok(id) = HeaderValue::try_from(id.to_string()) {
-        if api == ClientApi::Anthropic {
-            headers.insert(REQUEST_ID, id.clone());
+
+    /// Routes a request whose credential stands for `key`.
+    fn route(
+        self,
+        objects: &Arc<StoredObjects>,
+        MatchedRequest { head, body, path }: MatchedRequest,
+        mut key: Result<KeyHash, AuthError>,
+        token: Option<SentToken>,
+    ) -> ResponseFuture {
+        let (request, connection) = (self.id, Arc::clone(&self.connection));
+        let has_certificate = connection.peer.as_ref().is_some_and(|peer| peer.certificate.is_some());
+        if has_certificate && cors::may_use_certificate(&self.edge.cors, &head) {
+            key = self.edge.key_or_certificate(key, &connection);
         }
-        headers.insert(X_REQUEST_ID, id);
+        let (edge, api) = (&self.edge, self.api);
+        let handled = match path {
+            Ok(PathMatch::Call(target)) => {
+                let call = RequestHead { request, key, target, connection, headers: head.headers };
+                match edge.arrive(call, CallOrigin::Client) {
+                    Ok(mut arrival) => {
+                        arrival.uri = head.uri;
+                        return self.call(objects, arrival, body);
+                    }
+                    Err(rejection) => Err(rejection),
+                }
+            }
+            Ok(PathMatch::Endpoint(endpoint)) => {
+                let (edge, objects) = (Arc::clone(edge), Arc::clone(objects));
+                let request = EndpointRequest { edge, objects, request, key, token, connection, head };
+                return self.serve_endpoint(request, endpoint, body);
+            }
+            Ok(PathMatch::Models) => {
+                return self.defer(move |edge| info::models(edge, key, &connection, api, &head.uri));
+            }
+            Ok(PathMatch::Metrics) => return self.defer(move |edge| info::metrics(edge, &head.headers)),
+            Ok(PathMatch::Model(name)) => info::model(edge, key, &connection, api, &name),
+            Ok(PathMatch::Health) => Ok(info::health()),
+            Ok(PathMatch::Ready) => Ok(info::ready(edge)),
+            // An oversized token gets the response of every other bad token.
+            Err(PathError::HeadersTooLarge { .. }) if matches!(key, Err(AuthError::InvalidToken(_))) => {
+                Err(key.err().unwrap_or(AuthError::InvalidToken(None)).into())
+            }
+            Err(no_call) => Err(no_call.into()),
+        };
+        Box::pin(ready(self.log_and_finish(handled)))
     }
-    if connection.must_close() {
-        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+
+    fn call(
+        self,
+        objects: &Arc<StoredObjects>,
+        mut arrival: Box<Arrival>,
+        body: RequestBody,
+    ) -> ResponseFuture {
+        if arrival.target.verb == CallKind::CountTokens {
+            return self.count_tokens(arrival, body);
+        }
+        let mut resumable = None;
+        if arrival.has_options || arrival.uri.query().is_some() {
+            arrival.debug = headers::requests_debug(&arrival.headers, &arrival.uri);
+            let key = arrival.key.ok().filter(|_key| stored::is_resumable(&arrival.headers));
+            resumable = key.map(|key| (Arc::clone(objects), key));
+        }
+        Box::pin(async move {
+            let mut handled = pipeline::call(&self.edge, arrival, body).await;
+            if let Some((objects, key)) = resumable {
+                handled = handled.map(|response| stored::resumable(&objects, self.id, key, response));
+            }
+            // The pipeline records its own failures.
+            self.finish(handled)
+        })
     }
-    if let Some(alt_svc) = &connection.alt_svc {
-        headers.insert(ALT_SVC, alt_svc.clone());
+
+    #[inline(never)]
+    fn count_tokens(self, arrival: Box<Arrival>, body: RequestBody) -> ResponseFuture {
+        Box::pin(async move {
+            let handled = count_tokens::handle(&self.edge, arrival, body).await;
+            self.log_and_finish(handled)
+        })
+    }
+
+    #[inline(never)]
+    fn serve_endpoint(
+        self,
+        request: EndpointRequest,
+        endpoint: Endpoint,
+        body: RequestBody,
+    ) -> ResponseFuture {
+        Box::pin(request.handle(endpoint, body).map(move |handled| self.log_and_finish(handled)))
+    }
+
+    /// Builds a large response in the request's own task, so that the other streams of its connection do not wait.
+    fn defer(self, respond: impl FnOnce(&Edge) -> HandlerResult + Send + 'static) -> ResponseFuture {
+        Box::pin(async move {
+            let handled = respond(&self.edge);
+            self.log_and_finish(handled)
+        })
+    }
+
+    #[inline(never)]
+    fn log_and_finish(self, handled: HandlerResult) -> Response<ResponseBody> {
+        if let Err(rejection) = &handled {
+            self.edge.reporter.log_failure(self.id, rejection);
+        }
+        self.finish(handled)
+    }
+
+    /// Renders a rejection, and adds the common headers.
+    fn finish(self, handled: HandlerResult) -> Response<ResponseBody> {
+        let Self { edge, connection, id, api, origin } = self;
+        let mut response = handled.unwrap_or_else(|rejection| {
+            edge.node.metrics.record_rejection(rejection.code());
+            rejection.response(api)
+        });
+        let headers = response.headers_mut();
+        if let Some(origin) = origin {
+            cors::allow(headers, origin);
+        }
+        if let Ok(id) = HeaderValue::from_bytes(&id.to_ascii()) {
+            if api == ClientApi::Anthropic {
+                headers.insert(REQUEST_ID, id.clone());
+            }
+            headers.insert(X_REQUEST_ID, id);
+        }
+        if connection.must_close() {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if let Some(alt_svc) = &connection.alt_svc {
+            headers.insert(ALT_SVC, alt_svc.clone());
+        }
+        response
     }
 }

@@ -28,6 +28,9 @@ const RESOURCES: [&str; 14] = [
 /// Rewrites an alias to the standard path. Returns the Azure deployment that it names, which is the model.
 pub(crate) fn resolve_alias(uri: &mut Uri) -> Option<String> {
     let path = uri.path();
+    if path.starts_with("/v1/") && !path.starts_with("/v1/v1/") {
+        return None;
+    }
     let (deployment, rest) = ROOTS.iter().find_map(|root| below_root(path.strip_prefix(root)?))?;
     let deployment = deployment.map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned());
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();

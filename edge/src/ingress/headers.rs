@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderName, Uri};
 use ring::digest;
 use wire::attributes::TextSet;
 
+use super::idempotency_key::IDEMPOTENCY_KEY;
 use super::{query, tags};
 
 /// Identifies the conversation, so that its calls reach a warm prompt cache.
@@ -84,6 +85,23 @@ impl Attribution {
     pub(crate) fn default_user(&mut self, user: Option<UserHash>) {
         self.user = self.named_user().or(user).map_or(ANONYMOUS_USER, |user| user.0);
     }
+}
+
+impl Default for Attribution {
+    fn default() -> Self {
+        Self {
+            scenario: None,
+            tags: TextSet::default(),
+            user: ANONYMOUS_USER,
+            priority: Priority::default(),
+            session: None,
+        }
+    }
+}
+
+/// Whether a request header may set one of the gateway's options.
+pub(crate) fn is_option(name: &str) -> bool {
+    name.starts_with("x-portolan-") || name == IDEMPOTENCY_KEY || tags::HEADERS.contains(&name)
 }
 
 /// Parses the attribution headers.

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::IpAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
 
+use super::header_timer::HeaderTimer;
 use super::io::{ClientIo, HttpVersion};
 use super::listener::ListenerContext;
 use super::paths::HEADER_READ_FACTOR;
@@ -192,16 +194,16 @@ where
     let headers = limits.header_bytes.saturating_mul(HEADER_READ_FACTOR) as usize;
     let mut builder = http1::Builder::new();
     builder
-        .timer(TokioTimer::new())
+        .timer(HeaderTimer::new(&listener.host, limits.header_timeout))
         .header_read_timeout(limits.header_timeout)
         .max_buf_size(HTTP1_BUFFER.max(headers))
         .max_header_size(headers);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
-    let mut wakes = WakeFilter::default();
+    let stopping = pin!(stop.requested());
     tokio::select! {
         biased;
-        ended = poll_fn(|cx| wakes.poll(cx, |cx| connection.as_mut().poll(cx))) => ended?,
-        () = stop.requested() => {
+        ended = when_woken(connection.as_mut()) => ended?,
+        () = when_woken(stopping) => {
             connection.as_mut().graceful_shutdown();
             connection.as_mut().await?;
         }
@@ -249,13 +251,25 @@ where
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(SEND_BUFFER);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
+    let closing = pin!(async {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = wait_until_idle(&listener.host, &streams) => {}
+        }
+    });
     tokio::select! {
         biased;
         ended = connection.as_mut() => return ended,
-        () = stop.requested() => connection.as_mut().graceful_shutdown(),
-        () = wait_until_idle(&listener.host, &streams) => connection.as_mut().graceful_shutdown(),
+        () = when_woken(closing) => connection.as_mut().graceful_shutdown(),
     }
     connection.await
+}
+
+/// Polls `work` only after its own wake-ups, and not at every one of its task.
+fn when_woken<F: Future>(mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    let mut wakes = WakeFilter::default();
+    poll_fn(move |cx| wakes.poll(cx, |cx| work.as_mut().poll(cx)))
 }
 
 /// Waits until a connection has had no stream for [`IDLE_TIMEOUT`].

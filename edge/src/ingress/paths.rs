@@ -3,7 +3,7 @@
 use dialect::gemini::ResponseFraming;
 use dialect::{ClientApi, ClientFormat};
 use http::request::Parts;
-use http::{HeaderMap, Method, Uri};
+use http::{HeaderMap, HeaderName, Method, Uri};
 use percent_encoding::percent_decode_str;
 use wire::catalog::Operation;
 
@@ -161,7 +161,7 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
         ClientApi::Gemini
     } else if matches!(path, RESPONSES | RESPONSES_COUNT | RESPONSES_COMPACT) {
         ClientApi::Responses
-    } else if operation(path).is_some() || path == INFER {
+    } else if matches!(path, CHAT | INFER) || operation(path).is_some() {
         ClientApi::Openai
     } else if headers.contains_key("anthropic-version") {
         ClientApi::Anthropic
@@ -170,9 +170,13 @@ pub(crate) fn form(uri: &Uri, headers: &HeaderMap) -> ClientFormat {
     } else {
         ClientApi::Openai
     };
-    let sse = query(uri).any(|pair| pair == "alt=sse");
+
     let streams = verb == Some(CallKind::ChatStream);
-    let framing = if streams && !sse { ResponseFraming::Array } else { ResponseFraming::Sse };
+    let framing = if streams && !query(uri).any(|pair| pair == "alt=sse") {
+        ResponseFraming::Array
+    } else {
+        ResponseFraming::Sse
+    };
     ClientFormat { api, framing, include_usage: false }
 }
 
@@ -237,9 +241,7 @@ pub(crate) fn match_endpoint(head: &Parts) -> Option<Endpoint> {
         _any if below("/passthrough") => Endpoint::Passthrough,
         _any if below("/mcp") => Endpoint::Mcp,
         _any if below(MCP_METADATA) => Endpoint::McpMetadata,
-        _any if path == "/v1/streams"
-            || head.headers.get("last-event-id").is_some_and(|id| !id.is_empty()) =>
-        {
+        _any if path == "/v1/streams" || head.headers.get(LAST_EVENT_ID).is_some_and(|id| !id.is_empty()) => {
             Endpoint::Resume
         }
         CHAT if head.method == Method::GET && head.headers.contains_key(http::header::UPGRADE) => {
@@ -276,6 +278,7 @@ pub(crate) fn parameter(uri: &Uri, name: &str) -> Option<String> {
 
 /// The prefix of the paths of protected resource metadata (RFC 9728 §3).
 pub(crate) const MCP_METADATA: &str = "/.well-known/oauth-protected-resource";
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The rerank path of Cohere's newer clients.
 const RERANK_V2: &str = "/v2/rerank";
 const CHAT: &str = "/v1/chat/completions";

@@ -31,13 +31,13 @@ const FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// budget also bounds the queue.
 #[derive(Clone, Debug)]
 pub(crate) struct LimitQueue {
-    host: Host,
     shared: Arc<SharedQueue>,
 }
 
 /// The waiting streams, and their number per model.
 #[derive(Debug)]
 struct SharedQueue {
+    host: Host,
     queue: FairQueue<Vec<ModelLimitRequest>, LimitGrant>,
     depths: ModelDepths,
     sharing: SharedLimits,
@@ -74,8 +74,12 @@ impl LimitQueue {
             metrics.queue("limit"),
         );
         Self {
-            host: host.clone(),
-            shared: Arc::new(SharedQueue { queue, depths: ModelDepths::default(), sharing }),
+            shared: Arc::new(SharedQueue {
+                host: host.clone(),
+                queue,
+                depths: ModelDepths::default(),
+                sharing,
+            }),
         }
     }
 
@@ -84,7 +88,7 @@ impl LimitQueue {
     }
 
     pub(crate) fn now(&self) -> Mono {
-        self.host.now()
+        self.shared.host.now()
     }
 
     /// Acquires a slot at every level, for the first model whose limits allow it.
@@ -139,7 +143,7 @@ impl LimitQueue {
             return Err(Box::new(LimitRefusal { queue_full: Some(FULL_RETRY_AFTER), ..*limited }));
         }
         let waiter = QueueRequest {
-            resource: contended_limiter(self.shared_limits(), &candidates, self.host.now()),
+            resource: contended_limiter(self.shared_limits(), &candidates, self.shared.host.now()),
             ..waiter
         };
         match self.shared.queue.wait(waiter, candidates, || self.wake_waiters()).await {
@@ -153,6 +157,13 @@ impl LimitQueue {
 
     /// Admits queued calls in order. Call it when a slot is freed or limits change.
     pub(crate) fn wake_waiters(&self) {
+        if !self.shared.queue.is_empty() {
+            self.admit_waiters();
+        }
+    }
+
+    #[inline(never)]
+    fn admit_waiters(&self) {
         // Limiters found full. All waiters are streams, so any other waiter that needs one of these can be skipped.
         let mut full = BTreeSet::new();
         let retry_at = self.shared.queue.dispatch(|candidates, now| {
@@ -175,11 +186,11 @@ impl LimitQueue {
             })
         });
         let Some(retry_at) = retry_at else { return };
-        let (host, shared) = (self.host.clone(), Arc::downgrade(&self.shared));
-        drop(self.host.spawn("hall", async move {
+        let (host, shared) = (self.shared.host.clone(), Arc::downgrade(&self.shared));
+        drop(self.shared.host.spawn("hall", async move {
             host.sleep_until(retry_at).await;
             if let Some(shared) = shared.upgrade() {
-                Self { host, shared }.wake_waiters();
+                Self { shared }.wake_waiters();
             }
         }));
     }
@@ -231,15 +242,15 @@ mod tests {
     async fn who_waits_too_long_hears_of_the_limit_and_one_too_many_at_once_when_to_come() {
         let room = Room::new(Limits { streams: Some(1), ..Limits::default() });
         let _held = room.enters("acme", Priority::Interactive).await.unwrap();
-        let begun = room.hall.host.now();
+        let begun = room.hall.shared.host.now();
         let mut waiting = Vec::new();
         for _call in 0..NodeLimits::default().queue_tenant_depth {
             waiting.push(room.spawn("acme", Priority::Interactive));
         }
-        room.hall.host.sleep(Duration::from_millis(1)).await;
+        room.hall.shared.host.sleep(Duration::from_millis(1)).await;
         let crowded = room.enters("acme", Priority::Interactive).await.unwrap_err();
         assert_eq!(crowded.queue_full, Some(Duration::from_secs(1)));
-        assert!(room.hall.host.now().since(begun) < Duration::from_millis(5));
+        assert!(room.hall.shared.host.now().since(begun) < Duration::from_millis(5));
         for waiting in waiting {
             let late = waiting.await.unwrap().unwrap_err();
             assert_eq!(
@@ -247,7 +258,7 @@ mod tests {
                 (LimitLevel::Key, LimitExceeded::Streams, None)
             );
         }
-        let waited = room.hall.host.now().since(begun);
+        let waited = room.hall.shared.host.now().since(begun);
         assert!((PATIENCE..PATIENCE + Duration::from_millis(10)).contains(&waited), "{waited:?}");
     }
 
@@ -255,13 +266,13 @@ mod tests {
     async fn a_place_under_a_rate_is_taken_when_the_rate_allows_though_nothing_ends_then() {
         let room = Room::new(Limits { concurrency: Some(1), requests_per_min: Some(1), ..Limits::default() });
         let mut held = room.enters("acme", Priority::Interactive).await.unwrap();
-        let begun = room.hall.host.now();
-        room.hall.host.sleep(Duration::from_secs(50)).await;
+        let begun = room.hall.shared.host.now();
+        room.hall.shared.host.sleep(Duration::from_secs(50)).await;
         let waiting = room.waits("acme", Priority::Interactive).await;
         held.permits.settle(1);
         drop(held);
         drop(waiting.await.unwrap().unwrap());
-        let waited = room.hall.host.now().since(begun);
+        let waited = room.hall.shared.host.now().since(begun);
         let minute = Duration::from_secs(60);
         assert!((minute..minute + Duration::from_millis(10)).contains(&waited), "{waited:?}");
     }
@@ -310,7 +321,7 @@ mod tests {
             let limit_request =
                 LimitRequest { level: LimitLevel::Key, limiter: Arc::clone(&self.gate), cost };
             let candidates = vec![ModelLimitRequest { model: None, limit_requests: vec![limit_request] }];
-            let (limit_queue, now) = (self.hall.clone(), self.hall.host.now());
+            let (limit_queue, now) = (self.hall.clone(), self.hall.shared.host.now());
             let waiter = QueueRequest {
                 tenant: tenant.parse().unwrap(),
                 weight: 1,
@@ -327,7 +338,7 @@ mod tests {
         }
 
         fn spawn(&self, tenant: &str, priority: Priority) -> Task<Result<LimitGrant, Box<LimitRefusal>>> {
-            self.hall.host.spawn("waits", self.enters(tenant, priority))
+            self.hall.shared.host.spawn("waits", self.enters(tenant, priority))
         }
 
         /// Starts a call and returns once it is queued.
@@ -337,7 +348,7 @@ mod tests {
             priority: Priority,
         ) -> Task<Result<LimitGrant, Box<LimitRefusal>>> {
             let waiting = self.spawn(tenant, priority);
-            self.hall.host.sleep(Duration::from_millis(1)).await;
+            self.hall.shared.host.sleep(Duration::from_millis(1)).await;
             waiting
         }
     }

@@ -1,6 +1,6 @@
 //! Admission control: the stage where rate limits, concurrency limits and budgets are checked.
 //!
-//! [`Admission::admit`] runs two steps. `acquire_limits` checks the limiters of the node, tenant, app, key and model atomically
+//! [`Admission::admit`] runs two steps. The first checks the limiters of the node, tenant, app, key and model atomically
 //! (`LimitPermits::acquire`); a streaming request that lacks only a concurrency slot queues for one. `hold_budgets`
 //! then holds the request's worst-case cost under every budget that pays for it.
 //!
@@ -205,14 +205,22 @@ async fn acquire(
     request: &CallRequest,
     call: &mut ParsedCall,
     route: &mut CallRoute,
+    mut now: Mono,
 ) -> Result<AdmissionPermit, AdmissionError> {
-    let passed = acquire_limits(admission, request, route).await.map_err(AdmissionError::Limit)?;
+    let passed = match try_first_model(admission, request, route, now) {
+        Some(grant) if grant.permits.is_confirmed() => grant,
+        unconfirmed => {
+            let passed = Box::pin(acquire_limits(admission, request, route, unconfirmed)).await;
+            now = admission.node.host.now();
+            passed.map_err(AdmissionError::Limit)?
+        }
+    };
     let LimitGrant { permits: mut caller_limits, rate_limits, limited_models } = passed;
     if !limited_models.is_empty() {
         route.exclude_models(&limited_models, &ExclusionReason::ModelLimit);
     }
     let model_limits = Some(caller_limits.split(LimitLevel::Model));
-    let (hold, amounts, notices, lowered_cap) = hold_budgets(admission, request, call, route).await?;
+    let (hold, amounts, notices, lowered_cap) = hold_budgets(admission, request, call, route, now).await?;
     let payers = route.payers().to_vec();
     Ok(AdmissionPermit {
         hold,
@@ -227,11 +235,27 @@ async fn acquire(
     })
 }
 
-/// Checks the rate and concurrency limits. A stream that lacks only a concurrency slot queues for one.
+/// Acquires the limits for the route's first model, if all have room.
+fn try_first_model(
+    admission: &Admission,
+    CallRequest { arrival, caller, .. }: &CallRequest,
+    route: &CallRoute,
+    now: Mono,
+) -> Option<LimitGrant> {
+    let model = route.first(&admission.view.load(), &[]).filter(|_model| !arrival.is_dry_run())?;
+    let [node, tenant, app, key] = caller_limit_requests(admission, caller, route);
+    let requests = [node, tenant, app, key, borrowed_model_request(caller, route, &model)?];
+    let (permits, rate_limits) = LimitPermits::acquire(&admission.limit_queue, &requests, now).ok()?;
+    Some(LimitGrant { permits, rate_limits, limited_models: Vec::new() })
+}
+
+/// Checks the limits at each model, beginning with a grant that other edges have left `unconfirmed`. A stream that lacks
+/// only a concurrency slot queues for one.
 async fn acquire_limits(
     admission: &Admission,
     request: &CallRequest,
     route: &CallRoute,
+    mut unconfirmed: Option<LimitGrant>,
 ) -> Result<LimitGrant, Box<LimitRefusal>> {
     let CallRequest { arrival, caller, details } = request;
     let (links, now) = (admission.view.load(), admission.node.host.now());
@@ -253,7 +277,9 @@ async fn acquire_limits(
     };
     loop {
         let ways = || model_limit_requests(admission, caller, route, &links, full.clone());
-        let passed = admission.limit_queue.try_acquire(ways(), admission.node.host.now());
+        let passed = unconfirmed
+            .take()
+            .map_or_else(|| admission.limit_queue.try_acquire(ways(), admission.node.host.now()), Ok);
         let mut grant = match passed {
             Err(limited) if route.stream() && limited.can_wait_for_slot() => {
                 let (principal, first) = (caller.principal(), route.first(&links, &[]));
@@ -302,30 +328,29 @@ fn model_limit_requests<'a>(
         }
         ended = model.is_none();
         before.extend(model.as_ref().map(|model| model.index));
-        let requests = limit_requests(admission, caller, route, model.as_deref());
+        let of_model = model.as_ref().and_then(|model| borrowed_model_request(caller, route, model));
+        let requests = caller_limit_requests(admission, caller, route).into_iter().chain(of_model);
+        let requests = requests.map(|request| request.cloned()).collect();
         Some(ModelLimitRequest { model: model.map(|model| model.index), limit_requests: requests })
     })
 }
 
-/// The call's request to each limiter, in level order. The node's limiter counted the request on arrival; only its
-/// stream and tokens are added here.
-fn limit_requests(
-    admission: &Admission,
-    caller: &Caller,
+/// The call's request to each limiter but its model's, in level order. The node's limiter counted the request on
+/// arrival; only its stream and tokens are added here.
+fn caller_limit_requests<'a>(
+    admission: &'a Admission,
+    caller: &'a Caller,
     route: &CallRoute,
-    model: Option<&ModelCandidate>,
-) -> Vec<LimitRequest> {
+) -> [LimitRequest<&'a SharedLimiter>; 4] {
     let principal = caller.principal();
     let cost = Cost { is_new_call: true, stream: route.stream(), tokens: route.likely_tokens() };
-    let limit_request =
-        |level, limiter: &SharedLimiter, cost| LimitRequest { level, limiter: Arc::clone(limiter), cost };
-    let of_caller = [
+    let limit_request = |level, limiter, cost| LimitRequest { level, limiter, cost };
+    [
         limit_request(LimitLevel::Node, &admission.limiter, Cost { is_new_call: false, ..cost }),
         limit_request(LimitLevel::Tenant, &principal.tenant_limiter, cost),
         limit_request(LimitLevel::App, &principal.app_limiter, cost),
         limit_request(LimitLevel::Key, &principal.key_limiter, cost),
-    ];
-    of_caller.into_iter().chain(model.and_then(|model| model_limit_request(caller, route, model))).collect()
+    ]
 }
 
 /// The call's request to the limiter of one model of its route.
@@ -334,10 +359,18 @@ pub(crate) fn model_limit_request(
     route: &CallRoute,
     model: &ModelCandidate,
 ) -> Option<LimitRequest> {
+    borrowed_model_request(caller, route, model).map(|request| request.cloned())
+}
+
+fn borrowed_model_request<'a>(
+    caller: &'a Caller,
+    route: &CallRoute,
+    model: &ModelCandidate,
+) -> Option<LimitRequest<&'a SharedLimiter>> {
     let limiter = caller.snapshot().model_limiter(&model.model.name)?;
     let tokens = route.bound(model)?.likely_tokens();
     let cost = Cost { is_new_call: true, stream: route.stream(), tokens };
-    Some(LimitRequest { level: LimitLevel::Model, limiter: Arc::clone(limiter), cost })
+    Some(LimitRequest { level: LimitLevel::Model, limiter, cost })
 }
 
 /// A call's budget holds with their amounts, the notices for its client, and a lowered output cap. A call that is only
@@ -350,9 +383,10 @@ async fn hold_budgets(
     request: &CallRequest,
     call: &mut ParsedCall,
     route: &mut CallRoute,
+    mut now: Mono,
 ) -> Result<BudgetHolds, AdmissionError> {
     let (arrival, budgets, principal) = (&request.arrival, &admission.budgets, request.caller.principal());
-    let mut shortfall = Shortfall::new(admission.node.host.now());
+    let mut shortfall = Shortfall::new(now);
     loop {
         let mut reached = thresholds::evaluate(call, route.payers(), principal, budgets);
         if let Some(refused) = reached.refused {
@@ -370,8 +404,7 @@ async fn hold_budgets(
         }
         call.disable_features(&reached.downgrade.disabled_features);
         route.apply_downgrade(call, &reached.downgrade);
-        let (amounts, queue) =
-            (route.hold_amounts(), shortfall.queue_timeout(call, route, admission.node.host.now()));
+        let (amounts, queue) = (route.hold_amounts(), shortfall.queue_timeout(call, route, now));
         let leases = LeaseTrace::begin(admission, request, route);
         let held = if arrival.is_dry_run() {
             preview::check_budgets(admission, arrival, route, &amounts).map(|()| None)
@@ -399,6 +432,7 @@ async fn hold_budgets(
                 return Err(AdmissionError::Budget(refusal, short));
             }
         }
+        now = admission.node.host.now();
     }
 }
 
@@ -414,7 +448,7 @@ fn billing_identity(
         scenario: admission.scenarios.receipt_name(
             &principal.tenant,
             arrival.attribution.scenario.as_ref(),
-            admission.node.host.now(),
+            arrival.started,
         ),
         user: arrival.attribution.named_user(),
         region: admission.node.region.clone(),

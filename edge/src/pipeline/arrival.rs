@@ -44,6 +44,8 @@ pub(crate) struct Arrival {
     /// The path and query, for routing rules. An alias of a path is already resolved.
     pub(crate) uri: http::Uri,
     pub(crate) headers: HeaderMap,
+    /// Whether any header sets one of the gateway's options. Stages look for none otherwise.
+    pub(crate) has_options: bool,
     pub(crate) attribution: Attribution,
     /// Hash of the idempotency key.
     pub(crate) idempotency_key: Option<ShortDigest>,
@@ -80,12 +82,33 @@ pub(crate) struct RequestHead {
 
 impl Arrival {
     /// Parses the head of a call that starts now.
-    pub(crate) fn new(node: &NodeContext, head: RequestHead, origin: CallOrigin) -> Result<Self, Rejection> {
+    pub(crate) fn new(
+        node: &NodeContext,
+        head: RequestHead,
+        origin: CallOrigin,
+    ) -> Result<Box<Self>, Rejection> {
+        Self::started_at(node.host.now(), node, head, origin)
+    }
+
+    /// As [`Self::new`], for a caller that has read the clock.
+    pub(crate) fn started_at(
+        started: Mono,
+        node: &NodeContext,
+        head: RequestHead,
+        origin: CallOrigin,
+    ) -> Result<Box<Self>, Rejection> {
         let RequestHead { request, key, target, connection, headers } = head;
-        let (trace, parent) = trace(node, &headers);
-        Ok(Self {
+        let (mut has_options, mut traceparent) = (false, None);
+        for (name, value) in &headers {
+            match name.as_str() {
+                "traceparent" => traceparent = traceparent.or(Some(value)),
+                other => has_options |= headers::is_option(other),
+            }
+        }
+        let (trace, parent) = trace(node, traceparent, started);
+        let mut arrival = Box::new(Self {
             request,
-            started: node.host.now(),
+            started,
             at: node.host.wall(),
             operation: target.verb.operation(),
             target,
@@ -94,10 +117,11 @@ impl Arrival {
             token: None,
             connection,
             uri: http::Uri::default(),
-            attribution: headers::parse_attribution(&headers)?,
-            idempotency_key: idempotency_key::parse(&headers)?,
-            wants_cost: headers.get(headers::COST).is_some_and(|value| value == "true"),
+            attribution: Attribution::default(),
+            idempotency_key: None,
+            wants_cost: false,
             headers,
+            has_options,
             debug: false,
             overrides: Overrides::default(),
             native_responses: node.host.formats().in_force() >= 2,
@@ -106,7 +130,19 @@ impl Arrival {
             background: None,
             _node_permits: None,
             share: None,
-        })
+        });
+        if has_options {
+            arrival.read_options()?;
+        }
+        Ok(arrival)
+    }
+
+    #[inline(never)]
+    fn read_options(&mut self) -> Result<(), Rejection> {
+        self.attribution = headers::parse_attribution(&self.headers)?;
+        self.idempotency_key = idempotency_key::parse(&self.headers)?;
+        self.wants_cost = self.headers.get(headers::COST).is_some_and(|value| value == "true");
+        Ok(())
     }
 
     /// The mode in which the provider of `model` is asked to run the call in the background, if it is.
@@ -138,8 +174,8 @@ impl Arrival {
 
 /// The call's trace context and parent span: a child of the client's trace, or a new trace. A context that this node
 /// does not trace is propagated unchanged.
-fn trace(node: &NodeContext, headers: &HeaderMap) -> (TraceContext, Option<u64>) {
-    let inbound = headers.get("traceparent").and_then(|value| TraceContext::parse(value.to_str().ok()?));
+fn trace(node: &NodeContext, traceparent: Option<&HeaderValue>, now: Mono) -> (TraceContext, Option<u64>) {
+    let inbound = traceparent.and_then(|value| TraceContext::parse(value.to_str().ok()?));
     match inbound {
         Some(caller) if node.tracer.is_exported(caller) => {
             (caller.child(node.rng.next_u64()), Some(caller.span))
@@ -147,8 +183,7 @@ fn trace(node: &NodeContext, headers: &HeaderMap) -> (TraceContext, Option<u64>)
         Some(caller) => (caller, None),
         None => {
             let (wide, narrow) = (node.rng.next_u128(), node.rng.next_u64());
-            let sampled =
-                node.tracer.is_enabled() && node.trace_sampler.sample(&node.tracer, narrow, node.host.now());
+            let sampled = node.tracer.is_enabled() && node.trace_sampler.sample(&node.tracer, narrow, now);
             (TraceContext::root((wide, narrow), sampled), None)
         }
     }

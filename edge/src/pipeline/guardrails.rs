@@ -55,7 +55,7 @@ const MAX_MODEL_CHARS: usize = 256;
 
 /// Runs the call of a moderation model through the whole pipeline.
 pub(crate) type CallRunner =
-    Box<dyn Fn(Arrival, RequestBody) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
+    Box<dyn Fn(Box<Arrival>, RequestBody) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
 
 /// The node-wide state of guardrails and the content log.
 #[derive(Debug)]

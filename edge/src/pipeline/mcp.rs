@@ -66,7 +66,7 @@ struct McpRequest<'a> {
 /// Serves one HTTP request. Every error is one of JSON-RPC.
 pub(crate) async fn handle(
     edge: &Arc<Edge>,
-    arrival: Arrival,
+    arrival: Box<Arrival>,
     (method, endpoint): (&Method, &Endpoint),
     body: RequestBody,
 ) -> Response<ResponseBody> {

@@ -59,7 +59,12 @@ enum Accepted {
 }
 
 /// Runs the stages, in order.
-pub(crate) async fn call(edge: &Edge, arrival: Arrival, method: &Method, body: RequestBody) -> HandlerResult {
+pub(crate) async fn call(
+    edge: &Edge,
+    arrival: Box<Arrival>,
+    method: &Method,
+    body: RequestBody,
+) -> HandlerResult {
     let (mut request, mut optional) = (edge.authenticate_call(arrival)?, OptionalStages::default());
     edge.pacer.wait(&request).await?;
     request.attribute_to_token_user();

@@ -110,13 +110,13 @@ pub(crate) async fn read_call(
 pub(crate) fn remove_tags(
     node: &NodeContext,
     request: &CallRequest,
-    call: ParsedCall,
-) -> Result<ParsedCall, Rejection> {
+    call: Box<ParsedCall>,
+) -> Result<Box<ParsedCall>, Rejection> {
     if !request.details.has_body_tags {
         return Ok(call);
     }
     let edit = |body: &[u8]| hold_copy(node, &request.caller, body_tags::without_tags(body));
-    Ok(call.rewritten(&request.arrival.target, &edit)?.with_rule_of(call))
+    Ok(Box::new(call.rewritten(&request.arrival.target, &edit)?.with_rule_of(*call)))
 }
 
 /// Replaces a body by its edited copy, also in the memory budget.

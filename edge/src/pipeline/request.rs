@@ -16,7 +16,7 @@ use crate::rejection::Rejection;
 /// A request head, its caller, and what the stages have found out about the request.
 #[derive(Debug)]
 pub(crate) struct CallRequest {
-    pub(crate) arrival: Arrival,
+    pub(crate) arrival: Box<Arrival>,
     pub(crate) caller: Caller,
     pub(crate) details: RequestDetails,
 }
@@ -71,8 +71,10 @@ impl CallRequest {
 
     /// Reads the timeouts, strategy and region that the request sets, if its key may.
     pub(crate) fn read_overrides(&mut self) -> Result<(), Rejection> {
-        self.arrival.overrides =
-            Overrides::read(&self.arrival.headers, &self.caller, &self.details.route_trace)?;
+        if self.arrival.has_options {
+            self.arrival.overrides =
+                Overrides::read(&self.arrival.headers, &self.caller, &self.details.route_trace)?;
+        }
         Ok(())
     }
 }

@@ -32,7 +32,14 @@ impl RouteTrace {
 
     /// Runs `write` on the decision, if one is recorded. `write` must not use this trace.
     pub(crate) fn record(&self, write: impl FnOnce(&mut Decision)) {
-        let Some(decision) = &self.decision else { return };
+        if let Some(decision) = &self.decision {
+            self.write(decision, write);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn write(&self, decision: &Lock<Decision>, write: impl FnOnce(&mut Decision)) {
         let mut decision = decision.lock();
         if self.is_fallback {
             write(decision.last_resort.get_or_insert_default());

@@ -42,6 +42,7 @@ use edge_core::plan::{FailoverPlan, InvalidName, ModelCandidate, ModelRole, Reso
 use edge_core::score::learned::LearningContext;
 use wire::catalog::policy::provider_tools::ProviderTool;
 use wire::catalog::{Operation, Residency};
+use wire::prompt::PromptChain;
 
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
@@ -171,12 +172,15 @@ impl<'a> RoutingContext<'a> {
 ///
 /// # Errors
 /// [`RouteError`] if it has no target.
-fn route(context: &RoutingContext<'_>) -> Result<CallRoute, RouteError> {
+fn route(context: &RoutingContext<'_>) -> Result<Box<CallRoute>, RouteError> {
     let resolved_route = &*resolve(context)?;
     let resolved_route = &*substitutes::add(resolved_route, context);
     let (with_canaries, rollouts) = rollouts::assign(resolved_route, None, context);
     match substitutes::route_over(with_canaries.as_ref().unwrap_or(resolved_route), context) {
-        Ok(route) => Ok(CallRoute { rollouts, ..route }),
+        Ok(mut route) => {
+            route.rollouts = rollouts;
+            Ok(route)
+        }
         Err(error) => last_resort::route_after(error, resolved_route, context),
     }
 }
@@ -234,7 +238,7 @@ pub(crate) fn route_over(
     resolved_route: &Arc<ResolvedRoute>,
     role: ModelRole,
     context: &RoutingContext<'_>,
-) -> Result<CallRoute, RouteError> {
+) -> Result<Box<CallRoute>, RouteError> {
     let resolved_route = context.call.with_chosen_apis(resolved_route);
     route_among(filters::eligible(&resolved_route, role, context)?, Arc::clone(&resolved_route), context)
 }
@@ -243,7 +247,10 @@ pub(crate) fn route_over(
 ///
 /// # Errors
 /// [`RouteError`] if the model cannot take the call.
-fn route_to(destination: Destination<'_>, context: &RoutingContext<'_>) -> Result<CallRoute, RouteError> {
+fn route_to(
+    destination: Destination<'_>,
+    context: &RoutingContext<'_>,
+) -> Result<Box<CallRoute>, RouteError> {
     let resolved_route = Arc::new(ResolvedRoute::of_model(Arc::clone(destination.model())));
     route_among(
         filters::capable(Candidates::only(destination, context.trace), context)?,
@@ -257,7 +264,7 @@ fn route_among(
     eligible: Candidates<'_>,
     resolved_route: Arc<ResolvedRoute>,
     context: &RoutingContext<'_>,
-) -> Result<CallRoute, RouteError> {
+) -> Result<Box<CallRoute>, RouteError> {
     let RoutingContext { router, arrival, caller, call, trace, drawn } = *context;
     let attribution = &arrival.attribution;
     let prompt = call.prompt_chain_among(eligible.models().map(|candidate| &**candidate), arrival, caller);
@@ -271,34 +278,24 @@ fn route_among(
         if has_choice { standings.demoted(others(), &caller.principal().tenant) } else { Vec::new() };
     demoted.extend(&in_outage);
     let bounds = left.into_permitted();
-    let matches = affinity::among_models(&resolved_route, &bounds, &prompt, context);
+    let issuers = issuers::IssuerState::of(&resolved_route, context);
+    let (ranked, learning) = if resolved_route.is_single_model() && !trace.is_recording() {
+        (Arc::clone(&resolved_route), None)
+    } else {
+        order(&resolved_route, &bounds, &prompt, &issuers, &mut demoted, context)
+    };
     let mut steering_context = SteeringContext::new(caller, attribution.priority, prompt);
     (steering_context.is_dry_run, steering_context.skipped) =
         (arrival.is_dry_run(), trace.is_recording().then(Vec::new));
-    let replacement = strategy::replacement(context);
-    let (ranked, learning) = match replacement {
-        Some(_strategy) => (Arc::clone(&resolved_route), None),
-        None => rank_by_score(&resolved_route, &bounds, context, &matches),
-    };
-    let arrange = |takes_turn| {
-        strategy::arrange(Arc::clone(&ranked), &bounds, replacement, &matches, takes_turn, context)
-    };
-    let issuers = issuers::IssuerState::of(&resolved_route, context);
-    // A call that returns to its issuer leaves the turn of round robin to the next call.
-    let ranked = match issuers.has_issuer().then(|| arrange(false)) {
-        Some(order) if issuers.demote_others(&order, &bounds, &mut demoted, context) => order,
-        Some(_) | None => arrange(true),
-    };
-    trace.ordered((&resolved_route, &ranked, drawn), &bounds, &demoted);
 
     // The region and the replica are chosen for each attempt.
     let plan = FailoverPlan::new(ranked, call.operation(), drawn)
         .within(caller.residency().clone())
         .with_tags(call.replica_tags().clone());
-    Ok(CallRoute {
+    Ok(Box::new(CallRoute {
         gate: substitutes::gate(&resolved_route, &bounds),
         attempted: Vec::new(),
-        is_measured: resolved_route.needs_measurements(replacement),
+        is_measured: resolved_route.needs_measurements(strategy::replacement(context)),
         plan,
         steering_context,
         bounds,
@@ -320,7 +317,36 @@ fn route_among(
         failed_canaries: Vec::new(),
         failed_keys: Vec::new(),
         issuers,
-    })
+    }))
+}
+
+/// Orders the models that have `bounds` by affinity, and by strategy or score. Also returns the call's context if a
+/// group learns.
+#[inline(never)]
+fn order(
+    resolved_route: &Arc<ResolvedRoute>,
+    bounds: &[(usize, CostBound)],
+    prompt: &PromptChain,
+    issuers: &issuers::IssuerState,
+    demoted: &mut Vec<usize>,
+    context: &RoutingContext<'_>,
+) -> (Arc<ResolvedRoute>, Option<LearningContext>) {
+    let matches = affinity::among_models(resolved_route, bounds, prompt, context);
+    let replacement = strategy::replacement(context);
+    let (ranked, learning) = match replacement {
+        Some(_strategy) => (Arc::clone(resolved_route), None),
+        None => rank_by_score(resolved_route, bounds, context, &matches),
+    };
+    let arrange = |takes_turn| {
+        strategy::arrange(Arc::clone(&ranked), bounds, replacement, &matches, takes_turn, context)
+    };
+    // A call that returns to its issuer leaves the turn of round robin to the next call.
+    let ranked = match issuers.has_issuer().then(|| arrange(false)) {
+        Some(order) if issuers.demote_others(&order, bounds, demoted, context) => order,
+        Some(_) | None => arrange(true),
+    };
+    context.trace.ordered((resolved_route, &ranked, context.drawn), bounds, demoted);
+    (ranked, learning)
 }
 
 /// Reorders the models of scored groups for this call. Also returns its context if a group learns.
@@ -352,7 +378,7 @@ pub(crate) fn served_by(path: &UpstreamPath) -> String {
     match path {
         UpstreamPath::Local => "local".to_owned(),
         UpstreamPath::Direct => "direct".to_owned(),
-        UpstreamPath::Peer(link) => format!("peer:{}", link.region),
-        UpstreamPath::Central(link) => format!("relay:{}", link.node),
+        UpstreamPath::Peer(link) => ["peer:", link.region.as_str()].concat(),
+        UpstreamPath::Central(link) => ["relay:", link.node.as_str()].concat(),
     }
 }

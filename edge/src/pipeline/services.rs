@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::KeyHash;
+use base::{KeyHash, Mono};
 use egress::EgressOptions;
 use mesh::PeerLinks;
 use runtime::{Host, StopToken};
@@ -12,7 +12,7 @@ use runtime::{Host, StopToken};
 use crate::budget::Budgets;
 use crate::config::{Config, CorsOrigins};
 use crate::identity;
-use crate::identity::verifier::{SentToken, TokenVerifier};
+use crate::identity::verifier::TokenVerifier;
 use crate::ingress::ConnectionInfo;
 use crate::pipeline::admission::Admission;
 use crate::pipeline::arrival::origin::CallOrigin;
@@ -132,40 +132,26 @@ impl Edge {
     }
 
     /// Starts a call: takes a slot of the node's limiter before any of the body is read.
-    pub(crate) fn arrive(&self, head: RequestHead, origin: CallOrigin) -> Result<Arrival, Rejection> {
+    pub(crate) fn arrive(&self, head: RequestHead, origin: CallOrigin) -> Result<Box<Arrival>, Rejection> {
         // Bad credentials must not use up the node's request rate. Their refusal needs no slot, since it never waits.
         let limits = &self.node.limits.limits;
         let is_exempt = limits.requests_per_s.or(limits.requests_per_min).is_some()
             && self.authenticate(head.key, &head.connection).is_err();
-        let permits = (!is_exempt).then(|| self.admission.enter_node(head.target.form.api)).transpose()?;
-        Ok(Arrival { _node_permits: permits, ..Arrival::new(&self.node, head, origin)? })
+        let (api, now) = (head.target.form.api, self.host.now());
+        let permits = (!is_exempt).then(|| self.admission.enter_node(api, now)).transpose()?;
+        let mut arrival = Arrival::started_at(now, &self.node, head, origin)?;
+        arrival._node_permits = permits;
+        Ok(arrival)
     }
 
     /// Finds the caller of a call. A failure is reported.
-    pub(crate) fn authenticate_call(&self, arrival: Arrival) -> Result<CallRequest, Rejection> {
+    pub(crate) fn authenticate_call(&self, arrival: Box<Arrival>) -> Result<CallRequest, Rejection> {
         let given = arrival.origin.caller().cloned();
         let caller = given
-            .map_or_else(|| self.authenticate(arrival.key, &arrival.connection), Ok)
+            .map_or_else(|| self.authenticate_at(arrival.started, arrival.key, &arrival.connection), Ok)
             .map_err(|unknown| self.reporter.reject_anonymous(&arrival, unknown.into()))?;
         let details = RequestDetails { identified: Some(self.host.now()), ..RequestDetails::default() };
         Ok(CallRequest { arrival, caller, details })
-    }
-
-    /// The hash under which a credential's principal is found, and the credential if it is a token.
-    pub(crate) async fn resolve_credential(
-        &self,
-        credential: Result<identity::Credential, identity::AuthError>,
-        connection: &ConnectionInfo,
-    ) -> (Result<KeyHash, identity::AuthError>, Option<SentToken>) {
-        match credential {
-            Ok(identity::Credential::Key(key)) => (Ok(key), None),
-            Ok(identity::Credential::Token(token)) => {
-                let client = connection.peer.as_ref().and_then(|peer| peer.address);
-                let key = self.token_verifier.resolve(&token, client, &self.node.metrics).await;
-                (key, Some(token))
-            }
-            Err(error) => (Err(error), None),
-        }
     }
 
     /// Authenticates `key` and applies the residency rules of the client's location.
@@ -174,7 +160,16 @@ impl Edge {
         key: Result<KeyHash, identity::AuthError>,
         connection: &ConnectionInfo,
     ) -> Result<identity::Caller, identity::AuthError> {
-        self.identify_client(key, connection)?.with_location(connection.location, &self.node.region)
+        self.authenticate_at(self.host.now(), key, connection)
+    }
+
+    fn authenticate_at(
+        &self,
+        now: Mono,
+        key: Result<KeyHash, identity::AuthError>,
+        connection: &ConnectionInfo,
+    ) -> Result<identity::Caller, identity::AuthError> {
+        self.identify_client(now, key, connection)?.with_location(connection.location, &self.node.region)
     }
 
     /// The key that a request sent, or else the one that its connection's certificate authenticates.
@@ -197,10 +192,11 @@ impl Edge {
     /// Authenticates `key`, and checks the client's address and certificate.
     pub(crate) fn identify_client(
         &self,
+        now: Mono,
         key: Result<KeyHash, identity::AuthError>,
         connection: &ConnectionInfo,
     ) -> Result<identity::Caller, identity::AuthError> {
-        let caller = self.identify(key)?;
+        let caller = identity::identify(key, &self.snapshots, now, || self.host.wall())?;
         if let Some(peer) = &connection.peer {
             identity::peer::check(peer, (&key?, caller.principal().as_ref()), || self.host.wall())?;
         }

@@ -78,7 +78,7 @@ pub(crate) struct OpenCall {
     services: Arc<Settlement>,
     hooks: CallHooks,
     pub(crate) details: RequestDetails,
-    pub(crate) arrival: Arrival,
+    pub(crate) arrival: Box<Arrival>,
     pub(crate) caller: Caller,
     permit: AdmissionPermit,
     pub(crate) times: CallTimes,

@@ -211,7 +211,10 @@ impl ShadowCopy {
         }
     }
 
-    async fn admit(self, sender: &ShadowSender) -> Result<(ParsedCall, CallRoute, CallState), DropReason> {
+    async fn admit(
+        self,
+        sender: &ShadowSender,
+    ) -> Result<(ParsedCall, Box<CallRoute>, CallState), DropReason> {
         let Self { request, body, candidate, pair } = self;
         let CallRequest { arrival, caller, details } = &request;
         let own = Bytes::copy_from_slice(&body);

@@ -46,9 +46,7 @@ impl RegionSteering {
         if !is_prompt {
             attempt.ignore_time();
         }
-        if let Some(name) = self.routers.load().notice.ids.name(site) {
-            self.metrics.attempts(name.to_string(), decision.reason.as_str()).inc();
-        }
+        self.routers.load().count_attempt(site, decision.reason.as_str(), &self.metrics);
         let rtt = planned.attempt.path.node().and_then(|link| link.rtt).unwrap_or_default();
         Some(InFlightGuard(Box::new(InFlightAttempt {
             regions: Arc::clone(self),
@@ -69,10 +67,11 @@ impl InFlightGuard {
     pub(crate) fn record_response(&mut self, usage: Option<&Usage>) {
         let InFlightAttempt { regions, pool, rtt, began, is_prompt, .. } = &*self.0;
         pool.witnesses.lock().served(&self.0.tenant, *began);
+        let now = regions.host.now();
         if let Some(sent) = &self.0.sent {
-            regions.record_prompt(sent, regions.host.now());
+            regions.record_prompt(sent, now);
         }
-        let waited = regions.host.now().since(*began);
+        let waited = now.since(*began);
         let first_byte = match ModelSpeed::from_measured(pool.serving.speed)
             .estimate_first_token(waited.saturating_sub(*rtt), usage)
         {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
+use prometheus_client::metrics::counter::Counter;
 use runtime::Lock;
 use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile, SteeringRequest};
+use telemetry::metrics::SteeringMetrics;
 use upstream::{AffinityId, ModelSpeed, RegionalSpeeds, TenantFailureFilter};
 use wire::catalog::{Catalog, Model, ServingPolicy, SpeedProfile};
 use wire::regions::{IdMap, PlanMetadata, PoolId, Site, SiteSet, SiteStatus};
@@ -26,6 +28,8 @@ pub(super) struct Routers {
     pub(super) speeds: RegionalSpeeds,
     /// The sites at which each model is latched.
     pub(super) latched: BTreeMap<ModelName, SiteSet>,
+    /// The counters of attempts that have been used with this plan, by site and reason.
+    attempts: Lock<Vec<(Site, &'static str, Counter)>>,
 }
 
 /// The router of one model.
@@ -40,6 +44,17 @@ pub(super) struct ModelRouter {
 }
 
 impl Routers {
+    pub(super) fn count_attempt(&self, site: Site, reason: &'static str, metrics: &SteeringMetrics) {
+        let mut known = self.attempts.lock();
+        if let Some((.., counter)) = known.iter().find(|(at, why, _counter)| *at == site && *why == reason) {
+            counter.inc();
+        } else if let Some(name) = self.notice.ids.name(site) {
+            let counter = metrics.attempts(name.to_string(), reason);
+            counter.inc();
+            known.push((site, reason, counter));
+        }
+    }
+
     /// The speed of a pool's mean replica.
     pub(super) fn speed(&self, pool: &ModelRouter) -> SpeedProfile {
         SpeedProfile::effective(pool.serving.speed, self.speeds.mean(pool.id))
@@ -106,7 +121,7 @@ impl Routers {
             drop(router);
             pools.insert(model.name.clone(), pool);
         }
-        Self { schedule, notice, pools, speeds, latched }
+        Self { schedule, notice, pools, speeds, latched, attempts: Lock::default() }
     }
 }
 

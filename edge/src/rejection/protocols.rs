@@ -13,19 +13,19 @@ use crate::ingress::ResponseBody;
 
 impl Rejection {
     pub(crate) fn into_kserve(self) -> Response<ResponseBody> {
-        let body = serde_json::json!({"error": self.message});
+        let body = serde_json::json!({"error": self.0.message});
         self.response(ClientApi::Openai).map(|_other| ResponseBody::buffered(body.to_string().into()))
     }
 
     /// Maps statuses as in `google/rpc/code.proto`. An exhausted budget gets a code that clients do not retry.
     pub(crate) fn into_grpc(self) -> Status {
-        let code = match self.code.status() {
-            _any if self.code == Code::UpstreamError => match self.upstream_status {
+        let code = match self.0.code.status() {
+            _any if self.0.code == Code::UpstreamError => match self.0.upstream_status {
                 Some(dialect::kserve::grpc::UNKNOWN_STATUS) => Grpc::Unknown,
                 Some(501) => Grpc::Unimplemented,
                 Some(_) | None => Grpc::Internal,
             },
-            _any if self.code == Code::UpstreamInvalid => Grpc::Internal,
+            _any if self.0.code == Code::UpstreamInvalid => Grpc::Internal,
             401 => Grpc::Unauthenticated,
             402 => Grpc::FailedPrecondition,
             403 => Grpc::PermissionDenied,
@@ -38,7 +38,7 @@ impl Rejection {
             _other => Grpc::Internal,
         };
         // Clients refuse more than 8 KiB of metadata.
-        let message: String = self.message.chars().take(500).collect();
+        let message: String = self.0.message.chars().take(500).collect();
         Status::with_metadata(
             code,
             message,
@@ -48,10 +48,10 @@ impl Rejection {
 
     /// The form that is sent to the edge that forwarded a client's request.
     pub(crate) fn into_failure(self) -> CallFailure {
-        let retry_after_ms = self.retry_after.and_then(|wait| wait.as_millis().try_into().ok());
+        let retry_after_ms = self.0.retry_after.and_then(|wait| wait.as_millis().try_into().ok());
         CallFailure {
-            code: self.code,
-            message: self.message.into_owned(),
+            code: self.0.code,
+            message: self.0.message.into_owned(),
             upstream_status: None,
             body: None,
             retry_after_ms,
@@ -59,7 +59,7 @@ impl Rejection {
     }
 
     /// The time after which a retry may succeed, if known.
-    pub(crate) const fn retry_delay(&self) -> Option<std::time::Duration> {
-        self.retry_after
+    pub(crate) fn retry_delay(&self) -> Option<std::time::Duration> {
+        self.0.retry_after
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::{KeyHash, ModelName, Mono, Name, Priority, SharedMap, TenantId, TenantName, WallMs};
 use edge_core::limits::Limiter;
 use runtime::Lock;
+use wire::attributes::Attributes;
 use wire::catalog::policy::CallerPolicy;
 use wire::catalog::{Budget, BudgetScope, Catalog, Key, Limits, TenantSteering};
 use wire::idempotency::IdempotencyFallback;
@@ -64,6 +65,8 @@ pub struct Principal {
     /// Whether the gateway makes the call for a guardrail or a shadow. Its content is checked as the client's.
     pub(crate) is_internal: bool,
     models: Option<BTreeSet<ModelName>>,
+    /// The attributes, from the first call on. A change to them compiles the key again.
+    attributes: OnceLock<Attributes>,
 }
 
 impl Principal {
@@ -97,6 +100,7 @@ impl Principal {
             guard_model: None,
             is_internal: true,
             models: None,
+            attributes: OnceLock::new(),
         }
     }
 
@@ -138,6 +142,15 @@ impl Principal {
     /// The key with the principal's settings.
     pub(crate) fn definition<'a>(&'a self, catalog: &'a Catalog) -> Option<&'a Key> {
         self.external_key.as_deref().or_else(|| catalog.keys.get(&self.key))
+    }
+
+    /// The environment and the labels of the key, its app and its tenant.
+    pub(crate) fn attributes(&self, catalog: &Catalog) -> &Attributes {
+        self.attributes.get_or_init(|| {
+            let policies = self.definition(catalog).map(|key| rules::caller_policies(catalog, key));
+            let [key, app, tenant] = policies.unwrap_or_default();
+            Attributes::of_caller([tenant, app, key])
+        })
     }
 
     /// Whether the key may use this model name.
@@ -186,7 +199,8 @@ impl PrincipalIndex {
         }
         for app in old.apps.diff(&new.apps) {
             set_limiter(&mut next.app_limiters, app.key, app.new.map(|new| new.limits), now);
-            let [before, after] = [app.old, app.new].map(|form| address_policy(form?.policy.0.as_ref()));
+            let [before, after] = [app.old, app.new]
+                .map(|form| form?.policy.0.as_ref().filter(|policy| is_compiled_into_keys(policy)));
             if before != after {
                 affected.tenants.insert(&app.key.0);
             }
@@ -341,6 +355,7 @@ impl PrincipalIndex {
             guard_model: None,
             is_internal: false,
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
+            attributes: OnceLock::new(),
         };
         principal.name_limiters();
         Some(principal)
@@ -360,6 +375,11 @@ impl PrincipalIndex {
         .map(Arc::clone)
         .collect()
     }
+}
+
+/// Whether the principals of an app's keys hold a part of its policy.
+fn is_compiled_into_keys(policy: &CallerPolicy) -> bool {
+    !policy.allowed_ips.is_empty() || !policy.labels.is_empty() || policy.environment.is_some()
 }
 
 /// The policy of an app or key, if it has an IP allow-list.

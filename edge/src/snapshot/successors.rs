@@ -51,6 +51,26 @@ fn one_more_key_leaves_other_holders_and_offers_as_they_are() {
     assert!(before.principal(&KeyHash([1; 32])).is_none() && after.principal(&KeyHash([1; 32])).is_some());
 }
 
+#[test]
+fn a_key_that_has_made_calls_follows_the_attributes_of_its_app() {
+    let (snapshots, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
+    catalog.apply(key(0, "t0", 0));
+    for (environment, team) in
+        [(None, None), (None, Some("a")), (None, Some("b")), (Some("test"), None), (None, None)]
+    {
+        let policy = wire::catalog::policy::CallerPolicy {
+            environment: environment.map(|name: &str| name.parse().unwrap()),
+            labels: team.iter().map(|team: &&str| ("team".to_owned(), (*team).to_owned())).collect(),
+            ..Default::default()
+        };
+        let expected = wire::attributes::Attributes::of_caller([None, Some(&policy), None]);
+        catalog.apps.values_mut().for_each(|app| app.policy.0 = Some(Arc::new(policy.clone())));
+        snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
+        let snapshot = snapshots.load();
+        assert_eq!(snapshot.principal(&KeyHash([0; 32])).unwrap().attributes(snapshot.catalog()), &expected);
+    }
+}
+
 /// Two tenants with an app each, and no keys or budgets.
 fn base() -> Catalog {
     let mut catalog = Catalog { keys: SharedMap::new(), budgets: SharedMap::new(), ..fixtures::catalog() };

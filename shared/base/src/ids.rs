@@ -69,6 +69,7 @@ macro_rules! name {
 
             /// The name as a string.
             #[must_use]
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -106,6 +107,7 @@ macro_rules! name {
         }
 
         impl std::borrow::Borrow<str> for $type {
+            #[inline]
             fn borrow(&self) -> &str {
                 &self.0
             }
@@ -265,12 +267,20 @@ impl RequestId {
     pub const fn new(wall: super::WallMs, random: u128) -> Self {
         Self(((wall.as_millis() as u128) << 80) | (random >> 48))
     }
+
+    /// The identifier as it is displayed.
+    #[must_use]
+    pub fn to_ascii(self) -> [u8; 36] {
+        let mut text = *b"req_00000000000000000000000000000000";
+        let [_, _, _, _, digits @ ..] = &mut text;
+        digits.copy_from_slice(crate::Hex128(self.0).digits().as_slice());
+        text
+    }
 }
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("req_")?;
-        crate::Hex128(self.0).fmt(f)
+        f.write_str(str::from_utf8(&self.to_ascii()).map_err(|_ascii| fmt::Error)?)
     }
 }
 

@@ -13,6 +13,7 @@ mod hex;
 mod hosted_tool;
 mod ids;
 pub mod level;
+mod lookup;
 pub mod mutant;
 mod price;
 mod priority;
@@ -40,6 +41,7 @@ pub use ids::{
     Revision, Role, Stamp, TenantName, UserHash, WindowId,
 };
 pub use level::{Only, Since};
+pub use lookup::{LookupMap, LookupSet};
 pub use price::{ExtraPrices, LongInputTier, Price, PriceVersion, Rates, ServicePrice};
 pub use priority::Priority;
 pub use rate_bucket::RateBucket;

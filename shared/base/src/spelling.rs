@@ -8,7 +8,11 @@ const MAX_BYTES: usize = 128;
 /// `text` with `+` for a space, `_` for other punctuation that names lack, and `uXXXX` for a character beyond ASCII.
 #[must_use]
 pub fn model_name(text: &str) -> Cow<'_, str> {
-    let is_kept = |c: char| c.is_ascii_alphanumeric() || c.is_control() || "-_.:/@+*".contains(c);
+    let is_kept = |c: char| {
+        c.is_ascii_alphanumeric()
+            || c.is_control()
+            || matches!(c, '-' | '_' | '.' | ':' | '/' | '@' | '+' | '*')
+    };
     if text.len() > MAX_BYTES || text.chars().all(is_kept) {
         return Cow::Borrowed(text);
     }

@@ -29,6 +29,7 @@ impl Mono {
 
     /// Time from `earlier` to `self`, zero when `earlier` is later.
     #[must_use]
+    #[inline]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -37,6 +38,7 @@ impl Mono {
 impl Add<Duration> for Mono {
     type Output = Self;
 
+    #[inline]
     fn add(self, after: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(after.as_nanos()).unwrap_or(u64::MAX)))
     }

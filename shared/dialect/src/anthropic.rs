@@ -6,7 +6,6 @@
 mod count;
 mod error;
 pub(crate) mod escape;
-mod limits;
 mod models;
 mod output_text;
 mod read;
@@ -20,7 +19,6 @@ mod writer;
 
 pub use count::{read_token_count, write_token_count};
 pub use error::{error_body, error_event, upstream_error};
-pub use limits::rate_headers;
 pub use models::{model, models_list};
 pub use output_text::for_each_output_text;
 pub use read::{read_call, read_count};

@@ -7,7 +7,6 @@ mod embeddings;
 mod error;
 mod features;
 mod input_size;
-mod limits;
 mod models;
 mod output_text;
 pub mod realtime;
@@ -28,7 +27,6 @@ pub use embeddings::{
 pub use error::{UpstreamError, error_body, error_event, upstream_error};
 pub use features::{DisabledFeatures, UsedFeatures};
 pub use input_size::{CountedInput, InputSize, MediaTokenBounds};
-pub use limits::{RateLimitInfo, rate_headers};
 pub use models::{model, models_list};
 pub use request::{
     BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings, scan_outlined,

@@ -65,6 +65,8 @@ struct SharingNode {
     me: Member,
     /// Whether limits without a scope are shared.
     shares_by_default: AtomicBool,
+    /// A copy of [`LimitSharing::has_leased`] that needs no lock.
+    has_leased: AtomicBool,
     /// No other lock is taken under this one.
     state: Lock<SharingState>,
     offered: Notify,
@@ -100,7 +102,7 @@ impl SharedLimits {
     /// # Errors
     /// The [`ShareRefusal`] that lasts longest.
     pub fn check(&self, request: &ShareRequest<'_>, now: Mono) -> Result<(), ShareRefusal> {
-        let Some((node, claims)) = self.claims(request) else { return Ok(()) };
+        let Some((node, claims)) = self.leased_claims(request) else { return Ok(()) };
         let mut state = node.state.lock();
         let refusal = |claim: Claim| {
             state.sharing.check(&claim, now).err().map(|until| ShareRefusal { kind: claim.id.kind, until })
@@ -117,9 +119,18 @@ impl SharedLimits {
     /// The use of the request's limits by all nodes, where this node knows it.
     #[must_use]
     pub fn statuses(&self, request: &ShareRequest<'_>, now: Mono) -> Vec<(LimitKind, LimitStatus)> {
-        let Some((node, claims)) = self.claims(request) else { return Vec::new() };
+        let Some((node, claims)) = self.leased_claims(request) else { return Vec::new() };
         let state = node.state.lock();
         claims.filter_map(|claim| Some((claim.id.kind, state.sharing.status(&claim.id, now)?))).collect()
+    }
+
+    /// The request's claims, if other nodes can have a part in them.
+    fn leased_claims<'a>(
+        &'a self,
+        request: &ShareRequest<'a>,
+    ) -> Option<(&'a Arc<SharingNode>, impl Iterator<Item = Claim> + use<'a>)> {
+        self.0.get().filter(|node| node.has_leased.load(Ordering::Relaxed))?;
+        self.claims(request)
     }
 
     fn claims<'a>(
@@ -154,6 +165,7 @@ impl SharingNode {
         let now = self.host.now();
         let result = change(&mut state, now);
         self.run_effects(&mut state, now);
+        self.has_leased.store(state.sharing.has_leased(), Ordering::Relaxed);
         result
     }
 

@@ -13,12 +13,11 @@ mod share;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
-use std::ops::Bound;
 use std::time::Duration;
 
-use base::{Mono, RateBucket};
+use base::{LookupMap, LookupSet, Mono, RateBucket};
 use wire::limits::{LimitId, LimitMessage, Member, RateUsage};
 
 use account::Account;
@@ -74,13 +73,13 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct LimitSharing {
     members: Members,
-    shares: BTreeMap<LimitId, Share>,
-    accounts: BTreeMap<LimitId, Account>,
+    shares: LookupMap<LimitId, Box<Share>>,
+    accounts: LookupMap<LimitId, Box<Account>>,
     /// Shares to report, and accounts to serve, at the next tick.
-    changed_shares: BTreeSet<LimitId>,
+    changed_shares: LookupSet<LimitId>,
     changed_accounts: BTreeSet<LimitId>,
     /// Where the sweeps of shares and of accounts continue.
-    cursors: (Option<LimitId>, Option<LimitId>),
+    cursors: (usize, usize),
     /// The last number of a lease or a ticket.
     serial: u64,
     effects: VecDeque<Effect>,
@@ -91,11 +90,11 @@ impl LimitSharing {
     pub fn new(me: Member) -> Self {
         Self {
             members: Members::new(me),
-            shares: BTreeMap::new(),
-            accounts: BTreeMap::new(),
-            changed_shares: BTreeSet::new(),
+            shares: LookupMap::default(),
+            accounts: LookupMap::default(),
+            changed_shares: LookupSet::default(),
             changed_accounts: BTreeSet::new(),
-            cursors: (None, None),
+            cursors: (0, 0),
             serial: 0,
             effects: VecDeque::new(),
         }
@@ -167,6 +166,12 @@ impl LimitSharing {
             || self.shares.len() > SWEEP_BATCH
     }
 
+    /// Whether this node has ever had a lease. Until then [`Self::check`] refuses nothing, and there is no [`Self::status`].
+    #[must_use]
+    pub const fn has_leased(&self) -> bool {
+        self.serial > 0
+    }
+
     /// The number of listed nodes that this one has lost.
     #[must_use]
     pub fn unreachable(&self) -> usize {
@@ -208,8 +213,10 @@ impl LimitSharing {
                 if report.received.messages == 0 {
                     self.members.note_report(from, &id, now);
                 }
-                let account =
-                    self.accounts.entry(id.clone()).or_insert_with(|| Account::new(&id, report.limit));
+                let account = self
+                    .accounts
+                    .entry(id.clone())
+                    .or_insert_with(|| Box::new(Account::new(&id, report.limit)));
                 account.merge(from, &report, now);
                 account.serve(&id, &self.members, now, &mut self.effects);
                 self.changed_accounts.insert(id);
@@ -226,7 +233,7 @@ impl LimitSharing {
             LimitMessage::Backup(id, usage) => {
                 self.accounts
                     .entry(id)
-                    .or_insert_with_key(|id| Account::new(id, usage.limit))
+                    .or_insert_with_key(|id| Box::new(Account::new(id, usage.limit)))
                     .restore(usage, now);
             }
             LimitMessage::Ping { .. } => {}
@@ -255,7 +262,7 @@ impl LimitSharing {
         let share = match self.shares.get_mut(id) {
             Some(share) => share,
             None => {
-                let mut share = Share::new(claim, now);
+                let mut share = Box::new(Share::new(claim, now));
                 if !self.members.is_alone(id) || self.accounts.contains_key(id) {
                     self.serial += 1;
                     share.start_lease(self.members.coordinator(id), &self.members.me, self.serial);
@@ -295,8 +302,10 @@ impl LimitSharing {
             match share.report(id, now) {
                 // The account must count this node's calls before it is served.
                 Some(Effect::Send(to, LimitMessage::Report(id, report))) if to == self.members.me => {
-                    let account =
-                        self.accounts.entry(id).or_insert_with_key(|id| Account::new(id, report.limit));
+                    let account = self
+                        .accounts
+                        .entry(id)
+                        .or_insert_with_key(|id| Box::new(Account::new(id, report.limit)));
                     account.merge(&to, &report, now);
                 }
                 remote => self.effects.extend(remote),
@@ -323,17 +332,22 @@ impl LimitSharing {
 
 /// Removes the idle entries among the next [`SWEEP_BATCH`].
 fn sweep<T>(
-    entries: &mut BTreeMap<LimitId, T>,
-    cursor: &mut Option<LimitId>,
+    entries: &mut LookupMap<LimitId, T>,
+    cursor: &mut usize,
     is_idle: impl Fn(&T) -> bool,
 ) -> Vec<(LimitId, T)> {
-    let start = cursor.take().map_or(Bound::Unbounded, Bound::Included);
-    let mut rest = entries.range::<LimitId, _>((start, Bound::Unbounded));
-    let batch = rest.by_ref().take(SWEEP_BATCH);
-    let idle: Vec<LimitId> =
-        batch.filter(|(_id, entry)| is_idle(entry)).map(|(id, _entry)| id.clone()).collect();
-    *cursor = rest.next().map(|(id, _entry)| id.clone());
-    idle.iter().filter_map(|id| entries.remove_entry(id)).collect()
+    let mut idle = Vec::new();
+    for _examined in 0..SWEEP_BATCH {
+        match entries.get_index(*cursor).map(|(_id, entry)| is_idle(entry)) {
+            Some(true) => idle.extend(entries.swap_remove_index(*cursor)),
+            Some(false) => *cursor += 1,
+            None => {
+                *cursor = 0;
+                break;
+            }
+        }
+    }
+    idle
 }
 
 fn usage_of(bucket: &RateBucket, now: Mono) -> RateUsage {

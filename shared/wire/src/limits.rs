@@ -37,7 +37,7 @@ impl LimitScope {
 }
 
 /// One of the settings of [`Limits`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LimitKind {
     Streams,
     Concurrency,
@@ -124,7 +124,7 @@ pub struct Member {
 }
 
 /// Identifies one limit at every node.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LimitId {
     /// The limited object, such as `tenant/acme`.
     pub subject: Arc<str>,

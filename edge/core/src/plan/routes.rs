@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use base::{ModelName, RegionName};
+use base::{LookupMap, ModelName, RegionName};
 use wire::catalog::apis::OtherApis;
 use wire::catalog::policy::lifecycle::NotLive;
 use wire::catalog::policy::strategy::Selection;
@@ -442,7 +442,7 @@ fn with_base_servers(model: &Model, catalog: &Catalog) -> Model {
 /// The model names that clients can request: all of them, or those in one tenant's view.
 #[derive(Debug, Default)]
 pub struct RouteTable {
-    by_name: BTreeMap<ModelName, Arc<ResolvedRoute>>,
+    by_name: LookupMap<ModelName, Arc<ResolvedRoute>>,
     /// Models and groups, also those that a route shadows.
     targets: BTreeMap<ModelName, ResolvedTarget>,
     models: BTreeMap<ModelName, Arc<ModelCandidate>>,
@@ -505,6 +505,7 @@ impl RouteTable {
                 self.by_name.insert(name.clone(), Arc::clone(&resolved));
             }
         }
+        self.by_name.sort_unstable_keys();
     }
 
     fn resolve_route(&self, route: &Route) -> ResolvedRoute {

@@ -25,11 +25,9 @@ impl AdmissionHeaders {
 
     pub(crate) fn add_to(self, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
         let headers = response.headers_mut();
-        for (name, value) in self.rate_limits.headers(self.api, self.admitted) {
-            headers.insert(name, value);
-        }
+        self.rate_limits.add_headers(self.api, self.admitted, headers);
         // A fallback model has already set the notices of its own budgets.
-        if !headers.contains_key(BUDGET) {
+        if !self.notices.is_empty() && !headers.contains_key(BUDGET) {
             headers.extend(self.notices.into_iter().map(|notice| (BUDGET, notice)));
         }
         response

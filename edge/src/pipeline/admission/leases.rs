@@ -24,9 +24,15 @@ struct LeaseTry<'a> {
 
 impl<'a> LeaseTrace<'a> {
     pub(super) fn begin(admission: &'a Admission, request: &'a CallRequest, route: &CallRoute) -> Self {
-        if !request.details.route_trace.is_recording() {
-            return Self(None);
+        if request.details.route_trace.is_recording() {
+            Self::recording(admission, request, route)
+        } else {
+            Self(None)
         }
+    }
+
+    #[cold]
+    fn recording(admission: &'a Admission, request: &'a CallRequest, route: &CallRoute) -> Self {
         let amounts = route.hold_amounts();
         let statuses = admission.budgets.statuses(route.payers(), &amounts);
         let reports = amounts.iter().filter_map(|(account, hold)| {
@@ -58,8 +64,16 @@ impl<'a> LeaseTrace<'a> {
 
     /// Records the result of the try: the notices for the client, or the refusal. It replaces that of an earlier try.
     pub(super) fn end(self, result: Result<&[HeaderValue], BudgetError>) {
-        let Some(lease_try) = self.0 else { return };
-        let LeaseTry { admission, request, began, reports } = *lease_try;
+        if let Some(lease_try) = self.0 {
+            lease_try.end(result);
+        }
+    }
+}
+
+impl LeaseTry<'_> {
+    #[cold]
+    fn end(self, result: Result<&[HeaderValue], BudgetError>) {
+        let Self { admission, request, began, reports } = self;
         let waited_us = u64::try_from(admission.node.host.now().since(began).as_micros()).unwrap_or(u64::MAX);
         request.details.route_trace.record(|decision| {
             for (account, mut report) in reports {

@@ -19,8 +19,9 @@ impl AdmissionError {
     /// Builds the client's error; `now` and `wall` determine the retry advice.
     pub(crate) fn into_rejection(self, now: Mono, wall: WallMs, api: ClientApi) -> Rejection {
         match self {
-            Self::Limit(limited) => limit_rejection(&limited, now)
-                .rate_limit_headers(limited.rate_limits.headers(api, wall).collect()),
+            Self::Limit(limited) => {
+                limit_rejection(&limited, now).rate_limit_headers(limited.rate_limits.headers(api, wall))
+            }
             Self::Budget(refusal, short) => {
                 budget_rejection(&refusal, short.as_ref(), wall, Some(SMALLER_REQUEST))
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::Mono;
 use dialect::ClientApi;
 use edge_core::limits::{Cost, Limiter};
 use runtime::{Elapsed, Lock};
@@ -53,10 +54,9 @@ impl Admission {
     }
 
     /// Takes a slot of the node's limiter for a request whose head has arrived.
-    pub(crate) fn enter_node(&self, api: ClientApi) -> Result<LimitPermits, Rejection> {
-        let (now, cost) = (self.node.host.now(), Cost { is_new_call: true, ..Cost::default() });
-        let limit_request =
-            LimitRequest { level: LimitLevel::Node, limiter: Arc::clone(&self.limiter), cost };
+    pub(crate) fn enter_node(&self, api: ClientApi, now: Mono) -> Result<LimitPermits, Rejection> {
+        let cost = Cost { is_new_call: true, ..Cost::default() };
+        let limit_request = LimitRequest { level: LimitLevel::Node, limiter: &self.limiter, cost };
         let (mut permits, _allowance) = LimitPermits::acquire(&self.limit_queue, &[limit_request], now)
             .map_err(|limited| self.reject(AdmissionError::Limit(limited), api))?;
         // The request counts against the node's rate limit whatever its outcome.
@@ -74,9 +74,9 @@ impl Admission {
         let (host, routed) = (&self.node.host, self.node.host.now());
         request.details.routed = Some(routed);
         let admitted = match request.arrival.overrides.time_left(routed.since(request.arrival.started)) {
-            None => super::acquire(self, request, call, route).await,
+            None => super::acquire(self, request, call, route, routed).await,
             Some(left) => host
-                .timeout(left, Box::pin(super::acquire(self, request, call, route)))
+                .timeout(left, Box::pin(super::acquire(self, request, call, route, routed)))
                 .await
                 .map_err(|Elapsed| overrides::expired_in_admission())?,
         };
@@ -154,6 +154,7 @@ impl Admission {
     }
 
     /// Counts a refusal by a limit or a budget.
+    #[cold]
     fn count_refusal(&self, denied: &AdmissionError) {
         let (level, what) = denied.level_and_resource();
         self.node.metrics.record_refusal(level, what);

@@ -1,8 +1,10 @@
 //! Counts an authenticated caller's connections, calls and slow request bodies against its tenant's share and limits.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use base::Code;
@@ -62,6 +64,10 @@ impl Admission {
         api: ClientApi,
         mut reading: Pin<&mut impl Future<Output = Result<T, Rejection>>>,
     ) -> Result<T, Rejection> {
+        // Most bodies arrive with their head, and need no timer.
+        if let Poll::Ready(read) = poll_fn(|cx| Poll::Ready(reading.as_mut().poll(cx))).await {
+            return read;
+        }
         if let Ok(read) = self.node.host.timeout(SLOW_BODY, reading.as_mut()).await {
             return read;
         }

@@ -52,6 +52,9 @@ pub(crate) fn prompts(caller: &Caller, name: &str) -> (Vec<PromptRef>, Vec<Arc<s
 pub(super) fn wrappers<'a>(caller: &'a Caller, candidate: &ModelCandidate) -> Vec<&'a Route> {
     let (catalog, wrapped, model) =
         (caller.snapshot().catalog(), caller.snapshot().wrapped_models(), &candidate.model);
+    if wrapped.is_empty() {
+        return Vec::new();
+    }
     let similar = candidate.matched.iter().flat_map(|_matched| wrapped);
     let similar =
         similar.filter(|name| catalog.models.get(*name).is_some_and(|other| is_variant(model, other)));

@@ -29,8 +29,8 @@ impl Clearance {
         CallRequest { arrival, caller, .. }: &CallRequest,
         name: &str,
     ) -> Option<Self> {
-        let is_repeatable =
-            arrival.idempotency_key.is_some() || arrival.headers.contains_key(headers::RESUMABLE);
+        let is_repeatable = arrival.idempotency_key.is_some()
+            || (arrival.has_options && arrival.headers.contains_key(headers::RESUMABLE));
         is_repeatable.then(|| Self::of(caller, Some(name)))
     }
 

@@ -15,8 +15,8 @@ use crate::snapshot::budgets::{self, PayingBudget};
 pub(crate) struct PermittedModels(Vec<(usize, CostBound)>);
 
 impl PermittedModels {
-    pub(crate) fn new(destinations: Vec<(Destination<'_>, CostBound)>) -> Self {
-        Self(destinations.into_iter().map(|(destination, bound)| (destination.model.index, bound)).collect())
+    pub(crate) fn new(destinations: &[(Destination<'_>, CostBound)]) -> Self {
+        Self(destinations.iter().map(|(destination, bound)| (destination.model.index, *bound)).collect())
     }
 
     pub(crate) fn retain(&mut self, keeps: impl FnMut(&(usize, CostBound)) -> bool) {

@@ -74,12 +74,12 @@ impl ExplainedRequest {
         self,
         edge: &Edge,
         dry_run: &Arc<DryRun>,
-    ) -> Result<(Arrival, RequestBody), Rejection> {
+    ) -> Result<(Box<Arrival>, RequestBody), Rejection> {
         let Self { query, uri, target, headers, connection, body } = self;
         let request = RequestId::new(edge.host.wall(), edge.node.rng.next_u128());
         let head = RequestHead { request, key: Ok(query.key), target, connection, headers };
-        let arrival = Arrival::new(&edge.node, head, CallOrigin::DryRun(Arc::clone(dry_run)))?;
-        let arrival = Arrival { uri, at: query.at.unwrap_or(arrival.at), ..arrival };
+        let mut arrival = Arrival::new(&edge.node, head, CallOrigin::DryRun(Arc::clone(dry_run)))?;
+        (arrival.uri, arrival.at) = (uri, query.at.unwrap_or(arrival.at));
         Ok((arrival, RequestBody::Buffered(Some(body))))
     }
 }

@@ -30,8 +30,8 @@ const NO_UPSTREAM: &str = "no_upstream";
 #[derive(Debug)]
 pub(crate) struct StreamContinuer {
     dispatcher: Arc<Dispatcher>,
-    call: ParsedCall,
-    route: CallRoute,
+    call: Box<ParsedCall>,
+    route: Box<CallRoute>,
     splicer: StreamSplicer,
     max_attempts: usize,
     /// The attempts that failed during their responses, each with whether its node was lost.
@@ -51,8 +51,8 @@ impl StreamContinuer {
     /// A continuer for a dispatched call; `None` unless it streams from a model with `continuation`.
     pub(crate) fn of(
         dispatcher: &Arc<Dispatcher>,
-        call: ParsedCall,
-        route: CallRoute,
+        call: Box<ParsedCall>,
+        route: Box<CallRoute>,
         state: &mut CallState,
     ) -> Option<Box<Self>> {
         let open = state.view().filter(|open| open.details.stream)?;

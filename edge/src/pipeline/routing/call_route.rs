@@ -101,10 +101,7 @@ impl CallRoute {
             };
             let preferred =
                 |candidate: &ModelCandidate| usable(candidate) && !self.demoted.contains(&candidate.index);
-            self.plan
-                .next(links, preferred)
-                .or_else(|| self.plan.next(links, usable))
-                .map(|attempt| attempt.candidate)
+            self.plan.next_model(links, &preferred).or_else(|| self.plan.next_model(links, &usable))
         };
         if limited.is_empty() {
             first(None).or_else(|| first(Some(self.gate.default_cause()?)))
@@ -148,7 +145,10 @@ impl CallRoute {
 
     /// Applies threshold downgrades: a smaller output cap, disabled features, or only the cheapest models.
     pub(crate) fn apply_downgrade(&mut self, call: &ParsedCall, downgrade: &Downgrade) {
-        self.is_downgraded |= *downgrade != Downgrade::default();
+        if *downgrade == Downgrade::default() {
+            return;
+        }
+        self.is_downgraded = true;
         let cap = downgrade.output_cap.filter(|_| call.accepts_cap());
         self.downgrade.output_cap |= cap.is_some();
         self.downgrade.cheapest_model |= downgrade.cheapest;

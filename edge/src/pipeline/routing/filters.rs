@@ -128,7 +128,7 @@ impl<'a> Candidates<'a> {
 
 impl Candidates<'_, CostBound> {
     pub(super) fn into_permitted(self) -> PermittedModels {
-        PermittedModels::new(self.left)
+        PermittedModels::new(&self.left)
     }
 }
 

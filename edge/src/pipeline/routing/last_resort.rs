@@ -34,20 +34,22 @@ pub(crate) fn or_own<'a>(
 ///
 /// # Errors
 /// `error` if there is no last resort for this case, or else the last resort's own error.
+#[cold]
 pub(super) fn route_after(
     error: RouteError,
     resolved_route: &ResolvedRoute,
     context: &RoutingContext<'_>,
-) -> Result<CallRoute, RouteError> {
+) -> Result<Box<CallRoute>, RouteError> {
     let is_none_live = matches!(error, RouteError::Refused(Code::ModelNotFound, _));
     let Some(fallback) = usable(resolved_route, context.caller).filter(|_fallback| is_none_live) else {
         return Err(error);
     };
     context.trace.step("last_resort", || format!("no target is live, so {} serves", fallback.name()));
     let (with_canaries, rollouts) = super::rollouts::assign(fallback, None, context);
-    let route =
+    let mut route =
         super::route_over(with_canaries.as_ref().unwrap_or(fallback), ModelRole::LastResort, context)?;
-    Ok(CallRoute { is_last_resort: true, rollouts, ..route })
+    (route.is_last_resort, route.rollouts) = (true, rollouts);
+    Ok(route)
 }
 
 impl CallRoute {

@@ -46,7 +46,7 @@ impl CallRoute {
         Self {
             plan: FailoverPlan::new(Arc::clone(resolved_route), operation, 0).within(residency.clone()),
             steering_context: SteeringContext::within(residency.clone()),
-            bounds: PermittedModels::new(vec![(server, bound)]),
+            bounds: PermittedModels::new(&[(server, bound)]),
             has_choice: false,
             demoted: Vec::new(),
             in_outage: Vec::new(),

@@ -58,12 +58,21 @@ fn applicable(
     })
 }
 
+/// Whether a model of the route or of its fallback is the baseline of a rollout.
+fn has_rollouts(resolved_route: &ResolvedRoute) -> bool {
+    resolved_route.candidates().any(|candidate| !candidate.model.policy.rollouts.is_empty())
+        || resolved_route.last_resort().is_some_and(|fallback| has_rollouts(fallback))
+}
+
 fn has_model(resolved_route: &ResolvedRoute, name: &ModelName) -> bool {
     resolved_route.candidates().any(|candidate| candidate.model.name == *name)
 }
 
 /// A copy of `resolved_route` and its fallback with every canary that some user may get; `None` if there is none.
 pub(crate) fn with_canaries(resolved_route: &ResolvedRoute, models: &RouteTable) -> Option<ResolvedRoute> {
+    if !has_rollouts(resolved_route) {
+        return None;
+    }
     let extended =
         applicable(resolved_route).fold(None, |extended: Option<ResolvedRoute>, (baseline, rollout)| {
             let (route, canary) =
@@ -84,12 +93,12 @@ pub(crate) fn route_fallback(
     resolved_route: &Arc<ResolvedRoute>,
     failed: &CallRoute,
     context: &RoutingContext<'_>,
-) -> Result<CallRoute, RouteError> {
+) -> Result<Box<CallRoute>, RouteError> {
     let (with_canaries, rollouts) = assign(resolved_route, Some(&*failed.resolved_route), context);
-    Ok(CallRoute {
-        rollouts,
-        ..super::route_over(with_canaries.as_ref().unwrap_or(resolved_route), ModelRole::LastResort, context)?
-    })
+    let mut route =
+        super::route_over(with_canaries.as_ref().unwrap_or(resolved_route), ModelRole::LastResort, context)?;
+    route.rollouts = rollouts;
+    Ok(route)
 }
 
 /// Returns the offer with the call's canaries, if it gets any, and its place in each rollout. A rollout is left out if
@@ -99,6 +108,9 @@ pub(super) fn assign(
     failed: Option<&ResolvedRoute>,
     context: &RoutingContext<'_>,
 ) -> (Option<Arc<ResolvedRoute>>, Vec<RolloutCall>) {
+    if !has_rollouts(resolved_route) {
+        return (None, Vec::new());
+    }
     let (snapshot, trace) = (context.caller.snapshot(), context.trace);
     let (mut extended, mut calls) = (None::<ResolvedRoute>, Vec::<RolloutCall>::new());
     for (baseline, rollout) in applicable(resolved_route) {

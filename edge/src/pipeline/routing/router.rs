@@ -52,15 +52,15 @@ impl Router {
     pub(crate) async fn apply_rules(
         &self,
         request: &mut CallRequest,
-        mut call: ParsedCall,
-    ) -> Result<ParsedCall, Rejection> {
+        mut call: Box<ParsedCall>,
+    ) -> Result<Box<ParsedCall>, Rejection> {
         call.measure_audio(&self.node.host, request.caller.snapshot().catalog()).await?;
         // Agents offer web search unasked and work without it, so it is removed where another tool would be refused.
         if !destination::may_use_tool(&request.caller, ProviderTool::Web)
             && call.content().has(ProviderTool::Web)
         {
             let hold = |copy| body::hold_copy(&self.node, &request.caller, copy);
-            call = call.without_tools(&request.arrival.target, ProviderTool::Web, hold)?;
+            *call = call.without_tools(&request.arrival.target, ProviderTool::Web, hold)?;
         }
         let mut call = rules::apply(self, request, call)?;
         let CallRequest { arrival, caller, details } = request;
@@ -75,7 +75,7 @@ impl Router {
         &self,
         CallRequest { arrival, caller, details }: &mut CallRequest,
         call: &mut ParsedCall,
-    ) -> Result<CallRoute, Rejection> {
+    ) -> Result<Box<CallRoute>, Rejection> {
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         let extended = substitutes::extended_route(caller, call)
             .inspect(|resolved_route| call.add_issuers(resolved_route));

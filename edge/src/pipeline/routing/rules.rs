@@ -86,8 +86,8 @@ impl RuleRefusal {
 pub(crate) fn apply(
     router: &Router,
     request @ CallRequest { arrival, caller, details }: &CallRequest,
-    mut call: ParsedCall,
-) -> Result<ParsedCall, Rejection> {
+    mut call: Box<ParsedCall>,
+) -> Result<Box<ParsedCall>, Rejection> {
     let outcome = select(router, arrival, caller, &call, &details.route_trace);
     if let Some((rule, resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref()) {
         call = overrides::apply(router, request, call, rule, resolved_route)?;

@@ -27,7 +27,7 @@ pub(crate) struct SessionUpstream {
 pub(crate) struct SessionRoute {
     pub(crate) caller: Caller,
     pub(crate) model: Arc<ModelCandidate>,
-    pub(crate) route: CallRoute,
+    pub(crate) route: Box<CallRoute>,
 }
 
 impl Router {

@@ -57,10 +57,10 @@ pub(super) fn add<'a>(
 pub(super) fn route_over(
     resolved_route: &Arc<ResolvedRoute>,
     context: &RoutingContext<'_>,
-) -> Result<CallRoute, RouteError> {
+) -> Result<Box<CallRoute>, RouteError> {
     let routed = super::route_over(resolved_route, context.target_role(), context);
     let can_serve = |route: &CallRoute| route.bounds.iter().any(|(model, _)| route.gate.admits(*model, None));
-    if routed.as_ref().is_ok_and(can_serve) {
+    if routed.as_deref().is_ok_and(can_serve) {
         return routed;
     }
     resolved_route

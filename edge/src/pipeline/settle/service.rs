@@ -91,7 +91,10 @@ impl Settlement {
             services: Arc::clone(self),
             hooks,
             details: RequestDetails {
-                requested_model: call.model().parse().ok(),
+                requested_model: details
+                    .requested_model
+                    .filter(|name| name.as_str() == call.model())
+                    .or_else(|| call.model().parse().ok()),
                 stream: call.stream(),
                 bytes_in: call.len() as u64,
                 disabled_features: thresholds::feature_names(call.disabled_features()),

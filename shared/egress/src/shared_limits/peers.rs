@@ -91,6 +91,7 @@ impl SharingNode {
         Self {
             host: host.clone(),
             me,
+            has_leased: false.into(),
             shares_by_default: AtomicBool::new(false),
             state,
             offered: Notify::new(),

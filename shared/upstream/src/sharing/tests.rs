@@ -1,5 +1,7 @@
 //! Runs several nodes over ordered links, with messages delivered in any order between links.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 use wire::limits::LimitKind;
 

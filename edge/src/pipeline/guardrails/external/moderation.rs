@@ -152,11 +152,8 @@ impl GuardCheck<'_> {
         if let Some(restriction) = self.policy.moderation.get() {
             guard.confine(vec![restriction.confinement(caller.snapshot().catalog())]);
         }
-        let arrival = Arrival::new(node, head, CallOrigin::Guardrail(guard))?;
-        run_call(
-            Arrival { attribution: origin.attribution.clone(), ..arrival },
-            RequestBody::Buffered(Some(body)),
-        )
-        .await
+        let mut arrival = Arrival::new(node, head, CallOrigin::Guardrail(guard))?;
+        arrival.attribution = origin.attribution.clone();
+        run_call(arrival, RequestBody::Buffered(Some(body))).await
     }
 }

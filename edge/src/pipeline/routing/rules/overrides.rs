@@ -21,10 +21,10 @@ use crate::rejection::Rejection;
 pub(super) fn apply(
     router: &Router,
     CallRequest { arrival, caller, details }: &CallRequest,
-    call: ParsedCall,
+    call: Box<ParsedCall>,
     rule: &Rule,
     route: &ResolvedRoute,
-) -> Result<ParsedCall, Rejection> {
+) -> Result<Box<ParsedCall>, Rejection> {
     if rule.deny.is_some() || !call.has_parameters() || arrival.target.verb == CallKind::CountTokens {
         return Ok(call);
     }
@@ -52,7 +52,8 @@ pub(super) fn apply(
             variants.push(CallVariant { models, call: overridden(&values, Some(target))? });
         }
     }
-    let mut call = if rule.parameters.is_empty() { call } else { overridden(&rule.parameters, None)? };
+    let mut call =
+        if rule.parameters.is_empty() { call } else { Box::new(overridden(&rule.parameters, None)?) };
     call.set_variants(variants);
     Ok(call)
 }
