@@ -4,6 +4,8 @@
 //! thread. A key, a rate limit, a strict budget, records and metrics are on. Allocations of background tasks are not
 //! counted. A figure is the lower quartile of many repetitions, which leaves out occasional work.
 
+#![expect(clippy::print_stdout, reason = "`--nocapture` shows the figures from which the limits are set")]
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -23,9 +25,11 @@ use super::caller::{TestClient, Transport};
 use super::server::{self, Behaviour, MockServer};
 use super::world::TestEdge;
 
-// Upper limits. A failure prints the measured cost. Lower them when the cost falls.
+// Upper limits. `--nocapture` prints the measured cost. Lower them when the cost falls.
 const SMALL_REQUEST: Cost =
     Cost { allocations: 131, bytes: 62_000, writes: 4, computes: 0, spawns: 0, polls: 2 };
+const SMALL_HTTP2_REQUEST: Cost =
+    Cost { allocations: 150, bytes: 70_000, writes: 4, computes: 0, spawns: 1, polls: 4 };
 const LARGE_REQUEST: Cost =
     Cost { allocations: 140, bytes: 410_000, writes: 4, computes: 0, spawns: 0, polls: 3 };
 const CHUNK: Cost = Cost { allocations: 4, bytes: 1_000, writes: 1, computes: 0, spawns: 0, polls: 1 };
@@ -59,6 +63,7 @@ impl Cost {
     }
 
     fn assert_within(self, limit: Self) {
+        println!("measured {self:?}");
         let is_within = self.allocations <= limit.allocations
             && self.bytes <= limit.bytes
             && (1..=limit.writes).contains(&self.writes)
@@ -76,7 +81,7 @@ fn lower_quartile<T: Copy + Ord>(mut values: Vec<T>) -> T {
 
 /// The tasks that carry requests. The others work by timers or in batches, so their allocations per request depend on the
 /// machine's speed, and are hidden from `allocation_counter`.
-const REQUEST_TASKS: [&str; 4] = ["accept", "connection", "egress-dial", "uplink"];
+const REQUEST_TASKS: [&str; 5] = ["accept", "connection", "http2-stream", "egress-dial", "uplink"];
 
 /// Hides the allocations of all tasks but [`REQUEST_TASKS`]. A hidden task still counts as a spawn.
 #[derive(Debug)]
@@ -176,11 +181,16 @@ impl MeasuredEdge {
     }
 }
 
-fn request_cost(prompt_bytes: usize) -> Cost {
+fn request_cost(prompt_bytes: usize, over: Transport) -> Cost {
     let edge = MeasuredEdge::start(Behaviour::Complete);
-    let (mut sender, mut samples) = (edge.connect(), Vec::new());
+    let (client, mut samples) = (edge.client.clone(), Vec::new());
+    // A handshake needs the edge's thread.
+    let (mut sender, ..) = edge.measure(async move { client.connect(over).await });
     for _ in 0..REPETITIONS {
-        let request = edge.request(prompt_bytes, false);
+        let mut request = edge.request(prompt_bytes, false);
+        if over == Transport::Secure2 {
+            *request.uri_mut() = format!("https://localhost{}", request.uri()).parse().unwrap();
+        }
         let (same_sender, cost, _growth) = edge.measure(async move {
             assert_eq!(sender.exchange(request).await.unwrap().status, 200);
             sender
@@ -194,12 +204,17 @@ fn request_cost(prompt_bytes: usize) -> Cost {
 
 #[test]
 fn a_request_of_1_kb_stays_within_its_recorded_cost() {
-    request_cost(1_000).assert_within(SMALL_REQUEST);
+    request_cost(1_000, Transport::Plain1).assert_within(SMALL_REQUEST);
+}
+
+#[test]
+fn a_request_of_1_kb_over_tls_and_http2_stays_within_its_recorded_cost() {
+    request_cost(1_000, Transport::Secure2).assert_within(SMALL_HTTP2_REQUEST);
 }
 
 #[test]
 fn a_request_of_100_kb_stays_within_its_recorded_cost() {
-    request_cost(100_000).assert_within(LARGE_REQUEST);
+    request_cost(100_000, Transport::Plain1).assert_within(LARGE_REQUEST);
 }
 
 /// Opens a stream on a new connection, and reads its first event. Also returns the growth of the edge's heap.
@@ -242,6 +257,7 @@ fn an_open_stream_stays_within_its_recorded_memory() {
     // Background work also frees memory, so this is the median.
     growths.sort_unstable();
     let bytes = growths[REPETITIONS / 2];
+    println!("measured {bytes} bytes");
     assert!(
         (1..=BYTES_PER_OPEN_STREAM).contains(&bytes),
         "{bytes} bytes; the limit is {BYTES_PER_OPEN_STREAM}"

@@ -27,6 +27,29 @@ fn a_model_is_tried_here_then_at_the_nearest_region_then_through_central() {
 }
 
 #[test]
+fn the_next_model_is_that_of_the_next_attempt_and_the_leading_one_is_first_in_order() {
+    let (offers, links) = (offers(), links());
+    for (name, random) in offers.names().flat_map(|name| (0..8).map(move |random| (name, random))) {
+        let route = offers.find(name.as_str()).unwrap();
+        let first = route.in_order(random).next().unwrap().index;
+        assert!(route.leading_model().is_none_or(|model| model.index == first), "{name}");
+        for unusable in [first, usize::MAX] {
+            let usable = |model: &ModelCandidate| model.index != unusable;
+            let mut plan = FailoverPlan::new(Arc::clone(route), Operation::Chat, random);
+            while let Some(attempt) = plan.next(&links, usable) {
+                assert_eq!(
+                    plan.next_model(&links, &usable).unwrap().index,
+                    attempt.candidate.index,
+                    "{name}"
+                );
+                plan.record_failure(&attempt, FailureCause::Upstream);
+            }
+            assert!(plan.next_model(&links, &usable).is_none(), "{name}");
+        }
+    }
+}
+
+#[test]
 fn an_unreachable_node_is_skipped_for_every_model_and_its_twin_is_asked() {
     let offers = offers();
     let links = links();
