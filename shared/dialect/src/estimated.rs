@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use base::Usage;
 use bytes::Bytes;
-use memchr::memmem::{self, Finder};
+use memchr::memmem::Finder;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -76,12 +76,17 @@ pub fn reports_usage(target: UpstreamApi, events: &[u8]) -> bool {
 /// Whether `events` contain the event that carries a stream's final usage or, in OpenAI's API, follows it.
 #[must_use]
 pub fn has_closing_event(api: ClientApi, events: &[u8]) -> bool {
-    let has = |marker: &str| memmem::find(events, marker.as_bytes()).is_some();
+    static MARKERS: LazyLock<[Finder<'static>; 4]> = LazyLock::new(|| {
+        ["\"message_delta\"", "\"finishReason\"", "\"response.completed\"", "\"response.incomplete\""]
+            .map(Finder::new)
+    });
+    let [anthropic, gemini, completed, incomplete] = &*MARKERS;
+    let has = |marker: &Finder<'_>| marker.find(events).is_some();
     match api {
         ClientApi::Openai => find_done(events).is_some(),
-        ClientApi::Anthropic => has("\"message_delta\""),
-        ClientApi::Gemini => has("\"finishReason\""),
-        ClientApi::Responses => has("\"response.completed\"") || has("\"response.incomplete\""),
+        ClientApi::Anthropic => has(anthropic),
+        ClientApi::Gemini => has(gemini),
+        ClientApi::Responses => has(completed) || has(incomplete),
     }
 }
 

@@ -47,5 +47,5 @@ pub use priced_fields::{DestinationModel, PricedFields};
 pub use overrides::apply_overrides;
 pub use response_repair::ResponseRepair;
 pub use table::support_table;
-pub use target::{UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
+pub use target::{ResponseFindings, UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
 pub use usage::UnknownCounters;

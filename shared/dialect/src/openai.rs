@@ -6,6 +6,7 @@ mod deployment;
 mod embeddings;
 mod error;
 mod features;
+mod fields;
 mod input_size;
 mod models;
 mod output_text;

@@ -18,7 +18,7 @@ use base::Usage;
 
 use crate::canon::{ChatResponse, EmbeddingsResponse};
 use crate::openai::responses::target::events as responses;
-use crate::openai::{BadResponseError, UpstreamError, check_chat, check_embeddings};
+use crate::openai::{BadResponseError, UpstreamError, check_embeddings};
 use crate::{anthropic, gemini, openai};
 pub use meter::UpstreamStreamMeter;
 pub use reader::UpstreamStreamReader;
@@ -36,6 +36,15 @@ pub enum UpstreamApi {
     Gemini,
     /// OpenAI's Responses API.
     Responses,
+}
+
+/// The facts that the check of a response has established, each of which spares another pass. False means unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResponseFindings {
+    /// The response has text.
+    pub has_text: bool,
+    /// The response reports usage, and every counter in it is known or zero.
+    pub knows_counters: bool,
 }
 
 impl UpstreamApi {
@@ -72,8 +81,20 @@ impl UpstreamApi {
     /// # Errors
     /// [`BadResponseError`] if the body is not a valid response.
     pub fn check_response(self, body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
+        self.examine_response(body, &mut ResponseFindings::default())
+    }
+
+    /// As [`Self::check_response`], and sets `findings`.
+    ///
+    /// # Errors
+    /// [`BadResponseError`] if the body is not a valid response.
+    pub fn examine_response(
+        self,
+        body: &[u8],
+        findings: &mut ResponseFindings,
+    ) -> Result<Option<Usage>, BadResponseError> {
         match self {
-            Self::Openai => check_chat(body),
+            Self::Openai => openai::response::examine_chat(body, findings),
             Self::Anthropic | Self::Gemini | Self::Responses => {
                 let mut tracker = ResponseTracker::new(self);
                 tracker.read_body(body)?;

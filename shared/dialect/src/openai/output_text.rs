@@ -1,86 +1,107 @@
 //! Extracts the text that the model generated from stream events.
 
-use std::borrow::Cow;
-
+use json::Cursor;
 use json::framing::sse::data_lines;
-use serde::Deserialize;
 
-/// A streamed completion chunk, reduced to the fields that can hold generated text.
-#[derive(Deserialize)]
-struct Chunk<'a> {
-    #[serde(borrow, default)]
-    choices: Vec<Choice<'a>>,
+use super::fields::for_each_field;
+
+/// The JSON values that hold the text of one choice in a chunk.
+#[derive(Default)]
+struct ChoiceTexts<'a> {
+    /// Set by the legacy completions API, which has no delta.
+    text: Option<&'a [u8]>,
+    has_delta: bool,
+    /// Compatible servers give reasoning under one of two names, or the same under both.
+    reasoning_content: Option<&'a [u8]>,
+    reasoning: Option<&'a [u8]>,
+    content: Option<&'a [u8]>,
+    refusal: Option<&'a [u8]>,
+    tool_calls: Option<&'a [u8]>,
 }
 
-/// An entry of a chunk's `choices`, reduced to its delta or text.
-#[derive(Deserialize)]
-struct Choice<'a> {
-    #[serde(borrow, default)]
-    delta: Option<Delta<'a>>,
-    /// Set by the legacy completions API.
-    #[serde(borrow, default)]
-    text: Option<Cow<'a, str>>,
-}
-
-/// Reasoning has one of two names among compatible servers.
-#[derive(Deserialize)]
-struct Delta<'a> {
-    #[serde(borrow, default)]
-    content: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    reasoning_content: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    reasoning: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    refusal: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    tool_calls: Option<Vec<ToolCall<'a>>>,
-}
-
-/// An entry of a delta's `tool_calls`, reduced to its function.
-#[derive(Deserialize)]
-struct ToolCall<'a> {
-    #[serde(borrow, default)]
-    function: Option<Function<'a>>,
-}
-
-/// The fragments of a tool call's name and arguments in one chunk.
-#[derive(Deserialize)]
-struct Function<'a> {
-    #[serde(borrow, default)]
-    name: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    arguments: Option<Cow<'a, str>>,
-}
-
-/// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. Unparsable
-/// events are skipped.
+/// Passes each generated text in complete `events` to `take`, in order: content, reasoning and tool calls. An event is
+/// read as far as it is valid.
 pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
     for line in data_lines(events) {
-        let Ok(Chunk { choices }) = serde_json::from_slice(line) else { continue };
-        choices
-            .iter()
-            .filter(|choice| choice.delta.is_none())
-            .filter_map(|choice| choice.text.as_deref())
-            .for_each(&mut take);
-        choices
-            .into_iter()
-            .filter_map(|choice| choice.delta)
-            .for_each(|delta| delta.for_each_text(&mut take));
+        read_chunk(line, &mut take);
     }
 }
 
-impl Delta<'_> {
-    fn for_each_text(self, take: &mut impl FnMut(&str)) {
-        // A server that sends reasoning under both names sends it twice.
-        let reasoning = self.reasoning_content.or(self.reasoning);
-        let functions = self.tool_calls.into_iter().flatten().filter_map(|call| call.function);
-        let functions = functions.flat_map(|function| [function.name, function.arguments]);
-        [reasoning, self.content, self.refusal]
-            .into_iter()
-            .chain(functions)
-            .flatten()
-            .for_each(|text| take(&text));
+fn read_chunk(chunk: &[u8], take: &mut dyn FnMut(&str)) -> Option<()> {
+    for_each_field(&mut Cursor::new(chunk), chunk, &mut |cursor, name| match name {
+        b"choices" => cursor.elements(|cursor| {
+            ChoiceTexts::read(cursor, chunk)?.pass(take);
+            Some(())
+        }),
+        _other => cursor.skip_value().map(drop),
+    })
+}
+
+impl<'a> ChoiceTexts<'a> {
+    fn read(cursor: &mut Cursor<'_>, chunk: &'a [u8]) -> Option<Self> {
+        let mut texts = Self::default();
+        for_each_field(cursor, chunk, &mut |cursor, name| {
+            if name == b"delta" {
+                texts.has_delta = cursor.peek()? == b'{';
+                return texts.read_delta(cursor, chunk);
+            }
+            let value = chunk.get(cursor.skip_value()?);
+            if name == b"text" {
+                texts.text = value;
+            }
+            Some(())
+        })?;
+        Some(texts)
+    }
+
+    fn read_delta(&mut self, cursor: &mut Cursor<'_>, chunk: &'a [u8]) -> Option<()> {
+        for_each_field(cursor, chunk, &mut |cursor, name| {
+            let value = chunk.get(cursor.skip_value()?).filter(|value| *value != b"null");
+            match name {
+                b"content" => self.content = value,
+                b"reasoning_content" => self.reasoning_content = value,
+                b"reasoning" => self.reasoning = value,
+                b"refusal" => self.refusal = value,
+                b"tool_calls" => self.tool_calls = value,
+                _other => {}
+            }
+            Some(())
+        })
+    }
+
+    fn pass(&self, take: &mut dyn FnMut(&str)) {
+        let (text, reasoning) =
+            (self.text.filter(|_text| !self.has_delta), self.reasoning_content.or(self.reasoning));
+        pass_strings(&[text, reasoning, self.content, self.refusal], take);
+        if let Some(calls) = self.tool_calls {
+            Cursor::new(calls).elements(|cursor| read_tool_call(cursor, calls, take));
+        }
+    }
+}
+
+/// Passes the fragments of a tool call's name and arguments to `take`.
+fn read_tool_call(cursor: &mut Cursor<'_>, calls: &[u8], take: &mut dyn FnMut(&str)) -> Option<()> {
+    let (mut name, mut arguments) = (None, None);
+    for_each_field(cursor, calls, &mut |cursor, outer| {
+        for_each_field(cursor, calls, &mut |cursor, inner| {
+            let value = calls.get(cursor.skip_value()?);
+            match (outer, inner) {
+                (b"function", b"name") => name = value,
+                (b"function", b"arguments") => arguments = value,
+                _other => {}
+            }
+            Some(())
+        })
+    })?;
+    pass_strings(&[name, arguments], take);
+    Some(())
+}
+
+fn pass_strings(values: &[Option<&[u8]>], take: &mut dyn FnMut(&str)) {
+    for value in values.iter().flatten() {
+        if let Some(text) = str::from_utf8(value).ok().and_then(json::string::decode) {
+            take(&text);
+        }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Validates non-streaming 2xx responses and reads their usage. The bytes themselves pass through unchanged.
 
 use base::{Since, Usage};
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::error::{UpstreamError, upstream_error};
+use super::fields::ResponseFields;
+use crate::ResponseFindings;
 use crate::priced_fields::tier;
-use crate::progress::has_more_than;
 use crate::usage::UsageCounts;
 
 /// A 2xx response holds no valid result.
@@ -20,48 +20,31 @@ pub enum BadResponseError {
     Empty,
 }
 
-/// The top-level fields of a response that validation and metering read, left unparsed.
-#[derive(Deserialize)]
-struct RawResponse<'a> {
-    #[serde(borrow, default)]
-    error: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    object: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    choices: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    data: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    usage: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    service_tier: Option<&'a RawValue>,
-}
-
-/// An entry of a response's `choices`, reduced to its message and finish reason.
-#[derive(Deserialize)]
-struct Choice<'a> {
-    #[serde(borrow, default)]
-    message: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    finish_reason: Option<&'a RawValue>,
-}
-
 /// Validates a chat response and reads its usage.
 ///
 /// # Errors
 /// [`BadResponseError`] if the body is not a valid response. Empty text with a finish reason is valid.
 pub fn check_chat(body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
+    examine_chat(body, &mut ResponseFindings::default())
+}
+
+/// As [`check_chat`], and sets `findings`.
+pub(crate) fn examine_chat(
+    body: &[u8],
+    findings: &mut ResponseFindings,
+) -> Result<Option<Usage>, BadResponseError> {
     let reply = read(body)?;
-    let choices: Vec<Choice<'_>> = match reply.choices {
-        Some(raw) => serde_json::from_str(raw.get()).map_err(|_other_shape| BadResponseError::Malformed)?,
-        None => return Err(BadResponseError::Empty),
-    };
-    let is_valid = |choice: &Choice<'_>| {
-        let ended = choice.finish_reason.is_some_and(|reason| reason.get() != "\"\"");
-        ended || choice.message.is_some_and(has_content)
-    };
-    let usage = reply.usage.and_then(usage).map(|usage| with_service_tier(usage, reply.service_tier));
-    if choices.iter().any(is_valid) { Ok(usage) } else { Err(BadResponseError::Empty) }
+    if reply.choices.is_some() && reply.has_invalid_choices {
+        return Err(BadResponseError::Malformed);
+    }
+    if !reply.has_answer {
+        return Err(BadResponseError::Empty);
+    }
+    findings.has_text = reply.has_text;
+    let counts = UsageCounts::read(reply.usage.unwrap_or_default());
+    let Some(usage) = counts.usage() else { return Ok(None) };
+    findings.knows_counters = !counts.has_unknown;
+    Ok(Some(with_service_tier(usage.to_billable(), reply.service_tier)))
 }
 
 /// Validates an embeddings response and reads its usage.
@@ -71,43 +54,40 @@ pub fn check_chat(body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
 pub fn check_embeddings(body: &[u8]) -> Result<Option<Usage>, BadResponseError> {
     let reply = read(body)?;
     match reply.data {
-        Some(data) if is_empty_list(data) => Err(BadResponseError::Empty),
-        Some(data) if data.get().starts_with('[') => Ok(reply.usage.and_then(usage)),
+        Some(data) if has_no_elements(data) => Err(BadResponseError::Empty),
+        Some(data) if data.starts_with('[') => Ok(reply.usage.and_then(usage)),
         Some(_other_shape) => Err(BadResponseError::Malformed),
         None => Err(BadResponseError::Empty),
     }
 }
 
-fn read(body: &[u8]) -> Result<RawResponse<'_>, BadResponseError> {
-    let object = body.trim_ascii_start().starts_with(b"{");
-    let reply: RawResponse<'_> =
-        serde_json::from_slice(body).ok().filter(|_reply| object).ok_or(BadResponseError::Malformed)?;
-    let is_error = reply.error.is_some() || reply.object.is_some_and(|object| object.get() == "\"error\"");
-    if is_error {
+fn read(body: &[u8]) -> Result<ResponseFields<'_>, BadResponseError> {
+    let reply = ResponseFields::read(body).ok_or(BadResponseError::Malformed)?;
+    if reply.is_error() {
         return Err(BadResponseError::Error(upstream_error(body).unwrap_or_default()));
     }
     Ok(reply)
 }
 
-/// Any field beside the role can hold output.
-fn has_content(message: &RawValue) -> bool {
-    has_more_than(json::tree::parse(message.get().as_bytes()).ok().as_ref(), "role")
-}
-
 /// Whether the value is `[]`, however spaced.
 pub(super) fn is_empty_list(raw: &RawValue) -> bool {
-    let inside = raw.get().strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    has_no_elements(raw.get())
+}
+
+/// The same for the text of a value.
+pub(super) fn has_no_elements(raw: &str) -> bool {
+    let inside = raw.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     inside.is_some_and(|inside| inside.trim_ascii().is_empty())
 }
 
 /// Parses a `usage` object.
-pub(super) fn usage(raw: &RawValue) -> Option<Usage> {
-    UsageCounts::read(raw.get()).usage().map(|usage| usage.to_billable())
+pub(super) fn usage(raw: &str) -> Option<Usage> {
+    UsageCounts::read(raw).usage().map(|usage| usage.to_billable())
 }
 
 /// Returns `usage` with the tier named by the response's `service_tier`.
-pub(super) fn with_service_tier(usage: Usage, service_tier: Option<&RawValue>) -> Usage {
-    let word = service_tier.and_then(|raw| serde_json::from_str::<&str>(raw.get()).ok());
+pub(super) fn with_service_tier(usage: Usage, service_tier: Option<&str>) -> Usage {
+    let word = service_tier.and_then(|raw| raw.strip_prefix('"')?.strip_suffix('"'));
     Usage { service_tier: Since(word.and_then(tier::parse_served_tier)), ..usage }
 }
 
@@ -124,6 +104,19 @@ mod tests {
     fn usage_of(usage: &str) -> Option<Usage> {
         let body = format!(r#"{{"choices":[{{"message":{{"content":"hi"}}}}],"usage":{usage}}}"#);
         check_chat(body.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn the_findings_spare_no_pass_that_would_find_more() {
+        for (content, counter, has_text, knows_counters) in
+            [("\"a\"", "0", true, true), ("\"\"", "{\"b\":7}", false, false), ("null", "\"7\"", false, true)]
+        {
+            let choice = format!(r#"{{"message":{{"content":{content}}},"finish_reason":"stop"}}"#);
+            let body = format!(r#"{{"choices":[{choice}],"usage":{{"prompt_tokens":1,"new":{counter}}}}}"#);
+            let mut findings = ResponseFindings::default();
+            examine_chat(body.as_bytes(), &mut findings).unwrap();
+            assert_eq!(findings, ResponseFindings { has_text, knows_counters }, "{body}");
+        }
     }
 
     /// Case B090 and its valid counterpart.

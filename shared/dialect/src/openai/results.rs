@@ -109,7 +109,7 @@ pub fn response_to_stream(operation: Operation, body: &[u8], with_usage: bool) -
 pub(super) fn usage(raw: &RawValue, tokens_per_s: Option<u32>) -> Option<Usage> {
     let reported: Value = raw.get().parse().ok()?;
     if reported.get("prompt_tokens").is_some() {
-        return response::usage(raw);
+        return response::usage(raw.get());
     }
     let plausible = |count: u64| (count < MAX_PLAUSIBLE_TOKENS).then_some(Tokens(count));
     let reported_cost = base::Since(UsageCounts::read(raw.get()).cost());

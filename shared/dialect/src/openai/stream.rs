@@ -10,14 +10,13 @@ use std::sync::LazyLock;
 use base::Usage;
 use bytes::Bytes;
 use json::framing::sse::{EventAction, SseData, read_event};
+use json::span;
 use memchr::memmem::Finder;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
 
 use super::error::{UpstreamError, upstream_error};
-use super::response::{is_empty_list, usage, with_service_tier};
-use super::scan::span;
+use super::fields::ResponseFields;
+use super::response::{has_no_elements, usage, with_service_tier};
 use crate::usage::UsageCounts;
 
 static USAGE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"usage\""));
@@ -48,28 +47,6 @@ pub struct ChatChunkMeter {
     finished: bool,
     done: bool,
     fault: Option<StreamReadError>,
-}
-
-/// The top-level fields of a chat chunk that metering reads, left unparsed.
-#[derive(Deserialize)]
-struct Chunk<'a> {
-    #[serde(borrow, default)]
-    error: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    object: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    choices: Option<&'a RawValue>,
-    #[serde(borrow, default, deserialize_with = "deserialize_present")]
-    usage: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    service_tier: Option<&'a RawValue>,
-}
-
-/// Deserializes a field as `Some` even if it is null.
-fn deserialize_present<'de: 'a, 'a, D: Deserializer<'de>>(
-    member: D,
-) -> Result<Option<&'a RawValue>, D::Error> {
-    <&RawValue>::deserialize(member).map(Some)
 }
 
 impl ChatChunkMeter {
@@ -163,9 +140,9 @@ impl ChatChunkMeter {
             return self.stop(if error { parse_stream_error(payload) } else { StreamReadError::Malformed });
         }
         if ERROR.find(payload).is_some() || self.usage_matters(payload) {
-            match serde_json::from_slice(payload) {
-                Ok(chunk) => return self.inspect_chunk(&chunk, payload),
-                Err(_not_json) => return self.stop(StreamReadError::Malformed),
+            match ResponseFields::read(payload) {
+                Some(chunk) => return self.inspect_chunk(&chunk, payload),
+                None => return self.stop(StreamReadError::Malformed),
             }
         }
         self.finished = self.finished || finish_reason(payload);
@@ -178,8 +155,8 @@ impl ChatChunkMeter {
         values(&USAGE, payload).any(|value| self.hide_usage || value.starts_with(b"{"))
     }
 
-    fn inspect_chunk(&mut self, chunk: &Chunk<'_>, payload: &[u8]) -> EventAction {
-        if chunk.error.is_some() || chunk.object.is_some_and(|object| object.get() == "\"error\"") {
+    fn inspect_chunk(&mut self, chunk: &ResponseFields<'_>, payload: &[u8]) -> EventAction {
+        if chunk.is_error() {
             self.usage = chunk.usage.and_then(usage).or(self.usage);
             return self.stop(parse_stream_error(payload));
         }
@@ -187,14 +164,14 @@ impl ChatChunkMeter {
         let read = chunk.usage.and_then(usage).or_else(|| self.finished.then(|| nested_usage(payload))?);
         self.usage = read.map(|usage| with_service_tier(usage, chunk.service_tier)).or(self.usage);
         let Some(reported) = chunk.usage else { return EventAction::Keep };
-        let is_null = reported.get() == "null";
+        let is_null = reported == "null";
         match chunk.choices {
             _any if is_null && !self.hide_usage => EventAction::Keep,
             _any if is_null => EventAction::Replace(without_usage(payload, span(payload, reported))),
-            Some(choices) if !is_empty_list(choices) && self.hide_usage => {
+            Some(choices) if !has_no_elements(choices) && self.hide_usage => {
                 EventAction::Replace(without_usage(payload, span(payload, reported)))
             }
-            Some(choices) if !is_empty_list(choices) => EventAction::Keep,
+            Some(choices) if !has_no_elements(choices) => EventAction::Keep,
             // An event of an unknown kind.
             None if read.is_none() => EventAction::Keep,
             _none if self.hide_usage => EventAction::Drop,
@@ -261,10 +238,13 @@ fn finish_reason(payload: &[u8]) -> bool {
 
 /// Returns the bytes after each occurrence of the key that `finder` matches.
 fn values<'a>(finder: &'a Finder<'_>, payload: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-    finder.find_iter(payload).filter_map(|at| {
-        let rest = payload.get(at + finder.needle().len()..)?.trim_ascii_start();
-        Some(rest.strip_prefix(b":")?.trim_ascii_start())
-    })
+    // `find_iter` would copy the finder, which is larger than most chunks.
+    let mut rest = payload;
+    let after_keys = std::iter::from_fn(move || {
+        rest = rest.get(finder.find(rest)? + finder.needle().len()..)?;
+        Some(rest)
+    });
+    after_keys.filter_map(|rest| Some(rest.trim_ascii_start().strip_prefix(b":")?.trim_ascii_start()))
 }
 
 /// Adds the empty `choices` that strict clients expect in a usage chunk.
@@ -276,7 +256,9 @@ fn with_choices(payload: &[u8]) -> Bytes {
 /// A payload as one event; each of its lines is a `data` field.
 fn event(payload: &[u8]) -> Bytes {
     let mut event = Vec::with_capacity(payload.len() + 8);
-    for line in payload.split(|byte| *byte == b'\n') {
+    let mut start = 0;
+    for end in memchr::memchr_iter(b'\n', payload).chain([payload.len()]) {
+        let line = payload.get(std::mem::replace(&mut start, end + 1)..end).unwrap_or_default();
         event.extend_from_slice(b"data: ");
         event.extend_from_slice(line);
         event.push(b'\n');

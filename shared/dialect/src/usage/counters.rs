@@ -40,6 +40,8 @@ pub(crate) struct UsageCounts {
     has_own_key: bool,
     /// The input or the output is not a plausible count.
     is_invalid: bool,
+    /// A number other than zero has a name that is not known here.
+    pub(crate) has_unknown: bool,
 }
 
 impl UsageCounts {
@@ -47,7 +49,9 @@ impl UsageCounts {
     pub(crate) fn read(usage: &str) -> Self {
         let mut counts = Self::default();
         for_each_value(usage, &mut |parent, name, value| {
-            counts.add(parent, name, value);
+            let is_known = counts.add(parent, name, value);
+            counts.has_unknown |=
+                !is_known && value != "0" && value.starts_with(|first: char| first.is_ascii_digit());
         });
         counts
     }
