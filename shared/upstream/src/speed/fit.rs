@@ -52,13 +52,18 @@ impl LatencyFit {
     /// Updates the coefficients. Those that the samples leave open stay near `prior`, which counts as `samples` samples.
     #[expect(clippy::indexing_slicing, reason = "every array has four elements")]
     pub(crate) fn solve(&mut self, prior: Terms, samples: f64) {
-        for term in (0..4 * ROUNDS).map(|step| step % 4) {
-            let (row, size) = (self.products[term], PRIOR_SIZES[term]);
+        // Each equation is scaled once, so that the rounds need no division.
+        let equations: [(Terms, f64); 4] = std::array::from_fn(|term| {
+            let (mut row, size) = (self.products[term], PRIOR_SIZES[term]);
             let pull = samples * weight(size * ASSUMED[term]) * size * size;
-            self.coefficients[term] = 0.0;
-            let unexplained = self.targets[term] - dot(row, self.coefficients);
-            let best = (unexplained + pull * prior[term]) / (row[term] + pull);
-            self.coefficients[term] = best.clamp(0.0, if term == 3 { 1.0 } else { 3_600.0 });
+            let scale = 1.0 / (std::mem::take(&mut row[term]) + pull);
+            (row.map(|product| product * scale), (self.targets[term] + pull * prior[term]) * scale)
+        });
+        for _round in 0..ROUNDS {
+            for (term, (others, target)) in equations.iter().enumerate() {
+                let best = target - dot(*others, self.coefficients);
+                self.coefficients[term] = best.clamp(0.0, if term == 3 { 1.0 } else { 3_600.0 });
+            }
         }
     }
 }
