@@ -278,7 +278,8 @@ impl LocalBody {
             (Outcome::Cut, Some(code)) => Err(code),
             _answered => Ok(self.status),
         };
-        let mut hops = self.hops.clone();
+        let mut hops = Vec::with_capacity(self.hops.len() + 1);
+        hops.extend_from_slice(&self.hops);
         hops.push(self.attempt.hop(&self.shared.options.node, result, self.end_time()));
         let unreported = self
             .events()
@@ -303,9 +304,11 @@ impl LocalBody {
 
 impl Drop for LocalBody {
     fn drop(&mut self) {
-        let (_outcome, error, usage) = self.current_result();
-        let outcome = AttemptOutcome { ended: self.end_time(), status: Some(self.status), error, usage };
-        self.attempt.finish(&self.shared.options.tracer, &outcome);
+        if self.attempt.trace.is_some() {
+            let (_outcome, error, usage) = self.current_result();
+            let outcome = AttemptOutcome { ended: self.end_time(), status: Some(self.status), error, usage };
+            self.attempt.finish(&self.shared.options.tracer, &outcome);
+        }
         if base::mutant!(CancelNotForwarded)
             && let LocalContent::Events(mut events) =
                 mem::replace(&mut self.content, LocalContent::Buffered(None, None))

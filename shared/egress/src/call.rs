@@ -8,6 +8,7 @@ pub mod headers;
 pub(crate) mod mcp;
 pub(crate) mod opaque;
 mod passthrough;
+pub(crate) mod prepared;
 mod receive;
 pub(crate) mod request;
 mod send;
@@ -84,7 +85,6 @@ pub(crate) struct AttemptResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) content: ResponseContent,
-    pub(crate) progress: AttemptProgress,
 }
 
 /// The body of a successful response.
@@ -175,6 +175,7 @@ impl AttemptProgress {
 }
 
 impl ExchangeError {
+    #[cold]
     fn new(verdict: FailureVerdict, message: impl Into<Cow<'static, str>>) -> Self {
         let (message, upstream_message) = (message.into(), Box::default());
         Self {
@@ -191,6 +192,7 @@ impl ExchangeError {
 
     /// Nothing has reached the client yet, so a broken response counts as a closed connection and can be retried
     /// elsewhere.
+    #[cold]
     fn from_fault(fault: UpstreamFault) -> Self {
         let fault = if matches!(fault, UpstreamFault::Cut | UpstreamFault::Aborted) {
             UpstreamFault::Closed
@@ -212,6 +214,7 @@ impl ExchangeError {
     }
 
     /// An error that does not affect the instance's health.
+    #[cold]
     fn without_health_signal(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(
             FailureVerdict { code, health: HealthSignal::Unknown, elsewhere: code.elsewhere() },
@@ -239,6 +242,22 @@ impl ExchangeError {
         }
     }
 
+    #[cold]
+    fn with_progress(self, progress: &AttemptProgress) -> Box<AttemptError> {
+        Box::new(AttemptError {
+            verdict: self.verdict,
+            message: self.message,
+            status: self.status,
+            upstream_message: redact_message(&self.upstream_message),
+            body: self.body.map(|body| *body),
+            wait_ms: self.wait_ms,
+            progress: progress.clone(),
+            reached_upstream: progress.reached_upstream(),
+            usage: self.usage.map(|usage| *usage),
+            stale_connection: self.stale_connection,
+        })
+    }
+
     fn with_usage(self, usage: Option<Usage>) -> Self {
         Self { usage: usage.map(Box::new), ..self }
     }
@@ -261,6 +280,7 @@ impl ExchangeError {
 
     /// Masks any secret of `auth` that the upstream echoed. Also discards an access token that the upstream rejected
     /// with a status other than 401.
+    #[cold]
     fn scrubbed(self, auth: Option<&RequestAuth>) -> Self {
         let Some(auth) = auth else { return self };
         if self.verdict.code == Code::UpstreamAuth {
@@ -278,6 +298,7 @@ impl ExchangeError {
 
     /// The memory budget for responses is exhausted. The call is not retried, because the upstream has already done the
     /// work.
+    #[cold]
     fn out_of_memory(_full: MemoryFullError) -> Self {
         let verdict = FailureVerdict {
             code: Code::Overloaded,
@@ -296,50 +317,17 @@ impl UpstreamAttempt<'_> {
     /// [`AttemptError`] if no valid response started.
     pub(crate) async fn run(
         &self,
-        permit: InstancePermit,
+        permit: Box<InstancePermit>,
         progress: &mut AttemptProgress,
     ) -> Result<AttemptResponse, Box<AttemptError>> {
-        let exchanged = self.exchange(permit, progress).await;
-        let progress = progress.clone();
-        match exchanged {
-            Ok((status, headers, content)) => Ok(AttemptResponse { status, headers, content, progress }),
-            Err(ExchangeError {
-                verdict,
-                message,
-                status,
-                upstream_message,
-                body,
-                wait_ms,
-                usage,
-                stale_connection,
-            }) => {
-                let body = body.map(|body| *body);
-                let (reached_upstream, upstream_message, usage) = (
-                    progress.reached_upstream(),
-                    redact_message(&upstream_message),
-                    usage.map(|usage| *usage),
-                );
-                Err(Box::new(AttemptError {
-                    verdict,
-                    message,
-                    status,
-                    upstream_message,
-                    body,
-                    wait_ms,
-                    progress,
-                    reached_upstream,
-                    usage,
-                    stale_connection,
-                }))
-            }
-        }
+        self.exchange(permit, progress).await.map_err(|error| error.with_progress(progress))
     }
 
     async fn exchange(
         &self,
-        mut permit: InstancePermit,
+        mut permit: Box<InstancePermit>,
         progress: &mut AttemptProgress,
-    ) -> Result<(u16, HeaderMap, ResponseContent), ExchangeError> {
+    ) -> Result<AttemptResponse, ExchangeError> {
         let mut timer = DeadlineTimer::new(self.shared.host.clone());
         let sent = if self.call.mcp().is_some() {
             Box::pin(self.send_mcp(&permit, &mut timer, progress)).await
@@ -365,8 +353,7 @@ impl UpstreamAttempt<'_> {
         let capture = progress.capture.clone();
         capture.iter().for_each(|capture| capture.on_response_head(parts.status.as_u16(), &parts.headers));
         permit.observe_headers(&mut parts.headers);
-        let has_no_secret =
-            |id: &&str| auth.as_ref().is_none_or(|auth| auth.mask_secrets(id.as_bytes()) == id.as_bytes());
+        let has_no_secret = |id: &&str| auth.as_ref().is_none_or(|auth| !auth.is_echoed_in(id.as_bytes()));
         progress.request_id =
             headers::request_id(&parts.headers, self.call.request).filter(has_no_secret).map(str::to_owned);
         let instance = Arc::clone(permit.instance());
@@ -384,7 +371,7 @@ impl UpstreamAttempt<'_> {
         } else if parts.status.is_success() {
             self.read_content(source, &mut parts, progress).await
         } else {
-            Err(self.read_error_response(source, status, &parts.headers).await)
+            Err(Box::pin(self.read_error_response(source, status, &parts.headers)).await)
         };
         let content = content.map_err(|miss| miss.scrubbed(auth.as_ref()))?;
         let mut headers = headers::for_caller(&parts.headers, &instance.spec.profile.response);
@@ -400,7 +387,7 @@ impl UpstreamAttempt<'_> {
         if let Some(auth) = &auth {
             auth.remove_secret_headers(&mut headers);
         }
-        Ok((status, headers, content))
+        Ok(AttemptResponse { status, headers, content })
     }
 
     fn now(&self) -> Mono {

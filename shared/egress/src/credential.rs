@@ -8,13 +8,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::HeaderMap;
 use memchr::memmem;
 use runtime::Host;
 use signing::{hmac, sigv4};
 use wire::catalog::{Auth, CloudIdentity, Dialect};
 
-use crate::call::api;
+use crate::call::{api, headers};
 use crate::{Origin, UpstreamTls};
 pub(crate) use token::AccessTokenError;
 
@@ -74,6 +74,14 @@ impl Credential {
         )
     }
 
+    /// Resolves a valid credential whose scheme needs no access token.
+    pub(crate) fn without_token(&self) -> Option<RequestAuth> {
+        let CredentialInner { auth, secret, .. } = &*self.0;
+        let needs_token = matches!(auth, Auth::Oauth2(_) | Auth::Jwt(_) | Auth::Identity(_));
+        (!needs_token && signing::check(auth, secret).is_ok())
+            .then(|| RequestAuth { credential: self.clone(), token: None })
+    }
+
     /// Resolves the credential for a request to `origin`. Waits only if the scheme needs an access token and no valid
     /// one is cached.
     pub(crate) async fn authenticate(
@@ -118,6 +126,20 @@ impl RequestAuth {
         Some(format!("{}={}", signing::percent_encode(name), signing::percent_encode(secret)))
     }
 
+    /// The name and the value of the header, for a scheme that sends its secret or token in one.
+    pub(crate) fn header(&self, dialect: Dialect) -> Option<(&str, String)> {
+        let (name, prefix) = match &self.credential.0.auth {
+            Auth::Query { .. }
+            | Auth::Hmac(_)
+            | Auth::Sigv4(_)
+            | Auth::Identity(base::Only(CloudIdentity::Aws(_))) => return None,
+            Auth::Dialect => api::key_header(dialect),
+            Auth::Bearer | Auth::Oauth2(_) | Auth::Jwt(_) | Auth::Identity(_) => api::BEARER,
+            Auth::Header { name, prefix } => (name.as_str(), prefix.as_str()),
+        };
+        Some((name, [prefix, self.shown()].concat()))
+    }
+
     /// Adds the authentication headers. Returns `None` if one cannot be built.
     pub(crate) fn sign(
         &self,
@@ -127,24 +149,15 @@ impl RequestAuth {
         headers: &mut HeaderMap,
     ) -> Option<()> {
         let CredentialInner { auth, secret, .. } = &*self.credential.0;
-        let one = |(name, prefix)| vec![(name, [prefix, self.token.as_deref().unwrap_or(secret)].concat())];
         let added = match auth {
-            Auth::Dialect => one(api::key_header(dialect)),
             Auth::Identity(base::Only(CloudIdentity::Aws(scheme))) => {
                 sigv4::sign(scheme, self.token.as_deref()?, request).ok()?
             }
-            Auth::Bearer | Auth::Oauth2(_) | Auth::Jwt(_) | Auth::Identity(_) => one(api::BEARER),
-            Auth::Header { name, prefix } => one((name, prefix)),
-            Auth::Query { .. } => Vec::new(),
             Auth::Hmac(scheme) => hmac::sign(scheme, secret, request, host.random_u128()).ok()?,
             Auth::Sigv4(scheme) => sigv4::sign(scheme, secret, request).ok()?,
+            _unsigned => self.header(dialect).into_iter().collect(),
         };
-        for (name, value) in added {
-            let mut value = HeaderValue::try_from(value).ok()?;
-            value.set_sensitive(true);
-            headers.insert(name.parse::<HeaderName>().ok()?, value);
-        }
-        Some(())
+        added.into_iter().try_for_each(|(name, value)| headers::set_secret(headers, name, value))
     }
 
     /// Discards the access token after the upstream rejected it. Returns whether a retry with a new token may succeed.
@@ -165,20 +178,39 @@ impl RequestAuth {
 
     /// Removes response headers that echo a secret.
     pub(crate) fn remove_secret_headers(&self, headers: &mut HeaderMap) {
-        for secret in self.secrets() {
-            let finder = memmem::Finder::new(&secret);
-            let leaking = headers.iter().filter(|(_name, value)| finder.find(value.as_bytes()).is_some());
-            for name in leaking.map(|(name, _value)| name.clone()).collect::<Vec<_>>() {
-                headers.remove(name);
-            }
+        let leaking = headers.iter().filter(|(_name, value)| self.is_echoed_in(value.as_bytes()));
+        for name in leaking.map(|(name, _value)| name.clone()).collect::<Vec<_>>() {
+            headers.remove(name);
         }
+    }
+
+    /// Whether a header's value has a secret in any form.
+    pub(crate) fn is_echoed_in(&self, value: &[u8]) -> bool {
+        // No form is shorter than its secret or changes letters and digits, so the forms rarely need to be built.
+        let may_have = |secret: &str| {
+            secret.len() <= value.len()
+                && secret
+                    .split(|letter: char| !letter.is_ascii_alphanumeric())
+                    .all(|run| memmem::find(value, run.as_bytes()).is_some())
+        };
+        self.raw_secrets().any(may_have)
+            && self.secrets().any(|secret| memmem::find(value, secret.as_bytes()).is_some())
+    }
+
+    /// The text that the upstream gets, or that signs its requests.
+    fn shown(&self) -> &str {
+        self.token.as_deref().unwrap_or(&self.credential.0.secret)
+    }
+
+    fn raw_secrets(&self) -> impl Iterator<Item = &str> {
+        let shown = self.shown();
+        let parts = shown.split(':').filter(move |part| part.len() < shown.len()).chain([shown]);
+        parts.filter(|part| part.len() >= MIN_SECRET_LEN)
     }
 
     /// Yields each secret in raw, URL-encoded and JSON-escaped form.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = String> {
-        let shown = self.token.as_deref().unwrap_or(&self.credential.0.secret);
-        let parts = shown.split(':').filter(move |part| *part != shown).chain([shown]);
-        parts.filter(|part| part.len() >= MIN_SECRET_LEN).flat_map(|part| {
+        self.raw_secrets().flat_map(|part| {
             let escapes = JSON_ESCAPES.into_iter().filter(move |(plain, _forms)| part.contains(*plain));
             let escaped = escapes.flat_map(move |(plain, forms)| forms.map(|form| part.replace(plain, form)));
             let encoded = Some(signing::percent_encode(part)).filter(|encoded| encoded != part);

@@ -387,9 +387,8 @@ pub struct InstanceStatus {
 
 /// A slot for a call, or the reason why there is none.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the large variant is the common one, on the hot path")]
 pub(crate) enum SlotResult {
-    Acquired(InstancePermit),
+    Acquired(Box<InstancePermit>),
     /// Every instance is at capacity.
     Full {
         /// When a rate limit admits the call. `None` if another call must end first.
@@ -413,23 +412,16 @@ pub(crate) enum SlotResult {
 impl EgressState {
     /// Acquires a slot on an instance that is not in `tried`. A new call takes no slot that a queued call can use.
     pub(crate) fn acquire(self: &Arc<Self>, call: &CallHead, tried: &TriedTargets, now: Mono) -> SlotResult {
-        match self.queue(&call.model) {
-            Some(queue) if !queue.is_empty() && call.takes_slot() && !self.may_overtake(call, &queue) => {
-                SlotResult::Full { until: None }
+        let groups = self.groups.load();
+        let Some(group) = groups.get(&call.model) else { return SlotResult::None };
+        if !group.queue.is_empty() && call.takes_slot() {
+            if !group.slots_differ {
+                return SlotResult::Full { until: None };
             }
-            Some(_queue) => self.acquire_now(SlotRequest::new(call, tried), now),
-            None => SlotResult::None,
+            // A slot may suit this call and none of the queued ones, which get their turn first.
+            self.dispatch_queue(&group.queue);
         }
-    }
-
-    /// Whether a new call may take a slot although others are queued, because slots differ in the calls that they admit.
-    /// The queued calls get their turn first.
-    fn may_overtake(self: &Arc<Self>, call: &CallHead, queue: &Arc<SlotQueue>) -> bool {
-        let slots_differ = self.groups.load().get(&call.model).is_some_and(|group| group.slots_differ);
-        if slots_differ {
-            self.dispatch_queue(queue);
-        }
-        slots_differ
+        self.acquire_now(SlotRequest::new(call, tried), now)
     }
 
     /// When the configured rates admit the call, if they now keep it from every instance.

@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
+use runtime::BoxFuture;
 use telemetry::trace::TraceContext;
 use upstream::{KeyBlock, KeyBlockReason};
 use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop, ServeAt};
@@ -34,6 +35,8 @@ struct AttemptHistory<'a> {
     /// The shortest retry delay that any upstream requested.
     wait_ms: Option<u32>,
     reached: bool,
+    /// Whether an instance whose connection was stale may be tried again.
+    may_redial: bool,
     last: Option<Box<AttemptError>>,
     /// Receives the call's progress if it is cancelled before its result is known.
     progress: Option<&'a mut CallProgress>,
@@ -46,91 +49,72 @@ impl Egress {
     ///
     /// # Errors
     /// [`CallError`] if no response started.
-    pub fn serve(
-        &self,
+    pub fn serve<'a>(
+        &'a self,
         call: CallHead,
         body: Payload,
-        progress: Option<&mut CallProgress>,
-    ) -> impl Future<Output = CallResult> {
+        progress: Option<&'a mut CallProgress>,
+    ) -> BoxFuture<'a, CallResult> {
         self.serve_request(call, body, progress, false)
     }
 
     /// As [`Self::serve`]. A request that `is_merged` has the inputs of several calls, so no capture may record it.
-    pub(crate) async fn serve_request(
-        &self,
+    pub(crate) fn serve_request<'a>(
+        &'a self,
         call: CallHead,
         body: Payload,
-        progress: Option<&mut CallProgress>,
+        progress: Option<&'a mut CallProgress>,
         is_merged: bool,
-    ) -> CallResult {
+    ) -> BoxFuture<'a, CallResult> {
         if let Some(terms) = call.batch.0
             && !self.shared.options.captures.wants(&call, &self.shared.host)
         {
-            return self.serve_batched((call, terms), body, progress).await;
+            return self.serve_batched((call, terms), body, progress);
         }
-        let shared = &self.shared;
-        let timeouts = AttemptTimeouts::new(&call, shared.host.now());
-        let mut attempt =
-            UpstreamAttempt { shared, call: &call, body: &body, timeouts, is_retry: call.attempt > 1 };
-        // A provider may bill the request, so its retry is left to the edge, which holds credit for it.
-        let mut may_redial = call.serve_at == ServeAt::Replicas;
-        let mut history = AttemptHistory::new(shared, &call, progress);
-        while history.tried.instances.len() < shared.options.attempts {
-            let now = shared.host.now();
-            // A deadline of the client's own must end an attempt, or the model would seem to have no server.
-            if now >= timeouts.deadline && !(call.shortened.total && history.last.is_none()) {
-                break;
-            }
-            let slot = shared.obtain_slot(&call, &history.tried, now, timeouts.deadline).await;
-            let now = shared.host.now();
-            let permit = match slot {
-                SlotResult::Acquired(permit) => permit,
-                unavailable => return Err(history.into_error(&unavailable)),
-            };
-            let (instance, attempt_progress) =
-                (Arc::clone(permit.instance()), history.begin(&call, &permit, now));
-            if !is_merged {
-                attempt_progress.capture = ExchangeRecorder::begin(shared, &call, &instance.spec, now);
-            }
-            let error = match attempt.run(permit, attempt_progress).await {
-                Ok(response) => return Ok(self.reply(response, history.into_attempts())),
-                Err(error) => error,
-            };
-            if error.verdict.code == Code::UpstreamUnreachable
-                && !error.reached_upstream
-                && !error.stale_connection
-            {
-                instance.note_connect_error(&error.upstream_message, shared.host.now());
-            }
-            // The edge must pay for a provider's billed attempt, and hold credit again, before the next.
-            let is_billed = call.serve_at == ServeAt::Provider
-                && error.usage.is_some_and(|usage| usage != Usage::default());
-            let can_retry = error.verdict.elsewhere == Elsewhere::Yes
-                && !body.is_consumed()
-                && !is_billed
-                && (call.is_repeatable() || !error.reached_upstream);
-            if !(error.stale_connection && mem::take(&mut may_redial)) {
-                history.exclude_target(instance, &error);
-            }
-            attempt.is_retry = true;
-            history.record_failure(error);
-            let is_spent = call.retries.is_some_and(|retries| history.hops.len() > usize::from(retries));
-            if !can_retry || is_spent || call.purpose.0 == CallPurpose::Shadow {
-                break;
-            }
-        }
-        Err(history.into_error(&SlotResult::None))
+        Box::pin(async move { self.try_instances(&call, &body, progress, is_merged).await })
     }
 
-    fn reply(
+    async fn try_instances(
         &self,
-        response: AttemptResponse,
-        (hops, notes): (Vec<Hop>, Vec<AttemptNote>),
-    ) -> UpstreamResponse {
-        let AttemptResponse { status, headers, content, progress: attempt_progress } = response;
-        let provider_key = attempt_progress.key.clone();
-        let body = UpstreamBody::local(&self.shared, status, content, attempt_progress, hops);
-        UpstreamResponse { status, headers, body, provider_key, notes }
+        call: &CallHead,
+        body: &Payload,
+        progress: Option<&mut CallProgress>,
+        is_merged: bool,
+    ) -> CallResult {
+        let (shared, mut now) = (&self.shared, self.shared.host.now());
+        let timeouts = AttemptTimeouts::new(call, now);
+        let mut attempt = UpstreamAttempt { shared, call, body, timeouts, is_retry: call.attempt > 1 };
+        let mut history = AttemptHistory::new(shared, call, progress);
+        while history.tried.instances.len() < shared.options.attempts {
+            let deadline = attempt.timeouts.deadline;
+            // A deadline of the client's own must end an attempt, or the model would seem to have no server.
+            if now >= deadline && !(call.shortened.total && history.last.is_none()) {
+                break;
+            }
+            let slot = shared.obtain_slot(call, &history.tried, now, deadline).await;
+            let SlotResult::Acquired(permit) = slot else { return Err(history.into_error(&slot)) };
+            now = shared.host.now();
+            let (instance, attempt_progress) =
+                (Arc::clone(permit.instance()), history.begin(call, &permit, now));
+            if !is_merged {
+                attempt_progress.capture = ExchangeRecorder::begin(shared, call, &instance.spec, now);
+            }
+            let error = match attempt.run(permit, attempt_progress).await {
+                Ok(AttemptResponse { status, headers, content }) => {
+                    let Some(succeeded) = history.disarm() else { break };
+                    let (provider_key, notes) = (succeeded.key.clone(), mem::take(&mut history.notes));
+                    let body =
+                        UpstreamBody::local(shared, status, content, succeeded, mem::take(&mut history.hops));
+                    return Ok(UpstreamResponse { status, headers, body, provider_key, notes });
+                }
+                Err(error) => error,
+            };
+            if !history.on_failure(instance, error) || body.is_consumed() {
+                break;
+            }
+            (attempt.is_retry, now) = (true, shared.host.now());
+        }
+        Err(history.into_error(&SlotResult::None))
     }
 }
 
@@ -146,6 +130,8 @@ impl<'a> AttemptHistory<'a> {
             notes: Vec::new(),
             wait_ms: None,
             reached: false,
+            // A provider may bill the request, so its retry is left to the edge, which holds credit for it.
+            may_redial: call.serve_at == ServeAt::Replicas,
             last: None,
             progress,
         }
@@ -155,6 +141,30 @@ impl<'a> AttemptHistory<'a> {
         let (number, upstream) = (self.hops.len() + 1, &permit.instance().spec);
         let trace = self.trace.map(|parent| AttemptTrace::begin(parent, number, call, upstream, now));
         self.current.insert(AttemptProgress::begin(permit, now, trace))
+    }
+
+    /// Records a failed attempt, and returns whether another may follow.
+    #[cold]
+    fn on_failure(&mut self, instance: Arc<UpstreamInstance>, error: Box<AttemptError>) -> bool {
+        let call = self.call;
+        if error.verdict.code == Code::UpstreamUnreachable
+            && !error.reached_upstream
+            && !error.stale_connection
+        {
+            instance.note_connect_error(&error.upstream_message, self.shared.host.now());
+        }
+        // The edge must pay for a provider's billed attempt, and hold credit again, before the next.
+        let is_billed =
+            call.serve_at == ServeAt::Provider && error.usage.is_some_and(|usage| usage != Usage::default());
+        let can_retry = error.verdict.elsewhere == Elsewhere::Yes
+            && !is_billed
+            && (call.is_repeatable() || !error.reached_upstream);
+        if !(error.stale_connection && mem::take(&mut self.may_redial)) {
+            self.exclude_target(instance, &error);
+        }
+        self.record_failure(error);
+        let is_spent = call.retries.is_some_and(|retries| self.hops.len() > usize::from(retries));
+        can_retry && !is_spent && call.purpose.0 != CallPurpose::Shadow
     }
 
     /// Excludes the key from retries if the failure was specific to it, and otherwise the instance.
@@ -211,21 +221,16 @@ impl<'a> AttemptHistory<'a> {
         self.hops.push(attempt_progress.hop(&options.node, Err(code), now));
     }
 
-    /// From here on, the call's result reports its progress.
-    fn disarm(&mut self) {
-        self.current = None;
+    /// Takes the attempt in progress. From here on, the call's result reports its progress.
+    fn disarm(&mut self) -> Option<AttemptProgress> {
         if let Some(progress) = self.progress.take() {
             *progress = CallProgress::Unknown;
         }
-    }
-
-    /// Returns the failed attempts. The response body reports the successful one.
-    fn into_attempts(mut self) -> (Vec<Hop>, Vec<AttemptNote>) {
-        self.disarm();
-        (mem::take(&mut self.hops), mem::take(&mut self.notes))
+        self.current.take()
     }
 
     /// Builds the call's error from the last attempt, or from the lack of a slot.
+    #[cold]
     fn into_error(mut self, slot: &SlotResult) -> Box<CallError> {
         self.disarm();
         let now = self.shared.host.now();

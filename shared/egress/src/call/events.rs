@@ -26,7 +26,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct UpstreamEvents {
     /// `None` once the stream has ended.
-    source: Option<BodySource>,
+    source: Option<Box<BodySource>>,
     /// Set if the upstream's API needs an adapter.
     transcoder: Option<Box<StreamTranscoder>>,
     splitter: SseSplitter,
@@ -40,14 +40,15 @@ pub(crate) struct UpstreamEvents {
 
 impl UpstreamEvents {
     pub(crate) fn new(
-        source: BodySource,
+        mut source: Box<BodySource>,
         transcoder: Option<Box<StreamTranscoder>>,
         meter: UpstreamStreamMeter,
         max_event: usize,
     ) -> Self {
+        source.report_content();
         let seeks_output = source.permit.watches_output();
         Self {
-            source: Some(source.with_reported_content()),
+            source: Some(source),
             splitter: SseSplitter::new(max_event),
             transcoder,
             meter,
@@ -69,7 +70,8 @@ impl UpstreamEvents {
             }
             if self.inspector.is_committed() {
                 if let Some(source) = &mut self.source {
-                    source.permit.record_response(source.now());
+                    let now = source.now();
+                    source.permit.record_response(now);
                 }
                 return Poll::Ready(Ok(()));
             }
@@ -185,7 +187,7 @@ impl UpstreamEvents {
     fn process(&mut self, read: &Bytes) {
         let Self { source, splitter, meter, inspector, pending, .. } = self;
         let (was_done, was_committed) = (meter.done(), inspector.is_committed());
-        let seeks_content = !was_committed || source.as_ref().is_some_and(BodySource::awaits_content);
+        let seeks_content = !was_committed || source.as_deref().is_some_and(BodySource::awaits_content);
         inspector.seeks_content = seeks_content;
         // A slice that is held back would keep its whole read buffer alive.
         let keep = |events: Bytes| if was_committed { events } else { Bytes::copy_from_slice(&events) };

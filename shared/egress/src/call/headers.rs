@@ -2,7 +2,8 @@
 //! (case B112) or names the operator's account.
 
 use base::RequestId;
-use http::header::{CONNECTION, HeaderMap};
+use bytes::Bytes;
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HeaderMap, USER_AGENT};
 use http::{HeaderName, HeaderValue};
 use wire::catalog::response::ResponseRules;
 
@@ -43,20 +44,20 @@ const TO_CALLER: [&str; 11] = [
 ];
 
 /// Headers in which upstreams return their id of a request, by preference.
-static REQUEST_IDS: [HeaderName; 6] = [
-    HeaderName::from_static("request-id"),
-    X_REQUEST_ID,
-    HeaderName::from_static("x-amzn-requestid"),
-    HeaderName::from_static("apim-request-id"),
-    HeaderName::from_static("mistral-correlation-id"),
-    HeaderName::from_static("x-ds-trace-id"),
+const REQUEST_IDS: [&str; 6] = [
+    "request-id",
+    "x-request-id",
+    "x-amzn-requestid",
+    "apim-request-id",
+    "mistral-correlation-id",
+    "x-ds-trace-id",
 ];
 
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const X_CLIENT_REQUEST_ID: HeaderName = HeaderName::from_static("x-client-request-id");
 
-/// The usual number of headers of a request to an upstream, and of a response with the edge's own headers.
-pub(crate) const USUAL_HEADERS: usize = 12;
+/// The room for the headers of a response, with the edge's own.
+pub(crate) const USUAL_HEADERS: usize = 24;
 
 /// Maximum length in bytes of an upstream's request id.
 const MAX_REQUEST_ID: usize = 128;
@@ -65,6 +66,17 @@ const MAX_REQUEST_ID: usize = 128;
 #[must_use]
 pub fn passes_to_upstream(name: &str) -> bool {
     TO_UPSTREAM.contains(&name) || name.starts_with(SDK_METADATA_PREFIX)
+}
+
+/// The name of a client header that is forwarded. Those that every client sends are not parsed.
+pub(crate) fn upstream_name(name: &str) -> Option<HeaderName> {
+    match name {
+        "accept" => Some(ACCEPT),
+        "content-type" => Some(CONTENT_TYPE),
+        "user-agent" => Some(USER_AGENT),
+        other if passes_to_upstream(other) => other.parse().ok(),
+        _withheld => None,
+    }
 }
 
 /// Returns the client headers that are forwarded to upstreams, in wire format.
@@ -78,23 +90,41 @@ pub fn for_upstream(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
 pub(crate) fn add_request_id(request: RequestId, headers: &mut HeaderMap) {
     // Probes have no id.
     if request != RequestId::default()
-        && let Ok(id) = HeaderValue::try_from(request.to_string())
+        && let Ok(id) = HeaderValue::from_bytes(&request.to_ascii())
     {
         headers.entry(X_REQUEST_ID).or_insert_with(|| id.clone());
         headers.insert(X_CLIENT_REQUEST_ID, id);
     }
 }
 
+/// Sets a header that has a credential; `None` if it is invalid.
+pub(crate) fn set_secret(headers: &mut HeaderMap, name: &str, value: String) -> Option<()> {
+    let mut value = HeaderValue::from_maybe_shared(Bytes::from(value)).ok()?;
+    value.set_sensitive(true);
+    headers.insert(name.parse::<HeaderName>().ok()?, value);
+    Some(())
+}
+
 /// Returns the upstream's own id of the request, which is not an echo of `ours`.
 pub(crate) fn request_id(headers: &HeaderMap, ours: RequestId) -> Option<&str> {
-    let mut ids = REQUEST_IDS.iter().filter_map(|name| headers.get(name)?.to_str().ok());
-    ids.find(|id| (1..=MAX_REQUEST_ID).contains(&id.len()) && id.parse().ok() != Some(ours))
+    let ids = headers.iter().filter_map(|(name, value)| {
+        let name = name.as_str();
+        let (rank, id) = (REQUEST_IDS.iter().position(|known| *known == name)?, value.to_str().ok()?);
+        ((1..=MAX_REQUEST_ID).contains(&id.len()) && id.parse().ok() != Some(ours)).then_some((rank, id))
+    });
+    ids.min_by_key(|(rank, _id)| *rank).map(|(_rank, id)| id)
+}
+
+/// The text of a header that is usually absent. Comparing a response's few names costs less than hashing `name`.
+pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(headers.keys().find(|known| known.as_str() == name)?)?.to_str().ok()
 }
 
 /// Returns the response headers that the client may see.
 pub(crate) fn for_caller(headers: &HeaderMap, rules: &ResponseRules) -> HeaderMap {
+    let connection = headers.get_all(CONNECTION);
     let is_hop_by_hop = |name: &str| {
-        let lists = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+        let lists = connection.iter().filter_map(|value| value.to_str().ok());
         lists.flat_map(|list| list.split(',')).any(|listed| listed.trim().eq_ignore_ascii_case(name))
     };
     let passes =

@@ -19,7 +19,7 @@ use wire::catalog::{Dialect, Operation, RequestOverrides};
 use super::opaque::{BodyReadError, BodyReader, OpaqueStream};
 use super::receive::{EVENT_STREAM, media_type, starts_with};
 use super::source::{BodySource, DeadlineTimer, RawBody};
-use super::{AttemptProgress, ExchangeError, ResponseContent, UpstreamAttempt};
+use super::{AttemptProgress, AttemptResponse, ExchangeError, ResponseContent, UpstreamAttempt};
 use crate::credential::{AccessTokenError, RequestAuth};
 use crate::pool::instance::InstancePermit;
 use crate::{Credential, Upstream};
@@ -181,11 +181,11 @@ impl UpstreamAttempt<'_> {
     /// Starts an event stream, or reads any other body whole.
     pub(super) async fn read_mcp(
         &self,
-        source: BodySource,
+        source: Box<BodySource>,
         mut head: Parts,
         auth: Option<RequestAuth>,
         progress: &mut AttemptProgress,
-    ) -> Result<(u16, HeaderMap, ResponseContent), ExchangeError> {
+    ) -> Result<AttemptResponse, ExchangeError> {
         if head.headers.get(CONTENT_ENCODING).is_some_and(|value| value != "identity") {
             return Err(ExchangeError::from_fault(UpstreamFault::Malformed));
         }
@@ -208,7 +208,7 @@ impl UpstreamAttempt<'_> {
             [CONTENT_TYPE, SESSION_ID].map(|name| head.headers.remove(&name).map(|value| (name, value)));
         head.headers.clear();
         head.headers.extend(kept.into_iter().flatten());
-        Ok((status, head.headers, content))
+        Ok(AttemptResponse { status, headers: head.headers, content })
     }
 }
 

@@ -17,7 +17,7 @@ use crate::transport::websocket::Uplink;
 /// Reads a response body, and transcodes it if the upstream's API needs an adapter.
 #[derive(Debug)]
 pub(crate) struct BodyReader {
-    pub(crate) source: BodySource,
+    pub(crate) source: Box<BodySource>,
     pub(crate) transcoder: Option<Box<StreamTranscoder>>,
     ended: bool,
 }
@@ -42,7 +42,7 @@ pub(crate) struct OpaqueStream {
 }
 
 impl BodyReader {
-    pub(crate) const fn new(source: BodySource, transcoder: Option<Box<StreamTranscoder>>) -> Self {
+    pub(crate) const fn new(source: Box<BodySource>, transcoder: Option<Box<StreamTranscoder>>) -> Self {
         Self { source, transcoder, ended: false }
     }
 
@@ -81,7 +81,8 @@ impl OpaqueStream {
         usage: Option<Usage>,
         uplink: Option<Uplink>,
     ) -> Self {
-        reader.source.permit.record_response(reader.source.now());
+        let now = reader.source.now();
+        reader.source.permit.record_response(now);
         Self { first, reader: Some(reader), ended: None, usage, uplink, masker: None }
     }
 

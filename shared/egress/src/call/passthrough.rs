@@ -30,7 +30,7 @@ impl UpstreamAttempt<'_> {
     /// Streams a successful response, whatever its size. Any other is read whole, since it may quote the credential.
     pub(super) async fn read_passthrough(
         &self,
-        source: BodySource,
+        source: Box<BodySource>,
         head: &Parts,
         auth: Option<&RequestAuth>,
         progress: &mut AttemptProgress,

@@ -12,7 +12,9 @@ use dialect::framing::msgpack;
 use dialect::kserve::{InferDirection, grpc, rest};
 use dialect::openai::chat::OpenaiResponseDefaults;
 use dialect::openai::{BadResponseError, results};
-use dialect::{ApiAdapter, ClientApi, StreamTranscoder, UpstreamApi, UpstreamStreamMeter, vectors};
+use dialect::{
+    ApiAdapter, ClientApi, ResponseFindings, StreamTranscoder, UpstreamApi, UpstreamStreamMeter, vectors,
+};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
 use upstream::{HealthSignal, UpstreamFault, retry_after};
@@ -37,7 +39,7 @@ impl UpstreamAttempt<'_> {
     /// Reads a response with a success status and sets the content type that the client will see.
     pub(super) async fn read_content(
         &self,
-        mut source: BodySource,
+        mut source: Box<BodySource>,
         head: &mut Parts,
         progress: &mut AttemptProgress,
     ) -> Result<ResponseContent, ExchangeError> {
@@ -61,7 +63,8 @@ impl UpstreamAttempt<'_> {
                 head.extensions.remove(),
             ))),
             Operation::Infer if kind == grpc::FRAMED_MEDIA_TYPE => {
-                self.start_opaque(BodyReader::new(source, None), Some(Usage::default()), progress).await?
+                let reader = BodyReader::new(source, None);
+                Box::pin(self.start_opaque(reader, Some(Usage::default()), progress)).await?
             }
             Operation::Speech if !stream && is_streamed(results::may_be_audio(kind)) => {
                 self.start_opaque(BodyReader::new(source, transcoder), None, progress).await?
@@ -111,7 +114,7 @@ impl UpstreamAttempt<'_> {
 
     async fn start_events(
         &self,
-        source: BodySource,
+        source: Box<BodySource>,
         transcoder: Option<Box<StreamTranscoder>>,
         progress: &mut AttemptProgress,
     ) -> Result<ResponseContent, ExchangeError> {
@@ -166,21 +169,24 @@ impl UpstreamAttempt<'_> {
         let read = self.read_all(&mut reader, self.shared.options.max_reply).await;
         let BodyReader { mut source, transcoder, .. } = reader;
         progress.first_byte = source.first_byte();
-        let instance = source.permit.instance();
-        let adapter = instance.spec.adapter_for(self.call).filter(|_adapter| transcoder.is_none());
+        let mut findings = ResponseFindings::default();
         let checked = read.and_then(|raw| {
-            // The operator's mapping decides which counters matter.
-            if !matches!(adapter, Some(ApiAdapter::Mapped(_))) {
-                progress.unknown_counters.read(&raw);
-            }
+            let instance = source.permit.instance();
+            let adapter = instance.spec.adapter_for(self.call).filter(|_adapter| transcoder.is_none());
             let body = if transcoder.is_some() {
                 Ok(raw.clone())
             } else {
                 self.adapt_and_validate(instance, raw.clone())
             };
-            body.and_then(|body| self.check_body(&instance.spec, headers, body))
-                .map_err(|failure| failure.with_usage(self.usage_of_failure(adapter, &raw)))
-                .and_then(|(body, usage)| Ok((self.check_vectors(body, usage)?, usage)))
+            let (body, usage) = body
+                .and_then(|body| self.check_body(&instance.spec, headers, body, &mut findings))
+                .map_err(|failure| failure.with_usage(self.usage_of_failure(adapter, &raw)))?;
+            let are_known = findings.knows_counters && body.as_ptr() == raw.as_ptr();
+            // The operator's mapping decides which counters matter.
+            if !are_known && !matches!(adapter, Some(ApiAdapter::Mapped(_))) {
+                progress.unknown_counters.read(&raw);
+            }
+            Ok((self.check_vectors(body, usage)?, usage))
         });
         let (body, usage) = checked.inspect_err(|failure| {
             source.permit.set_health(failure.verdict.health);
@@ -188,7 +194,7 @@ impl UpstreamAttempt<'_> {
         })?;
         source.permit.set_health(HealthSignal::Good);
         if source.permit.watches_output() {
-            source.permit.set_output(self.has_output(&body, usage), usage);
+            source.permit.set_output(findings.has_text || self.has_output(&body, usage), usage);
         }
         source.permit.settle(usage);
         source.finish();
@@ -221,6 +227,7 @@ impl UpstreamAttempt<'_> {
                     converted => converted,
                 })
                 .map_err(|bad| self.bad_response_error(upstream, bad, &body))?,
+            None if instance.validators.response.is_none() => return Ok(body),
             None => body.clone(),
         };
         let validator = instance
@@ -241,6 +248,7 @@ impl UpstreamAttempt<'_> {
         upstream: &Upstream,
         headers: &HeaderMap,
         mut body: Bytes,
+        findings: &mut ResponseFindings,
     ) -> Result<(Bytes, Option<Usage>), ExchangeError> {
         let (target, operation, with_usage) = (self.target(), self.call.operation, !self.call.hide_usage);
         if operation == Operation::Chat && target.is_stream(&body) {
@@ -253,7 +261,7 @@ impl UpstreamAttempt<'_> {
                 .map_err(|bad| self.bad_response_error(upstream, bad, &body))?;
         }
         let checked = match operation {
-            Operation::Chat => target.check_response(&body),
+            Operation::Chat => target.examine_response(&body, findings),
             Operation::Embeddings => target.check_embeddings(&body),
             Operation::Infer => {
                 return check_tensors(upstream, headers, &body).map(|()| (body, Some(Usage::default())));
@@ -300,6 +308,7 @@ impl UpstreamAttempt<'_> {
     }
 
     /// Classifies a response that has a success status but no valid content.
+    #[cold]
     fn bad_response_error(&self, upstream: &Upstream, bad: BadResponseError, body: &[u8]) -> ExchangeError {
         let error = match bad {
             BadResponseError::Malformed => return ExchangeError::from_fault(UpstreamFault::Malformed),
@@ -321,7 +330,7 @@ impl UpstreamAttempt<'_> {
     /// Reads and classifies a response with an error status.
     pub(super) async fn read_error_response(
         &self,
-        source: BodySource,
+        source: Box<BodySource>,
         status: u16,
         headers: &HeaderMap,
     ) -> ExchangeError {

@@ -1,49 +1,41 @@
 //! Builds the upstream request head: path, allowed client headers, trace context and authentication.
 
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use runtime::Host;
 use telemetry::trace::TraceContext;
 use wire::call::CallHead;
 use wire::catalog::{BalancePolicy, Operation, Transport};
 
-use crate::Upstream;
 use crate::call::{api, headers, mcp};
 use crate::credential::RequestAuth;
+use crate::pool::instance::UpstreamInstance;
+
+/// The room for the headers that the gateway and hyper add.
+const OWN_HEADERS: usize = 8;
 
 /// The upstream that a request goes to, and the credential that authenticates the request there.
 #[derive(Clone, Copy)]
 pub(crate) struct Recipient<'a> {
-    pub(crate) upstream: &'a Upstream,
+    pub(crate) instance: &'a UpstreamInstance,
     pub(crate) auth: Option<&'a RequestAuth>,
 }
 
 /// Builds the request head, under `span` if this node traces the call. With `absolute`, the target includes scheme and
-/// host. Returns `None` if no valid request can be formed or the upstream's API lacks the operation.
+/// host. Returns `None` if no valid request can be formed or the upstream's API lacks the operation. Only a signature
+/// needs `body`.
 pub(crate) fn build(
     host: &Host,
-    Recipient { upstream, auth }: Recipient<'_>,
+    Recipient { instance, auth }: Recipient<'_>,
     call: &CallHead,
     body: &[u8],
     absolute: bool,
     span: Option<TraceContext>,
 ) -> Option<Request<()>> {
-    let upgrades =
-        upstream.origin.transport() == Transport::WebSocket || call.operation == Operation::Realtime;
-    let (method, mut path) = match call.mcp() {
-        Some(message) => mcp::request_line(message, upstream),
-        None => match call.passthrough() {
-            Some(line) => (line.method.parse().ok()?, line.target.clone().into()),
-            None => (if upgrades { Method::GET } else { Method::POST }, api::path(call, upstream)?),
-        },
-    };
-    let mut request = Request::new(());
-    if let Some(query) = auth.and_then(RequestAuth::query) {
-        path = format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }).into();
-    }
-    let uri = upstream.origin.target(&path, absolute)?;
+    let (upstream, mut request) = (&instance.spec, Request::new(()));
+    let (method, uri) = request_line(instance, call, auth.and_then(RequestAuth::query), absolute)?;
     let headers = request.headers_mut();
-    headers.reserve(headers::USUAL_HEADERS);
+    headers.try_reserve(OWN_HEADERS + call.headers.len()).ok()?;
     if !absolute {
         headers.insert(HOST, upstream.origin.host_header().clone());
     }
@@ -52,11 +44,11 @@ pub(crate) fn build(
         None => copy_client_headers(call, headers),
     }
     headers::add_request_id(call.request, headers);
-    if call.passthrough().is_none() {
-        headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+    if call.passthrough().is_none() && !headers.contains_key(CONTENT_TYPE) {
+        headers.insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
     }
     // Responses are parsed in transit. A compressed response is rejected.
-    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    headers.insert(ACCEPT_ENCODING, const { HeaderValue::from_static("identity") });
     if upstream.uses_msgpack() {
         headers.extend(
             [CONTENT_TYPE, ACCEPT]
@@ -65,12 +57,15 @@ pub(crate) fn build(
     }
     api::add_required_headers(call.dialect, headers);
     if upstream.serving.speed.is_some() || upstream.serving.balance == BalancePolicy::Headroom {
-        headers.insert("endpoint-load-metrics-format", HeaderValue::from_static("text"));
+        headers.insert(
+            const { HeaderName::from_static("endpoint-load-metrics-format") },
+            HeaderValue::from_static("text"),
+        );
     }
-    for (name, value) in &upstream.request_for(call).headers {
-        headers.insert(name.parse::<HeaderName>().ok()?, value.parse().ok()?);
-    }
-    if let Some(auth) = auth {
+    instance.prepared.set_headers(upstream, call, headers)?;
+    if let Some((name, value)) = auth.and_then(|auth| auth.header(call.dialect)) {
+        headers::set_secret(headers, name, value)?;
+    } else if let Some(auth) = auth {
         let (name, target) = (upstream.origin.host_header().to_str().ok()?, uri.path_and_query()?.as_str());
         let signed =
             signing::SignableRequest { method: method.as_str(), host: name, target, body, at: host.wall() };
@@ -88,12 +83,34 @@ pub(crate) fn build(
     Some(request)
 }
 
+/// The method and the target, with the `query` that authenticates the request.
+fn request_line(
+    instance: &UpstreamInstance,
+    call: &CallHead,
+    query: Option<String>,
+    absolute: bool,
+) -> Option<(Method, Uri)> {
+    let upstream = &instance.spec;
+    let upgrades =
+        upstream.origin.transport() == Transport::WebSocket || call.operation == Operation::Realtime;
+    let usual = if upgrades { Method::GET } else { Method::POST };
+    let (method, mut path) = match (call.mcp(), call.passthrough()) {
+        (Some(message), _) => mcp::request_line(message, upstream),
+        (None, Some(line)) => (line.method.parse().ok()?, line.target.as_str().into()),
+        (None, None) if query.is_some() => (usual, api::path(call, upstream)?),
+        (None, None) => return Some((usual, instance.prepared.target(upstream, call, absolute)?)),
+    };
+    if let Some(query) = query {
+        path = format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }).into();
+    }
+    Some((method, upstream.origin.target(&path, absolute)?))
+}
+
 /// Applies the allowlist again instead of trusting the forwarding node to have done so.
 fn copy_client_headers(call: &CallHead, headers: &mut HeaderMap) {
     for (name, value) in &call.headers {
-        if headers::passes_to_upstream(name)
-            && api::accepts_header(call.dialect, name)
-            && let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value))
+        if api::accepts_header(call.dialect, name)
+            && let (Some(name), Ok(value)) = (headers::upstream_name(name), HeaderValue::from_bytes(value))
         {
             headers.append(name, value);
         }

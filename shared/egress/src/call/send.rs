@@ -23,7 +23,7 @@ use crate::credential::{AccessTokenError, RequestAuth};
 use crate::forward::DEADLINE_GRACE;
 use crate::payload::{OutgoingBody, UploadProgress};
 use crate::pool::instance::InstancePermit;
-use crate::transport::connection::{SendError, UpstreamConnection};
+use crate::transport::connection::{PendingResponse, SendError, UpstreamConnection};
 use crate::transport::dial::DialError;
 use crate::transport::websocket::{self, Message};
 use crate::transport::{grpc, tcp_zmq};
@@ -57,13 +57,21 @@ impl UpstreamAttempt<'_> {
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono, Option<RequestAuth>), ExchangeError> {
-        let (body, mut replaced) = (self.prepare_body(permit).await?, false);
+        let prepared = if attempt.capture.is_some() || self.needs_preparation(permit) {
+            Some(Box::pin(self.prepare_body(permit)).await?)
+        } else {
+            None
+        };
+        let (body, mut replaced) = (prepared.as_ref().unwrap_or(self.body), false);
         let is_pooled = permit.instance().spec.origin.transport().is_pooled()
             && self.call.operation != Operation::Realtime;
         loop {
-            let proof = self.authenticate(permit).await?;
-            attempt.capture.iter().for_each(|capture| capture.on_request(&body, proof.as_ref()));
-            let outgoing = OutgoingRequest { permit, auth: proof.as_ref(), body: &body };
+            let mut proof = permit.credential().and_then(Credential::without_token);
+            if self.call.mcp().is_some() || (proof.is_none() && permit.credential().is_some()) {
+                proof = Box::pin(self.authenticate(permit)).await?;
+            }
+            attempt.capture.iter().for_each(|capture| capture.on_request(body, proof.as_ref()));
+            let outgoing = OutgoingRequest { permit, auth: proof.as_ref(), body };
             let (response, sent) = if is_pooled {
                 self.send(outgoing, timer, attempt).await?
             } else {
@@ -76,6 +84,18 @@ impl UpstreamAttempt<'_> {
             }
             (replaced, attempt.connected) = (true, None);
         }
+    }
+
+    /// Whether the body may have to be read, checked or changed. Otherwise its pieces are sent as they are.
+    fn needs_preparation(&self, permit: &InstancePermit) -> bool {
+        let (instance, upstream) = (permit.instance(), &permit.instance().spec);
+        instance.validators.request.is_some()
+            || upstream.origin.transport() != Transport::Http
+            || upstream.uses_msgpack()
+            || permit.credential().is_some_and(Credential::signs_body)
+            || instance.adapter_selection(self.call).is_some()
+            || (self.call.operation == Operation::Chat
+                && (self.body.is_one_shot() || upstream.request_for(self.call).changes_body()))
     }
 
     /// Converts the body to the instance's format and validates it against the model's schema.
@@ -202,42 +222,33 @@ impl UpstreamAttempt<'_> {
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono), ExchangeError> {
-        let instance = outgoing.permit.instance();
-        let may_reuse = !(self.is_retry && instance.had_stale_connection(self.now()));
+        let (instance, mut now) = (outgoing.permit.instance(), self.now());
+        let may_reuse = !(self.is_retry && instance.had_stale_connection(now));
         let mut pooled = may_reuse
-            .then(|| instance.reuse(self.now(), self.shared.keep_alive))
+            .then(|| instance.reuse(now, self.shared.keep_alive))
             .flatten()
             .filter(|pooled| pooled.is_shared() || !outgoing.body.is_one_shot());
         loop {
             let reused = pooled.is_some();
-            let connection = match pooled.take() {
+            let mut connection = match pooled.take() {
                 Some(connection) => connection,
-                None => Box::pin(self.dial(outgoing.permit)).await?,
+                None => Box::pin(self.dial(outgoing.permit)).await.inspect(|_opened| now = self.now())?,
             };
-            let now = self.now();
-            attempt.connected = Some(now);
-            let mut head = self
-                .build_head(outgoing, connection.is_shared(), attempt)
-                .map_err(ExchangeError::from_fault)?;
-            // The server must not report the client's own deadline as its failure before this node notices it.
-            let grace = if self.call.shortened.total { DEADLINE_GRACE } else { Duration::ZERO };
-            // Some servers answer 411 to a POST without a length, which hyper omits for an empty body.
-            if outgoing.body.size() == 0 && head.method() == http::Method::POST {
-                head.headers_mut().insert(http::header::CONTENT_LENGTH, http::HeaderValue::from_static("0"));
+            if let UpstreamConnection::Http1(connection) = &mut connection
+                && let Some(armed) = connection.timer.take()
+            {
+                *timer = armed;
             }
-            let framed = (instance.spec.origin.transport() == Transport::Grpc).then(|| {
-                grpc::frame(head.headers_mut(), outgoing.body, self.timeouts.deadline.since(now) + grace)
-            });
-            let body = OutgoingBody::new(framed.as_ref().unwrap_or(outgoing.body), &self.shared.host);
-            let progress = body.progress();
-            let result = self
-                .with_first_byte_timeout(
-                    pin!(self.send_on(connection, head.map(|()| body), &instance.spec)),
-                    now,
-                    progress.as_deref(),
-                    timer,
-                )
-                .await;
+            attempt.connected = Some(now);
+            let (responding, progress) = {
+                let request = self
+                    .build_request(outgoing, connection.is_shared(), attempt)
+                    .map_err(ExchangeError::from_fault)?;
+                let progress = request.body().progress();
+                (connection.start(request), progress)
+            };
+            let responding = pin!(self.response_on(connection, responding, &instance.spec));
+            let result = self.with_first_byte_timeout(responding, now, progress.as_deref(), timer).await;
             let (sent, unsent) = progress.map_or((now, 0), |progress| *progress.state.lock());
             match result.map_err(ExchangeError::from_fault)? {
                 Ok(response) => return Ok((response, sent)),
@@ -263,13 +274,32 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    async fn send_on(
+    fn build_request(
+        &self,
+        outgoing: OutgoingRequest<'_>,
+        absolute: bool,
+        attempt: &AttemptProgress,
+    ) -> Result<Request<OutgoingBody>, UpstreamFault> {
+        let mut head = self.build_head(outgoing, absolute, attempt)?;
+        // Some servers answer 411 to a POST without a length, which hyper omits for an empty body.
+        if outgoing.body.size() == 0 && head.method() == http::Method::POST {
+            head.headers_mut().insert(http::header::CONTENT_LENGTH, http::HeaderValue::from_static("0"));
+        }
+        let framed = (outgoing.permit.instance().spec.origin.transport() == Transport::Grpc).then(|| {
+            // The server must not report the client's own deadline as its failure before this node notices it.
+            let grace = if self.call.shortened.total { DEADLINE_GRACE } else { Duration::ZERO };
+            grpc::frame(head.headers_mut(), outgoing.body, self.timeouts.deadline.since(self.now()) + grace)
+        });
+        Ok(head.map(|()| OutgoingBody::new(framed.as_ref().unwrap_or(outgoing.body), &self.shared.host)))
+    }
+
+    async fn response_on(
         &self,
         mut connection: UpstreamConnection,
-        request: Request<OutgoingBody>,
+        mut responding: PendingResponse,
         upstream: &Upstream,
     ) -> Result<Response<RawBody>, SendError> {
-        let response = connection.send(request).await?;
+        let response = poll_fn(|cx| connection.poll_response(&mut responding, cx)).await?;
         if upstream.origin.transport() != Transport::Grpc {
             return Ok(response.map(|incoming| RawBody::Http(connection, incoming)));
         }
@@ -355,11 +385,10 @@ impl UpstreamAttempt<'_> {
         absolute: bool,
         attempt: &AttemptProgress,
     ) -> Result<Request<()>, UpstreamFault> {
-        let (upstream, body) = (
-            &outgoing.permit.instance().spec,
-            outgoing.body.as_bytes().map(Bytes::as_ref).unwrap_or_default(),
-        );
-        let recipient = request::Recipient { upstream, auth: outgoing.auth };
+        let is_signed = outgoing.permit.credential().is_some_and(Credential::signs_body);
+        let body = if is_signed { outgoing.body.as_bytes() } else { None };
+        let body: &[u8] = body.map(Bytes::as_ref).unwrap_or_default();
+        let recipient = request::Recipient { instance: outgoing.permit.instance(), auth: outgoing.auth };
         let head = request::build(&self.shared.host, recipient, self.call, body, absolute, attempt.span())
             .ok_or(UpstreamFault::Malformed)?;
         attempt.capture.iter().for_each(|capture| capture.on_request_head(&head, outgoing.auth));

@@ -147,7 +147,7 @@ impl RawBody {
 /// A response body with its connection, permit and timeouts.
 pub(crate) struct BodySource {
     feed: RawBody,
-    pub(crate) permit: InstancePermit,
+    pub(crate) permit: Box<InstancePermit>,
     timer: DeadlineTimer,
     timeouts: AttemptTimeouts,
     keep_alive: KeepAliveOptions,
@@ -176,7 +176,7 @@ impl fmt::Debug for BodySource {
 /// The arguments of [`BodySource::new`].
 pub(crate) struct BodySourceParts {
     pub(crate) feed: RawBody,
-    pub(crate) permit: InstancePermit,
+    pub(crate) permit: Box<InstancePermit>,
     pub(crate) timer: DeadlineTimer,
     pub(crate) timeouts: AttemptTimeouts,
     pub(crate) keep_alive: KeepAliveOptions,
@@ -185,9 +185,9 @@ pub(crate) struct BodySourceParts {
 }
 
 impl BodySource {
-    pub(crate) fn new(opened: BodySourceParts) -> Self {
+    pub(crate) fn new(opened: BodySourceParts) -> Box<Self> {
         let BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture } = opened;
-        Self {
+        Box::new(Self {
             feed,
             permit,
             timer,
@@ -201,13 +201,12 @@ impl BodySource {
             is_content_reported: false,
             is_waiting: false,
             capture,
-        }
+        })
     }
 
     /// Leaves it to the owner to tell content from other bytes.
-    pub(crate) const fn with_reported_content(mut self) -> Self {
+    pub(crate) const fn report_content(&mut self) {
         self.is_content_reported = true;
-        self
     }
 
     /// Records that the latest bytes held content.
@@ -286,9 +285,12 @@ impl BodySource {
 
     /// Returns the connection to the pool after a fully read response, and releases the slot.
     pub(crate) fn finish(self) {
-        if let RawBody::Http(connection, _read) = self.feed {
-            self.permit.instance().return_connection(connection, self.timer.host.now(), self.keep_alive);
+        let RawBody::Http(mut connection, _read) = self.feed else { return };
+        let now = self.last.unwrap_or(self.sent);
+        if let UpstreamConnection::Http1(connection) = &mut connection {
+            connection.timer = Some(self.timer);
         }
+        self.permit.instance().return_connection(connection, now, self.keep_alive);
     }
 }
 

@@ -337,7 +337,7 @@ impl EgressState {
 
     async fn send_probe(
         &self,
-        permit: InstancePermit,
+        permit: Box<InstancePermit>,
         call: &CallHead,
         body: Bytes,
     ) -> Result<(), (Code, String)> {

@@ -13,6 +13,8 @@ use upstream::{
 };
 use wire::call::ServeAt;
 
+use crate::call::headers;
+use crate::call::prepared::PreparedHead;
 use crate::pool::EgressState;
 use crate::pool::adapters::{self, AdapterState};
 use crate::pool::connections::ConnectionPool;
@@ -30,6 +32,7 @@ use crate::{Credential, Origin, SharePermit, SharedLimits, Upstream};
 pub(crate) struct UpstreamInstance {
     pub(crate) spec: Upstream,
     pub(crate) validators: SchemaValidators,
+    pub(crate) prepared: PreparedHead,
     shares: InstanceShares,
     /// The provider account, if the instance uses keys.
     account: Option<Arc<ProviderAccount>>,
@@ -59,6 +62,7 @@ impl UpstreamInstance {
         let state = Lock::new(upstream::InstanceLimiter::new(&spec.limits));
         Self {
             validators: SchemaValidators::of(&spec),
+            prepared: PreparedHead::default(),
             shares: InstanceShares::of(&spec),
             spec,
             account,
@@ -84,6 +88,7 @@ impl UpstreamInstance {
         self.runtime.health_checks.lock().reconfigure(&self.spec, &spec);
         Self {
             validators: SchemaValidators::of(&spec),
+            prepared: PreparedHead::default(),
             shares: InstanceShares::of(&spec),
             spec,
             account,
@@ -277,7 +282,7 @@ impl InstancePermit {
         shared: &Arc<EgressState>,
         now: Mono,
         request: SlotRequest<'_>,
-    ) -> Option<Self> {
+    ) -> Option<Box<Self>> {
         let Some((ticket, key)) = instance.admit(&shared.options.limits, request, now) else {
             replicas.end(replica_ticket);
             return None;
@@ -295,7 +300,7 @@ impl InstancePermit {
             replicas.mark_non_streaming(&mut replica_ticket, now);
         }
         let (instance, queue, shared) = (Arc::clone(instance), Arc::clone(queue), Arc::clone(shared));
-        Some(Self {
+        Some(Box::new(Self {
             instance,
             queue,
             shared,
@@ -317,7 +322,7 @@ impl InstancePermit {
             has_response: false,
             first_token: Duration::ZERO,
             matched_name: MatchedName::of(request.call),
-        })
+        }))
     }
 
     /// Checks the limits that other nodes share, for a call of about `tokens`. If this returns false, drop the permit.
@@ -485,15 +490,13 @@ impl InstancePermit {
 
     /// Reads the server's load and the key's remaining quota from the response headers.
     pub(crate) fn observe_headers(&mut self, headers: &mut HeaderMap) {
-        if let Some(load) = headers.remove("endpoint-load-metrics") {
-            self.instance.report_load(
-                ServerLoad::from_orca(load.to_str().unwrap_or_default()),
-                self.shared.host.now(),
-            );
+        if let Some(load) = headers::text(headers, "endpoint-load-metrics") {
+            self.instance.report_load(ServerLoad::from_orca(load), self.shared.host.now());
+            headers.remove("endpoint-load-metrics");
         }
         // A provider reports the quota of one model, which says nothing about a wildcard model's other names.
         if let Some(key) = self.key.as_ref().filter(|_| self.matched_name.is_none()) {
-            let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+            let text = |name| headers::text(headers, name);
             let host = &self.shared.host;
             key.update_quota(&ProviderQuota::read(text, host.wall()), host.now(), &self.shared.options.keys);
         }

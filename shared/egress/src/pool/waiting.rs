@@ -134,7 +134,7 @@ impl EgressState {
             };
             let mut slot = match ready {
                 Some(slot) => slot,
-                None => self.wait_for_slot(call, tried, until).await,
+                None => Box::pin(self.wait_for_slot(call, tried, until)).await,
             };
             let SlotResult::Acquired(permit) = &mut slot else { return slot };
             if permit.confirm(call.tokens, false).await {

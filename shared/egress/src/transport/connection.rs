@@ -3,8 +3,8 @@
 
 use std::error::Error as _;
 use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use base::Mono;
@@ -14,9 +14,11 @@ use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1};
 use hyper_util::rt::TokioIo;
-use runtime::{ByteStream, Host, WakeFilter};
+use runtime::{BoxFuture, ByteStream, Host, WakeFilter};
 use upstream::UpstreamFault;
 
+use crate::call::headers;
+use crate::call::source::DeadlineTimer;
 use crate::payload::OutgoingBody;
 use crate::transport::http2::{Http2Connection, Http2Options, Http2Stream};
 
@@ -27,6 +29,10 @@ pub(super) const MAX_BUFFER: usize = 64 * 1024;
 const IDLE_MARGIN: Duration = Duration::from_secs(1);
 
 type Driver = http1::Connection<TokioIo<ByteStream>, OutgoingBody>;
+
+/// hyper's wait for a response. It is boxed because it has room for the whole request, which each caller would copy.
+pub(crate) type PendingResponse =
+    BoxFuture<'static, Result<Response<Incoming>, TrySendError<Request<OutgoingBody>>>>;
 
 /// An HTTP/1.1 or HTTP/2 connection.
 pub(crate) enum UpstreamConnection {
@@ -42,6 +48,10 @@ pub(crate) struct Http1Connection {
     /// `None` once the connection has closed.
     driver: Option<Driver>,
     wakes: WakeFilter,
+    /// Whether the poll that read a response's head may also have read data.
+    may_have_data: bool,
+    /// The timer of the last call, which is still armed. The next call's deadline is later, so it need not set one.
+    pub(crate) timer: Option<DeadlineTimer>,
     calls: u32,
     keep_alive: KeepAliveHint,
     idle_since: Mono,
@@ -81,6 +91,8 @@ impl UpstreamConnection {
             sender,
             driver: Some(driver),
             wakes: WakeFilter::default(),
+            may_have_data: false,
+            timer: None,
             calls: 0,
             keep_alive,
             idle_since: Mono::ZERO,
@@ -97,23 +109,42 @@ impl UpstreamConnection {
         &mut self,
         request: Request<OutgoingBody>,
     ) -> Result<Response<Incoming>, SendError> {
+        let mut response = self.start(request);
+        poll_fn(|cx| self.poll_response(&mut response, cx)).await
+    }
+
+    /// The first half of [`Self::send`].
+    pub(crate) fn start(&mut self, request: Request<OutgoingBody>) -> PendingResponse {
         match self {
-            Self::Http2(stream) => {
-                let sent = stream.connection.sender().try_send_request(request).await;
-                sent.map_err(|error| classify_send_error(&error)).inspect_err(|error| {
-                    // The server is shutting the connection down, or has no room on it.
-                    if error.unprocessed {
-                        stream.connection.retire();
-                    }
-                })
-            }
+            Self::Http2(stream) => Box::pin(stream.connection.sender().try_send_request(request)),
             Self::Http1(conn) => {
                 conn.calls = conn.calls.saturating_add(1);
-                let response = conn.send(request).await?;
-                conn.keep_alive.update(response.headers());
-                Ok(response)
+                conn.wakes.reset();
+                Box::pin(conn.sender.try_send_request(request))
             }
         }
+    }
+
+    /// The second half of [`Self::send`].
+    pub(crate) fn poll_response(
+        &mut self,
+        response: &mut PendingResponse,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Response<Incoming>, SendError>> {
+        let mut poll =
+            |cx: &mut Context<'_>| response.as_mut().poll(cx).map_err(|error| classify_send_error(&error));
+        Poll::Ready(match self {
+            Self::Http2(stream) => ready!(poll(cx)).inspect_err(|error| {
+                // The server is shutting the connection down, or has no room on it.
+                if error.unprocessed {
+                    stream.connection.retire();
+                }
+            }),
+            Self::Http1(conn) => ready!(conn.drive(cx, poll)).inspect(|response| {
+                conn.may_have_data = true;
+                conn.keep_alive.update(response.headers());
+            }),
+        })
     }
 
     /// Polls the next frame of a response body.
@@ -122,9 +153,11 @@ impl UpstreamConnection {
         body: &mut Incoming,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let has_ended = body.is_end_stream();
         let mut poll_body = |cx: &mut Context<'_>| Pin::new(&mut *body).poll_frame(cx);
         match self {
             Self::Http2(_) => poll_body(cx),
+            Self::Http1(_) if has_ended => Poll::Ready(None),
             Self::Http1(conn) => conn.drive(cx, poll_body),
         }
     }
@@ -139,8 +172,10 @@ impl UpstreamConnection {
             }
             Self::Http1(mut conn) => {
                 conn.mark_idle(now);
-                (conn.is_alive() && conn.keep_alive.max_calls.is_none_or(|max| conn.calls < max))
-                    .then_some(conn)
+                conn.wakes.reset();
+                // The socket is polled before the next use, so it need not be now.
+                let is_ready = conn.sender.is_ready() || conn.is_alive();
+                (is_ready && conn.keep_alive.max_calls.is_none_or(|max| conn.calls < max)).then_some(conn)
             }
         }
     }
@@ -158,18 +193,13 @@ impl Http1Connection {
         self.idle_since = now;
     }
 
-    async fn send(&mut self, request: Request<OutgoingBody>) -> Result<Response<Incoming>, SendError> {
-        self.wakes.reset();
-        let mut response = pin!(self.sender.try_send_request(request));
-        let sent = poll_fn(|cx| self.drive(cx, |cx| response.as_mut().poll(cx)));
-        sent.await.map_err(|error| classify_send_error(&error))
-    }
-
     /// Drives the connection until `output`, the response or its body, is ready.
     fn drive<T>(&mut self, cx: &Context<'_>, mut output: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         self.wakes.poll(cx, |cx| {
             // Output that is already there must be taken first, or the driver has no room for more.
-            if let Poll::Ready(ready) = output(cx) {
+            if std::mem::take(&mut self.may_have_data)
+                && let Poll::Ready(ready) = output(cx)
+            {
                 return Poll::Ready(ready);
             }
             poll_driver(&mut self.driver, cx);
@@ -196,7 +226,7 @@ fn poll_driver(driver: &mut Option<Driver>, cx: &mut Context<'_>) {
 impl KeepAliveHint {
     /// Reads `Keep-Alive: timeout=5, max=100`.
     fn update(&mut self, headers: &HeaderMap) {
-        let Some(value) = headers.get("keep-alive").and_then(|value| value.to_str().ok()) else { return };
+        let Some(value) = headers::text(headers, "keep-alive") else { return };
         for (name, value) in value.split(',').filter_map(|part| part.split_once('=')) {
             match (name.trim().to_ascii_lowercase().as_str(), value.trim().parse::<u32>()) {
                 ("timeout", Ok(seconds)) => self.idle = Some(Duration::from_secs(seconds.into())),
