@@ -35,7 +35,11 @@ struct RelayedCallGuard(RelayedCalls);
 
 impl RelayedCalls {
     fn begin(&self) -> RelayedCallGuard {
-        self.0.send_modify(|calls| *calls += 1);
+        // Only the end of the last call is awaited, so no other change is announced.
+        self.0.send_if_modified(|calls| {
+            *calls += 1;
+            false
+        });
         RelayedCallGuard(self.clone())
     }
 
@@ -52,7 +56,10 @@ impl RelayedCalls {
 
 impl Drop for RelayedCallGuard {
     fn drop(&mut self) {
-        self.0.0.send_modify(|calls| *calls = calls.saturating_sub(1));
+        self.0.0.send_if_modified(|calls| {
+            *calls = calls.saturating_sub(1);
+            *calls == 0
+        });
     }
 }
 
@@ -79,12 +86,12 @@ impl MeshAcceptor {
     /// Accepts connections until the endpoint closes.
     pub(super) async fn run(self) {
         while let Some(connection) = self.endpoint.accept().await {
-            let acceptor = self.clone();
+            let acceptor = Arc::new(self.clone());
             drop(self.host.spawn("mesh-connection", async move { acceptor.connection(connection).await }));
         }
     }
 
-    async fn connection(self, connection: MeshConnection) {
+    async fn connection(self: Arc<Self>, connection: MeshConnection) {
         match connection.purpose() {
             ConnectionPurpose::Consensus if connection.peer().role == Role::Central => {
                 self.consensus.serve(connection).await;
@@ -92,7 +99,7 @@ impl MeshAcceptor {
             ConnectionPurpose::Consensus => connection.close("only central nodes take part in consensus"),
             ConnectionPurpose::Calls => {
                 while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
-                    let (acceptor, connection) = (self.clone(), connection.clone());
+                    let (acceptor, connection) = (Arc::clone(&self), connection.clone());
                     drop(self.host.spawn("mesh-stream", async move {
                         acceptor.stream(&connection, opening, sender, receiver).await;
                     }));
@@ -112,7 +119,13 @@ impl MeshAcceptor {
         if !may_open(peer.role, opening) {
             return tracing::warn!(%peer, ?opening, "a node opened a stream that it may not open here");
         }
-        if let Err(error) = self.serve_stream(connection, opening, sender, receiver).await {
+        // The state of the other kinds is large, and the task of every call would carry it.
+        let served = if matches!(opening, StreamPurpose::Call) {
+            self.call(connection, sender, receiver).await
+        } else {
+            Box::pin(self.serve_stream(connection, opening, sender, receiver)).await
+        };
+        if let Err(error) = served {
             tracing::debug!(%peer, ?opening, %error, "a mesh stream failed");
         }
     }
@@ -131,7 +144,6 @@ impl MeshAcceptor {
                 self.sessions.serve(connection, sender, receiver).await;
                 Ok(())
             }
-            StreamPurpose::Call => self.call(connection, sender, receiver).await,
             StreamPurpose::Claims => {
                 claims::serve(&self.consensus, &self.sessions, &peer.node, sender, receiver).await
             }
@@ -162,7 +174,8 @@ impl MeshAcceptor {
             StreamPurpose::Usage => {
                 self.usage.serve_backfill(&self.consensus, connection, sender, receiver).await
             }
-            StreamPurpose::Refusal
+            StreamPurpose::Call
+            | StreamPurpose::Refusal
             | StreamPurpose::Replay
             | StreamPurpose::Requests(_)
             | StreamPurpose::EdgeQuery(_)
