@@ -1,7 +1,7 @@
 //! Dispatch and retries: sends attempts until one responds. An attempt goes to a replica in this region, a peer
 //! region's edge, a provider directly, or central's relay.
 //!
-//! `Dispatcher::decide_retry` decides each retry. It applies the policy in `edge_core::retry` and takes one retry from
+//! The `retry` module decides each retry. It applies the policy in `edge_core::retry` and takes one retry from
 //! the node's retry budget. A retry goes at once to the next path or model. If none is left, the call queues at the
 //! first target that was full, or retries the same target after a backoff. Within one attempt, `hedge` may race a
 //! second copy in another region.
@@ -22,6 +22,7 @@ mod pool_sync;
 mod preview;
 mod quotes;
 mod relays;
+mod retry;
 pub(crate) mod siblings;
 mod single;
 
@@ -31,18 +32,16 @@ use std::time::Duration;
 use base::{Code, Role};
 use edge_core::bound::CostBound;
 use edge_core::plan::{NodeLink, NodeLinks, TargetAttempt, UpstreamPath};
-use edge_core::retry::{
-    FailedAttempt, MAX_QUEUE_WAIT, RetryBudget, RetryDecision, RetryState, SameTargetRetry,
-};
+use edge_core::retry::RetryBudget;
 use egress::{CallError, CallResult, Egress, Payload, Upstream};
-use runtime::{Host, Lock};
+use runtime::{BoxFuture, Host, Lock};
 use telemetry::metrics::EdgeMetrics;
 use wire::call::CallHead;
 
 use crate::limits::LimitRefusal;
 use crate::pipeline::admission::rejections::limit_rejection;
 use crate::pipeline::context::NodeContext;
-use crate::pipeline::convert::repair::{HistoryRepair, HistoryRepairs};
+use crate::pipeline::convert::repair::HistoryRepair;
 use crate::pipeline::convert::response::ResponseTranslator;
 use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::routing::filters::ExclusionReason;
@@ -51,10 +50,9 @@ use crate::pipeline::settle::CallState;
 use crate::regions::reachability::LinkView;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
-use accounts::IssuerSearch;
-use failure::{ReportedFailure, exclude_culprit};
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
 pub(crate) use pool_sync::PoolSync;
+use retry::{EndedAttempt, FailureHistory};
 
 /// Sends attempts to upstreams and other nodes, and decides on retries.
 #[derive(Debug)]
@@ -162,11 +160,8 @@ impl Dispatcher {
         state: &mut CallState,
     ) -> Result<StartedResponse, Rejection> {
         self.retry_budget.lock().deposit();
-        let (mut tries, mut repairs) = (RetryState::default(), HistoryRepairs::default());
-        let mut next = self.next(route);
-        let (mut last, mut limit_error, mut conversion_error) = (ReportedFailure::default(), None, None);
-        // The first target that had no free slot; the call queues there if all else fails.
-        let mut full: Option<PlannedAttempt> = None;
+        let (mut next, mut failures) = (self.next(route), None::<Box<FailureHistory>>);
+        let (mut limit_error, mut conversion_error) = (None, None);
         while let Some((mut planned, queue_timeout)) = next {
             let attempt = &planned.attempt;
             let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;
@@ -179,7 +174,8 @@ impl Dispatcher {
                 next = self.next(route);
                 continue;
             }
-            let repair = repairs.at(&attempt.candidate);
+            let repair =
+                failures.as_ref().map(|failures| failures.repairs.at(&attempt.candidate)).unwrap_or_default();
             let outbound = match self.outbound(state, call, (attempt, &bound), queue_timeout, repair) {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
@@ -191,55 +187,27 @@ impl Dispatcher {
                 }
             };
             let is_translated = outbound.translation.as_ref().is_some_and(ResponseTranslator::converts);
-            let mut failed = match self.attempt(&mut planned, (outbound, bound), call, route, state).await {
+            let failed = match self.attempt(&mut planned, (outbound, &bound), call, route, state).await {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
                         && let Ok(again) = self.outbound(state, call, target, queue_timeout, repair)
                     {
-                        self.send_duplicate(again);
+                        self.send_duplicate(*again);
                     }
                     return Ok(started);
                 }
                 Err(failed) => failed,
             };
-            quotes::remove(&mut failed.notes, call);
-            state.on_attempt_failed(&failed);
-            let other_relay = self.next_relay(&planned, &failed, route, state).map(IssuerSearch::Next);
-            match other_relay.or_else(|| self.search_issuer(&planned, &failed, call, route, state)) {
-                Some(IssuerSearch::Next(other)) => {
-                    next = Some((*other, queue_timeout));
-                    continue;
-                }
-                // The issuer is among the targets that failed, so the call waits for it or ends with its error.
-                Some(IssuerSearch::Exhausted) if last.is_set() => {
-                    next = self.retry_same_target(planned, None, full.take(), &mut tries).await;
-                    continue;
-                }
-                Some(IssuerSearch::Exhausted) | None => {}
-            }
-            if repairs.add(call, &planned.attempt.candidate, &bound, &failed.failure) {
-                route.forget_refusals();
-                next = Some((planned, queue_timeout));
-                continue;
-            }
-            let mut failed = *failed;
-            accounts::demote_keys(&planned.attempt, &failed, route, state);
-            // The error body is in the target's API, which the client would not understand.
-            failed.failure.body.take_if(|_| is_translated);
-            let tried = exclude_culprit(route, &planned.attempt, &failed, &mut tries);
-            full.take_if(|full| route.bound(&full.attempt.candidate).is_none());
-            let is_free = planned.attempt.path == UpstreamPath::Direct && failed.tail.hops.is_empty();
-            let to_baseline = route.fall_back_to_baseline(&planned.attempt.candidate, tried.code);
-            let again = if to_baseline { Some(None) } else { self.decide_retry(&mut tries, &tried, is_free) };
-            last.update(failed.failure, &planned.attempt.candidate, tries.has_backed_off());
-            let Some(again) = again else { break };
-            next = self.retry(planned, again, route, &mut full, &mut tries).await;
+            let ended = EndedAttempt { planned, queue_timeout, bound, is_translated, failed };
+            next = Box::pin(self.after_failure(ended, failures.get_or_insert_default(), call, route, state))
+                .await;
         }
         let limit_error =
             limit_error.map(|limited: Box<LimitRefusal>| limit_rejection(&limited, self.host.now()));
         let conversion_error = conversion_error.map(Rejection::from);
-        let rejection = last.into_failure().map(Rejection::from).or(conversion_error).or(limit_error);
+        let failure = failures.and_then(|failures| failures.last.into_failure());
+        let rejection = failure.map(Rejection::from).or(conversion_error).or(limit_error);
         Err(explain_unavailable(rejection.unwrap_or_else(no_target), route.steering_context()))
     }
 
@@ -251,52 +219,58 @@ impl Dispatcher {
     async fn attempt(
         &self,
         planned: &mut PlannedAttempt,
-        (outbound, bound): (OutboundCall, CostBound),
+        (mut outbound, bound): (Box<OutboundCall>, &CostBound),
         call: &ParsedCall,
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> Result<StartedResponse, Box<CallError>> {
-        let OutboundCall { mut head, body, losses, mut translation } = outbound;
+        let head = &mut outbound.head;
         head.retries.0 = route.retries_left(&planned.attempt.candidate);
         self.avoid_failed_relay(&mut planned.attempt, route);
-        state.begin_attempt(&planned.attempt, bound, losses);
+        state.begin_attempt(&planned.attempt, *bound, outbound.losses);
         route.trace_attempt(planned);
         if !state.record_intent(head.queue_timeout_ms > 0) {
             let why = "This node cannot record the request on its disk. Retry shortly.";
             return Err(CallError::aborted(Code::StorageFull, why, false));
         }
-        let account = self.choose_account(&mut head, &planned.attempt, call, route, state);
-        let mut in_flight = self.regions.begin(planned, &head);
+        let account = self.choose_account(head, &planned.attempt, call, route, state);
+        let mut in_flight = self.regions.begin(planned, head);
         state.set_outstanding(self.router.scores.count(
             &planned.attempt.candidate,
-            &head,
+            head,
             route.score_context(),
         ));
         let scored_attempt = (!route.is_pinned())
-            .then(|| self.router.scores.begin(&planned.attempt.candidate, &head, route.score_context()))
+            .then(|| self.router.scores.begin(&planned.attempt.candidate, head, route.score_context()))
             .flatten();
         let observed = (route.has_choice() && !route.is_pinned())
-            .then(|| self.router.standings.begin(&planned.attempt.candidate, call, &head));
-        let memory = self.egress.response_memory().for_tenant(&head.tenant);
-        let sent = if planned.may_fail_over() {
+            .then(|| self.router.standings.begin(&planned.attempt.candidate, call, head));
+        let tenant = head.tenant.clone();
+        let mut sent = if planned.may_fail_over() {
             // Boxed, so that calls with no alternative do not carry its state.
-            Box::pin(self.send_hedged((planned, &mut in_flight), (head, body), route, state)).await
+            Box::pin(self.send_hedged(
+                (planned, &mut in_flight),
+                (outbound.head, outbound.body),
+                route,
+                state,
+            ))
+            .await
         } else {
-            self.send(&planned.attempt.path, (head, body), Some(state)).await
+            self.send(&planned.attempt.path, (outbound.head, outbound.body), Some(state)).await
         };
         let mut started = match sent {
-            Ok(mut reply) => {
+            Ok(ref mut reply) => {
                 self.relay_failures.clear(&planned.attempt);
                 quotes::remove(&mut reply.notes, call);
                 state.add_notes(std::mem::take(&mut reply.notes));
                 self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
                 state.set_provider_key(reply.provider_key.take());
-                account.tag_response(&mut translation, &planned.attempt, call, route, state);
+                account.tag_response(&mut outbound.translation, &planned.attempt, call, route, state);
                 first_byte::read_start(
                     reply,
                     call.streams_response(),
-                    translation.as_ref(),
-                    &memory,
+                    outbound.translation.as_ref(),
+                    (self.response_memory(), &tenant),
                     state.progress_mut(),
                 )
                 .await
@@ -326,22 +300,6 @@ impl Dispatcher {
         started
     }
 
-    /// Chooses the next attempt after a failure. The call has lost time already, so connected links are preferred to
-    /// dialling.
-    fn next_after_failure(&self, route: &mut CallRoute) -> Option<PlannedAttempt> {
-        let links = self.view.load();
-        let is_connected = |link: &NodeLink| self.links.live(link.first_hop()).is_some();
-        let best = route.next(&links, &self.regions)?;
-        match &best.attempt.path {
-            UpstreamPath::Peer(link) | UpstreamPath::Central(link) if !is_connected(link) => {
-                route.next(&links.only(is_connected), &self.regions).or(Some(best))
-            }
-            UpstreamPath::Peer(_) | UpstreamPath::Central(_) | UpstreamPath::Local | UpstreamPath::Direct => {
-                Some(best)
-            }
-        }
-    }
-
     fn outbound(
         &self,
         state: &CallState,
@@ -349,13 +307,14 @@ impl Dispatcher {
         target: (&TargetAttempt, &CostBound),
         queue_timeout: Duration,
         repair: HistoryRepair,
-    ) -> Result<OutboundCall, OutboundError> {
+    ) -> Result<Box<OutboundCall>, OutboundError> {
         let open = state.view().ok_or(OutboundError::DeadlineExceeded)?;
         let number = open.attempts.count + 1;
-        let elapsed = self.host.now().since(open.times.fallback_started.unwrap_or(open.arrival.started));
+        let now = self.host.now();
+        let elapsed = now.since(open.times.fallback_started.unwrap_or(open.arrival.started));
         let attempt = AttemptParams { number, trace: open.span_of(number), elapsed, queue_timeout, repair };
         let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt)?;
-        let since_arrival = self.host.now().since(open.arrival.started);
+        let since_arrival = now.since(open.arrival.started);
         open.arrival.overrides.apply_timeouts(&mut outbound.head, since_arrival)?;
         let is_converted = outbound.translation.as_ref().is_some_and(ResponseTranslator::converts);
         if let Some(mode) = open.arrival.background_at(&target.0.candidate.model)
@@ -364,28 +323,27 @@ impl Dispatcher {
         {
             outbound.head.purpose.0 = wire::call::CallPurpose::Background(mode.into());
         }
-        open.with_prefill(outbound)
+        open.with_prefill(outbound).map(Box::new)
     }
 
     /// Sends one copy of an attempt. A hedge passes no `state`, so its progress is not tracked.
-    async fn send(
-        &self,
-        path: &UpstreamPath,
+    fn send<'a>(
+        &'a self,
+        path: &'a UpstreamPath,
         (head, body): (CallHead, Payload),
-        state: Option<&mut CallState>,
-    ) -> CallResult {
+        state: Option<&'a mut CallState>,
+    ) -> BoxFuture<'a, CallResult> {
         match path {
-            UpstreamPath::Local => {
-                if !self.egress.serves(head.serve_at, &head.model) {
-                    self.pool_sync.wait().await;
-                }
+            UpstreamPath::Local if self.egress.serves(head.serve_at, &head.model) => {
+                self.egress.serve(head, body, state.and_then(CallState::progress_mut))
+            }
+            UpstreamPath::Local => Box::pin(async move {
+                self.pool_sync.wait().await;
                 self.egress.serve(head, body, state.and_then(CallState::progress_mut)).await
-            }
-            UpstreamPath::Direct => {
-                self.providers.serve(head, body, state.and_then(CallState::progress_mut)).await
-            }
+            }),
+            UpstreamPath::Direct => self.providers.serve(head, body, state.and_then(CallState::progress_mut)),
             UpstreamPath::Peer(link) | UpstreamPath::Central(link) => {
-                self.forward(link, (head, body), state).await
+                Box::pin(self.forward(link, (head, body), state))
             }
         }
     }
@@ -399,7 +357,8 @@ impl Dispatcher {
         let mut first = self.links.live(link.first_hop());
         if first.is_none() && link.via.is_none() {
             let address = link.address();
-            let dialled = self.host.timeout(egress::link_timeout(&head), self.links.connect(&address)).await;
+            let dialled =
+                self.host.timeout(egress::link_timeout(&head), Box::pin(self.links.connect(&address))).await;
             first = dialled.ok().and_then(Result::ok);
         }
         let Some(first) = first else { return Err(unreachable(link, false)) };
@@ -413,74 +372,6 @@ impl Dispatcher {
             state.on_connected(self.host.now());
         }
         self.egress.forward(&connection, head, body, state.and_then(CallState::progress_mut)).await
-    }
-
-    /// Decides whether to retry: `None` if not, else how the same target may be tried again. An attempt that `is_free`
-    /// never left this process, so its retry does not use the retry budget. Nor does moving on from a refusal, or one
-    /// tenant could use up the budget at will, or from a node that declines the call.
-    fn decide_retry(
-        &self,
-        tries: &mut RetryState,
-        attempt_result: &FailedAttempt,
-        is_free: bool,
-    ) -> Option<Option<SameTargetRetry>> {
-        let now = self.host.now();
-        match tries.on_failure(attempt_result, now.as_nanos()) {
-            RetryDecision::Stop => None,
-            // A call that found no free slot has caused no upstream work.
-            RetryDecision::Failover { same_target: Some(SameTargetRetry::Queue) } => {
-                Some(Some(SameTargetRetry::Queue))
-            }
-            RetryDecision::Failover { same_target } => (is_free
-                || attempt_result.is_declined()
-                || attempt_result.is_refusal()
-                || attempt_result.is_full()
-                || self.retry_budget.lock().try_withdraw(now))
-            .then_some(same_target),
-        }
-    }
-
-    /// The attempt that follows a `failed` one: at another target if there is one, and else `again` at the same.
-    async fn retry(
-        &self,
-        failed: PlannedAttempt,
-        again: Option<SameTargetRetry>,
-        route: &mut CallRoute,
-        full: &mut Option<PlannedAttempt>,
-        tries: &mut RetryState,
-    ) -> Option<(PlannedAttempt, Duration)> {
-        let again = again.filter(|_| route.bound(&failed.attempt.candidate).is_some());
-        if again == Some(SameTargetRetry::Queue) {
-            full.get_or_insert_with(|| failed.clone());
-        }
-        match self.next_after_failure(route) {
-            Some(other) => Some((other, Duration::ZERO)),
-            None => self.retry_same_target(failed, again, full.take(), tries).await,
-        }
-    }
-
-    /// Retries when no other target is left: queues at the first target that was full, or repeats the same attempt
-    /// after a backoff.
-    async fn retry_same_target(
-        &self,
-        attempt: PlannedAttempt,
-        again: Option<SameTargetRetry>,
-        full: Option<PlannedAttempt>,
-        tries: &mut RetryState,
-    ) -> Option<(PlannedAttempt, Duration)> {
-        if let Some(full) = full {
-            tries.mark_queued();
-            let timeout_ms = full.attempt.candidate.model.policy.queue.timeout_ms;
-            return Some((full, timeout_ms.map_or(MAX_QUEUE_WAIT, |ms| Duration::from_millis(ms.into()))));
-        }
-        match again? {
-            SameTargetRetry::After(wait) => {
-                tries.mark_backed_off();
-                self.host.sleep(wait).await;
-            }
-            SameTargetRetry::Queue => {}
-        }
-        Some((attempt, Duration::ZERO))
     }
 }
 

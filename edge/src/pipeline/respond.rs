@@ -324,6 +324,7 @@ impl ResponseRelay {
         })
     }
 
+    /// The rare steps and the ends are boxed, so that a waiting stream does not carry their state.
     async fn relay_events(mut self: Box<Self>, node: &NodeContext, sender: &BodySender) -> BodyEnd {
         let (mut ahead, mut end_mark) = (None, Bytes::new());
         loop {
@@ -333,7 +334,6 @@ impl ResponseRelay {
                 (Some(events), None) => events,
                 (Some(events), Some(continuer)) => continuer.splice(events),
                 (None, None) => break,
-                // Boxed, so that other streams do not carry a dispatch.
                 (None, Some(_continuer)) => match Box::pin(self.resume(node, sender)).await {
                     Some(start) => start,
                     None => break,
@@ -341,7 +341,7 @@ impl ResponseRelay {
             };
             let mut translated = match self.translate(&events) {
                 Ok(translated) => translated,
-                Err(error) => return self.abort_untranslatable(sender, error).await,
+                Err(error) => return Box::pin(self.abort_untranslatable(sender, error)).await,
             };
             if !translated.is_empty() && self.guard.is_none() {
                 self.state.on_chunk_sent(translated.len(), self.last_activity);
@@ -349,12 +349,12 @@ impl ResponseRelay {
             if let Some(stopped) = self.state.on_events(&events, self.last_activity) {
                 let last = Rejection::from(stopped);
                 let last = self.last_events(translated, &last);
-                return self.stop(sender, last, Code::BudgetExceeded).await;
+                return Box::pin(self.stop(sender, last, Code::BudgetExceeded)).await;
             }
             if self.guard.is_some()
-                && let Some((last, code)) = self.check(node, &mut translated, false).await
+                && let Some((last, code)) = Box::pin(self.check(node, &mut translated, false)).await
             {
-                return self.stop(sender, [translated, last], code).await;
+                return Box::pin(self.stop(sender, [translated, last], code)).await;
             }
             let translated = self.closing.pass(&events, translated);
             if has_end_mark(&translated) {
@@ -372,7 +372,7 @@ impl ResponseRelay {
                 sender.send(translated).await;
             }
         }
-        self.end_stream(node, sender, end_mark).await
+        Box::pin(self.end_stream(node, sender, end_mark)).await
     }
 
     /// Settles a stream whose upstream has ended, and sends the withheld `end_mark` and the closing events.

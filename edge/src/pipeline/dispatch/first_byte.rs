@@ -1,7 +1,7 @@
 //! Reads the start of a response. A non-streaming response of ordinary size is buffered completely; any other is
 //! returned with its body still to come.
 
-use base::{Code, Tokens};
+use base::{Code, TenantName, Tokens};
 use bytes::Bytes;
 use egress::{CallError, CallProgress, MemoryBudget, UpstreamBody, UpstreamResponse};
 use http::HeaderMap;
@@ -44,7 +44,7 @@ impl StartedResponse {
 
 /// A body being read. If dropped unfinished, it moves to `progress`, so that its usage can still be collected.
 struct BodyGuard<'a> {
-    body: UpstreamBody,
+    body: &'a mut UpstreamBody,
     progress: Option<&'a mut CallProgress>,
 }
 
@@ -62,44 +62,39 @@ impl Drop for BodyGuard<'_> {
 /// # Errors
 /// [`egress::CallError`] if the body is truncated within that part, or cannot be translated.
 pub(super) async fn read_start(
-    reply: UpstreamResponse,
+    reply: &mut UpstreamResponse,
     stream: bool,
     translation: Option<&ResponseTranslator>,
-    memory: &MemoryBudget,
+    (memory, tenant): (&MemoryBudget, &TenantName),
     progress: Option<&mut CallProgress>,
 ) -> Result<StartedResponse, Box<CallError>> {
-    let UpstreamResponse { status, mut headers, body, provider_key: _unused, notes: _noted } = reply;
-    let tensors = translation.and_then(|translation| translation.for_tensors(&mut headers));
+    let UpstreamResponse { status, headers, body, .. } = reply;
+    let tensors = translation.and_then(|translation| translation.for_tensors(headers));
     let (stream, translation) = (stream && tensors.is_none(), tensors.as_deref().or(translation));
-    let mut guard = BodyGuard { body, progress };
-    let started = read(status, headers, &mut guard.body, stream, translation, memory).await;
-    guard.progress = None;
-    started
-}
-
-async fn read(
-    status: u16,
-    headers: HeaderMap,
-    body: &mut UpstreamBody,
-    stream: bool,
-    translation: Option<&ResponseTranslator>,
-    memory: &MemoryBudget,
-) -> Result<StartedResponse, Box<CallError>> {
     // Events without usage are relayed as a stream even if all have arrived, because the relay counts their text.
     let lacks_usage = |tail: CallTail| tail.usage.is_none_or(|usage| usage.input == Tokens(0));
-    let is_counted = stream && body.is_final() && is_event_stream(&headers) && lacks_usage(body.tail());
-    let started = |start, rest| StartedResponse { status, headers, start, rest, translator: None };
-    if !is_counted && let Some(start) = body.take_buffered() {
-        return translate_complete(start, stream, translation, body.tail())
-            .map(|(start, rest)| started(start, rest));
-    }
-    if stream {
-        let translator = translation.map(|translation| Box::new(translation.stream()));
-        return Ok(StartedResponse {
-            translator,
-            ..started(Bytes::new(), RemainingBody::Streaming(body.take()))
-        });
-    }
+    let is_counted = stream && body.is_final() && is_event_stream(headers) && lacks_usage(body.tail());
+    let mut translator = None;
+    let (start, rest) = if !is_counted && let Some(start) = body.take_buffered() {
+        translate_complete(start, stream, translation, body.tail())?
+    } else if stream {
+        translator = translation.map(|translation| Box::new(translation.stream()));
+        (Bytes::new(), RemainingBody::Streaming(body.take()))
+    } else {
+        let mut guard = BodyGuard { body, progress };
+        let buffered = buffer(guard.body, translation, &memory.for_tenant(tenant)).await;
+        guard.progress = None;
+        buffered?
+    };
+    Ok(StartedResponse { status: *status, headers: std::mem::take(headers), start, rest, translator })
+}
+
+/// Reads a non-streaming response that arrives in pieces.
+async fn buffer(
+    body: &mut UpstreamBody,
+    translation: Option<&ResponseTranslator>,
+    memory: &MemoryBudget,
+) -> Result<(Bytes, RemainingBody), Box<CallError>> {
     let limit = translation.map_or(MAX_BUFFERED_BYTES, |_unused| MAX_TRANSLATED_BYTES);
     let mut start = memory.buffer();
     while start.len() <= limit {
@@ -110,14 +105,13 @@ async fn read(
                         return Err(translation_failure(Code::Overloaded, body.tail()));
                     }
                     let start = [start.finish(), chunk].concat().into();
-                    return Ok(started(start, RemainingBody::Streaming(body.take())));
+                    return Ok((start, RemainingBody::Streaming(body.take())));
                 }
             }
             None => {
                 let tail = body.tail();
                 return match tail.outcome {
-                    Outcome::Complete => translate_complete(start.finish(), stream, translation, tail)
-                        .map(|(start, rest)| started(start, rest)),
+                    Outcome::Complete => translate_complete(start.finish(), false, translation, tail),
                     Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
                         Err(truncation_failure(tail))
                     }
@@ -127,7 +121,7 @@ async fn read(
     }
     match translation {
         Some(_unused) => Err(translation_failure(Code::UpstreamInvalid, body.tail())),
-        None => Ok(started(start.finish(), RemainingBody::Streaming(body.take()))),
+        None => Ok((start.finish(), RemainingBody::Streaming(body.take()))),
     }
 }
 
