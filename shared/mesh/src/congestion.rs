@@ -1,8 +1,13 @@
-//! Congestion control: CUBIC that does not reduce its window for random packet loss.
+//! Congestion control: CUBIC, adapted to bursts of requests on long paths.
 //!
-//! Plain CUBIC treats every loss as congestion, so a long path with 1 % loss keeps its window at a few packets. Here a
-//! loss reaches CUBIC only if the RTT shows a queue or the loss rate is high. ECN marks and persistent congestion always
-//! reach it. Only the sender is affected, and no random numbers are used.
+//! - Random loss does not reduce the window. Plain CUBIC keeps a few packets in flight on a long path with 1 % loss.
+//! - The window jumps to that of an assumed rate, over which quinn paces the packets. If the path is slower, the window
+//!   retreats to the share that was delivered.
+//! - Bursts enlarge the window while they cause no queue. quinn alone grows it only for transfers that outlast a round trip.
+//!
+//! Only the sender is affected, and no random numbers are used.
+
+mod classifier;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -11,16 +16,22 @@ use std::time::{Duration, Instant};
 use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
-/// The initial congestion window in bytes: 32 packets instead of quinn's 10.
+use classifier::LossClassifier;
+
+/// The congestion window in bytes until the RTT is known: 32 packets instead of quinn's 10.
 const INITIAL_WINDOW: u64 = 32 * 1_200;
-/// The sustained loss that can count as random, in percent of the acknowledged bytes.
-const TOLERATED_LOSS_PERCENT: u64 = 2;
-/// The bytes that can be lost at once and count as random: eight full packets.
-const MAX_LOSS_ALLOWANCE: u64 = 8 * 1_500;
-/// The path has a queue if all recent RTT samples exceed the minimum RTT by more than the minimum divided by this.
-const QUEUE_THRESHOLD_DIVISOR: u32 = 32;
-/// Fewer RTT samples show no queue, because all of them may include jitter or a delayed acknowledgement.
-const MIN_RTT_SAMPLES: u32 = 8;
+/// The window of a jump, per microsecond of RTT. quinn sends up to 1.25 windows per round trip, which makes 80 Mbit/s.
+const JUMP_BYTES_PER_MICROSECOND: u128 = 8;
+/// The largest window of a jump, in bytes.
+const MAX_JUMP_WINDOW: u64 = 2_000_000;
+/// The time without a jump after congestion that this connection may have caused.
+const JUMP_PAUSE: Duration = Duration::from_secs(600);
+/// The same after a loss on a nearly idle connection, which says little about the path's capacity.
+const IDLE_JUMP_PAUSE: Duration = Duration::from_secs(5);
+/// Bursts enlarge the window up to this multiple of their size, at which pacing adds a fifth of a round trip.
+const WINDOW_PER_BURST: u64 = 4;
+/// After congestion, this many packets of a burst lie between two that enlarge the window.
+const CAUTIOUS_GROWTH_GAP: u64 = 7;
 
 /// Builds a [`LossTolerantCubic`] for each path.
 #[derive(Debug)]
@@ -28,48 +39,145 @@ pub(crate) struct LossTolerantCubicFactory;
 
 impl ControllerFactory for LossTolerantCubicFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let mut config = CubicConfig::default();
-        config.initial_window(INITIAL_WINDOW);
-        let cubic = Cubic::new(Arc::new(config), now, mtu);
-        Box::new(LossTolerantCubic { cubic, classifier: LossClassifier::new(now) })
+        Box::new(LossTolerantCubic {
+            cubic: cubic(INITIAL_WINDOW, now, mtu),
+            classifier: LossClassifier::new(now),
+            phase: Phase::Plain,
+            next_jump: now,
+            peak_flight: (now, 0),
+            growth_debt: 0,
+            mtu,
+        })
     }
 }
 
-/// quinn's CUBIC, which is not told of losses that the classifier considers random.
+/// quinn's CUBIC, which is not told of random losses, and is replaced at a jump and after a retreat.
 #[derive(Clone, Debug)]
 struct LossTolerantCubic {
     cubic: Cubic,
     classifier: LossClassifier,
+    phase: Phase,
+    /// The earliest time of the next jump.
+    next_jump: Instant,
+    /// The time and size in bytes of the largest flight in the last round trip.
+    peak_flight: (Instant, u64),
+    /// The bytes of bursts that must pass without a queue before the window grows again.
+    growth_debt: u64,
+    mtu: u16,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Plain,
+    /// Slow start from a jump. The window may be many times the path's capacity.
+    Jumped,
+    /// The round trip after the first congestion since a jump, with the bytes acknowledged and lost in it.
+    Retreating {
+        since: Instant,
+        acked: u64,
+        lost: u64,
+    },
+}
+
+impl LossTolerantCubic {
+    fn jump(&mut self, now: Instant, rtt: Duration) {
+        let window = u64::try_from(rtt.as_micros() * JUMP_BYTES_PER_MICROSECOND)
+            .unwrap_or(u64::MAX)
+            .min(MAX_JUMP_WINDOW);
+        if window > self.cubic.window() {
+            (self.cubic, self.phase) = (cubic(window, now, self.mtu), Phase::Jumped);
+        }
+    }
+
+    /// Continues in congestion avoidance, below the window that the retreat has found.
+    fn end_retreat(&mut self, now: Instant) {
+        (self.cubic, self.phase) = (cubic(self.window(), now, self.mtu), Phase::Plain);
+        self.cubic.on_congestion_event(now, now, false, 0);
+    }
+
+    /// Records a packet that is acknowledged while the sender is idle, and returns whether it may enlarge the window.
+    /// Most packets must have met no queue, because the first ones of a burst never do.
+    fn record_burst(&mut self, bytes: u64, is_queued: bool) -> bool {
+        if !self.is_burst(self.peak_flight.1) {
+            return false;
+        }
+        let grows = !is_queued && self.growth_debt == 0;
+        self.growth_debt = match self.phase {
+            _ if is_queued => (self.growth_debt + bytes).min(self.cubic.window()),
+            Phase::Plain if grows => bytes * CAUTIOUS_GROWTH_GAP,
+            _ => self.growth_debt.saturating_sub(bytes),
+        };
+        grows
+    }
+
+    /// Whether a flight was large enough for pacing to delay it.
+    fn is_burst(&self, flight: u64) -> bool {
+        flight * WINDOW_PER_BURST >= self.cubic.window()
+    }
 }
 
 impl Controller for LossTolerantCubic {
-    fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
-        self.cubic.on_sent(now, bytes, last_packet_number);
-    }
-
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
-        self.classifier.record_ack(now, now.saturating_duration_since(sent), bytes, rtt.min());
-        self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+        let sample = now.saturating_duration_since(sent);
+        self.classifier.record_ack(now, sample, bytes, rtt.min());
+        if sent > self.peak_flight.0 {
+            self.peak_flight = (now, 0);
+        }
+        match &mut self.phase {
+            Phase::Retreating { since, acked, .. } if sent <= *since => *acked += bytes,
+            Phase::Retreating { .. } => self.end_retreat(now),
+            Phase::Plain | Phase::Jumped => {
+                if now >= self.next_jump {
+                    // The estimator has only its initial guess at the first acknowledgement.
+                    self.jump(now, sample.min(rtt.min()));
+                }
+                let grows =
+                    !app_limited || self.record_burst(bytes, classifier::is_queued(sample, rtt.min()));
+                self.cubic.on_ack(now, sent, bytes, !grows, rtt);
+            }
+        }
     }
 
-    fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest_acked: Option<u64>) {
-        self.cubic.on_end_acks(now, in_flight, app_limited, largest_acked);
+    fn on_end_acks(&mut self, now: Instant, in_flight: u64, _app_limited: bool, _largest_acked: Option<u64>) {
+        if in_flight > self.peak_flight.1 {
+            self.peak_flight = (now, in_flight);
+        }
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
         let is_ecn = lost_bytes == 0;
-        let is_congestion = self.classifier.record_loss(lost_bytes);
-        if is_congestion || is_ecn || is_persistent {
-            self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
+        let is_congestion = self.classifier.record_loss(lost_bytes) || is_ecn || is_persistent;
+        if let (Phase::Retreating { lost, .. }, false) = (&mut self.phase, is_persistent) {
+            *lost += lost_bytes;
+        } else if is_congestion {
+            let flight = self.peak_flight.1;
+            let is_idle = flight < INITIAL_WINDOW && !self.is_burst(flight);
+            self.next_jump = self.next_jump.max(now + if is_idle { IDLE_JUMP_PAUSE } else { JUMP_PAUSE });
+            if is_persistent {
+                self.phase = Phase::Plain;
+            }
+            if matches!(self.phase, Phase::Jumped) && !is_idle {
+                // The initial count keeps a single loss at the end of a burst from deciding the share.
+                self.phase =
+                    Phase::Retreating { since: now, acked: 2 * u64::from(self.mtu), lost: lost_bytes };
+            } else {
+                self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
+            }
         }
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {
+        self.mtu = mtu;
         self.cubic.on_mtu_update(mtu);
     }
 
     fn window(&self) -> u64 {
-        self.cubic.window()
+        match self.phase {
+            Phase::Plain | Phase::Jumped => self.cubic.window(),
+            Phase::Retreating { acked, lost, .. } => {
+                (self.cubic.window().saturating_mul(acked) / (acked + lost)).max(INITIAL_WINDOW)
+            }
+        }
     }
 
     fn metrics(&self) -> ControllerMetrics {
@@ -81,7 +189,7 @@ impl Controller for LossTolerantCubic {
     }
 
     fn initial_window(&self) -> u64 {
-        self.cubic.initial_window()
+        INITIAL_WINDOW
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
@@ -89,63 +197,10 @@ impl Controller for LossTolerantCubic {
     }
 }
 
-/// Distinguishes congestion from random loss.
-#[derive(Clone, Debug)]
-struct LossClassifier {
-    /// A token bucket of bytes that may be lost. Acknowledgements refill it.
-    allowance: u64,
-    /// The lowest RTT of the path so far.
-    min_rtt: Duration,
-    /// When `current` began. An interval lasts half of `min_rtt`.
-    interval_start: Instant,
-    current: RttInterval,
-    previous: RttInterval,
-}
-
-/// The RTT samples of one interval. Their minimum rises with a standing queue, but hardly with jitter.
-#[derive(Clone, Copy, Debug)]
-struct RttInterval {
-    min: Duration,
-    samples: u32,
-}
-
-impl RttInterval {
-    const EMPTY: Self = Self { min: Duration::MAX, samples: 0 };
-}
-
-impl LossClassifier {
-    const fn new(now: Instant) -> Self {
-        Self {
-            allowance: MAX_LOSS_ALLOWANCE,
-            min_rtt: Duration::ZERO,
-            interval_start: now,
-            current: RttInterval::EMPTY,
-            previous: RttInterval::EMPTY,
-        }
-    }
-
-    fn record_ack(&mut self, now: Instant, rtt: Duration, bytes: u64, min_rtt: Duration) {
-        self.allowance = (self.allowance + bytes * TOLERATED_LOSS_PERCENT / 100).min(MAX_LOSS_ALLOWANCE);
-        self.min_rtt = min_rtt;
-        if now.saturating_duration_since(self.interval_start) > min_rtt / 2 {
-            self.interval_start = now;
-            self.previous = std::mem::replace(&mut self.current, RttInterval::EMPTY);
-        }
-        self.current.min = self.current.min.min(rtt);
-        self.current.samples = self.current.samples.saturating_add(1);
-    }
-
-    /// Returns whether the loss indicates congestion.
-    fn record_loss(&mut self, bytes: u64) -> bool {
-        let exceeds_allowance = bytes > self.allowance;
-        self.allowance = self.allowance.saturating_sub(bytes);
-        exceeds_allowance || self.has_queue()
-    }
-
-    fn has_queue(&self) -> bool {
-        self.current.samples.saturating_add(self.previous.samples) >= MIN_RTT_SAMPLES
-            && self.current.min.min(self.previous.min) > self.min_rtt + self.min_rtt / QUEUE_THRESHOLD_DIVISOR
-    }
+fn cubic(window: u64, now: Instant, mtu: u16) -> Cubic {
+    let mut config = CubicConfig::default();
+    config.initial_window(window);
+    Cubic::new(Arc::new(config), now, mtu)
 }
 
 #[cfg(test)]
@@ -153,60 +208,20 @@ mod tests {
     use quinn::Runtime as _;
     use runtime::{Host, QuicRuntime};
 
+    use super::classifier::MAX_LOSS_ALLOWANCE;
     use super::*;
-
-    const PACKET: u64 = 1_200;
-
-    fn now() -> Instant {
-        QuicRuntime(Host::real()).now()
-    }
-
-    /// Acknowledges one packet per RTT sample, a millisecond apart, on a path whose minimum RTT is 150 ms.
-    fn acknowledge(classifier: &mut LossClassifier, now: &mut Instant, samples_ms: &[u64]) {
-        for &rtt in samples_ms {
-            *now += Duration::from_millis(1);
-            classifier.record_ack(*now, Duration::from_millis(rtt), PACKET, Duration::from_millis(150));
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn sustained_loss_is_congestion_only_above_two_percent() {
-        for (acked_per_loss, expected) in [(100, false), (50, false), (33, true)] {
-            let mut now = now();
-            let mut classifier = LossClassifier::new(now);
-            let congested = (0..100).any(|_loss| {
-                acknowledge(&mut classifier, &mut now, &vec![150; acked_per_loss]);
-                classifier.record_loss(PACKET)
-            });
-            assert_eq!(congested, expected, "one loss per {acked_per_loss} packets");
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_loss_is_congestion_only_if_enough_recent_samples_all_show_a_queue() {
-        for (samples, expected) in [
-            ([[150; 200], [156; 200]].concat(), true),
-            ([[156; 200], [150; 200]].concat(), false),
-            ([170, 160, 151].repeat(100), false),
-            (vec![175; 7], false),
-        ] {
-            let mut now = now();
-            let mut classifier = LossClassifier::new(now);
-            acknowledge(&mut classifier, &mut now, &samples);
-            assert_eq!(classifier.record_loss(PACKET), expected, "{samples:?}");
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn ecn_persistent_congestion_and_burst_loss_always_reduce_the_window() {
+        let now = QuicRuntime(Host::real()).now();
         let is_reduced = |is_persistent, lost_bytes| {
-            let mut controller = Arc::new(LossTolerantCubicFactory).build(now(), 1_200);
-            controller.on_congestion_event(now(), now(), is_persistent, lost_bytes);
+            let mut controller = Arc::new(LossTolerantCubicFactory).build(now, 1_200);
+            controller.on_congestion_event(now, now, is_persistent, lost_bytes);
             controller.window() < INITIAL_WINDOW
         };
-        assert!(!is_reduced(false, PACKET));
+        assert!(!is_reduced(false, 1_200));
         assert!(is_reduced(false, 0));
-        assert!(is_reduced(true, PACKET));
+        assert!(is_reduced(true, 1_200));
         assert!(is_reduced(false, MAX_LOSS_ALLOWANCE + 1));
     }
 }

@@ -16,9 +16,10 @@ use tokio::sync::Mutex;
 use wire::control::{Detour, StreamPurpose};
 use wire::frame::FrameKind;
 
+use crate::flow::{FlowControl, WindowBudget};
 use crate::liveness::Liveness;
 use crate::stall::StallDetector;
-use crate::transport::{CLOSED, STREAM_LIMIT_RAISE_AT};
+use crate::transport::{CLOSED, MeshVersion, STREAM_LIMIT_RAISE_AT};
 use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshError, NodeIdentity};
 
 /// A stream is dropped if its first frame does not arrive within this time.
@@ -50,6 +51,21 @@ impl WeakConnection {
     }
 }
 
+/// The state that all connections of an endpoint share.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectionContext {
+    stall_detector: StallDetector,
+    call_windows: Arc<WindowBudget>,
+    /// Raft has a budget of its own, so that stalled calls cannot slow replication.
+    consensus_windows: Arc<WindowBudget>,
+}
+
+impl ConnectionContext {
+    pub(crate) fn new(stall_detector: StallDetector) -> Self {
+        Self { stall_detector, call_windows: Arc::default(), consensus_windows: Arc::default() }
+    }
+}
+
 /// The QUIC connection and peer identity that all clones of a `MeshConnection` share.
 #[derive(Debug)]
 struct ConnectionInner {
@@ -63,6 +79,8 @@ struct ConnectionInner {
     /// Number of streams that the peer has opened.
     accepted: AtomicU32,
     liveness: Arc<Liveness>,
+    /// Absent in version 1, where QUIC's fixed windows apply.
+    flow: Option<Arc<FlowControl>>,
 }
 
 impl MeshConnection {
@@ -71,8 +89,15 @@ impl MeshConnection {
         quinn: quinn::Connection,
         peer: NodeIdentity,
         purpose: ConnectionPurpose,
-        stall_detector: StallDetector,
+        version: MeshVersion,
+        context: &ConnectionContext,
     ) -> Self {
+        let budget = match purpose {
+            ConnectionPurpose::Calls => &context.call_windows,
+            ConnectionPurpose::Consensus => &context.consensus_windows,
+        };
+        let flow =
+            (version == MeshVersion::V2).then(|| FlowControl::start(&host, &quinn, Arc::clone(budget)));
         let openings = Mutex::new(FuturesUnordered::new());
         let accepted = AtomicU32::new(0);
         let established = host.now();
@@ -83,10 +108,11 @@ impl MeshConnection {
                 peer,
                 purpose,
                 established,
-                stall_detector,
+                stall_detector: context.stall_detector.clone(),
                 openings,
                 accepted,
                 liveness: Arc::default(),
+                flow,
             }),
             onward: None,
         }
@@ -164,8 +190,11 @@ impl MeshConnection {
         &self.shared.liveness
     }
 
-    /// Updates the failure detector.
+    /// Updates flow control and the failure detector.
     pub(crate) fn tick(&self) {
+        if let Some(flow) = &self.shared.flow {
+            flow.tick();
+        }
         if let Some(reason) = self.shared.liveness.tick(self.received()) {
             self.close(reason);
         }
@@ -241,7 +270,7 @@ impl MeshConnection {
     pub async fn open(&self, opening: StreamPurpose) -> Result<(FrameSender, FrameReceiver), MeshError> {
         let call = (opening == StreamPurpose::Call).then(|| self.shared.liveness.begin_call());
         let (send, receive) = self.shared.quinn.open_bi().await.map_err(|lost| MeshError::closed(&lost))?;
-        let mut sender = FrameSender::new(send, self.shared.host.formats().clone());
+        let mut sender = self.sender(send);
         match &self.onward {
             None => sender.send(FrameKind::OPENING, &opening).await?,
             Some(to) => {
@@ -254,9 +283,19 @@ impl MeshConnection {
         Ok((sender, receiver))
     }
 
+    fn sender(&self, stream: quinn::SendStream) -> FrameSender {
+        FrameSender::new(stream, self.shared.host.formats().clone(), self.shared.flow.clone())
+    }
+
     fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {
         let shared = &self.shared;
-        FrameReceiver::new(stream, shared.quinn.clone(), shared.host.formats(), Arc::clone(&shared.liveness))
+        FrameReceiver::new(
+            stream,
+            shared.quinn.clone(),
+            shared.host.formats(),
+            Arc::clone(&shared.liveness),
+            shared.flow.clone(),
+        )
     }
 
     /// Accepts the next stream that the peer opened. Cancel safe; concurrent callers are serialized.
@@ -291,7 +330,7 @@ impl MeshConnection {
 
     fn read_opening(&self, send: quinn::SendStream, receive: quinn::RecvStream) -> OpeningFuture {
         let host = self.shared.host.clone();
-        let sender = FrameSender::new(send, self.shared.host.formats().clone());
+        let sender = self.sender(send);
         let (mut receiver, liveness) = (self.receiver(receive), Arc::clone(&self.shared.liveness));
         Box::pin(async move {
             let read =

@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use base::{Name, Role};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, ConnectionError, ServerConfig};
+use quinn::{ClientConfig, ConnectionError, ServerConfig, TransportErrorCode};
 use runtime::{AbortOnDrop, Host, Lock, QuicRuntime};
+use rustls::AlertDescription;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
 use crate::authorize::check_roles;
-use crate::connection::{WeakConnection, peer_certificate};
+use crate::connection::{ConnectionContext, WeakConnection, peer_certificate};
 use crate::join::{self, JoinAttempt, JoinQueue};
 use crate::stall::StallDetector;
-use crate::transport::{CLOSED, REFUSED, TokenTime, endpoint_config, random_cid, transport};
+use crate::transport::{CLOSED, MeshVersion, REFUSED, TokenTime, endpoint_config, transport};
 use crate::{
     ConnectionPurpose, ExpectedPeer, MeshConnection, MeshError, NodeCredentials, NodeIdentity, PeerCheck,
     PeerDirectory, PeerRejection, tls,
@@ -58,7 +59,7 @@ struct EndpointInner {
     joins: Mutex<mpsc::Receiver<JoinAttempt>>,
     directory: PeerDirectory,
     connections: SharedConnections,
-    stall_detector: StallDetector,
+    context: ConnectionContext,
     _acceptor: AbortOnDrop<()>,
     _heartbeat: AbortOnDrop<()>,
 }
@@ -71,7 +72,9 @@ impl MeshEndpoint {
     pub fn bind(host: &Host, at: SocketAddr, credentials: NodeCredentials) -> Result<Self, MeshError> {
         let failed = |why: String| MeshError::Bind { at, why };
         let socket = host.datagram(at).map_err(|error| failed(error.to_string()))?;
-        let server = server_config(host, &credentials).map_err(|error| failed(error.to_string()))?;
+        let server =
+            |version| server_config(host, &credentials, version).map_err(|error| failed(error.to_string()));
+        let (server, server_v2) = (server(MeshVersion::V1)?, Arc::new(server(MeshVersion::V2)?));
         let config = endpoint_config(host, credentials.keyring().secret());
         let runtime = Arc::new(QuicRuntime(host.clone()));
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)
@@ -81,12 +84,14 @@ impl MeshEndpoint {
         let accept_queue = sender.downgrade();
         let ((join_queue, joins), directory) = (JoinQueue::new(), PeerDirectory::default());
         let (stall_detector, heartbeat) = StallDetector::start(host, directory.clone());
+        let context = ConnectionContext::new(stall_detector);
         let acceptor_state = AcceptLoop {
             joins: join_queue,
             directory: directory.clone(),
             host: host.clone(),
             role: credentials.identity().role,
-            stall_detector: stall_detector.clone(),
+            context: context.clone(),
+            server_v2,
             connections: Arc::clone(&connections),
             accepted: sender,
         };
@@ -101,7 +106,7 @@ impl MeshEndpoint {
             joins: Mutex::new(joins),
             directory,
             connections,
-            stall_detector,
+            context,
             _acceptor: acceptor,
             _heartbeat: heartbeat,
         };
@@ -144,8 +149,14 @@ impl MeshEndpoint {
         expected: &ExpectedPeer,
         purpose: ConnectionPurpose,
     ) -> Result<MeshConnection, MeshError> {
-        let dialled = self.shared.host.timeout(HANDSHAKE_TIMEOUT, self.dial(at, expected, purpose)).await;
-        dialled.unwrap_or(Err(MeshError::Unreachable { remote: at }))
+        for version in [MeshVersion::newest(&self.shared.host), MeshVersion::V1] {
+            let dialled =
+                self.shared.host.timeout(HANDSHAKE_TIMEOUT, self.dial(at, expected, purpose, version)).await;
+            if let Some(connection) = dialled.unwrap_or(Err(MeshError::Unreachable { remote: at }))? {
+                return Ok(connection);
+            }
+        }
+        Err(MeshError::Closed(format!("the QUIC server at {at} does not speak the mesh's protocol")))
     }
 
     /// Returns the next verified connection, including those that [`crate::PeerLinks`] dialled and shares with the
@@ -200,22 +211,29 @@ impl MeshEndpoint {
         }
     }
 
+    /// Returns `None` if the peer does not support `version`.
     async fn dial(
         &self,
         remote: SocketAddr,
         expected: &ExpectedPeer,
         purpose: ConnectionPurpose,
-    ) -> Result<MeshConnection, MeshError> {
+        version: MeshVersion,
+    ) -> Result<Option<MeshConnection>, MeshError> {
         let failed = |why: String| MeshError::Closed(why);
-        let config = client_config(&self.shared.host, &self.shared.credentials, expected, purpose)
+        let config = tls::client_config(&self.shared.credentials, expected, &[purpose.alpn(version)])
+            .and_then(|crypto| quic_client_config(&self.shared.host, crypto, purpose, version))
             .map_err(|error| failed(error.to_string()))?;
         let connecting = self
             .shared
             .quinn
             .connect_with(config, remote, tls::SERVER_NAME)
             .map_err(|error| failed(error.to_string()))?;
+        let connected = connecting.await;
+        if connected.as_ref().is_err_and(is_unknown_protocol) {
+            return Ok(None);
+        }
         // An edge exits when it is told that it is revoked, so only an authenticated, unrevoked peer is believed.
-        let quinn = connecting.await.map_err(|lost| match handshake_error(remote, lost) {
+        let quinn = connected.map_err(|lost| match handshake_error(remote, lost) {
             claim if claim.is_revocation() => failed(claim.to_string()),
             error => error,
         })?;
@@ -227,46 +245,54 @@ impl MeshEndpoint {
         let mut welcome = quinn.accept_uni().await.map_err(|lost| handshake_error(remote, lost))?;
         welcome.read_to_end(WELCOME_LIMIT).await.map_err(|error| failed(error.to_string()))?;
         let peer = peer_of(&quinn).ok_or_else(|| failed("the peer presented no certificate".to_owned()))?;
-        let (host, stall_detector) = (self.shared.host.clone(), self.shared.stall_detector.clone());
-        let connection = MeshConnection::new(host, quinn.clone(), peer, purpose, stall_detector);
+        let connection = MeshConnection::new(
+            self.shared.host.clone(),
+            quinn.clone(),
+            peer,
+            purpose,
+            version,
+            &self.shared.context,
+        );
         self.shared.directory.admit(&connection).map_err(|refusal| refuse(&quinn, &refusal))?;
-        Ok(connection)
+        Ok(Some(connection))
     }
 }
 
-fn client_config(
-    host: &Host,
-    credentials: &NodeCredentials,
-    expected: &ExpectedPeer,
-    purpose: ConnectionPurpose,
-) -> Result<ClientConfig, rustls::Error> {
-    quic_client_config(host, tls::client_config(credentials, expected, &[purpose.alpn()])?, purpose)
+fn is_unknown_protocol(error: &ConnectionError) -> bool {
+    let alert = TransportErrorCode::crypto(AlertDescription::NoApplicationProtocol.into());
+    matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == alert)
 }
 
 pub(crate) fn quic_client_config(
     host: &Host,
     crypto: rustls::ClientConfig,
     purpose: ConnectionPurpose,
+    version: MeshVersion,
 ) -> Result<ClientConfig, rustls::Error> {
     let crypto =
         QuicClientConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
     let entropy = host.clone();
     config
-        .transport_config(Arc::new(transport(purpose)))
-        .initial_dst_cid_provider(Arc::new(move || random_cid(&entropy)));
+        .transport_config(Arc::new(transport(purpose, version)))
+        .initial_dst_cid_provider(Arc::new(move || version.initial_cid(&entropy)));
     Ok(config)
 }
 
-fn server_config(host: &Host, credentials: &NodeCredentials) -> Result<ServerConfig, rustls::Error> {
-    let mut protocols = ConnectionPurpose::ALL.map(ConnectionPurpose::alpn).to_vec();
-    protocols.extend((credentials.identity().role == Role::Central).then_some(join::ALPN));
+fn server_config(
+    host: &Host,
+    credentials: &NodeCredentials,
+    version: MeshVersion,
+) -> Result<ServerConfig, rustls::Error> {
+    let mut protocols = ConnectionPurpose::ALL.map(|purpose| purpose.alpn(version)).to_vec();
+    let accepts_joins = credentials.identity().role == Role::Central && version == MeshVersion::V1;
+    protocols.extend(accepts_joins.then_some(join::ALPN));
     let crypto = tls::server_config(credentials, NODE_ROLES, &protocols)?;
     let crypto =
         QuicServerConfig::try_from(crypto).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(tls::token_key(host)));
     config
-        .transport_config(Arc::new(transport(ConnectionPurpose::Calls)))
+        .transport_config(Arc::new(transport(ConnectionPurpose::Calls, version)))
         .max_incoming(2 * MAX_HANDSHAKES)
         .time_source(Arc::new(TokenTime(host.clone())));
     Ok(config)
@@ -277,7 +303,9 @@ fn server_config(host: &Host, credentials: &NodeCredentials) -> Result<ServerCon
 struct AcceptLoop {
     host: Host,
     role: Role,
-    stall_detector: StallDetector,
+    context: ConnectionContext,
+    /// The endpoint's default configuration is that of version 1.
+    server_v2: Arc<ServerConfig>,
     connections: SharedConnections,
     accepted: mpsc::Sender<MeshConnection>,
     joins: JoinQueue,
@@ -336,7 +364,12 @@ async fn handshake(
     incoming: quinn::Incoming,
 ) -> Result<Option<MeshConnection>, MeshError> {
     let remote = incoming.remote_address();
-    let quinn = incoming.await.map_err(|lost| handshake_error(remote, lost))?;
+    let version = MeshVersion::of_dial(&state.host, &incoming);
+    let connecting = match version {
+        MeshVersion::V1 => incoming.accept(),
+        MeshVersion::V2 => incoming.accept_with(Arc::clone(&state.server_v2)),
+    };
+    let quinn = async { connecting?.await }.await.map_err(|lost| handshake_error(remote, lost))?;
     let protocol = protocol_of(&quinn).unwrap_or_default();
     if protocol == join::ALPN {
         state
@@ -346,7 +379,8 @@ async fn handshake(
             .ok_or_else(|| MeshError::Closed("a join was not accepted".to_owned()))?;
         return Ok(None);
     }
-    let (Some(peer), Some(purpose)) = (peer_of(&quinn), ConnectionPurpose::from_alpn(&protocol)) else {
+    let (Some(peer), Some(purpose)) = (peer_of(&quinn), ConnectionPurpose::from_alpn(&protocol, version))
+    else {
         return Err(refuse(
             &quinn,
             &PeerRejection::new(PeerCheck::Identity, "the peer presented no certificate"),
@@ -358,7 +392,7 @@ async fn handshake(
     };
     check_roles(allowed, &peer).map_err(|refusal| refuse(&quinn, &refusal))?;
     let connection =
-        MeshConnection::new(state.host.clone(), quinn.clone(), peer, purpose, state.stall_detector.clone());
+        MeshConnection::new(state.host.clone(), quinn.clone(), peer, purpose, version, &state.context);
     state.directory.admit(&connection).map_err(|refusal| refuse(&quinn, &refusal))?;
     welcome(&state.host, &quinn).await?;
     Ok(Some(connection))

@@ -17,7 +17,7 @@ use wire::codec;
 use wire::identity::{JoinRequest, JoinResponse};
 
 use crate::endpoint::{HANDSHAKE_TIMEOUT, handshake_error, quic_client_config};
-use crate::transport::{CLOSED, endpoint_config};
+use crate::transport::{CLOSED, MeshVersion, endpoint_config};
 use crate::{ConnectionPurpose, MeshError, tls};
 
 /// The ALPN protocol id of a join.
@@ -107,7 +107,7 @@ impl JoinToken {
         let endpoint = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime)
             .map_err(|error| failed(&error))?;
         let config = tls::join_config(host, self.authority)
-            .and_then(|crypto| quic_client_config(host, crypto, ConnectionPurpose::Calls))
+            .and_then(|crypto| quic_client_config(host, crypto, ConnectionPurpose::Calls, MeshVersion::V1))
             .map_err(|error| failed(&error))?;
         let connecting =
             endpoint.connect_with(config, remote, tls::SERVER_NAME).map_err(|error| failed(&error))?;

@@ -14,6 +14,7 @@ mod credentials;
 mod directory;
 mod endpoint;
 mod error;
+mod flow;
 mod identity;
 pub mod join;
 mod links;

@@ -1,8 +1,10 @@
 //! The framed send and receive halves of a stream. Dropping an unfinished half resets it, which cancels its call.
 
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use runtime::FormatLevels;
@@ -13,6 +15,7 @@ use wire::frame::{self, FrameHeader, FrameKind, HEADER_LEN, MAX_DATA};
 
 use crate::MeshError;
 use crate::assembler::{FrameAssembler, FrameError};
+use crate::flow::{FlowControl, GrantingReader, SendCredit};
 use crate::liveness::{CallGuard, Liveness};
 use crate::transport::{CANCELLED, PROTOCOL};
 
@@ -50,6 +53,7 @@ impl fmt::Debug for MeshFrame {
 #[derive(Debug)]
 pub struct FrameSender {
     stream: quinn::SendStream,
+    credit: Option<SendCredit>,
     /// Whether a send has started and not finished.
     sending: bool,
     finished: bool,
@@ -57,8 +61,13 @@ pub struct FrameSender {
 }
 
 impl FrameSender {
-    pub(crate) const fn new(stream: quinn::SendStream, formats: FormatLevels) -> Self {
-        Self { stream, sending: false, finished: false, formats }
+    pub(crate) fn new(
+        stream: quinn::SendStream,
+        formats: FormatLevels,
+        flow: Option<Arc<FlowControl>>,
+    ) -> Self {
+        let credit = flow.map(|flow| SendCredit::new(flow, &stream));
+        Self { stream, credit, sending: false, finished: false, formats }
     }
 
     /// Sends a message. Fields above the format level in force are left out.
@@ -121,11 +130,15 @@ impl FrameSender {
             return Err(MeshError::HalfSent);
         }
         self.finished = true;
+        if let Some(credit) = self.credit.take() {
+            credit.finish(&self.stream);
+        }
         self.stream.finish().map_err(|_closed| MeshError::Closed("the stream is closed".to_owned()))
     }
 
     /// Resets this half: discards unsent data and notifies the peer.
     pub fn reset(&mut self) {
+        self.credit = None;
         self.finished = true;
         // Fails only if the stream is already closed.
         drop(self.stream.reset(CANCELLED));
@@ -154,7 +167,11 @@ impl FrameSender {
             return Err(MeshError::HalfSent);
         }
         self.sending = true;
-        let written = self.stream.write_all_chunks(chunks).await;
+        let lacking = self.credit.as_mut().and_then(|credit| (!credit.try_take(chunks)).then_some(credit));
+        let written = match lacking {
+            Some(credit) => Box::pin(credit.write_in_parts(&mut self.stream, chunks)).await,
+            None => self.stream.write_all_chunks(chunks).await,
+        };
         self.sending = false;
         Ok(written?)
     }
@@ -172,6 +189,7 @@ impl Drop for FrameSender {
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
+    reader: Option<GrantingReader>,
     assembler: FrameAssembler,
     connection: quinn::Connection,
     supported: u16,
@@ -186,8 +204,10 @@ impl FrameReceiver {
         connection: quinn::Connection,
         formats: &FormatLevels,
         liveness: Arc<Liveness>,
+        flow: Option<Arc<FlowControl>>,
     ) -> Self {
         Self {
+            reader: flow.map(|flow| GrantingReader::new(flow, &stream)),
             stream,
             assembler: FrameAssembler::default(),
             connection,
@@ -203,22 +223,14 @@ impl FrameReceiver {
     /// [`MeshError`] if the peer reset the stream, disconnected or violated the protocol. A violation closes the
     /// connection.
     pub async fn recv(&mut self) -> Result<Option<MeshFrame>, MeshError> {
-        loop {
-            match self.assembler.next() {
-                Ok(Some(frame)) => return Ok(Some(MeshFrame { supported: self.supported, ..frame })),
-                Ok(None) => {}
-                Err(violation) => return Err(self.close_session(violation)),
-            }
-            let read = tokio::select! {
-                biased;
-                read = self.stream.read_chunk(MAX_DATA, true) => read,
-                () = self.liveness.stale(), if self.call.is_none() => return Err(MeshError::Closed("timed out".to_owned())),
-            };
-            match read? {
-                Some(chunk) => self.assembler.push(chunk.bytes),
-                None if self.assembler.is_at_boundary() => return Ok(None),
-                None => return Err(MeshError::Truncated),
-            }
+        if self.call.is_some() {
+            return poll_fn(|cx| self.poll_frame(cx)).await;
+        }
+        let liveness = Arc::clone(&self.liveness);
+        tokio::select! {
+            biased;
+            frame = poll_fn(|cx| self.poll_frame(cx)) => frame,
+            () = liveness.stale() => Err(MeshError::Closed("timed out".to_owned())),
         }
     }
 
@@ -237,6 +249,28 @@ impl FrameReceiver {
     pub fn stop(&mut self) {
         // Fails only if the stream has already ended.
         drop(self.stream.stop(CANCELLED));
+    }
+
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<MeshFrame>, MeshError>> {
+        loop {
+            if let Some(frame) = self.assembler.next().map_err(|violation| self.close_session(violation))? {
+                if let (FrameKind::MESSAGE_END, Some(reader)) = (frame.kind, &mut self.reader) {
+                    reader.shrink();
+                }
+                return Poll::Ready(Ok(Some(MeshFrame { supported: self.supported, ..frame })));
+            }
+            let chunk = match &mut self.reader {
+                Some(reader) => ready!(reader.poll_read(cx, &mut self.stream))?,
+                None => {
+                    ready!(pin!(self.stream.read_chunk(MAX_DATA, true)).poll(cx))?.map(|chunk| chunk.bytes)
+                }
+            };
+            match chunk {
+                Some(chunk) => self.assembler.push(chunk),
+                None if self.assembler.is_at_boundary() => return Poll::Ready(Ok(None)),
+                None => return Poll::Ready(Err(MeshError::Truncated)),
+            }
+        }
     }
 
     fn close_session(&self, violation: FrameError) -> MeshError {

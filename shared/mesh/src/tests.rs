@@ -8,6 +8,7 @@ mod reconnecting;
 mod refusals;
 mod rotation;
 mod throughput;
+mod windows;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,9 +16,13 @@ use std::time::Duration;
 
 use base::{Mono, WallMs};
 use runtime::{Host, HostClock, HostParts};
+use wire::control::StreamPurpose;
 
 use crate::pki::{self, IssuedCertificate};
-use crate::{ConnectionPurpose, ExpectedPeer, MeshConnection, MeshEndpoint, NodeCredentials, NodeIdentity};
+use crate::{
+    ConnectionPurpose, ExpectedPeer, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint,
+    NodeCredentials, NodeIdentity,
+};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const LOOPBACK: SocketAddr = SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 0));
@@ -31,6 +36,15 @@ async fn connect(
     let dialling = from.connect(to.local_addr().unwrap(), &expect, purpose);
     let (near, far) = tokio::join!(dialling, to.accept());
     (near.unwrap(), far.unwrap())
+}
+
+type Ends = (FrameSender, FrameReceiver);
+
+async fn stream(near: &MeshConnection, far: &MeshConnection) -> (Ends, Ends) {
+    let ends = near.open(StreamPurpose::Rpc).await.unwrap();
+    let (opening, sender, receiver) = far.accept_stream().await.unwrap();
+    assert_eq!(opening, StreamPurpose::Rpc);
+    (ends, (sender, receiver))
 }
 
 struct Mesh {

@@ -1,7 +1,6 @@
 //! QUIC configuration: limits, timers, keys, and the error codes that close streams and connections.
 //!
-//! All connection limits are defined here. A stream's flow-control window provides backpressure: the sender waits once
-//! that much is unread.
+//! Stream windows are in `flow`, and all other connection limits are defined here.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,6 +10,7 @@ use ring::hmac;
 use runtime::Host;
 
 use crate::congestion::LossTolerantCubicFactory;
+use crate::flow::{ADVANCE_BUDGET, BASE_WINDOW, MAX_WINDOW, WINDOW_BUDGET};
 
 /// The peer was rejected. The close reason names the failed check.
 pub(crate) const REFUSED: VarInt = VarInt::from_u32(1);
@@ -28,9 +28,7 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const IDLE_TIMEOUT_MS: VarInt = VarInt::from_u32(15_000);
 /// The keep-alive interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Maximum in-flight or unread bytes per stream. Two data frames' worth would hide a stalled reader for longer.
-const STREAM_WINDOW: u32 = 256 * 1024;
-/// Maximum concurrent calls per connection. With [`STREAM_WINDOW`], this bounds the memory that stalled readers hold.
+/// Maximum concurrent calls per connection. With [`BASE_WINDOW`], this bounds the memory that stalled readers hold.
 const CALL_STREAMS: u32 = 2_048;
 /// The stream limit of a new connection. Each allowed stream costs memory in advance, and the dialler is not yet
 /// authenticated.
@@ -39,12 +37,44 @@ const INITIAL_STREAMS: u32 = 128;
 pub(crate) const STREAM_LIMIT_RAISE_AT: u32 = INITIAL_STREAMS / 2;
 /// Raft has few concurrent requests, and snapshots are sent in parts.
 const CONSENSUS_STREAMS: u32 = 128;
-/// Maximum unacknowledged bytes across a connection's streams: 100 ms at 2 Gbit/s.
-const SEND_WINDOW: u64 = 24 * 1024 * 1024;
+/// The unacknowledged bytes that a connection's streams may have within their base windows: 100 ms at 2 Gbit/s.
+const BASE_SEND_WINDOW: u64 = 24 * 1024 * 1024;
 /// Datagram buffer size in bytes, per direction. The oldest datagrams are dropped first.
 const DATAGRAM_BUFFER: usize = 64 * 1024;
 /// Length of local connection ids.
 const CID_LEN: usize = 12;
+/// Length of the first destination connection id of a dial with [`MeshVersion::V2`].
+const V2_INITIAL_CID_LEN: usize = 16;
+
+/// The major version of the protocol on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MeshVersion {
+    /// Fixed stream windows, as in releases 0.1 and 0.2. Joins use it too.
+    V1,
+    /// Stream windows that the receiver grants.
+    V2,
+}
+
+impl MeshVersion {
+    /// The newest version of a process. It depends on the format level only so that tests can imitate an earlier release.
+    pub(crate) fn newest(host: &Host) -> Self {
+        if host.formats().supported() >= 3 { Self::V2 } else { Self::V1 }
+    }
+
+    /// The first destination connection id of a dial. An acceptor must choose its QUIC windows before it sees the ALPN
+    /// protocol, so the id's length announces the version.
+    pub(crate) fn initial_cid(self, host: &Host) -> ConnectionId {
+        match self {
+            Self::V1 => random_cid::<CID_LEN>(host),
+            Self::V2 => random_cid::<V2_INITIAL_CID_LEN>(host),
+        }
+    }
+
+    /// The version with which to accept a dial.
+    pub(crate) fn of_dial(host: &Host, incoming: &quinn::Incoming) -> Self {
+        if incoming.orig_dst_cid().len() == V2_INITIAL_CID_LEN { Self::newest(host) } else { Self::V1 }
+    }
+}
 
 /// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,17 +88,18 @@ pub enum ConnectionPurpose {
 impl ConnectionPurpose {
     pub(crate) const ALL: [Self; 2] = [Self::Calls, Self::Consensus];
 
-    /// The ALPN protocol id. Its number is the major version.
-    #[must_use]
-    pub const fn alpn(self) -> &'static [u8] {
-        match self {
-            Self::Calls => b"portolan-mesh/1",
-            Self::Consensus => b"portolan-raft/1",
+    /// The ALPN protocol id.
+    pub(crate) const fn alpn(self, version: MeshVersion) -> &'static [u8] {
+        match (self, version) {
+            (Self::Calls, MeshVersion::V1) => b"portolan-mesh/1",
+            (Self::Calls, MeshVersion::V2) => b"portolan-mesh/2",
+            (Self::Consensus, MeshVersion::V1) => b"portolan-raft/1",
+            (Self::Consensus, MeshVersion::V2) => b"portolan-raft/2",
         }
     }
 
-    pub(crate) fn from_alpn(protocol: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|purpose| purpose.alpn() == protocol)
+    pub(crate) fn from_alpn(protocol: &[u8], version: MeshVersion) -> Option<Self> {
+        Self::ALL.into_iter().find(|purpose| purpose.alpn(version) == protocol)
     }
 
     /// How many streams a peer may have open at once.
@@ -82,18 +113,24 @@ impl ConnectionPurpose {
 
 /// The transport limits and timers for `purpose`. An acceptor learns the purpose only after the handshake, so it starts
 /// with those for calls.
-pub(crate) fn transport(purpose: ConnectionPurpose) -> TransportConfig {
+pub(crate) fn transport(purpose: ConnectionPurpose, version: MeshVersion) -> TransportConfig {
     let mut config = TransportConfig::default();
-    let window = u64::from(STREAM_WINDOW) * u64::from(purpose.max_streams());
+    let (stream_window, beyond_base, uni_streams) = match version {
+        MeshVersion::V1 => (BASE_WINDOW, 0, 1),
+        // quinn extends a window only after an eighth of it was read. The second stream carries the grants.
+        MeshVersion::V2 => (MAX_WINDOW + MAX_WINDOW / 4, WINDOW_BUDGET + ADVANCE_BUDGET, 2),
+    };
+    let window = BASE_WINDOW * u64::from(purpose.max_streams()) + beyond_base;
     config
         .max_idle_timeout(Some(IDLE_TIMEOUT_MS.into()))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_concurrent_bidi_streams(VarInt::from_u32(purpose.max_streams().min(INITIAL_STREAMS)))
-        .max_concurrent_uni_streams(VarInt::from_u32(1))
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+        .max_concurrent_uni_streams(VarInt::from_u32(uni_streams))
+        .stream_receive_window(VarInt::from_u64(stream_window).unwrap_or(VarInt::MAX))
         // The connection window is the sum of the stream windows, so stalled streams cannot block the others.
         .receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX))
-        .send_window(SEND_WINDOW)
+        // Large windows alone cannot fill the send buffer, where control messages would wait for them.
+        .send_window(BASE_SEND_WINDOW + beyond_base)
         .datagram_send_buffer_size(DATAGRAM_BUFFER)
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
         .congestion_controller_factory(Arc::new(LossTolerantCubicFactory))
@@ -119,7 +156,7 @@ struct HostCidGenerator(Host);
 
 impl ConnectionIdGenerator for HostCidGenerator {
     fn generate_cid(&mut self) -> ConnectionId {
-        random_cid(&self.0)
+        random_cid::<CID_LEN>(&self.0)
     }
 
     fn cid_len(&self) -> usize {
@@ -131,8 +168,8 @@ impl ConnectionIdGenerator for HostCidGenerator {
     }
 }
 
-pub(crate) fn random_cid(host: &Host) -> ConnectionId {
-    let mut bytes = [0; CID_LEN];
+fn random_cid<const LEN: usize>(host: &Host) -> ConnectionId {
+    let mut bytes = [0; LEN];
     host.fill_random(&mut bytes);
     ConnectionId::new(&bytes)
 }

@@ -19,6 +19,8 @@ const MAX_HOSTS: usize = 250;
 /// the id's low byte is the address's third byte.
 const PUBLIC_BASE: u8 = 64;
 const PRIVATE_BASE: u8 = 128;
+/// The receive buffer of a public address, in bytes. The default holds about 100 packets, so a late read would lose some.
+const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// Loopback addresses for a list of hosts, by index. They differ from the addresses that most other processes choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +105,7 @@ impl DatagramSockets {
         let bind = |at: SocketAddr| {
             let bound = UdpSocket::bind(at).and_then(|socket| {
                 socket.set_nonblocking(true)?;
+                socket2::SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER)?;
                 Ok(socket)
             });
             bound.map_err(NetemError::kernel(format!("binding {at}")))

@@ -1,15 +1,10 @@
-//! Streams: bodies arrive intact, oversized frames close the connection, a reset cancels, and a slow reader slows only
-//! its own sender.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+//! Streams: bodies arrive intact, oversized frames close the connection, and a reset cancels.
 
 use bytes::Bytes;
-use wire::control::StreamPurpose;
 use wire::frame::{FrameKind, MAX_DATA};
 
-use super::{Mesh, connect};
-use crate::{ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshError};
+use super::{Mesh, connect, stream};
+use crate::{ConnectionPurpose, MeshError};
 
 #[tokio::test]
 async fn a_call_goes_over_and_its_answer_comes_back() {
@@ -102,51 +97,4 @@ async fn a_stream_that_ends_within_a_frame_is_not_taken_for_whole() {
     send.write_raw(Bytes::from_static(&[0x80, 0x21, 0, 0, 0, 9, b'h', b'a', b'l', b'f'])).await.unwrap();
     send.finish().unwrap();
     assert_eq!(there.recv().await, Err(MeshError::Truncated));
-}
-
-#[tokio::test]
-async fn a_reader_that_stalls_holds_up_its_own_sender_and_nobody_else() {
-    const TOTAL: usize = 4 * 1024 * 1024;
-    const PART: usize = 16 * 1024;
-    let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
-    let (near, far) = connect(&edge, &central, ConnectionPurpose::Calls).await;
-    let ((mut send, _receive), (_back, mut there)) = stream(&near, &far).await;
-    let sent = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&sent);
-    let sending = mesh.host.spawn("sender", async move {
-        for _part in 0..TOTAL / PART {
-            send.send_data(Bytes::from(vec![1; PART])).await.unwrap();
-            count.fetch_add(PART, Ordering::Relaxed);
-        }
-        send.finish().unwrap();
-    });
-
-    // After 400 round trips on another stream, the sender has certainly exhausted its window.
-    let ((mut ping, mut pong), (mut back, mut echo)) = stream(&near, &far).await;
-    for turn in 0..400_u32 {
-        ping.send(FrameKind::RPC_REQUEST, &turn).await.unwrap();
-        let asked: u32 = echo.expect(FrameKind::RPC_REQUEST).await.unwrap();
-        back.send(FrameKind::RPC_REPLY, &asked).await.unwrap();
-        assert_eq!(pong.expect::<u32>(FrameKind::RPC_REPLY).await.unwrap(), turn);
-    }
-    let unread = sent.load(Ordering::Relaxed);
-    assert!(unread > 0, "the sender never started");
-    assert!(unread <= MAX_DATA, "{unread} bytes were taken from a sender whose reader reads nothing");
-
-    let mut got = 0;
-    while let Some(frame) = there.recv().await.unwrap() {
-        got += frame.payload.len();
-    }
-    sending.await.unwrap();
-    assert_eq!(got, TOTAL);
-}
-
-type Ends = (FrameSender, FrameReceiver);
-
-async fn stream(near: &MeshConnection, far: &MeshConnection) -> (Ends, Ends) {
-    let ends = near.open(StreamPurpose::Call).await.unwrap();
-    let (opening, sender, receiver) = far.accept_stream().await.unwrap();
-    assert_eq!(opening, StreamPurpose::Call);
-    (ends, (sender, receiver))
 }

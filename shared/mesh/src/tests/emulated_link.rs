@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::Mono;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
-use runtime::{Entropy, Host, HostParts, Lock};
+use runtime::{BoxFuture, ByteStream, Entropy, Host, HostNetwork, HostParts, Lock, StreamListener};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 /// Bytes of the IPv4 and UDP headers.
@@ -97,6 +97,12 @@ fn delay_line(host: &Host) -> (UnboundedSender<InFlight>, UnboundedReceiver<Vec<
 }
 
 impl LinkSocket {
+    /// A host whose only socket is this one.
+    pub(super) fn into_host(self: Arc<Self>) -> Host {
+        let parts = self.host.parts().clone();
+        Host::from_parts(HostParts { net: Arc::new(SingleSocket(self)), ..parts })
+    }
+
     /// Returns the counters of the outgoing direction, and resets them.
     pub(super) fn take_counters(&self) -> QueueCounters {
         std::mem::take(&mut self.bottleneck.lock().counters)
@@ -148,6 +154,31 @@ impl AsyncUdpSocket for LinkSocket {
     fn may_fragment(&self) -> bool {
         false
     }
+}
+
+#[derive(Debug)]
+struct SingleSocket(Arc<LinkSocket>);
+
+impl HostNetwork for SingleSocket {
+    fn datagram(&self, _at: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        Ok(self.0.clone())
+    }
+
+    fn listen(&self, _at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn StreamListener>>> {
+        unsupported()
+    }
+
+    fn lookup<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        unsupported()
+    }
+
+    fn connect<'a>(&'a self, _host: &'a str, _port: u16) -> BoxFuture<'a, io::Result<ByteStream>> {
+        unsupported()
+    }
+}
+
+fn unsupported<T>() -> BoxFuture<'static, io::Result<T>> {
+    Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
 }
 
 #[derive(Debug)]

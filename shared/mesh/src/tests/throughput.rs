@@ -12,14 +12,18 @@ use base::Role;
 use bytes::Bytes;
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::QuicServerConfig;
-use quinn::{AsyncUdpSocket as _, Connection, Endpoint, ServerConfig, TransportConfig};
+use quinn::{AsyncUdpSocket as _, Endpoint, ServerConfig, TransportConfig};
 use runtime::{Host, QuicRuntime};
+use wire::control::StreamPurpose;
+use wire::frame::FrameKind;
 
 use super::Mesh;
 use super::emulated_link::{Link, LinkSocket, seeded_host};
+use crate::connection::ConnectionContext;
 use crate::endpoint::quic_client_config;
-use crate::transport::{endpoint_config, transport};
-use crate::{ConnectionPurpose, ExpectedPeer, NodeCredentials, tls};
+use crate::stall::StallDetector;
+use crate::transport::{MeshVersion, endpoint_config, transport};
+use crate::{ConnectionPurpose, ExpectedPeer, MeshConnection, NodeCredentials, PeerDirectory, tls};
 
 const ROUND_TRIP: Duration = ms(150);
 const CLEAN: Link =
@@ -32,24 +36,25 @@ const LONG_QUEUE: Link = Link { queue: ms(200), ..SHORT_QUEUE };
 
 /// Every figure combines one run with each of these seeds.
 const SEEDS: [u64; 3] = [1, 2, 3];
-/// How long uploads run before they are measured.
-const WARM_UP: Duration = Duration::from_secs(5);
-const MEASURED: Duration = Duration::from_secs(20);
-/// Uploads per connection on a congested link. One alone is limited by its stream window before it fills a long queue.
+/// The time for which uploads run before they are measured, and the time measured. A fast link needs more processor time.
+const SLOW_LINK_TIMES: (Duration, Duration) = (ms(5_000), ms(20_000));
+const FAST_LINK_TIMES: (Duration, Duration) = (ms(1_500), ms(2_000));
+/// Uploads per connection on a congested link.
 const CONGESTING_UPLOADS: usize = 4;
 const PURPOSE: ConnectionPurpose = ConnectionPurpose::Calls;
+const VERSION: MeshVersion = MeshVersion::V2;
 
 static MEGABYTE: [u8; 1_000_000] = [0; 1_000_000];
 
 #[test]
-fn without_loss_only_the_stream_window_limits_an_upload() {
+fn without_loss_one_stream_fills_the_link() {
     let (times, bulk) = measure_one_stream("no loss", CLEAN, Sender::Mesh);
-    let (cubic_times, _bulk) = measure_one_stream("no loss", CLEAN, Sender::Cubic);
-    // A stream window per round trip is 1,748 KB/s, so 1 MB needs four round trips and the reply a fifth.
-    assert!(bulk.rates[0] >= 1_500);
-    assert!(times.later <= 6 * ROUND_TRIP);
-    assert!(times.first <= 8 * ROUND_TRIP && times.first < cubic_times.first);
-    assert!(bulk.small_max <= ROUND_TRIP + ms(25));
+    let cubic_times = request_times(CLEAN, Sender::Cubic);
+    assert!(bulk.rates[0] >= 11_000);
+    // The link itself needs 83 ms for 1 MB.
+    assert!(times.later <= ROUND_TRIP + ms(90));
+    assert!(times.first.max(times.after_light_use) <= 2 * ROUND_TRIP && times.first < cubic_times.first);
+    assert!(bulk.small_max <= ROUND_TRIP + CLEAN.queue + ms(5));
 }
 
 #[test]
@@ -57,9 +62,9 @@ fn random_loss_at_most_halves_an_upload_and_delays_few_small_requests() {
     for (name, link) in [("1 % loss", LOSSY), ("1 % loss, jitter", JITTERY)] {
         let (times, bulk) = measure_one_stream(name, link, Sender::Mesh);
         let (_times, cubic) = measure_one_stream(name, link, Sender::Cubic);
-        assert!(bulk.rates[0] >= 875 && bulk.rates[0] >= 5 * cubic.rates[0]);
-        assert!(times.later <= 8 * ROUND_TRIP);
-        assert!(times.first.max(times.after_light_use) <= 12 * ROUND_TRIP);
+        assert!(bulk.rates[0] >= 6_000 && bulk.rates[0] >= 5 * cubic.rates[0]);
+        assert!(times.later <= 3 * ROUND_TRIP);
+        assert!(times.first.max(times.after_light_use) <= 4 * ROUND_TRIP);
         assert!(bulk.small_median <= ROUND_TRIP + ms(15));
         // This leaves time for two retransmissions.
         assert!(bulk.small_max <= 5 * ROUND_TRIP);
@@ -96,6 +101,54 @@ fn a_queue_too_short_to_show_in_the_rtt_causes_bounded_loss() {
 }
 
 #[test]
+fn on_a_slow_link_the_jump_costs_one_burst_of_loss_and_no_time() {
+    for link in [
+        SHORT_QUEUE,
+        LONG_QUEUE,
+        Link { mbit_per_second: 1, ..LONG_QUEUE },
+        Link { mbit_per_second: 30, ..SHORT_QUEUE },
+    ] {
+        let [ours, cubic] = [Sender::Mesh, Sender::Cubic].map(|sender| {
+            in_virtual_time(async {
+                let nodes = Nodes::new(link, 1);
+                let ((connection, _received), mut figures) = (nodes.connect(sender).await, Vec::new());
+                for _request in 0..8 {
+                    nodes.host.sleep(ms(6_000)).await;
+                    let time = request(&nodes.host, &connection, 300_000).await;
+                    figures.push((time, nodes.uplink.take_counters().dropped));
+                }
+                println!(
+                    "{} Mbit/s, {:?} queue | {sender:?} | 300 KB, with packets dropped: {figures:?}",
+                    link.mbit_per_second, link.queue
+                );
+                figures
+            })
+        });
+        let total = |figures: &[(Duration, u32)]| figures.iter().map(|(time, _)| time).sum::<Duration>();
+        assert!(total(&ours) <= total(&cubic).mul_f64(1.1));
+        let dropped_later =
+            |figures: &[(Duration, u32)]| figures[1..].iter().map(|(_, dropped)| dropped).sum::<u32>();
+        assert!(dropped_later(&ours) <= dropped_later(&cubic) + 50);
+    }
+}
+
+#[test]
+fn a_small_request_costs_little_more_than_one_packet_each_way() {
+    in_virtual_time(async {
+        let nodes = Nodes::new(Link { round_trip: ms(1), ..CLEAN }, 1);
+        let (connection, _received) = nodes.connect(Sender::Mesh).await;
+        nodes.host.sleep(ms(100)).await;
+        let (_handshake, before) = (nodes.uplink.take_counters(), connection.received());
+        for _request in 0..200 {
+            request(&nodes.host, &connection, 1_000).await;
+        }
+        let packets = u64::from(nodes.uplink.take_counters().offered) + connection.received() - before;
+        println!("{packets} packets for 200 requests of 1 KB");
+        assert!(packets <= 440);
+    });
+}
+
+#[test]
 fn the_same_seeds_give_the_same_figures() {
     let measure = || upload(Link { loss: 0.01, jitter: ms(5), ..SHORT_QUEUE }, &[Sender::Mesh], 1);
     assert_eq!(measure(), measure());
@@ -126,7 +179,7 @@ enum Sender {
 
 impl Sender {
     fn transport(self) -> Arc<TransportConfig> {
-        let mut config = transport(PURPOSE);
+        let mut config = transport(PURPOSE, VERSION);
         if let Self::Cubic = self {
             config.congestion_controller_factory(Arc::new(CubicConfig::default()));
         }
@@ -194,6 +247,7 @@ impl std::fmt::Display for UploadFigures {
 /// Measures one connection per sender, each with `streams` uploads, through the same bottleneck.
 fn upload(link: Link, senders: &[Sender], streams: usize) -> UploadFigures {
     let (mut bytes, mut small, mut elapsed) = (vec![0; senders.len()], Vec::new(), Duration::ZERO);
+    let (warm_up, measured) = if link.mbit_per_second < 100 { SLOW_LINK_TIMES } else { FAST_LINK_TIMES };
     let (mut offered, mut dropped, mut waited) = (0, 0, Duration::ZERO);
     for seed in SEEDS {
         in_virtual_time(async {
@@ -205,11 +259,11 @@ fn upload(link: Link, senders: &[Sender], streams: usize) -> UploadFigures {
             for (connection, _received) in &connections {
                 (0..streams).for_each(|_stream| drop(host.spawn("upload", send_forever(connection.clone()))));
             }
-            host.sleep(WARM_UP).await;
+            host.sleep(warm_up).await;
             nodes.uplink.take_counters();
             connections.iter().for_each(|(_connection, received)| received.store(0, Ordering::Relaxed));
             let start = host.now();
-            while host.now().since(start) < MEASURED {
+            while host.now().since(start) < measured {
                 small.push(request(host, &connections[0].0, 1_000).await);
                 host.sleep(ms(host.random_u64() % 100)).await;
             }
@@ -238,9 +292,9 @@ fn median(times: &mut [Duration]) -> Duration {
 }
 
 /// Runs `work` on its own paused runtime, whose tasks end with it.
-fn in_virtual_time(work: impl Future<Output = ()>) {
+fn in_virtual_time<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(work);
+    runtime.unwrap().block_on(work)
 }
 
 /// Two QUIC endpoints at the ends of a link. The client sends the requests.
@@ -256,7 +310,7 @@ impl Nodes {
     fn new(link: Link, seed: u64) -> Self {
         let host = seeded_host(seed);
         let credentials = Mesh::on(host.clone(), "demo").credentials("edge/eu/e1");
-        let crypto = tls::server_config(&credentials, &[Role::Edge], &[PURPOSE.alpn()]).unwrap();
+        let crypto = tls::server_config(&credentials, &[Role::Edge], &[PURPOSE.alpn(VERSION)]).unwrap();
         let crypto = Arc::new(QuicServerConfig::try_from(crypto).unwrap());
         let mut accepting = ServerConfig::new(crypto, Arc::new(tls::token_key(&host)));
         accepting.transport_config(Sender::Mesh.transport());
@@ -271,44 +325,56 @@ impl Nodes {
     }
 
     /// Opens a connection. The counter holds the bytes that the server has read from it.
-    async fn connect(&self, sender: Sender) -> (Connection, Arc<AtomicU64>) {
+    async fn connect(&self, sender: Sender) -> (MeshConnection, Arc<AtomicU64>) {
         let crypto =
-            tls::client_config(&self.credentials, &ExpectedPeer::role(Role::Edge), &[PURPOSE.alpn()]);
-        let mut config = quic_client_config(&self.host, crypto.unwrap(), PURPOSE).unwrap();
+            tls::client_config(&self.credentials, &ExpectedPeer::role(Role::Edge), &[PURPOSE.alpn(VERSION)]);
+        let mut config = quic_client_config(&self.host, crypto.unwrap(), PURPOSE, VERSION).unwrap();
         config.transport_config(sender.transport());
         let dialling = self.client.connect_with(config, self.server.local_addr().unwrap(), tls::SERVER_NAME);
         let accepting = async { self.server.accept().await.unwrap().await };
         let (near, far) = tokio::join!(dialling.unwrap(), accepting);
+        let [near, far] = [near, far].map(|quinn| {
+            let context =
+                ConnectionContext::new(StallDetector::start(&self.host, PeerDirectory::default()).0);
+            MeshConnection::new(
+                self.host.clone(),
+                quinn.unwrap(),
+                self.credentials.identity(),
+                PURPOSE,
+                VERSION,
+                &context,
+            )
+        });
         let received = Arc::default();
-        drop(self.host.spawn("server", serve(self.host.clone(), far.unwrap(), Arc::clone(&received))));
-        (near.unwrap(), received)
+        drop(self.host.spawn("server", serve(self.host.clone(), far, Arc::clone(&received))));
+        (near, received)
     }
 }
 
-/// Reads each request to its end, and replies with one byte.
-async fn serve(host: Host, connection: Connection, received: Arc<AtomicU64>) {
-    while let Ok((mut reply, mut request)) = connection.accept_bi().await {
+/// Reads each request to its end, and replies.
+async fn serve(host: Host, connection: MeshConnection, received: Arc<AtomicU64>) {
+    while let Ok((_purpose, reply, mut request)) = connection.accept_stream().await {
         let received = Arc::clone(&received);
         drop(host.spawn("request", async move {
-            while let Ok(Some(chunk)) = request.read_chunk(usize::MAX, true).await {
-                received.fetch_add(chunk.bytes.len() as u64, Ordering::Relaxed);
+            while let Ok(Some(frame)) = request.recv().await {
+                received.fetch_add(frame.payload.len() as u64, Ordering::Relaxed);
             }
-            drop(reply.write_all(&[1]).await);
+            drop(MeshConnection::pong(reply).await);
         }));
     }
 }
 
 /// Sends a request of `size` bytes, and returns the time until its reply.
-async fn request(host: &Host, connection: &Connection, size: usize) -> Duration {
+async fn request(host: &Host, connection: &MeshConnection, size: usize) -> Duration {
     let start = host.now();
-    let (mut send, mut reply) = connection.open_bi().await.unwrap();
-    send.write_chunk(Bytes::from_static(&MEGABYTE[..size])).await.unwrap();
+    let (mut send, mut reply) = connection.open(StreamPurpose::Call).await.unwrap();
+    send.send_data(Bytes::from_static(&MEGABYTE[..size])).await.unwrap();
     send.finish().unwrap();
-    assert_eq!(reply.read_to_end(1).await.unwrap(), [1]);
+    assert_eq!(reply.recv().await.unwrap().unwrap().kind, FrameKind::MESSAGE_END);
     host.now().since(start)
 }
 
-async fn send_forever(connection: Connection) {
-    let (mut send, _reply) = connection.open_bi().await.unwrap();
-    while send.write_chunk(Bytes::from_static(&MEGABYTE)).await.is_ok() {}
+async fn send_forever(connection: MeshConnection) {
+    let (mut send, _reply) = connection.open(StreamPurpose::Call).await.unwrap();
+    while send.send_data(Bytes::from_static(&MEGABYTE[..32_768])).await.is_ok() {}
 }
