@@ -35,11 +35,11 @@ const PING: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs
 /// An HTTP/2 or HTTP/3 connection without a call for this long is closed gracefully.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// HTTP/2 flow-control window per stream: enough for an ordinary body at once.
-const STREAM_WINDOW: u32 = 256 * 1024;
+/// HTTP/2 and HTTP/3 flow-control window per stream: a distant agent sends its whole history without waiting.
+pub(super) const STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 
-/// HTTP/2 flow-control window per connection.
-const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
+/// The same per connection, and so the most that its unread bodies hold.
+pub(super) const CONNECTION_WINDOW: u32 = 8 * STREAM_WINDOW;
 
 /// Bytes buffered per HTTP/2 stream before backpressure reaches the source.
 const SEND_BUFFER: usize = 64 * 1024;

@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::RequestBody;
 use super::certificate::ListenerCertificate;
-use super::http::{ConnectionGauge, IDLE_TIMEOUT, handshake};
+use super::http::{CONNECTION_WINDOW, ConnectionGauge, IDLE_TIMEOUT, STREAM_WINDOW, handshake};
 use super::listener::{BindError, ListenerContext};
 use super::paths::HEADER_READ_FACTOR;
 use super::quic::{self, StreamStopSignals};
@@ -30,9 +30,6 @@ const QUIC_IDLE_TIMEOUT_MS: u32 = 30_000;
 
 /// Keep-alive interval, so that a slow model does not make the connection time out.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-
-/// Flow-control window per stream.
-const STREAM_WINDOW: u32 = 256 * 1024;
 
 /// HTTP/3's own streams: control, two for QPACK, and spares for unknown types (RFC 9114 §6.2).
 const MAX_UNI_STREAMS: u32 = 8;
@@ -78,7 +75,8 @@ fn transport(limits: &NodeLimits) -> TransportConfig {
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_per_connection))
         .max_concurrent_uni_streams(VarInt::from_u32(MAX_UNI_STREAMS))
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW));
+        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+        .receive_window(VarInt::from_u32(CONNECTION_WINDOW));
     config
 }
 
