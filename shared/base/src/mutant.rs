@@ -159,6 +159,8 @@ mutants! {
     BatchBilledWhole,
     /// The results of a batch are handed out in reverse order.
     BatchResultsReversed,
+    /// A node does not compare a block that it rebuilt from references with its digest.
+    BlockUnverified,
     /// A continued stream is billed the input that its last upstream reports, which includes the resent text.
     ResentTextBilled,
     /// The copy of a call is also held and charged under the caller's budgets.

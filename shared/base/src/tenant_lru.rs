@@ -139,6 +139,14 @@ impl<K: Copy + Ord, V, T: Copy + Ord> TenantLru<K, V, T> {
         Some(entry.value)
     }
 
+    /// Removes all entries of a tenant.
+    pub fn clear_tenant(&mut self, tenant: &TenantName) {
+        if let Some(partition) = self.tenants.remove(tenant) {
+            self.by_size.remove(&(partition.bytes, tenant.clone()));
+            (self.bytes, self.count) = (self.bytes - partition.bytes, self.count - partition.by_key.len());
+        }
+    }
+
     /// The entry to remove next, until the limits hold with `incoming` more bytes of `tenant`.
     #[must_use]
     pub fn next_eviction(&self, tenant: &TenantName, incoming: usize) -> Option<Eviction<K>> {

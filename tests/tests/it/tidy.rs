@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 22] = [
+const PURE: [&str; 23] = [
     "shared/canary",
     "shared/content",
+    "shared/delta",
     "shared/guardrails",
     "shared/audio",
     "shared/rules",
