@@ -112,6 +112,11 @@ impl NodeMetrics {
         self.handles.keys.clone()
     }
 
+    /// The metrics of bodies on distant links.
+    pub(crate) fn link(&self) -> telemetry::metrics::LinkMetrics {
+        self.handles.link.clone()
+    }
+
     /// The metrics of one of the relay's queues.
     pub(crate) fn queue(&self, name: &'static str) -> telemetry::metrics::QueueMetrics {
         self.handles.queue(name)

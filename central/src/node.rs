@@ -220,9 +220,9 @@ impl CentralNode {
         let metrics = Arc::<NodeMetrics>::default();
         let (trace_stopper, until) = StopHandle::new();
         let tracer = tracer(host, &config, &credentials.identity(), &metrics, until).await?;
-        let serving = egress_options(&credentials, host).await?;
-        let serving = serving.with_queues(host, |name| metrics.queue(name));
-        let egress = Egress::new(host, egress::EgressOptions { tracer, keys: metrics.keys(), ..serving });
+        let serving = egress_options(&credentials, host).await?.with_queues(host, |name| metrics.queue(name));
+        let serving = egress::EgressOptions { tracer, keys: metrics.keys(), link: metrics.link(), ..serving };
+        let egress = Egress::new(host, serving);
         let relay = ProviderRelay::new(&consensus, &egress, keys.clone());
         let acme = AcmeDelivery::new(host, &consensus, keys.clone(), metrics.acme(), config.acme.is_some());
         let acme_issuer = acme_issuer(&config, &acme).await?;

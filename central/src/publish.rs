@@ -50,9 +50,11 @@ impl EffectPublisher {
         self.acme.refresh();
         published.send_replace(self.consensus.read(central_core::ReplicatedState::newest_stamp));
         let mut catalog = self.consensus.read(central_core::ReplicatedState::shared_catalog);
+        self.relay.egress().chunks().set_tenants(&catalog.tenants);
         while let Some(event) = events.recv().await {
             let current = self.consensus.read(central_core::ReplicatedState::shared_catalog);
             self.relay.egress().erase_captures(&catalog.tenants_missing_in(&current));
+            self.relay.egress().chunks().set_tenants(&current.tenants);
             catalog = current;
             match event {
                 ApplyEvent::Applied { revision: _, effects } => {

@@ -283,6 +283,7 @@ async fn start_background_tasks(
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
     erasure::start(edge, objects, &config.data, background.clone());
+    siblings::share_chunks(Arc::clone(edge), background.clone());
     dns::start(geo, edge, edge.dispatcher.mesh(), background);
     drop(host.spawn("readiness", readiness::watch(Arc::clone(edge), background.clone())));
     watch_tokenizers(edge, config.tokenizers.clone(), background.clone());
@@ -345,7 +346,15 @@ async fn egress_options(
     let tls = egress::UpstreamTls::load(host, None).await.map_err(NodeError::UpstreamCa)?;
     let memory = || MemoryBudget::new(config.node_limits.held_bytes);
     let defaults = EgressOptions::new(identity.node.clone()).with_queues(host, |name| metrics.queue(name));
-    Ok(EgressOptions { tls: Some(tls), bodies: memory(), responses: memory(), ..defaults })
+    let (retained_bytes, link) = (config.node_limits.held_bytes / 4, metrics.link.clone());
+    Ok(EgressOptions {
+        tls: Some(tls),
+        retained_bytes,
+        link,
+        bodies: memory(),
+        responses: memory(),
+        ..defaults
+    })
 }
 
 /// Serves clients until `drain`.

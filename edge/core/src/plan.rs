@@ -12,6 +12,7 @@
 //! tries the remaining nodes there last, so that they do not use up its attempts.
 
 mod links;
+mod receivers;
 mod replicas;
 mod routes;
 
@@ -22,6 +23,7 @@ use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::{Operation, Residency};
 
 pub use links::{Detour, Detours, NodeLink, NodeLinks};
+pub use receivers::prefer_receivers;
 pub use routes::{
     InvalidName, McpRoutes, ModelCandidate, OrderRequest, ResolvedRoute, RouteTable, SubstituteGate,
 };

@@ -42,6 +42,7 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
     let (mut changes, mut schedule) = (edge.snapshots.watch(), SweepSchedule::default());
     loop {
         let current = edge.snapshots.load();
+        edge.dispatcher.egress().chunks().set_tenants(&current.catalog().tenants);
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
         if !deleted.is_empty() {
             edge.reporter.erase(&deleted);

@@ -1,10 +1,12 @@
-//! Answers another edge of this region that looks for a cached response or a session with an MCP server.
+//! Answers another edge of this region that looks for a cached response or a session with an MCP server, and
+//! exchanges with those edges which chunks of requests distant nodes have.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Role;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use runtime::StopToken;
 use wire::frame::FrameKind;
 
 use crate::pipeline::dispatch::siblings::SiblingQuery;
@@ -12,6 +14,25 @@ use crate::pipeline::services::Edge;
 
 /// Longer than the other edge waits.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause after a batch of notes, for each edge that got it. It limits an edge to 200 messages a second.
+const PAUSE_PER_SIBLING: Duration = Duration::from_millis(5);
+
+/// Passes on the acknowledgements of distant nodes until `stop`, so that a conversation's next turn is cheap at any edge.
+pub(super) fn share_chunks(edge: Arc<Edge>, stop: StopToken) {
+    let host = edge.host.clone();
+    drop(host.spawn("chunk-notes", async move {
+        loop {
+            let notes = tokio::select! {
+                biased;
+                () = stop.requested() => return,
+                notes = edge.dispatcher.egress().chunks().next_notes() => notes,
+            };
+            let siblings = edge.dispatcher.tell_siblings(&edge.node, &SiblingQuery::Chunks(notes)).await;
+            edge.host.sleep(PAUSE_PER_SIBLING * u32::try_from(siblings).unwrap_or(1)).await;
+        }
+    }));
+}
 
 /// Other regions get no answer, since a tenant's residency may exclude them.
 pub(super) fn spawn(edge: Arc<Edge>, origin: &MeshConnection, stream: (FrameSender, FrameReceiver)) {
@@ -33,6 +54,10 @@ async fn answer(
     match query {
         SiblingQuery::CacheEntry { tenant, key, max_age } => {
             edge.cache.serve_sibling(&tenant, &key, max_age, (sender, receiver)).await
+        }
+        SiblingQuery::Chunks(mut notes) => {
+            notes.iter_mut().for_each(|note| edge.dispatcher.egress().chunks().learn(note));
+            Ok(())
         }
         SiblingQuery::McpSession { server, user } => {
             sender.send(FrameKind::RPC_REPLY, &edge.mcp.export_session(&server, &user)).await?;

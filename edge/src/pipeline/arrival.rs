@@ -1,5 +1,6 @@
 //! The first stage of a call: its request head has arrived, and its body has not been read.
 
+pub(crate) mod directives;
 pub(crate) mod origin;
 pub(crate) mod tap;
 
@@ -13,8 +14,8 @@ use wire::call::BackgroundMode;
 use wire::catalog::{Dialect, Model, Operation};
 use wire::idempotency::ShortDigest;
 
-use crate::identity::AuthError;
 use crate::identity::verifier::SentToken;
+use crate::identity::{AuthError, Caller};
 use crate::ingress::headers::{self, Attribution};
 use crate::ingress::{CallTarget, ConnectionInfo, idempotency_key};
 use crate::limits::LimitPermits;
@@ -79,6 +80,13 @@ pub(crate) struct RequestHead {
 }
 
 impl Arrival {
+    /// Whether a distant node may keep this call's body of `size` bytes, so that later calls can refer to it.
+    pub(crate) fn allows_retention(&self, caller: &Caller, size: u64) -> bool {
+        size >= wire::blocks::MIN_ENCODED_BYTES as u64
+            && caller.principal().tenant_policy.retains_prompts()
+            && !directives::Directives::read(&self.headers).no_store
+    }
+
     /// Parses the head of a call that starts now.
     pub(crate) fn new(node: &NodeContext, head: RequestHead, origin: CallOrigin) -> Result<Self, Rejection> {
         let RequestHead { request, key, target, connection, headers } = head;

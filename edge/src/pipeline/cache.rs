@@ -4,7 +4,6 @@
 //! caller's request limits and needs no budget. A miss gets a [`CacheSlot`], through which identical requests share its
 //! upstream call. Entries stay in the memory of the edge that received the request, and of siblings that copy them.
 
-mod directives;
 mod key;
 mod lookup;
 mod quality;

@@ -574,6 +574,7 @@ pub(crate) fn outbound(
         replica_tags: call.replica_tags().clone().into(),
         keys: base::Since::default(),
         shortened: base::Since::default(),
+        may_retain: arrival.allows_retention(caller, body.size()).into(),
         purpose: base::Since::default(),
     };
     let outbound = OutboundCall { head, body, losses, translation };

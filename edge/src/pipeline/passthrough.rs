@@ -178,11 +178,13 @@ async fn dispatch(
     };
     let headers = egress::call::headers::for_upstream(&arrival.headers);
     let (overrides, started, runs_once) = (arrival.overrides.clone(), arrival.started, line.method != "GET");
+    let may_retain = Since(arrival.allows_retention(&open.caller, body.len() as u64));
     let head = |attempt: &TargetAttempt, elapsed: Duration, queue_timeout: Duration| {
         let mut head = CallHead {
             operation: Operation::Passthrough,
             headers: headers.clone(),
             keys: Since(keys.clone()),
+            may_retain,
             purpose: Since(CallPurpose::Passthrough(Only(Box::new(line.clone())))),
             ..sender.head(attempt, attempt.candidate.model.timeouts, elapsed, queue_timeout)?
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::{Priority, Tokens};
 use edge_core::bound::CostBound;
-use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath};
+use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath, prefer_receivers};
 use steering::{CachedInput, NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency, SpeedProfile};
@@ -32,6 +32,8 @@ pub(crate) struct SteeringContext {
     pub(crate) is_dry_run: bool,
     /// The sites that were passed over; `None` unless the call is traced.
     pub(crate) skipped: Option<Vec<SkippedSite>>,
+    /// A hash of the caller's key, which stands for the conversation if `prompt` is empty.
+    key_hash: u64,
     priority: Priority,
     preferences: SteeringPreferences,
     /// Models whose demand already includes this call.
@@ -68,6 +70,7 @@ impl SteeringContext {
             unavailable_reason: None,
             is_dry_run: false,
             skipped: None,
+            key_hash: wire::prompt::chain_name(0, principal.key.as_str().as_bytes()),
             priority: principal.priority.max(priority),
             preferences: SteeringPreferences {
                 money: principal.steering.second_worth.unwrap_or(defaults.money),
@@ -85,10 +88,15 @@ impl SteeringContext {
             unavailable_reason: None,
             is_dry_run: false,
             skipped: None,
+            key_hash: 0,
             priority: Priority::Interactive,
             preferences: SteeringPreferences::default(),
             counted: Vec::new(),
         }
+    }
+
+    fn conversation(&self) -> u64 {
+        self.prompt.key().unwrap_or(self.key_hash)
     }
 
     fn call(
@@ -126,9 +134,10 @@ impl RegionSteering {
         steering_context: &mut SteeringContext,
         candidate: &Arc<ModelCandidate>,
         bound: &CostBound,
-        paths: Vec<UpstreamPath>,
+        mut paths: Vec<UpstreamPath>,
         last_resort: bool,
     ) -> Option<PlannedAttempt> {
+        prefer_receivers(&mut paths, steering_context.conversation(), bound.likely);
         let (routers, now, model) = (self.routers.load(), self.host.now(), &candidate.model);
         let (ids, latched) =
             (&routers.notice.ids, routers.latched.get(candidate.pool_name()).copied().unwrap_or_default());

@@ -1,5 +1,7 @@
 //! The client side of a call that is forwarded to another node's upstreams over the mesh.
 
+pub(crate) mod chunks;
+mod encoding;
 pub(crate) mod errors;
 pub(crate) mod memory;
 pub(crate) mod progress;
@@ -16,12 +18,14 @@ use std::time::Duration;
 use base::Code;
 use bytes::{Bytes, BytesMut};
 use dialect::UpstreamApi;
-use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryStreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use json::framing::sse;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, MeshFrame};
 use runtime::{AbortOnDrop, Host};
 use tokio::sync::mpsc;
+use wire::blocks::MIN_ENCODED_BYTES;
 use wire::call::{AttemptNote, CallFailure, CallHead, CallTail, ReplyHead};
 use wire::catalog::Operation;
 use wire::control::StreamPurpose;
@@ -29,12 +33,17 @@ use wire::frame::{FrameKind, MAX_DATA};
 use wire::ledger::Outcome;
 
 use crate::call::source::{AttemptTimeouts, DeadlineTimer};
+use crate::forward::encoding::BlockSender;
 use crate::forward::progress::{CallProgress, PendingTail, TAIL_TIMEOUT};
+use crate::pool::EgressState;
 use crate::transport::websocket::Uplink;
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse, target_of};
 
-/// The serving node buffers a body up to this size, so that it can retry it on several instances.
+/// The serving node buffers an upload up to this size, so that it can retry it on several instances.
 const MAX_REPLAYABLE_BYTES: u64 = 1 << 20;
+
+/// Room for the headers of a response, with those that the edge adds.
+const RESPONSE_HEADERS: usize = 24;
 
 /// The time that a finished response has to end by itself after its client has left.
 const END_GRACE: Duration = Duration::from_millis(300);
@@ -97,10 +106,20 @@ impl Egress {
     ///
     /// # Errors
     /// [`CallError`] if no response started: the peer's error, or that the peer was unreachable.
-    pub async fn forward(
+    pub fn forward<'a>(
+        &'a self,
+        connection: &'a MeshConnection,
+        call: CallHead,
+        body: Payload,
+        progress: Option<&'a mut CallProgress>,
+    ) -> BoxFuture<'a, CallResult> {
+        Box::pin(async move { self.forward_call(connection, &call, body, progress).await })
+    }
+
+    async fn forward_call(
         &self,
         connection: &MeshConnection,
-        call: CallHead,
+        call: &CallHead,
         body: Payload,
         progress: Option<&mut CallProgress>,
     ) -> CallResult {
@@ -110,10 +129,10 @@ impl Egress {
         }
         let host = &self.shared.host;
         let mut ongoing = CancelGuard { host, sent: false, streams: None, progress };
-        let timeouts = AttemptTimeouts::new(&call, host.now());
+        let timeouts = AttemptTimeouts::new(call, host.now());
         let (stream, target) =
             (call.stream && call.operation.uses_sse(), target_of(call.dialect, *call.native_responses));
-        let opened = host.timeout(stream_timeout(&call), connection.open(StreamPurpose::Call)).await;
+        let opened = host.timeout(stream_timeout(call), connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.disarm();
             return Err(unreachable(false));
@@ -121,7 +140,9 @@ impl Egress {
         let grace = if call.shortened.total { DEADLINE_GRACE } else { Duration::ZERO };
         let remaining = timeouts.deadline.since(host.now()) + grace;
         let streams = ongoing.streams.insert(streams);
-        let begun = host.timeout(remaining, begin(streams, &call, body, &mut ongoing.sent)).await;
+        let begun = host
+            .timeout(remaining, begin(&self.shared, connection, streams, (call, body), &mut ongoing.sent))
+            .await;
         let Some((sender, receiver)) = ongoing.disarm() else {
             return Err(unreachable(true));
         };
@@ -153,8 +174,7 @@ impl Egress {
                     target,
                     end: None,
                 };
-                let headers = headers(&head);
-                let (status, provider_key) = (head.status, head.provider_key);
+                let (status, headers, provider_key) = (head.status, headers(head.headers), head.provider_key);
                 Ok(UpstreamResponse {
                     status,
                     headers,
@@ -207,18 +227,34 @@ impl Drop for CancelGuard<'_> {
 }
 
 async fn begin(
-    (sender, receiver): &mut (FrameSender, FrameReceiver),
-    call: &CallHead,
-    body: Payload,
+    shared: &EgressState,
+    connection: &MeshConnection,
+    streams: &mut (FrameSender, FrameReceiver),
+    (call, body): (&CallHead, Payload),
     sent: &mut bool,
 ) -> Result<ForwardResult, MeshError> {
-    // A node that rejects the call may stop reading early. Its response has the reason.
-    match send(sender, call, body).await {
-        Ok(()) | Err(MeshError::Stopped) => {}
-        Err(lost) => return Err(lost),
+    // The serving node buffers no larger body, so that is streamed like an upload.
+    let parts = body.parts().filter(|_parts| body.size() <= shared.options.max_request as u64);
+    let mut frame = match parts {
+        Some(parts)
+            if body.size() >= MIN_ENCODED_BYTES as u64 && encoding::is_distant(shared, connection) =>
+        {
+            Box::pin(BlockSender::new(shared, connection, call, parts).exchange(streams, sent)).await?
+        }
+        Some(_) | None => {
+            unless_stopped(match parts {
+                Some(parts) => send_parts(&mut streams.0, call, parts).await,
+                None => Box::pin(send_upload(&mut streams.0, call, &body)).await,
+            })?;
+            *sent = true;
+            None
+        }
+    };
+    drop(body);
+    let (sender, receiver) = streams;
+    if frame.is_none() {
+        frame = receiver.recv().await?;
     }
-    *sent = true;
-    let mut frame = receiver.recv().await?;
     let mut notes: Vec<AttemptNote> = Vec::new();
     if let Some(noted) = frame.take_if(|frame| frame.kind == FrameKind::NOTES) {
         notes = noted.decode()?;
@@ -231,7 +267,7 @@ async fn begin(
         Some(frame) if frame.kind == FrameKind::FAILURE => {
             let failure: CallFailure = frame.decode()?;
             let tail: CallTail = receiver.expect(FrameKind::TAIL).await?;
-            finish(sender);
+            finish(sender, receiver);
             Ok(ForwardResult::Failed(Box::new(CallError { failure, tail, notes })))
         }
         other => Err(MeshError::Unexpected {
@@ -241,20 +277,35 @@ async fn begin(
     }
 }
 
-async fn send(sender: &mut FrameSender, call: &CallHead, body: Payload) -> Result<(), MeshError> {
+/// A node that rejects a call may stop reading early. Its response has the reason.
+fn unless_stopped(sent: Result<(), MeshError>) -> Result<(), MeshError> {
+    if matches!(sent, Err(MeshError::Stopped)) { Ok(()) } else { sent }
+}
+
+async fn send_parts(sender: &mut FrameSender, call: &CallHead, parts: &[Bytes]) -> Result<(), MeshError> {
+    if let [whole] = parts
+        && whole.len() < MIN_ENCODED_BYTES
+    {
+        let mut batch = sender.batch(whole.len());
+        batch.message(FrameKind::CALL_HEAD, call)?;
+        batch.body(whole)?;
+        return sender.send_batch(batch).await;
+    }
     sender.send(FrameKind::CALL_HEAD, call).await?;
-    if let Some(whole) = body.as_bytes() {
-        sender.send_data(whole.clone()).await?;
-    } else {
-        if body.size() > MAX_REPLAYABLE_BYTES {
-            sender.send(FrameKind::LENGTH, &body.size()).await?;
-        }
-        let mut pieces = body.chunks();
-        while let Some(piece) =
-            pieces.try_next().await.map_err(|error| MeshError::Closed(error.to_string()))?
-        {
-            sender.send_data(piece).await?;
-        }
+    for part in parts {
+        sender.send_data(part.clone()).await?;
+    }
+    sender.end(FrameKind::MESSAGE_END).await
+}
+
+async fn send_upload(sender: &mut FrameSender, call: &CallHead, body: &Payload) -> Result<(), MeshError> {
+    sender.send(FrameKind::CALL_HEAD, call).await?;
+    if body.size() > MAX_REPLAYABLE_BYTES {
+        sender.send(FrameKind::LENGTH, &body.size()).await?;
+    }
+    let mut pieces = body.chunks();
+    while let Some(piece) = pieces.try_next().await.map_err(|error| MeshError::Closed(error.to_string()))? {
+        sender.send_data(piece).await?;
     }
     sender.end(FrameKind::MESSAGE_END).await
 }
@@ -304,6 +355,13 @@ impl ForwardedBody {
     fn on_frame(&mut self, frame: MeshFrame) -> Option<Bytes> {
         match frame.kind {
             FrameKind::DATA => self.reassemble(frame.payload),
+            FrameKind::COMPRESSED => {
+                let Some(data) = delta::decompress(&frame.payload, MAX_DATA) else {
+                    self.finish(Err(Code::MeshUnreachable));
+                    return None;
+                };
+                self.reassemble(data.into())
+            }
             FrameKind::TAIL => {
                 let tail = frame.decode().map_err(|_malformed| Code::MeshUnreachable);
                 self.finish(tail);
@@ -329,7 +387,7 @@ impl ForwardedBody {
         if let Some(mut sender) = self.sender.take()
             && end.is_ok()
         {
-            finish(&mut sender);
+            finish(&mut sender, &mut self.receiver);
         }
         self.end = Some(end);
     }
@@ -375,18 +433,23 @@ impl ForwardedBody {
 }
 
 /// Closes the sending direction cleanly. The error is ignored: it means that the peer already closed the stream.
-fn finish(sender: &mut FrameSender) {
+fn finish(sender: &mut FrameSender, receiver: &mut FrameReceiver) {
     drop(sender.finish());
+    read_end(receiver);
 }
 
-fn headers(head: &ReplyHead) -> HeaderMap {
-    let pairs = head.headers.iter().filter_map(|(name, value)| {
-        Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_bytes(value).ok()?))
-    });
-    let mut headers = HeaderMap::with_capacity(head.headers.len());
-    pairs.for_each(|(name, value)| {
-        headers.append(name, value);
-    });
+/// Reads the end of a stream if that has arrived. Otherwise QUIC would ask the peer to stop sending, which costs two packets.
+fn read_end(receiver: &mut FrameReceiver) {
+    drop(receiver.recv().now_or_never());
+}
+
+fn headers(pairs: Vec<(String, Vec<u8>)>) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(pairs.len().max(RESPONSE_HEADERS));
+    for (name, value) in pairs {
+        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::try_from(value)) {
+            headers.append(name, value);
+        }
+    }
     headers
 }
 

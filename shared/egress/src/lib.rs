@@ -43,6 +43,7 @@ pub use detour::forward_detour;
 pub use dialect::ApiAdapter;
 pub use exchange::{CallError, CallResult, UpstreamResponse};
 pub use fair_semaphore::{FairPermit, FairSemaphore};
+pub use forward::chunks::LinkChunks;
 pub use forward::memory::{BodyBuffer, MemoryBudget, MemoryFullError};
 pub use forward::progress::{CallProgress, PendingTail};
 pub use forward::queue::{FairQueue, NotReady, WaitResult};

@@ -32,6 +32,8 @@ pub struct Payload {
 #[derive(Clone)]
 enum PayloadKind {
     Buffered(Bytes),
+    /// Several buffers that are too large to be worth joining.
+    Parts(Arc<[Bytes]>),
     /// Re-read from the start for each attempt.
     Stored(Arc<dyn Fn() -> ChunkStream + Send + Sync>),
     /// Streamed from another node. Can be read only once.
@@ -52,9 +54,10 @@ impl Payload {
     pub fn concat(parts: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let parts: Vec<Self> = parts.into_iter().map(Into::into).collect();
         let size = parts.iter().map(Self::size).sum();
-        match parts.iter().map(|part| part.as_bytes().cloned()).collect::<Option<Vec<_>>>() {
+        match parts.iter().map(Self::parts).collect::<Option<Vec<_>>>().map(|buffers| buffers.concat()) {
             Some(all) if size <= MAX_JOINED_BYTES => Bytes::from(all.concat()).into(),
-            Some(_) | None => {
+            Some(all) => Self { size, kind: PayloadKind::Parts(all.into()) },
+            None => {
                 Self::stored(size, move || stream::iter(parts.clone()).flat_map(|part| part.chunks()).boxed())
             }
         }
@@ -87,11 +90,22 @@ impl Payload {
         if let PayloadKind::Buffered(bytes) = &self.kind { Some(bytes) } else { None }
     }
 
+    /// Returns the body's buffers if all of it is in memory.
+    #[must_use]
+    pub fn parts(&self) -> Option<&[Bytes]> {
+        match &self.kind {
+            PayloadKind::Buffered(bytes) => Some(std::slice::from_ref(bytes)),
+            PayloadKind::Parts(parts) => Some(parts),
+            PayloadKind::Stored(_) | PayloadKind::Incoming(_) => None,
+        }
+    }
+
     /// Reads the body from the start.
     #[must_use]
     pub fn chunks(&self) -> ChunkStream {
         match &self.kind {
             PayloadKind::Buffered(bytes) => stream::iter([Ok(bytes.clone())]).boxed(),
+            PayloadKind::Parts(parts) => stream::iter(Vec::from(&**parts)).map(Ok).boxed(),
             PayloadKind::Stored(read) => read(),
             PayloadKind::Incoming(chunks) => {
                 let mut chunks = chunks.lock().take();

@@ -26,7 +26,7 @@ use arc_swap::ArcSwap;
 use base::{ModelName, Mono, Name, RegionName};
 use dialect::ApiAdapter;
 use runtime::{AbortOnDrop, Host, Lock};
-use telemetry::metrics::{KeyMetrics, QueueMetrics};
+use telemetry::metrics::{KeyMetrics, LinkMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
 use upstream::{KeyBlock, QueueLimits, UpstreamLimits};
 use wire::call::{CallHead, ServeAt};
@@ -66,6 +66,10 @@ pub struct EgressOptions {
     pub bodies: MemoryBudget,
     /// Memory budget for responses other than event streams.
     pub responses: MemoryBudget,
+    /// Memory for the chunks that distant nodes may refer to.
+    pub retained_bytes: usize,
+    /// Metrics of bodies on distant links.
+    pub link: LinkMetrics,
     /// Idle timeout for connections whose peer announces none.
     pub idle_timeout: Duration,
     /// Maximum idle connections per instance.
@@ -104,6 +108,8 @@ impl EgressOptions {
             max_request: 64 << 20,
             bodies: MemoryBudget::new(1 << 30),
             responses: MemoryBudget::new(1 << 30),
+            retained_bytes: 256 << 20,
+            link: LinkMetrics::default(),
             idle_timeout: Duration::from_secs(50),
             max_idle: 256,
             min_idle: 1,
@@ -210,6 +216,7 @@ pub(crate) struct EgressState {
     accounts: ArcSwap<Accounts>,
     pub(crate) batches: crate::batching::BatchLanes,
     pub(crate) prefixes: siblings::SharedPrefixes,
+    pub(crate) chunks: crate::LinkChunks,
     pauses: PauseFeed,
     served_names: wildcards::ServedNames,
     rotation: AtomicU32,
@@ -238,6 +245,7 @@ impl Egress {
         };
         let shared = Arc::new(EgressState {
             host: host.clone(),
+            chunks: crate::LinkChunks::new(host, &options),
             options,
             keep_alive,
             groups: ArcSwap::default(),
@@ -489,5 +497,6 @@ async fn sweep(host: Host, shared: Weak<EgressState>) {
         let Some(shared) = shared.upgrade() else { return };
         shared.maintain_pools();
         shared.run_health_checks();
+        shared.chunks.expire(host.now());
     }
 }

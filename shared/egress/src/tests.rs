@@ -2,6 +2,7 @@
 
 mod auth;
 mod batching;
+mod blocks;
 mod cancelling;
 mod capture;
 mod collector;

@@ -126,6 +126,12 @@ impl MeshConnection {
         self.shared.quinn.rtt()
     }
 
+    /// The lowest round-trip time so far, which neither queues nor busy processors raise.
+    #[must_use]
+    pub fn min_rtt(&self) -> Duration {
+        self.shared.quinn.min_rtt()
+    }
+
     /// Number of UDP datagrams received, including acknowledgements. It stops increasing when the peer is silent.
     #[must_use]
     pub fn received(&self) -> u64 {
@@ -211,6 +217,12 @@ impl MeshConnection {
     #[must_use]
     pub fn toward(self, node: Name) -> Self {
         Self { onward: Some(node), ..self }
+    }
+
+    /// The node of [`MeshConnection::toward`].
+    #[must_use]
+    pub const fn onward(&self) -> Option<&Name> {
+        self.onward.as_ref()
     }
 
     /// Opens a stream and waits for the other end's reply. Needs format level 2.

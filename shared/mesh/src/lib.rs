@@ -8,6 +8,7 @@
 
 mod assembler;
 mod authorize;
+mod batch;
 mod congestion;
 mod connection;
 mod credentials;
@@ -27,6 +28,7 @@ pub mod tls;
 mod transport;
 
 pub use authorize::{ExpectedPeer, PeerCheck, PeerRejection};
+pub use batch::FrameBatch;
 pub use connection::MeshConnection;
 pub use credentials::{CA_FILE, CERTIFICATE_FILE, CredentialsError, KEY_FILE, NodeCredentials};
 pub use directory::PeerDirectory;

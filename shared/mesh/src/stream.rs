@@ -104,6 +104,20 @@ impl FrameSender {
         }
     }
 
+    /// An empty batch with room for `data_len` bytes of a body and the messages around it.
+    #[must_use]
+    pub fn batch(&self, data_len: usize) -> crate::FrameBatch {
+        crate::FrameBatch::new(self.formats.in_force(), data_len)
+    }
+
+    /// Sends the frames of a batch.
+    ///
+    /// # Errors
+    /// [`MeshError`] when the stream or connection ended.
+    pub async fn send_batch(&mut self, batch: crate::FrameBatch) -> Result<(), MeshError> {
+        self.write(&mut [batch.bytes.into()]).await
+    }
+
     /// Sends a frame without payload.
     ///
     /// # Errors

@@ -82,6 +82,8 @@ pub struct CallHead {
     pub prompt: Since<3, crate::prompt::PromptChain>,
     /// The edge's choice among the provider's keys.
     pub keys: Since<3, KeyChoice>,
+    /// Whether the request allows a distant node to keep its body for references. Its tenant must allow that too.
+    pub may_retain: Since<3, bool>,
 }
 
 /// The keys of a provider that suit a call. Unknown names are ignored.

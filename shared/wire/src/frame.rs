@@ -44,6 +44,14 @@ impl FrameKind {
     pub const NOTES: Self = Self(0x0026);
     /// The length in bytes of a large body, as a `u64` before its data, so that the receiver can stream it on.
     pub const LENGTH: Self = Self(0x0027);
+    /// The length in bytes of a request body that follows in blocks; see [`crate::blocks`].
+    pub const BLOCKS: Self = Self(0x8028);
+    /// One block of a request body.
+    pub const BLOCK: Self = Self(0x8029);
+    /// A [`crate::blocks::BlocksAck`].
+    pub const BLOCKS_ACK: Self = Self(0x802a);
+    /// The payload of a response's [`FrameKind::DATA`] frame, as a zstd frame.
+    pub const COMPRESSED: Self = Self(0x802b);
     /// A request between central nodes, with a payload that central defines.
     pub const RPC_REQUEST: Self = Self(0x8030);
     /// The response to [`FrameKind::RPC_REQUEST`].
@@ -68,6 +76,10 @@ impl FrameKind {
                 | Self::TAIL
                 | Self::NOTES
                 | Self::LENGTH
+                | Self::BLOCKS
+                | Self::BLOCK
+                | Self::BLOCKS_ACK
+                | Self::COMPRESSED
                 | Self::RPC_REQUEST
                 | Self::RPC_REPLY
                 | Self::STORE_REPORT
@@ -84,7 +96,7 @@ impl FrameKind {
     #[must_use]
     pub const fn limit(self) -> usize {
         match self {
-            Self::DATA => MAX_DATA,
+            Self::DATA | Self::BLOCK | Self::COMPRESSED => MAX_DATA,
             Self::MESSAGE_END => 0,
             _other => MAX_MESSAGE,
         }

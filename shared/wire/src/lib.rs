@@ -6,6 +6,7 @@
 
 pub mod acme;
 pub mod attributes;
+pub mod blocks;
 pub mod calendar;
 pub mod call;
 pub mod capture;

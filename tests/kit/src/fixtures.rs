@@ -161,6 +161,7 @@ pub fn call_head() -> CallHead {
         batch: None.into(),
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
+        may_retain: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

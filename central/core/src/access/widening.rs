@@ -168,6 +168,12 @@ impl WiderAccess {
         self.confirm_if(!listed.is_empty() && has_more_models, "models", id);
         self.confirm_if(are_wider_scenarios(&now.policy.scenarios, &then.policy.scenarios), "scenarios", id);
         self.confirm_if(then.policy.allows_shadow && !now.policy.allows_shadow, "allow_shadow", id);
+        let is_retention_changed = now.policy.retain_prompts != then.policy.retain_prompts;
+        self.confirm_if(
+            is_retention_changed && then.retains_chunks() && !now.retains_chunks(),
+            "retain_prompts",
+            id,
+        );
         let has_more_tools =
             forbidden_tools(now).any(|tool| forbidden_tools(then).all(|other| other != tool));
         self.confirm_if(

@@ -75,10 +75,13 @@ section! {
     prompts: distinct(prompts::REFERENCE, prompts::MAX_LISTED);
     /// Logs its redacted prompts and completions. Default: off.
     content_log: nested(ContentLog, content_log::read);
-    { fields.reject_blank(&["provider_tools"]); }
+    { fields.reject_blank(&["provider_tools", "retain_prompts"]); }
     /// The tools that providers may run for it against other servers. Default: none under a data residency, only `web`
     /// with an `mcp` list, and otherwise both.
     provider_tools: custom(List(&PROVIDER_TOOL.shape), fields.list("provider_tools", PROVIDER_TOOL.parse), |tools| tools);
+    /// Whether nodes may keep its prompts, and results about them, in memory to speed up later turns. Default: results are
+    /// kept, and prompts unless `store_responses` is `false`.
+    retain_prompts: optional(FLAG);
     cache_generation: computed(Some(0));
     generation: computed(Some(0));
 }

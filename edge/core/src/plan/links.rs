@@ -26,6 +26,8 @@ pub struct NodeLink {
     pub rtt: Option<Duration>,
     /// The intermediate node, if this link is a detour.
     pub via: Option<NodeAddr>,
+    /// This edge's calls at a relay, in steps of 256.
+    pub load_step: usize,
 }
 
 /// A route to one node through another.
@@ -87,6 +89,7 @@ impl NodeLinks {
                     mesh: node.mesh,
                     rtt,
                     via: None,
+                    load_step: 0,
                 })
             })
             .collect();
@@ -122,14 +125,14 @@ impl NodeLinks {
     pub fn with_relay_loads(mut self, calls: impl Fn(&Name) -> usize) -> Self {
         let is_open =
             |link: &NodeLink| link.role == Role::Central && link.via.is_none() && link.rtt.is_some();
+        for link in self.routes.iter_mut().filter(|link| is_open(link)) {
+            let link = Arc::make_mut(link);
+            link.load_step = calls(&link.node) / RELAY_LOAD_STEP;
+        }
         let nearest = self.routes(Role::Central).next().filter(|link| is_open(link)).cloned();
         if let Some(nearest) = nearest {
             self.routes.sort_by_cached_key(|link| {
-                if is_open(link) && link.region == nearest.region {
-                    calls(&link.node) / RELAY_LOAD_STEP
-                } else {
-                    usize::MAX
-                }
+                if is_open(link) && link.region == nearest.region { link.load_step } else { usize::MAX }
             });
         }
         self

@@ -9,7 +9,6 @@ use tokio::sync::watch;
 use wire::catalog::Operation;
 use wire::idempotency::ShortDigest;
 
-use super::directives::Directives;
 use super::key::{Digest, KeyInputs};
 use super::replay::{CacheHit, HitSource};
 use super::reshape::{self, ResponseForm};
@@ -18,6 +17,7 @@ use super::store::{CacheEntry, Generations};
 use super::{CacheUse, EdgeCache, Forwarded};
 use crate::ingress::CallKind;
 use crate::pipeline::arrival::Arrival;
+use crate::pipeline::arrival::directives::Directives;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::guardrails::CallPolicy;

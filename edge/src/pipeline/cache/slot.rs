@@ -14,7 +14,6 @@ use wire::catalog::Catalog;
 use wire::idempotency::ReplayedResponse;
 use wire::ledger::{Outcome, Receipt};
 
-use super::directives::Directives;
 use super::key::{self, Digest};
 use super::quality::ExpectedAnswer;
 use super::reshape::{self, ResponseForm};
@@ -23,6 +22,7 @@ use super::store::{CacheEntry, Generations, ResponseOrigin};
 use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES, StaleResponse, response_head};
 use crate::ingress::event_stream::has_end_mark;
 use crate::ingress::{BodyEnd, ResponseBody};
+use crate::pipeline::arrival::directives::Directives;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::guardrails::CallPolicy;
 use crate::pipeline::routing::CallRoute;

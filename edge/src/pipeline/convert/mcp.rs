@@ -121,6 +121,7 @@ impl McpSender {
             retries: Since::default(),
             batch: Since::default(),
             shortened: Since::default(),
+            may_retain: Since::default(),
         })
     }
 }

@@ -17,11 +17,12 @@ use crate::pipeline::context::NodeContext;
 const MIN_LEVEL: u16 = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A mesh message, so variants are only added. The answer is an `Option`.
+/// A mesh message, so variants are only added. The answer is an `Option`; `Chunks` gets none.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SiblingQuery {
     CacheEntry { tenant: TenantName, key: [u8; 32], max_age: Duration },
     McpSession { server: String, user: (KeyHash, u64) },
+    Chunks(Vec<wire::blocks::ChunkNote>),
 }
 
 impl Dispatcher {
@@ -48,6 +49,18 @@ impl Dispatcher {
         edge.host.timeout(ANSWER_TIMEOUT, first).await.ok()?
     }
 
+    /// Sends a message that has no answer. Returns the number of siblings.
+    pub(crate) async fn tell_siblings(&self, edge: &NodeContext, message: &SiblingQuery) -> usize {
+        let mut telling = FuturesUnordered::new();
+        for connection in self.sibling_connections(edge) {
+            telling.push(tell(connection, message));
+        }
+        let siblings = telling.len();
+        let all = async move { while telling.next().await.is_some() {} };
+        let _sent_or_late = edge.host.timeout(ANSWER_TIMEOUT, all).await;
+        siblings
+    }
+
     fn sibling_connections(&self, edge: &NodeContext) -> Vec<MeshConnection> {
         if edge.host.formats().in_force() < MIN_LEVEL {
             return Vec::new();
@@ -71,4 +84,10 @@ async fn ask<T: DeserializeOwned>(
     sender.send(FrameKind::RPC_REQUEST, query).await.ok()?;
     let answer = receiver.expect::<Option<T>>(FrameKind::RPC_REPLY).await.ok()??;
     Some((answer, sender, receiver))
+}
+
+async fn tell(connection: MeshConnection, message: &SiblingQuery) -> Option<()> {
+    let (mut sender, _receiver) = connection.open(StreamPurpose::Sibling(Only(()))).await.ok()?;
+    sender.send(FrameKind::RPC_REQUEST, message).await.ok()?;
+    sender.finish().ok()
 }

@@ -170,7 +170,7 @@ impl Policy {
                 prompts => [Self::Prompt],
                 content_log => [Self::ContentLog],
                 provider_tools => [Self::ProviderTools],
-                caller | certificates | max_objects | cache_generation | generation => [],
+                caller | certificates | max_objects | cache_generation | generation | retain_prompts => [],
             }),
             fields!(TenantSteering {
                 residency | countries => [Self::EdgeResidency, Self::ModelResidency],

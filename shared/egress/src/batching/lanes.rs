@@ -262,6 +262,7 @@ fn are_compatible(first: &CallHead, other: &CallHead) -> bool {
         input: first.input,
         session: first.session,
         prompt: first.prompt.clone(),
+        may_retain: first.may_retain,
         ..other.clone()
     };
     *first == as_first

@@ -5,15 +5,20 @@ use std::task::Poll;
 
 use base::Code;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use telemetry::metrics::LinkMetrics;
 use tokio::sync::mpsc;
-use wire::call::{AttemptNote, CallFailure, CallHead, CallTail, ReplyHead};
+use wire::blocks::MIN_ENCODED_BYTES;
+use wire::call::{AttemptNote, CallHead, CallTail, ReplyHead};
+use wire::catalog::Operation;
 use wire::frame::FrameKind;
-use wire::ledger::Outcome;
 
 use crate::forward::progress::{CallProgress, cancelled_tail};
+use crate::forward::{encoding, read_end};
+use crate::pool::EgressState;
 use crate::spans::ServerSpan;
-use crate::{CallError, Egress, EgressOptions, Payload, UpstreamBody, UpstreamResponse};
+use crate::{CallError, Egress, Payload, UpstreamBody, UpstreamResponse};
 
 /// Retry hint. It is short because other nodes can serve at once, and this node cannot know when it will be replaced.
 const RETRY_AFTER_MS: u32 = 1_000;
@@ -22,41 +27,57 @@ const RETRY_AFTER_MS: u32 = 1_000;
 /// session.
 type InboundSender = mpsc::Sender<Bytes>;
 
+/// The body of a forwarded call.
+struct ReceivedBody {
+    payload: Payload,
+    inbound: Option<InboundSender>,
+    /// Whether it came in blocks. The sender is then distant, even if the last hop of its detour is not.
+    was_encoded: bool,
+}
+
 /// Serves one call, forwarded over `connection`, from this node's upstreams. A stream reset by the caller cancels the
 /// upstream request at any point, and no upstream is contacted once the caller has timed this node out. A reset call
 /// still gets its tail, in case the caller is still reading.
 ///
 /// # Errors
 /// [`MeshError`] if the peer violated the protocol or disconnected. The call is cancelled.
-pub async fn serve_forwarded(
-    egress: &Egress,
-    connection: &MeshConnection,
+pub fn serve_forwarded<'a>(
+    egress: &'a Egress,
+    connection: &'a MeshConnection,
     mut sender: FrameSender,
     mut receiver: FrameReceiver,
-) -> Result<(), MeshError> {
-    let mut call: CallHead = match receiver.expect(FrameKind::CALL_HEAD).await {
-        Err(MeshError::Reset) => return close(&mut sender, &cancelled_tail(false, Vec::new())).await,
-        read => read?,
-    };
-    let server_span = ServerSpan::begin(egress, &mut call);
-    let tail = serve(egress, call, connection, (&mut sender, &mut receiver)).await?;
-    if let Some(mut server_span) = server_span {
-        server_span.set_result(tail.code);
-    }
-    close(&mut sender, &tail).await
+) -> BoxFuture<'a, Result<(), MeshError>> {
+    Box::pin(async move {
+        let mut call: Box<CallHead> = match receiver.expect(FrameKind::CALL_HEAD).await {
+            Err(MeshError::Reset) => return close(&mut sender, &cancelled_tail(false, Vec::new())).await,
+            read => read?,
+        };
+        let server_span = ServerSpan::begin(egress, &mut call);
+        let tail = serve(egress, call, connection, (&mut sender, &mut receiver)).await?;
+        if let Some(mut server_span) = server_span {
+            server_span.set_result(tail.code);
+        }
+        close(&mut sender, &tail).await?;
+        read_end(&mut receiver);
+        Ok(())
+    })
 }
 
 async fn serve(
     egress: &Egress,
-    call: CallHead,
+    call: Box<CallHead>,
     connection: &MeshConnection,
     (sender, receiver): (&mut FrameSender, &mut FrameReceiver),
 ) -> Result<CallTail, MeshError> {
-    let (body, inbound) = match body(receiver, &egress.shared.options, &call.tenant).await {
-        Ok(Ok(body)) => body,
-        Ok(Err(refused)) => return send_failure(sender, refused).await,
-        Err(error) => return tail_after_reset(error, CallProgress::not_started()).await,
-    };
+    let shared = &*egress.shared;
+    let ReceivedBody { payload: body, inbound, was_encoded } =
+        match body(shared, &call, sender, receiver).await {
+            Ok(Ok(received)) => received,
+            Ok(Err(refused)) => return send_failure(sender, refused).await,
+            Err(error) => return tail_after_reset(error, CallProgress::not_started()).await,
+        };
+    let is_audio = matches!(call.operation, Operation::Realtime | Operation::Speech);
+    let compresses = !is_audio && (was_encoded || encoding::is_distant(shared, connection));
     let stopped = sender.stopped();
     // Checked before each step of the call: after a process stall, nothing else reveals that the caller timed out.
     let given_up = poll_fn(|_cx| connection.check_alive().map_or_else(Poll::Ready, |()| Poll::Pending));
@@ -74,9 +95,9 @@ async fn serve(
     match exchange {
         Ok(reply) => {
             let inbound = inbound.or_else(|| reply.body.uplink());
-            relay_response(sender, receiver, reply, inbound).await
+            relay_response(sender, receiver, reply, inbound, compresses.then_some(&shared.options.link)).await
         }
-        Err(failed) => send_failure(sender, *failed).await,
+        Err(failed) => send_failure(sender, failed).await,
     }
 }
 
@@ -84,7 +105,7 @@ async fn serve(
 /// flow control window that it shares with control traffic.
 async fn serve_in_turn(
     egress: &Egress,
-    call: CallHead,
+    call: Box<CallHead>,
     body: Payload,
     progress: &mut CallProgress,
 ) -> crate::CallResult {
@@ -92,9 +113,9 @@ async fn serve_in_turn(
     if !(gate.try_pass() || gate.wait(&call.tenant, call.weight, call.priority).await) {
         let message =
             "the node that serves the model has no processor time for more requests; try again shortly";
-        return Err(Box::new(rejection(Code::Overloaded, message, Some(RETRY_AFTER_MS))));
+        return Err(rejection(Code::Overloaded, message, Some(RETRY_AFTER_MS)));
     }
-    egress.serve(call, body, Some(progress)).await
+    egress.serve(*call, body, Some(progress)).await
 }
 
 /// Rejects a forwarded call because this node is draining. Nothing was served, so the sender can retry elsewhere.
@@ -109,33 +130,46 @@ pub async fn reject_draining(mut sender: FrameSender) -> Result<(), MeshError> {
 
 /// Reads the request body, or returns the reason to reject it.
 async fn body(
+    shared: &EgressState,
+    call: &CallHead,
+    sender: &mut FrameSender,
     receiver: &mut FrameReceiver,
-    options: &EgressOptions,
-    tenant: &base::TenantName,
-) -> Result<Result<(Payload, Option<InboundSender>), CallError>, MeshError> {
-    let mut body = options.bodies.for_tenant(tenant).buffer();
-    loop {
+) -> Result<Result<ReceivedBody, Box<CallError>>, MeshError> {
+    let (mut body, max_len) =
+        (shared.options.bodies.for_tenant(&call.tenant).buffer(), shared.options.max_request);
+    let was_encoded = loop {
         let frame = receiver.recv().await?.ok_or(MeshError::Reset)?;
-        match frame.kind {
-            FrameKind::DATA if body.len().saturating_add(frame.payload.len()) > options.max_request => {
-                let message = "the request body exceeds the serving node's size limit";
-                return Ok(Err(rejection(Code::BodyTooLarge, message, None)));
+        let data = match frame.kind {
+            FrameKind::DATA if body.len().saturating_add(frame.payload.len()) > max_len => {
+                return Ok(Err(too_large()));
             }
-            FrameKind::DATA => {
-                if body.push(frame.payload).is_err() {
-                    let message =
-                        "the node that serves the model has no memory for more requests; try again shortly";
-                    return Ok(Err(rejection(Code::ModelOverloaded, message, Some(RETRY_AFTER_MS))));
+            FrameKind::DATA => frame.payload,
+            FrameKind::BLOCKS if body.is_empty() => {
+                let len: usize = frame.decode()?;
+                if len > max_len {
+                    return Ok(Err(too_large()));
                 }
+                if body.reserve(len).is_err() {
+                    return Ok(Err(no_memory()));
+                }
+                Box::pin(encoding::receive_blocks(&shared.chunks, call, len, sender, receiver)).await?
             }
             FrameKind::LENGTH if body.is_empty() => {
                 let (inbound, pieces) = mpsc::channel(1);
-                return Ok(Ok((Payload::incoming(frame.decode()?, pieces), Some(inbound))));
+                let payload = Payload::incoming(frame.decode()?, pieces);
+                return Ok(Ok(ReceivedBody { payload, inbound: Some(inbound), was_encoded: false }));
             }
-            FrameKind::MESSAGE_END => return Ok(Ok((body.finish().into(), None))),
+            FrameKind::MESSAGE_END => break false,
             other => return Err(MeshError::Unexpected { expected: FrameKind::DATA, found: Some(other) }),
+        };
+        if body.push(data).is_err() {
+            return Ok(Err(no_memory()));
         }
-    }
+        if frame.kind == FrameKind::BLOCKS {
+            break true;
+        }
+    };
+    Ok(Ok(ReceivedBody { payload: body.finish().into(), inbound: None, was_encoded }))
 }
 
 /// Waits until the caller cancels the call, and meanwhile passes its data to `inbound` with backpressure. A clean end
@@ -171,16 +205,26 @@ async fn tail_after_reset(error: MeshError, progress: CallProgress) -> Result<Ca
     }
 }
 
+/// Sends a response up to its tail. With `compression`, large items are compressed and counted there.
 async fn relay_response(
     sender: &mut FrameSender,
     receiver: &mut FrameReceiver,
     reply: UpstreamResponse,
     inbound: Option<InboundSender>,
+    compression: Option<&LinkMetrics>,
 ) -> Result<CallTail, MeshError> {
     let UpstreamResponse { status, headers, mut body, provider_key, notes } = reply;
     send_notes(sender, &notes).await?;
     let headers = headers.iter().map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec()));
     let head = ReplyHead { status, headers: headers.collect(), provider_key };
+    let mut buffered = body.take_buffered();
+    if let Some(whole) = buffered.take_if(|whole| whole.len() < MIN_ENCODED_BYTES) {
+        let mut batch = sender.batch(whole.len());
+        batch.message(FrameKind::REPLY_HEAD, &head)?;
+        batch.body(&whole)?;
+        sender.send_batch(batch).await?;
+        return Ok(body.tail());
+    }
     sender.send(FrameKind::REPLY_HEAD, &head).await?;
     let stopped = sender.stopped();
     let gone = async {
@@ -195,11 +239,11 @@ async fn relay_response(
         let item = tokio::select! {
             biased;
             error = &mut gone => return cancel(body, error).await,
-            item = body.next() => item,
+            item = async { if buffered.is_some() { buffered.take() } else { body.next().await } } => item,
         };
         let Some(item) = item else { break };
         // A slow reader applies backpressure to the upstream here.
-        let mut sending = std::pin::pin!(sender.send_data(item));
+        let mut sending = std::pin::pin!(send_item(sender, item, compression));
         tokio::select! {
             biased;
             error = &mut gone => {
@@ -214,12 +258,25 @@ async fn relay_response(
     Ok(body.tail())
 }
 
+async fn send_item(
+    sender: &mut FrameSender,
+    item: Bytes,
+    compression: Option<&LinkMetrics>,
+) -> Result<(), MeshError> {
+    match compression {
+        Some(metrics) if item.len() >= MIN_ENCODED_BYTES => {
+            Box::pin(encoding::send_compressed(sender, item, metrics)).await
+        }
+        Some(_) | None => sender.send_data(item).await,
+    }
+}
+
 /// Cancels a response whose caller is gone. A caller that reset only its sending direction still waits for the tail.
 async fn cancel(body: UpstreamBody, error: MeshError) -> Result<CallTail, MeshError> {
     if matches!(error, MeshError::Reset) { Ok(body.cancel(|_unsent| {}).await) } else { Err(error) }
 }
 
-async fn send_failure(sender: &mut FrameSender, failed: CallError) -> Result<CallTail, MeshError> {
+async fn send_failure(sender: &mut FrameSender, failed: Box<CallError>) -> Result<CallTail, MeshError> {
     send_notes(sender, &failed.notes).await?;
     sender.send(FrameKind::FAILURE, &failed.failure).await?;
     Ok(failed.tail)
@@ -240,9 +297,17 @@ async fn close(sender: &mut FrameSender, tail: &CallTail) -> Result<(), MeshErro
 }
 
 /// Builds a failure for a call that reached no upstream.
-fn rejection(code: Code, message: &str, retry_after_ms: Option<u32>) -> CallError {
-    let failure =
-        CallFailure { code, message: message.to_owned(), upstream_status: None, body: None, retry_after_ms };
-    let tail = CallTail::without_usage(Outcome::Failed, Some(code), false, Vec::new());
-    CallError { failure, tail, notes: Vec::new() }
+fn rejection(code: Code, message: &str, retry_after_ms: Option<u32>) -> Box<CallError> {
+    let mut error = CallError::aborted(code, message, false);
+    error.failure.retry_after_ms = retry_after_ms;
+    error
+}
+
+fn too_large() -> Box<CallError> {
+    rejection(Code::BodyTooLarge, "the request body exceeds the serving node's size limit", None)
+}
+
+fn no_memory() -> Box<CallError> {
+    let message = "the node that serves the model has no memory for more requests; try again shortly";
+    rejection(Code::ModelOverloaded, message, Some(RETRY_AFTER_MS))
 }

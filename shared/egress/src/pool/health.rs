@@ -401,6 +401,7 @@ fn probe_head(spec: &Upstream, probe: &HealthProbe) -> CallHead {
         batch: None.into(),
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
+        may_retain: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

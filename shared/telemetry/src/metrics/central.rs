@@ -6,6 +6,7 @@ use std::time::Duration;
 use base::{Amount, Name, WallMs};
 
 use super::disk::DiskMetrics;
+use super::link::LinkMetrics;
 use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, AuditMetrics, CertificateMetrics, Counter, EPOCH, EventMetrics, FloatGauge, Gauge,
@@ -36,6 +37,7 @@ metrics! {
         pub recalls: RecallMetrics;
         pub plan: PlanMetrics;
         pub keys: KeyMetrics;
+        pub link: LinkMetrics;
         pub shared_limits: SharedLimitMetrics;
         pub vault: VaultMetrics;
         pub rollout_aborts: Counter = "portolan_rollout_aborts",

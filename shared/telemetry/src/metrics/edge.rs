@@ -8,6 +8,7 @@ use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
 use super::disk::DiskMetrics;
+use super::link::LinkMetrics;
 use super::queue::BATCH_SIZES;
 use super::shared_limits::SharedLimitMetrics;
 use super::{
@@ -118,6 +119,7 @@ metrics! {
         pub geo: GeoMetrics;
         pub steering: SteeringMetrics;
         pub keys: KeyMetrics;
+        pub link: LinkMetrics;
         pub shared_limits: SharedLimitMetrics;
         pub store: StoreMetrics;
         pub continuations: ContinuationMetrics;

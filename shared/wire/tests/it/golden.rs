@@ -123,6 +123,16 @@ fn owners_of_stored_objects() {
 }
 
 #[test]
+fn acknowledgements_of_blocks() {
+    use wire::blocks::{BlocksAck, ChunkNote};
+
+    let (receiver, tenant, horizon) =
+        ("e".parse().unwrap(), "t".parse().unwrap(), std::time::Duration::from_secs(9));
+    let ack = BlocksAck { resend: vec![0], horizon: Some(horizon) };
+    golden("blocks-ack", &(ack, ChunkNote { receiver, tenant, horizon, ids: vec![7] }));
+}
+
+#[test]
 fn choices_of_level_3() {
     use wire::catalog::policy::discovery::DnsRecords::{A, Aaaa, Ip, Srv};
     use wire::catalog::policy::provider_tools::ProviderTool::{Mcp, Web};
@@ -566,6 +576,7 @@ fn call_head() -> CallHead {
         batch: None.into(),
         replica_tags: base::Since::default(),
         shortened: base::Since::default(),
+        may_retain: base::Since::default(),
         purpose: base::Since::default(),
     }
 }

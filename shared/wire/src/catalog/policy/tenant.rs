@@ -34,9 +34,26 @@ pub struct TenantPolicy {
     /// The tools that providers may run for it. If `None`, its residency and MCP list decide.
     #[serde(default)]
     pub provider_tools: base::Since<3, Option<Vec<super::provider_tools::ProviderTool>>>,
+    /// Whether nodes may keep its prompts, and results about them, in memory for later requests.
+    #[serde(default)]
+    pub retain_prompts: base::Since<3, Option<bool>>,
+}
+
+impl TenantPolicy {
+    /// Whether edges may keep results about its prompts, such as token counts.
+    #[must_use]
+    pub fn retains_prompts(&self) -> bool {
+        self.retain_prompts.0 != Some(false)
+    }
 }
 
 impl Tenant {
+    /// Whether distant nodes may keep its requests for references. By default, a tenant that stores no responses refuses.
+    #[must_use]
+    pub fn retains_chunks(&self) -> bool {
+        self.policy.retain_prompts.0.unwrap_or(!self.storage.discards_responses)
+    }
+
     /// The id that owns everything stored for the tenant.
     #[must_use]
     pub fn id(&self) -> TenantId {

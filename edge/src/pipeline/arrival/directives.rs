@@ -7,17 +7,17 @@ use http::header::CACHE_CONTROL;
 
 /// The directives of one request or response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Directives {
-    pub(super) no_store: bool,
-    pub(super) no_cache: bool,
-    pub(super) only_if_cached: bool,
+pub(crate) struct Directives {
+    pub(crate) no_store: bool,
+    pub(crate) no_cache: bool,
+    pub(crate) only_if_cached: bool,
     max_age: Option<Duration>,
     min_fresh: Duration,
 }
 
 impl Directives {
     /// The strictest of repeated directives applies, and an invalid number accepts no cached response.
-    pub(super) fn read(headers: &HeaderMap) -> Self {
+    pub(crate) fn read(headers: &HeaderMap) -> Self {
         let mut read = Self::default();
         for value in headers.get_all(CACHE_CONTROL) {
             for directive in String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase().split(',') {
@@ -39,7 +39,7 @@ impl Directives {
     }
 
     /// Whether the client accepts a response of this `age` from a cache with this `ttl`.
-    pub(super) fn accepts(self, age: Duration, ttl: Duration) -> bool {
+    pub(crate) fn accepts(self, age: Duration, ttl: Duration) -> bool {
         !self.no_cache
             && self.max_age.is_none_or(|most| age < most)
             && age.saturating_add(self.min_fresh) < ttl
@@ -47,7 +47,7 @@ impl Directives {
 
     /// Whether it accepts such a response instead of an error, even if that has expired. A `ttl` of zero stands for a
     /// route without `cache`, where only `no-cache` counts.
-    pub(super) fn accepts_on_error(self, age: Duration, ttl: Duration) -> bool {
+    pub(crate) fn accepts_on_error(self, age: Duration, ttl: Duration) -> bool {
         if ttl.is_zero() {
             return !self.no_cache;
         }
