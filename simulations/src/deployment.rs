@@ -267,6 +267,13 @@ impl Deployment {
         operator(world, &self.authority, name).await
     }
 
+    /// Adds a machine with the certificate of an edge, on which no node runs.
+    pub(crate) async fn add_edge_identity(&self, world: &World, name: &str) -> Result<Machine, DeployError> {
+        let machine = world.machine(name);
+        enrol(&self.authority, &machine, &format!("edge/eu/{name}")).await?;
+        Ok(machine)
+    }
+
     /// Applies a configuration through the node called `node`, as soon as there is a leader, within fifteen seconds.
     ///
     /// # Errors

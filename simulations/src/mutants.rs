@@ -4,6 +4,7 @@
 //! A mutant counts as caught only if the unmodified product passes with the same seed.
 
 mod deleted_tenants;
+mod distant_links;
 mod duplicate_identity;
 mod stored_objects;
 
@@ -13,10 +14,13 @@ use std::sync::Arc;
 use base::mutant::Mutant;
 use runtime::Lock;
 
+use crate::deployment::chain;
+use crate::engine::{EngineOptions, World, run};
 use crate::invariants::Violation;
 use crate::play::{PlayOptions, play};
 use crate::scenario::Scenario;
 use crate::schedule::Schedule;
+use stored_objects::drill::StepResult;
 
 /// The name under which the world with two edges of one identity appears; it is no file.
 pub const TWINS: &str = "(twins)";
@@ -24,6 +28,8 @@ pub const TWINS: &str = "(twins)";
 const DELETIONS: &str = "(deletions)";
 /// The same for the worlds in which stored objects outlive their edges.
 const OBJECTS: &str = "(objects)";
+/// The same for the world in which conversations cross distant links.
+const LINKS: &str = "(links)";
 
 /// The scenarios that are to find a mutant, the likeliest first.
 #[must_use]
@@ -53,6 +59,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::SilenceUnheard => &["region-black-hole"],
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
+        Mutant::BlockUnverified => &[LINKS],
         Mutant::DeletedTenantKept | Mutant::LostTenantErased => &[DELETIONS],
         Mutant::BatchUnfenced | Mutant::ResponseSavedLate => &[OBJECTS],
         Mutant::HandoverSkipped | Mutant::NewTenantErased | Mutant::BackgroundNotAwaited => &[OBJECTS],
@@ -178,6 +185,9 @@ impl MutantSearch {
         if name == DELETIONS {
             return deleted_tenants::play(seed, mutant);
         }
+        if name == LINKS {
+            return distant_links::play(seed, mutant);
+        }
         if name == TWINS {
             return duplicate_identity::play(seed, mutant);
         }
@@ -190,6 +200,24 @@ impl MutantSearch {
     }
 }
 
+/// Plays one seed of a world that is no scenario file, and returns the violations.
+fn play_drill<F>(seed: u64, mutant: Option<Mutant>, perform: fn(World) -> F) -> Vec<Violation>
+where
+    F: Future<Output = StepResult<Vec<Violation>>> + 'static,
+{
+    #[cfg(not(feature = "mutants"))]
+    let _cannot_be_planted = mutant;
+    let act = move |world: World| async move {
+        #[cfg(feature = "mutants")]
+        let _planted = mutant.map(base::mutant::plant);
+        Box::pin(perform(world)).await.map_err(|error| chain(&*error))
+    };
+    let played = run(&EngineOptions::seed(seed), act).map_err(|failure| failure.to_string());
+    played
+        .and_then(|report| report.value)
+        .unwrap_or_else(|what| vec![Violation { invariant: "setup", at_ms: None, what }])
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -200,7 +228,9 @@ mod tests {
     fn every_mutant_is_hunted_in_scenarios_that_exist() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         for mutant in Mutant::ALL {
-            for name in scenarios(*mutant).iter().filter(|name| ![TWINS, OBJECTS, DELETIONS].contains(name)) {
+            for name in
+                scenarios(*mutant).iter().filter(|name| ![TWINS, OBJECTS, DELETIONS, LINKS].contains(name))
+            {
                 Scenario::load(&directory.join(format!("{name}.toml"))).unwrap();
             }
         }

@@ -176,6 +176,10 @@ impl SimNetwork {
         });
     }
 
+    pub(super) fn bytes_sent(&self, from: IpAddr, to: IpAddr) -> usize {
+        self.with(|state| state.path(from, to).bytes_sent)
+    }
+
     /// Sets what links are like that nobody changed.
     pub(super) fn set_default_link(&self, link: Link) {
         self.with(|state| state.default_link = link);

@@ -85,6 +85,12 @@ impl World {
         self.shared.network.change_link(from.address(), to.address(), change);
     }
 
+    /// The bytes that one machine has sent to another.
+    #[must_use]
+    pub fn bytes_sent(&self, from: &Machine, to: &Machine) -> usize {
+        self.shared.network.bytes_sent(from.address(), to.address())
+    }
+
     /// Cuts every link from `from` to `to`, one way.
     pub fn cut(&self, from: &[Machine], to: &[Machine], cut: CutMode) {
         self.between(from, to, |link| link.cut = Some(cut));

@@ -21,8 +21,8 @@ use runtime::Host;
 use serde_json::{Value, json};
 
 use crate::caller::SimClient;
-use crate::deployment::{CALLS, Deployment, MODELS, MeshLayout, chain};
-use crate::engine::{CutMode, EngineOptions, Machine, PowerLoss, World, run};
+use crate::deployment::{CALLS, Deployment, MODELS, MeshLayout};
+use crate::engine::{CutMode, Machine, PowerLoss, World};
 use crate::invariants::Violation;
 
 const CENTRAL: &str = "central-eu";
@@ -53,17 +53,7 @@ struct Drill {
 
 /// Plays one seed, and returns the violations.
 pub(super) fn play(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
-    #[cfg(not(feature = "mutants"))]
-    let _cannot_be_planted = mutant;
-    let act = move |world: World| async move {
-        #[cfg(feature = "mutants")]
-        let _planted = mutant.map(base::mutant::plant);
-        Box::pin(perform(world)).await.map_err(|error| chain(&*error))
-    };
-    let played = run(&EngineOptions::seed(seed), act).map_err(|failure| failure.to_string());
-    played
-        .and_then(|report| report.value)
-        .unwrap_or_else(|what| vec![Violation { invariant: "setup", at_ms: None, what }])
+    super::play_drill(seed, mutant, perform)
 }
 
 async fn perform(world: World) -> StepResult<Vec<Violation>> {

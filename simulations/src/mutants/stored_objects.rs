@@ -7,7 +7,7 @@
 //! - `refused`: what needs an unavailable bucket gets 503, and nothing else fails.
 
 mod background;
-mod drill;
+pub(super) mod drill;
 
 use base::mutant::Mutant;
 use http::Method;

@@ -82,6 +82,8 @@ pub(crate) enum LinkDecision {
 #[derive(Debug)]
 pub(crate) struct LinkState<H> {
     pub(crate) link: Link,
+    /// The length of all packets that were given to it.
+    pub(crate) bytes_sent: usize,
     /// Until when the sender's interface is busy with packets before this one.
     busy_until: Mono,
     /// No packet that keeps its place arrives before this.
@@ -91,7 +93,7 @@ pub(crate) struct LinkState<H> {
 
 impl<H> LinkState<H> {
     pub(crate) const fn new(link: Link) -> Self {
-        Self { link, busy_until: Mono::ZERO, last_arrival: Mono::ZERO, held: VecDeque::new() }
+        Self { link, bytes_sent: 0, busy_until: Mono::ZERO, last_arrival: Mono::ZERO, held: VecDeque::new() }
     }
 
     /// What happens to a packet of `len` bytes sent `now`.
@@ -102,6 +104,7 @@ impl<H> LinkState<H> {
         is_datagram: bool,
         random: &mut Random,
     ) -> LinkDecision {
+        self.bytes_sent += len;
         match self.link.cut {
             Some(CutMode::Drop) => return LinkDecision::Lost,
             Some(CutMode::Hold) => return LinkDecision::Held,

@@ -31,7 +31,7 @@ const LINES: usize = 48;
 const LINE_TIME: Duration = Duration::from_secs(3);
 const ANSWER_BYTES: usize = 10_000;
 
-pub(super) type StepResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+pub(crate) type StepResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// How often the model got each line.
 type Served = Arc<Lock<BTreeMap<String, u32>>>;
@@ -320,7 +320,7 @@ pub(super) fn id_of(object: &Value) -> StepResult<String> {
     }
 }
 
-pub(super) fn serve(host: &Host, handler: Handler) {
+pub(crate) fn serve(host: &Host, handler: Handler) {
     let own = host.clone();
     drop(host.spawn("server", async move {
         if let Ok(listener) = own.listen(([0, 0, 0, 0], 80).into()).await {
