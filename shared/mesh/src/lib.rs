@@ -15,6 +15,7 @@ mod credentials;
 mod directory;
 mod endpoint;
 mod error;
+mod flow;
 mod identity;
 pub mod join;
 mod links;
