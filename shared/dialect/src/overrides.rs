@@ -2,11 +2,18 @@
 //! pass byte for byte.
 
 use bytes::Bytes;
-use json::RawObject;
+use json::{Cursor, RawObject};
+use memchr::memmem;
 use serde_json::value::RawValue;
 use wire::catalog::RequestOverrides;
 
 const CAP_FIELDS: [&str; 2] = ["max_completion_tokens", "max_tokens"];
+
+/// The fields that hold a conversation's history, in any API.
+const HISTORY_FIELDS: [&str; 3] = ["messages", "input", "contents"];
+
+/// A shorter body costs less to copy than to split.
+const MIN_SPLIT_BYTES: usize = 64 * 1024;
 
 /// Applies `overrides` to `body`. A body that is not an object is returned unchanged.
 #[must_use]
@@ -16,6 +23,38 @@ pub fn apply_overrides(body: &Bytes, overrides: &RequestOverrides) -> Bytes {
     } else {
         rebuild(body, overrides).unwrap_or_else(|| body.clone())
     }
+}
+
+/// As [`apply_overrides`] for a large body in `parts`, without copying its history. Returns the bytes before the
+/// history, the history, and the bytes after it; `None` unless it lies within one part and stays as it is.
+#[must_use]
+pub fn apply_overrides_around_history(parts: &[Bytes], overrides: &RequestOverrides) -> Option<[Bytes; 3]> {
+    let largest = parts.iter().enumerate().max_by_key(|(_index, part)| part.len());
+    let (index, part) = largest.filter(|(_index, part)| part.len() >= MIN_SPLIT_BYTES)?;
+    let is_replaced =
+        |name: &str| overrides.set.contains_key(name) || overrides.rename.values().any(|new| new == name);
+    HISTORY_FIELDS.into_iter().filter(|name| !is_replaced(name)).find_map(|name| {
+        let key = format!("\"{name}\":");
+        let rest = part.get(memmem::find(part, key.as_bytes())? + key.len()..)?.trim_ascii_start();
+        let (history, after) = rest.split_at(Cursor::new(rest).skip_value()?.end);
+        // The other fields are edited around an empty list, whose place also proves that the key was at the top level.
+        let mut others: Vec<u8> = parts.get(..index)?.concat();
+        others.extend_from_slice(part.get(..part.len() - rest.len())?);
+        let place = others.len();
+        others.extend_from_slice(b"[]");
+        others.extend_from_slice(after);
+        parts.iter().skip(index + 1).for_each(|later| others.extend_from_slice(later));
+        empty_list_at(&others, name).filter(|found| *found == place)?;
+        let edited = rebuild(&others, overrides)?;
+        let place = empty_list_at(&edited, name)?;
+        Some([edited.slice(..place), part.slice_ref(history), edited.slice(place + 2..)])
+    })
+}
+
+/// The offset of a top-level field's value, if that is `[]`.
+fn empty_list_at(body: &[u8], name: &str) -> Option<usize> {
+    let value = RawObject::parse(body)?.get(name).filter(|value| *value == b"[]")?;
+    value.as_ptr().addr().checked_sub(body.as_ptr().addr())
 }
 
 fn rebuild(body: &[u8], overrides: &RequestOverrides) -> Option<Bytes> {
@@ -37,6 +76,34 @@ fn rebuild(body: &[u8], overrides: &RequestOverrides) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_history_is_not_copied_and_the_bytes_are_the_same() {
+        let overrides = RequestOverrides {
+            cap_field: Some("most".into()),
+            set: [("contents".into(), "[]".into())].into(),
+            ..RequestOverrides::default()
+        };
+        for (members, is_split) in [
+            (r#""messages": [{"input":LONG}] , "n":1"#, true),
+            (r#""a":{"messages":[]},"input":LONG"#, true),
+            (r#""a":{"messages":[LONG]},"messages":[]"#, false),
+            (r#""messages":[LONG],"messages":[]"#, false),
+            (r#""contents":[LONG]"#, false),
+        ] {
+            let middle = Bytes::from(members.replace("LONG", &json::quoted(&"x".repeat(MIN_SPLIT_BYTES))));
+            let parts = [Bytes::from(r#"{"model":"m","#), middle, Bytes::from(r#","max_tokens":1}"#)];
+            let split = apply_overrides_around_history(&parts, &overrides);
+            assert_eq!(split.is_some(), is_split, "{members}");
+            if let Some(split) = split {
+                assert!(
+                    apply_overrides(&Bytes::from(parts.concat()), &overrides) == split.concat(),
+                    "{members}"
+                );
+                assert!(parts[1].as_ptr_range().contains(&split[1].as_ptr()), "{members}");
+            }
+        }
+    }
 
     #[test]
     fn a_caller_cannot_lift_a_cap_by_the_name_that_the_upstream_has_for_it() {

@@ -15,6 +15,7 @@ mod keys;
 mod mesh;
 mod multiplexing;
 mod network;
+mod overhead;
 mod probing;
 mod proxies;
 mod replicas;

@@ -1,5 +1,6 @@
 //! The sending half of an attempt: sends the request over any transport and waits for the response headers.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -57,12 +58,12 @@ impl UpstreamAttempt<'_> {
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono, Option<RequestAuth>), ExchangeError> {
-        let prepared = if attempt.capture.is_some() || self.needs_preparation(permit) {
-            Some(Box::pin(self.prepare_body(permit)).await?)
-        } else {
-            None
+        let is_read = attempt.capture.is_some() || self.reads_body(permit);
+        let prepared = match (!is_read).then(|| self.uncopied_body(&permit.instance().spec)).flatten() {
+            Some(body) => body,
+            None => Cow::Owned(Box::pin(self.prepare_body(permit)).await?),
         };
-        let (body, mut replaced) = (prepared.as_ref().unwrap_or(self.body), false);
+        let (body, mut replaced) = (&*prepared, false);
         let is_pooled = permit.instance().spec.origin.transport().is_pooled()
             && self.call.operation != Operation::Realtime;
         loop {
@@ -86,16 +87,27 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    /// Whether the body may have to be read, checked or changed. Otherwise its pieces are sent as they are.
-    fn needs_preparation(&self, permit: &InstancePermit) -> bool {
+    /// Whether the whole body may have to be checked, converted or signed.
+    fn reads_body(&self, permit: &InstancePermit) -> bool {
         let (instance, upstream) = (permit.instance(), &permit.instance().spec);
         instance.validators.request.is_some()
             || upstream.origin.transport() != Transport::Http
             || upstream.uses_msgpack()
             || permit.credential().is_some_and(Credential::signs_body)
             || instance.adapter_selection(self.call).is_some()
-            || (self.call.operation == Operation::Chat
-                && (self.body.is_one_shot() || upstream.request_for(self.call).changes_body()))
+    }
+
+    /// The body with the operator's overrides; `None` if it must be buffered first.
+    fn uncopied_body(&self, upstream: &Upstream) -> Option<Cow<'_, Payload>> {
+        if self.call.operation != Operation::Chat {
+            return Some(Cow::Borrowed(self.body));
+        }
+        let (parts, overrides) = (self.body.parts()?, upstream.request_for(self.call));
+        if !overrides.changes_body() {
+            return Some(Cow::Borrowed(self.body));
+        }
+        dialect::apply_overrides_around_history(parts, &overrides)
+            .map(|parts| Cow::Owned(Payload::concat(parts)))
     }
 
     /// Converts the body to the instance's format and validates it against the model's schema.
