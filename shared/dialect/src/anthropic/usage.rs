@@ -48,8 +48,8 @@ impl UsageReports {
         }
         self.invalid |= ![
             update_counts(&mut self.top_level, usage),
-            update_count(&mut self.thinking, usage.pointer("/output_tokens_details/thinking_tokens")),
-            update_count(&mut self.searches, usage.pointer("/server_tool_use/web_search_requests")),
+            update_count(&mut self.thinking, member_at(usage, "/output_tokens_details/thinking_tokens")),
+            update_count(&mut self.searches, member_at(usage, "/server_tool_use/web_search_requests")),
         ]
         .into_iter()
         .all(|is_valid| is_valid);
@@ -82,8 +82,8 @@ impl UsageReports {
         }
         // The first report of a stream has the counts of its first iteration, which may be a compaction.
         for (known, pointer) in self.top_level.iter_mut().zip(COUNT_POINTERS) {
-            if iterations.iter().any(|iteration| iteration.pointer(pointer).is_some_and(Value::is_u64)) {
-                *known = usage.pointer(pointer).and_then(Value::as_u64);
+            if iterations.iter().any(|iteration| member_at(iteration, pointer).is_some_and(Value::is_u64)) {
+                *known = member_at(usage, pointer).and_then(Value::as_u64);
             }
         }
     }
@@ -115,13 +115,20 @@ impl UsageReports {
     }
 }
 
+/// As `Value::pointer`, which allocates twice for each step.
+fn member_at<'a>(value: &'a Value, pointer: &str) -> Option<&'a Value> {
+    pointer.split('/').skip(1).try_fold(value, |value, name| {
+        value.as_object()?.iter().find_map(|(key, member)| (key == name).then_some(member))
+    })
+}
+
 fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(u64::saturating_add)
 }
 
 /// Applies [`update_count`] to every count of a usage object or an iteration.
 fn update_counts(known: &mut UsageCounters, usage: &Value) -> bool {
-    known.iter_mut().zip(COUNT_POINTERS).all(|(known, name)| update_count(known, usage.pointer(name)))
+    known.iter_mut().zip(COUNT_POINTERS).all(|(known, name)| update_count(known, member_at(usage, name)))
 }
 
 /// Records `count`. Returns false if it is present but invalid.
