@@ -39,17 +39,16 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> CallResult {
-        let copy = body.as_bytes().filter(|_| {
+        let copy = body.parts().filter(|_| {
             planned.can_hedge(&head) && head.retries.0 != Some(0) && head.purpose.0 != CallPurpose::Shadow
         });
-        let copy = copy.map(|body| {
-            (CallHead { attempt: head.attempt + 1, ..head.clone() }, Payload::from(body.clone()))
-        });
+        let copy = copy
+            .map(|_parts| Box::new((CallHead { attempt: head.attempt + 1, ..head.clone() }, body.clone())));
         let (second, second_in_flight, reply) = tokio::select! {
             biased;
             exchange = self.send(&planned.attempt.path, (head, body), Some(state)) => return exchange,
             link = self.wait_for_broken_path(&planned.attempt.path, route) => return Err(unreachable(link, true)),
-            Some(won) = self.send_hedge(planned, copy) => won,
+            Some(won) = async { Box::pin(self.send_hedge(planned, *copy?)).await } => won,
         };
         self.regions.metrics.record_move("won");
         state.on_attempt_failed(&CallError::aborted(
@@ -109,9 +108,9 @@ impl Dispatcher {
     async fn send_hedge(
         &self,
         first: &PlannedAttempt,
-        copy: Option<(CallHead, Payload)>,
+        (mut head, body): (CallHead, Payload),
     ) -> Option<(PlannedAttempt, Option<InFlightGuard>, UpstreamResponse)> {
-        let ((mut head, body), began) = (copy?, self.host.now());
+        let began = self.host.now();
         let (hedge, timeout) = first.delays()?;
         let mut second = None;
         if let Some(hedge) = hedge.filter(|hedge| *hedge < timeout) {
