@@ -314,9 +314,14 @@ impl CallState {
         open.count_output(events);
         open.check_events(events);
         open.record_progress(now);
-        let metered = open.billing.meter.as_mut().filter(|metered| metered.is_due())?;
-        let written = metered.written();
+        let most = open.billing.meter.as_ref().filter(|metered| metered.is_due())?.most_written();
         let likely = open.first_bound().map(|bound| bound.likely).unwrap_or_default();
+        let most = open.complete_usage(Usage::of_text(likely, most), now);
+        let metered = open.billing.meter.as_mut()?;
+        if metered.defer(&most) {
+            return None;
+        }
+        let written = metered.written();
         let usage = open.complete_usage(Usage::of_text(likely, written), now);
         let exceeded = open.billing.meter.as_ref()?.exceeded_budget(&usage)?;
         let payer = open.permit.payers.iter().find(|payer| payer.id() == exceeded)?;

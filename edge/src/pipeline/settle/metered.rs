@@ -24,6 +24,9 @@ const CERTAIN_PER_MILLE_FILE: u64 = 900;
 /// Text is buffered until it has this many bytes.
 const MIN_BATCH_BYTES: usize = 256;
 
+/// Text that fits the hold at one token per byte is buffered up to this many bytes. Most responses end before that.
+const MAX_DEFERRED_BYTES: usize = 1_792;
+
 /// Text is counted at this length even without whitespace, which some scripts lack.
 const MAX_BYTES_WITHOUT_SPACE: usize = 1024;
 
@@ -40,6 +43,8 @@ pub(super) struct CostMeter {
     certain_per_mille: u64,
     counted: Tokens,
     uncounted: String,
+    /// The bytes of `uncounted` that are known to fit the hold.
+    deferred: usize,
 }
 
 /// The reason why a stream was ended early.
@@ -87,7 +92,7 @@ impl CostMeter {
         token_counter.build(&open.services.node.host, &tokenizer);
         let spending = HoldLimits::new(open.price().cloned(), held);
         let (counted, uncounted) = (Tokens(0), String::new());
-        Some(Self { spending, token_counter, tokenizer, certain_per_mille, counted, uncounted })
+        Some(Self { spending, token_counter, tokenizer, certain_per_mille, counted, uncounted, deferred: 0 })
     }
 
     pub(super) fn add(&mut self, text: &str) {
@@ -96,9 +101,23 @@ impl CostMeter {
 
     /// Whether enough uncounted text has accumulated to run the tokenizer.
     pub(super) fn is_due(&self) -> bool {
-        self.uncounted.len() >= MIN_BATCH_BYTES
+        self.uncounted.len() >= self.deferred + MIN_BATCH_BYTES
             && (self.token_counter.is_built(&self.tokenizer)
                 || self.uncounted.len() > MAX_BYTES_WHILE_BUILDING)
+    }
+
+    /// An upper bound on [`Self::written`], which needs no tokenizer.
+    pub(super) fn most_written(&self) -> Tokens {
+        self.counted.saturating_add(Tokens(self.uncounted.len() as u64))
+    }
+
+    /// Puts the count off if the holds cover `most`, and returns whether it did.
+    pub(super) fn defer(&mut self, most: &Usage) -> bool {
+        let fits = self.uncounted.len() < MAX_DEFERRED_BYTES && self.exceeded_budget(most).is_none();
+        if fits {
+            self.deferred = self.uncounted.len();
+        }
+        fits
     }
 
     /// A lower bound on the output tokens so far.
@@ -111,7 +130,7 @@ impl CostMeter {
         };
         let later = self.uncounted.split_off(end);
         self.counted = self.counted.saturating_add(self.tokenizer.count(&self.uncounted).unwrap_or_default());
-        self.uncounted = later;
+        (self.uncounted, self.deferred) = (later, 0);
         Tokens(self.counted.0.saturating_mul(self.certain_per_mille) / 1_000)
     }
 
