@@ -14,7 +14,7 @@
 //! | [`budget`], `limits`, `tokenize`, `identity` | Budgets, rate and concurrency limits, token counts, authentication. |
 //! | [`snapshot`], `rejection` | The configuration in force; error responses. |
 //! | `ingress` | Listeners, HTTP, bodies, paths and headers. |
-//! | [`config`], `rng` | The configuration file; random numbers. |
+//! | [`config`], `rng`, `reuse` | The configuration file; random numbers; the results for texts that requests repeat. |
 
 mod api;
 pub mod budget;
@@ -27,6 +27,7 @@ pub mod node;
 mod pipeline;
 mod regions;
 mod rejection;
+mod reuse;
 mod rng;
 pub mod snapshot;
 mod tokenize;

@@ -207,6 +207,7 @@ impl BoundEdge {
             trace_sampler,
             rng: Rng::new(&host),
             masking_keys: Default::default(),
+            fingerprints: Default::default(),
             body_memory: serving.bodies.clone(),
             stall_monitor: StallMonitor::default(),
             lame_duck: AtomicBool::new(false),

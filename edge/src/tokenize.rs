@@ -1,7 +1,7 @@
 //! Counts a call's input tokens with the model's tokenizer, or estimates them from characters if none is known.
 //!
 //! Only exact counts tighten a call's cost bound. Long texts that recur (instructions, earlier turns) are counted once
-//! and cached by digest. Short calls are counted inline and long ones on the compute pool; no lock is held while
+//! and cached by fingerprint. A little new text is counted inline and more on the compute pool; no lock is held while
 //! counting. Beyond the cached texts, only a limited number of bytes per call is counted. The rest, and any text that
 //! the tokenizer rejects, is bounded by its byte length.
 
@@ -11,6 +11,7 @@ mod sample;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base::{ModelName, Tokens};
@@ -18,21 +19,26 @@ use dialect::measure::TextSpans;
 use dialect::openai::{self, CountedInput, InputText, InputTexts};
 use edge_core::estimate::Calibration;
 use edge_core::plan::ResolvedRoute;
-use json::OutlinedJson;
+use json::IndexedJson;
 use runtime::{Host, Lock};
-use tokens::{ContentDigest, TokenCountCache, Tokenizer};
+use telemetry::metrics::TextBytes;
+use tokens::{ContentDigest, Tokenizer};
 use wire::catalog::{Model, Operation};
 use wire::control::MissingTokenizer;
 
+use crate::reuse::{Fingerprints, ResultKey, ResultTable};
 use files::TokenizerFiles;
 use sample::BodyText;
+pub(crate) use sample::Sampling;
 
-/// Longer bodies are counted on the compute pool: a built-in tokenizer takes about 0.3 ms for 16 KiB.
+/// More new text is counted on the compute pool: a built-in tokenizer takes about 0.3 ms for 16 KiB.
 const MAX_INLINE_BYTES: usize = 16 * 1024;
 /// The same for a tokenizer file, which takes 0.2 to 1.3 us per byte.
 const MAX_INLINE_BYTES_FILE: usize = 1024;
-/// The same for the outline of a body that is only estimated. The estimate itself takes a bounded time.
-const MAX_INLINE_OUTLINE_BYTES: usize = 256 * 1024;
+/// The same for the texts that are looked up, at 0.2 ns per byte.
+const MAX_INLINE_HASHED_BYTES: usize = 1024 * 1024;
+/// The same for the keys and values among which the texts are found. An estimate takes a bounded time.
+const MAX_INLINE_VALUES: usize = 32 * 1024;
 
 /// Bytes per call that a built-in tokenizer counts, about 20 ms of work. Cached texts are free.
 const MAX_COUNTED_BYTES: usize = 1024 * 1024;
@@ -40,10 +46,11 @@ const MAX_COUNTED_BYTES: usize = 1024 * 1024;
 const MAX_COUNTED_BYTES_FILE: usize = 256 * 1024;
 
 /// Shorter texts are faster to count than to cache.
-const MIN_CACHED_BYTES: usize = 1024;
+const MIN_CACHED_BYTES: usize = 64;
 
-/// Cache entries, of about 80 bytes each.
-const MAX_CACHED_COUNTS: usize = 16 * 1024;
+/// The memory for about 170,000 counts.
+const CACHE_BYTES: usize = 32 << 20;
+const CACHE_IDLE_LIFETIME: Duration = Duration::from_secs(900);
 
 /// Models whose calibration is retained; beyond that all are reset.
 const MAX_CALIBRATED_MODELS: usize = 16 * 1024;
@@ -55,7 +62,7 @@ pub(crate) struct TokenCounter(Arc<TokenCounterInner>);
 /// Cached counts, calibrations and tokenizers, shared by all clones of a `TokenCounter`.
 #[derive(Debug)]
 struct TokenCounterInner {
-    counts: Lock<TokenCountCache>,
+    counts: ResultTable<Tokens>,
     calibrations: Lock<BTreeMap<ModelName, Calibration>>,
     /// Whether each vocabulary of [`Tokenizer::BUILT_IN`] has been built; the first use is slow.
     built: [AtomicBool; Tokenizer::BUILT_IN.len()],
@@ -63,6 +70,20 @@ struct TokenCounterInner {
     files: ArcSwap<TokenizerFiles>,
     /// Unavailable tokenizers, as reported to central.
     missing: ArcSwap<Vec<MissingTokenizer>>,
+}
+
+/// The input of a call, and the way to count it.
+#[derive(Debug)]
+pub(crate) struct CallInput {
+    pub(crate) operation: Operation,
+    pub(crate) json: IndexedJson,
+    /// The positions of the texts. A body without them is in OpenAI's API.
+    pub(crate) spans: Option<Arc<TextSpans>>,
+    pub(crate) sampling: Sampling,
+    /// The tokenizers by their configured names.
+    pub(crate) tokenizers: Vec<(String, Tokenizer)>,
+    /// `None` if no count is reused or kept.
+    pub(crate) fingerprints: Option<Arc<Fingerprints>>,
 }
 
 /// A call's input token counts.
@@ -85,7 +106,7 @@ struct ExactCount {
 impl TokenCounter {
     pub(crate) fn new() -> Self {
         Self(Arc::new(TokenCounterInner {
-            counts: Lock::new(TokenCountCache::with_capacity(MAX_CACHED_COUNTS)),
+            counts: ResultTable::new(CACHE_BYTES, CACHE_IDLE_LIFETIME),
             calibrations: Lock::default(),
             built: Default::default(),
             files: ArcSwap::default(),
@@ -131,67 +152,67 @@ impl TokenCounter {
         drop(host.spawn("vocabulary", building));
     }
 
-    /// Counts the input in `json` for each model of `resolved_route`.
-    pub(crate) async fn count_input(
-        &self,
-        host: &Host,
-        operation: Operation,
-        json: &OutlinedJson,
-        spans: Option<&Arc<TextSpans>>,
-        resolved_route: &ResolvedRoute,
-    ) -> InputTokens {
+    /// The cached counts.
+    pub(crate) fn counts(&self) -> &ResultTable<Tokens> {
+        &self.0.counts
+    }
+
+    /// The distinct tokenizers of a route's models, by name.
+    pub(crate) fn tokenizers(&self, resolved_route: &ResolvedRoute) -> Vec<(String, Tokenizer)> {
         let known = |model: &Model| Some((model.tokenizer.clone()?, self.tokenizer(model)?));
         let mut tokenizers: Vec<_> =
             resolved_route.candidates().filter_map(|candidate| known(&candidate.model)).collect();
         tokenizers.sort_unstable();
         tokenizers.dedup();
-        let is_quick = |(_name, tokenizer): &(String, Tokenizer)| {
-            json.body().len() <= max_inline_bytes(tokenizer) && self.is_built(tokenizer)
-        };
-        if json.outline().len() <= MAX_INLINE_OUTLINE_BYTES && tokenizers.iter().all(is_quick) {
-            return self.0.count_input(operation, json, spans, tokenizers);
+        tokenizers
+    }
+
+    /// Estimates a call's input, and counts it with each of its tokenizers.
+    pub(crate) async fn count_input(&self, host: &Host, input: CallInput) -> (InputTokens, TextBytes) {
+        if let Some(counted) = self.0.count_input(&input, true) {
+            return counted;
         }
-        let (shared, json, spans) = (Arc::clone(&self.0), json.clone(), spans.cloned());
-        let counting = host
-            .compute_for_request(move || shared.count_input(operation, &json, spans.as_ref(), tokenizers));
+        let shared = Arc::clone(&self.0);
+        let counting = Box::pin(host.compute_for_request(move || shared.count_input(&input, false)));
         // Without a count, the byte length bounds the input.
-        counting.await.unwrap_or_default()
+        counting.await.ok().flatten().unwrap_or_default()
     }
 }
 
-/// Estimates the tokens of a call's text without a tokenizer.
-pub(crate) fn estimate_input(
-    operation: Operation,
-    json: &OutlinedJson,
-    spans: Option<&Arc<TextSpans>>,
-) -> Tokens {
-    let texts = texts_of(operation, json, spans);
-    estimate(json, &texts, texts.contents.iter())
-}
-
-/// The texts of the outline. A body without `spans` is in OpenAI's API.
-fn texts_of<'a>(
-    operation: Operation,
-    json: &'a OutlinedJson,
-    spans: Option<&Arc<TextSpans>>,
-) -> InputTexts<'a> {
-    match (spans, operation) {
-        (Some(spans), _) => spans.in_outline(json),
-        (None, Operation::Chat) => openai::chat_texts(json.outline()),
-        (None, _) => openai::input_texts(json.outline()),
+impl CallInput {
+    /// An input that is estimated with the largest sample, and not counted.
+    pub(crate) const fn new(operation: Operation, json: IndexedJson, spans: Option<Arc<TextSpans>>) -> Self {
+        Self {
+            operation,
+            json,
+            spans,
+            sampling: Sampling::Largest,
+            tokenizers: Vec::new(),
+            fingerprints: None,
+        }
     }
-}
 
-/// Estimates `contents` and the part of `texts` that no tokenizer counts.
-fn estimate<'a>(
-    json: &'a OutlinedJson,
-    texts: &'a InputTexts<'a>,
-    contents: impl Iterator<Item = &'a InputText<'a>> + Clone,
-) -> Tokens {
-    let contents = contents.map(|content| BodyText::string(json.original(content.raw.as_bytes())));
-    let templated = texts.templated_json.iter().map(|value| BodyText::json(json.original(value.as_bytes())));
-    let ids = Tokens(u64::try_from(texts.token_ids).unwrap_or(u64::MAX));
-    sample::estimate(contents.chain(templated)).saturating_add(ids)
+    /// Estimates the tokens of the whole input without a tokenizer.
+    pub(crate) fn estimate(&self) -> Tokens {
+        let texts = self.texts();
+        self.estimate_part(&texts, &texts.contents)
+    }
+
+    fn texts(&self) -> InputTexts<'_> {
+        match (&self.spans, self.operation) {
+            (Some(spans), _) => spans.in_body(&self.json),
+            (None, Operation::Chat) => openai::chat_texts(&self.json),
+            (None, _) => openai::input_texts(&self.json),
+        }
+    }
+
+    /// Estimates `contents` and the part of `texts` that no tokenizer counts.
+    fn estimate_part(&self, texts: &InputTexts<'_>, contents: &[InputText<'_>]) -> Tokens {
+        let contents = contents.iter().map(|content| BodyText::string(content.raw.as_bytes()));
+        let templated = texts.templated_json.iter().map(|value| BodyText::json(value.as_bytes()));
+        let ids = Tokens(u64::try_from(texts.token_ids).unwrap_or(u64::MAX));
+        sample::estimate(contents.chain(templated), self.sampling).saturating_add(ids)
+    }
 }
 
 const fn max_inline_bytes(tokenizer: &Tokenizer) -> usize {
@@ -239,65 +260,68 @@ impl TokenCounterInner {
         flags.into_iter().find_map(|(built, of)| (of == tokenizer).then_some(built))
     }
 
-    fn count_input(
-        &self,
-        operation: Operation,
-        json: &OutlinedJson,
-        spans: Option<&Arc<TextSpans>>,
-        tokenizers: Vec<(String, Tokenizer)>,
-    ) -> InputTokens {
-        let texts = texts_of(operation, json, spans);
-        let exact = tokenizers.into_iter().map(|(tokenizer_name, tokenizer)| {
-            let (counted, rest) = self.exact(&tokenizer, operation, json, &texts);
-            ExactCount { tokenizer_name, counted, rest }
-        });
-        InputTokens { exact: exact.collect(), estimated: estimate(json, &texts, texts.contents.iter()) }
+    /// `None` if the work `is_inline` and would take too long.
+    fn count_input(&self, input: &CallInput, is_inline: bool) -> Option<(InputTokens, TextBytes)> {
+        if is_inline && input.json.value_count() > MAX_INLINE_VALUES {
+            return None;
+        }
+        let (texts, mut exact, mut bytes) = (input.texts(), Vec::new(), TextBytes::default());
+        for (name, tokenizer) in &input.tokenizers {
+            if is_inline && (input.json.body().len() > MAX_INLINE_HASHED_BYTES || !self.is_built(tokenizer)) {
+                return None;
+            }
+            let cached = texts.contents.iter().map(|content| {
+                let known = cache_key(input, tokenizer, content)
+                    .and_then(|(request, key)| self.counts.get(request, key));
+                bytes.add(content.raw.len(), known.is_some());
+                known
+            });
+            let cached: Vec<_> = cached.collect();
+            if is_inline && bytes.new > max_inline_bytes(tokenizer) {
+                return None;
+            }
+            let (counted, rest) = self.exact(tokenizer, input, &texts, cached);
+            exact.push(ExactCount { tokenizer_name: name.clone(), counted, rest });
+        }
+        Some((InputTokens { exact, estimated: input.estimate_part(&texts, &texts.contents) }, bytes))
     }
 
-    /// The exact count, and an estimate of the uncounted rest.
+    /// The exact count, and an estimate of the uncounted rest. `cached` has an entry for each of the contents.
     fn exact(
         &self,
         tokenizer: &Tokenizer,
-        operation: Operation,
-        json: &OutlinedJson,
+        input: &CallInput,
         texts: &InputTexts<'_>,
+        cached: Vec<Option<Tokens>>,
     ) -> (CountedInput, Tokens) {
         // Chat texts are concatenated; each embedding input gets its own special tokens.
-        let around = match operation {
+        let around = match input.operation {
             Operation::Chat => Tokens(0),
             _other => tokenizer.special_tokens(),
         };
         let growth = tokenizer.max_tokens_per_byte().saturating_sub(1);
         let grown = |json: &[u8]| if growth == 0 { 0 } else { growth.saturating_mul(expandable_bytes(json)) };
         let (mut counted, mut uncounted) = (CountedInput::default(), Vec::new());
-        let (mut beyond, mut remaining_bytes) = (grown(json.body()), max_counted_bytes(tokenizer));
-        for content in &texts.contents {
-            match content.whole(json).and_then(|text| self.count(tokenizer, &text, &mut remaining_bytes)) {
-                Some(count) => {
-                    let raw = json.original(content.raw.as_bytes());
-                    counted.bytes += raw.len();
-                    counted.tokens = counted.tokens.saturating_add(count).saturating_add(around);
-                    beyond = beyond.saturating_sub(grown(raw));
+        let (mut beyond, mut remaining_bytes) = (grown(input.json.body()), max_counted_bytes(tokenizer));
+        for (content, cached) in texts.contents.iter().zip(cached) {
+            let count = cached.or_else(|| {
+                let count = self.tokenize(tokenizer, &content.text()?, &mut remaining_bytes)?;
+                if let Some((request, key)) = cache_key(input, tokenizer, content) {
+                    self.counts.insert(request, key, count, 0);
                 }
-                None => uncounted.push(content),
+                Some(count)
+            });
+            match count {
+                Some(count) => {
+                    counted.bytes += content.raw.len();
+                    counted.tokens = counted.tokens.saturating_add(count).saturating_add(around);
+                    beyond = beyond.saturating_sub(grown(content.raw.as_bytes()));
+                }
+                None => uncounted.push(InputText { raw: content.raw }),
             }
         }
         counted.expansion = Tokens(beyond);
-        (counted, estimate(json, texts, uncounted.into_iter()))
-    }
-
-    /// The cached count of a text, or a new count if `remaining_bytes` allows it.
-    fn count(&self, tokenizer: &Tokenizer, text: &str, remaining_bytes: &mut usize) -> Option<Tokens> {
-        if text.len() < MIN_CACHED_BYTES {
-            return self.tokenize(tokenizer, text, remaining_bytes);
-        }
-        let (id, digest) = (tokenizer.id(), digest(text));
-        let known = self.counts.lock().get(&(id, digest));
-        known.or_else(|| {
-            let count = self.tokenize(tokenizer, text, remaining_bytes)?;
-            self.counts.lock().insert((id, digest), count);
-            Some(count)
-        })
+        (counted, input.estimate_part(texts, &uncounted))
     }
 
     fn tokenize(&self, tokenizer: &Tokenizer, text: &str, remaining_bytes: &mut usize) -> Option<Tokens> {
@@ -313,13 +337,26 @@ impl TokenCounterInner {
 /// Bytes of a JSON text that tokenizer normalization may expand: non-ASCII bytes and `\u` escapes.
 fn expandable_bytes(json: &[u8]) -> u64 {
     const ESCAPE: usize = r"\u0000".len();
-    let wide = json.iter().filter(|byte| !byte.is_ascii()).count();
-    let escapes = json.windows(2).filter(|pair| *pair == br"\u").count();
+    // Sums that fit a byte are vectorized.
+    let wide: usize =
+        json.chunks(128).map(|chunk| usize::from(chunk.iter().map(|byte| byte >> 7).sum::<u8>())).sum();
+    let escapes = memchr::memmem::find_iter(json, br"\u").count();
     u64::try_from(escapes.saturating_mul(ESCAPE).saturating_add(wide)).unwrap_or(u64::MAX)
 }
 
-fn digest(text: &str) -> ContentDigest {
-    sha256(text.as_bytes())
+/// The key of a text's count, unless that is not cached.
+fn cache_key<'a>(
+    input: &'a CallInput,
+    tokenizer: &Tokenizer,
+    text: &InputText<'_>,
+) -> Option<(&'a Fingerprints, ResultKey)> {
+    let request = input.fingerprints.as_deref().filter(|_request| text.raw.len() >= MIN_CACHED_BYTES)?;
+    let written = text.raw.as_bytes().get(1..text.raw.len() - 1)?;
+    let key = match tokenizer {
+        Tokenizer::File(file) => request.key(&[&file.digest(), written]),
+        built_in => request.key(&[built_in.name()?.as_bytes(), written]),
+    };
+    Some((request, key))
 }
 
 fn sha256(bytes: &[u8]) -> ContentDigest {

@@ -83,9 +83,10 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::AbortNotPublished => &["rollout-aborted-after-promotion"],
         Mutant::IntentsIgnored => &["tenants-edge-killed"],
         Mutant::BatchBilledWhole | Mutant::BatchResultsReversed => &["batched-embeddings"],
-        Mutant::CacheKeyLacksTenant | Mutant::PurgeIgnored | Mutant::ResponseUnguarded => {
-            &["cache-and-guardrails"]
-        }
+        Mutant::CacheKeyLacksTenant
+        | Mutant::PurgeIgnored
+        | Mutant::ResponseUnguarded
+        | Mutant::ReusedScanLacksValues => &["cache-and-guardrails"],
         Mutant::ToolCallRetried | Mutant::FailedToolCallFree => &["mcp-tools"],
         Mutant::ListIgnored | Mutant::UpstreamKept => &["catalog-at-work"],
         Mutant::OverloadIgnored => &["overload"],

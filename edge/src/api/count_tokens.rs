@@ -18,6 +18,7 @@ use crate::pipeline::routing::{self, RoutingContext};
 use crate::pipeline::services::Edge;
 use crate::pipeline::{self, receive};
 use crate::rejection::{HandlerResult, Rejection};
+use crate::tokenize::Sampling;
 
 /// Handles a token count request.
 ///
@@ -57,7 +58,7 @@ async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -
         &details.route_trace,
     ))?;
     let (model, counted) = (&first.model, Box::new(ResolvedRoute::of_model(Arc::clone(&first))));
-    call.count_tokens(&edge.node.token_counter, host, &counted).await;
+    call.count_tokens(&edge.node, caller, &counted, Sampling::Largest).await;
     let exact = edge.node.token_counter.tokenizer(model).is_some() && is_text(&call, model);
     let mut response = count_response(api, call.size(model).likely.0, exact);
     response.headers_mut().extend(allowance.headers(api, host.wall()));

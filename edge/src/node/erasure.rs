@@ -15,6 +15,7 @@ use runtime::StopToken;
 
 use crate::api::stored::{self, StoredObjects};
 use crate::pipeline::services::Edge;
+use crate::reuse::Retention;
 use crate::snapshot::ConfigSnapshot;
 use evidence::SeenTenants;
 
@@ -43,9 +44,11 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
     loop {
         let current = edge.snapshots.load();
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
+        let retention = Retention { catalog: current.catalog(), deleted: &deleted, now: edge.host.now() };
+        edge.node.token_counter.counts().sweep(&retention);
+        edge.guardrails.sweep(&retention);
         if !deleted.is_empty() {
             edge.reporter.erase(&deleted);
-            edge.guardrails.verdicts.erase_texts();
             edge.dispatcher.egress().erase_captures(&deleted);
             schedule.restart(edge.host.now());
         }

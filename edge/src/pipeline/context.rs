@@ -12,6 +12,7 @@ use telemetry::trace::{TraceSampler, Tracer};
 
 use crate::config::NodeLimits;
 use crate::ingress::StallMonitor;
+use crate::reuse::FingerprintSecret;
 use crate::rng::Rng;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
@@ -31,6 +32,7 @@ pub(crate) struct NodeContext {
     pub(crate) trace_sampler: TraceSampler,
     pub(crate) rng: Rng,
     pub(crate) masking_keys: MaskingKeys,
+    pub(crate) fingerprints: FingerprintSecret,
     /// Memory budget for request bodies.
     pub(crate) body_memory: MemoryBudget,
     pub(crate) stall_monitor: StallMonitor,

@@ -11,6 +11,7 @@ mod content;
 pub(crate) mod continuation;
 mod copy;
 mod defaults;
+mod description;
 mod features;
 mod foreign;
 mod history;
@@ -20,7 +21,6 @@ pub(crate) mod mcp;
 mod media;
 pub(crate) mod parameters;
 mod prefill;
-mod prefix;
 pub(crate) mod probe;
 mod provider_tools;
 mod recording;
@@ -50,19 +50,18 @@ use edge_core::plan::{ResolvedRoute, RouteTable, TargetAttempt, UpstreamPath};
 use egress::Payload;
 use http::HeaderMap;
 use json::OutlinedJson;
-use runtime::{Elapsed, Host};
+use runtime::Elapsed;
 use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
 use wire::catalog::policy::inference::BatchTerms;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
-use wire::prompt::PromptChain;
 
 use crate::identity::Caller;
 use crate::ingress::{CallKind, CallTarget};
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::upload::MultipartForm;
 use crate::rejection::Rejection;
-use crate::tokenize::{InputTokens, TokenCounter};
+use crate::tokenize::InputTokens;
 use continuation::Continuation;
 use foreign::ForeignCall;
 use media::UploadedFiles;
@@ -120,7 +119,7 @@ pub(crate) struct ParsedCall {
     has_several_issuers: bool,
     rule_outcome: Option<Box<rule::RuleOutcome>>,
     variants: Vec<variants::CallVariant>,
-    prompt_chain: OnceLock<PromptChain>,
+    description: description::PromptDescription,
 }
 
 /// The uploaded files or tensors that accompany a call.
@@ -230,7 +229,7 @@ impl ParsedCall {
             has_several_issuers: false,
             rule_outcome: None,
             variants: Vec::new(),
-            prompt_chain: OnceLock::new(),
+            description: description::PromptDescription::default(),
         }
     }
 
@@ -359,19 +358,6 @@ impl ParsedCall {
             Some(Attachment::Infer(input)) => input.len,
             None => self.json.body().len(),
         }
-    }
-
-    /// Counts the input tokens for each model of `resolved_route`.
-    pub(crate) async fn count_tokens(
-        &mut self,
-        token_counter: &TokenCounter,
-        host: &Host,
-        resolved_route: &ResolvedRoute,
-    ) {
-        self.input_tokens = token_counter
-            .count_input(host, self.operation, &self.json, self.text_spans(), resolved_route)
-            .await;
-        self.update_variants();
     }
 
     /// The call's input and output size at a model.
@@ -584,11 +570,13 @@ pub(crate) fn outbound(
 mod tests {
     use edge_core::plan::RouteTable;
     use proptest::prelude::*;
+    use runtime::Host;
     use test_kit::fixtures;
     use tokens::{ContentDigest, FileTokenizer, Tokenizer};
     use wire::catalog::{AudioBounds, Catalog};
 
     use super::*;
+    use crate::tokenize::{CallInput, TokenCounter};
 
     #[tokio::test]
     async fn what_is_counted_lowers_the_bound_and_what_is_estimated_does_not() {
@@ -748,7 +736,9 @@ mod tests {
         let routes = RouteTable::compile(&catalog(model), &"here".parse().unwrap());
         let body = format!(r#"{{"model":"m","messages":{messages}}}"#);
         let mut call = read(&CallTarget::default(), body.into()).unwrap();
-        call.count_tokens(token_counter, &Host::real(), routes.find("m").unwrap()).await;
+        let input =
+            CallInput { tokenizers: token_counter.tokenizers(routes.find("m").unwrap()), ..call.input() };
+        call.input_tokens = token_counter.count_input(&Host::real(), input).await.0;
         call
     }
 

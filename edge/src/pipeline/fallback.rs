@@ -21,6 +21,7 @@ use crate::pipeline::routing::{self, CallRoute, RoutingContext, rollouts};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::CallState;
 use crate::rejection::Rejection;
+use crate::tokenize::Sampling;
 
 const FALLBACK_MODEL: &str = "last-resort";
 
@@ -71,12 +72,8 @@ async fn try_fallback_model(
     let (resolved_route, open) = (failed.fallback_model()?, state.view()?);
     slot.iter().for_each(|slot| slot.mark_degraded());
     let with_canaries = rollouts::with_canaries(resolved_route, open.caller.routes()).map(Box::new);
-    call.count_tokens(
-        &edge.node.token_counter,
-        &edge.host,
-        with_canaries.as_deref().unwrap_or(resolved_route),
-    )
-    .await;
+    let counted = with_canaries.as_deref().unwrap_or(resolved_route);
+    call.count_tokens(&edge.node, &open.caller, counted, Sampling::Adaptive).await;
     let trace = &open.details.route_trace.for_fallback();
     let context = RoutingContext::new(&edge.router, &open.arrival, &open.caller, call, trace);
     let mut route = rollouts::route_fallback(resolved_route, failed, &context).ok()?;

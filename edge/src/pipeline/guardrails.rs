@@ -7,6 +7,7 @@
 //! | [`request`] | Checks a request and adds its prompts, before anything is routed or stored. |
 //! | [`response`], [`stream`] | Check a response in the client's API, before it is settled or stored. |
 //! | [`check`] | Runs the rules and then the external guards over one body. |
+//! | [`scans`] | Keeps the rules' findings for the texts that conversations repeat. |
 //! | [`external`] | Calls external guards. |
 //! | [`reversible`] | Gives masked values placeholders, and restores them in the response. |
 //! | [`results`] | Records results, and turns them into errors for clients. |
@@ -19,6 +20,7 @@ mod request;
 pub(crate) mod response;
 mod results;
 mod reversible;
+mod scans;
 pub(crate) mod stream;
 
 use std::collections::BTreeMap;
@@ -46,6 +48,7 @@ use crate::pipeline::destination::bindings;
 use crate::pipeline::request::PolicyReport;
 use crate::pipeline::routing::rules::moderation::ModerationRestriction;
 use crate::rejection::HandlerResult;
+use crate::reuse::Retention;
 use crate::snapshot::guardrails::CompiledGuardrail;
 use external::VerdictCache;
 use log::{ContentLogger, LoggedCall};
@@ -68,7 +71,8 @@ pub(crate) struct Guardrails {
     /// The credentials of the providers that external guards refer to.
     pub(crate) credentials: ArcSwap<CredentialSet>,
     pub(crate) log: ContentLogger,
-    pub(crate) verdicts: VerdictCache,
+    verdicts: VerdictCache,
+    scans: scans::ScanTable,
 }
 
 /// The guardrails, prompts and content log of one call. Dropping it emits the metrics and the log entry.
@@ -124,7 +128,14 @@ impl Guardrails {
             credentials: ArcSwap::default(),
             log: ContentLogger::start(host, data.join("content"), snapshots, &metrics.guardrails, stop),
             verdicts: VerdictCache::default(),
+            scans: scans::new_table(),
         }
+    }
+
+    /// Removes the verdicts and scans that may no longer be kept.
+    pub(crate) fn sweep(&self, retention: &Retention<'_>) {
+        self.verdicts.sweep(retention);
+        self.scans.sweep(retention);
     }
 }
 

@@ -30,6 +30,7 @@ use crate::pipeline::request::{CallRequest, RequestDetails};
 use crate::pipeline::routing::{self, CallRoute, RouteError, Router, RoutingContext};
 use crate::pipeline::settle::{CallState, OpenCall, Settlement};
 use crate::snapshot::Principal;
+use crate::tokenize::Sampling;
 use load::{ShadowLoad, ShadowSlot};
 use pair::{ShadowPair, ShadowRole};
 
@@ -228,7 +229,7 @@ impl ShadowCopy {
             return Err(DropReason::Ineligible);
         }
         let resolved_route = Arc::new(ResolvedRoute::of_model(candidate));
-        call.count_tokens(&sender.node.token_counter, &sender.node.host, &resolved_route).await;
+        call.count_tokens(&sender.node, caller, &resolved_route, Sampling::Adaptive).await;
         let route = routing::route_over(
             &resolved_route,
             ModelRole::Shadow,

@@ -1,10 +1,16 @@
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use edge_core::plan::RouteTable;
+use proptest::prelude::*;
 use test_kit::fixtures::{self, TINY_TOKENIZER as TINY};
-use tokens::{TokenEstimator, TokenizerId};
+use tokens::TokenEstimator;
 use wire::catalog::Catalog;
 
 use super::*;
+use crate::reuse::FingerprintSecret;
+
+static SECRET: LazyLock<FingerprintSecret> = LazyLock::new(FingerprintSecret::default);
 
 const PROSE: &str = "the pilot walked down to the pier and counted the boats ";
 
@@ -22,32 +28,36 @@ async fn a_call_is_counted_for_known_tokenizers_and_estimated_for_others() {
 }
 
 #[tokio::test]
-async fn long_texts_are_remembered_and_short_ones_are_not() {
-    let counting = TokenCounter::new();
-    let long = PROSE.repeat(40);
-    let first = said(&counting, &body(&long)).await;
-    assert_eq!(counting.0.counts.lock().len(), 1);
-    assert_eq!(said(&counting, &body(&long)).await, first);
-    counting.0.counts.lock().insert((TokenizerId::O200kBase, digest(&long)), Tokens(7));
-    let remembered = said(&counting, &body(&long)).await;
-    assert_eq!(remembered.counted(&model(Some("o200k_base"))).tokens, Tokens(7), "it is not counted again");
-    said(&counting, &body(PROSE)).await;
-    assert_eq!(counting.0.counts.lock().len(), 1);
+async fn of_a_conversation_only_new_and_short_texts_are_counted_and_a_short_turn_stays_inline() {
+    let (counting, history, next) = (TokenCounter::new(), PROSE.repeat(400), PROSE.repeat(2));
+    let count = |texts: &[&str], is_inline| {
+        let input = input(&counting, Operation::Chat, &chat(texts), "o200k_base");
+        counting.0.count_input(&input, is_inline).map(|(_tokens, bytes)| (bytes.new, bytes.reused))
+    };
+    assert_eq!(count(&["hi"], false), Some((4, 0)));
+    assert_eq!(count(&[&history], true), None);
+    assert_eq!(count(&[&history], false), Some((history.len() + 2, 0)));
+    assert_eq!(count(&[&history, "hi", &next], true), Some((4 + next.len() + 2, history.len() + 2)));
 }
 
-#[tokio::test]
-async fn of_a_conversation_only_what_is_new_is_counted() {
-    let counting = TokenCounter::new();
-    let [system, question, answer, next] =
-        ["be brief", "how many boats", "forty two", "and tomorrow"].map(|text| text.repeat(200));
-    said(&counting, &chat(&[&system, &question])).await;
-    // Counts that no tokenizer would produce prove that the cache was used.
-    for (text, count) in [(&system, 1), (&question, 2)] {
-        counting.0.counts.lock().insert((TokenizerId::O200kBase, digest(text)), Tokens(count));
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn reuse_changes_no_count(
+        texts in prop::collection::vec(r"([a-z]{1,9} |\\n|\\u00e9|数了){0,60}(\\ud800)?", 4),
+        requests in prop::collection::vec((prop::collection::vec(0..4_usize, 1..6), "o200k_base|cl100k_base"), 6),
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let (_entered, counting) = (runtime.enter(), TokenCounter::new());
+        for (turns, tokenizer) in requests {
+            let body = chat(&turns.iter().map(|nth| texts[*nth].as_str()).collect::<Vec<_>>());
+            let input = input(&counting, Operation::Chat, &body, &tokenizer);
+            let reused = counting.0.count_input(&input, false).unwrap().0;
+            let plain = counting.0.count_input(&CallInput { fingerprints: None, ..input }, false).unwrap().0;
+            prop_assert_eq!(reused, plain);
+        }
     }
-    let second = said(&counting, &chat(&[&system, &question, &answer, &next])).await;
-    let new: u64 = [&answer, &next].map(|text| Tokenizer::O200kBase.count(text).unwrap().0).iter().sum();
-    assert_eq!(second.counted(&model(Some("o200k_base"))).tokens, Tokens(1 + 2 + new));
 }
 
 #[tokio::test]
@@ -111,22 +121,6 @@ async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
     assert_eq!((counted.tokens, counted.expansion), (Tokens(12), Tokens(2 * (4 + 6))));
 }
 
-#[test]
-fn an_outline_is_counted_and_estimated_as_its_body() {
-    let text = r#"the \"pilot\" \u00e9 数了数\n"#.repeat(400);
-    let body = format!(
-        r#"{{"tools":[{{"description":"{text}"}}],"messages":[{{"role":"user","content":"{text}"}},
-        {{"role":"user","content":[{{"text":"{text}"}},{{"text":"hi"}}]}},{{"role":"tool","content":"{text}"}}]}}"#
-    );
-    let count = |json: &OutlinedJson| {
-        let tokenizers = vec![("o200k_base".to_owned(), Tokenizer::O200kBase)];
-        TokenCounter::new().0.count_input(Operation::Chat, json, None, tokenizers)
-    };
-    let outlined = OutlinedJson::new(body.into());
-    assert!(outlined.is_shortened());
-    assert_eq!(count(&outlined), count(&OutlinedJson::unshortened(outlined.body().clone())));
-}
-
 #[tokio::test]
 async fn a_long_text_that_ends_in_half_a_character_is_bounded_by_its_bytes() {
     let said = said(&TokenCounter::new(), &body(&format!(r"{}\ud800", PROSE.repeat(100)))).await;
@@ -155,11 +149,19 @@ async fn said(counting: &TokenCounter, body: &str) -> InputTokens {
 }
 
 async fn said_to(counting: &TokenCounter, operation: Operation, body: &str, tokenizer: &str) -> InputTokens {
+    counting.count_input(&Host::real(), input(counting, operation, body, tokenizer)).await.0
+}
+
+fn input(counting: &TokenCounter, operation: Operation, body: &str, tokenizer: &str) -> CallInput {
     let mut catalog = Catalog::default();
     catalog.models.insert("tiny".parse().unwrap(), model(Some(tokenizer)));
     let routes = RouteTable::compile(&catalog, &"here".parse().unwrap());
-    let body = OutlinedJson::new(Bytes::from(body.to_owned()));
-    counting.count_input(&Host::real(), operation, &body, None, routes.find("tiny").unwrap()).await
+    let body = Bytes::from(body.to_owned());
+    CallInput {
+        tokenizers: counting.tokenizers(routes.find("tiny").unwrap()),
+        fingerprints: Some(Arc::new(SECRET.begin(&Host::real(), &"acme".parse().unwrap(), body.clone()))),
+        ..CallInput::new(operation, IndexedJson::new(body), None)
+    }
 }
 
 /// The expected result for one fully counted text.

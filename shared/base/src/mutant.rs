@@ -189,6 +189,8 @@ mutants! {
     PurgeIgnored,
     /// A response is sent without the checks of its guardrails.
     ResponseUnguarded,
+    /// A request that reuses the scan of a text does not learn the values of its placeholders.
+    ReusedScanLacksValues,
     /// A tool call that reached a server is retried.
     ToolCallRetried,
     /// A tool call that reached a server is charged only if its result arrives.

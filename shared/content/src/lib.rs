@@ -2,7 +2,7 @@
 //!
 //! | Purpose | Whole bodies | Streams |
 //! |---|---|---|
-//! | Built-in rules | [`RuleScanner`] | [`StreamFilter`] |
+//! | Built-in rules | [`RuleScanner`], [`ScanCache`] | [`StreamFilter`] |
 //! | External guards | [`Listing`], [`replace_texts`] | [`StreamGate`] |
 //! | Reversible masks | [`mask_known_values`], [`restore_body`] | [`StreamRestorer`] |
 //! | Content log | [`TextCollector`] | [`TextCollector`] |
@@ -32,6 +32,6 @@ pub use gate::{GateMode, StreamGate};
 pub use listing::{ListedCall, ListedImage, Listing, Origin, list_texts, replace_texts};
 pub use prompt::{PromptError, hide_system_prompt, insert_system_prompt, prefix_completion_prompt};
 pub use restore::{StreamRestorer, mask_known_values, restore_body};
-pub use rules::{RuleScanner, ScanOptions, StreamFilter};
+pub use rules::{RuleScanner, ScanCache, ScanOptions, StreamFilter, TextScan};
 pub use text::{BLOCKED_NOTICE, Place, Text, TextKind};
 pub use walk::{BodyKind, has_response_text};

@@ -8,14 +8,16 @@ use std::{fmt, mem};
 use base::Code;
 use bytes::Bytes;
 use dialect::ClientFormat;
-use guardrails::Placeholders;
+use guardrails::{Placeholders, ValueFilter};
+use json::index::Value;
+use json::{Edits, IndexedJson};
 
 use crate::error::{ContentError, Result};
 use crate::limits::MAX_RESTORED_BYTES;
 use crate::listing::edit_listed;
 use crate::stream::{EventRewriter, FrameReader};
 use crate::text::{DeltaEditor, TextEditor, TextKind, TextTraits, starts_as_json};
-use crate::walk::{BodyKind, edit_body};
+use crate::walk::{BodyKind, edit_body, edit_indexed};
 
 /// Restores values in a stream, however its events split their placeholders. It holds back only the start of one.
 pub struct StreamRestorer {
@@ -37,7 +39,11 @@ struct RestoredText {
     held: String,
 }
 
-struct KnownValues<'a>(&'a Placeholders);
+struct KnownValues<'a> {
+    placeholders: &'a Placeholders,
+    /// `None` if any text may have a value.
+    filter: Option<ValueFilter<'a>>,
+}
 
 /// Returns a body with the values of its placeholders, or `None` if it has none.
 ///
@@ -52,8 +58,12 @@ pub fn restore_body(kind: BodyKind, body: &[u8], placeholders: &Arc<Placeholders
 ///
 /// # Errors
 /// [`ContentError::Uninspectable`].
-pub fn mask_known_values(kind: BodyKind, body: &[u8], placeholders: &Placeholders) -> Result<Option<Bytes>> {
-    edit_body(kind, body, &mut KnownValues(placeholders))
+pub fn mask_known_values(
+    kind: BodyKind,
+    json: &IndexedJson,
+    placeholders: &Placeholders,
+) -> Result<Option<Bytes>> {
+    edit_indexed(kind, json, &mut KnownValues { placeholders, filter: placeholders.known_filter() })
 }
 
 impl StreamRestorer {
@@ -155,14 +165,25 @@ impl DeltaEditor for Restorer {
     }
 }
 
+impl KnownValues<'_> {
+    fn may_change(&self, written: &str, traits: TextTraits) -> bool {
+        matches!(traits.kind, TextKind::Assistant | TextKind::ToolArguments | TextKind::ToolResult)
+            && self.filter.as_ref().is_none_or(|filter| filter.may_match(written))
+    }
+}
+
 impl TextEditor for KnownValues<'_> {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
-        let may_be_restored =
-            matches!(traits.kind, TextKind::Assistant | TextKind::ToolArguments | TextKind::ToolResult);
-        Ok(if may_be_restored {
-            edit_listed(text, traits, &mut |text| self.0.mask_known(text))
-        } else {
-            None
-        })
+        let edit = || edit_listed(text, traits, &mut |text| self.placeholders.mask_known(text));
+        Ok(self.may_change(text, traits).then(edit).flatten())
+    }
+
+    fn edit_string(
+        &mut self,
+        string: Value<'_>,
+        traits: TextTraits,
+        _edits: &mut Edits,
+    ) -> Result<Option<bool>> {
+        Ok((!self.may_change(string.raw(), traits)).then_some(false))
     }
 }

@@ -3,6 +3,8 @@
 mod chain;
 mod filter;
 mod nested;
+mod reuse;
+mod splices;
 
 use bytes::Bytes;
 use guardrails::{Action, Findings, RuleSet, ScannedText};
@@ -13,6 +15,7 @@ use crate::error::{ContentError, Result};
 use crate::text::{BLOCKED_NOTICE, Place, TextEditor, TextKind, TextTraits, starts_as_json};
 use crate::walk::{BodyKind, edit_body};
 pub use filter::StreamFilter;
+pub use reuse::{ScanCache, TextScan};
 
 /// Scans the texts of one request or response, and adds up the findings.
 #[derive(Debug)]
@@ -46,9 +49,8 @@ impl RuleScanner {
     #[must_use]
     pub fn new(sets: Vec<RuleSet>) -> Self {
         let drops_tokens = sets.iter().any(|set| set.has_action(Action::Mask));
-        let none = vec![Findings::default(); sets.len()];
         Self {
-            tally: Tally { reported: none.clone(), without_repeats: none },
+            tally: Tally::new(sets.len()),
             sets,
             drops_tokens,
             options: ScanOptions::default(),
@@ -157,6 +159,11 @@ impl TextEditor for RuleScanner {
 }
 
 impl Tally {
+    fn new(sets: usize) -> Self {
+        let none = vec![Findings::default(); sets];
+        Self { reported: none.clone(), without_repeats: none }
+    }
+
     /// Adds what the set at `index` found, and fails if that has a block.
     fn record(&mut self, index: usize, found: &Findings, is_repeat: bool) -> Result<()> {
         if !found.is_empty()

@@ -7,6 +7,7 @@ use json::Edits;
 use json::index::Value;
 
 use crate::error::Result;
+use crate::escapes::looks_like_json;
 use crate::unique_keys::{with_unique_keys_after_change, with_unique_keys_if_json};
 
 /// Replaces a blocked text in a conversation's history.
@@ -70,6 +71,17 @@ pub(crate) struct TextTraits {
 pub(crate) trait TextEditor {
     /// Returns the replacement of `text`, or `None` to keep it.
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>>;
+
+    /// Edits a string as it is written, and returns whether it changed. With `None`, [`Self::edit`] gets its text.
+    /// [`TextTraits::of_string`] has not been applied to `traits`.
+    fn edit_string(
+        &mut self,
+        _string: Value<'_>,
+        _traits: TextTraits,
+        _edits: &mut Edits,
+    ) -> Result<Option<bool>> {
+        Ok(None)
+    }
 
     /// Edits an object or array in place, and returns whether it did. If not, [`Self::edit`] gets its text, and a
     /// replacement of that overrides any `edits` inside it.
@@ -152,6 +164,17 @@ impl TextKind {
 impl TextTraits {
     pub(crate) const fn plain(kind: TextKind) -> Self {
         Self { kind, is_json: false, has_escapes: false, is_repeat: false, is_history: false }
+    }
+
+    /// Adds the traits that depend on a string's decoded `text`.
+    pub(crate) fn of_string(self, text: &str) -> Self {
+        let has_escapes = match self.kind {
+            // A tool's result is often JSON in a string.
+            TextKind::ToolResult => looks_like_json(text),
+            TextKind::User | TextKind::System => !self.is_json && starts_as_json(text) == Some(true),
+            _other => false,
+        };
+        Self { has_escapes, ..self }
     }
 
     /// Completes a masked text: if it is JSON, no two keys of an object may have become equal.

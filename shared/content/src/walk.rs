@@ -7,13 +7,12 @@ mod settings;
 
 use bytes::Bytes;
 use dialect::history::edit_bundled_reasoning;
-use json::Edits;
 use json::index::{JsonIndex, JsonKind, Value, items_of, text_of};
+use json::{Edits, IndexedJson};
 use wire::catalog::Operation;
 
 use crate::error::{ContentError, Result};
-use crate::escapes::looks_like_json;
-use crate::text::{Place, TextEditor, TextKind, TextTraits, starts_as_json, voided_signature};
+use crate::text::{Place, TextEditor, TextKind, TextTraits, voided_signature};
 use document::{FileEncoding, TextDocument};
 use fields::{Handling, Part, is_identifier};
 pub(crate) use fields::{has_identifier_form, repeats_reasoning};
@@ -57,16 +56,38 @@ pub const fn has_response_text(operation: Operation) -> bool {
 
 /// Passes the texts of `body` to `editor`, and returns the new body if it changed.
 pub(crate) fn edit_body(kind: BodyKind, body: &[u8], editor: &mut impl TextEditor) -> Result<Option<Bytes>> {
+    let mut index = JsonIndex::default();
+    let root = match kind {
+        BodyKind::Response(operation) if !has_response_text(operation) => return Ok(None),
+        _with_text => index.parse(body).map_err(ContentError::from),
+    };
+    edit_root(kind, body, root, editor)
+}
+
+/// As [`edit_body`], with the index that a request has already.
+pub(crate) fn edit_indexed(
+    kind: BodyKind,
+    json: &IndexedJson,
+    editor: &mut impl TextEditor,
+) -> Result<Option<Bytes>> {
+    match matches!(kind, BodyKind::Request(_)).then(|| json.root()).flatten() {
+        Some(root) => edit_root(kind, json.body(), Ok(root), editor),
+        None => edit_body(kind, json.body(), editor),
+    }
+}
+
+fn edit_root(
+    kind: BodyKind,
+    body: &[u8],
+    root: Result<Value<'_>>,
+    editor: &mut impl TextEditor,
+) -> Result<Option<Bytes>> {
     let (BodyKind::Request(operation) | BodyKind::Response(operation)) = kind;
     let is_response = kind == BodyKind::Response(operation);
     if matches!(operation, Operation::Realtime | Operation::Infer) {
         return Err(ContentError::Uninspectable("realtime sessions and tensors are not supported"));
     }
-    if is_response && !has_response_text(operation) {
-        return Ok(None);
-    }
-    let (mut index, mut edits) = (JsonIndex::default(), Edits::default());
-    let root = index.parse(body).map_err(ContentError::from).and_then(require_object);
+    let (root, mut edits) = (root.and_then(require_object), Edits::default());
     let is_transcript = is_response && operation.takes_audio();
     if is_transcript
         && root.is_err()
@@ -208,7 +229,9 @@ impl<E: TextEditor> Walker<'_, E> {
     fn text_file(&mut self, value: Value<'_>, encoding: FileEncoding, scope: Scope) -> Result<bool> {
         let written = value.text();
         let Some(document) = TextDocument::decode(&written, encoding)? else { return Ok(false) };
-        if let Some(edited) = self.editor.edit(&document.text, scope.traits_of(value, &document.text))? {
+        if let Some(edited) =
+            self.editor.edit(&document.text, scope.traits_of(value).of_string(&document.text))?
+        {
             self.edits.replace_with_string(value.span(), &document.encode(&edited));
         }
         Ok(true)
@@ -218,8 +241,13 @@ impl<E: TextEditor> Walker<'_, E> {
         if !value.has_text() || self.handled.binary_search(&value.span().start).is_ok() {
             return Ok(());
         }
+        let traits = scope.traits_of(value);
+        if let Some(is_changed) = self.editor.edit_string(value, traits, self.edits)? {
+            self.changes += usize::from(is_changed);
+            return Ok(());
+        }
         let text = value.decode(self.buffer);
-        if let Some(edited) = self.editor.edit(text, scope.traits_of(value, text))? {
+        if let Some(edited) = self.editor.edit(text, traits.of_string(text))? {
             self.changes += 1;
             self.edits.replace_with_string(value.span(), &edited);
         }
@@ -286,14 +314,8 @@ impl Scope {
         Self { traits: TextTraits::plain(kind), newest: None, is_in_image: false, is_media: false }
     }
 
-    fn traits_of(self, value: Value<'_>, text: &str) -> TextTraits {
-        let has_escapes = match self.traits.kind {
-            // A tool's result is often JSON in a string.
-            TextKind::ToolResult => looks_like_json(text),
-            TextKind::User | TextKind::System => !self.traits.is_json && starts_as_json(text) == Some(true),
-            _other => false,
-        };
-        TextTraits { has_escapes, is_history: self.is_history(value), ..self.traits }
+    fn traits_of(self, value: Value<'_>) -> TextTraits {
+        TextTraits { is_history: self.is_history(value), ..self.traits }
     }
 
     fn is_history(self, value: Value<'_>) -> bool {

@@ -32,6 +32,7 @@ mod search;
 mod set;
 mod spec;
 mod stream;
+mod value_filter;
 mod words;
 
 pub use error::{RuleError, SpecError};
@@ -41,3 +42,4 @@ pub use placeholders::{NUMBER_LABEL, PlaceholderSource, Placeholders};
 pub use set::{RuleSet, ScannedText};
 pub use spec::{Action, Builtin, Detector, RuleSpec};
 pub use stream::{StreamStatus, TextStream};
+pub use value_filter::ValueFilter;

@@ -11,6 +11,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use crate::limits::MAX_PLACEHOLDERS;
+use crate::value_filter::ValueFilter;
 
 /// Asks for a placeholder that is a number.
 pub const NUMBER_LABEL: &str = "\0number";
@@ -129,6 +130,12 @@ impl Placeholders {
                 (is_free && (is_word || value.len() >= MIN_INFIX_BYTES)).then_some((start..end, placeholder))
             })
         })
+    }
+
+    /// A filter for the texts that [`Self::mask_known`] may change. `None` if a value is unsuited to one.
+    #[must_use]
+    pub fn known_filter(&self) -> Option<ValueFilter<'_>> {
+        ValueFilter::new(self.by_value.keys().map(String::as_str))
     }
 
     fn insert(&mut self, placeholder: &str, value: String, is_number: bool) {

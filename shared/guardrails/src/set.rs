@@ -150,7 +150,9 @@ impl RuleSet {
         self.compiled.rules.get(index)
     }
 
-    pub(crate) const fn placeholders(&self) -> Option<&PlaceholderSource> {
+    /// The source of the masks, if they are reversible.
+    #[must_use]
+    pub const fn placeholders(&self) -> Option<&PlaceholderSource> {
         self.placeholders.as_ref()
     }
 

@@ -69,6 +69,13 @@ impl TokenEstimator {
         Tokens(blocks::milli_tokens(contents, true).div_ceil(1_000))
     }
 
+    /// The estimate of a part of a text in thousandths of a token, so that parts add up without rounding. If it
+    /// `has_escapes`, it is from the contents of a JSON string.
+    #[must_use]
+    pub fn milli_tokens(part: &[u8], has_escapes: bool) -> u64 {
+        blocks::milli_tokens(part, has_escapes)
+    }
+
     /// Adds more text.
     pub fn add(&mut self, more: &str) {
         let (start, middle, end) = split_at_spaces(more).unwrap_or((more, "", ""));

@@ -10,7 +10,8 @@ use std::panic::{self, AssertUnwindSafe};
 use base::Tokens;
 use serde_json::Value;
 
-use crate::ContentDigest;
+/// The SHA-256 digest of a tokenizer file.
+pub type ContentDigest = [u8; 32];
 
 /// Sample text that any model's tokenizer must be able to encode.
 const PROBE: &str = "It's 12 o'clock:\n\n\tGrüße, naïve café — 你好，世界! мир, مرحبا, नमस्ते 😀\u{200d}\u{fdfa}\u{1d160}\r\n  {\"a\": [0.5, -7]}";

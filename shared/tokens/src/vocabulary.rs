@@ -83,7 +83,8 @@ impl Vocabulary {
     pub(crate) fn count(&self, mut text: &str) -> Option<usize> {
         let mut count = 0;
         while !text.is_empty() {
-            let (piece, rest) = text.split_at_checked(self.first_piece(text)?)?;
+            let (piece, rest) =
+                text.split_at_checked(ascii_piece(text.as_bytes()).or_else(|| self.first_piece(text))?)?;
             let piece = piece.as_bytes();
             let is_token = piece.len() == 1 || self.ranks.of(piece) != NO_TOKEN;
             count += if is_token { 1 } else { merge::count(&self.ranks, piece) };
@@ -116,6 +117,32 @@ impl Ranks {
             _ => None,
         };
         found.copied().unwrap_or(NO_TOKEN)
+    }
+}
+
+/// The length of the first piece if it is an ASCII word, number or punctuation on which both patterns agree. Most pieces
+/// are, and starting a search costs more than reading them.
+#[inline]
+fn ascii_piece(text: &[u8]) -> Option<usize> {
+    let run = |start: usize, is_member: fn(&u8) -> bool| {
+        start + text.iter().skip(start).take_while(|byte| is_member(byte)).count()
+    };
+    let ending =
+        |end: usize, may_follow: fn(&u8) -> bool| text.get(end).is_none_or(may_follow).then_some(end);
+    let word = |start: usize| {
+        let end = run(run(start, u8::is_ascii_uppercase), u8::is_ascii_lowercase);
+        ending(end, |next| next.is_ascii() && !next.is_ascii_uppercase() && *next != b'\'')
+    };
+    match text {
+        [b'\'' | b'\r' | b'\n' | 0x80..=0xff, ..] => None,
+        [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', ..] => Some(3),
+        [b'0'..=b'9', ..] => ending(run(0, u8::is_ascii_digit), u8::is_ascii),
+        [first, ..] if first.is_ascii_alphabetic() => word(0),
+        [_, second, ..] if second.is_ascii_alphabetic() => word(1),
+        [b' ', mark, ..] | [mark, ..] if mark.is_ascii_punctuation() => {
+            ending(run(1, u8::is_ascii_punctuation), |next| next.is_ascii_alphanumeric() || *next == b' ')
+        }
+        _other => None,
     }
 }
 

@@ -93,7 +93,9 @@ impl AgentClient {
     fn prompt(&mut self) -> String {
         match self.random.below(12) {
             0 => format!("Is this {BLOCKED_WORD}?"),
-            1..=4 => format!("Write to {MASKED_ADDRESS}"),
+            1..=2 => format!("Write to {MASKED_ADDRESS}"),
+            // This text is long enough for an edge to reuse its scan.
+            3..=4 => format!("{:256}Write to {MASKED_ADDRESS}", ""),
             _ => format!("What happened in second {}?", self.recorder.now().as_nanos() / 1_000_000_000),
         }
     }

@@ -95,7 +95,7 @@ impl ParsedCall {
 
     /// The tokens of the input's text, estimated without a tokenizer.
     pub(crate) fn estimated_text_tokens(&self) -> Tokens {
-        crate::tokenize::estimate_input(self.operation, &self.json, self.text_spans())
+        self.input().estimate()
     }
 
     /// Whether the call generates text, and so has the parameters that a rule can override.
@@ -107,12 +107,13 @@ impl ParsedCall {
     pub(crate) fn replace_body(
         &mut self,
         target: &CallTarget,
-        body: &Bytes,
+        json: &json::IndexedJson,
         unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
     ) -> Result<(), Rejection> {
-        let mut call = Self { attachment: self.attachment.take(), ..super::read(target, body.clone())? };
+        let mut call =
+            Self { attachment: self.attachment.take(), ..super::read_outlined(target, json.clone())? };
         if let Some(Attachment::Files(files)) = call.attachment.as_deref_mut() {
-            files.replace_fields(body);
+            files.replace_fields(json.body());
             files.add_to_facts(&mut call.scanned.facts);
         }
         if let Some(mut continuation) = self.continuation.take() {

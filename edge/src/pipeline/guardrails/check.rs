@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use content::{BodyKind, Listing, RuleScanner, ScanOptions};
+use content::{BodyKind, Listing, RuleScanner, ScanCache, ScanOptions};
 use guardrails::RuleSet;
+use json::IndexedJson;
 use telemetry::record::GuardrailStage;
 
 use super::reversible::Masking;
+use super::scans::KnownScans;
 use super::{CallPolicy, results};
 use crate::pipeline::upload::body::hold_copy;
 use crate::rejection::Rejection;
+use crate::reuse::Fingerprints;
 use crate::snapshot::guardrails::CompiledGuardrail;
 
 /// Work on more bytes than this runs off the async worker threads.
@@ -22,14 +25,25 @@ impl CallPolicy {
     /// # Errors
     /// [`Rejection`] if a guardrail blocks the body, or fails closed.
     pub(crate) async fn check_body(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+        let json = IndexedJson::new(body.clone());
+        Ok(self.check_indexed(kind, &json, None).await?.map(IndexedJson::into_body))
+    }
+
+    /// As [`Self::check_body`]. With the body's `fingerprints`, the rules scan only texts that are new to them.
+    pub(super) async fn check_indexed(
+        &self,
+        kind: BodyKind,
+        json: &IndexedJson,
+        fingerprints: Option<Arc<Fingerprints>>,
+    ) -> Result<Option<IndexedJson>, Rejection> {
         self.require_compiled()?;
         let masking = self.begin_masking(kind).await?;
-        let scanned = self.scan_body(kind, body, masking.as_ref()).await?;
+        let scanned = self.scan_body(kind, json, fingerprints, masking.as_ref()).await?;
         let mut masked = self.mask_known(masking.as_ref(), kind, scanned).await?;
         let guards = self.external(stage_of(kind));
         if !guards.is_empty() {
             let submitting =
-                self.submit_body(&guards, kind, masked.as_ref().unwrap_or(body), masking.as_ref());
+                self.submit_body(&guards, kind, masked.as_ref().unwrap_or(json).body(), masking.as_ref());
             let rewritten = Box::pin(submitting).await?;
             masked = self.mask_known(masking.as_ref(), kind, rewritten).await?.or(masked);
         }
@@ -54,6 +68,21 @@ impl CallPolicy {
         hold_copy(&self.services.node, &self.caller, copy)
     }
 
+    /// As [`Self::hold`], for use within [`Self::compute`]. A request is also indexed there, for the later stages.
+    pub(super) fn holder(
+        &self,
+        kind: BodyKind,
+    ) -> impl FnOnce(Bytes) -> Result<IndexedJson, Rejection> + Send + use<> {
+        let (node, caller) = (Arc::clone(&self.services.node), self.caller.clone());
+        move |copy| {
+            let json = IndexedJson::new(hold_copy(&node, &caller, copy)?);
+            if matches!(kind, BodyKind::Request(_)) {
+                let _indexed = json.root();
+            }
+            Ok(json)
+        }
+    }
+
     /// Fails closed if a newer central has accepted rules that this edge cannot compile.
     fn require_compiled(&self) -> Result<(), Rejection> {
         for guardrail in self.guardrails.iter().filter(|one| one.rules.is_none() && !one.is_external()) {
@@ -69,21 +98,25 @@ impl CallPolicy {
     async fn scan_body(
         &self,
         kind: BodyKind,
-        body: &Bytes,
+        json: &IndexedJson,
+        fingerprints: Option<Arc<Fingerprints>>,
         masking: Option<&Masking>,
-    ) -> Result<Option<Bytes>, Rejection> {
+    ) -> Result<Option<IndexedJson>, Rejection> {
         let guardrails = self.built_in(stage_of(kind));
         if guardrails.is_empty() {
             return Ok(None);
         }
-        let (mut scanner, body) = (
-            RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails)),
-            body.clone(),
-        );
-        let (scanned, scanner) =
-            self.compute(body.len(), move || (scanner.scan_body(kind, &body), scanner)).await?;
+        let mut scanner =
+            RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails));
+        let mut known = fingerprints.map(|request| KnownScans::new(&self.services, request, &guardrails));
+        let (json, hold) = (json.clone(), self.holder(kind));
+        let scanning = self.compute(json.body().len(), move || {
+            let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
+            (scanner.scan_indexed(kind, &json, cache).map(|masked| masked.map(hold)), scanner)
+        });
+        let (scanned, scanner) = scanning.await?;
         self.record_scan((&guardrails, stage_of(kind)), &scanner, scanned.as_ref().err().copied())?;
-        scanned.ok().flatten().map(|masked| self.hold(masked)).transpose()
+        scanned.ok().flatten().transpose()
     }
 
     async fn submit_body(
@@ -92,7 +125,7 @@ impl CallPolicy {
         kind: BodyKind,
         body: &Bytes,
         masking: Option<&Masking>,
-    ) -> Result<Option<Bytes>, Rejection> {
+    ) -> Result<Option<IndexedJson>, Rejection> {
         let (checks, size, body) = ((guards, stage_of(kind)), body.len(), body.clone());
         let (listing, body) = match self.compute(size, move || (Listing::of(kind, &body), body)).await? {
             (Ok(listing), body) => (listing, body),
@@ -101,8 +134,10 @@ impl CallPolicy {
         let Some((texts, changed)) = self.ask_guards(checks, listing, masking).await?.changed else {
             return Ok(None);
         };
-        match self.compute(size, move || content::replace_texts(kind, &body, &texts, &changed)).await? {
-            Ok(rewritten) => rewritten.map(|rewritten| self.hold(rewritten)).transpose(),
+        let hold = self.holder(kind);
+        let replace = move || content::replace_texts(kind, &body, &texts, &changed).map(|new| new.map(hold));
+        match self.compute(size, replace).await? {
+            Ok(rewritten) => rewritten.transpose(),
             Err(error) => self.record_content_error(checks, error).map(|()| None),
         }
     }

@@ -23,6 +23,7 @@ use wire::catalog::guardrail::{ExternalGuard, GuardApi, OnGuardError};
 use super::reversible::Masking;
 use super::{CallPolicy, results};
 use crate::rejection::Rejection;
+use crate::reuse::Fingerprints;
 use crate::snapshot::guardrails::CompiledGuardrail;
 pub(super) use litellm::shown_headers;
 pub(super) use verdicts::VerdictCache;
@@ -89,6 +90,7 @@ struct GuardCheck<'a> {
     guard: &'a ExternalGuard,
     stage: GuardrailStage,
     masking: Option<&'a Masking>,
+    fingerprints: Option<Box<Fingerprints>>,
 }
 
 impl CallPolicy {
@@ -105,7 +107,8 @@ impl CallPolicy {
         let (mut listed, mut holdback_chars) = (None, 0);
         for guardrail in guards {
             let Some(guard) = guardrail.definition.external() else { continue };
-            let check = GuardCheck { policy: self, guardrail, guard, stage, masking };
+            let fingerprints = self.verdict_fingerprints(guardrail.options().rechecks_history);
+            let check = GuardCheck { policy: self, guardrail, guard, stage, masking, fingerprints };
             for repeats in 0..=MAX_REPEATS {
                 let mut verdict = match check.run(&listing).await {
                     Ok(verdict) => verdict,

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use content::{BodyKind, ContentError};
 use dialect::canon::ConversionError;
+use json::IndexedJson;
 use telemetry::record::GuardrailStage;
 use wire::catalog::Operation;
 
@@ -80,17 +80,18 @@ async fn apply(
         return Err(admission.refuse(request, denied));
     }
     policy.stored_items.get_or_init(|| references.history_len());
-    let checked = policy.check_request(arrival.operation, call.client_body()).await;
+    let checked = policy.check_request(arrival.operation, call).await;
     references.set_placeholders(policy.placeholders.get());
     if is_counted {
         if checked.is_err() {
             // A refused request counts towards the rate limits, or a client could keep the guards busy for free.
             drop(admission.check_caller_limits(caller).await);
         }
-        let body = checked.as_ref().ok().and_then(Option::as_ref).unwrap_or_else(|| call.client_body());
+        let body =
+            checked.as_ref().ok().and_then(Option::as_ref).unwrap_or_else(|| call.client_json()).body();
         policy.log_call(call, body, checked.is_err()).await;
     }
-    policy.edit(&arrival.target, call, references, checked?)
+    policy.edit(&arrival.target, call, references, checked?).await
 }
 
 impl CallPolicy {
@@ -117,41 +118,56 @@ impl CallPolicy {
         Ok(())
     }
 
-    async fn check_request(&self, operation: Operation, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+    async fn check_request(
+        &self,
+        operation: Operation,
+        call: &ParsedCall,
+    ) -> Result<Option<IndexedJson>, Rejection> {
         let error = match operation {
             Operation::Realtime => ContentError::Uninspectable("it is a realtime session"),
             Operation::Infer => ContentError::Uninspectable("it consists of tensors"),
-            _with_text => return self.check_body(BodyKind::Request(operation), body).await,
+            _with_text => {
+                let has_rules = self.at(GuardrailStage::Request).any(|guardrail| guardrail.rules.is_some());
+                let fingerprints =
+                    has_rules.then(|| call.fingerprints(&self.services.node, &self.caller)).flatten();
+                return self
+                    .check_indexed(BodyKind::Request(operation), call.client_json(), fingerprints)
+                    .await;
+            }
         };
         // The response could not be checked either, so the guardrails of both stages count.
         self.record_content_error((&self.guardrails, GuardrailStage::Request), error).map(|()| None)
     }
 
     /// Replaces the call's body by the `masked` one with the prompts. Stored items get the masks but not the prompts.
-    fn edit(
+    async fn edit(
         &self,
         target: &CallTarget,
         call: &mut ParsedCall,
         references: &mut References,
-        masked: Option<Bytes>,
+        masked: Option<IndexedJson>,
     ) -> Result<(), Rejection> {
         if let Some(masked) = &masked {
-            references.replace_input(masked)?;
+            references.replace_input(masked.body())?;
         }
         let mut edited = masked;
-        if let Some(prompt) = &self.prompt_text {
-            let body = edited.as_ref().unwrap_or_else(|| call.client_body());
-            let prompted = if call.operation() == Operation::Completions {
-                content::prefix_completion_prompt(body, prompt)
-            } else {
-                content::insert_system_prompt(target.form.api, body, prompt)
-            };
-            let prompted = prompted.map_err(|error| ConversionError::new(error.field, error.reason))?;
-            edited = Some(self.hold(prompted)?);
+        if let Some(prompt) = self.prompt_text.clone() {
+            let body = edited.as_ref().unwrap_or_else(|| call.client_json()).body().clone();
+            let (api, operation) = (target.form.api, call.operation());
+            let hold = self.holder(BodyKind::Request(operation));
+            let inserting = self.compute(body.len(), move || {
+                let prompted = if operation == Operation::Completions {
+                    content::prefix_completion_prompt(&body, &prompt)
+                } else {
+                    content::insert_system_prompt(api, &body, &prompt)
+                };
+                hold(prompted.map_err(|error| ConversionError::new(error.field, error.reason))?)
+            });
+            edited = Some(inserting.await??);
         }
         let Some(edited) = edited else { return Ok(()) };
         call.replace_body(target, &edited, || {
-            references.without_history(&self.services.node, &self.caller, &edited)
+            references.without_history(&self.services.node, &self.caller, edited.body())
         })
     }
 }

@@ -13,6 +13,7 @@ use dialect::gemini::ResponseFraming;
 use guardrails::{PlaceholderSource, Placeholders};
 use http::Response;
 use http::header::CONTENT_LENGTH;
+use json::IndexedJson;
 use runtime::Lock;
 use telemetry::record::GuardrailStage::Request;
 
@@ -71,21 +72,21 @@ impl CallPolicy {
         &self,
         masking: Option<&Masking>,
         kind: BodyKind,
-        masked: Option<Bytes>,
-    ) -> Result<Option<Bytes>, Rejection> {
-        let Some((masking, body)) = masking.zip(masked.clone()) else { return Ok(masked) };
-        let placeholders = Arc::clone(&masking.placeholders);
-        let searching = self.compute(body.len(), move || {
+        masked: Option<IndexedJson>,
+    ) -> Result<Option<IndexedJson>, Rejection> {
+        let Some((masking, json)) = masking.zip(masked.clone()) else { return Ok(masked) };
+        let (placeholders, hold) = (Arc::clone(&masking.placeholders), self.holder(kind));
+        let searching = self.compute(json.body().len(), move || {
             let placeholders = placeholders.lock();
             if placeholders.has_overflowed() {
                 Err(TOO_MANY_VALUES)
             } else {
-                content::mask_known_values(kind, &body, &placeholders)
+                content::mask_known_values(kind, &json, &placeholders).map(|changed| changed.map(hold))
             }
         });
         match searching.await? {
             Ok(None) => Ok(masked),
-            Ok(Some(changed)) => self.hold(changed).map(Some),
+            Ok(Some(changed)) => changed.map(Some),
             Err(error) => self.record_content_error((&masking.first, Request), error).map(|()| masked),
         }
     }

@@ -17,6 +17,7 @@ use crate::pipeline::upload::body;
 use crate::regions::RegionSteering;
 use crate::regions::reachability::LinkView;
 use crate::rejection::Rejection;
+use crate::tokenize::Sampling;
 
 /// The measurements and services from which routes are computed.
 #[derive(Debug)]
@@ -87,7 +88,7 @@ impl Router {
                 ModelRole::Target,
                 caller,
             );
-            call.count_tokens(&self.node.token_counter, &self.node.host, counted).await;
+            call.count_tokens(&self.node, caller, counted, Sampling::Adaptive).await;
         }
         let route = super::route(&RoutingContext::new(self, arrival, caller, call, &details.route_trace))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;

@@ -11,6 +11,7 @@ mod frozen;
 mod fuzz;
 mod prompts;
 mod properties;
+mod reuse;
 mod reversible;
 mod samples;
 mod streams;

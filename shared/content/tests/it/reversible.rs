@@ -119,7 +119,12 @@ fn mask(request: &Bytes, key: u8) -> (Bytes, Arc<Placeholders>) {
     let masked =
         RuleScanner::new(vec![set]).scan_body(REQUEST, request).unwrap().unwrap_or_else(|| request.clone());
     let placeholders = Arc::new(PLACEHOLDERS.take());
-    (mask_known_values(REQUEST, &masked, &placeholders).unwrap().unwrap_or(masked), placeholders)
+    (
+        mask_known_values(REQUEST, &::json::IndexedJson::new(masked.clone()), &placeholders)
+            .unwrap()
+            .unwrap_or(masked),
+        placeholders,
+    )
 }
 
 fn mask_text(role: &str, text: &str, key: u8) -> (String, Arc<Placeholders>) {

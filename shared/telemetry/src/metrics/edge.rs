@@ -14,8 +14,8 @@ use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
     GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
     NODE_CERTIFICATE_EXPIRY, PromptCacheMetrics, ProviderFamilies, QualityFamilies, QueueMetrics,
-    RecallMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics, StoreMetrics,
-    TraceMetrics, UnknownUsageMetrics, metrics, signed,
+    RecallMetrics, ReuseMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics,
+    StoreMetrics, TraceMetrics, UnknownUsageMetrics, metrics, signed,
 };
 
 /// Buckets around 1. A mean outside 0.85 to 1.15 is reported as deviating.
@@ -123,6 +123,7 @@ metrics! {
         pub continuations: ContinuationMetrics;
         pub mcp: McpMetrics;
         pub guardrails: GuardrailMetrics;
+        pub reuse: ReuseMetrics;
         pub cache: CacheMetrics;
         pub prompt_cache: PromptCacheMetrics;
         pub unknown_usage: UnknownUsageMetrics;

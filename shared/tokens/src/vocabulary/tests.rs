@@ -41,6 +41,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
+    fn an_ascii_piece_is_that_of_the_pattern(text in "[astAST019 ./_'\t\r\n\u{b}\u{1}éÉ²—\u{301}]{400}") {
+        for rest in text.char_indices().map(|(start, _character)| &text[start..]) {
+            let Some(len) = ascii_piece(rest.as_bytes()) else { continue };
+            for vocabulary in [&CL100K_BASE, &O200K_BASE] {
+                prop_assert_eq!(vocabulary.as_ref().unwrap().first_piece(rest), Some(len), "{:?}", rest);
+            }
+        }
+    }
+
+    #[test]
     fn texts_count_as_in_the_reference(
         text in "(.{1,8}|[ \t\r\n\u{a0}\u{3000}]{1,4}|'[sStTdD]|'ll|/|[0-9]{1,5}|[A-Z]{0,3}[a-z]{1,90}|[-=*]{1,90}|[的一是在人们国中あのです]{1,40}){1,12}"
     ) {

@@ -1,6 +1,6 @@
 //! The chains of requests in each client API. In a body, `@a` stands for a long text.
 
-use json::OutlinedJson;
+use json::IndexedJson;
 use upstream::describe_prompt;
 use wire::prompt::PromptChain;
 
@@ -28,13 +28,13 @@ const CONVERSATIONS: [[&str; 3]; 4] = [
     ],
 ];
 
-fn outlined(body: &str) -> OutlinedJson {
+fn indexed(body: &str) -> IndexedJson {
     let expand = |body: String, name: &str| body.replace(&format!("@{name}"), &name.repeat(5_000));
-    OutlinedJson::new(["a", "b", "c"].into_iter().fold(body.to_owned(), expand).into())
+    IndexedJson::new(["a", "b", "c"].into_iter().fold(body.to_owned(), expand).into())
 }
 
 fn chain(body: &str) -> PromptChain {
-    describe_prompt(&outlined(body), 1, None)
+    describe_prompt(&indexed(body), 1, None)
 }
 
 fn shared_bytes(one: &PromptChain, other: &PromptChain) -> u32 {
@@ -51,7 +51,7 @@ fn a_turn_matches_all_of_the_one_before_and_another_question_only_the_instructio
         assert!((5_000..5_020).contains(&shared_bytes(&first, &other)), "{start}");
         assert!(first.opening == second.opening && first.opening != other.opening);
         assert!(second.has_history && !first.has_history);
-        assert_eq!(shared_bytes(&first, &describe_prompt(&outlined(&body), 2, None)), 0, "another tenant");
+        assert_eq!(shared_bytes(&first, &describe_prompt(&indexed(&body), 2, None)), 0, "another tenant");
     }
 }
 
@@ -101,19 +101,20 @@ fn short_huge_and_deeply_nested_prompts_have_bounded_chains() {
     assert!(chain(r#"{"prompt":"hi"}"#).is_empty());
     let huge = chain(&format!(r#"{{"prompt":"{}"}}"#, "x".repeat((16 << 20) - 1)));
     assert_eq!(huge.prefixes.len(), PromptChain::MAX_PREFIXES);
-    let nested = format!(r#"{{"messages":[{{"content":{}{}}}]}}"#, "[".repeat(100_000), "]".repeat(100_000));
+    let nested = format!(r#"{{"messages":[{{"content":{}"@a"{}}}]}}"#, "[".repeat(120), "]".repeat(120));
     assert!(!chain(&nested).is_empty());
     let image = chain(r#"{"messages":[{"content":[{"image_url":{"url":"data:image/png;base64,@a@b@c"}}]}]}"#);
     assert_eq!(image.prefixes.last().unwrap().bytes, 4_096);
 }
 
 #[test]
-fn any_body_has_the_same_chain_with_and_without_its_outline() {
+fn any_body_has_a_bounded_and_ordered_chain() {
     let samples =
         CONVERSATIONS.map(|[start, end, more]| [start, more, end].concat().replace('@', &"x".repeat(600)));
     fuzzing::check(&samples, |body| {
-        let [outlined, whole] = [OutlinedJson::new, OutlinedJson::unshortened]
-            .map(|read| describe_prompt(&read(body.to_vec().into()), 1, None));
-        assert_eq!(outlined.prefixes, whole.prefixes);
+        let prefixes = describe_prompt(&IndexedJson::new(body.to_vec().into()), 1, None).prefixes;
+        assert!(
+            prefixes.len() <= PromptChain::MAX_PREFIXES && prefixes.is_sorted_by_key(|prefix| prefix.bytes)
+        );
     });
 }

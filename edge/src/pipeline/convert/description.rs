@@ -1,12 +1,17 @@
-//! The chain of hashes that describes a call's prompt to every choice of a target.
+//! The hashes that describe a call's prompt, and its token counts. Each hash is computed once, if a stage needs it.
 
-use edge_core::plan::ModelCandidate;
+use std::sync::{Arc, OnceLock};
+
+use edge_core::plan::{ModelCandidate, ResolvedRoute};
 use wire::catalog::Operation;
 use wire::prompt::{PromptChain, chain_hash, chain_name};
 
 use super::ParsedCall;
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
+use crate::pipeline::context::NodeContext;
+use crate::reuse::Fingerprints;
+use crate::tokenize::{CallInput, Sampling};
 
 /// The headers in which coding agents and other gateways' clients name their session, in order of precedence.
 const SESSION_HEADERS: [&str; 7] = [
@@ -19,10 +24,52 @@ const SESSION_HEADERS: [&str; 7] = [
     "x-amp-thread-id",
 ];
 
+/// The hashes of a prompt, keyed per tenant.
+#[derive(Debug, Default)]
+pub(super) struct PromptDescription {
+    /// The hashes for the choice of a target. All nodes agree on them, so they can have no secret key.
+    chain: OnceLock<PromptChain>,
+    /// The hashes for token counts and guardrails, which must resist collisions.
+    fingerprints: OnceLock<Arc<Fingerprints>>,
+}
+
 impl ParsedCall {
+    /// The fingerprints of the call's texts. `None` if its tenant has turned retention off.
+    pub(crate) fn fingerprints(&self, node: &NodeContext, caller: &Caller) -> Option<Arc<Fingerprints>> {
+        let principal = caller.principal();
+        let begin = || {
+            Arc::new(node.fingerprints.begin(&node.host, &principal.tenant_id, self.client_body().clone()))
+        };
+        principal
+            .tenant_policy
+            .retains_prompts()
+            .then(|| Arc::clone(self.description.fingerprints.get_or_init(begin)))
+    }
+
+    /// Counts the input tokens for each model of `resolved_route`.
+    pub(crate) async fn count_tokens(
+        &mut self,
+        node: &NodeContext,
+        caller: &Caller,
+        resolved_route: &ResolvedRoute,
+        sampling: Sampling,
+    ) {
+        let tokenizers = node.token_counter.tokenizers(resolved_route);
+        let fingerprints = if tokenizers.is_empty() { None } else { self.fingerprints(node, caller) };
+        let input = CallInput { sampling, tokenizers, fingerprints, ..self.input() };
+        let (tokens, bytes) = node.token_counter.count_input(&node.host, input).await;
+        node.metrics.reuse.count("tokenizer", bytes);
+        self.input_tokens = tokens;
+        self.update_variants();
+    }
+
+    pub(super) fn input(&self) -> CallInput {
+        CallInput::new(self.operation, self.json.clone(), self.text_spans().cloned())
+    }
+
     /// The call's chain. The first use reads the whole prompt, so use it only where there is a choice.
     pub(crate) fn prompt_chain(&self, arrival: &Arrival, caller: &Caller) -> &PromptChain {
-        self.prompt_chain.get_or_init(|| {
+        self.description.chain.get_or_init(|| {
             let seed = upstream::tenant_seed(&caller.principal().tenant_id);
             let session = arrival.attribution.session.map(|session| chain_hash(seed, session));
             if !matches!(self.operation, Operation::Chat | Operation::Completions) {

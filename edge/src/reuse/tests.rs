@@ -1,0 +1,69 @@
+//! Tests of fingerprints and of the table of results.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use test_kit::fixtures;
+use wire::catalog::Catalog;
+
+use super::*;
+
+const LIFETIME: Duration = Duration::from_secs(60);
+
+#[tokio::test]
+async fn a_key_depends_on_every_byte_and_on_the_length_the_tenant_and_the_process() {
+    let (secret, mut text) = (FingerprintSecret::default(), vec![0; 300]);
+    let own = begin(&secret, "a");
+    let mut keys =
+        BTreeSet::from([own.key(&[&text]), own.key(&[&text[1..]]), own.key(&[&text[..9], &text[9..]])]);
+    assert!(keys.contains(&begin(&secret, "a").key(&[&text])));
+    let others = [begin(&secret, "b"), begin(&secret, "a@1"), begin(&FingerprintSecret::default(), "a")];
+    keys.extend(others.map(|other| other.key(&[&text])));
+    for at in 0..text.len() {
+        text[at] = 1;
+        keys.insert(own.key(&[&text]));
+    }
+    assert_eq!(keys.len(), 6 + text.len());
+}
+
+#[tokio::test]
+async fn a_text_of_the_body_is_hashed_once_for_all_stages() {
+    let request = Fingerprints { body: vec![7; 300].into(), ..begin(&FingerprintSecret::default(), "a") };
+    for stage in ["rules", "tokens"] {
+        assert_eq!(
+            request.key(&[stage.as_bytes(), &request.body]),
+            request.key(&[stage.as_bytes(), &[7; 300]])
+        );
+        assert_eq!(request.known.lock().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_full_table_keeps_the_results_of_a_small_tenant() {
+    let (secret, table) = (FingerprintSecret::default(), ResultTable::new(100_000, LIFETIME));
+    let (small, large) = (begin(&secret, "small"), begin(&secret, "large"));
+    table.insert(&small, ResultKey(0), 's', 1_000);
+    (0..500).for_each(|key| table.insert(&large, ResultKey(key), 'l', 1_000));
+    assert_eq!(table.get(&small, ResultKey(0)), Some('s'));
+    assert!((50..100).contains(&(0..500).filter_map(|key| table.get(&large, ResultKey(key))).count()));
+}
+
+#[tokio::test]
+async fn a_result_goes_when_it_is_idle_or_its_tenant_is_deleted() {
+    let (request, table) = (begin(&FingerprintSecret::default(), "a"), ResultTable::new(100_000, LIFETIME));
+    let stays = |catalog: &Catalog, deleted: &[TenantId], idle: Duration| {
+        table.insert(&request, ResultKey(0), (), 0);
+        table.sweep(&Retention { catalog, deleted, now: request.created + idle });
+        table.get(&request, ResultKey(0)).is_some()
+    };
+    let mut catalog = Catalog::default();
+    assert!(!stays(&catalog, &[], Duration::ZERO));
+    catalog.tenants.insert(request.tenant.clone(), fixtures::tenant("a"));
+    assert!(stays(&catalog, &[], LIFETIME / 2));
+    assert!(!stays(&catalog, &[], LIFETIME));
+    assert!(!stays(&catalog, &["a".parse().unwrap()], Duration::ZERO));
+}
+
+fn begin(secret: &FingerprintSecret, tenant: &str) -> Fingerprints {
+    secret.begin(&Host::real(), &tenant.parse().unwrap(), Bytes::new())
+}
