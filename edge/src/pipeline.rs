@@ -159,7 +159,7 @@ async fn accept(
     received.references.confine(&edge.router, request, &call);
     call = receive::remove_tags(&edge.node, request, call)?;
     optional.clearance = Clearance::if_repeatable(request, call.model());
-    let digest = cache::stale_digest(request, &call, received.content);
+    let digest = cache::stale_digest(&edge.node, request, &call, received.content).await;
     let recorder = received.references.authorize(&edge.responses, request, &call).await?;
     // The cache's key covers the request as guardrails and rules have left it.
     match edge.cache.look_up(request, &call, optional.policy.as_ref(), digest).await? {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{KeyHash, RequestId, Role};
+use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{Lock, StopToken};
@@ -188,14 +189,19 @@ impl IdempotencyStore {
     pub(crate) async fn claim(
         self: &Arc<Self>,
         CallRequest { arrival, caller, .. }: &CallRequest,
-        content: &[u8],
+        content: &Bytes,
     ) -> Result<ClaimOutcome, Rejection> {
         let Some(hash) = arrival.idempotency_key else { return Ok(ClaimOutcome::NoKey) };
+        let (target, content) = (arrival.target.clone(), content.clone());
+        let fingerprint = Box::pin(
+            self.node.run_hash(content.len(), move || idempotency_key::fingerprint(&target, &content)),
+        )
+        .await?;
         let principal = caller.principal();
         let hash = ShortDigest(principal.tenant_id.scope(hash.0));
         let claim = KeyClaim {
             key: IdempotencyKey { hash, tenant: principal.tenant.clone() },
-            fingerprint: idempotency_key::fingerprint(&arrival.target, content),
+            fingerprint,
             request: arrival.request,
         };
         Ok(Box::pin(claim_key(self, claim, arrival.key?, principal.idempotency_fallback)).await?)

@@ -103,8 +103,11 @@ async fn accept(
         edge.admission.read_under_limits(&request.caller, ClientApi::Openai, reading).await?
     };
     if request.arrival.idempotency_key.is_some() {
-        let content = format!("{} {method} {} {}", listed.name, listed.line.target, blake3::hash(&body));
-        match edge.idempotency.claim(request, content.as_bytes()).await? {
+        // Only an idempotency key needs the hash.
+        let hashed = request.arrival.idempotency_key.map(|_key| body.clone()).unwrap_or_default();
+        let hash = edge.node.run_hash(hashed.len(), move || blake3::hash(&hashed)).await?;
+        let content = format!("{} {method} {} {hash}", listed.name, listed.line.target);
+        match edge.idempotency.claim(request, &content.into()).await? {
             ClaimOutcome::NoKey => {}
             ClaimOutcome::First(claim) => optional.claim = Some(claim),
             ClaimOutcome::Repeat(first) => {

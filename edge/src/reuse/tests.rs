@@ -1,6 +1,7 @@
 //! Tests of fingerprints and of the table of results.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use test_kit::fixtures;
@@ -49,19 +50,23 @@ async fn a_full_table_keeps_the_results_of_a_small_tenant() {
 }
 
 #[tokio::test]
-async fn a_result_goes_when_it_is_idle_or_its_tenant_is_deleted() {
-    let (request, table) = (begin(&FingerprintSecret::default(), "a"), ResultTable::new(100_000, LIFETIME));
+async fn a_result_goes_when_it_is_idle_or_its_tenant_is_deleted_or_turns_retention_off() {
+    let (request, table) =
+        (begin(&FingerprintSecret::default(), "acme"), ResultTable::new(100_000, LIFETIME));
     let stays = |catalog: &Catalog, deleted: &[TenantId], idle: Duration| {
         table.insert(&request, ResultKey(0), (), 0);
         table.sweep(&Retention { catalog, deleted, now: request.created + idle });
         table.get(&request, ResultKey(0)).is_some()
     };
-    let mut catalog = Catalog::default();
-    assert!(!stays(&catalog, &[], Duration::ZERO));
-    catalog.tenants.insert(request.tenant.clone(), fixtures::tenant("a"));
+    let mut catalog = fixtures::catalog();
+    assert!(!stays(&Catalog::default(), &[], Duration::ZERO));
     assert!(stays(&catalog, &[], LIFETIME / 2));
     assert!(!stays(&catalog, &[], LIFETIME));
-    assert!(!stays(&catalog, &["a".parse().unwrap()], Duration::ZERO));
+    assert!(!stays(&catalog, &["acme".parse().unwrap()], Duration::ZERO));
+    let mut tenant = catalog.tenants.get(&request.tenant).unwrap().clone();
+    Arc::make_mut(&mut tenant.policy.0).retain_prompts = Some(false).into();
+    catalog.tenants.insert(request.tenant.clone(), tenant);
+    assert!(!stays(&catalog, &[], Duration::ZERO));
 }
 
 fn begin(secret: &FingerprintSecret, tenant: &str) -> Fingerprints {

@@ -5,6 +5,7 @@ mod conversations;
 mod entries;
 mod external;
 mod prompts;
+mod reuse;
 mod reversible;
 mod rules;
 

@@ -8,23 +8,14 @@ use std::mem;
 pub struct GenerationCache<K, V> {
     newer: BTreeMap<K, V>,
     older: BTreeMap<K, V>,
-    /// The weight of the values in `newer`.
-    weight: usize,
-    generation_weight: usize,
-    weigh: fn(&V) -> usize,
+    generation_len: usize,
 }
 
 impl<K: Ord, V: Clone> GenerationCache<K, V> {
     /// A cache of at most `capacity` entries.
     #[must_use]
-    pub fn with_capacity(capacity: usize) -> Self {
-        Self::weighted(capacity / 2, |_value| 1)
-    }
-
-    /// A cache in which a generation is full once its values weigh `generation_weight`. With 0, it stays empty.
-    #[must_use]
-    pub const fn weighted(generation_weight: usize, weigh: fn(&V) -> usize) -> Self {
-        Self { newer: BTreeMap::new(), older: BTreeMap::new(), weight: 0, generation_weight, weigh }
+    pub const fn with_capacity(capacity: usize) -> Self {
+        Self { newer: BTreeMap::new(), older: BTreeMap::new(), generation_len: capacity / 2 }
     }
 
     /// The value of `key`. It moves to the newer generation, so entries in use stay cached.
@@ -45,13 +36,11 @@ impl<K: Ord, V: Clone> GenerationCache<K, V> {
 
     /// Sets the value of `key`.
     pub fn insert(&mut self, key: K, value: V) {
-        if self.weight >= self.generation_weight {
-            (self.older, self.weight) = (mem::take(&mut self.newer), 0);
+        if self.newer.len() >= self.generation_len {
+            self.older = mem::take(&mut self.newer);
         }
-        if self.generation_weight > 0 {
-            self.weight = self.weight.saturating_add((self.weigh)(&value));
-            let replaced = self.newer.insert(key, value);
-            self.weight = self.weight.saturating_sub(replaced.as_ref().map_or(0, self.weigh));
+        if self.generation_len > 0 {
+            self.newer.insert(key, value);
         }
     }
 
@@ -84,10 +73,10 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_fills_by_weight_and_hides_older_values() {
-        let mut cache = GenerationCache::weighted(10, |weight| *weight);
-        for (key, weight) in [('a', 4), ('b', 6), ('a', 10)] {
-            cache.insert(key, weight);
+    fn a_generation_hides_older_values() {
+        let mut cache = GenerationCache::with_capacity(4);
+        for (key, value) in [('a', 4), ('b', 6), ('a', 10), ('d', 0)] {
+            cache.insert(key, value);
         }
         assert_eq!([cache.peek(&'a'), cache.peek(&'b')], [Some(&10), Some(&6)]);
         cache.insert('c', 1);

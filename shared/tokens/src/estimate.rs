@@ -54,23 +54,11 @@ impl TokenEstimator {
     /// Estimates the tokens of a complete text.
     #[must_use]
     pub fn estimate_text(text: &str) -> Tokens {
-        Self::estimate_utf8(text.as_bytes())
-    }
-
-    /// Like [`Self::estimate_text`], for bytes that may start or end within a character.
-    #[must_use]
-    pub fn estimate_utf8(text: &[u8]) -> Tokens {
-        Tokens(blocks::milli_tokens(text, false).div_ceil(1_000))
-    }
-
-    /// Estimates the text that the `contents` of a JSON string stand for, without copying it.
-    #[must_use]
-    pub fn estimate_escaped(contents: &[u8]) -> Tokens {
-        Tokens(blocks::milli_tokens(contents, true).div_ceil(1_000))
+        Tokens(Self::milli_tokens(text.as_bytes(), false).div_ceil(1_000))
     }
 
     /// The estimate of a part of a text in thousandths of a token, so that parts add up without rounding. If it
-    /// `has_escapes`, it is from the contents of a JSON string.
+    /// `has_escapes`, it is from the contents of a JSON string. It may start or end within a character.
     #[must_use]
     pub fn milli_tokens(part: &[u8], has_escapes: bool) -> u64 {
         blocks::milli_tokens(part, has_escapes)

@@ -1,10 +1,11 @@
 //! Cache keys: the BLAKE3 hash of everything that decides a response and who may see it. Without processor
 //! instructions for it, SHA-256 of a large prompt would cost more than forwarding the prompt.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dialect::ClientApi;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
-use json::RawObject;
 use serde::Serialize;
 use wire::catalog::Catalog;
 use wire::catalog::policy::cache::CacheScope;
@@ -14,6 +15,7 @@ use super::store::Generations;
 use crate::identity::Caller;
 use crate::ingress::CallKind;
 use crate::pipeline::arrival::Arrival;
+use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::guardrails::{CallPolicy, policy_digest};
 use crate::pipeline::request::CallRequest;
@@ -46,13 +48,14 @@ pub(super) struct KeyInputs<'a> {
 
 impl KeyInputs<'_> {
     /// The key on a route with `cache`, for a request that `models` may serve. `None` if the body repeats a member.
-    pub(super) fn exact<'m>(
+    pub(super) async fn exact(
         self,
+        node: &NodeContext,
         scope: CacheScope,
-        models: impl Iterator<Item = &'m ModelCandidate>,
+        models: &[Arc<ModelCandidate>],
     ) -> Option<Digest> {
         let Self { arrival, caller, call, .. } = self;
-        let (mut hasher, target) = (self.begin("exact", models)?, &arrival.target);
+        let (mut hasher, target) = (self.begin("exact", models.iter().map(AsRef::as_ref))?, &arrival.target);
         match (scope, arrival.attribution.named_user()) {
             (CacheScope::Tenant, _) => hasher.add(b"tenant"),
             (CacheScope::User, Some(user)) => hasher.add_value(&("user", &caller.principal().app, user))?,
@@ -72,15 +75,19 @@ impl KeyInputs<'_> {
             hasher.add(&values.iter().count().to_le_bytes());
             values.iter().for_each(|value| hasher.add(value.as_bytes()));
         }
-        let (json, ignored) = (call.client_json(), ignored_members(target.form.api));
-        let members = RawObject::parse_unique(json.outline())?;
-        let mut kept: Vec<_> = members.iter().filter(|(name, _value)| !ignored.contains(name)).collect();
-        kept.sort_unstable_by_key(|(name, _value)| *name);
-        for (name, value) in kept {
-            hasher.add(name.as_bytes());
-            hasher.add(json.original(value));
-        }
-        Some(hasher.finish())
+        let (json, ignored) = (call.client_json().clone(), ignored_members(target.form.api));
+        let hashing = node.run_hash(json.body().len(), move || {
+            let root = json.root().filter(|root| root.is_object() && !root.repeats_own_key())?;
+            let mut kept: Vec<_> =
+                root.members().filter(|(name, _value)| ignored.iter().all(|one| *name != *one)).collect();
+            kept.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+            for (name, value) in kept {
+                hasher.add(name.as_bytes());
+                hasher.add(value.bytes());
+            }
+            Some(hasher.finish())
+        });
+        hashing.await.ok()?
     }
 
     /// The key of a response that is stored only for `stale_if_error_s`: per API key, path and exact body.
@@ -114,13 +121,21 @@ impl KeyInputs<'_> {
 /// The digest of a request's parsed path and exact body, for [`KeyInputs::stale`].
 ///
 /// `None` unless the call's route has `stale_if_error_s`. Takes `body`, so that its memory is free before the call waits.
-pub(crate) fn stale_digest(request: &CallRequest, call: &ParsedCall, body: Bytes) -> Option<ShortDigest> {
+pub(crate) async fn stale_digest(
+    node: &NodeContext,
+    request: &CallRequest,
+    call: &ParsedCall,
+    body: Bytes,
+) -> Option<ShortDigest> {
     request.caller.routes().find(call.model())?.stale_if_error()?;
     let (target, mut hasher) = (&request.arrival.target, KeyHasher::new());
     hasher.add(&[target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()]);
     hasher.add(target.model.as_bytes());
-    hasher.add(&body);
-    hasher.finish().first_chunk().copied().map(ShortDigest)
+    let hash = node.run_hash(body.len(), move || {
+        hasher.add(&body);
+        hasher.finish()
+    });
+    hash.await.ok()?.first_chunk().copied().map(ShortDigest)
 }
 
 /// The digest of the settings that decide a model's responses; `None` if the model is not configured. Replicas are left
@@ -136,12 +151,12 @@ pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
     Some(hasher.finish())
 }
 
-/// Hashes each part with its length, so that no two lists of parts have the same bytes.
-struct KeyHasher(blake3::Hasher);
+/// Hashes each part with its length, so that no two lists of parts have the same bytes. The box keeps futures small.
+struct KeyHasher(Box<blake3::Hasher>);
 
 impl KeyHasher {
     fn new() -> Self {
-        Self(blake3::Hasher::new())
+        Self(Box::default())
     }
 
     fn add(&mut self, part: &[u8]) {

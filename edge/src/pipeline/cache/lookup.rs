@@ -85,14 +85,17 @@ async fn find(
         stale_if_error: Duration::from_secs(route.stale_if_error_s.unwrap_or_default().into()),
         directives,
     };
-    let exact = route.policy.cache.as_ref().map(|settings| {
-        bypass_reason(request, directives).map_or(Ok(()), Err)?;
-        let models =
-            routing::eligible_models(&cache.router, arrival, caller, call).ok_or(Forwarded::Unsupported)?;
-        let key =
-            inputs.exact(settings.scope, models.iter().map(AsRef::as_ref)).ok_or(Forwarded::Unsupported)?;
-        Ok(terms(key, settings.ttl_s))
-    });
+    let exact = match (route.policy.cache.as_ref(), bypass_reason(request, directives)) {
+        (None, _) => None,
+        (Some(_settings), Some(reason)) => Some(Err(reason)),
+        (Some(settings), None) => {
+            let key = match routing::eligible_models(&cache.router, arrival, caller, call) {
+                Some(models) => inputs.exact(&cache.node, settings.scope, &models).await,
+                None => None,
+            };
+            Some(key.map(|key| terms(key, settings.ttl_s)).ok_or(Forwarded::Unsupported))
+        }
+    };
     let (reason, slot) = match exact {
         Some(Ok(terms)) => match (Lookup { cache, inputs, terms: &terms }).run().await? {
             Found::Hit(source) => {

@@ -6,7 +6,7 @@ use edge_core::plan::{ModelCandidate, ResolvedRoute};
 use wire::catalog::Operation;
 use wire::prompt::{PromptChain, chain_hash, chain_name};
 
-use super::ParsedCall;
+use super::{ParsedCall, large};
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::context::NodeContext;
@@ -69,33 +69,63 @@ impl ParsedCall {
 
     /// The call's chain. The first use reads the whole prompt, so use it only where there is a choice.
     pub(crate) fn prompt_chain(&self, arrival: &Arrival, caller: &Caller) -> &PromptChain {
-        self.description.chain.get_or_init(|| {
-            let seed = upstream::tenant_seed(&caller.principal().tenant_id);
-            let session = arrival.attribution.session.map(|session| chain_hash(seed, session));
-            if !matches!(self.operation, Operation::Chat | Operation::Completions) {
-                return PromptChain::of_session(session);
-            }
+        self.description.chain.get_or_init(|| self.describer(arrival, caller)())
+    }
+
+    /// Computes the chain of a large call on the compute pool, if its route offers a choice.
+    pub(crate) async fn describe_on_pool(
+        &self,
+        node: &NodeContext,
+        arrival: &Arrival,
+        caller: &Caller,
+        resolved_route: &ResolvedRoute,
+    ) {
+        let is_due =
+            large::is_large(&self.json) && has_choice(resolved_route.candidates().map(AsRef::as_ref), caller);
+        if is_due
+            && let Ok(chain) = Box::pin(node.host.compute_for_request(self.describer(arrival, caller))).await
+        {
+            self.description.chain.get_or_init(|| chain);
+        }
+    }
+
+    fn describer(&self, arrival: &Arrival, caller: &Caller) -> impl FnOnce() -> PromptChain + Send + use<> {
+        let seed = upstream::tenant_seed(&caller.principal().tenant_id);
+        let json =
+            matches!(self.operation, Operation::Chat | Operation::Completions).then(|| self.json.clone());
+        let session = arrival.attribution.session.map(|session| chain_hash(seed, session)).or_else(|| {
             let mut ids = SESSION_HEADERS.into_iter().filter_map(|name| arrival.headers.get(name));
-            let session =
-                session.or_else(|| Some(chain_name(seed, ids.find(|id| !id.is_empty())?.as_bytes())));
-            upstream::describe_prompt(self.client_json(), seed, session)
-        })
+            json.as_ref()
+                .and_then(|_prompt| ids.find(|id| !id.is_empty()))
+                .map(|id| chain_name(seed, id.as_bytes()))
+        });
+        move || match json {
+            Some(json) => upstream::describe_prompt(&json, seed, session),
+            None => PromptChain::of_session(session),
+        }
     }
 
     /// The call's chain if `models` have more than one replica or provider key in all, and otherwise an empty one.
     pub(crate) fn prompt_chain_among<'a>(
         &self,
-        mut models: impl Iterator<Item = &'a ModelCandidate>,
+        models: impl Iterator<Item = &'a ModelCandidate>,
         arrival: &Arrival,
         caller: &Caller,
     ) -> PromptChain {
-        let has_several_targets = |ModelCandidate { model, .. }: &ModelCandidate| {
-            let provider =
-                model.provider.as_ref().and_then(|name| caller.snapshot().catalog().providers.get(name));
-            model.replicas.len() + provider.map_or(0, |provider| provider.keys.len().max(1)) > 1
-                || model.replicas.iter().any(|replica| replica.policy.discover.is_some())
-        };
-        let has_choice = models.next().is_some_and(has_several_targets) || models.next().is_some();
-        if has_choice { self.prompt_chain(arrival, caller).clone() } else { PromptChain::default() }
+        if has_choice(models, caller) {
+            self.prompt_chain(arrival, caller).clone()
+        } else {
+            PromptChain::default()
+        }
     }
+}
+
+fn has_choice<'a>(mut models: impl Iterator<Item = &'a ModelCandidate>, caller: &Caller) -> bool {
+    let has_several_targets = |ModelCandidate { model, .. }: &ModelCandidate| {
+        let provider =
+            model.provider.as_ref().and_then(|name| caller.snapshot().catalog().providers.get(name));
+        model.replicas.len() + provider.map_or(0, |provider| provider.keys.len().max(1)) > 1
+            || model.replicas.iter().any(|replica| replica.policy.discover.is_some())
+    };
+    models.next().is_some_and(has_several_targets) || models.next().is_some()
 }

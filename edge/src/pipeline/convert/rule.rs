@@ -7,12 +7,14 @@ use bytes::Bytes;
 use dialect::measure::TextSpans;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::ResolvedRoute;
+use json::IndexedJson;
+use runtime::Host;
 use wire::catalog::Operation;
 use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
 
 use super::continuation::Continuation;
-use super::{Attachment, ParsedCall};
+use super::{Attachment, ParsedCall, large};
 use crate::identity::Caller;
 use crate::ingress::CallTarget;
 use crate::rejection::Rejection;
@@ -104,14 +106,16 @@ impl ParsedCall {
     }
 
     /// Replaces [`Self::client_body`] before a rule is chosen. `unexpanded` gives the body of a continuation.
-    pub(crate) fn replace_body(
+    pub(crate) async fn replace_body(
         &mut self,
+        host: &Host,
         target: &CallTarget,
-        json: &json::IndexedJson,
+        json: &IndexedJson,
         unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
     ) -> Result<(), Rejection> {
-        let mut call =
-            Self { attachment: self.attachment.take(), ..super::read_outlined(target, json.clone())? };
+        let mut call = large::read_call(host, target, json).await?;
+        call.attachment = self.attachment.take();
+        call.index_memory.clone_from(&self.index_memory);
         if let Some(Attachment::Files(files)) = call.attachment.as_deref_mut() {
             files.replace_fields(json.body());
             files.add_to_facts(&mut call.scanned.facts);
@@ -120,7 +124,7 @@ impl ParsedCall {
             continuation.call = super::read(target, unexpanded()?)?;
             call.set_continuation(*continuation);
         }
-        *self = call;
+        *self = *call;
         Ok(())
     }
 

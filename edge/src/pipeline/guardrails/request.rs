@@ -166,8 +166,9 @@ impl CallPolicy {
             edited = Some(inserting.await??);
         }
         let Some(edited) = edited else { return Ok(()) };
-        call.replace_body(target, &edited, || {
+        call.replace_body(&self.services.node.host, target, &edited, || {
             references.without_history(&self.services.node, &self.caller, edited.body())
         })
+        .await
     }
 }

@@ -89,6 +89,7 @@ impl Router {
                 caller,
             );
             call.count_tokens(&self.node, caller, counted, Sampling::Adaptive).await;
+            call.describe_on_pool(&self.node, arrival, caller, counted).await;
         }
         let route = super::route(&RoutingContext::new(self, arrival, caller, call, &details.route_trace))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;

@@ -100,8 +100,8 @@ proptest! {
     fn any_bytes_cost_at_most_two_tokens_each(
         bytes in prop::collection::vec(prop_oneof![any::<u8>(), prop::sample::select(&b"\\ud8c0"[..])], 0..3_000),
     ) {
-        for estimate in [TokenEstimator::estimate_utf8, TokenEstimator::estimate_escaped] {
-            prop_assert!(estimate(&bytes).0 <= 2 * bytes.len() as u64);
+        for has_escapes in [false, true] {
+            prop_assert!(TokenEstimator::milli_tokens(&bytes, has_escapes) <= 2_000 * bytes.len() as u64);
         }
     }
 

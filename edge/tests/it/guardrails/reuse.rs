@@ -1,0 +1,46 @@
+//! Reuse of token counts and of the rules' findings between requests.
+
+use super::*;
+
+#[tokio::test]
+async fn a_text_is_scanned_and_counted_once_per_tenant_and_policy() {
+    let setup = GuardedEdge::guarding(&format!("stages: [request], {RULES}")).await;
+    let replicas = "[{name: a, region: here, url: 'MODEL'}]";
+    setup
+        .apply(&format!(
+            "models: [{{name: m, {PRICE}, output_cap: 64, tokenizer: o200k_base, replicas: {replicas}}}]"
+        ))
+        .await;
+    let text = format!("{}{MAIL}", "the pilot counted the boats ".repeat(20));
+    let masked = text.replace(MAIL, "[EMAIL]");
+    let times = |count: usize| [count * text.len(), count * (masked.len() + 2)];
+    for (path, body) in in_each_api(&text, false) {
+        assert_eq!(setup.post(path, &body).await.status, 200, "{path}");
+        assert_eq!(setup.sent()["messages"][0]["content"], masked);
+        assert_eq!(text_bytes(&setup, "new").await, times(1), "{path}");
+    }
+    assert_eq!(text_bytes(&setup, "reused").await, times(3));
+
+    setup.apply("tenants: [{name: other, guardrails: [g]}]").await;
+    setup.world.caller().with_key("sk-other").chat(chat("m", &text, false).to_string()).await;
+    assert_eq!(text_bytes(&setup, "new").await, times(2), "tenants share nothing");
+
+    setup.apply(&tenant_guardrail(&RULES.replace("zebra", "pilot"))).await;
+    assert_blocked(&setup.chat(&text).await);
+
+    setup.apply(&tenant_guardrail(RULES).replace("name: acme", "name: acme, retain_prompts: false")).await;
+    for _turn in 0..2 {
+        assert_eq!(setup.chat(&text).await.status, 200);
+        assert_eq!(setup.sent()["messages"][0]["content"], masked);
+    }
+    assert_eq!(text_bytes(&setup, "reused").await, times(3), "retention is off");
+}
+
+/// The bytes with `result` of the rules and of the tokenizer.
+async fn text_bytes(setup: &GuardedEdge, result: &str) -> [usize; 2] {
+    let metrics = setup.get("/metrics").await;
+    ["guardrail_rules", "tokenizer"].map(|work| {
+        let series = format!(r#"portolan_prompt_text_bytes_total{{work="{work}",result="{result}"}} "#);
+        metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).unwrap_or_default()
+    })
+}
