@@ -103,8 +103,7 @@ async fn accept(
         edge.admission.read_under_limits(&request.caller, ClientApi::Openai, reading).await?
     };
     if request.arrival.idempotency_key.is_some() {
-        // Only an idempotency key needs the hash.
-        let hashed = request.arrival.idempotency_key.map(|_key| body.clone()).unwrap_or_default();
+        let hashed = body.clone();
         let hash = edge.node.run_hash(hashed.len(), move || blake3::hash(&hashed)).await?;
         let content = format!("{} {method} {} {hash}", listed.name, listed.line.target);
         match edge.idempotency.claim(request, &content.into()).await? {
