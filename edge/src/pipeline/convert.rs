@@ -14,6 +14,7 @@ mod defaults;
 mod features;
 mod foreign;
 mod history;
+pub(crate) mod large;
 pub(crate) mod losses;
 pub(crate) mod mapped;
 pub(crate) mod mcp;
@@ -34,7 +35,7 @@ pub(crate) mod variants;
 mod write;
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::{Code, Tokens};
@@ -49,7 +50,7 @@ use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::{ResolvedRoute, RouteTable, TargetAttempt, UpstreamPath};
 use egress::Payload;
 use http::HeaderMap;
-use json::OutlinedJson;
+use json::IndexedJson;
 use runtime::{Elapsed, Host};
 use telemetry::trace::TraceContext;
 use wire::call::{CallHead, ServeAt};
@@ -99,12 +100,14 @@ pub(crate) struct ParsedCall {
     /// Single or batch embedding, in APIs that distinguish them.
     batch: EmbedMethod,
     /// Set if the client's API is not OpenAI's.
-    foreign: Option<Box<ForeignCall>>,
+    foreign: Option<Arc<ForeignCall>>,
     /// Files or tensors; `json` holds the other fields.
     attachment: Option<Box<Attachment>>,
     /// The configured model name, if the client asked for a dated variant that is not configured.
     undated: Option<String>,
-    json: OutlinedJson,
+    json: IndexedJson,
+    /// The share of the memory budget that the index of a large body takes.
+    pub(crate) index_memory: Option<Arc<egress::BodyBuffer>>,
     scanned: ScannedRequest,
     input_tokens: InputTokens,
     /// Set if one model can be sent `previous_response_id` instead of the history.
@@ -185,33 +188,24 @@ pub(crate) async fn read_multipart(
 
 /// Parses a JSON call.
 pub(crate) fn read(target: &CallTarget, body: Bytes) -> Result<ParsedCall, ParseError> {
-    read_outlined(target, outline(target, body))
+    read_indexed(target, body.into())
 }
 
-/// Outlines a body, unless it may hold tensors.
-pub(crate) fn outline(target: &CallTarget, body: Bytes) -> OutlinedJson {
-    if target.verb.operation() == Operation::Infer {
-        OutlinedJson::unshortened(body)
-    } else {
-        OutlinedJson::new(body)
-    }
-}
-
-/// Parses a JSON call that has been outlined.
-pub(crate) fn read_outlined(target: &CallTarget, json: OutlinedJson) -> Result<ParsedCall, ParseError> {
+/// As [`read`], for a body that may have its index already.
+pub(crate) fn read_indexed(target: &CallTarget, json: IndexedJson) -> Result<ParsedCall, ParseError> {
     let operation = target.verb.operation();
     let (foreign, scanned) = match target.form.api {
-        ClientApi::Openai => (None, openai::scan_outlined(operation, &json).map_err(ParseError::Body)?),
+        ClientApi::Openai => (None, openai::scan_call(operation, &json).map_err(ParseError::Body)?),
         ClientApi::Anthropic | ClientApi::Gemini | ClientApi::Responses => {
             let (foreign, scanned) = ForeignCall::scan(target, &json)?;
-            (Some(Box::new(foreign)), scanned)
+            (Some(Arc::new(foreign)), scanned)
         }
     };
     Ok(ParsedCall { foreign, ..ParsedCall::of_scanned(target, json, scanned) })
 }
 
 impl ParsedCall {
-    fn of_scanned(target: &CallTarget, json: OutlinedJson, scanned: ScannedRequest) -> Self {
+    fn of_scanned(target: &CallTarget, json: IndexedJson, scanned: ScannedRequest) -> Self {
         Self {
             operation: target.verb.operation(),
             form: ClientFormat { include_usage: scanned.include_usage, ..target.form },
@@ -221,6 +215,7 @@ impl ParsedCall {
             foreign: None,
             scanned,
             json,
+            index_memory: None,
             input_tokens: InputTokens::default(),
             continuation: None,
             disabled_features: BTreeSet::new(),
@@ -258,14 +253,18 @@ impl ParsedCall {
             .is_some_and(|all| self.mixes_issuers(with_canaries(all, routes).as_ref().unwrap_or(all)));
         self.update_variants();
         let Some(foreign) = &self.foreign else { return Ok(()) };
-        let mut models =
-            self.rule_route().or(named).into_iter().flat_map(|resolved_route| resolved_route.candidates());
-        if models.any(|candidate| self.shares_api_with(&self.other_api(candidate).unwrap_or(candidate).model))
-        {
+        if self.has_own_api(named.map(|named| &**named)) {
             Ok(())
         } else {
             foreign.conversion_error().map_or(Ok(()), Err)
         }
+    }
+
+    /// Whether a model of the rule's route, or else of the `named` one, speaks the call's API.
+    fn has_own_api(&self, named: Option<&ResolvedRoute>) -> bool {
+        let mut models =
+            self.rule_route().map(|route| &**route).or(named).into_iter().flat_map(ResolvedRoute::candidates);
+        models.any(|candidate| self.shares_api_with(&self.other_api(candidate).unwrap_or(candidate).model))
     }
 
     /// Whether a model's responses are already in the client's API.
@@ -489,7 +488,7 @@ impl From<Elapsed> for OutboundError {
     }
 }
 
-/// Converts a call for one target.
+/// Converts a call for one target, unless its body is already `written`.
 ///
 /// # Errors
 /// [`OutboundError`] if the deadline has passed or the target cannot express the call.
@@ -499,6 +498,7 @@ pub(crate) fn outbound(
     call: &ParsedCall,
     target: (&TargetAttempt, &CostBound),
     params: AttemptParams,
+    written: Option<large::WrittenCall>,
 ) -> Result<OutboundCall, OutboundError> {
     let (attempt, bound) = target;
     let AttemptParams { number, trace, elapsed, queue_timeout, repair } = params;
@@ -509,8 +509,9 @@ pub(crate) fn outbound(
     let timeouts = timeouts::for_attempt(configured, call.operation, call.stream(), elapsed)
         .ok_or(OutboundError::DeadlineExceeded)?;
     let target = egress::target_of(model.dialect, call.native_responses);
-    let SerializedCall { body, mut losses, names, is_json_by_instruction, encoding, content_headers } =
-        call.serialize_repaired(BoundedModel { model, bound }, repair).map_err(OutboundError::Unsupported)?;
+    let write = || call.serialize_repaired(BoundedModel { model, bound }, repair);
+    let SerializedCall { body, mut losses, names, is_json_by_instruction, encoding, content_headers, .. } =
+        written.map_or_else(write, |written| *written.0).map_err(OutboundError::Unsupported)?;
     if call.has_lost_tools {
         losses.drop("tools", "the tenant's `provider_tools` do not allow web access");
     }
@@ -637,7 +638,7 @@ mod tests {
         let without = call.size(&model).input.unwrap().0;
         let mut profile = wire::catalog::UpstreamProfile::default();
         profile.traits.set("earlier_reasoning", "required").unwrap();
-        model.profile = std::sync::Arc::new(profile).into();
+        model.profile = Arc::new(profile).into();
         assert_eq!(call.size(&model).input, Some(Tokens(without + 9_000)));
     }
 

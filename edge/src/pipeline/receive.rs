@@ -1,20 +1,21 @@
 //! Reads a request's body, JSON or multipart, expands its references and parses it into a [`ParsedCall`].
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use base::UserHash;
 use bytes::Bytes;
-use json::OutlinedJson;
+use json::IndexedJson;
 use wire::attributes::TextSet;
 use wire::catalog::Operation;
 
 use crate::identity::Caller;
 use crate::ingress::headers::user_hash;
-use crate::ingress::{CallKind, RequestBody};
+use crate::ingress::{BodyError, CallKind, RequestBody};
 use crate::pipeline::admission::Admission;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::context::NodeContext;
-use crate::pipeline::convert::{self, ParsedCall};
+use crate::pipeline::convert::{self, ParsedCall, large};
 use crate::pipeline::references::{self, References};
 use crate::pipeline::request::{CallRequest, RequestDetails};
 use crate::pipeline::store::ResponseStore;
@@ -25,7 +26,7 @@ use crate::rejection::Rejection;
 
 /// A parsed request that has not passed its guardrails yet.
 pub(crate) struct ReceivedCall {
-    pub(crate) call: ParsedCall,
+    pub(crate) call: Box<ParsedCall>,
     pub(crate) references: References,
     /// The bytes that identify the request's content.
     pub(crate) content: Bytes,
@@ -62,48 +63,88 @@ pub(crate) async fn read_call(
     body: RequestBody,
     details: &mut RequestDetails,
 ) -> Result<ReceivedCall, Rejection> {
-    let (node, target, headers) = (&*uploads.node, &arrival.target, &arrival.headers);
-    let user;
+    let (node, headers) = (&*uploads.node, &arrival.headers);
+    let received = if arrival.target.verb == CallKind::MappedInfer
+        || media_type::is_multipart(arrival.operation, headers)
+    {
+        Box::pin(read_upload(uploads, arrival, caller, body, details)).await?
+    } else {
+        media_type::check_json_headers(headers)?;
+        let body = read_body(node, caller, headers, body).await?;
+        details.bytes_in = body.len() as u64;
+        read_json(node, store, arrival, caller, body, details).await?
+    };
+    if arrival.idempotency_key.is_some() {
+        (details.requested_model, details.stream) =
+            (received.call.model().parse().ok(), received.call.stream());
+    }
+    Ok(received)
+}
+
+async fn read_json(
+    node: &NodeContext,
+    store: &ResponseStore,
+    arrival: &Arrival,
+    caller: &Caller,
+    body: Bytes,
+    details: &mut RequestDetails,
+) -> Result<ReceivedCall, Rejection> {
+    let (host, api) = (&node.host, arrival.target.form.api);
+    // Tensors may follow the JSON, at an offset that a header gives.
+    let is_text = arrival.operation != Operation::Infer;
+    let mut json = IndexedJson::new(if is_text { json_text::without_mark(body) } else { body });
+    if is_text
+        && let Some(copy) = large::read_with(host, &json, |json| Ok(json_text::with_integers(json))).await?
+    {
+        json = replace(node, caller, json, copy)?.into();
+    }
+    if let Some(deployment) = arrival.target.deployment().map(str::to_owned) {
+        let edit = move |json: &IndexedJson| {
+            dialect::openai::with_model(json, &deployment)
+                .map_err(|bad| Rejection::from(convert::ParseError::Body(bad)))
+        };
+        let copy = large::read_with(host, &json, edit).await?;
+        json = replace(node, caller, json, copy)?.into();
+    }
+    let (mut call, references) = references::read_call(store, arrival, caller, &json).await?;
+    if large::is_large(call.client_json()) {
+        let memory = node.body_memory.for_tenant(&caller.principal().tenant);
+        call.index_memory =
+            Some(Arc::new(memory.reserve(call.client_json().index_bytes()).map_err(BodyError::from)?));
+    }
     let mut tags = arrival.attribution.tags.clone();
-    let ((call, references), content) = if target.verb == CallKind::MappedInfer {
+    details.has_body_tags = is_text && body_tags::read_json(api, &json, &mut tags)?;
+    // Tensors are indexed only if a user may be named among them.
+    let may_name_user = is_text || end_user::is_mentioned(json.body());
+    let user = may_name_user.then(|| end_user::from_json(api, &json)).flatten();
+    Ok(ReceivedCall { call, references, content: json.into_body(), user, tags })
+}
+
+/// Reads a multipart form, or the input of a mapped model.
+async fn read_upload(
+    uploads: &Uploads,
+    arrival: &Arrival,
+    caller: &Caller,
+    body: RequestBody,
+    details: &mut RequestDetails,
+) -> Result<ReceivedCall, Rejection> {
+    let (target, mut tags) = (&arrival.target, arrival.attribution.tags.clone());
+    let (user, content, call) = if target.verb == CallKind::MappedInfer {
         let upload = Box::pin(InferUpload::read(uploads, arrival, caller, body)).await?;
         details.bytes_in = upload.size;
-        user = upload.fields.get("user").and_then(|name| user_hash(name.as_str()?.as_bytes()));
-        let content = upload.identity.clone();
-        ((Box::pin(convert::mapped::read_infer(target, upload)).await?, References::default()), content)
-    } else if media_type::is_multipart(arrival.operation, headers) {
-        let mut form = Box::pin(MultipartForm::read(uploads, caller, headers, body)).await?;
+        let user = upload.fields.get("user").and_then(|name| user_hash(name.as_str()?.as_bytes()));
+        (user, upload.identity.clone(), Box::pin(convert::mapped::read_infer(target, upload)).await?)
+    } else {
+        let mut form = Box::pin(MultipartForm::read(uploads, caller, &arrival.headers, body)).await?;
         if let Some(deployment) = target.deployment() {
             form.set_text("model", deployment);
         }
         details.bytes_in = form.size();
         body_tags::take_from_form(&mut form, &mut tags)?;
-        user = form.text("user").ok().flatten().and_then(|name| user_hash(name.as_bytes()));
-        let content = Bytes::copy_from_slice(form.digest());
-        ((Box::pin(convert::read_multipart(target, form)).await?, References::default()), content)
-    } else {
-        media_type::check_json_headers(headers)?;
-        let body = read_body(node, caller, headers, body).await?;
-        details.bytes_in = body.len() as u64;
-        // Tensors may follow the JSON, at an offset that a header gives.
-        let is_text = arrival.operation != Operation::Infer;
-        let mut json = convert::outline(target, if is_text { json_text::without_mark(body) } else { body });
-        if is_text && let Some(copy) = json_text::outlined_with_integers(&json) {
-            json = convert::outline(target, replace(node, caller, json, copy)?);
-        }
-        user = end_user::from_json(target.form.api, json.outline());
-        details.has_body_tags = is_text && body_tags::read_json(target.form.api, json.outline(), &mut tags)?;
-        if let Some(deployment) = target.deployment() {
-            let copy =
-                dialect::openai::with_model(json.body(), deployment).map_err(convert::ParseError::Body)?;
-            json = convert::outline(target, replace(node, caller, json, copy)?);
-        }
-        (references::read_call(store, arrival, caller, &json).await?, json.into_body())
+        let user = form.text("user").ok().flatten().and_then(|name| user_hash(name.as_bytes()));
+        (user, Bytes::copy_from_slice(form.digest()), Box::pin(convert::read_multipart(target, form)).await?)
     };
-    if arrival.idempotency_key.is_some() {
-        (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
-    }
-    Ok(ReceivedCall { call, references, content, user, tags })
+    Ok(ReceivedCall { call: Box::new(call), references: References::default(), content, user, tags })
 }
 
 /// Removes the tags from a call's body. Routing rules may read them, so this follows those.
@@ -120,7 +161,7 @@ pub(crate) fn remove_tags(
 }
 
 /// Replaces a body by its edited copy, also in the memory budget.
-fn replace(node: &NodeContext, caller: &Caller, body: OutlinedJson, copy: Bytes) -> Result<Bytes, Rejection> {
+fn replace(node: &NodeContext, caller: &Caller, body: IndexedJson, copy: Bytes) -> Result<Bytes, Rejection> {
     drop(body);
     hold_copy(node, caller, copy)
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dialect::ClientApi;
-use json::OutlinedJson;
+use json::IndexedJson;
 use wire::call::BackgroundMode;
 use wire::catalog::{Model, Operation, Residency};
 
@@ -22,7 +22,7 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::continuation::Continuation;
-use crate::pipeline::convert::{self, ParsedCall};
+use crate::pipeline::convert::{self, ParsedCall, large};
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::Router;
 use crate::pipeline::routing::rules::confinement;
@@ -51,54 +51,65 @@ pub(crate) async fn read_call(
     store: &ResponseStore,
     arrival: &Arrival,
     caller: &Caller,
-    json: &OutlinedJson,
-) -> Result<(ParsedCall, References), Rejection> {
-    let (target, api, body) = (&arrival.target, arrival.target.form.api, json.body());
-    let parse = |body: &Bytes| convert::read_buffered(target, &arrival.headers, body.clone());
+    json: &IndexedJson,
+) -> Result<(Box<ParsedCall>, References), Rejection> {
+    let (host, target, api) = (&store.node.host, &arrival.target, arrival.target.form.api);
     let mut references = References::default();
     let call = if api == ClientApi::Responses {
-        let foreground;
-        let Some(mut request) = expand::Request::read(json) else {
-            // The parser describes what is wrong with the body.
-            parse(body)?;
-            return Err(expand::malformed());
-        };
-        if let Some(mode) = request.background() {
-            // The line of a batch runs in the background as it is.
-            let is_detached = matches!(arrival.origin, CallOrigin::Client) && target.verb == CallKind::Chat;
-            if is_detached && store.node.host.formats().in_force() < BACKGROUND_LEVEL {
-                let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
-                return Err(dialect::canon::ConversionError::new("background", hint).into());
-            }
-            references.background = is_detached.then_some(mode);
-            foreground = convert::outline(
-                target,
-                hold_copy(&store.node, caller, request.without_background(is_detached)?)?,
-            );
-            request = expand::Request::read(&foreground).ok_or_else(expand::malformed)?;
-        }
-        let (expanded, mut expansion) = Box::pin(request.expand(store, caller)).await?;
-        // A compaction cannot be retrieved or continued by its id.
-        expansion.store &= target.verb != CallKind::Compact;
-        let is_unchanged = std::ptr::eq::<[u8]>(&*expanded, &**body);
-        let mut call =
-            if is_unchanged { convert::read_outlined(target, json.clone())? } else { parse(&expanded)? };
-        if let Some((model, stored, own)) = expansion.unexpanded.take()
-            && let Ok(unexpanded) = parse(&own)
-        {
-            call.set_continuation(Continuation { model, call: unexpanded, stored });
-        }
-        references.expansion = Some(Box::new(expansion));
-        call
+        Box::pin(read_expanded(store, arrival, caller, json, &mut references)).await?
     } else if arrival.operation == Operation::Infer {
-        parse(body)?
+        Box::new(convert::read_buffered(target, &arrival.headers, json.body().clone())?)
     } else {
-        convert::read_outlined(target, json.clone())?
+        large::read_call(host, target, json).await?
     };
     if arrival.operation != Operation::Infer && target.verb != CallKind::CountTokens {
-        references.ids = RequestIds::scan(api, json);
+        references.ids = large::read_with(host, json, move |json| Ok(RequestIds::scan(api, json))).await?;
     }
     Ok((call, references))
+}
+
+/// Parses a request of the Responses API, with the stored items in its input.
+async fn read_expanded(
+    store: &ResponseStore,
+    arrival: &Arrival,
+    caller: &Caller,
+    json: &IndexedJson,
+    references: &mut References,
+) -> Result<Box<ParsedCall>, Rejection> {
+    let (host, target) = (&store.node.host, &arrival.target);
+    let Ok(mut request) = large::read_with(host, json, read_request).await else {
+        // The parser describes what is wrong with the body.
+        large::read_call(host, target, json).await?;
+        return Err(expand::malformed());
+    };
+    if let Some(mode) = request.background() {
+        // The line of a batch runs in the background as it is.
+        let is_detached = matches!(arrival.origin, CallOrigin::Client) && target.verb == CallKind::Chat;
+        if is_detached && host.formats().in_force() < BACKGROUND_LEVEL {
+            let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
+            return Err(dialect::canon::ConversionError::new("background", hint).into());
+        }
+        references.background = is_detached.then_some(mode);
+        let foreground =
+            large::read_with(host, json, move |_json| request.without_background(is_detached)).await?;
+        let foreground = IndexedJson::new(hold_copy(&store.node, caller, foreground)?);
+        request = large::read_with(host, &foreground, read_request).await?;
+    }
+    let (expanded, mut expansion) = request.expand(store, caller).await?;
+    // A compaction cannot be retrieved or continued by its id.
+    expansion.store &= target.verb != CallKind::Compact;
+    let mut call = large::read_call(host, target, &expanded).await?;
+    if let Some((model, stored, own)) = expansion.unexpanded.take()
+        && let Ok(unexpanded) = large::read_call(host, target, &own.into()).await
+    {
+        call.set_continuation(Continuation { model, call: *unexpanded, stored });
+    }
+    references.expansion = Some(Box::new(expansion));
+    Ok(call)
+}
+
+fn read_request(json: &IndexedJson) -> Result<expand::Request, Rejection> {
+    expand::Request::read(json).ok_or_else(expand::malformed)
 }
 
 /// Checks the provider ids in a client event of a Realtime session with `model`.

@@ -51,7 +51,7 @@ fn calls(criterion: &mut Criterion) {
         criterion.bench_function(&format!("call/{api:?} checked in place"), |bencher| {
             bencher.iter(|| {
                 fit_passthrough(
-                    &asked,
+                    &asked.clone().into(),
                     FitTarget { client: api, dialect, traits: &traits },
                     &mut api.losses(),
                 )

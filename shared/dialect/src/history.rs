@@ -19,10 +19,7 @@ use wire::catalog::traits::{EarlierReasoning, ModelTraits};
 use crate::ClientApi;
 use crate::canon::{ChatCall, LossReport};
 pub use bundle::edit_bundled_reasoning;
-pub use patch::{
-    AccountTag, PassthroughTagger, has_compaction, outline_hides_repair, patch, separate_issuers,
-    without_reasoning,
-};
+pub use patch::{AccountTag, PassthroughTagger, has_compaction, patch, separate_issuers, without_reasoning};
 pub(crate) use pictures::picture_bytes;
 pub use reasoning::continues_without_thinking;
 pub use rejection::RefusalText;

@@ -1,4 +1,4 @@
-//! Measures a request of Anthropic's, Gemini's or the Responses API from its outline, without parsing it into a call.
+//! Measures a request of Anthropic's, Gemini's or the Responses API from its index, without parsing it into a call.
 //!
 //! The measurements bound the input at a model of any API. Every byte counts unless it is recognized as media, so an
 //! unknown field cannot lower a bound. Nothing is validated: the upstream or the conversion rejects a bad request.
@@ -11,7 +11,8 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use json::OutlinedJson;
+use json::IndexedJson;
+use json::index::Value;
 
 use crate::ClientApi;
 use crate::canon::{ChatRole, Effort, ReasoningConfig, WebSearch};
@@ -41,7 +42,7 @@ pub struct MeasuredRequest {
     pub texts: Arc<TextSpans>,
 }
 
-/// The positions of a request's texts in its outline.
+/// The positions of a request's texts in its body.
 #[derive(Debug, Default)]
 pub struct TextSpans {
     contents: Vec<Range<usize>>,
@@ -53,10 +54,10 @@ pub struct TextSpans {
 impl MeasuredRequest {
     /// Measures a chat, token count or embeddings request. A chat completion is measured by its scan instead.
     #[must_use]
-    pub fn of(api: ClientApi, json: &OutlinedJson) -> Self {
-        let body = str::from_utf8(json.outline()).unwrap_or_default().trim_ascii_start();
+    pub fn of(api: ClientApi, json: &IndexedJson) -> Self {
+        let body = json.root().unwrap_or(Value::ABSENT);
         let mut walk =
-            OutlineWalk { api, json, found: Self::default(), texts: TextSpans::default(), last_role: None };
+            RequestWalk { api, found: Self::default(), texts: TextSpans::default(), last_role: None };
         walk.found.size.bytes = json.body().len();
         match api {
             ClientApi::Anthropic => messages::measure(&mut walk, body),
@@ -64,7 +65,7 @@ impl MeasuredRequest {
             ClientApi::Responses => responses::measure(&mut walk, body),
             ClientApi::Openai => walk.found.size.unbounded = Some("messages"),
         }
-        let OutlineWalk { mut found, texts, .. } = walk;
+        let RequestWalk { mut found, texts, .. } = walk;
         found.size.bytes = found.size.bytes.saturating_sub(found.reasoning_bytes + found.picture_bytes);
         Self { texts: Arc::new(texts), ..found }
     }
@@ -83,11 +84,11 @@ impl MeasuredRequest {
 }
 
 impl TextSpans {
-    /// The texts in the outline of `json`, which must be the measured request.
+    /// The texts in the body of `json`, which must be the measured request.
     #[must_use]
-    pub fn in_outline<'a>(&self, json: &'a OutlinedJson) -> InputTexts<'a> {
-        let outline = str::from_utf8(json.outline()).unwrap_or_default();
-        let text = |span: &Range<usize>| outline.get(span.clone());
+    pub fn in_body<'a>(&self, json: &'a IndexedJson) -> InputTexts<'a> {
+        let body = json.text();
+        let text = |span: &Range<usize>| body.get(span.clone());
         InputTexts {
             contents: self.contents.iter().filter_map(text).map(|raw| InputText { raw }).collect(),
             templated_json: self.templated.iter().filter_map(text).collect(),
@@ -96,36 +97,37 @@ impl TextSpans {
     }
 }
 
-/// A measurement in progress. Values are slices of the outline, and an absent or null value is empty.
-struct OutlineWalk<'a> {
+/// A measurement in progress. A missing or null member is [`Value::ABSENT`].
+struct RequestWalk {
     api: ClientApi,
-    json: &'a OutlinedJson,
     found: MeasuredRequest,
     texts: TextSpans,
     /// The author of the latest message.
     last_role: Option<ChatRole>,
 }
 
-impl OutlineWalk<'_> {
+impl RequestWalk {
     /// The values of an object's members. A member in two spellings leaves the request without a bound.
-    fn pick<'v, const N: usize>(&mut self, object: &'v str, names: [&str; N]) -> [&'v str; N] {
-        let (mut values, is_protobuf) = ([""; N], self.api == ClientApi::Gemini);
-        json::for_each_member(object, |key, value| {
-            let key = word(key);
-            let is_key = |name: &str| name == key || (is_protobuf && letters(name).eq(letters(&key)));
-            if let Some((slot, _name)) = values.iter_mut().zip(names).find(|(_slot, name)| is_key(name))
-                && value != "null"
-                && !std::mem::replace(slot, value).is_empty()
+    #[inline(always)]
+    fn pick<'v, const N: usize>(&mut self, object: Value<'v>, names: [&str; N]) -> [Value<'v>; N] {
+        let mut values = [Value::ABSENT; N];
+        for (key, value) in object.members() {
+            let position =
+                names.iter().position(|name| *name == key).or_else(|| self.respelled(&names, &key));
+            if let Some(slot) = position.and_then(|at| values.get_mut(at))
+                && !value.is_null()
+                && !std::mem::replace(slot, value).is_absent()
             {
                 self.found.size.unbounded = Some("content part");
             }
-        });
+        }
         values
     }
 
-    /// The length of a value in the body.
-    fn body_len(&self, value: &str) -> usize {
-        if value.is_empty() { 0 } else { self.json.original(value.as_bytes()).len() }
+    /// The index of the name that `key` spells in another case, if the API allows that.
+    fn respelled(&self, names: &[&str], key: &str) -> Option<usize> {
+        (self.api == ClientApi::Gemini)
+            .then(|| names.iter().position(|name| letters(name).eq(letters(key))))?
     }
 
     /// Counts a message. Consecutive items of the model are one message, and so is the leading system content.
@@ -137,77 +139,78 @@ impl OutlineWalk<'_> {
     }
 
     /// Adds the text of a message by `author`, or without one that of a tool.
-    fn add_text(&mut self, value: &str, author: Option<ChatRole>) {
-        if author.is_none() || !value.starts_with('"') {
+    fn add_text(&mut self, value: Value<'_>, author: Option<ChatRole>) {
+        if author.is_none() || !value.is_string() {
             return self.add_templated(value);
         }
         let pictures = if author == Some(ChatRole::Assistant) && self.api != ClientApi::Gemini {
-            crate::history::picture_bytes(self.json.original(value.as_bytes()))
+            crate::history::picture_bytes(value.bytes())
         } else {
             0
         };
         self.found.picture_bytes += pictures;
         if pictures == 0 {
-            self.texts.contents.push(json::span(self.json.outline(), value));
+            self.texts.contents.push(value.span());
         }
     }
 
     /// Adds a value that the model's template renders, so that its tokens can only be estimated.
-    fn add_templated(&mut self, value: &str) {
-        if !value.is_empty() {
-            self.texts.templated.push(json::span(self.json.outline(), value));
+    fn add_templated(&mut self, value: Value<'_>) {
+        if !value.is_absent() {
+            self.texts.templated.push(value.span());
         }
     }
 
     /// Adds values of earlier reasoning, without their quotes or brackets.
-    fn add_reasoning(&mut self, values: &[&str]) {
-        let bytes: usize = values.iter().map(|value| self.body_len(value).saturating_sub(2)).sum();
+    fn add_reasoning(&mut self, values: &[Value<'_>]) {
+        let bytes: usize = values.iter().map(|value| value.span().len().saturating_sub(2)).sum();
         self.found.reasoning_bytes += bytes;
     }
 
-    fn add_image(&mut self, data: &str) {
+    fn add_image(&mut self, data: Value<'_>) {
         self.found.size.images += 1;
-        self.found.size.media_bytes += self.body_len(data);
+        self.found.size.media_bytes += data.span().len();
     }
 
-    fn add_file(&mut self, data: &str) {
+    fn add_file(&mut self, data: Value<'_>) {
         self.found.size.files += 1;
-        self.found.size.media_bytes += self.body_len(data);
+        self.found.size.media_bytes += data.span().len();
     }
 
-    fn add_tool(&mut self, tool: &str) {
+    fn add_tool(&mut self, tool: Value<'_>) {
         self.found.size.tools = true;
         self.add_templated(tool);
     }
 
-    fn add_search(&mut self, limit: &str) {
-        let limit = limit.parse::<u32>().ok().filter(|limit| *limit > 0);
+    fn add_search(&mut self, limit: Value<'_>) {
+        let limit = limit.raw().parse::<u32>().ok().filter(|limit| *limit > 0);
         self.found.searches = Some(limit.unwrap_or(WebSearch::DEFAULT_MAX_USES));
     }
 
     /// Adds provider-specific content, of which a model of another API gets at most the text.
-    fn add_opaque(&mut self, part: &str) {
+    fn add_opaque(&mut self, part: Value<'_>) {
         self.found.is_opaque = true;
-        json::for_each_string(part.as_bytes(), |keys, string| {
+        part.for_each_string(|keys, string| {
             if keys.last().is_some_and(|key| crate::history::flatten::is_readable(key)) {
-                self.add_templated(str::from_utf8(string).unwrap_or_default());
+                let start = part.span().start + (string.as_ptr().addr() - part.bytes().as_ptr().addr());
+                self.texts.templated.push(start..start + string.len());
             }
         });
     }
 }
 
 /// Visits the elements of an array. Any other value is a list of one.
-fn for_each_item<'a>(list: &'a str, mut visit: impl FnMut(&'a str)) {
-    if list.starts_with('[') {
-        json::for_each_element(list, visit);
-    } else if !list.is_empty() {
+fn for_each_item<'a>(list: Value<'a>, mut visit: impl FnMut(Value<'a>)) {
+    if list.is_array() {
+        list.elements().for_each(visit);
+    } else if !list.is_absent() {
         visit(list);
     }
 }
 
 /// The text of a JSON string; empty for any other value.
-fn word(value: &str) -> Cow<'_, str> {
-    value.starts_with('"').then(|| json::string::decode(value)).flatten().unwrap_or_default()
+fn word(value: Value<'_>) -> Cow<'_, str> {
+    value.string().unwrap_or_default()
 }
 
 /// A name without the differences between camel case and snake case.
@@ -215,7 +218,7 @@ fn letters(name: &str) -> impl Iterator<Item = u8> {
     name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
 }
 
-fn parse_role(value: &str) -> ChatRole {
+fn parse_role(value: Value<'_>) -> ChatRole {
     match &*word(value) {
         "assistant" | "model" => ChatRole::Assistant,
         "system" | "developer" => ChatRole::System,
@@ -223,8 +226,8 @@ fn parse_role(value: &str) -> ChatRole {
     }
 }
 
-fn parse_effort(value: &str) -> Option<ReasoningConfig> {
-    if value.is_empty() { None } else { thinking("", &word(value).to_ascii_lowercase()).ok() }
+fn parse_effort(value: Value<'_>) -> Option<ReasoningConfig> {
+    if value.is_absent() { None } else { thinking("", &word(value).to_ascii_lowercase()).ok() }
 }
 
 #[cfg(test)]

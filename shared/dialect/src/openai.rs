@@ -30,9 +30,7 @@ pub use features::{DisabledFeatures, UsedFeatures};
 pub use input_size::{CountedInput, InputSize, MediaTokenBounds};
 pub use limits::{RateLimitInfo, rate_headers};
 pub use models::{model, models_list};
-pub use request::{
-    BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings, scan_outlined,
-};
+pub use request::{BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings};
 pub use reshape::{is_stream, response_to_stream, stream_to_response};
 pub use response::{BadResponseError, check_chat, check_embeddings};
 

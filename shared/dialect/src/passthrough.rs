@@ -4,17 +4,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use json::{Edits, OutlinedJson, quoted};
+use json::index::Value;
+use json::{Edits, IndexedJson, quoted};
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 
 use crate::canon::{ConversionError, LossReport};
 use crate::openai::ScannedRequest;
 use crate::openai::responses::passthrough;
-use crate::openai::scan::{non_null, object, object_and, span};
-use crate::priced_fields::{
-    ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, PricedFields, ResponsesFields, may_request_one_hour_cache,
-};
+use crate::openai::scan::{self, non_null, object_and};
+use crate::priced_fields::{ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, PricedFields, ResponsesFields};
 use crate::{ClientApi, UrlParams};
 
 /// The fields that route and bound a passthrough call.
@@ -54,23 +52,13 @@ impl PassthroughRequest {
     /// Scans a request. Returns `None` if the fields are ambiguous, so that a server might read different values than
     /// the gateway.
     #[must_use]
-    pub fn scan(api: ClientApi, url_params: UrlParams<'_>, body: &[u8]) -> Option<Self> {
+    pub fn scan(api: ClientApi, url_params: UrlParams<'_>, json: &IndexedJson) -> Option<Self> {
         match api {
-            ClientApi::Anthropic => anthropic(body),
-            ClientApi::Gemini => gemini(url_params, body),
-            ClientApi::Responses => responses(body),
+            ClientApi::Anthropic => anthropic(json),
+            ClientApi::Gemini => gemini(url_params, json),
+            ClientApi::Responses => responses(json),
             ClientApi::Openai => None,
         }
-    }
-
-    /// Like [`Self::scan`] for the body of `json`. It parses only the outline.
-    #[must_use]
-    pub fn scan_outlined(api: ClientApi, url_params: UrlParams<'_>, json: &OutlinedJson) -> Option<Self> {
-        let mut scanned = Self::scan(api, url_params, json.outline())?;
-        for span in scanned.model_at.iter_mut().map(|(span, _prefix)| span).chain([&mut scanned.cap_at.0]) {
-            *span = json.body_span(span.clone());
-        }
-        Some(scanned)
     }
 
     /// Whether the request asks for a stream.
@@ -85,9 +73,9 @@ impl PassthroughRequest {
         self.refusal.as_ref()
     }
 
-    /// Returns the patched `body` without what the gateway wrote into its history for other models.
+    /// Returns `body` without what the gateway wrote into its history for other models.
     #[must_use]
-    pub fn clean(&self, body: Bytes, losses: &mut LossReport) -> Bytes {
+    pub fn clean(&self, body: IndexedJson, losses: &mut LossReport) -> IndexedJson {
         if self.needs_cleaning { passthrough::clean(&body, losses) } else { body }
     }
 
@@ -100,18 +88,23 @@ impl PassthroughRequest {
     /// Returns the scanned `body` with `model` substituted and the output cap lowered to at most `cap`.
     #[must_use]
     pub fn patch(&self, body: &Bytes, model: &str, cap: Option<u64>) -> Bytes {
+        let mut edits = Edits::default();
+        self.add_patch(body, model, cap, &mut edits);
+        edits.apply_or_clone(body)
+    }
+
+    /// Adds the edits of [`Self::patch`].
+    pub fn add_patch(&self, body: &[u8], model: &str, cap: Option<u64>, edits: &mut Edits) {
         let (at, before, after) = &self.cap_at;
         let cap = cap
             .filter(|cap| self.cap.is_none_or(|given| given > *cap))
             .map(|cap| (at.clone(), format!("{before}{cap}{after}")));
         let model = self.model_at.clone().map(|(at, before)| (at, quoted(&format!("{before}{model}"))));
-        let mut edits = Edits::default();
         for (at, text) in cap.into_iter().chain(model) {
             if body.get(at.clone()) != Some(text.as_bytes()) {
                 edits.splice(at, text);
             }
         }
-        edits.apply_or_clone(body)
     }
 
     /// The model, the streaming mode, the output cap and the number of choices.
@@ -121,27 +114,27 @@ impl PassthroughRequest {
     }
 }
 
-fn anthropic(body: &[u8]) -> Option<PassthroughRequest> {
+fn anthropic(json: &IndexedJson) -> Option<PassthroughRequest> {
     let ([model, stream, cap, messages], priced) =
-        object_and(body, &["model", "stream", "max_tokens", "messages"], ANTHROPIC_FIELDS).ok()?;
+        object_and(json, &["model", "stream", "max_tokens", "messages"], ANTHROPIC_FIELDS).ok()?;
     non_null(messages)?;
-    let long_cache = may_request_one_hour_cache(body)
-        && ["\"ttl\"", "\\u00"].iter().any(|key| memchr::memmem::find(body, key.as_bytes()).is_some());
+    let long_cache = json.values_of("ttl").any(|ttl| ttl.is("1h"));
+    let with_tools = messages.filter(|_messages| json.has_key(&["definition"]));
     Some(PassthroughRequest {
-        priced: PricedFields::from_anthropic(priced, messages, long_cache),
+        priced: PricedFields::from_anthropic(priced, with_tools, long_cache),
         model: value(model)?,
         stream: value::<Option<bool>>(stream)?.unwrap_or(false),
         cap: Some(value(cap)?),
         choice_count: 1,
-        model_at: Some((span(body, model?), "")),
-        cap_at: (span(body, cap?), "", ""),
+        model_at: Some((model?.span(), "")),
+        cap_at: (cap?.span(), "", ""),
         needs_cleaning: false,
         refusal: None,
     })
 }
 
-fn responses(body: &[u8]) -> Option<PassthroughRequest> {
-    let (fields, shared) = object_and(body, RESPONSES_FIELDS, OPENAI_FIELDS).ok()?;
+fn responses(json: &IndexedJson) -> Option<PassthroughRequest> {
+    let (fields, shared) = object_and(json, RESPONSES_FIELDS, OPENAI_FIELDS).ok()?;
     let [
         model,
         stream,
@@ -155,7 +148,7 @@ fn responses(body: &[u8]) -> Option<PassthroughRequest> {
     ] = fields;
     let is_set = |name: &str| {
         let found = RESPONSES_FIELDS.iter().zip(fields).find(|(field, _value)| **field == name);
-        found.and_then(|(_field, value)| non_null(value)).is_some_and(|value| value.get() != "false")
+        found.and_then(|(_field, value)| non_null(value)).is_some_and(|value| value.raw() != "false")
     };
     let [previous, conversation, prompt, _background] = stored.map(non_null);
     let stored = previous.or(conversation).or(prompt);
@@ -169,7 +162,7 @@ fn responses(body: &[u8]) -> Option<PassthroughRequest> {
         prompt_cache_options,
         stored_input,
     });
-    let model_at = span(body, model?);
+    let model_at = model?.span();
     Some(PassthroughRequest {
         model: value(model)?,
         stream: value::<Option<bool>>(stream)?.unwrap_or(false),
@@ -177,8 +170,8 @@ fn responses(body: &[u8]) -> Option<PassthroughRequest> {
         choice_count: 1,
         // A cap that is added can change from turn to turn, so it goes last and leaves the prefix unchanged.
         cap_at: match cap {
-            Some(cap) => (span(body, cap), "", ""),
-            None => (memchr::memrchr(b'}', body).map(|end| end..end)?, ",\"max_output_tokens\":", ""),
+            Some(cap) => (cap.span(), "", ""),
+            None => (memchr::memrchr(b'}', json.body()).map(|end| end..end)?, ",\"max_output_tokens\":", ""),
         },
         model_at: Some((model_at, "")),
         priced,
@@ -187,27 +180,31 @@ fn responses(body: &[u8]) -> Option<PassthroughRequest> {
     })
 }
 
-fn gemini(url_params: UrlParams<'_>, body: &[u8]) -> Option<PassthroughRequest> {
+fn gemini(url_params: UrlParams<'_>, json: &IndexedJson) -> Option<PassthroughRequest> {
     let ([model, contents, config @ ..], priced) =
-        object_and(body, &["model", "contents", "generationConfig", "generation_config"], GEMINI_FIELDS)
+        object_and(json, &["model", "contents", "generationConfig", "generation_config"], GEMINI_FIELDS)
             .ok()?;
     non_null(contents)?;
     let config = either_spelling(config)?;
-    let text = non_null(config).map_or("{}", RawValue::get);
-    let [cap, snake_cap, count @ ..] = object(
-        text.as_bytes(),
-        &["maxOutputTokens", "max_output_tokens", "candidateCount", "candidate_count"],
+    let settings = config.unwrap_or(Value::ABSENT);
+    if !(settings.is_null() || settings.is_object()) || settings.has_invalid_key() {
+        return None;
+    }
+    let (caps, count) = scan::fields(
+        settings,
+        &["maxOutputTokens", "max_output_tokens"],
+        &["candidateCount", "candidate_count"],
     )
     .ok()?;
-    let (cap, after) = (either_spelling([cap, snake_cap])?, |brace: usize| brace + 1..brace + 1);
+    let (cap, after) = (either_spelling(caps)?, |brace: usize| brace + 1..brace + 1);
     let cap_at = match (config, cap) {
-        (_, Some(cap)) => (span(body, cap), "", ""),
-        (Some(config), None) if text.contains('"') => {
-            (after(span(body, config).start), "\"maxOutputTokens\":", ",")
+        (_, Some(cap)) => (cap.span(), "", ""),
+        (Some(config), None) if config.pairs().next().is_some() => {
+            (after(config.span().start), "\"maxOutputTokens\":", ",")
         }
-        (Some(empty), None) => (span(body, empty), "{\"maxOutputTokens\":", "}"),
+        (Some(empty), None) => (empty.span(), "{\"maxOutputTokens\":", "}"),
         (None, None) => {
-            (after(memchr::memchr(b'{', body)?), "\"generationConfig\":{\"maxOutputTokens\":", "},")
+            (after(memchr::memchr(b'{', json.body())?), "\"generationConfig\":{\"maxOutputTokens\":", "},")
         }
     };
     Some(PassthroughRequest {
@@ -216,7 +213,7 @@ fn gemini(url_params: UrlParams<'_>, body: &[u8]) -> Option<PassthroughRequest> 
         // A protobuf reader may treat 0 as no cap.
         cap: value::<Option<std::num::NonZeroU64>>(cap)?.map(u64::from),
         choice_count: value::<Option<u32>>(either_spelling(count)?)?.unwrap_or(1).max(1),
-        model_at: model.map(|model| (span(body, model), "models/")),
+        model_at: model.map(|model| (model.span(), "models/")),
         cap_at,
         priced: PricedFields::from_gemini(priced),
         needs_cleaning: false,
@@ -225,12 +222,12 @@ fn gemini(url_params: UrlParams<'_>, body: &[u8]) -> Option<PassthroughRequest> 
 }
 
 /// Returns a field given under one of its two spellings; `None` if both are present.
-fn either_spelling(spellings: [Option<&RawValue>; 2]) -> Option<Option<&RawValue>> {
+fn either_spelling(spellings: [Option<Value<'_>>; 2]) -> Option<Option<Value<'_>>> {
     let [one, other] = spellings;
     one.and(other).is_none().then(|| one.or(other))
 }
 
 /// Parses a value, treating an absent one as null.
-fn value<T: DeserializeOwned>(raw: Option<&RawValue>) -> Option<T> {
-    serde_json::from_str(raw.map_or("null", RawValue::get)).ok()
+fn value<T: DeserializeOwned>(raw: Option<Value<'_>>) -> Option<T> {
+    serde_json::from_str(raw.map_or("null", Value::raw)).ok()
 }

@@ -15,9 +15,7 @@ use bytes::Bytes;
 use wire::catalog::{Dialect, Model, TIER_FIELDS, UnpricedAction};
 
 use crate::canon::{ApiFeature, ConversionError, LossReport};
-pub(crate) use find::{
-    ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, is_one_hour_cache_control, may_request_one_hour_cache,
-};
+pub(crate) use find::{ANTHROPIC_FIELDS, GEMINI_FIELDS, OPENAI_FIELDS, is_one_hour_cache_control};
 pub(crate) use responses::{ResponsesFields, is_hosted_tool};
 use rewrite::BodyRewrite;
 
@@ -205,6 +203,21 @@ impl PricedFields {
     /// tier if the provider could otherwise choose a more expensive one. Returns `None` if nothing needs adding.
     #[must_use]
     pub fn with_tier(&self, body: &[u8], to: DestinationModel<'_>, losses: &mut LossReport) -> Option<Bytes> {
+        self.tier_edits(body, to, losses).apply(body)
+    }
+
+    /// The edits of [`Self::with_tier`].
+    pub fn tier_edits(&self, body: &[u8], to: DestinationModel<'_>, losses: &mut LossReport) -> json::Edits {
+        let mut edits = json::Edits::default();
+        if let Some(member) = self.tier_member(to, losses)
+            && let Some(brace) = memchr::memchr(b'{', body)
+        {
+            edits.splice(brace + 1..brace + 1, format!("{member},"));
+        }
+        edits
+    }
+
+    fn tier_member(&self, to: DestinationModel<'_>, losses: &mut LossReport) -> Option<&'static str> {
         let has_unknown_tier = self.found.iter().any(|field| {
             (field.policy, field.kind) == ("service_tier", PricedFieldKind::Unpriced)
                 && field.is_allowed(to.model)
@@ -232,7 +245,7 @@ impl PricedFields {
             None if tier::must_pin(to) => tier::PINNED_TIER_FIELD,
             None => return None,
         };
-        rewrite::prepend_field(body, member)
+        Some(member)
     }
 
     fn tiers(&self) -> impl Iterator<Item = (&PricedField, ServiceTier)> {

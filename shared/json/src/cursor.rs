@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::string::{plain_len, validated_len};
+use crate::string::measure;
 
 /// A position in a JSON text. A method returns `None` if the text is invalid or has another kind of value there, and the
 /// cursor is then of no further use.
@@ -111,9 +111,7 @@ impl<'a> Cursor<'a> {
     /// Reads a string, from its opening quote.
     #[inline(always)]
     fn string(&mut self) -> Option<()> {
-        self.at += 1 + plain_len(self.json.get(self.at + 1..)?);
-        let rest = self.json.get(self.at..)?;
-        self.at += 1 + if rest.first() == Some(&b'"') { 0 } else { validated_len(rest)? };
+        self.at += 2 + measure(self.json.get(self.at + 1..)?)?.len;
         Some(())
     }
 
@@ -176,7 +174,7 @@ impl OpenContainers {
 
 /// The bytes after the keyword or number that `text` starts with.
 #[inline]
-fn after_scalar(text: &[u8]) -> Option<&[u8]> {
+pub(crate) fn after_scalar(text: &[u8]) -> Option<&[u8]> {
     let mut rest = match text {
         [b'n', rest @ ..] => return rest.strip_prefix(b"ull"),
         [b't', rest @ ..] => return rest.strip_prefix(b"rue"),

@@ -94,6 +94,24 @@ impl Edits {
         self.apply(source).unwrap_or_else(|| source.clone())
     }
 
+    /// The edited `source` in pieces, of which the unchanged ones share its buffer.
+    #[must_use]
+    pub fn into_pieces(mut self, source: &Bytes) -> Vec<Bytes> {
+        if self.edits.iter().any(|(_span, replacement)| matches!(replacement, Replacement::Removal)) {
+            return vec![self.apply_or_clone(source)];
+        }
+        self.edits.sort_by_key(|(span, _replacement)| (span.start, span.end));
+        let (mut pieces, mut copied) = (Vec::with_capacity(2 * self.edits.len() + 1), 0);
+        for (span, replacement) in &self.edits {
+            let Some(kept) = source.get(copied..span.start) else { continue };
+            pieces.extend([source.slice_ref(kept), Bytes::copy_from_slice(self.text(replacement))]);
+            copied = span.end;
+        }
+        pieces.extend(source.get(copied..).map(|rest| source.slice_ref(rest)));
+        pieces.retain(|piece| !piece.is_empty());
+        pieces
+    }
+
     /// As [`Self::apply`], for a text.
     #[must_use]
     pub fn apply_to_text(self, source: &str) -> Option<String> {

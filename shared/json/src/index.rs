@@ -2,12 +2,15 @@
 //! and reuses one allocation for all events of a stream.
 
 mod parse;
+mod search;
 
 use std::borrow::Cow;
 use std::iter;
 use std::ops::Range;
 
-use crate::escape::unescape_json;
+use crate::escape::{UNIT_BYTES, unescape_json};
+use crate::string::decode;
+pub(crate) use parse::BodyIndex;
 pub use parse::JsonIndex;
 
 /// The keys and values of one body or event. Each takes 16 bytes while the body is inspected. A response of 16,000
@@ -29,6 +32,8 @@ struct Node {
     descendants: u32,
     kind: JsonKind,
     has_escape: bool,
+    /// 0 unless the node is a key.
+    key_hash: u16,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +61,32 @@ pub struct Members<'a> {
 }
 
 impl<'a> Value<'a> {
+    /// A null that is part of no text, to stand for an absent value. Its [`Self::raw`] is empty.
+    pub const ABSENT: Self = Self {
+        source: "",
+        node: &Node {
+            start: 0,
+            end: 0,
+            descendants: 0,
+            kind: JsonKind::Null,
+            has_escape: false,
+            key_hash: 0,
+        },
+        descendants: &[],
+    };
+
+    /// The value that `nodes` start with.
+    #[inline]
+    fn first_of(source: &'a str, nodes: &'a [Node]) -> Option<Self> {
+        let (node, after) = nodes.split_first()?;
+        Some(Self { source, node, descendants: after.get(..node.descendants as usize)? })
+    }
+
+    /// The number of keys and values, with this one.
+    pub(crate) const fn count(self) -> usize {
+        self.descendants.len() + 1
+    }
+
     #[inline]
     pub const fn kind(self) -> JsonKind {
         self.node.kind
@@ -70,6 +101,75 @@ impl<'a> Value<'a> {
     #[inline]
     pub fn raw(self) -> &'a str {
         self.source.get(self.span()).unwrap_or_default()
+    }
+
+    /// As [`Self::raw`].
+    #[inline]
+    pub fn bytes(self) -> &'a [u8] {
+        self.source.as_bytes().get(self.span()).unwrap_or_default()
+    }
+
+    #[inline]
+    pub fn is_null(self) -> bool {
+        self.kind() == JsonKind::Null
+    }
+
+    #[inline]
+    pub fn is_string(self) -> bool {
+        self.kind() == JsonKind::String
+    }
+
+    #[inline]
+    pub fn is_array(self) -> bool {
+        self.kind() == JsonKind::Array
+    }
+
+    #[inline]
+    pub fn is_object(self) -> bool {
+        self.kind() == JsonKind::Object
+    }
+
+    /// Whether this is [`Self::ABSENT`].
+    #[inline]
+    pub const fn is_absent(self) -> bool {
+        self.node.end == 0
+    }
+
+    /// Whether this is a string with an escape sequence.
+    #[inline]
+    pub const fn has_escape(self) -> bool {
+        self.node.has_escape
+    }
+
+    /// Whether this is the string `word`, however it is escaped.
+    #[inline]
+    pub fn is(self, word: &str) -> bool {
+        self.is_string()
+            && self.span().len() <= word.len() * UNIT_BYTES + 2
+            && self.position_in([word]).is_some()
+    }
+
+    /// The decoded string; `None` for any other value, and if it has an unpaired surrogate.
+    #[inline]
+    pub fn string(self) -> Option<Cow<'a, str>> {
+        if self.has_escape() {
+            decode(self.raw())
+        } else {
+            self.is_string().then(|| self.between_quotes().into())
+        }
+    }
+
+    /// The elements of an array. Any other value has none.
+    #[inline]
+    pub fn elements(self) -> impl Iterator<Item = Self> {
+        if self.is_array() { self } else { Self::ABSENT }.children()
+    }
+
+    /// The keys and values of an object. Any other value has none.
+    #[inline]
+    pub fn pairs(self) -> impl Iterator<Item = (Self, Self)> {
+        let mut members = self.members();
+        iter::from_fn(move || members.next_pair())
     }
 
     /// The decoded string. It is empty for any other value.
@@ -158,8 +258,9 @@ impl<'a> Value<'a> {
         names.iter().position(|name| name.as_bytes() == written)
     }
 
+    /// A string as it is written, without its quotes. It is empty for any other value.
     #[inline(always)]
-    fn between_quotes(self) -> &'a str {
+    pub fn between_quotes(self) -> &'a str {
         let Range { start, end } = self.span();
         if self.kind() == JsonKind::String {
             self.source.get(start + 1..end - 1).unwrap_or_default()

@@ -7,7 +7,7 @@
 //! | [`index`] | Visit every value, in any order | 16 bytes per key or value, up to a limit | Is listed; a lookup refuses it |
 //! | [`tree`] | Convert to another structure | Limited by [`shape`] | Is merged |
 //!
-//! [`OutlinedJson`] shortens a body for any reader, and [`Edits`] changes the spans that a reader found. [`shape`] and
+//! [`IndexedJson`] keeps a body with its index, and [`Edits`] changes the spans that a reader found. [`shape`] and
 //! [`for_each_string`] scan text that has not been validated.
 
 #![expect(
@@ -20,7 +20,7 @@ mod edits;
 pub mod escape;
 pub mod framing;
 pub mod index;
-mod outline;
+mod indexed;
 mod raw_object;
 pub mod shape;
 pub mod string;
@@ -29,7 +29,7 @@ pub mod tree;
 
 pub use cursor::{Cursor, for_each_element, for_each_member};
 pub use edits::{Edits, span, spliced};
-pub use outline::OutlinedJson;
+pub use indexed::{IndexedJson, IndexedJson as OutlinedJson};
 pub use raw_object::{RawObject, array};
-pub use string::quoted;
+pub use string::{quoted, utf8};
 pub use string_paths::for_each_string;

@@ -24,7 +24,7 @@ impl<'a> RawObject<'a> {
     #[must_use]
     pub fn parse(json: &'a [u8]) -> Option<Self> {
         let mut cursor = Cursor::new(json);
-        Self::read(str::from_utf8(json).ok()?, &mut cursor).filter(|_object| cursor.peek().is_none())
+        Self::read(crate::utf8(json)?, &mut cursor).filter(|_object| cursor.peek().is_none())
     }
 
     /// `None` unless `json` is an object with distinct keys.

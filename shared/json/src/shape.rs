@@ -20,6 +20,9 @@ const OBJECT_BYTES: usize = 640;
 /// Length up to which no body can exceed the limit on the tree's memory.
 pub const ALWAYS_SMALL_BYTES: usize = MAX_TREE_BYTES / OBJECT_BYTES;
 
+/// Number of keys and values up to which no body can exceed that limit: each adds at most an object and a comma.
+pub(crate) const ALWAYS_FEW_VALUES: usize = MAX_TREE_BYTES / (OBJECT_BYTES + 32);
+
 /// Keys per object that are compared one by one. A larger object gets a set.
 const MAX_LISTED_KEYS: usize = 16;
 

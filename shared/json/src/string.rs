@@ -8,7 +8,7 @@ use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, u8x64};
 use memchr::memchr;
 
-pub(crate) use validate::head_len;
+pub(crate) use validate::measure;
 pub use validate::validated_len;
 
 /// In a shorter text, such as a stream event, the end of a string is found by searching for quotes.
@@ -175,6 +175,12 @@ fn write_escape(byte: u8, out: &mut Vec<u8>) {
         }
     };
     out.extend_from_slice(&[b'\\', letter]);
+}
+
+/// Validates UTF-8 with vector instructions, which the standard library does only for ASCII.
+#[must_use]
+pub fn utf8(bytes: &[u8]) -> Option<&str> {
+    simdutf8::basic::from_utf8(bytes).ok()
 }
 
 /// `text` as a JSON string.

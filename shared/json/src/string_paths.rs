@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::string::{skip_string, unquoted};
 
 /// Deeper values are not visited. No API has an id there.
-const MAX_DEPTH: usize = 64;
+pub(crate) const MAX_DEPTH: usize = 64;
 
 /// Calls `visit` with the keys that lead to each string value, and with the quoted string. Arrays add no key. Takes one
 /// pass, and visits every member of an object whose keys repeat, whichever of them an upstream would use.

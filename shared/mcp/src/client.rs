@@ -117,7 +117,7 @@ fn parse(body: &Bytes) -> Result<Message<'_>, McpError> {
         return Err(McpError::new(400, PARSE_ERROR, "The body is not UTF-8."));
     };
     match shape::check(body, ShapeCheck::UniqueKeys) {
-        Ok(()) => Message::from_client(text, body).map_err(|reason| malformed(text, reason.to_owned())),
+        Ok(()) => Message::from_client(text).map_err(|reason| malformed(text, reason.to_owned())),
         Err(refused) => Err(malformed(text, format!("Invalid request: {refused}."))),
     }
 }

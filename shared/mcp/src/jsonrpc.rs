@@ -2,17 +2,11 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
-use json::OutlinedJson;
-
 use super::MAX_MESSAGE_BYTES;
 use super::value::{Json, Object};
 
 /// Maximum length of a string id or of a method's name, in bytes.
 const MAX_ID_BYTES: usize = 512;
-
-/// A shorter message is parsed directly, which saves the allocations of its outline.
-const MIN_OUTLINED_BYTES: usize = 2048;
 
 const ENVELOPE_MEMBERS: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "error"];
 const NESTED_MEMBERS: [&str; 2] = ["params", "result"];
@@ -57,13 +51,9 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Reads a client's message; `text` is all of `body`. The error tells the client what is wrong.
-    pub(super) fn from_client(text: &'a str, body: &Bytes) -> Result<Self, &'static str> {
-        let members = if body.len() < MIN_OUTLINED_BYTES {
-            Object::parse_nested(text, &NESTED_MEMBERS)
-        } else {
-            Object::parse_outlined(text, &OutlinedJson::new(body.clone()), &NESTED_MEMBERS)
-        };
+    /// Reads a client's message. The error tells the client what is wrong.
+    pub(super) fn from_client(text: &'a str) -> Result<Self, &'static str> {
+        let members = Object::parse_nested(text, &NESTED_MEMBERS);
         Self::new(
             members.ok_or(
                 "A message, its `params` and its `result` must be objects with at most 128 members.",

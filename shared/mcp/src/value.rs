@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
+use json::Cursor;
 use json::string::decode;
-use json::{Cursor, OutlinedJson};
 
 use super::transport::Body;
 
@@ -93,33 +93,6 @@ impl<'a> Object<'a> {
     pub(super) fn parse_nested(text: &'a str, nested: &'static [&'static str]) -> Option<Self> {
         let mut cursor = Cursor::new(text.as_bytes());
         read_object(text, &mut cursor, nested).filter(|_object| cursor.peek().is_none())
-    }
-
-    /// Like [`Self::parse_nested`] for `text`, the body of `json`. Only the outline is parsed, which is faster for long
-    /// strings.
-    pub(super) fn parse_outlined(
-        text: &'a str,
-        json: &OutlinedJson,
-        nested: &'static [&'static str],
-    ) -> Option<Self> {
-        if !json.is_shortened() {
-            return Self::parse_nested(text, nested);
-        }
-        let outline = str::from_utf8(json.outline()).ok()?;
-        Object::parse_nested(outline, nested)?
-            .map_raw(&|raw| text.get(json.body_span(json::span(outline.as_bytes(), raw))))
-    }
-
-    /// Replaces the raw values of an object that has just been parsed.
-    fn map_raw<'b>(self, replace: &impl Fn(&str) -> Option<&'b str>) -> Option<Object<'b>> {
-        let members = self.0.into_iter().map(|(key, value)| {
-            let value = match value {
-                Json::Object(object) => object.map_raw(replace)?.into(),
-                other => Json::Raw(replace(other.as_raw()?)?),
-            };
-            Some((key.into_owned().into(), value))
-        });
-        members.collect::<Option<_>>().map(Object)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Json<'a>> {

@@ -61,7 +61,7 @@ impl ExpectedAnswer {
             api: call.form().api,
             operation: call.operation(),
             cap: call.client_cap(),
-            is_json: asks_for_json(call.client_json().outline()),
+            is_json: asks_for_json(call.client_json()),
         }
     }
 
@@ -138,13 +138,9 @@ impl ExpectedAnswer {
     }
 }
 
-fn asks_for_json(request: &[u8]) -> bool {
-    let is_named = JSON_FORMATS.iter().any(|format| memmem::find(request, format.as_bytes()).is_some());
-    is_named
-        && serde_json::from_slice::<Value>(request).is_ok_and(|request| {
-            let mut formats = FORMAT_FIELDS.iter().filter_map(|field| request.pointer(field)?.as_str());
-            formats.any(|format| JSON_FORMATS.contains(&format))
-        })
+fn asks_for_json(request: &json::IndexedJson) -> bool {
+    let format = |path: &str| path.split('/').skip(1).try_fold(request.root()?, json::index::Value::get);
+    FORMAT_FIELDS.into_iter().filter_map(format).any(|given| JSON_FORMATS.iter().any(|name| given.is(name)))
 }
 
 fn is_regular(reason: &[u8]) -> bool {

@@ -6,17 +6,10 @@ use base::Tokens;
 use dialect::ClientApi;
 use dialect::canon::ReasoningConfig;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
-use serde::Deserialize;
 use wire::catalog::traits::ToolsNeedResponses;
 use wire::catalog::{Dialect, Model, Operation};
 
 use super::ParsedCall;
-
-/// A chat completion, reduced to its reasoning effort.
-#[derive(Deserialize)]
-struct ChatEffort {
-    reasoning_effort: Option<String>,
-}
 
 impl ParsedCall {
     /// Whether the model may accept the call's images and tools.
@@ -89,9 +82,10 @@ impl ParsedCall {
         }
         let reasons = match &self.foreign {
             Some(foreign) => foreign.measured.thinking.map(|set| set != ReasoningConfig::Off),
-            None => serde_json::from_slice::<ChatEffort>(self.json.outline())
-                .ok()
-                .and_then(|chat| chat.reasoning_effort)
+            None => self
+                .json
+                .get("reasoning_effort")
+                .and_then(json::index::Value::string)
                 .map(|effort| effort != "none"),
         };
         let reasons = reasons.or_else(|| super::defaults::reasons(model));

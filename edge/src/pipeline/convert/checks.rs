@@ -2,28 +2,13 @@
 
 use dialect::canon::{ApiFeature, ConversionError, LossReport};
 use dialect::stops::StopSequences;
-use serde::Deserialize;
 use wire::catalog::Operation;
 
 use super::ParsedCall;
 
-/// The `stop` of a chat completion request.
-#[derive(Deserialize)]
-struct Request {
-    stop: Stop,
-}
-
-/// One stop sequence or several.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Stop {
-    One(String),
-    Many(Vec<String>),
-}
-
 impl ParsedCall {
-    /// The JSON in the client's API, with its outline.
-    pub(crate) const fn client_json(&self) -> &json::OutlinedJson {
+    /// The JSON in the client's API, with its index.
+    pub(crate) const fn client_json(&self) -> &json::IndexedJson {
         &self.json
     }
 
@@ -50,7 +35,7 @@ impl ParsedCall {
                 let call = if is_lost { foreign.chat() } else { foreign.parsed_chat() };
                 call.map(|call| call.stops.clone()).unwrap_or_default()
             }
-            None => chat_stops(self.json.outline()),
+            None => self.json.get("stop").and_then(chat_stops).unwrap_or_default(),
         };
         match StopSequences::new(sequences) {
             Err(limit) if is_lost => Err(ConversionError::new(field, limit.to_string())),
@@ -62,15 +47,12 @@ impl ParsedCall {
     pub(super) fn requested_width(&self) -> Option<u64> {
         (self.operation == Operation::Embeddings).then(|| match &self.foreign {
             Some(foreign) => foreign.dimensions(),
-            None => dialect::vectors::requested_width(self.json.outline()),
+            None => dialect::vectors::requested_width(self.json.body()),
         })?
     }
 }
 
-fn chat_stops(body: &[u8]) -> Vec<String> {
-    match memchr::memmem::find(body, b"\"stop\"").map(|_at| serde_json::from_slice(body)) {
-        Some(Ok(Request { stop: Stop::One(one) })) => vec![one],
-        Some(Ok(Request { stop: Stop::Many(all) })) => all,
-        Some(Err(_)) | None => Vec::new(),
-    }
+/// The `stop` of a chat completion is one sequence or several.
+fn chat_stops(stop: json::index::Value<'_>) -> Option<Vec<String>> {
+    stop.string().map(|one| vec![one.into_owned()]).or_else(|| serde_json::from_str(stop.raw()).ok())
 }

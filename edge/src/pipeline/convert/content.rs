@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use json::RawObject;
+use json::{IndexedJson, RawObject};
 use wire::catalog::Operation;
 use wire::catalog::policy::provider_tools::ProviderTool;
 
@@ -32,8 +32,8 @@ impl ContentKinds {
     }
 
     /// These kinds and those in a request or a realtime event.
-    pub(crate) fn with(mut self, json: &[u8]) -> Self {
-        provider_tools::filter(&String::from_utf8_lossy(json), &mut |tool| {
+    pub(crate) fn with(mut self, json: &IndexedJson) -> Self {
+        provider_tools::filter(json, &mut |tool| {
             match tool {
                 ProviderTool::Mcp => self.mcp = true,
                 ProviderTool::Web => self.web = true,
@@ -41,7 +41,9 @@ impl ContentKinds {
             self.tools = true;
             false
         });
-        json::for_each_string(json, |keys, string| self.add_string(keys, string));
+        if let Some(request) = json.first_value() {
+            request.for_each_string(|keys, string| self.add_string(keys, string));
+        }
         self
     }
 
@@ -95,7 +97,7 @@ impl ParsedCall {
     pub(crate) fn content(&self) -> ContentKinds {
         *self.content.get_or_init(|| {
             let none = ContentKinds::default();
-            if self.operation.is_capped() { none.with(self.client_json().outline()) } else { none }
+            if self.operation.is_capped() { none.with(self.client_json()) } else { none }
         })
     }
 
@@ -126,8 +128,8 @@ impl ParsedCall {
         hold: impl Fn(Bytes) -> Result<Bytes, Rejection>,
     ) -> Result<Self, Rejection> {
         let call = self.rewritten(target, &|json: &[u8]| {
-            let left = provider_tools::filter(&String::from_utf8_lossy(json), &mut |tool| tool == removed)
-                .into_owned();
+            let left =
+                provider_tools::filter(&json.to_vec().into(), &mut |tool| tool == removed).into_owned();
             // Providers reject a choice among no tools.
             let without_choice = RawObject::parse(left.as_bytes())
                 .filter(|body| body.get("tools").is_none())

@@ -8,12 +8,11 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use dialect::canon::{self, ApiFeature, ConversionError, EmbeddingsCall, LossReport, ReasoningConfig};
 use dialect::gemini::{self, EmbedMethod};
-use dialect::history::separate_issuers;
 use dialect::measure::MeasuredRequest;
 use dialect::openai::{ScannedRequest, UsedFeatures};
 use dialect::{ClientApi, PassthroughRequest, PricedFields, UrlParams};
-use json::OutlinedJson;
-use json::shape::{self, ShapeCheck};
+use json::shape::ShapeCheck;
+use json::{Edits, IndexedJson};
 use wire::catalog::{CallFeature, Dialect, Model};
 
 use super::BoundedModel;
@@ -48,12 +47,12 @@ impl ForeignCall {
     /// [`ConversionError`] names the invalid field in the client's terms.
     pub(super) fn scan(
         target: &CallTarget,
-        json: &OutlinedJson,
+        json: &IndexedJson,
     ) -> Result<(Self, ScannedRequest), ConversionError> {
-        shape::check(json.outline(), ShapeCheck::UniqueKeys)?;
+        json.check_shape(ShapeCheck::UniqueKeys)?;
         let is_compaction = target.verb == CallKind::Compact;
         let passthrough = (is_compaction || matches!(target.verb, CallKind::Chat | CallKind::ChatStream))
-            .then(|| PassthroughRequest::scan_outlined(target.form.api, url_params(target), json))
+            .then(|| PassthroughRequest::scan(target.form.api, url_params(target), json))
             .flatten()
             .map(Box::new);
         if let Some(refusal) = passthrough.as_ref().and_then(|passthrough| passthrough.refusal()) {
@@ -130,26 +129,32 @@ impl ForeignCall {
             && self.chat().is_some_and(|call| call.client_tools.is_empty() && call.search.is_none())
     }
 
-    /// The client's bytes, or the `filtered` ones, patched for a target of the same API.
+    /// Adds the edits that patch the client's bytes, or the `edited` ones, for a target of the same API.
     ///
     /// # Errors
     /// [`ConversionError`] if the model and the cap cannot be located.
-    pub(super) fn patched(
+    pub(super) fn add_patch(
         &self,
-        api: ClientApi,
-        filtered: Option<&Bytes>,
+        edited: Option<&IndexedJson>,
         BoundedModel { model, bound }: BoundedModel<'_>,
-        has_several_issuers: bool,
-        losses: &mut LossReport,
-    ) -> Result<Bytes, ConversionError> {
-        let scanned_again = filtered.map(|body| PassthroughRequest::scan(api, UrlParams::default(), body));
+        edits: &mut Edits,
+    ) -> Result<(), ConversionError> {
+        let scanned_again =
+            edited.map(|json| PassthroughRequest::scan(self.target.form.api, UrlParams::default(), json));
         let passthrough = scanned_again.as_ref().map_or(self.passthrough.as_deref(), Option::as_ref);
         let passthrough = passthrough
             .ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
-        let cap = bound.wire_cap.map(|cap| cap.0);
-        let body = passthrough.patch(filtered.unwrap_or(&self.body), model.upstream_name(), cap);
-        let body = separate_issuers(&body, super::history::target(api, model), has_several_issuers, losses);
-        Ok(passthrough.clean(body, losses))
+        let (body, cap) = (edited.map_or(&self.body, IndexedJson::body), bound.wire_cap.map(|cap| cap.0));
+        passthrough.add_patch(body, model.upstream_name(), cap, edits);
+        Ok(())
+    }
+
+    /// The request without what the gateway wrote into its history for other models.
+    pub(super) fn clean(&self, json: IndexedJson, losses: &mut LossReport) -> IndexedJson {
+        match &self.passthrough {
+            Some(passthrough) => passthrough.clean(json, losses),
+            None => json,
+        }
     }
 
     /// The conversation, if this is a chat request that can be converted. This parses the body.

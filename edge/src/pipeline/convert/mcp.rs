@@ -6,7 +6,6 @@ use base::{Name, Priority, RequestId, Since, TenantName, Tokens};
 use bytes::Bytes;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::TargetAttempt;
-use json::OutlinedJson;
 use mcp::{ServerName, UpstreamRequest};
 use wire::call::{CallHead, CallPurpose, McpCall, McpCallKind, McpCaller, ServeAt};
 use wire::catalog::{Operation, Residency, Timeouts};
@@ -48,7 +47,7 @@ impl ParsedCall {
     pub(crate) fn unread(target: &CallTarget, name: &str, body: Bytes) -> Self {
         let mut scanned = ScannedRequest::default();
         scanned.model.push_str(name);
-        Self::of_scanned(target, OutlinedJson::unshortened(body), scanned)
+        Self::of_scanned(target, body.into(), scanned)
     }
 }
 

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use json::IndexedJson;
+use json::index::{JsonKind, Value};
 use wire::catalog::policy::provider_tools::ProviderTool;
 
 /// No API nests tools deeper.
@@ -21,17 +23,22 @@ enum Place {
 }
 
 /// Passes the kind of each tool in a request or a realtime event to `removes`, and leaves out those for which it is true.
-pub(super) fn filter<'a>(json: &'a str, removes: &mut dyn FnMut(ProviderTool) -> bool) -> Cow<'a, str> {
-    filter_value(json.trim_ascii_start(), Place::Request, 0, removes).unwrap_or(Cow::Borrowed("{}"))
+pub(super) fn filter<'a>(
+    json: &'a IndexedJson,
+    removes: &mut dyn FnMut(ProviderTool) -> bool,
+) -> Cow<'a, str> {
+    filter_value(json.first_value().unwrap_or(Value::ABSENT), Place::Request, 0, removes)
+        .unwrap_or(Cow::Borrowed("{}"))
 }
 
 /// Returns `None` if nothing is left of the value.
 fn filter_value<'a>(
-    json: &'a str,
+    whole: Value<'a>,
     place: Place,
     depth: u8,
     removes: &mut dyn FnMut(ProviderTool) -> bool,
 ) -> Option<Cow<'a, str>> {
+    let json = whole.raw();
     let (mut edited, mut kept, mut is_removed) = (None::<String>, 0..0, false);
     // Nothing is copied before the first change. Until then, `kept` is the text of the parts so far.
     let mut add = |key: Option<&str>, old: &str, new: Option<Cow<'_, str>>| {
@@ -44,26 +51,27 @@ fn filter_value<'a>(
         out.push_str(if out.is_empty() { "" } else { "," });
         out.extend(key.into_iter().flat_map(|key| [key, ":"]).chain([&*new]));
     };
-    let [open, close] = match json.as_bytes().first().filter(|_first| depth < MAX_DEPTH) {
-        Some(b'[') => {
-            json::for_each_element(json, |element| {
-                add(None, element, filter_value(element, place, depth + 1, removes));
-            });
+    let [open, close] = match whole.kind() {
+        JsonKind::Array if depth < MAX_DEPTH => {
+            for element in whole.elements() {
+                add(None, element.raw(), filter_value(element, place, depth + 1, removes));
+            }
             ['[', ']']
         }
-        Some(b'{') => {
-            json::for_each_member(json, |key, value| {
+        JsonKind::Object if depth < MAX_DEPTH => {
+            for (key, value) in whole.pairs() {
                 let name = folded(key);
                 if place == Place::Tool && matches!(&*name, "TYPE" | "ID") {
                     is_removed |= of_type(&folded(value)).is_some_and(&mut *removes);
                 }
-                let new = match (of_field(&name).filter(|_tool| is_set(value)), inner_place(place, &name)) {
-                    (Some(tool), _) if removes(tool) => None,
-                    (_, Some(inner)) => filter_value(value, inner, depth + 1, removes),
-                    (_, None) => Some(Cow::Borrowed(value)),
-                };
-                add(Some(key), value, new);
-            });
+                let new =
+                    match (of_field(&name).filter(|_tool| is_set(value.raw())), inner_place(place, &name)) {
+                        (Some(tool), _) if removes(tool) => None,
+                        (_, Some(inner)) => filter_value(value, inner, depth + 1, removes),
+                        (_, None) => Some(Cow::Borrowed(value.raw())),
+                    };
+                add(Some(key.raw()), value.raw(), new);
+            }
             ['{', '}']
         }
         _scalar => return Some(Cow::Borrowed(json)),
@@ -76,8 +84,13 @@ fn filter_value<'a>(
 }
 
 /// A quoted name in upper case, which also folds the long s as Go's decoder does, and without underscores.
-fn folded(quoted: &str) -> String {
-    let name = json::string::decode(quoted).unwrap_or_default();
+fn folded(quoted: Value<'_>) -> String {
+    let name = quoted.string().unwrap_or_default();
+    if name.len() <= 64 && name.is_ascii() {
+        let mut upper = name.to_ascii_uppercase();
+        upper.retain(|letter| letter != '_');
+        return upper;
+    }
     name.chars().filter(|letter| *letter != '_').take(64).flat_map(char::to_uppercase).collect()
 }
 
@@ -136,7 +149,7 @@ mod tests {
     fn a_tool_that_a_message_defines_is_found() {
         let block = r#"{"type":"tool_addition","tool":{"definition":{"type":"web_search_20250305"}}}"#;
         let body = format!(r#"{{"messages":[{{"content":[{block}]}}]}}"#);
-        assert!(!filter(&body, &mut |tool| tool == ProviderTool::Web).contains("web_search"));
+        assert!(!filter(&body.into(), &mut |tool| tool == ProviderTool::Web).contains("web_search"));
     }
 
     const CASES: [(&str, &str); 8] = [
@@ -159,7 +172,7 @@ mod tests {
     #[test]
     fn tools_are_removed_in_every_api_and_spelling() {
         for (request, expected) in CASES {
-            assert_eq!(filter(request, &mut |_tool| true), expected);
+            assert_eq!(filter(&request.into(), &mut |_tool| true), expected);
         }
     }
 
@@ -167,17 +180,18 @@ mod tests {
     fn a_clients_own_tools_and_data_stay() {
         let request = r#"{"mcp_servers":[ ],"metadata":{"server_url":"u"},"input":[{"type":"mcp"}],
             "tools":[{"name":"web_search","parameters":{"type":"mcp","server_url":{}}}]}"#;
-        assert_eq!(filter(request, &mut |_tool| true), request);
+        assert_eq!(filter(&request.into(), &mut |_tool| true), request);
     }
 
     #[test]
     fn what_is_left_of_any_request_is_json_without_such_tools() {
         fuzzing::check(&CASES.map(|(request, _expected)| request), |request| {
             let text = String::from_utf8_lossy(request);
-            let left = filter(&text, &mut |_tool| true);
+            let json = text.to_string().into();
+            let left = filter(&json, &mut |_tool| true);
             if text.parse::<serde_json::Value>().is_ok() {
                 left.parse::<serde_json::Value>().unwrap();
-                assert_eq!(filter(&left, &mut |_tool| true), left);
+                assert_eq!(filter(&left.to_string().into(), &mut |_tool| true), left);
             }
         });
     }

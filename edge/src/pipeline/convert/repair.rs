@@ -96,7 +96,7 @@ impl ParsedCall {
         matches!(failure.code, Code::InvalidRequest | Code::NotFound)
             && RefusalText::new(&failure.message, failure.body.as_deref().unwrap_or_default())
                 .rejects_reasoning()
-            && dialect::history::has_compaction(self.client_body())
+            && dialect::history::has_compaction(&self.json)
     }
 
     /// The request for a model, with the changes of `repair`.
@@ -108,8 +108,10 @@ impl ParsedCall {
         let unexpanded = self.unexpanded(target).filter(|_call| !repair.expands);
         let mut written = unexpanded.unwrap_or(self).serialize(target)?;
         // The route may have had several accounts when the client got its items.
-        let chat = written.body.as_bytes().filter(|_body| self.operation == Operation::Chat);
-        if let Some(untagged) = chat.and_then(AccountTag::remove_all) {
+        if self.operation == Operation::Chat
+            && !written.is_untagged
+            && let Some(untagged) = written.body.as_bytes().and_then(AccountTag::remove_all)
+        {
             written.body = untagged.into();
         }
         if repair.expands {

@@ -134,6 +134,6 @@ impl ParsedCall {
             let unexpanded = unexpanded.rewritten(target, edit)?;
             call.set_continuation(Continuation { model: model.clone(), call: unexpanded, stored: *stored });
         }
-        Ok(Self { has_lost_tools: self.has_lost_tools, ..call })
+        Ok(Self { has_lost_tools: self.has_lost_tools, index_memory: self.index_memory.clone(), ..call })
     }
 }

@@ -5,15 +5,19 @@ use dialect::canon::{self, ConversionError, EmbeddingsCall, LossReport};
 use dialect::fit::{
     FitTarget, PassthroughFit, ReplacedNames, fit_call, fit_passthrough, has_unaccepted_schema,
 };
-use dialect::history::{outline_hides_repair, separate_issuers};
+use dialect::history::{AccountTag, separate_issuers};
 use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
 use dialect::{ApiAdapter, ClientApi, DestinationModel, PricedFields, UrlParams, wav};
 use edge_core::bound::CostBound;
 use egress::Payload;
-use json::OutlinedJson;
+use json::{Edits, IndexedJson};
+use wire::catalog::traits::ReasoningControl;
 use wire::catalog::{CallFeature, Dialect, Model, Operation};
 
 use super::{Attachment, BoundedModel, ParseError, ParsedCall, history};
+
+/// A longer body is sent in pieces around its edits, and not copied.
+const MAX_COPIED_BYTES: usize = 64 << 10;
 
 /// A request body in the target's API.
 pub(super) struct SerializedCall {
@@ -24,6 +28,8 @@ pub(super) struct SerializedCall {
     pub(super) names: ReplacedNames,
     /// Whether only an instruction asks the model for JSON, so that it may answer in a code fence.
     pub(super) is_json_by_instruction: bool,
+    /// Whether the tags of providers' accounts have been removed.
+    pub(super) is_untagged: bool,
     /// The vector encoding that the client requested.
     pub(super) encoding: VectorEncoding,
     /// Headers that describe a non-JSON body.
@@ -37,6 +43,7 @@ impl SerializedCall {
             losses,
             names: ReplacedNames::default(),
             is_json_by_instruction: false,
+            is_untagged: false,
             encoding: VectorEncoding::default(),
             content_headers: Vec::new(),
         }
@@ -55,7 +62,9 @@ impl ParsedCall {
             None => self.serialize_with_defaults(BoundedModel { model, bound })?,
         };
         let recordings = self.scanned.facts.audio.parts;
-        if let Some(json) = written.body.as_bytes().filter(|_json| recordings > 0) {
+        if recordings > 0
+            && let Some(json) = written.body.as_bytes()
+        {
             written.body = wav::convert_inline_audio(json, recordings, model.schema.wav)?.into();
         }
         Ok(written)
@@ -70,25 +79,26 @@ impl ParsedCall {
         let (to, mut losses) =
             (DestinationModel { model, price: bound.price(model), passthrough }, self.form.api.losses());
         let filtered = self.priced().filter(self.client_body(), to, &mut losses)?;
+        let mut json = filtered.map_or_else(|| self.json.clone(), IndexedJson::new);
         let mut written = match &self.foreign {
-            None if filtered.is_none() && self.fits_by_outline(model, bound) => {
-                SerializedCall::new(self.patched(None, model, bound)?, losses)
-            }
-            None => self.converted(self.patched(filtered.as_ref(), model, bound)?, target, losses)?,
-            Some(foreign) if passthrough => {
-                let body = foreign.patched(
-                    self.form.api,
-                    filtered.as_ref(),
-                    BoundedModel { model, bound },
-                    self.has_several_issuers,
-                    &mut losses,
-                )?;
-                if filtered.is_none() && self.fits_by_outline(model, bound) {
-                    SerializedCall::new(body, losses)
-                } else {
-                    self.fitted_in_place(body, target, losses)?
+            _any if passthrough && self.operation == Operation::Chat => {
+                // An edited body is indexed again, so the patch comes last wherever it can.
+                let mut unpatched = Some(target);
+                if self.patch_affects_fitting(target) {
+                    let patched = self.patched(&json, unpatched.take())?;
+                    json = super::defaults::add_to_body(patched, self.form.api, model).into();
                 }
+                if let Some(names) = self.fit_in_place(&mut json, model, &mut losses)? {
+                    let body = self.passed_through(&json, unpatched, to, &mut losses)?;
+                    return Ok(SerializedCall {
+                        names,
+                        is_untagged: true,
+                        ..SerializedCall::new(body, losses)
+                    });
+                }
+                self.convert_chat(&self.patched(&json, unpatched)?, target, losses)?
             }
+            None => self.converted(self.patched(&json, Some(target))?, target, losses)?,
             Some(foreign) => foreign.serialize(self.form.api, target, &self.disabled_features)?,
         };
         if let Some(json) = written.body.as_bytes().filter(|_json| self.operation == Operation::Chat)
@@ -99,21 +109,58 @@ impl ParsedCall {
         Ok(written)
     }
 
-    /// The client's bytes, or the `filtered` ones, patched for `model`.
-    fn patched(
+    /// Whether fitting depends on disabled features, on default parameters, or on the cap that limits a reasoning budget.
+    fn patch_affects_fitting(&self, BoundedModel { model, bound }: BoundedModel<'_>) -> bool {
+        !self.disabled_features.is_empty()
+            || !model.policy.default_parameters.0.is_empty()
+            || (self.form.api == ClientApi::Anthropic
+                && bound.wire_cap.is_some_and(|cap| Some(cap) < self.scanned.cap)
+                && !model.profile.traits.accepts_reasoning(ReasoningControl::Adaptive)
+                && self.json.get("thinking").is_some())
+    }
+
+    /// A fitted chat request with its tier, with the patch for `target` if one is given, and without accounts' tags.
+    fn passed_through(
         &self,
-        filtered: Option<&Bytes>,
-        model: &Model,
-        bound: &CostBound,
-    ) -> Result<Bytes, ParseError> {
-        let patch = self.patch_for(model, bound);
-        Ok(match filtered {
-            Some(body) => {
-                let json = OutlinedJson::new(body.clone());
-                openai::scan_outlined(self.operation, &json).map_err(ParseError::Body)?.patch(body, &patch)
-            }
-            None => self.scanned.patch(self.json.body(), &patch),
+        json: &IndexedJson,
+        target: Option<BoundedModel<'_>>,
+        to: DestinationModel<'_>,
+        losses: &mut LossReport,
+    ) -> Result<Payload, ParseError> {
+        let body = json.body();
+        let mut edits = self.with_patch(self.priced().tier_edits(body, to, losses), json, target)?;
+        AccountTag::add_removals(json, &mut edits);
+        Ok(if edits.is_empty() || body.len() <= MAX_COPIED_BYTES {
+            edits.apply_or_clone(body).into()
+        } else {
+            Payload::concat(edits.into_pieces(body))
         })
+    }
+
+    fn patched(&self, json: &IndexedJson, target: Option<BoundedModel<'_>>) -> Result<Bytes, ParseError> {
+        Ok(self.with_patch(Edits::default(), json, target)?.apply_or_clone(json.body()))
+    }
+
+    /// Adds the edits that put the model name, output cap and usage option of `target` into `json`, which is the client's
+    /// body or an edited copy.
+    fn with_patch(
+        &self,
+        mut edits: Edits,
+        json: &IndexedJson,
+        target: Option<BoundedModel<'_>>,
+    ) -> Result<Edits, ParseError> {
+        let Some(target) = target else { return Ok(edits) };
+        let edited = Some(json).filter(|json| !json.is_same(&self.json));
+        let patch = self.patch_for(target.model, target.bound);
+        match (&self.foreign, edited) {
+            (Some(foreign), _) => foreign.add_patch(edited, target, &mut edits)?,
+            (None, None) => self.scanned.add_patch(json.body(), &patch, &mut edits),
+            (None, Some(edited)) => {
+                let scanned = openai::scan_call(self.operation, edited).map_err(ParseError::Body)?;
+                scanned.add_patch(edited.body(), &patch, &mut edits);
+            }
+        }
+        Ok(edits)
     }
 
     fn patch_for<'a>(&self, model: &'a Model, bound: &CostBound) -> RequestPatch<'a> {
@@ -127,64 +174,38 @@ impl ParsedCall {
         RequestPatch { model: Some(model.upstream_name()), include_usage, cap: bound.wire_cap, off }
     }
 
-    /// Whether the outline of a long chat request shows that fitting it to `model` would change nothing.
-    fn fits_by_outline(&self, model: &Model, bound: &CostBound) -> bool {
-        let json = self.client_json();
-        if !json.is_shortened() || self.operation != Operation::Chat || self.has_unreadable_images(model) {
-            return false;
-        }
-        let outline = match (&self.foreign, model.dialect) {
-            (None, Dialect::Openai) => self.scanned.patch_outline(json, &self.patch_for(model, bound)),
-            (Some(foreign), _) if !self.has_several_issuers => {
-                let (api, mut losses) = (self.form.api, self.form.api.losses());
-                let patched = foreign.patched(
-                    api,
-                    Some(json.outline()),
-                    BoundedModel { model, bound },
-                    false,
-                    &mut losses,
-                );
-                let Ok(outline) = patched else { return false };
-                outline
-            }
-            _other => return false,
-        };
-        let is_unchanged =
-            |fitted: SerializedCall| fitted.losses.is_empty() && fitted.body.as_bytes() == Some(&outline);
-        self.fitted_in_place(outline.clone(), BoundedModel { model, bound }, self.form.api.losses())
-            .is_ok_and(is_unchanged)
-            && !outline_hides_repair(json, history::target(self.form.api, model))
-    }
-
-    /// Fits a chat call that is already in the API of `model`.
-    fn fitted_in_place(
+    /// Fits a chat call that is already in the API of `model`. Returns the names to restore in the response, or `None` for
+    /// a chat completion that needs a conversion.
+    fn fit_in_place(
         &self,
-        body: Bytes,
-        to @ BoundedModel { model, .. }: BoundedModel<'_>,
-        mut losses: LossReport,
-    ) -> Result<SerializedCall, ConversionError> {
-        let body = super::defaults::add_to_body(body, self.form.api, model);
+        json: &mut IndexedJson,
+        model: &Model,
+        losses: &mut LossReport,
+    ) -> Result<Option<ReplacedNames>, ConversionError> {
+        let target = history::target(self.form.api, model);
+        *json = separate_issuers(json, target, self.has_several_issuers, losses);
         // In a chat completion, an id may carry reasoning until its history is patched. In other APIs, the history
         // depends on the fitted reasoning settings.
-        let (is_chat, target) = (self.form.api == ClientApi::Openai, history::target(self.form.api, model));
-        let body = if is_chat {
-            let body = separate_issuers(&body, target, self.has_several_issuers, &mut losses);
-            dialect::history::patch(&body, target, &mut losses)
+        if let Some(foreign) = &self.foreign {
+            *json = foreign.clean(json.clone(), losses);
         } else {
-            body
-        };
-        if is_chat
-            && (self.has_unreadable_images(model) || has_unaccepted_schema(&body, &model.profile.traits))
-        {
-            return self.convert_chat(&body, to, losses);
+            *json = dialect::history::patch(json, target, losses);
+            if self.has_unreadable_images(model) || has_unaccepted_schema(json, &model.profile.traits) {
+                return Ok(None);
+            }
         }
-        let (body, names) = match fit_passthrough(&body, fit_target(self.form.api, model), &mut losses)? {
-            PassthroughFit::Unchanged => (body, ReplacedNames::default()),
-            PassthroughFit::Edited(body, names) => (body, names),
-            PassthroughFit::NeedsConversion => return self.convert_chat(&body, to, losses),
+        let names = match fit_passthrough(json, fit_target(self.form.api, model), losses)? {
+            PassthroughFit::Unchanged => ReplacedNames::default(),
+            PassthroughFit::Edited(body, names) => {
+                *json = body.into();
+                names
+            }
+            PassthroughFit::NeedsConversion => return Ok(None),
         };
-        let body = if is_chat { body } else { dialect::history::patch(&body, target, &mut losses) };
-        Ok(SerializedCall { names, ..SerializedCall::new(body, losses) })
+        if self.foreign.is_some() {
+            *json = dialect::history::patch(json, target, losses);
+        }
+        Ok(Some(names))
     }
 
     /// Converts a chat completion request to the API of `model`.
@@ -208,9 +229,6 @@ impl ParsedCall {
         let mut encoding = VectorEncoding::default();
         let body = match (self.operation, &model.mapping) {
             (Operation::Realtime, _) => Bytes::new(),
-            (Operation::Chat, _) if model.dialect == Dialect::Openai => {
-                return self.fitted_in_place(form, to, losses);
-            }
             (Operation::Chat, _) => return self.convert_chat(&form, to, losses),
             _any if model.dialect == Dialect::Openai => form,
             (Operation::Embeddings, _) => {
@@ -281,7 +299,7 @@ mod tests {
     use test_kit::fixtures;
     use wire::catalog::UpstreamProfile;
 
-    use super::super::{read, read_outlined};
+    use super::super::read;
     use super::*;
     use crate::ingress::CallTarget;
 
@@ -356,22 +374,22 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_sized_and_written_the_same_with_and_without_its_outline() {
-        compare_with_whole(ClientApi::Openai, Dialect::Openai, conversations());
-        compare_with_whole(ClientApi::Anthropic, Dialect::Anthropic, anthropic_conversations());
+    fn a_call_is_written_the_same_whether_it_is_patched_first_or_last() {
+        compare_orders(ClientApi::Openai, Dialect::Openai, conversations());
+        compare_orders(ClientApi::Anthropic, Dialect::Anthropic, anthropic_conversations());
     }
 
     #[test]
-    fn a_call_in_the_models_own_api_is_sent_without_being_parsed() {
-        let text = "a line of text\n".repeat(400);
+    fn a_call_in_the_models_own_api_is_sent_without_being_parsed_or_copied() {
+        let text = "a line of text\n".repeat(8_000);
         for (api, dialect, body) in [
             (
                 ClientApi::Anthropic,
                 Dialect::Anthropic,
-                json!({"model": "m", "max_tokens": 9, "messages": [{"role": "user", "content": text}]}),
+                json!({"model": "alias", "max_tokens": 9, "messages": [{"role": "user", "content": text}]}),
             ),
             (ClientApi::Gemini, Dialect::Gemini, json!({"contents": [{"parts": [{"text": text}]}]})),
-            (ClientApi::Responses, Dialect::Responses, json!({"model": "m", "input": text})),
+            (ClientApi::Responses, Dialect::Responses, json!({"model": "alias", "input": text})),
         ] {
             let mut target = CallTarget::default();
             target.form.api = api;
@@ -382,13 +400,17 @@ mod tests {
             let model = Model { dialect, ..fallback };
             let bound =
                 CostBound::of(&call.size(&model), Operation::Chat, &model, true, WallMs::from_millis(0));
-            assert!(call.serialize(BoundedModel { model: &model, bound: &bound }).is_ok(), "{api:?}");
-            assert!(call.fits_by_outline(&model, &bound), "{api:?}");
+            let written = call
+                .serialize_repaired(BoundedModel { model: &model, bound: &bound }, Default::default())
+                .unwrap();
+            let is_copy = |piece: &&Bytes| !call.client_body().as_ptr_range().contains(&piece.as_ptr());
+            let copied: usize = written.body.parts().unwrap().iter().filter(is_copy).map(Bytes::len).sum();
+            assert!(copied < 100, "{api:?}: {copied} bytes were copied");
             assert!(call.foreign.as_deref().unwrap().parsed_chat().is_none(), "{api:?}");
         }
     }
 
-    fn compare_with_whole(api: ClientApi, dialect: Dialect, conversations: Vec<Value>) {
+    fn compare_orders(api: ClientApi, dialect: Dialect, conversations: Vec<Value>) {
         let mut target = CallTarget::default();
         target.form.api = api;
         for (index, messages) in conversations.into_iter().enumerate() {
@@ -396,24 +418,17 @@ mod tests {
             if api == ClientApi::Anthropic {
                 body["max_tokens"] = 9.into();
             }
-            let body = Bytes::from(body.to_string());
-            let outlined = read(&target, body.clone()).unwrap();
-            let whole = read_outlined(&target, OutlinedJson::unshortened(body)).unwrap();
-            assert!(outlined.client_json().is_shortened());
-            let chain = |call: &ParsedCall| upstream::describe_prompt(call.client_json(), 0, None);
-            assert_eq!(chain(&outlined), chain(&whole));
+            let call = read(&target, body.to_string().into()).unwrap();
             for model in models().into_iter().map(|model| Model { dialect, ..model }) {
-                assert_eq!(outlined.size(&model), whole.size(&model));
                 let bound =
-                    CostBound::of(&whole.size(&model), Operation::Chat, &model, true, WallMs::from_millis(0));
+                    CostBound::of(&call.size(&model), Operation::Chat, &model, true, WallMs::from_millis(0));
+                let to = BoundedModel { model: &model, bound: &bound };
                 let written = |call: &ParsedCall| {
-                    let written = call.serialize(BoundedModel { model: &model, bound: &bound }).unwrap();
-                    (written.body.as_bytes().cloned(), written.losses.listed().to_vec())
+                    let written = call.serialize(to).unwrap();
+                    (written.body.as_bytes().unwrap().clone(), written.losses.listed().to_vec())
                 };
-                assert!(written(&outlined) == written(&whole), "{index}: {:?}", model.profile.traits);
-                if index == 0 && model.profile.traits.family.is_none() {
-                    assert!(outlined.fits_by_outline(&model, &bound));
-                }
+                let patched = read(&target, call.patched(&call.json, Some(to)).unwrap()).unwrap();
+                assert!(written(&call) == written(&patched), "{index}: {:?}", model.profile.traits);
             }
         }
     }

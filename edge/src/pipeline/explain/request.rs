@@ -158,7 +158,11 @@ fn target(
 /// The `given` body or a minimal one, for `model`. The pipeline reports what is wrong with a malformed one.
 fn json_body(given: Option<String>, target: &CallTarget, model: &str) -> Bytes {
     let body = Bytes::from(given.unwrap_or_else(|| minimal_body(target).to_string()));
-    if target.model.is_empty() { dialect::openai::with_model(&body, model).unwrap_or(body) } else { body }
+    if target.model.is_empty() {
+        dialect::openai::with_model(&body.clone().into(), model).unwrap_or(body)
+    } else {
+        body
+    }
 }
 
 fn minimal_body(target: &CallTarget) -> serde_json::Value {

@@ -83,7 +83,7 @@ impl RealtimeRelay {
     /// The [`Rejection`] that ends the session.
     pub(super) fn check_event(&mut self, event: &[u8]) -> Result<Option<Rejection>, Rejection> {
         self.authorize(false)?;
-        let content = self.call.content().with(event);
+        let content = self.call.content().with(&event.to_vec().into());
         if content == self.call.content() {
             return Ok(None);
         }

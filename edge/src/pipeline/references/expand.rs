@@ -8,7 +8,8 @@ use std::time::Duration;
 use base::{Code, ModelName, Tokens};
 use bytes::Bytes;
 use dialect::canon::ConversionError;
-use json::{OutlinedJson, RawObject};
+use json::index::Value;
+use json::{IndexedJson, RawObject};
 use serde_json::json;
 use wire::call::{BackgroundMode, CallFailure};
 use wire::catalog::Residency;
@@ -42,12 +43,10 @@ const COMPLETE_TYPES: [&str; 6] = [
     "computer_call",
 ];
 
-/// A request's body, split into its members and input items.
+/// A request's body, with its input items.
 #[derive(Debug)]
-pub(super) struct Request<'a> {
-    body: &'a Bytes,
-    /// The members of the body's outline, in which long texts are shortened.
-    members: RawObject<'a>,
+pub(super) struct Request {
+    json: IndexedJson,
     /// `None` if `input` is of the wrong type, which the parser reports.
     items: Option<Vec<InputItem>>,
 }
@@ -84,40 +83,34 @@ pub(super) struct Expansion {
     pub(super) unexpanded: Option<(ModelName, Tokens, Bytes)>,
 }
 
-impl<'a> Request<'a> {
+impl Request {
     /// `None` if the body, or an object in its `input`, is not an object with distinct keys.
-    pub(super) fn read(outlined: &'a OutlinedJson) -> Option<Self> {
-        let (body, members) = (outlined.body(), RawObject::parse_unique(outlined.outline())?);
-        let items = match members.get("input") {
+    pub(super) fn read(json: &IndexedJson) -> Option<Self> {
+        json.root().filter(|root| is_unambiguous(*root))?;
+        let items = match member(json, "input") {
             None => Some(Vec::new()),
-            Some(text) if text.starts_with(b"\"") => {
-                let json = [br#"{"role":"user","content":"#.as_slice(), outlined.original(text), b"}"]
-                    .concat()
-                    .into();
+            Some(text) if text.is_string() => {
+                let json = [br#"{"role":"user","content":"#.as_slice(), text.bytes(), b"}"].concat().into();
                 Some(vec![InputItem { json, id: None, is_bare: false }])
             }
-            Some(_array) => match members.elements("input") {
-                Some(all) => Some(
-                    all.into_iter()
-                        .map(|one| InputItem::read(one, body.slice_ref(outlined.original(one))))
-                        .collect::<Option<_>>()?,
-                ),
-                None => None,
-            },
+            Some(list) if list.is_array() => {
+                Some(list.elements().map(|item| InputItem::read(item, json.body())).collect::<Option<_>>()?)
+            }
+            Some(_other) => None,
         };
-        Some(Self { body, members, items })
+        Some(Self { json: json.clone(), items })
     }
 
     /// Set if the request has `background: true`.
     pub(super) fn background(&self) -> Option<BackgroundMode> {
-        let is_set = |name| self.members.get(name) == Some(b"true");
+        let is_set = |name| self.json.get(name).is_some_and(Value::is_true);
         is_set("background")
             .then(|| if is_set("stream") { BackgroundMode::Streamed } else { BackgroundMode::Polled })
     }
 
     /// The body without `background`, and as a stream if it `streams`.
     pub(super) fn without_background(&self, streams: bool) -> Result<Bytes, Rejection> {
-        let mut members = RawObject::parse_unique(self.body).ok_or_else(malformed)?;
+        let mut members = RawObject::parse_unique(self.json.body()).ok_or_else(malformed)?;
         members.remove("background");
         if streams {
             members.set("stream", "true");
@@ -130,19 +123,22 @@ impl<'a> Request<'a> {
         self,
         store: &ResponseStore,
         caller: &Caller,
-    ) -> Result<(Bytes, Expansion), Rejection> {
-        let Self { body, members, items } = self;
+    ) -> Result<(IndexedJson, Expansion), Rejection> {
+        let Self { json, items } = self;
+        let body = json.body();
         let items =
             items.ok_or_else(|| ConversionError::new("input", "must be a string or a list of items"))?;
         let mut lookup = Lookup::new(store, caller);
-        let chain = match members.get(PREVIOUS).map(|_given| members.string(PREVIOUS)) {
+        let previous = member(&json, PREVIOUS).map(|id| id.string().map(String::from));
+        let chain = match previous {
             None => Vec::new(),
             Some(None) => return Err(ConversionError::new(PREVIOUS, "must be a string").into()),
             Some(Some(id)) if id.len() > MAX_ID_BYTES => return Err(no_previous(LookupError::NotFound)),
             Some(Some(id)) => lookup.chain(&id).await.map_err(no_previous)?,
         };
+        let stores = json.get("store").map(Value::raw);
         let mut expansion = Expansion {
-            store: members.get("store") != Some(b"false"),
+            store: stores != Some("false"),
             residency: chain.iter().fold(Residency::default(), |all, one| all.intersect(&one.residency)),
             // A turn holds those of its predecessors too.
             confinements: chain.last().map(|last| last.confinements.0.clone()).unwrap_or_default(),
@@ -153,16 +149,16 @@ impl<'a> Request<'a> {
             losses: Vec::new(),
             unexpanded: None,
         };
-        if members.get("store") == Some(b"true") && !stores_responses(store, caller) {
+        if stores == Some("true") && !stores_responses(store, caller) {
             expansion.losses.push(("store".to_owned(), "the gateway does not store your responses"));
-        } else if members.get("store") == Some(b"true") {
+        } else if stores == Some("true") {
             // A request that merely omits `store` is served, and its response is written when the bucket returns.
             store.check_bucket().map_err(|error| Rejection::from(error).with_param("store"))?;
         }
         let is_changed =
             expansion.resolve(&mut lookup, items, caller.shares_providers() || caller.is_end_user()).await?;
         if !is_changed && expansion.chain.is_empty() {
-            return Ok((body.clone(), expansion));
+            return Ok((json, expansion));
         }
         let mut members = RawObject::parse_unique(body).ok_or_else(malformed)?;
         if let Some((model, tokens)) = expansion.holder(store) {
@@ -179,7 +175,7 @@ impl<'a> Request<'a> {
         }
         let history = history(&expansion.chain);
         let expanded = with_input(&store.node, caller, members, history.iter().chain(&expansion.input))?;
-        Ok((expanded, expansion))
+        Ok((expanded.into(), expansion))
     }
 }
 
@@ -196,7 +192,7 @@ impl Expansion {
 
     /// Replaces `input` by the last items of `edited`.
     pub(super) fn replace_input(&mut self, edited: &Bytes) -> Option<()> {
-        let items = Request::read(&OutlinedJson::new(edited.clone()))?.items?;
+        let items = Request::read(&IndexedJson::new(edited.clone()))?.items?;
         let history = items.len().checked_sub(self.input.len())?;
         self.input = items.into_iter().skip(history).map(|item| item.json).collect();
         Some(())
@@ -296,29 +292,44 @@ impl Expansion {
 }
 
 impl InputItem {
-    /// Reads the item `json` from its `outline`.
-    fn read(outline: &[u8], json: Bytes) -> Option<Self> {
-        if !json.starts_with(b"{") {
+    /// Reads an item of `body`.
+    fn read(item: Value<'_>, body: &Bytes) -> Option<Self> {
+        let json = body.slice_ref(item.bytes());
+        if !item.is_object() {
             return Some(Self { json, id: None, is_bare: false });
         }
-        let item = RawObject::parse_unique(outline)?;
-        let kind = item.string("type");
-        let is_empty = |name| item.get(name).is_none_or(|value| value == b"[]");
+        is_unambiguous(item).then_some(())?;
+        let [kind, id, content, encrypted] =
+            item.fields(["type", "id", "content", "encrypted_content"]).ok()?;
+        let kind = kind.and_then(Value::string);
+        let is_empty = |value: Value<'_>| matches!(value.raw(), "null" | "[]");
         let is_bare = kind.as_deref() == Some("item_reference")
-            || item.names().all(|name| ["id", "type", "status"].contains(&name) || is_empty(name));
-        let is_complete = item.get("encrypted_content").is_some_and(|content| content != b"\"\"")
+            || item
+                .members()
+                .all(|(name, value)| matches!(&*name, "id" | "type" | "status") || is_empty(value));
+        let is_complete = encrypted.is_some_and(|content| content.raw() != "\"\"")
             || match kind.as_deref() {
-                None | Some("message") => !is_empty("content"),
+                None | Some("message") => !content.is_none_or(is_empty),
                 Some(kind) => COMPLETE_TYPES.contains(&kind) || kind.ends_with("_output"),
             };
-        let id = item.string("id").filter(|_id| is_bare || !is_complete);
+        let id = id.filter(|_id| is_bare || !is_complete).and_then(Value::string).map(String::from);
         Some(Self { json, id, is_bare })
     }
 }
 
+/// Whether a value is an object whose keys are distinct for every parser.
+fn is_unambiguous(object: Value<'_>) -> bool {
+    object.is_object() && !object.has_invalid_key() && !object.repeats_own_key()
+}
+
+fn member<'a>(object: &'a IndexedJson, name: &str) -> Option<Value<'a>> {
+    object.get(name).filter(|value| !value.is_null())
+}
+
 /// An output item's id, if it will be checked when the client sends the item back.
 pub(super) fn checked_id(item: &[u8]) -> Option<String> {
-    InputItem::read(item, Bytes::copy_from_slice(item))?.id.filter(|id| id.len() <= MAX_ID_BYTES)
+    let json = IndexedJson::from(item.to_vec());
+    InputItem::read(json.first_value()?, json.body())?.id.filter(|id| id.len() <= MAX_ID_BYTES)
 }
 
 /// Whether this edge stores the caller's responses.

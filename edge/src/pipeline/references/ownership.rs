@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dialect::ClientApi;
 use dialect::canon::ConversionError;
-use json::OutlinedJson;
+use json::IndexedJson;
 
 use crate::identity::Caller;
 use crate::pipeline::convert::ParsedCall;
@@ -40,10 +40,9 @@ pub(super) struct RequestIds {
 }
 
 impl RequestIds {
-    pub(super) fn scan(api: ClientApi, body: &OutlinedJson) -> Self {
+    pub(super) fn scan(api: ClientApi, body: &IndexedJson) -> Self {
         let mut ids = Self::default();
-        json::for_each_string(body.outline(), |keys, string| {
-            let string = body.original(string);
+        body.first_value().unwrap_or(json::index::Value::ABSENT).for_each_string(|keys, string| {
             if let Some(id) = named_id(api, keys, string).filter(|_id| ids.named.len() <= MAX_IDS) {
                 ids.named.entry(id).or_insert_with(|| path(keys));
             }
@@ -332,12 +331,12 @@ mod tests {
         let body = r#"{"metadata":{"file_id":"x"},"tools":[{"input_schema":{"default":{"container":"x"}}}],
             "messages":[{"content":[{"input":{"file_id":"x"}},{"text":"\"file_id\":\"x\""}]}],
             "contents":[{"parts":[{"functionCall":{"args":{"file_id":"x"}}},{"functionResponse":{"response":{"file_id":"x"}}}]}]}"#;
-        assert!(RequestIds::scan(ClientApi::Anthropic, &outlined(body)).is_empty());
+        assert!(RequestIds::scan(ClientApi::Anthropic, &indexed(body)).is_empty());
     }
 
     #[test]
     fn only_what_the_provider_created_becomes_the_tenants() {
-        let ids = RequestIds::scan(ClientApi::Anthropic, &outlined(r#"{"container":"granted"}"#));
+        let ids = RequestIds::scan(ClientApi::Anthropic, &indexed(r#"{"container":"granted"}"#));
         let answer = br#"{"id":"msg","container":{"id":"granted"},"content":[{"type":"tool_use","input":{"file_id":"claimed"}},
             {"content":{"content":[{"file_id":"made"}]}}]}"#;
         assert_eq!(ids.created(ClientApi::Anthropic, answer), ["made".to_owned()].into());
@@ -372,18 +371,17 @@ mod tests {
     }
 
     fn named(api: ClientApi, body: &str) -> Vec<String> {
-        RequestIds::scan(api, &outlined(body)).named.into_keys().collect()
+        RequestIds::scan(api, &indexed(body)).named.into_keys().collect()
     }
 
-    fn outlined(body: &str) -> OutlinedJson {
-        OutlinedJson::new(body.to_owned().into())
+    fn indexed(body: &str) -> IndexedJson {
+        IndexedJson::new(body.to_owned().into())
     }
 
     #[test]
     fn an_id_is_found_at_the_end_of_a_long_url() {
         let body = format!(r#"{{"url":"{}gs://bucket/object"}}"#, " ".repeat(9_000));
-        assert!(outlined(&body).is_shortened());
-        let ids = RequestIds::scan(ClientApi::Openai, &outlined(&body));
+        let ids = RequestIds::scan(ClientApi::Openai, &indexed(&body));
         assert_eq!(ids.named.into_keys().collect::<Vec<_>>(), ["gs://bucket/object"]);
     }
 }

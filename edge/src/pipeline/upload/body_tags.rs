@@ -3,10 +3,10 @@
 use base::Code;
 use bytes::Bytes;
 use dialect::ClientApi;
-use json::RawObject;
+use json::{IndexedJson, RawObject};
 use wire::attributes::TextSet;
 
-use super::{MultipartForm, end_user};
+use super::MultipartForm;
 use crate::ingress::tags;
 use crate::rejection::Rejection;
 
@@ -17,21 +17,22 @@ const HOLDERS: [&str; 2] = ["metadata", "litellm_metadata"];
 const FORM_FIELDS: [&str; 2] = ["metadata[tags][]", "metadata[tags]"];
 
 /// Adds the tags of a JSON `body` to `all`. Returns whether the body needs [`without_tags`].
-pub(crate) fn read_json(api: ClientApi, body: &[u8], all: &mut TextSet) -> Result<bool, Rejection> {
-    let Some(object) = end_user::has_key(body, "\"tags\"").then(|| RawObject::parse(body)).flatten() else {
-        return Ok(false);
-    };
+pub(crate) fn read_json(api: ClientApi, body: &IndexedJson, all: &mut TextSet) -> Result<bool, Rejection> {
     let mut must_remove = false;
     for name in HOLDERS {
-        let Some(holder) = object.get(name).and_then(RawObject::parse) else { continue };
-        let Some(value) = holder.get(TAGS) else { continue };
-        let more = match holder.string(TAGS) {
-            Some(text) => tags::extended(all, [text.as_str()]),
-            None => strings(value).and_then(|list| tags::extended(all, list.iter().map(String::as_str))),
+        let Some(value) = body.get(name).and_then(|holder| holder.get(TAGS)).filter(|value| !value.is_null())
+        else {
+            continue;
+        };
+        let more = match value.string() {
+            Some(text) => tags::extended(all, [&*text]),
+            None => {
+                strings(value.bytes()).and_then(|list| tags::extended(all, list.iter().map(String::as_str)))
+            }
         };
         // A string is valid metadata at OpenAI, which the client may have meant for it alone.
         let is_native = name == "metadata"
-            && value.starts_with(b"\"")
+            && value.is_string()
             && matches!(api, ClientApi::Openai | ClientApi::Responses);
         match more {
             Some(more) => *all = more,

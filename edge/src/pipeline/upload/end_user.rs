@@ -4,51 +4,33 @@ use std::collections::BTreeMap;
 
 use base::UserHash;
 use dialect::ClientApi;
-use memchr::memmem;
-use serde::Deserialize;
+use json::{IndexedJson, index};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::ingress::headers;
 
 /// A longer name is not searched for a session.
 const MAX_PARSED_BYTES: usize = 4_096;
 
-/// The fields of OpenAI's and Anthropic's APIs that identify an end user. Gemini's API has none.
-#[derive(Deserialize)]
-struct UserFields<'a> {
-    #[serde(borrow)]
-    safety_identifier: Option<&'a RawValue>,
-    #[serde(borrow)]
-    user: Option<&'a RawValue>,
-    #[serde(borrow)]
-    metadata: Option<&'a RawValue>,
-}
-
-#[derive(Deserialize)]
-struct AnthropicMetadata<'a> {
-    #[serde(borrow)]
-    user_id: Option<&'a RawValue>,
-}
-
 /// The hash of the end user in a JSON `body`. A value that is not a string names nobody, and is left to the upstream.
-pub(crate) fn from_json(api: ClientApi, body: &[u8]) -> Option<UserHash> {
-    let keys: &[&str] = match api {
-        ClientApi::Openai | ClientApi::Responses => &["\"user\"", "\"safety_identifier\""],
-        ClientApi::Anthropic => &["\"user_id\""],
-        ClientApi::Gemini => &[],
+pub(crate) fn from_json(api: ClientApi, body: &IndexedJson) -> Option<UserHash> {
+    let [identifier, user, metadata] = body.root()?.fields(["safety_identifier", "user", "metadata"]).ok()?;
+    let hash = |value: Option<index::Value<'_>>| {
+        let name = value?.string()?;
+        headers::user_hash(without_session(&name).as_deref().unwrap_or(&name).as_bytes())
     };
-    // Most bodies name no user, and a search is much cheaper than parsing them again.
-    keys.iter().find(|key| has_key(body, key))?;
-    let fields: UserFields<'_> = serde_json::from_slice(body).ok()?;
-    let hash = |raw: Option<&RawValue>| {
-        let name: String = serde_json::from_str(raw?.get()).ok()?;
-        headers::user_hash(without_session(&name).unwrap_or(name).as_bytes())
-    };
-    if api == ClientApi::Anthropic {
-        return hash(serde_json::from_str::<AnthropicMetadata<'_>>(fields.metadata?.get()).ok()?.user_id);
+    match api {
+        ClientApi::Openai | ClientApi::Responses => hash(identifier).or_else(|| hash(user)),
+        ClientApi::Anthropic => hash(metadata?.field("user_id").ok()?),
+        ClientApi::Gemini => None,
     }
-    hash(fields.safety_identifier).or_else(|| hash(fields.user))
+}
+
+/// Whether a body in OpenAI's API may name a user. This is decided without parsing.
+pub(crate) fn is_mentioned(body: &[u8]) -> bool {
+    ["\"user\"", "\"safety_identifier\""]
+        .iter()
+        .any(|key| memchr::memmem::find(body, key.as_bytes()).is_some())
 }
 
 /// The part of a name that stays the same from session to session; `None` if it has no session.
@@ -86,12 +68,6 @@ fn without_session(name: &str) -> Option<String> {
     }
 }
 
-/// Whether the `quoted` name occurs as a key at any depth.
-pub(super) fn has_key(body: &[u8], quoted: &str) -> bool {
-    memmem::find_iter(body, quoted)
-        .any(|at| body.get(at + quoted.len()..).is_some_and(|rest| rest.trim_ascii_start().starts_with(b":")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,7 +86,11 @@ mod tests {
         ] {
             let body = serde_json::json!({"user": name, "metadata": {"user_id": name}}).to_string();
             for api in [ClientApi::Anthropic, ClientApi::Openai, ClientApi::Responses] {
-                assert_eq!(from_json(api, body.as_bytes()), headers::user_hash(user.as_bytes()), "{name}");
+                assert_eq!(
+                    from_json(api, &body.clone().into()),
+                    headers::user_hash(user.as_bytes()),
+                    "{name}"
+                );
             }
         }
     }
@@ -128,7 +108,7 @@ mod tests {
             (ClientApi::Openai, r#"{"user":{"id":"ann"}}"#, nobody),
             (ClientApi::Gemini, r#"{"user":"ann"}"#, nobody),
         ] {
-            assert_eq!(from_json(api, body.as_bytes()), expected, "{body}");
+            assert_eq!(from_json(api, &body.into()), expected, "{body}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Fits the output format and the schemas of tools. A schema that the model cannot enforce is still shown to it: a
 //! tool stops being strict, and an output format becomes an instruction.
 
-use json::RawObject;
+use json::IndexedJson;
 use serde_json::Value;
 use wire::catalog::Dialect;
 use wire::catalog::traits::{ModelTraits, OutputFormat, SchemaRule};
@@ -30,8 +30,8 @@ pub(super) fn fit(call: &mut ChatCall, target: FitTarget<'_>, losses: &mut LossR
 
 /// Whether a chat completion request has an output schema for a model that takes only `json_object`.
 #[must_use]
-pub fn has_unaccepted_schema(body: &[u8], traits: &ModelTraits) -> bool {
-    let kind = || RawObject::parse(RawObject::parse(body)?.get("response_format")?)?.string("type");
+pub fn has_unaccepted_schema(body: &IndexedJson, traits: &ModelTraits) -> bool {
+    let kind = || body.get("response_format")?.get("type")?.string();
     !accepts(traits, OutputFormat::JsonSchema)
         && accepts(traits, OutputFormat::JsonObject)
         && kind().is_some_and(|kind| kind == "json_schema")

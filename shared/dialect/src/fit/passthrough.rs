@@ -1,13 +1,13 @@
 //! Fits a request in the target's own API by editing its bytes, so unknown fields are kept.
 //!
-//! Only what the traits say the model rejects is changed. A request that fits costs one pass and is not copied.
+//! Only what the traits say the model rejects is changed. A request that fits is not copied.
 
 mod locate;
 mod paths;
 mod reasoning;
 
 use bytes::Bytes;
-use json::Edits;
+use json::{Edits, IndexedJson};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Number, Value, json};
 use wire::catalog::traits::{ModelTraits, SamplingField, SystemMessages};
@@ -30,19 +30,19 @@ pub enum PassthroughFit {
     NeedsConversion,
 }
 
-/// Fits a valid JSON `body` in the API of `target.client`.
+/// Fits a request in the API of `target.client`.
 ///
 /// # Errors
 /// [`ConversionError`] names a field that cannot be fitted without changing the call's meaning.
 pub fn fit_passthrough(
-    body: &[u8],
+    json: &IndexedJson,
     target: FitTarget<'_>,
     losses: &mut LossReport,
 ) -> Result<PassthroughFit, ConversionError> {
     if *target.traits == ModelTraits::default() {
         return Ok(PassthroughFit::Unchanged);
     }
-    let found = locate::locate(body, paths::of(target.client));
+    let (body, found) = (json.text(), locate::locate(json, paths::of(target.client)));
     let mut request = RequestFitter { body, found: &found, target, edits: Edits::default(), losses };
     if target.client == ClientApi::Openai && request.needs_conversion() {
         return Ok(PassthroughFit::NeedsConversion);
@@ -55,12 +55,12 @@ pub fn fit_passthrough(
     let names = request.names()?;
     Ok(request
         .edits
-        .apply(body)
+        .apply(json.body())
         .map_or(PassthroughFit::Unchanged, |body| PassthroughFit::Edited(body, names)))
 }
 
 struct RequestFitter<'a> {
-    body: &'a [u8],
+    body: &'a str,
     found: &'a [Found<Field>],
     target: FitTarget<'a>,
     edits: Edits,
@@ -73,7 +73,7 @@ impl<'a> RequestFitter<'a> {
     }
 
     fn bytes(&self, found: &Found<Field>) -> &'a [u8] {
-        self.body.get(found.value.clone()).unwrap_or_default()
+        self.body.as_bytes().get(found.value.clone()).unwrap_or_default()
     }
 
     /// The first occurrence of a field, if it has the expected type.
@@ -84,8 +84,8 @@ impl<'a> RequestFitter<'a> {
 
     /// A string's text with its escapes; empty for another type.
     fn word(&self, found: &Found<Field>) -> &'a str {
-        let inner = self.bytes(found).strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
-        inner.and_then(|inner| str::from_utf8(inner).ok()).unwrap_or_default()
+        let rest = self.body.get(found.value.clone()).and_then(|value| value.strip_prefix('"'));
+        rest.and_then(|rest| rest.strip_suffix('"')).unwrap_or_default()
     }
 
     fn replace(&mut self, found: &Found<Field>, value: impl Into<Value>) {

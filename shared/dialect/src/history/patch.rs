@@ -12,12 +12,11 @@ mod orphans;
 mod rejected;
 mod unanswered;
 
-use bytes::Bytes;
-use json::OutlinedJson;
+use json::IndexedJson;
+use json::index::Value;
 use memchr::memmem;
 
 use super::HistoryTarget;
-use super::repair::is_json_object;
 use crate::ClientApi;
 use crate::canon::LossReport;
 use editor::JsonEditor;
@@ -27,7 +26,7 @@ pub use rejected::without_reasoning;
 /// Returns `body` without the reasoning of other families, with what the target requires in its place, with its history
 /// repaired, and with automatic cache marks. The target's API must be the client's.
 #[must_use]
-pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -> Bytes {
+pub fn patch(body: &IndexedJson, target: HistoryTarget<'_>, losses: &mut LossReport) -> IndexedJson {
     let mut editor = JsonEditor::new(body);
     match target.client {
         ClientApi::Openai => chat::patch(&mut editor, target, losses),
@@ -48,14 +47,6 @@ pub fn patch(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -
     if target.adds_cache_marks() { marks::add(&edited, target) } else { edited }
 }
 
-/// Whether [`patch`] may repair tool arguments or remove a blank text that the outline does not show. No other edit
-/// depends on more than the start of a long string.
-#[must_use]
-pub fn outline_hides_repair(json: &OutlinedJson, target: HistoryTarget<'_>) -> bool {
-    let is_valid = |quoted| serde_json::from_slice::<String>(quoted).is_ok_and(|text| is_json_object(&text));
-    target.is_repaired() && (json.may_hide_blank() || !json.shortened_arguments().all(is_valid))
-}
-
 impl HistoryTarget<'_> {
     /// A chat completions server of which nothing is known gets the client's history as it is.
     fn is_repaired(&self) -> bool {
@@ -63,13 +54,19 @@ impl HistoryTarget<'_> {
     }
 }
 
-/// The string values of all members with the quoted `key`, at any depth, each up to its first quote and with its escapes.
-fn string_values<'a>(json: &'a [u8], key: &'static str) -> impl Iterator<Item = &'a [u8]> {
-    memmem::find_iter(json, key).filter_map(move |at| {
-        let value = json.get(at + key.len()..)?.trim_ascii_start().strip_prefix(b":")?;
-        let text = value.trim_ascii_start().strip_prefix(b"\"")?;
-        text.get(..memchr::memchr(b'"', text)?)
-    })
+/// The values of all members with this name, at any depth. As for the editor, a key with escapes does not count.
+fn values<'a>(json: &'a IndexedJson, name: &'static str) -> impl Iterator<Item = Value<'a>> {
+    json.members_named(name).filter(|(key, _value)| !key.has_escape()).map(|(_key, value)| value)
+}
+
+/// The strings among the [`values`], with their escapes.
+fn string_values<'a>(json: &'a IndexedJson, name: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    values(json, name).filter(|value| value.is_string()).map(|value| value.between_quotes().as_bytes())
+}
+
+/// The number of [`values`] of all `names`.
+fn count_members(json: &IndexedJson, names: &[&'static str]) -> usize {
+    names.iter().map(|name| values(json, name).count()).sum()
 }
 
 /// Whether JSON text contains any of `words`. This decides cheaply what needs no parsing.

@@ -38,7 +38,7 @@ pub(super) fn repaired_arguments(
     Some(json!({"malformed_arguments": arguments}).to_string())
 }
 
-pub(super) fn is_json_object(text: &str) -> bool {
+fn is_json_object(text: &str) -> bool {
     text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 

@@ -1,6 +1,8 @@
 //! Measures a request of Gemini's API: for content, a token count or embeddings.
 
-use super::{OutlineWalk, for_each_item, letters, parse_effort, parse_role, word};
+use json::index::Value;
+
+use super::{RequestWalk, for_each_item, letters, parse_effort, parse_role, word};
 use crate::canon::{ChatRole, ReasoningConfig};
 use crate::openai::AudioInput;
 
@@ -25,7 +27,7 @@ const PART_FIELDS: [&str; 11] = [
     "toolResponse",
 ];
 
-pub(super) fn measure(walk: &mut OutlineWalk<'_>, body: &str) {
+pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
     for nested in request(walk, body) {
         for_each_item(nested, |item| {
             request(walk, item);
@@ -34,7 +36,7 @@ pub(super) fn measure(walk: &mut OutlineWalk<'_>, body: &str) {
 }
 
 /// Returns the requests that a token count or a batch of embeddings holds.
-fn request<'a>(walk: &mut OutlineWalk<'_>, body: &'a str) -> [&'a str; 2] {
+fn request<'a>(walk: &mut RequestWalk, body: Value<'a>) -> [Value<'a>; 2] {
     let [system, contents, embedded, tools, config, cached, nested @ ..] = walk.pick(
         body,
         [
@@ -48,44 +50,41 @@ fn request<'a>(walk: &mut OutlineWalk<'_>, body: &'a str) -> [&'a str; 2] {
             "requests",
         ],
     );
-    walk.found.is_opaque |= !cached.is_empty();
+    walk.found.is_opaque |= !cached.is_absent();
     content(walk, system, Some(ChatRole::System));
     content(walk, embedded, Some(ChatRole::User));
     for_each_item(contents, |item| content(walk, item, None));
     for_each_item(tools, |item| tool(walk, item));
     let [thinking] = walk.pick(config, ["thinkingConfig"]);
     let [level, budget, shown] = walk.pick(thinking, ["thinkingLevel", "thinkingBudget", "includeThoughts"]);
-    let by_budget = match budget.parse::<u64>() {
+    let by_budget = match budget.raw().parse::<u64>() {
         Ok(0) => Some(ReasoningConfig::Off),
         Ok(tokens) => Some(ReasoningConfig::Budget(tokens)),
-        Err(_unset) => (budget == "-1" || shown == "true").then_some(ReasoningConfig::Adaptive),
+        Err(_unset) => (budget.raw() == "-1" || shown.is_true()).then_some(ReasoningConfig::Adaptive),
     };
     walk.found.thinking = walk.found.thinking.or_else(|| parse_effort(level)).or(by_budget);
     nested
 }
 
-fn tool(walk: &mut OutlineWalk<'_>, tool: &str) {
-    json::for_each_member(tool, |key, value| {
-        if matches!(value, "null" | "[]") {
-            return;
-        }
+fn tool(walk: &mut RequestWalk, tool: Value<'_>) {
+    for (key, value) in tool.pairs().filter(|(_key, value)| !matches!(value.raw(), "null" | "[]")) {
         let name: Vec<u8> = letters(&word(key)).collect();
         walk.add_tool(value);
         if name.starts_with(b"googlesearch") {
-            walk.add_search("");
+            walk.add_search(Value::ABSENT);
         } else {
             walk.found.is_opaque |= !BOUNDED_TOOLS.iter().any(|known| known.as_bytes() == name);
         }
-    });
+    }
 }
 
-fn content(walk: &mut OutlineWalk<'_>, content: &str, author: Option<ChatRole>) {
+fn content(walk: &mut RequestWalk, content: Value<'_>, author: Option<ChatRole>) {
     let [role, parts] = walk.pick(content, ["role", "parts"]);
     let (role, mut has_own_content) = (author.unwrap_or_else(|| parse_role(role)), false);
     for_each_item(parts, |part| {
         let [text, thought, signature, call, result, inline, file, hosted @ ..] =
             walk.pick(part, PART_FIELDS);
-        if thought == "true" && role == ChatRole::Assistant {
+        if thought.is_true() && role == ChatRole::Assistant {
             walk.add_reasoning(&[text]);
         } else {
             walk.add_text(text, Some(role));
@@ -93,8 +92,8 @@ fn content(walk: &mut OutlineWalk<'_>, content: &str, author: Option<ChatRole>) 
         walk.add_reasoning(&[signature]);
         walk.add_templated(call);
         media(walk, [inline, file]);
-        hosted.into_iter().filter(|block| !block.is_empty()).for_each(|block| walk.add_opaque(block));
-        if result.is_empty() {
+        hosted.into_iter().filter(|block| !block.is_absent()).for_each(|block| walk.add_opaque(block));
+        if result.is_absent() {
             has_own_content = true;
         } else {
             tool_result(walk, result);
@@ -105,7 +104,7 @@ fn content(walk: &mut OutlineWalk<'_>, content: &str, author: Option<ChatRole>) 
     }
 }
 
-fn tool_result(walk: &mut OutlineWalk<'_>, result: &str) {
+fn tool_result(walk: &mut RequestWalk, result: Value<'_>) {
     let [response, parts] = walk.pick(result, ["response", "parts"]);
     walk.add_message(ChatRole::User);
     walk.add_templated(response);
@@ -115,21 +114,20 @@ fn tool_result(walk: &mut OutlineWalk<'_>, result: &str) {
     });
 }
 
-fn media(walk: &mut OutlineWalk<'_>, [inline, file]: [&str; 2]) {
-    for (blob, is_inline) in [(inline, true), (file, false)].into_iter().filter(|(blob, _)| !blob.is_empty())
+fn media(walk: &mut RequestWalk, [inline, file]: [Value<'_>; 2]) {
+    for (blob, is_inline) in [(inline, true), (file, false)].into_iter().filter(|(blob, _)| !blob.is_absent())
     {
         let [media_type, data] = walk.pick(blob, ["mimeType", "data"]);
-        let data = if is_inline { data } else { "" };
+        let data = if is_inline { data } else { Value::ABSENT };
         match word(media_type).to_ascii_lowercase().split('/').next() {
             Some("image") => walk.add_image(data),
             Some("audio") => {
-                let whole = str::from_utf8(walk.json.original(data.as_bytes())).unwrap_or_default();
                 let size = &mut walk.found.size;
-                size.audio = size.audio.combine(AudioInput::from_base64(&word(whole)));
-                size.media_bytes += whole.len();
+                size.audio = size.audio.combine(AudioInput::from_base64(&word(data)));
+                size.media_bytes += data.span().len();
             }
             Some("text") if is_inline => {
-                walk.texts.encoded_tokens += walk.body_len(data) / ENCODED_BYTES_PER_TOKEN;
+                walk.texts.encoded_tokens += data.span().len() / ENCODED_BYTES_PER_TOKEN;
             }
             // A URI without a type may be that of a video.
             Some("video" | "") => walk.found.size.unbounded = Some("content part"),

@@ -1,6 +1,8 @@
 //! Measures a request of Anthropic's Messages API.
 
-use super::{DEFINED_TOOL_BYTES, OutlineWalk, for_each_item, parse_effort, parse_role, word};
+use json::index::Value;
+
+use super::{DEFINED_TOOL_BYTES, RequestWalk, for_each_item, parse_effort, parse_role, word};
 use crate::canon::{ChatRole, ReasoningConfig};
 
 /// The API nests blocks no deeper than in a document in a tool result.
@@ -19,31 +21,31 @@ const BOUNDED_TOOLS: [&str; 9] = [
     "web_search_",
 ];
 
-pub(super) fn measure(walk: &mut OutlineWalk<'_>, body: &str) {
+pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
     let [system, messages, tools, thinking, config, container, servers] = walk
         .pick(body, ["system", "messages", "tools", "thinking", "output_config", "container", "mcp_servers"]);
-    walk.found.is_opaque = !container.is_empty() || !servers.is_empty();
-    if !system.is_empty() {
+    walk.found.is_opaque = !container.is_absent() || !servers.is_absent();
+    if !system.is_absent() {
         message(walk, ChatRole::System, system);
     }
     let [mut effort] = walk.pick(config, ["effort"]);
     for_each_item(messages, |item| {
         let [role, content, config] = walk.pick(item, ["role", "content", "output_config"]);
         let [later] = walk.pick(config, ["effort"]);
-        effort = if later.is_empty() { effort } else { later };
+        effort = if later.is_absent() { effort } else { later };
         message(walk, parse_role(role), content);
     });
     for_each_item(tools, |item| tool(walk, item));
     let [kind, budget] = walk.pick(thinking, ["type", "budget_tokens"]);
     walk.found.thinking = match &*word(kind) {
         "disabled" => Some(ReasoningConfig::Off),
-        "enabled" => budget.parse().ok().map(ReasoningConfig::Budget),
+        "enabled" => budget.raw().parse().ok().map(ReasoningConfig::Budget),
         "adaptive" => parse_effort(effort).or(Some(ReasoningConfig::Adaptive)),
         _unset => parse_effort(effort),
     };
 }
 
-fn tool(walk: &mut OutlineWalk<'_>, tool: &str) {
+fn tool(walk: &mut RequestWalk, tool: Value<'_>) {
     let [kind, limit] = walk.pick(tool, ["type", "max_uses"]);
     let kind = word(kind);
     walk.add_tool(tool);
@@ -56,7 +58,7 @@ fn tool(walk: &mut OutlineWalk<'_>, tool: &str) {
     }
 }
 
-fn message(walk: &mut OutlineWalk<'_>, role: ChatRole, content: &str) {
+fn message(walk: &mut RequestWalk, role: ChatRole, content: Value<'_>) {
     let mut has_own_content = false;
     for_each_item(content, |item| {
         let before = walk.found.size.messages;
@@ -68,7 +70,7 @@ fn message(walk: &mut OutlineWalk<'_>, role: ChatRole, content: &str) {
     }
 }
 
-fn nested_blocks(walk: &mut OutlineWalk<'_>, content: &str, depth: u8) {
+fn nested_blocks(walk: &mut RequestWalk, content: Value<'_>, depth: u8) {
     if depth < MAX_BLOCK_DEPTH {
         for_each_item(content, |item| block(walk, item, None, depth + 1));
     } else {
@@ -76,8 +78,8 @@ fn nested_blocks(walk: &mut OutlineWalk<'_>, content: &str, depth: u8) {
     }
 }
 
-fn block(walk: &mut OutlineWalk<'_>, block: &str, author: Option<ChatRole>, depth: u8) {
-    if block.starts_with('"') {
+fn block(walk: &mut RequestWalk, block: Value<'_>, author: Option<ChatRole>, depth: u8) {
+    if block.is_string() {
         return walk.add_text(block, author);
     }
     let [kind, text, content, source, caller, added, reasoning @ ..] = walk.pick(

@@ -1,15 +1,17 @@
 //! Measures a request of the Responses API.
 
-use super::{DEFINED_TOOL_BYTES, OutlineWalk, for_each_item, parse_effort, parse_role, word};
+use json::index::Value;
+
+use super::{DEFINED_TOOL_BYTES, RequestWalk, for_each_item, parse_effort, parse_role, word};
 use crate::canon::ChatRole;
 
 /// Upper bound on the schema and the words that a custom tool gains as a function.
 const CUSTOM_TOOL_BYTES: usize = 512;
 
-pub(super) fn measure(walk: &mut OutlineWalk<'_>, body: &str) {
+pub(super) fn measure(walk: &mut RequestWalk, body: Value<'_>) {
     let [instructions, input, offered, reasoning, limit] =
         walk.pick(body, ["instructions", "input", "tools", "reasoning", "max_tool_calls"]);
-    if !instructions.is_empty() {
+    if !instructions.is_absent() {
         message(walk, ChatRole::System, instructions);
     }
     tools(walk, offered, None);
@@ -21,17 +23,17 @@ pub(super) fn measure(walk: &mut OutlineWalk<'_>, body: &str) {
     walk.found.thinking = parse_effort(effort);
 }
 
-fn tools(walk: &mut OutlineWalk<'_>, list: &str, namespace: Option<&str>) {
+fn tools(walk: &mut RequestWalk, list: Value<'_>, namespace: Option<&str>) {
     for_each_item(list, |tool| {
         let [kind, name, inner, is_online] =
             walk.pick(tool, ["type", "name", "tools", "external_web_access"]);
         let added = match &*word(kind) {
-            "namespace" if namespace.is_none() => return tools(walk, inner, Some(name)),
+            "namespace" if namespace.is_none() => return tools(walk, inner, Some(name.raw())),
             "" | "function" => 0,
             "custom" => CUSTOM_TOOL_BYTES,
             search if search.starts_with("web_search") => {
-                if is_online != "false" {
-                    walk.add_search("");
+                if is_online.raw() != "false" {
+                    walk.add_search(Value::ABSENT);
                 }
                 0
             }
@@ -43,8 +45,8 @@ fn tools(walk: &mut OutlineWalk<'_>, list: &str, namespace: Option<&str>) {
     });
 }
 
-fn item(walk: &mut OutlineWalk<'_>, item: &str) {
-    if item.starts_with('"') {
+fn item(walk: &mut RequestWalk, item: Value<'_>) {
+    if item.is_string() {
         return message(walk, ChatRole::User, item);
     }
     let [kind, role, content, output, offered, summary, encrypted] =
@@ -55,11 +57,11 @@ fn item(walk: &mut OutlineWalk<'_>, item: &str) {
             walk.add_message(ChatRole::Assistant);
             walk.add_reasoning(&[summary, content, encrypted]);
         }
-        "compaction" | "compaction_trigger" | "image_generation_call" if content.is_empty() => {
+        "compaction" | "compaction_trigger" | "image_generation_call" if content.is_absent() => {
             walk.add_message(ChatRole::Assistant);
             walk.found.is_opaque = true;
         }
-        call if call.ends_with("_call") && content.is_empty() => {
+        call if call.ends_with("_call") && content.is_absent() => {
             walk.add_message(ChatRole::Assistant);
             walk.add_templated(item);
         }
@@ -68,9 +70,7 @@ fn item(walk: &mut OutlineWalk<'_>, item: &str) {
             parts(walk, content, None);
             let [form] = walk.pick(output, ["type"]);
             // A structured output is sent as text, whatever it holds.
-            if result != "shell_call_output"
-                && (output.starts_with('[') || word(form) == "computer_screenshot")
-            {
+            if result != "shell_call_output" && (output.is_array() || word(form) == "computer_screenshot") {
                 parts(walk, output, None);
             } else {
                 walk.add_templated(output);
@@ -80,12 +80,12 @@ fn item(walk: &mut OutlineWalk<'_>, item: &str) {
     }
 }
 
-fn message(walk: &mut OutlineWalk<'_>, role: ChatRole, content: &str) {
+fn message(walk: &mut RequestWalk, role: ChatRole, content: Value<'_>) {
     walk.add_message(role);
     parts(walk, content, Some(role));
 }
 
-fn parts(walk: &mut OutlineWalk<'_>, content: &str, author: Option<ChatRole>) {
+fn parts(walk: &mut RequestWalk, content: Value<'_>, author: Option<ChatRole>) {
     for_each_item(content, |part| {
         let [kind, text, image, file] = walk.pick(part, ["type", "text", "image_url", "file_data"]);
         match &*word(kind) {
@@ -93,7 +93,7 @@ fn parts(walk: &mut OutlineWalk<'_>, content: &str, author: Option<ChatRole>) {
             "input_image" | "computer_screenshot" => walk.add_image(image),
             "input_file" => walk.add_file(file),
             "encrypted_content" => {}
-            _text if !text.is_empty() => walk.add_text(text, author),
+            _text if !text.is_absent() => walk.add_text(text, author),
             _other => walk.add_opaque(part),
         }
     });

@@ -7,7 +7,7 @@ use crate::UrlParams;
 use crate::canon::{ChatCall, ContentPart, MediaKind};
 
 fn measure(api: ClientApi, body: &[u8]) -> MeasuredRequest {
-    MeasuredRequest::of(api, &OutlinedJson::new(body.to_vec().into()))
+    MeasuredRequest::of(api, &IndexedJson::new(body.to_vec().into()))
 }
 
 /// The same conversation in each API: instructions, a question with an image, a tool call and its result.

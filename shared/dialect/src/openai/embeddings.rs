@@ -32,9 +32,7 @@ pub fn read_embeddings_call(
     body: &[u8],
     losses: &mut LossReport,
 ) -> Result<(EmbeddingsCall, VectorEncoding), ConversionError> {
-    let invalid =
-        |bad: super::BadRequestError| ConversionError::new(bad.param.unwrap_or_default(), bad.message);
-    let [_model] = scan::object(body, &["model"]).map_err(invalid)?;
+    scan::check_object(body, &["model"])?;
     let body: Value = serde_json::from_slice(body)
         .map_err(|error| ConversionError::new("", format!("the body is not valid JSON: {error}")))?;
     let mut body = ObjectReader::new("", body)?;

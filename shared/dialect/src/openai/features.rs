@@ -4,11 +4,11 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use json::index::Value;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use super::input_size::InputSize;
-use super::scan::{non_null, span};
+use super::scan::non_null;
 
 /// The fields read here, in the order that [`detect`] expects.
 pub(super) const FIELDS: [&str; 11] = [
@@ -81,27 +81,26 @@ struct ThinkingField<'a> {
 
 /// Returns the features that these fields use, and their spans.
 pub(super) fn detect(
-    body: &[u8],
-    fields: [Option<&RawValue>; FIELDS.len()],
-    n: Option<&RawValue>,
+    fields: [Option<Value<'_>>; FIELDS.len()],
+    n: Option<Value<'_>>,
     facts: &InputSize,
 ) -> (UsedFeatures, FeatureSpans) {
     let [tools, choice, parallel, functions, call, effort, thinking, enable, settings, modalities, audio] =
         fields;
-    let has_many = non_null(n).is_some_and(|n| n.get() != "1");
+    let has_many = non_null(n).is_some_and(|n| n.raw() != "1");
     let has_tools = non_null(tools).is_some() || non_null(functions).is_some();
     let with_tools = [tools, choice, parallel, functions, call].into_iter().flatten();
     let reasoning = [
-        (effort.filter(|effort| is_beyond_low(effort)), "\"low\""),
-        (thinking.filter(|thinking| enables_thinking(thinking)), "{\"type\":\"disabled\"}"),
-        (enable.filter(|enable| enable.get() == "true"), "false"),
-        (settings.filter(|settings| reasons_beyond_low(settings)), "{\"effort\":\"low\"}"),
+        (effort.filter(|effort| is_beyond_low(*effort)), "\"low\""),
+        (thinking.filter(|thinking| enables_thinking(*thinking)), "{\"type\":\"disabled\"}"),
+        (enable.filter(|enable| enable.raw() == "true"), "false"),
+        (settings.filter(|settings| reasons_beyond_low(*settings)), "{\"effort\":\"low\"}"),
     ];
     let reasoning =
-        reasoning.into_iter().filter_map(|(value, replacement)| Some((span(body, value?), replacement)));
+        reasoning.into_iter().filter_map(|(value, replacement)| Some((value?.span(), replacement)));
     let spans = FeatureSpans {
-        tools: if has_tools { with_tools.map(|value| span(body, value)).collect() } else { Vec::new() },
-        choices: n.filter(|_n| has_many).map(|n| span(body, n)),
+        tools: if has_tools { with_tools.map(Value::span).collect() } else { Vec::new() },
+        choices: n.filter(|_n| has_many).map(Value::span),
         reasoning: reasoning.collect(),
     };
     let uses = UsedFeatures {
@@ -119,11 +118,6 @@ pub(super) fn detect(
 }
 
 impl FeatureSpans {
-    pub(super) fn spans_mut(&mut self) -> impl Iterator<Item = &mut Range<usize>> {
-        let reasoning = self.reasoning.iter_mut().map(|(span, _replacement)| span);
-        self.tools.iter_mut().chain(&mut self.choices).chain(reasoning)
-    }
-
     /// Returns the edits of `body` that disable the features in `off`.
     pub(super) fn edits(&self, body: &[u8], off: DisabledFeatures) -> Vec<BodyEdit> {
         let mut edits = Vec::new();
@@ -143,31 +137,31 @@ impl FeatureSpans {
 }
 
 /// Whether the choice is `required` or names a tool.
-fn forces_tool_call(choice: &RawValue) -> bool {
-    let named: Option<String> = serde_json::from_str(choice.get()).ok();
-    choice.get().starts_with('{') || named.is_some_and(|word| word == "required")
+fn forces_tool_call(choice: Value<'_>) -> bool {
+    let named: Option<String> = serde_json::from_str(choice.raw()).ok();
+    choice.is_object() || named.is_some_and(|word| word == "required")
 }
 
-fn is_beyond_low(effort: &RawValue) -> bool {
-    let word: Option<String> = serde_json::from_str(effort.get()).ok();
+fn is_beyond_low(effort: Value<'_>) -> bool {
+    let word: Option<String> = serde_json::from_str(effort.raw()).ok();
     word.is_some_and(|word| !LOW_EFFORTS.contains(&word.as_str()))
 }
 
-fn enables_thinking(thinking: &RawValue) -> bool {
-    let parsed: Option<ThinkingField<'_>> = serde_json::from_str(thinking.get()).ok();
-    thinking.get().starts_with('{') && parsed.is_none_or(|parsed| parsed.kind.as_deref() != Some("disabled"))
+fn enables_thinking(thinking: Value<'_>) -> bool {
+    let parsed: Option<ThinkingField<'_>> = serde_json::from_str(thinking.raw()).ok();
+    thinking.is_object() && parsed.is_none_or(|parsed| parsed.kind.as_deref() != Some("disabled"))
 }
 
 /// Whether `OpenRouter`'s `reasoning` object may ask for more than low effort.
-fn reasons_beyond_low(settings: &RawValue) -> bool {
-    json::RawObject::parse(settings.get().as_bytes()).is_some_and(|fields| {
+fn reasons_beyond_low(settings: Value<'_>) -> bool {
+    json::RawObject::parse(settings.bytes()).is_some_and(|fields| {
         fields.get("enabled").is_none_or(|enabled| enabled != b"false")
             && fields.string("effort").is_none_or(|effort| !LOW_EFFORTS.contains(&effort.as_str()))
     })
 }
 
-fn includes_audio(modalities: &RawValue) -> bool {
-    let words: Option<Vec<String>> = serde_json::from_str(modalities.get()).ok();
+fn includes_audio(modalities: Value<'_>) -> bool {
+    let words: Option<Vec<String>> = serde_json::from_str(modalities.raw()).ok();
     words.is_some_and(|words| words.iter().any(|word| word == "audio"))
 }
 
@@ -232,11 +226,11 @@ mod tests {
     }
 
     fn uses(fields: &str) -> UsedFeatures {
-        scan_chat(&body(fields)).unwrap().uses
+        scan_chat(&body(fields).into()).unwrap().uses
     }
 
     fn without(text: &Bytes, off: DisabledFeatures) -> Bytes {
-        scan_chat(text).unwrap().patch(text, &RequestPatch { off, ..RequestPatch::default() })
+        scan_chat(&text.clone().into()).unwrap().patch(text, &RequestPatch { off, ..RequestPatch::default() })
     }
 
     #[test]
@@ -268,7 +262,7 @@ mod tests {
         }
         let parts = r#"{"model":"m","n":3,"messages":[{"role":"user","content":[{"type":"image_url"},{"type":"input_audio"},{"type":"file"}]}]}"#;
         let media = UsedFeatures { images: true, audio: true, choices: true, ..UsedFeatures::default() };
-        assert_eq!(scan_chat(&Bytes::from_static(parts.as_bytes())).unwrap().uses, media);
+        assert_eq!(scan_chat(&parts.into()).unwrap().uses, media);
     }
 
     #[test]
@@ -294,7 +288,7 @@ mod tests {
         let text = Bytes::from_static(
             br#"{"tools":[1],"tool_choice":"auto","messages":[{"role":"user"}],"model":"m"}"#,
         );
-        let ask = scan_chat(&text).unwrap();
+        let ask = scan_chat(&text.clone().into()).unwrap();
         let patch = RequestPatch { off: ALL, cap: Some(base::Tokens(7)), ..RequestPatch::default() };
         assert_eq!(ask.patch(&text, &patch), r#"{"max_tokens":7,"messages":[{"role":"user"}],"model":"m"}"#);
     }
@@ -309,9 +303,9 @@ mod tests {
             ];
             let text = order.iter().map(|at| field_spans[*at].replacen(':', &format!("{gap}:{gap}"), 1)).collect::<Vec<_>>();
             let text = Bytes::from(format!("{{{gap}{}{gap}}}", text.join(&format!("{gap},{gap}"))));
-            let ask = scan_chat(&text).unwrap();
+            let ask = scan_chat(&text.clone().into()).unwrap();
             let left = ask.patch(&text, &RequestPatch { off: ALL, cap: cap.map(base::Tokens), ..RequestPatch::default() });
-            prop_assert_eq!(scan_chat(&left).unwrap().uses, UsedFeatures::default());
+            prop_assert_eq!(scan_chat(&left.clone().into()).unwrap().uses, UsedFeatures::default());
             let mut before: serde_json::Value = serde_json::from_slice(&text).unwrap();
             let object = before.as_object_mut().unwrap();
             for gone in ["tools", "tool_choice", "parallel_tool_calls"] {

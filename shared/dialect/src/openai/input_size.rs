@@ -4,16 +4,13 @@
 //! chat template adds. Media are the exception: an image URL is a few bytes but many tokens. Their bounds come from the
 //! model's configuration; without one, the input is unbounded.
 
-use std::borrow::Cow;
-
 use base::Tokens;
-use json::OutlinedJson;
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use json::index::Value;
 
 use super::BadRequestError;
 use super::audio::{self, AudioInput};
 use super::request::wrong_type;
+use super::scan::{non_null, optional_string, unique_fields};
 use crate::priced_fields::is_one_hour_cache_control;
 
 /// Tokens that a template may add to a call: a default system prompt, dates, the generation prompt.
@@ -113,76 +110,50 @@ fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// A chat message, reduced to the fields that the input bound depends on.
-#[derive(Deserialize)]
-struct Message<'a> {
-    #[serde(borrow, default)]
-    content: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    cache_control: Option<&'a RawValue>,
-}
-
-/// A message's content part, reduced to its type and `cache_control`.
-#[derive(Deserialize)]
-struct Part<'a> {
-    #[serde(borrow, default, rename = "type")]
-    kind: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    cache_control: Option<&'a RawValue>,
-}
-
-/// Measures a chat call whose `messages` are a slice of the outline of `json`.
-pub(super) fn measure_messages(
-    json: &OutlinedJson,
-    messages: &RawValue,
-) -> Result<InputSize, BadRequestError> {
-    if !messages.get().starts_with('[') {
+/// Measures a chat call whose body has `bytes` bytes.
+pub(super) fn measure_messages(bytes: usize, messages: Value<'_>) -> Result<InputSize, BadRequestError> {
+    if !messages.is_array() {
         return Err(wrong_type("messages", "an array of messages", messages));
     }
-    let list: Vec<Message<'_>> = serde_json::from_str(messages.get())
-        .map_err(|_wrong_type| BadRequestError::field("messages", "must hold objects only".to_owned()))?;
-    if list.is_empty() {
-        return Err(BadRequestError::field("messages", "is empty; send at least one message".to_owned()));
-    }
-    let mut facts = InputSize { bytes: json.body().len(), messages: list.len(), ..InputSize::default() };
-    facts.long_cache = list.iter().any(|message| is_one_hour_cache_control(message.cache_control));
-    for content in list.iter().filter_map(|message| message.content) {
-        if content.get().starts_with('[') {
-            count_parts(json, content, &mut facts)?;
+    let invalid = |what: &str| BadRequestError::field("messages", what.to_owned());
+    let (mut facts, mut is_readable) = (InputSize { bytes, ..InputSize::default() }, true);
+    for message in messages.elements() {
+        let [content, cache] = content_and_cache(message).ok_or_else(|| invalid("must hold objects only"))?;
+        facts.messages += 1;
+        facts.long_cache |= is_one_hour_cache_control(cache);
+        for part in content.unwrap_or(Value::ABSENT).elements().filter(|part| part.is_object()) {
+            is_readable &= count_part(part, &mut facts).is_some();
         }
     }
-    Ok(facts)
+    if facts.messages == 0 {
+        return Err(invalid("is empty; send at least one message"));
+    }
+    if is_readable { Ok(facts) } else { Err(invalid("has a `content` that cannot be read")) }
 }
 
-fn count_parts(
-    json: &OutlinedJson,
-    content: &RawValue,
-    facts: &mut InputSize,
-) -> Result<(), BadRequestError> {
-    let bad =
-        |_wrong_type| BadRequestError::field("messages", "has a `content` that cannot be read".to_owned());
-    let parts: Vec<&RawValue> = serde_json::from_str(content.get()).map_err(bad)?;
-    for raw in parts.iter().filter(|part| part.get().starts_with('{')) {
-        let part: Part<'_> = serde_json::from_str(raw.get()).map_err(bad)?;
-        facts.long_cache |= is_one_hour_cache_control(part.cache_control);
-        let original = json.original(raw.get().as_bytes());
-        match part.kind.as_deref() {
-            Some("text" | "refusal") => {}
-            Some("image_url") => {
-                facts.images += 1;
-                facts.media_bytes += original.len();
-            }
-            Some("input_audio") => {
-                let part = audio::measure_part(str::from_utf8(original).unwrap_or_default());
-                facts.audio = facts.audio.combine(part);
-                facts.media_bytes += original.len();
-            }
-            Some("file") => {
-                facts.files += 1;
-                facts.media_bytes += original.len();
-            }
-            Some(_) | None => facts.unbounded = Some("content part"),
+/// A message's `content` and `cache_control`. A pair in place of a message is left for the upstream to judge.
+fn content_and_cache(message: Value<'_>) -> Option<[Option<Value<'_>>; 2]> {
+    if !message.is_array() {
+        return unique_fields(message, ["content", "cache_control"]);
+    }
+    let mut elements = message.elements();
+    let pair = [elements.next(), elements.next()].map(non_null);
+    elements.next().is_none().then_some(pair)
+}
+
+fn count_part(part: Value<'_>, facts: &mut InputSize) -> Option<()> {
+    let [kind, cache] = unique_fields(part, ["type", "cache_control"])?;
+    facts.long_cache |= is_one_hour_cache_control(cache);
+    match optional_string(kind)?.as_deref() {
+        Some("text" | "refusal") => return Some(()),
+        Some("image_url") => facts.images += 1,
+        Some("input_audio") => facts.audio = facts.audio.combine(audio::measure_part(part.raw())),
+        Some("file") => facts.files += 1,
+        Some(_) | None => {
+            facts.unbounded = Some("content part");
+            return Some(());
         }
     }
-    Ok(())
+    facts.media_bytes += part.span().len();
+    Some(())
 }

@@ -79,9 +79,11 @@ impl RealtimeSession {
     /// # Errors
     /// [`ConversionError`] if the event is invalid or the queue is full. The session continues without the event.
     pub fn on_client_event(&mut self, event: Bytes) -> Result<Option<Bytes>, ConversionError> {
-        let [kind] = scan::object(&event, &["type"]).map_err(|bad| ConversionError::new("", bad.message))?;
+        let indexed = json::IndexedJson::new(event.clone());
+        let [kind] =
+            scan::object(&indexed, &["type"]).map_err(|bad| ConversionError::new("", bad.message))?;
         let kind: String = kind
-            .and_then(|kind| serde_json::from_str(kind.get()).ok())
+            .and_then(|kind| serde_json::from_str(kind.raw()).ok())
             .ok_or_else(|| ConversionError::new("type", "must name the event"))?;
         if kind == "session.update" {
             return without_model(&event)

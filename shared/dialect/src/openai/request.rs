@@ -8,13 +8,13 @@ use std::ops::Range;
 
 use base::Tokens;
 use bytes::Bytes;
-use json::{Edits, OutlinedJson, quoted};
-use serde_json::value::RawValue;
+use json::index::Value;
+use json::{Edits, IndexedJson, quoted};
 use wire::catalog::Operation;
 
 use super::features::{self, DisabledFeatures, UsedFeatures};
 use super::input_size::{self, InputSize};
-use super::scan::{self, non_null, span};
+use super::scan::{self, non_null};
 use crate::priced_fields::{OPENAI_FIELDS, PricedFields};
 pub use operations::scan_call;
 
@@ -132,30 +132,10 @@ pub struct RequestPatch<'a> {
 ///
 /// # Errors
 /// [`BadRequestError`] if the body is not JSON, or a scanned field is missing or has the wrong type.
-pub fn scan_chat(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
-    scan_chat_outline(&OutlinedJson::unshortened(body.clone()))
-}
-
-/// Like [`scan_call`] for the body of `json`. Of a valid chat call, it parses only the outline.
-///
-/// # Errors
-/// [`BadRequestError`] as from [`scan_call`], with positions in the body.
-pub fn scan_outlined(operation: Operation, json: &OutlinedJson) -> Result<ScannedRequest, BadRequestError> {
-    if operation == Operation::Chat
-        && json.is_shortened()
-        && let Ok(mut scanned) = scan_chat_outline(json)
-    {
-        scanned.spans.convert(|span| json.body_span(span));
-        return Ok(scanned);
-    }
-    scan_call(operation, json.body())
-}
-
-/// The result has the sizes of the body, and spans of the outline.
-fn scan_chat_outline(json: &OutlinedJson) -> Result<ScannedRequest, BadRequestError> {
-    let body = json.outline();
+pub fn scan_chat(json: &IndexedJson) -> Result<ScannedRequest, BadRequestError> {
+    let body = json.body();
     let ([n_predict, n_cmpl, best_of, fields @ ..], priced) =
-        scan::object_and(body, CHAT_FIELDS, OPENAI_FIELDS)?;
+        scan::object_and(json, CHAT_FIELDS, OPENAI_FIELDS)?;
     reject_synonyms(&[("n_predict", n_predict, "max_tokens"), ("n_cmpl", n_cmpl, "n")])?;
     let [
         model,
@@ -170,24 +150,24 @@ fn scan_chat_outline(json: &OutlinedJson) -> Result<ScannedRequest, BadRequestEr
         feature_fields @ ..,
     ] = fields;
     let mut spans = PatchSpans { start: first_brace(body), ..PatchSpans::default() };
-    let name = model_name(body, model, &mut spans)?;
+    let name = model_name(model, &mut spans)?;
     let messages = non_null(messages).ok_or_else(|| missing_field("messages", "an array of messages"))?;
-    let mut facts = input_size::measure_messages(json, messages)?;
+    let mut facts = input_size::measure_messages(body.len(), messages)?;
     let ([tools, ..], mut priced) = (feature_fields, PricedFields::from_openai(priced));
     priced.add_chat(tools, web, facts.long_cache);
-    let (mut uses, feature_fields) = features::detect(body, feature_fields, n, &facts);
+    let (mut uses, feature_fields) = features::detect(feature_fields, n, &facts);
     facts.tools = uses.tools;
     uses.search = non_null(web).is_some();
     spans.features = feature_fields;
     let extra =
         non_null(web).map(|_| "web_search_options").or_else(|| non_null(prediction).map(|_| "prediction"));
     facts.unbounded = facts.unbounded.or(extra);
-    let include_usage = stream_options(body, options, &mut spans)?;
+    let include_usage = stream_options(options, &mut spans)?;
     let caps = [cap("max_tokens", max_tokens)?, cap("max_completion_tokens", max_completion)?];
     for (name, cap) in ["max_tokens", "max_completion_tokens"].into_iter().zip(caps) {
         priced.add_cap(name, cap, None);
     }
-    spans.caps = cap_spans(body, [max_tokens, max_completion], caps);
+    spans.caps = cap_spans([max_tokens, max_completion], caps);
     Ok(ScannedRequest {
         model: name,
         stream: flag("stream", stream)?,
@@ -205,12 +185,13 @@ fn scan_chat_outline(json: &OutlinedJson) -> Result<ScannedRequest, BadRequestEr
 ///
 /// # Errors
 /// [`BadRequestError`] if the body is not JSON, or a scanned field is missing or has the wrong type.
-pub fn scan_embeddings(body: &Bytes) -> Result<ScannedRequest, BadRequestError> {
-    let ([model, input], priced) = scan::object_and(body, EMBEDDINGS_FIELDS, OPENAI_FIELDS)?;
+pub fn scan_embeddings(json: &IndexedJson) -> Result<ScannedRequest, BadRequestError> {
+    let body = json.body();
+    let ([model, input], priced) = scan::object_and(json, EMBEDDINGS_FIELDS, OPENAI_FIELDS)?;
     let mut spans = PatchSpans { start: first_brace(body), ..PatchSpans::default() };
-    let name = model_name(body, model, &mut spans)?;
+    let name = model_name(model, &mut spans)?;
     let input = non_empty(input).ok_or_else(|| missing_field("input", "a string or an array of strings"))?;
-    if !matches!(input.get().as_bytes().first(), Some(b'"' | b'[')) {
+    if !matches!(input.bytes().first(), Some(b'"' | b'[')) {
         return Err(wrong_type("input", "a string, an array of strings or an array of token ids", input));
     }
     Ok(ScannedRequest {
@@ -238,6 +219,12 @@ impl ScannedRequest {
     #[must_use]
     pub fn patch(&self, body: &Bytes, patch: &RequestPatch<'_>) -> Bytes {
         let mut edits = Edits::default();
+        self.add_patch(body, patch, &mut edits);
+        edits.apply_or_clone(body)
+    }
+
+    /// Adds the edits of [`Self::patch`].
+    pub fn add_patch(&self, body: &[u8], patch: &RequestPatch<'_>, edits: &mut Edits) {
         let mut insert = String::new();
         if let Some(model) = patch.model.filter(|model| *model != self.model) {
             edits.splice(self.spans.model.clone(), quoted(model));
@@ -256,15 +243,6 @@ impl ScannedRequest {
         if !insert.is_empty() {
             edits.splice(self.spans.start..self.spans.start, insert);
         }
-        edits.apply_or_clone(body)
-    }
-
-    /// Like [`Self::patch`], but patches the outline of the scanned body.
-    #[must_use]
-    pub fn patch_outline(&self, json: &OutlinedJson, patch: &RequestPatch<'_>) -> Bytes {
-        let mut scanned = self.clone();
-        scanned.spans.convert(|span| json.outline_span(span));
-        scanned.patch(json.outline(), patch)
     }
 
     fn request_usage(&self, insert: &mut String) -> Option<(Range<usize>, Cow<'static, str>)> {
@@ -280,26 +258,8 @@ impl ScannedRequest {
     }
 }
 
-impl PatchSpans {
-    /// Converts the spans between a body and its outline. No string precedes `start`, so it is the same in both.
-    fn convert(&mut self, convert: impl Fn(Range<usize>) -> Range<usize>) {
-        let usage = match &mut self.usage {
-            UsageOptionSpan::Absent => None,
-            UsageOptionSpan::Options(span) | UsageOptionSpan::Value(span) => Some(span),
-            UsageOptionSpan::FirstField(at) => {
-                *at = convert(*at..*at).start;
-                None
-            }
-        };
-        let caps = self.caps.iter_mut().map(|(span, _cap)| span);
-        for span in caps.chain([&mut self.model]).chain(usage).chain(self.features.spans_mut()) {
-            *span = convert(span.clone());
-        }
-    }
-}
-
 /// Rejects fields that some servers obey instead of the one used to bound the call.
-fn reject_synonyms(fields: &[(&'static str, Option<&RawValue>, &str)]) -> Result<(), BadRequestError> {
+fn reject_synonyms(fields: &[(&'static str, Option<Value<'_>>, &str)]) -> Result<(), BadRequestError> {
     let found = fields.iter().find(|(_name, value, _instead)| non_null(*value).is_some());
     found.map_or(Ok(()), |(name, _value, instead)| {
         Err(BadRequestError::field(name, format!("is not supported; send `{instead}`")))
@@ -307,76 +267,66 @@ fn reject_synonyms(fields: &[(&'static str, Option<&RawValue>, &str)]) -> Result
 }
 
 /// Treats an empty array as missing. It would get an empty response, which looks like a server failure.
-fn non_empty(value: Option<&RawValue>) -> Option<&RawValue> {
-    non_null(value).filter(|raw| !super::response::is_empty_list(raw))
+fn non_empty(value: Option<Value<'_>>) -> Option<Value<'_>> {
+    non_null(value).filter(|given| !given.is_array() || given.elements().next().is_some())
 }
 
 fn first_brace(body: &[u8]) -> usize {
     memchr::memchr(b'{', body).map_or(0, |at| at + 1)
 }
 
-fn model_name(
-    body: &[u8],
-    model: Option<&RawValue>,
-    spans: &mut PatchSpans,
-) -> Result<String, BadRequestError> {
-    let raw =
+fn model_name(model: Option<Value<'_>>, spans: &mut PatchSpans) -> Result<String, BadRequestError> {
+    let given =
         non_null(model).ok_or_else(|| missing_field("model", "a model's name; GET /v1/models lists them"))?;
-    spans.model = span(body, raw);
-    serde_json::from_str(raw.get()).map_err(|_not_a_text| {
-        if raw.get().starts_with('"') {
+    spans.model = given.span();
+    serde_json::from_str(given.raw()).map_err(|_not_a_text| {
+        if given.is_string() {
             BadRequestError::field(
                 "model",
                 "is not valid Unicode; send the model's name as GET /v1/models lists it".to_owned(),
             )
         } else {
-            wrong_type("model", "a string", raw)
+            wrong_type("model", "a string", given)
         }
     })
 }
 
-fn flag(param: &'static str, value: Option<&RawValue>) -> Result<bool, BadRequestError> {
-    let Some(raw) = non_null(value) else { return Ok(false) };
-    match raw.get() {
+fn flag(param: &'static str, value: Option<Value<'_>>) -> Result<bool, BadRequestError> {
+    let Some(given) = non_null(value) else { return Ok(false) };
+    match given.raw() {
         "false" => Ok(false),
         "true" => Ok(true),
-        _other => Err(wrong_type(param, "true or false, without quotes", raw)),
+        _other => Err(wrong_type(param, "true or false, without quotes", given)),
     }
 }
 
 /// Returns whether the client asked for usage. Null or empty options are replaced entirely, to avoid handling commas.
-fn stream_options(
-    body: &[u8],
-    value: Option<&RawValue>,
-    spans: &mut PatchSpans,
-) -> Result<bool, BadRequestError> {
-    let Some(raw) = value else { return Ok(false) };
-    let whole = span(body, raw);
-    let Some(raw) = non_null(value) else {
+fn stream_options(value: Option<Value<'_>>, spans: &mut PatchSpans) -> Result<bool, BadRequestError> {
+    let Some(given) = value else { return Ok(false) };
+    let whole = given.span();
+    let Some(given) = non_null(value) else {
         spans.usage = UsageOptionSpan::Options(whole);
         return Ok(false);
     };
-    if !raw.get().starts_with('{') {
-        return Err(wrong_type("stream_options", "an object such as {\"include_usage\": true}", raw));
+    if !given.is_object() {
+        return Err(wrong_type("stream_options", "an object such as {\"include_usage\": true}", given));
     }
-    let [include] = scan::fields(raw.get(), &["include_usage"])?
-        .map_err(|error| BadRequestError::field("stream_options", format!("cannot be read: {error}")))?;
-    let inside = raw.get().get(1..raw.get().len() - 1).unwrap_or_default();
+    if given.has_invalid_key() {
+        let error = scan::syntax_error(given.raw());
+        return Err(BadRequestError::field("stream_options", format!("cannot be read: {error}")));
+    }
+    let ([include], []) = scan::fields(given, &["include_usage"], &[])?;
     spans.usage = match include {
-        Some(value) => UsageOptionSpan::Value(span(body, value)),
-        None if inside.trim().is_empty() => UsageOptionSpan::Options(whole),
+        Some(value) => UsageOptionSpan::Value(value.span()),
+        None if given.pairs().next().is_none() => UsageOptionSpan::Options(whole),
         None => UsageOptionSpan::FirstField(whole.start + 1),
     };
     flag("stream_options.include_usage", include)
 }
 
 /// Returns the spans of the caps that the client gave. A null cap is replaced only if there is no numeric one.
-fn cap_spans(
-    body: &[u8],
-    both: [Option<&RawValue>; 2],
-    caps: [Option<Tokens>; 2],
-) -> Vec<(Range<usize>, Option<Tokens>)> {
-    let spans = both.into_iter().zip(caps).filter_map(|(raw, cap)| Some((span(body, raw?), cap)));
+fn cap_spans(both: [Option<Value<'_>>; 2], caps: [Option<Tokens>; 2]) -> Vec<(Range<usize>, Option<Tokens>)> {
+    let spans = both.into_iter().zip(caps).filter_map(|(given, cap)| Some((given?.span(), cap)));
     let (numbers, mut nulls): (Vec<_>, Vec<_>) = spans.partition(|(_, cap)| cap.is_some());
     if numbers.is_empty() {
         nulls.truncate(1);
@@ -385,26 +335,26 @@ fn cap_spans(
     numbers
 }
 
-fn cap(param: &'static str, value: Option<&RawValue>) -> Result<Option<Tokens>, BadRequestError> {
-    let Some(raw) = non_null(value) else { return Ok(None) };
-    match serde_json::from_str::<u64>(raw.get()) {
+fn cap(param: &'static str, value: Option<Value<'_>>) -> Result<Option<Tokens>, BadRequestError> {
+    let Some(given) = non_null(value) else { return Ok(None) };
+    match serde_json::from_str::<u64>(given.raw()) {
         Ok(tokens) => Ok(Some(Tokens(tokens))),
-        Err(_wrong_type) => Err(wrong_type(param, "a whole number of tokens, without quotes", raw)),
+        Err(_wrong_type) => Err(wrong_type(param, "a whole number of tokens, without quotes", given)),
     }
 }
 
 /// Reads `best_of`: the number of choices generated and billed, of which the best are returned. Some servers accept it
 /// for chat too.
-fn read_best_of(best_of: Option<&RawValue>) -> Result<u32, BadRequestError> {
+fn read_best_of(best_of: Option<Value<'_>>) -> Result<u32, BadRequestError> {
     choices(best_of)
         .map_err(|_of_n| BadRequestError::field("best_of", "must be a positive integer".to_owned()))
 }
 
-fn choices(value: Option<&RawValue>) -> Result<u32, BadRequestError> {
-    let Some(raw) = non_null(value) else { return Ok(1) };
-    match serde_json::from_str::<u32>(raw.get()) {
+fn choices(value: Option<Value<'_>>) -> Result<u32, BadRequestError> {
+    let Some(given) = non_null(value) else { return Ok(1) };
+    match serde_json::from_str::<u32>(given.raw()) {
         Ok(n) if n > 0 => Ok(n),
-        Ok(_) | Err(_) => Err(wrong_type("n", "a positive integer", raw)),
+        Ok(_) | Err(_) => Err(wrong_type("n", "a positive integer", given)),
     }
 }
 
@@ -413,8 +363,8 @@ fn missing_field(param: &'static str, wanted: &str) -> BadRequestError {
 }
 
 /// Builds a type error. It names the JSON type but never the content, which must stay out of logs.
-pub(super) fn wrong_type(param: &'static str, wanted: &str, raw: &RawValue) -> BadRequestError {
-    let got = match raw.get().as_bytes().first() {
+pub(super) fn wrong_type(param: &'static str, wanted: &str, given: Value<'_>) -> BadRequestError {
+    let got = match given.bytes().first() {
         Some(b'"') => "a string",
         Some(b'{') => "an object",
         Some(b'[') => "an array",

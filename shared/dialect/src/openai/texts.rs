@@ -6,11 +6,10 @@
 
 use std::borrow::Cow;
 
-use json::OutlinedJson;
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use json::IndexedJson;
+use json::index::{JsonKind, Value};
 
-use super::scan::parse_array;
+use super::scan::{optional_string, unique_fields};
 
 /// The model input of a call, split by how it can be counted.
 #[derive(Clone, Debug, Default)]
@@ -30,135 +29,86 @@ pub struct InputText<'a> {
     pub raw: &'a str,
 }
 
-impl InputText<'_> {
-    /// The whole, unescaped text of a string from the outline of `json`. `None` if it has an unpaired surrogate.
+impl<'a> InputText<'a> {
+    /// The unescaped text. `None` if it has an unpaired surrogate.
     #[must_use]
-    pub fn whole<'a>(&'a self, json: &'a OutlinedJson) -> Option<Cow<'a, str>> {
-        unescape(json.original(self.raw.as_bytes()))
+    pub fn text(&self) -> Option<Cow<'a, str>> {
+        json::string::decode(self.raw)
     }
 }
 
-fn unescape(quoted: &[u8]) -> Option<Cow<'_, str>> {
-    serde_json::from_slice(quoted).ok().map(|JsonString(text)| text)
-}
-
-/// A string that borrows from the body if it has no escapes.
-#[derive(Deserialize)]
-struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
-
-/// A chat request, reduced to the fields whose text counts as input.
-#[derive(Deserialize)]
-struct Chat<'a> {
-    #[serde(borrow)]
-    messages: Vec<Message<'a>>,
-    #[serde(borrow, default)]
-    tools: Option<&'a RawValue>,
-}
-
-/// A chat message, reduced to the fields whose text counts as input.
-#[derive(Deserialize)]
-struct Message<'a> {
-    #[serde(borrow, default)]
-    role: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    content: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    tool_calls: Option<&'a RawValue>,
-}
-
-/// A message's content part, reduced to its text.
-#[derive(Deserialize)]
-struct Part<'a> {
-    #[serde(borrow, default)]
-    text: Option<&'a RawValue>,
-}
-
-/// The fields that hold the input text of requests other than chat.
-#[derive(Deserialize)]
-struct Inputs<'a> {
-    #[serde(borrow, default)]
-    input: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    prompt: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    query: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    documents: Option<&'a RawValue>,
-}
-
-/// Extracts the texts of a `POST /v1/chat/completions` body. Unparsable content is skipped.
+/// Extracts the texts of a `POST /v1/chat/completions` body. Ambiguous content is skipped, and so bounded by its bytes.
 #[must_use]
-pub fn chat_texts(body: &[u8]) -> InputTexts<'_> {
-    let mut texts = InputTexts::default();
-    let Ok(chat) = serde_json::from_slice::<Chat<'_>>(body) else { return texts };
-    texts.templated_json.extend(chat.tools.map(RawValue::get));
-    for message in &chat.messages {
-        texts.templated_json.extend(message.tool_calls.map(RawValue::get));
-        let Some(content) = message.content else { continue };
-        if !matches!(message.role.as_deref(), Some("system" | "developer" | "user" | "assistant")) {
-            texts.templated_json.push(content.get());
-            continue;
-        }
-        match parse_array::<Part<'_>>(content) {
-            Some(parts) => texts.contents.extend(parts.iter().filter_map(|part| as_text(part.text?))),
-            None => texts.contents.extend(as_text(content)),
+pub fn chat_texts(json: &IndexedJson) -> InputTexts<'_> {
+    json.root().and_then(read_chat).unwrap_or_default()
+}
+
+fn read_chat(request: Value<'_>) -> Option<InputTexts<'_>> {
+    let (mut texts, [messages, tools]) =
+        (InputTexts::default(), unique_fields(request, ["messages", "tools"])?);
+    texts.templated_json.extend(tools.map(Value::raw));
+    for message in messages?.elements() {
+        let [role, content, calls] = unique_fields(message, ["role", "content", "tool_calls"])?;
+        texts.templated_json.extend(calls.map(Value::raw));
+        let Some(content) = content else { continue };
+        if matches!(optional_string(role)?.as_deref(), Some("system" | "developer" | "user" | "assistant")) {
+            texts.contents.extend(as_text(content));
+            let parts = || content.elements().map(|part| unique_fields(part, ["text"]));
+            if parts().all(|fields| fields.is_some()) {
+                texts.contents.extend(parts().flatten().filter_map(|[text]| as_text(text?)));
+            }
+        } else {
+            texts.templated_json.push(content.raw());
         }
     }
-    texts
+    Some(texts)
 }
 
-/// Extracts the texts of any other operation's body. Unparsable content is skipped.
+/// Extracts the texts of any other operation's body.
 #[must_use]
-pub fn input_texts(body: &[u8]) -> InputTexts<'_> {
+pub fn input_texts(json: &IndexedJson) -> InputTexts<'_> {
     let mut texts = InputTexts::default();
-    let Ok(Inputs { input, prompt, query, documents }) = serde_json::from_slice(body) else { return texts };
-    for given in [input, prompt, query, documents].into_iter().flatten() {
-        match parse_array::<&RawValue>(given) {
-            Some(inputs) => inputs.into_iter().for_each(|input| texts.input(input)),
-            None => texts.contents.extend(as_text(given)),
-        }
+    let fields =
+        json.root().and_then(|request| unique_fields(request, ["input", "prompt", "query", "documents"]));
+    for given in fields.unwrap_or_default().into_iter().flatten() {
+        texts.contents.extend(as_text(given));
+        given.elements().for_each(|input| texts.input(input));
     }
     texts
 }
 
 impl<'a> InputTexts<'a> {
     /// Adds a string, a token id or an array of token ids.
-    fn input(&mut self, input: &'a RawValue) {
-        match input.get().as_bytes().first() {
-            Some(b'"') => self.contents.extend(as_text(input)),
-            Some(b'[') => {
-                let commas = memchr::memchr_iter(b',', input.get().as_bytes()).count();
-                self.token_ids = self.token_ids.saturating_add(commas + 1);
-            }
-            Some(b'{') => self.templated_json.push(input.get()),
-            _number => self.token_ids = self.token_ids.saturating_add(1),
+    fn input(&mut self, input: Value<'a>) {
+        match input.kind() {
+            JsonKind::String => self.contents.extend(as_text(input)),
+            JsonKind::Array => self.token_ids += memchr::memchr_iter(b',', input.bytes()).count() + 1,
+            JsonKind::Object => self.templated_json.push(input.raw()),
+            JsonKind::Number | JsonKind::Bool | JsonKind::Null => self.token_ids += 1,
         }
     }
 }
 
 /// The value as a text, if it is a string.
-fn as_text(raw: &RawValue) -> Option<InputText<'_>> {
-    raw.get().starts_with('"').then(|| InputText { raw: raw.get() })
+fn as_text(value: Value<'_>) -> Option<InputText<'_>> {
+    value.is_string().then(|| InputText { raw: value.raw() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn text<'a>(parsed: &InputText<'a>) -> Option<Cow<'a, str>> {
-        unescape(parsed.raw.as_bytes())
-    }
-
     #[test]
     fn contents_are_told_unescaped_and_all_else_is_not() {
-        let body = br#"{"model":"m","tools":[{"type":"function"}],"messages":[
+        let body = r#"{"model":"m","tools":[{"type":"function"}],"messages":[
             {"role":"system","content":"be\nbrief","name":"x"},
             {"role":"user","content":[{"type":"text","text":"look: \u4f60"},{"type":"image_url","image_url":{"url":"u"}}]},
             {"role":"assistant","content":null,"tool_calls":[{"id":"c"}]},
             {"role":"user","content":"\ud800"},{"role":"tool","content":"\n"}]}"#;
-        let texts = chat_texts(body);
+        let body = body.into();
+        let texts = chat_texts(&body);
         let told: Vec<_> =
-            texts.contents.iter().filter_map(|parsed| Some((text(parsed)?, parsed.raw.len()))).collect();
+            texts.contents.iter().filter_map(|parsed| Some((parsed.text()?, parsed.raw.len()))).collect();
         assert_eq!(
             told,
             [("be\nbrief".into(), 11), ("look: 你".into(), 14)],
@@ -166,18 +116,19 @@ mod tests {
         );
         assert_eq!(texts.templated_json, [r#"[{"type":"function"}]"#, r#"[{"id":"c"}]"#, r#""\n""#]);
         assert!(matches!(
-            text(&chat_texts(br#"{"messages":[{"role":"user","content":"plain"}]}"#).contents[0]),
+            chat_texts(&r#"{"messages":[{"role":"user","content":"plain"}]}"#.into()).contents[0].text(),
             Some(Cow::Borrowed(_))
         ));
-        assert!(chat_texts(b"{").contents.is_empty());
+        assert!(chat_texts(&"{".into()).contents.is_empty());
     }
 
     #[test]
     fn inputs_are_texts_or_numbers() {
         let count = |body: &str| {
-            let texts = input_texts(body.as_bytes());
+            let body = body.to_owned().into();
+            let texts = input_texts(&body);
             (
-                texts.contents.iter().map(|parsed| text(parsed).unwrap().into_owned()).collect::<Vec<_>>(),
+                texts.contents.iter().map(|parsed| parsed.text().unwrap().into_owned()).collect::<Vec<_>>(),
                 texts.token_ids,
             )
         };

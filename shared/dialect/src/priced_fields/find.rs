@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use base::{ChargeableExtras, HostedTool, ServiceTier, Tokens};
+use json::index::Value;
 use memchr::memmem;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use serde_json::value::RawValue;
 
 use super::{
     ADAPTER_FIELD, DEFAULT_MAX_USES, FieldLocation, PricedField, PricedFieldKind, PricedFields, tier,
 };
-use crate::openai::scan::{ScannedFields, non_null, parse_array};
+use crate::openai::scan::{ScannedFields, non_null};
 
 /// Fields of OpenAI's API and of compatible services: `OpenRouter`, `LiteLLM`, xAI, `DashScope` and `SGLang`.
 pub(crate) const OPENAI_FIELDS: &[&str; 11] = &[
@@ -76,7 +75,7 @@ impl PricedFields {
         let mut all = Self { long_cache: is_one_hour_cache_control(cache), ..Self::default() };
         all.service_tier("service_tier", service_tier);
         for (name, policy, value) in [
-            ("speed", "speed", speed.filter(|speed| speed.get() != "\"standard\"")),
+            ("speed", "speed", speed.filter(|speed| speed.raw() != "\"standard\"")),
             ("models", "models", models),
             ("fallbacks", "fallbacks", fallbacks),
             ("preset", "preset", preset),
@@ -102,7 +101,7 @@ impl PricedFields {
     }
 
     /// Adds the fields that only a chat completion has. `long_cache`: a message asks for a one-hour cache.
-    pub(crate) fn add_chat(&mut self, tools: Option<&RawValue>, search: Option<&RawValue>, long_cache: bool) {
+    pub(crate) fn add_chat(&mut self, tools: Option<Value<'_>>, search: Option<Value<'_>>, long_cache: bool) {
         if non_null(search).is_some() {
             self.push(
                 FieldLocation::TopLevel("web_search_options"),
@@ -111,17 +110,10 @@ impl PricedFields {
             );
         }
         self.long_cache |= long_cache;
-        // Most requests have function tools only, which are not parsed.
-        let text = tools.map_or("", RawValue::get).as_bytes();
-        let has = |word: &&str| memmem::find(text, word.as_bytes()).is_some();
-        if text.is_empty() || !HOSTED_TOOL_MARKERS.iter().chain(&["\"ttl\"", "\\u00"]).any(has) {
-            return;
-        }
-        for (index, tool) in items(tools).into_iter().enumerate() {
-            let tool = object_fields(Some(tool));
-            self.long_cache |= is_one_hour_cache_control(tool.get("cache_control").copied());
-            let kind: String = parse_raw(tool.get("type").copied()).unwrap_or_default();
-            if HOSTED_TOOL_MARKERS.iter().any(|word| kind.contains(word)) {
+        for (index, tool) in items(tools).enumerate() {
+            self.long_cache |= is_one_hour_cache_control(member(Some(tool), "cache_control"));
+            let kind = member(Some(tool), "type").and_then(Value::string).unwrap_or_default();
+            if kind != "function" && HOSTED_TOOL_MARKERS.iter().any(|word| kind.contains(word)) {
                 self.push(FieldLocation::Tool(index), "hosted_tools", chat_tool(&kind));
             }
         }
@@ -148,7 +140,7 @@ impl PricedFields {
     /// The fields of a request of Anthropic's API.
     pub(crate) fn from_anthropic(
         fields: ScannedFields<'_, 10>,
-        messages: Option<&RawValue>,
+        messages: Option<Value<'_>>,
         long_cache: bool,
     ) -> Self {
         let [service_tier, speed, tools, context, fallbacks, models, container, mcp, region, thread] = fields;
@@ -161,7 +153,7 @@ impl PricedFields {
             Some("standard") => {}
             Some(_) | None => all.add_field("speed", "speed", speed, PricedFieldKind::Unpriced),
         }
-        let attempts = u32::try_from(items(fallbacks).len()).unwrap_or(u32::MAX);
+        let attempts = u32::try_from(items(fallbacks).count()).unwrap_or(u32::MAX);
         all.add_field("fallbacks", "fallbacks", fallbacks, PricedFieldKind::Fallbacks(attempts));
         all.add_field("models", "models", models, PricedFieldKind::Unpriced);
         all.add_field(
@@ -170,7 +162,7 @@ impl PricedFields {
             container,
             PricedFieldKind::Tool(HostedTool::CodeExecution, Some(0)),
         );
-        let container_id = object_fields(container).get("id").copied().or(container);
+        let container_id = member(container, "id").or(container);
         all.container_gb = parse_raw::<String>(container_id).map(|_existing| 0);
         all.add_field(
             "mcp_servers",
@@ -181,10 +173,10 @@ impl PricedFields {
         all.add_field(
             "inference_geo",
             "inference_geo",
-            region.filter(|geo| geo.get() != "\"global\""),
+            region.filter(|geo| geo.raw() != "\"global\""),
             PricedFieldKind::Region,
         );
-        for (index, tool) in items(tools).into_iter().enumerate() {
+        for (index, tool) in items(tools).enumerate() {
             if let Some((policy, kind)) = anthropic_tool(tool) {
                 all.push(FieldLocation::Tool(index), policy, kind);
             }
@@ -193,20 +185,12 @@ impl PricedFields {
         all
     }
 
-    /// Adds the hosted tools that `tool_addition` blocks define. Most conversations have none, and are not parsed.
-    fn add_message_tools(&mut self, messages: Option<&RawValue>) {
-        let text = messages.map_or("", RawValue::get).as_bytes();
-        if !["\"definition\"", "\\u006", "\\u007"]
-            .iter()
-            .any(|key| memmem::find(text, key.as_bytes()).is_some())
-        {
-            return;
-        }
+    /// Adds the hosted tools that `tool_addition` blocks define.
+    fn add_message_tools(&mut self, messages: Option<Value<'_>>) {
         let rounds = Some(ChargeableExtras::MAX_TOOL_ROUNDS);
-        for (index, message) in items(messages).into_iter().enumerate() {
-            for block in items(object_fields(Some(message)).remove("content")) {
-                let definition =
-                    object_fields(object_fields(Some(block)).remove("tool")).remove("definition");
+        for (index, message) in items(messages).enumerate() {
+            for block in items(member(Some(message), "content")) {
+                let definition = member(member(Some(block), "tool"), "definition");
                 let Some((policy, mut kind)) = definition.and_then(anthropic_tool) else { continue };
                 if let PricedFieldKind::Search(max) | PricedFieldKind::Tool(_, max) = &mut kind {
                     *max = max.or(rounds);
@@ -222,9 +206,9 @@ impl PricedFields {
         let mut all = Self::default();
         all.service_tier("serviceTier", camel);
         all.service_tier("service_tier", snake);
-        for (index, tool) in items(tools).into_iter().enumerate() {
+        for (index, tool) in items(tools).enumerate() {
             for (name, _value) in
-                object_fields(Some(tool)).into_iter().filter(|(_name, value)| value.get() != "null")
+                object_fields(Some(tool)).into_iter().filter(|(_name, value)| value.raw() != "null")
             {
                 if let Some((policy, kind)) = gemini_tool(&name) {
                     all.push(FieldLocation::InTool(index, name), policy, kind);
@@ -234,9 +218,9 @@ impl PricedFields {
         all
     }
 
-    fn service_tier(&mut self, name: &'static str, value: Option<&RawValue>) {
-        let Some(raw) = value else { return };
-        let kind = match parse_raw::<Option<String>>(Some(raw)) {
+    fn service_tier(&mut self, name: &'static str, value: Option<Value<'_>>) {
+        let Some(given) = value else { return };
+        let kind = match parse_raw::<Option<String>>(Some(given)) {
             Some(word) => word.map_or(PricedFieldKind::AutoTier, |word| tier_kind(&word)),
             None => PricedFieldKind::Unpriced,
         };
@@ -248,10 +232,10 @@ impl PricedFields {
         &mut self,
         name: &'static str,
         policy: &'static str,
-        value: Option<&RawValue>,
+        value: Option<Value<'_>>,
         kind: PricedFieldKind,
     ) {
-        if non_null(value).is_some_and(|value| !matches!(value.get(), "false" | "[]" | "{}")) {
+        if non_null(value).is_some_and(|value| !matches!(value.raw(), "false" | "[]" | "{}")) {
             self.push(FieldLocation::TopLevel(name), policy, kind);
         }
     }
@@ -262,12 +246,12 @@ impl PricedFields {
 }
 
 /// Whether a `cache_control` asks for one hour.
-pub(crate) fn is_one_hour_cache_control(mark: Option<&RawValue>) -> bool {
-    mark.is_some_and(|mark| may_request_one_hour_cache(mark.get().as_bytes()))
+pub(crate) fn is_one_hour_cache_control(mark: Option<Value<'_>>) -> bool {
+    mark.is_some_and(|mark| may_request_one_hour_cache(mark.bytes()))
 }
 
 /// Whether JSON text may hold the string `"1h"`, however it is escaped.
-pub(crate) fn may_request_one_hour_cache(json: &[u8]) -> bool {
+fn may_request_one_hour_cache(json: &[u8]) -> bool {
     ["\"1h\"", "\"\\u0031", "\"1\\u0068"]
         .iter()
         .any(|spelling| memmem::find(json, spelling.as_bytes()).is_some())
@@ -282,14 +266,14 @@ fn tier_kind(word: &str) -> PricedFieldKind {
 }
 
 /// The lowest trigger among the compaction edits of `context_management`.
-fn compaction(context: Option<&RawValue>) -> Option<Tokens> {
-    let context: Value = parse_raw(non_null(context))?;
-    let compacts = |edit: &&Value| {
-        edit.get("type").and_then(Value::as_str).is_some_and(|kind| kind.starts_with("compact"))
+fn compaction(context: Option<Value<'_>>) -> Option<Tokens> {
+    let context: serde_json::Value = parse_raw(non_null(context))?;
+    let compacts = |edit: &&serde_json::Value| {
+        edit.get("type").and_then(serde_json::Value::as_str).is_some_and(|kind| kind.starts_with("compact"))
     };
-    let trigger = |edit: &Value| match edit.get("trigger") {
-        None | Some(Value::Null) => COMPACTION_TRIGGER,
-        Some(trigger) => trigger.get("value").and_then(Value::as_u64).unwrap_or(0),
+    let trigger = |edit: &serde_json::Value| match edit.get("trigger") {
+        None | Some(serde_json::Value::Null) => COMPACTION_TRIGGER,
+        Some(trigger) => trigger.get("value").and_then(serde_json::Value::as_u64).unwrap_or(0),
     };
     context.get("edits")?.as_array()?.iter().filter(compacts).map(trigger).min().map(Tokens)
 }
@@ -308,10 +292,9 @@ fn chat_tool(kind: &str) -> PricedFieldKind {
 }
 
 /// Tools that the client runs, such as `bash` and `memory`, give `None`.
-fn anthropic_tool(tool: &RawValue) -> Option<(&'static str, PricedFieldKind)> {
-    let tool = object_fields(Some(tool));
-    let kind: String = parse_raw(tool.get("type").copied())?;
-    let max_uses = parse_raw::<u32>(tool.get("max_uses").copied()).filter(|max| *max > 0);
+fn anthropic_tool(tool: Value<'_>) -> Option<(&'static str, PricedFieldKind)> {
+    let kind = member(Some(tool), "type").and_then(Value::string)?;
+    let max_uses = parse_raw::<u32>(member(Some(tool), "max_uses")).filter(|max| *max > 0);
     let is = |family: &str| kind.starts_with(family);
     let rounds = max_uses.unwrap_or(ChargeableExtras::MAX_TOOL_ROUNDS);
     Some(if is("web_search") {
@@ -354,15 +337,21 @@ fn gemini_tool(name: &str) -> Option<(&'static str, PricedFieldKind)> {
 }
 
 /// The entries of a list; any other value is a list of one.
-pub(super) fn items(list: Option<&RawValue>) -> Vec<&RawValue> {
-    non_null(list).map(|raw| parse_array(raw).unwrap_or_else(|| vec![raw])).unwrap_or_default()
+pub(super) fn items(list: Option<Value<'_>>) -> impl Iterator<Item = Value<'_>> {
+    list.unwrap_or(Value::ABSENT).elements().chain(non_null(list).filter(|single| !single.is_array()))
 }
 
 /// Returns the fields of an object; any other value has none.
-pub(super) fn object_fields(object: Option<&RawValue>) -> BTreeMap<String, &RawValue> {
-    object.and_then(|raw| serde_json::from_str(raw.get()).ok()).unwrap_or_default()
+fn object_fields(object: Option<Value<'_>>) -> BTreeMap<String, Value<'_>> {
+    let Some(object) = object.filter(|object| !object.has_invalid_key()) else { return BTreeMap::new() };
+    object.members().map(|(name, value)| (name.into_owned(), value)).collect()
 }
 
-fn parse_raw<T: DeserializeOwned>(raw: Option<&RawValue>) -> Option<T> {
-    serde_json::from_str(raw?.get()).ok()
+/// One of the [`object_fields`].
+fn member<'a>(object: Option<Value<'a>>, name: &str) -> Option<Value<'a>> {
+    object.filter(|object| !object.has_invalid_key())?.get(name)
+}
+
+fn parse_raw<T: DeserializeOwned>(given: Option<Value<'_>>) -> Option<T> {
+    serde_json::from_str(given?.raw()).ok()
 }

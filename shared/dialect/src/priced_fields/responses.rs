@@ -1,29 +1,45 @@
 //! Finds the priced fields of a request of the Responses API.
 
+use std::borrow::Cow;
+
 use base::{ChargeableExtras, HostedTool, Tokens};
-use serde::Deserialize;
-use serde_json::Value;
-use serde_json::value::RawValue;
+use json::index::Value;
 
 use super::find::items;
 use super::{FieldLocation, PricedField, PricedFieldKind, PricedFields};
+use crate::openai::scan::{optional_string, unique_fields};
 
 /// A tool, reduced to the fields that show who runs it.
-#[derive(Deserialize)]
-struct ToolHead {
-    r#type: Option<String>,
-    execution: Option<String>,
-    environment: Option<Value>,
-    container: Option<Value>,
+struct ToolHead<'a> {
+    r#type: Option<Cow<'a, str>>,
+    execution: Option<Cow<'a, str>>,
+    environment: Option<serde_json::Value>,
+    container: Option<serde_json::Value>,
+}
+
+impl<'a> ToolHead<'a> {
+    fn of(tool: Value<'a>) -> Option<Self> {
+        let [kind, execution, environment, container] =
+            unique_fields(tool, ["type", "execution", "environment", "container"])?;
+        let parsed = |field: Option<Value<'_>>| {
+            field.map(|value| value.raw().parse::<serde_json::Value>()).transpose().ok()
+        };
+        Some(Self {
+            r#type: optional_string(kind)?,
+            execution: optional_string(execution)?,
+            environment: parsed(environment)?,
+            container: parsed(container)?,
+        })
+    }
 }
 
 /// The fields that only the Responses API has.
 #[derive(Clone, Copy)]
 pub(crate) struct ResponsesFields<'a> {
-    pub(crate) tools: Option<&'a RawValue>,
-    pub(crate) max_tool_calls: Option<&'a RawValue>,
-    pub(crate) context_management: Option<&'a RawValue>,
-    pub(crate) prompt_cache_options: Option<&'a RawValue>,
+    pub(crate) tools: Option<Value<'a>>,
+    pub(crate) max_tool_calls: Option<Value<'a>>,
+    pub(crate) context_management: Option<Value<'a>>,
+    pub(crate) prompt_cache_options: Option<Value<'a>>,
     /// Whether the provider adds input from its own store.
     pub(crate) stored_input: bool,
 }
@@ -31,10 +47,12 @@ pub(crate) struct ResponsesFields<'a> {
 impl PricedFields {
     /// Adds the fields that only a request of the Responses API has.
     pub(crate) fn add_responses(&mut self, fields: ResponsesFields<'_>) {
-        let parsed = |raw: Option<&RawValue>| raw.and_then(|raw| raw.get().parse::<Value>().ok());
-        let max_calls = parsed(fields.max_tool_calls).as_ref().and_then(Value::as_u64).filter(|max| *max > 0);
+        let parsed =
+            |given: Option<Value<'_>>| given.and_then(|given| given.raw().parse::<serde_json::Value>().ok());
+        let max_calls =
+            parsed(fields.max_tool_calls).as_ref().and_then(serde_json::Value::as_u64).filter(|max| *max > 0);
         let max_calls = max_calls.map(|max| u32::try_from(max).unwrap_or(u32::MAX));
-        for (index, tool) in items(fields.tools).into_iter().enumerate() {
+        for (index, tool) in items(fields.tools).enumerate() {
             let Some((policy, kind)) = hosted_tool(tool, max_calls) else { continue };
             if matches!(kind, PricedFieldKind::Tool(HostedTool::CodeExecution, _)) {
                 self.container_gb =
@@ -42,10 +60,10 @@ impl PricedFields {
             }
             self.found.push(PricedField { location: FieldLocation::Tool(index), policy, kind });
         }
-        let threshold = |edit: &RawValue| {
+        let threshold = |edit: Value<'_>| {
             Tokens(parsed(Some(edit)).and_then(|edit| edit.get("compact_threshold")?.as_u64()).unwrap_or(0))
         };
-        self.compaction_from = items(fields.context_management).into_iter().map(threshold).min();
+        self.compaction_from = items(fields.context_management).map(threshold).min();
         let cache = parsed(fields.prompt_cache_options);
         self.long_cache |=
             cache.as_ref().and_then(|cache| cache.get("ttl")?.as_str()).is_some_and(|ttl| ttl != "30m");
@@ -54,13 +72,13 @@ impl PricedFields {
 }
 
 /// Whether the provider runs a tool. That is assumed of every unknown type.
-pub(crate) fn is_hosted_tool(tool: &RawValue) -> bool {
+pub(crate) fn is_hosted_tool(tool: Value<'_>) -> bool {
     hosted_tool(tool, None).is_some()
 }
 
 /// Tools that the client runs give `None`.
-fn hosted_tool(tool: &RawValue, max_calls: Option<u32>) -> Option<(&'static str, PricedFieldKind)> {
-    let Ok(ToolHead { r#type, execution, environment, .. }) = serde_json::from_str(tool.get()) else {
+fn hosted_tool(tool: Value<'_>, max_calls: Option<u32>) -> Option<(&'static str, PricedFieldKind)> {
+    let Some(ToolHead { r#type, execution, environment, .. }) = ToolHead::of(tool) else {
         return Some(("hosted_tools", PricedFieldKind::Tool(HostedTool::Other, max_calls)));
     };
     let is_local = environment.is_none_or(|place| place.get("type").is_some_and(|kind| kind == "local"));
@@ -92,8 +110,8 @@ fn hosted_tool(tool: &RawValue, max_calls: Option<u32>) -> Option<(&'static str,
 }
 
 /// The memory of the container that a tool asks for, if it states any; 0 if it names an existing container.
-fn container_gb(tool: &RawValue) -> Option<u8> {
-    let ToolHead { container, environment, .. } = serde_json::from_str(tool.get()).ok()?;
+fn container_gb(tool: Value<'_>) -> Option<u8> {
+    let ToolHead { container, environment, .. } = ToolHead::of(tool)?;
     let container = container.or(environment)?;
     if container.as_str().is_some_and(|id| id != "auto") || container.get("type")? == "container_reference" {
         return Some(0);

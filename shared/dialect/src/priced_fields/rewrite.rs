@@ -103,12 +103,6 @@ impl<'a> BodyRewrite<'a> {
     }
 }
 
-/// Inserts `member` as the first field of `body`, which must be a non-empty object.
-pub(super) fn prepend_field(body: &[u8], member: &str) -> Option<Bytes> {
-    let (before, after) = body.split_at(memchr::memchr(b'{', body)? + 1);
-    Some([before, member.as_bytes(), b",", after].concat().into())
-}
-
 /// The members of an object; none for another value.
 fn members(value: Option<&[u8]>) -> RawObject<'_> {
     value.and_then(RawObject::parse).unwrap_or_default()

@@ -86,7 +86,7 @@ impl Target {
     fn receive_held(&self, client: ClientApi, body: &Value, one_hour_held: bool) -> Sent {
         let (body, mut losses) = (Bytes::from(body.to_string()), client.losses());
         let bytes = if self.speaks(client) {
-            dialect::history::patch(&body, self.history(client), &mut losses).to_vec()
+            dialect::history::patch(&body.into(), self.history(client), &mut losses).body().to_vec()
         } else {
             let mut call =
                 client.read_call(UrlParams { model: "m", stream: false }, &body, &mut losses).unwrap();

@@ -4,7 +4,6 @@ mod anthropic;
 mod conversations;
 mod docs;
 mod gemini;
-mod outlines;
 mod parsers;
 mod responses;
 

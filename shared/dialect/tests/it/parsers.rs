@@ -163,18 +163,23 @@ fn a_patched_call_has_its_cap_however_it_is_spelt() {
             cap: Some(base::Tokens(9)),
             ..RequestPatch::default()
         };
-        if let Ok(ask) = scan_call(Operation::Completions, input) {
+        if let Ok(ask) = scan_call(Operation::Completions, &input.clone().into()) {
             assert!(
-                scan_call(Operation::Completions, &ask.patch(input, &patch)).unwrap().cap.unwrap().0 <= 9
+                scan_call(Operation::Completions, &ask.patch(input, &patch).into()).unwrap().cap.unwrap().0
+                    <= 9
             );
         }
         for api in [ClientApi::Anthropic, ClientApi::Gemini] {
-            let Some(scanned) = PassthroughRequest::scan(api, UrlParams::default(), input) else {
+            let Some(scanned) = PassthroughRequest::scan(api, UrlParams::default(), &input.clone().into())
+            else {
                 continue;
             };
-            let patched =
-                PassthroughRequest::scan(api, UrlParams::default(), &scanned.patch(input, "up", Some(9)))
-                    .unwrap();
+            let patched = PassthroughRequest::scan(
+                api,
+                UrlParams::default(),
+                &scanned.patch(input, "up", Some(9)).into(),
+            )
+            .unwrap();
             assert!(patched.settings().cap.unwrap().0 <= 9);
         }
     });
@@ -189,7 +194,7 @@ fn nothing_that_is_read_reports_senseless_usage() {
         drop((
             session.on_client_event(input.clone()),
             session.next_request(),
-            Operation::ALL.map(|operation| scan_call(operation, input)),
+            Operation::ALL.map(|operation| scan_call(operation, &input.clone().into())),
         ));
         let whole =
             Operation::ALL.map(|operation| results::check(operation, "", input, Some(50)).ok().flatten());

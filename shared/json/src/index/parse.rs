@@ -1,41 +1,83 @@
-//! Builds the index of a JSON text. It checks everything but the order of a number's characters.
+//! Builds the index of a JSON text.
 
 use std::mem;
 use std::ops::Range;
 
-use super::{IndexError, JsonKind, MAX_VALUES, Node, Result, Value};
+use super::search::{KeyFilter, key_hash};
+use super::{IndexError, JsonKind, MAX_VALUES, Node, Result, Value, unescaped};
+use crate::cursor::{Cursor, after_scalar};
 use crate::shape::MAX_DEPTH;
-use crate::string::{plain_len, validated_len};
+use crate::string::measure;
+
+/// The nodes that an index of a body starts with: enough for a short request, and for a long one in proportion.
+const MIN_NODES: usize = 48;
+const BYTES_PER_NODE: usize = 512;
 
 /// The storage of an index.
 #[derive(Default)]
 pub struct JsonIndex(Vec<Node>);
 
+/// The index of the value that a body starts with. It accepts what a [`Cursor`] accepts.
+pub(crate) struct BodyIndex<'a> {
+    pub(crate) text: &'a str,
+    nodes: Vec<Node>,
+    pub(crate) keys: KeyFilter,
+    /// False if text follows the value, or if containers beyond [`MAX_DEPTH`] are listed without their contents.
+    pub(crate) is_complete: bool,
+}
+
 /// A method that reads a value takes its offset, and returns the offset after it.
 struct Parser<'a> {
     bytes: &'a [u8],
     nodes: Vec<Node>,
-    /// The reason to report if parsing fails.
-    failure: &'static str,
+    max_values: usize,
+    /// Set for a [`BodyIndex`].
+    keys: Option<&'a mut KeyFilter>,
+    /// The limit that the text exceeds.
+    excess: Option<&'static str>,
 }
 
 impl JsonIndex {
-    /// Indexes `bytes`, and returns the root value.
+    /// Indexes `bytes`, and returns the root value. It checks everything but the order of a number's characters.
     pub fn parse<'a>(&'a mut self, bytes: &'a [u8]) -> Result<Value<'a>> {
-        let source = str::from_utf8(bytes).or(Err(IndexError("it is not UTF-8")))?;
+        let source = crate::utf8(bytes).ok_or(IndexError("it is not UTF-8"))?;
         self.0.clear();
-        let mut parser = Parser { bytes, nodes: mem::take(&mut self.0), failure: "it is not valid JSON" };
-        let end = u32::try_from(bytes.len()).ok().and_then(|_fits| parser.value(0, 0));
-        let rest = end.and_then(|end| bytes.get(end..));
-        let is_valid = rest.is_some_and(|rest| rest.iter().copied().all(is_whitespace));
+        let mut parser =
+            Parser { bytes, nodes: mem::take(&mut self.0), max_values: MAX_VALUES, keys: None, excess: None };
+        let is_valid = parser.first_value() == Some(true);
         self.0 = parser.nodes;
-        let error = IndexError(parser.failure);
-        let (node, descendants) = self.0.split_first().filter(|_root| is_valid).ok_or(error)?;
-        Ok(Value { source, node, descendants })
+        let error = IndexError(parser.excess.unwrap_or("it is not valid JSON"));
+        Value::first_of(source, &self.0).filter(|_root| is_valid).ok_or(error)
+    }
+}
+
+impl<'a> BodyIndex<'a> {
+    pub(crate) fn of(bytes: &'a [u8], max_values: usize) -> Option<Self> {
+        let (text, mut keys) = (crate::utf8(bytes)?, KeyFilter::default());
+        let nodes = Vec::with_capacity(MIN_NODES + bytes.len() / BYTES_PER_NODE);
+        let mut parser = Parser { bytes, nodes, max_values, keys: Some(&mut keys), excess: None };
+        let is_complete = parser.first_value()? && parser.excess.is_none();
+        Some(Self { text, nodes: parser.nodes, keys, is_complete })
+    }
+
+    #[inline]
+    pub(crate) fn value(&self) -> Option<Value<'_>> {
+        Value::first_of(self.text, &self.nodes)
+    }
+
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.nodes.len() * size_of::<Node>()
     }
 }
 
 impl Parser<'_> {
+    /// Reads the first value, and returns whether only whitespace follows it.
+    fn first_value(&mut self) -> Option<bool> {
+        u32::try_from(self.bytes.len()).ok()?;
+        let end = self.value(0, 0)?;
+        Some(self.token(end).is_none())
+    }
+
     #[inline(always)]
     fn value(&mut self, at: usize, depth: usize) -> Option<usize> {
         let (at, first) = self.token(at)?;
@@ -46,6 +88,10 @@ impl Parser<'_> {
             b'n' => self.literal(at, JsonKind::Null, b"null"),
             b't' => self.literal(at, JsonKind::Bool, b"true"),
             b'f' => self.literal(at, JsonKind::Bool, b"false"),
+            b'-' | b'0'..=b'9' if self.keys.is_some() => {
+                let end = self.bytes.len() - after_scalar(self.bytes.get(at..)?)?.len();
+                self.add(JsonKind::Number, at..end, false)
+            }
             b'-' | b'0'..=b'9' => {
                 let is_part = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
                 let len = self.bytes.get(at..)?.iter().take_while(is_part).count();
@@ -56,18 +102,17 @@ impl Parser<'_> {
     }
 
     fn container<const CLOSING: u8>(&mut self, start: usize, depth: usize) -> Option<usize> {
-        if depth >= MAX_DEPTH {
-            self.failure = "its JSON is nested more than 128 levels deep";
-            return None;
-        }
         let (index, kind) =
             (self.nodes.len(), if CLOSING == b'}' { JsonKind::Object } else { JsonKind::Array });
+        if depth >= MAX_DEPTH {
+            return self.too_deep(start, kind);
+        }
         self.add(kind, start..start, false)?;
         let (mut at, mut next) = self.token(start + 1)?;
         let mut has_more = next != CLOSING;
         while has_more {
             if kind == JsonKind::Object {
-                let key_end = self.string(self.find(at, b'"')?)?;
+                let key_end = self.key(self.find(at, b'"')?)?;
                 at = self.find(key_end, b':')? + 1;
             }
             let value_end = self.value(at, depth + 1)?;
@@ -80,13 +125,27 @@ impl Parser<'_> {
         (next == CLOSING).then_some(at + 1)
     }
 
+    #[cold]
+    fn too_deep(&mut self, start: usize, kind: JsonKind) -> Option<usize> {
+        self.excess = Some("its JSON is nested more than 128 levels deep");
+        self.keys.as_ref()?;
+        let len = Cursor::new(self.bytes.get(start..)?).skip_value()?.end;
+        self.add(kind, start..start + len, false)
+    }
+
     #[inline(always)]
     fn string(&mut self, start: usize) -> Option<usize> {
-        let contents = self.bytes.get(start + 1..)?;
-        let plain = plain_len(contents);
-        let rest = contents.get(plain..)?;
-        let escaped = if rest.first() == Some(&b'"') { 0 } else { validated_len(rest)? };
-        self.add(JsonKind::String, start..start + plain + escaped + 2, escaped > 0)
+        let contents = measure(self.bytes.get(start + 1..)?)?;
+        self.add(JsonKind::String, start..start + contents.len + 2, contents.has_escape)
+    }
+
+    #[inline(always)]
+    fn key(&mut self, start: usize) -> Option<usize> {
+        let end = self.string(start)?;
+        let (node, written) = (self.nodes.last_mut()?, self.bytes.get(start + 1..end - 1)?);
+        node.key_hash = if node.has_escape { escaped_key_hash(written) } else { key_hash(written) };
+        self.keys.iter_mut().for_each(|keys| keys.add(node.key_hash));
+        Some(end)
     }
 
     #[inline(always)]
@@ -97,8 +156,8 @@ impl Parser<'_> {
 
     #[inline(always)]
     fn add(&mut self, kind: JsonKind, span: Range<usize>, has_escape: bool) -> Option<usize> {
-        if self.nodes.len() >= MAX_VALUES {
-            self.failure = "its JSON has more than 4,194,304 keys and values";
+        if self.nodes.len() >= self.max_values {
+            self.excess = Some("its JSON has more than 4,194,304 keys and values");
             return None;
         }
         self.nodes.push(Node {
@@ -107,6 +166,7 @@ impl Parser<'_> {
             descendants: 0,
             kind,
             has_escape,
+            key_hash: 0,
         });
         Some(span.end)
     }
@@ -131,6 +191,11 @@ impl Parser<'_> {
             at += 1;
         }
     }
+}
+
+#[cold]
+fn escaped_key_hash(written: &[u8]) -> u16 {
+    key_hash(unescaped(crate::utf8(written).unwrap_or_default()).as_bytes())
 }
 
 const fn is_whitespace(byte: u8) -> bool {

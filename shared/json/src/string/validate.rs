@@ -7,33 +7,11 @@ use fearless_simd::{Level, dispatch, mask8x64, u8x64};
 
 const BLOCK_BYTES: usize = 64;
 
-/// After this many blocks without an escape, a faster search looks for the next one. Searching at once would cost a
-/// mispredicted branch on most lines of prose.
-const PLAIN_BLOCKS_BEFORE_SEARCH: u32 = 4;
-
-const UNICODE_ESCAPE_BYTES: usize = r"\u0000".len();
-const MAX_CONTINUATION_BYTES: usize = 3;
-
-/// Bit `i` stands for byte `i` of a block.
-struct Masks {
-    backslash: u64,
-    /// Quotes and control characters.
-    stop: u64,
-    /// Bytes that complete one of the most frequent escapes.
-    common_escape: u64,
-}
-
-impl Masks {
-    #[inline(always)]
-    fn of<S: Simd>(bytes: u8x64<S>) -> Self {
-        let backslash = bytes.simd_eq(b'\\');
-        let common_escape = backslash | bytes.simd_eq(b'n') | bytes.simd_eq(b't') | bytes.simd_eq(b'"');
-        Self {
-            backslash: backslash.to_bitmask(),
-            stop: is_stop(bytes).to_bitmask(),
-            common_escape: common_escape.to_bitmask(),
-        }
-    }
+/// The bytes of a string between its quotes.
+#[derive(Clone, Copy)]
+pub(crate) struct Contents {
+    pub(crate) len: usize,
+    pub(crate) has_escape: bool,
 }
 
 #[inline(always)]
@@ -68,74 +46,85 @@ const fn escaped_bytes(backslash: u64, first: u64) -> (u64, u64) {
 /// The number of bytes before the closing quote of the string whose opening quote precedes `text`. `None` if the string
 /// has a control character or an invalid escape, or does not end. UTF-8 is not checked.
 pub fn validated_len(text: &[u8]) -> Option<usize> {
+    measure_long(text).map(|contents| contents.len)
+}
+
+/// As [`validated_len`], for a string that is likely to be short.
+#[inline(always)]
+pub(crate) fn measure(text: &[u8]) -> Option<Contents> {
+    match text.first_chunk().and_then(super::find_in_block) {
+        Some(len) if text.get(len) == Some(&b'"') => Some(Contents { len, has_escape: false }),
+        Some(_) | None => measure_long(text),
+    }
+}
+
+fn measure_long(text: &[u8]) -> Option<Contents> {
     dispatch!(Level::new(), simd => validate(simd, text))
 }
 
 /// Every function that takes a vector must be inlined into this one, or it is compiled without the instructions of `simd`.
 #[inline(always)]
-fn validate<S: Simd>(simd: S, text: &[u8]) -> Option<usize> {
-    let (mut at, mut first_escaped, mut plain_blocks) = (0, 0, 0);
-    loop {
-        let rest = text.get(at..)?;
-        // The branches yield a reference: if each made its own vector, LLVM would handle the bytes one by one.
-        let mut padded;
-        let block = match rest.first_chunk() {
-            Some(block) => block,
-            None => {
-                // The padding consists of control characters, so the loop ends here.
-                padded = [0; BLOCK_BYTES];
-                padded.get_mut(..rest.len())?.copy_from_slice(rest);
-                &padded
-            }
+fn validate<S: Simd>(simd: S, text: &[u8]) -> Option<Contents> {
+    let (mut scan, mut rest) = (StringScan::default(), text);
+    let stops = loop {
+        let Some((block, after)) = rest.split_first_chunk() else {
+            // The padding consists of control characters, which end the string.
+            let mut padded = [0; BLOCK_BYTES];
+            padded.get_mut(..rest.len())?.copy_from_slice(rest);
+            break scan.read(u8x64::simd_from(simd, padded))?;
         };
-        let masks = Masks::of(u8x64::simd_from(simd, *block));
-        let escaped;
-        (escaped, first_escaped) = escaped_bytes(masks.backslash, first_escaped);
-        let stops = masks.stop & !escaped;
-        let before_stop = stops.wrapping_sub(1) & !stops;
-        let mut unchecked = escaped & !masks.common_escape & before_stop;
-        while unchecked != 0 {
-            is_escape(rest.get(unchecked.trailing_zeros() as usize..)?).then_some(())?;
-            unchecked &= unchecked - 1;
-        }
+        let stops = scan.read(u8x64::simd_from(simd, *block))?;
         if stops != 0 {
-            let end = at + stops.trailing_zeros() as usize;
-            return (text.get(end) == Some(&b'"')).then_some(end);
+            break stops;
         }
-        at += BLOCK_BYTES;
-        plain_blocks = (plain_blocks + 1) * u32::from(masks.backslash == 0);
-        if plain_blocks == PLAIN_BLOCKS_BEFORE_SEARCH {
-            at += plain_len(simd, text.get(at..)?);
-            plain_blocks = 0;
+        rest = after;
+        if scan.escapes == 0 {
+            rest = rest.get(plain_len(simd, rest)..)?;
         }
-    }
+    };
+    let len = text.len() - rest.len() + stops.trailing_zeros() as usize;
+    (text.get(len) == Some(&b'"')).then_some(Contents { len, has_escape: scan.escapes != 0 })
 }
 
-/// Whether `text`, which follows a backslash, starts with the rest of an escape.
-fn is_escape(text: &[u8]) -> bool {
-    match text {
-        [b'u', digits @ ..] => {
-            digits.first_chunk::<4>().is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-        }
-        [letter, ..] => matches!(letter, b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't'),
-        [] => false,
-    }
+/// The state between the blocks of a string. Bit `i` of a mask stands for byte `i` of a block.
+#[derive(Default)]
+struct StringScan {
+    /// 1 if the next block starts after an unescaped backslash.
+    first_escaped: u64,
+    /// The bytes of the next block that must be hexadecimal digits.
+    digits: u64,
+    /// The backslashes of all blocks so far.
+    escapes: u64,
 }
 
-/// The length of a start of about `min` bytes of a valid string's contents. It splits no escape, character or surrogate
-/// pair.
-pub(crate) fn head_len(text: &[u8], min: usize) -> usize {
-    let mut at = 0;
-    while let Some(plain) = text.get(at..min).and_then(|head| memchr::memchr(b'\\', head)) {
-        at += plain;
-        at += if text.get(at + 1) == Some(&b'u') { UNICODE_ESCAPE_BYTES } else { 2 };
-    }
-    let at = at.max(min).min(text.len());
-    match text.get(at..).unwrap_or_default() {
-        [b'\\', b'u', b'd' | b'D', b'c'..=b'f' | b'C'..=b'F', ..] => at + UNICODE_ESCAPE_BYTES,
-        rest => {
-            at + rest.iter().take(MAX_CONTINUATION_BYTES).take_while(|byte| **byte & 0xc0 == 0x80).count()
+impl StringScan {
+    /// Returns the unescaped quotes and control characters; `None` if an invalid escape precedes the first.
+    #[inline(always)]
+    fn read<S: Simd>(&mut self, bytes: u8x64<S>) -> Option<u64> {
+        let is_backslash = bytes.simd_eq(b'\\');
+        let common = is_backslash | bytes.simd_eq(b'n') | bytes.simd_eq(b't') | bytes.simd_eq(b'"');
+        let backslash = is_backslash.to_bitmask();
+        let escaped;
+        (escaped, self.first_escaped) = escaped_bytes(backslash, self.first_escaped);
+        let (stops, rare) = (is_stop(bytes).to_bitmask() & !escaped, escaped & !common.to_bitmask());
+        if stops | rare | self.digits == 0 {
+            self.escapes |= backslash;
+            return Some(0);
         }
+        let through_stop = stops ^ stops.wrapping_sub(1);
+        self.escapes |= backslash & through_stop;
+        (rare | self.digits == 0 || self.invalid_bytes(bytes, rare) & through_stop == 0).then_some(stops)
+    }
+
+    /// Returns the `rare` bytes that begin no escape, and the bytes of `\u` escapes that are not hexadecimal digits.
+    #[inline(always)]
+    fn invalid_bytes<S: Simd>(&mut self, bytes: u8x64<S>, rare: u64) -> u64 {
+        let short = bytes.simd_eq(b'r') | bytes.simd_eq(b'/') | bytes.simd_eq(b'b') | bytes.simd_eq(b'f');
+        let hex = (bytes - b'0').simd_le(9) | ((bytes | 0x20) - b'a').simd_le(5);
+        let units = rare & bytes.simd_eq(b'u').to_bitmask();
+        let digits = self.digits | units << 1 | units << 2 | units << 3 | units << 4;
+        self.digits = units >> 63 | units >> 62 | units >> 61 | units >> 60;
+        (rare & !units & !short.to_bitmask()) | (digits & !hex.to_bitmask())
     }
 }
 
@@ -151,14 +140,20 @@ mod tests {
         let expected = values.next().unwrap().ok().map(|_string| values.byte_offset() - 2);
         assert_eq!(validated_len(contents), expected, "{}", contents.escape_ascii());
         let on_oldest_cpus = dispatch!(Level::baseline(), simd => validate(simd, contents));
-        assert_eq!(on_oldest_cpus, expected, "{}", contents.escape_ascii());
+        let expected = expected.map(|len| (len, contents[..len].contains(&b'\\')));
+        assert_eq!(
+            on_oldest_cpus.map(|found| (found.len, found.has_escape)),
+            expected,
+            "{}",
+            contents.escape_ascii()
+        );
     }
 
     #[test]
     fn every_byte_is_validated_as_by_serde_json_at_the_ends_of_blocks() {
         for offset in (0..3).chain(58..67).chain(252..258).chain(380..386) {
             for byte in 0..=u8::MAX {
-                for before in [&b""[..], b"\\", b"\\\\", b"\\\\\\", b"\\u00a"] {
+                for before in [&b""[..], b"\\", b"\\\\", b"\\\\\\", b"\\u", b"\\u0", b"\\u0F", b"\\u00a"] {
                     for after in [&b""[..], b"00e9\"\\x"] {
                         assert_validated_as_by_serde_json(
                             &[&vec![b'x'; offset], before, &[byte], after].concat(),
@@ -175,14 +170,6 @@ mod tests {
             contents in r#"((\\\\){1,70}|\\["/bfnrt]|\\u[0-9a-fA-F]{4}|[n-u ]{1,70}|x{330}|é){0,20}[\\\x00-\x1f]?[n-z]?"[\\"x]{0,70}"#,
         ) {
             assert_validated_as_by_serde_json(contents.as_bytes());
-        }
-
-        #[test]
-        fn a_head_is_a_start_of_the_decoded_text(text in r#"([aé漢😀]|\\n|\\\\|\\u00e9|\\ud83d\\uDE00|ud){0,12}"#, min in 0_usize..40) {
-            let decode = |text: &str| serde_json::from_str::<String>(&format!("\"{text}\"")).unwrap();
-            let head = &text[..head_len(text.as_bytes(), min)];
-            prop_assert!(decode(&text).starts_with(&decode(head)));
-            prop_assert!(head.len() >= min.min(text.len()) && head.len() < min + 12);
         }
     }
 }

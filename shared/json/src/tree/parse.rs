@@ -23,10 +23,7 @@ pub struct NotJsonError;
 
 /// Parses a JSON text.
 pub fn parse(bytes: &[u8]) -> Result<Json<'_>, NotJsonError> {
-    str::from_utf8(bytes)
-        .ok()
-        .and_then(|text| Parser::new(text).whole(|parser| parser.value("")))
-        .ok_or(NotJsonError)
+    crate::utf8(bytes).and_then(|text| Parser::new(text).whole(|parser| parser.value(""))).ok_or(NotJsonError)
 }
 
 /// Parses a JSON text in order to write it again; `None` unless it is an object.

@@ -1,6 +1,5 @@
 //! Mutated input for each parser. Whatever comes in, what goes out is valid and within the allow-lists.
 
-use json::OutlinedJson;
 use json::framing::sse;
 use serde::de::IgnoredAny;
 
@@ -49,20 +48,6 @@ fn no_request_reaches_a_server_under_a_denied_name() {
             }
         });
     }
-}
-
-#[test]
-fn parsing_the_outline_gives_the_same_object_as_parsing_the_text() {
-    let long = "é\n".repeat(200);
-    let sample =
-        json!({"text": long, "params": {"arguments": {"content": long}, "data": long, "name": "a"}, "id": 1});
-    assert!(OutlinedJson::new(sample.to_string().into()).is_shortened());
-    fuzzing::check_text(&[sample.to_string()], |text| {
-        let body = Bytes::from(text.to_owned());
-        let outlined = Object::parse_outlined(text, &OutlinedJson::new(body.clone()), &["params"]);
-        let written = |object: Object<'_>| object.write(&body).to_bytes();
-        assert_eq!(outlined.map(written), Object::parse_nested(text, &["params"]).map(written));
-    });
 }
 
 #[test]

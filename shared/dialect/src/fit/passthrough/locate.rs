@@ -1,9 +1,9 @@
-//! Finds the values at fixed paths of a JSON text in one pass. The text must be valid JSON. A
-//! key that is written with escapes is not found.
+//! Finds the values at fixed paths of a request. A key that is written with escapes is not found.
 
 use std::ops::Range;
 
-use json::Cursor;
+use json::IndexedJson;
+use json::index::Value;
 
 /// The paths to find. Recursion follows this tree, so its depth is fixed.
 #[derive(Debug)]
@@ -28,36 +28,27 @@ pub(super) struct Found<T> {
 }
 
 /// Returns the values at `paths`, each after the values inside it.
-pub(super) fn locate<T: Copy>(json: &[u8], paths: &Paths<T>) -> Vec<Found<T>> {
-    let mut search = PathSearch { json, found: Vec::new() };
-    search.value(&mut Cursor::new(json), paths, None);
-    search.found
+pub(super) fn locate<T: Copy>(json: &IndexedJson, paths: &Paths<T>) -> Vec<Found<T>> {
+    let mut found = Vec::new();
+    search(json.first_value().unwrap_or(Value::ABSENT), 0, paths, &mut found);
+    found
 }
 
-struct PathSearch<'a, T> {
-    json: &'a [u8],
-    found: Vec<Found<T>>,
-}
-
-impl<T: Copy> PathSearch<'_, T> {
-    /// `key` is the offset of the value's key, if it has one.
-    fn value(&mut self, cursor: &mut Cursor<'_>, paths: &Paths<T>, key: Option<usize>) -> Option<()> {
-        let (first, from) = (cursor.peek()?, cursor.offset());
-        match (paths, first) {
-            (Paths::Both(_what, inside), _) => self.value(cursor, inside, key),
-            (Paths::Object(members), b'{') => cursor.members(|cursor, key| {
-                let written = self.json.get(key.start + 1..key.end - 1)?;
-                match members.iter().find(|(name, _paths)| name.as_bytes() == written) {
-                    Some((_name, paths)) => self.value(cursor, paths, Some(key.start)),
-                    None => cursor.skip_value().map(drop),
+fn search<T: Copy>(value: Value<'_>, start: usize, paths: &Paths<T>, found: &mut Vec<Found<T>>) {
+    match paths {
+        Paths::Value(_what) => {}
+        Paths::Both(_what, inside) => search(value, start, inside, found),
+        Paths::Items(each) => value.elements().for_each(|item| search(item, item.span().start, each, found)),
+        Paths::Object(members) => {
+            for (key, member) in value.pairs() {
+                let written = key.between_quotes();
+                if let Some((_name, inside)) = members.iter().find(|(name, _inside)| *name == written) {
+                    search(member, key.span().start, inside, found);
                 }
-            }),
-            (Paths::Items(each), b'[') => cursor.elements(|cursor| self.value(cursor, each, None)),
-            (Paths::Value(_) | Paths::Object(_) | Paths::Items(_), _) => cursor.skip_value().map(drop),
-        }?;
-        if let Paths::Value(what) | Paths::Both(what, _) = paths {
-            self.found.push(Found { what: *what, start: key.unwrap_or(from), value: from..cursor.offset() });
+            }
         }
-        Some(())
+    }
+    if let Paths::Value(what) | Paths::Both(what, _) = paths {
+        found.push(Found { what: *what, start, value: value.span() });
     }
 }

@@ -17,8 +17,11 @@ fn try_fit(
         Responses => Dialect::Responses,
     };
     let mut losses = client.losses();
-    let fitted =
-        fit_passthrough(body.as_bytes(), FitTarget { client, dialect, traits: &traits(model) }, &mut losses)?;
+    let fitted = fit_passthrough(
+        &body.to_owned().into(),
+        FitTarget { client, dialect, traits: &traits(model) },
+        &mut losses,
+    )?;
     Ok((fitted, paths(&losses)))
 }
 

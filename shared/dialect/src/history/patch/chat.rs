@@ -22,17 +22,19 @@ pub(super) const TAGGED: &str = "\"by:";
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
     let traits = target.traits;
-    if target.is_repaired() && editor.mentions(&["\"assistant\""]) {
+    if target.is_repaired() && editor.has_answer() {
         repair_answers(editor, target, losses);
     }
-    let strips_marks = traits.cache_marks == Some(0) && editor.mentions(&["\"cache_control\""]);
+    let strips_marks = traits.cache_marks == Some(0) && editor.json.has_key(&["cache_control"]);
     let may_need_edits = || {
         target.requires_reasoning()
             || traits.signed_tool_calls == Some(true)
-            || editor.mentions(&[MARKER, TAGGED, "\"thought_signature\""])
-            || (rejects_reasoning(target) && editor.mentions(&["\"reasoning"]))
+            || editor.json.has_key(&["thought_signature"])
+            || editor.has_string(&["id", "tool_call_id"], |id| id.contains(MARKER))
+            || editor.json.values_of("reasoning_details").any(|details| details.raw().contains(TAGGED))
+            || (rejects_reasoning(target) && editor.json.has_key(&REASONING_FIELDS))
     };
-    if !(strips_marks || (editor.mentions(&["\"assistant\""]) && may_need_edits())) {
+    if !(strips_marks || (editor.has_answer() && may_need_edits())) {
         return;
     }
     let root = editor.root();
@@ -109,7 +111,7 @@ fn edit_answer(
     let calls = message.items("tool_calls");
     let (mut bundled, mut is_translated) = (Vec::new(), false);
     for (index, call) in calls.iter().enumerate() {
-        is_translated |= edit_call(editor, &ObjectView::of(call), index == 0, &mut bundled, target, losses);
+        is_translated |= edit_call(editor, &ObjectView::of(*call), index == 0, &mut bundled, target, losses);
     }
     is_translated |= message.get("reasoning_details").is_some_and(|details| details.contains(TAGGED));
     let mut parts;

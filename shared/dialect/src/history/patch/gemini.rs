@@ -1,10 +1,10 @@
 //! Fits the history of a passthrough call of Gemini's API.
 
-use bytes::Bytes;
-use memchr::memmem;
+use json::IndexedJson;
+use json::index::Value;
 
 use super::editor::{JsonEditor, ObjectView};
-use super::mentions;
+use super::{count_members, values};
 use crate::canon::signature::GEMINI;
 use crate::canon::{ApiFeature, LossReport};
 use crate::history::bundle::MARKER;
@@ -16,7 +16,7 @@ pub(super) const SIGNATURE_FIELDS: [&str; 2] = ["thoughtSignature", "thought_sig
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
     let signs_calls = target.traits.signed_tool_calls;
-    if !(editor.mentions(&[MARKER]) || (signs_calls == Some(true) && editor.mentions(&CALL_FIELDS))) {
+    if !(has_bundle(editor) || (signs_calls == Some(true) && editor.json.has_key(&CALL_FIELDS))) {
         return;
     }
     if replace_signatures(editor, target, |value| value.starts_with(MARKER)) {
@@ -24,17 +24,17 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
     }
 }
 
+/// Whether a signature holds the reasoning of another family.
+pub(super) fn has_bundle(editor: &JsonEditor<'_>) -> bool {
+    editor.has_string(&SIGNATURE_FIELDS, |value| value.starts_with(MARKER))
+}
+
 /// Removes the earlier contents without parts, which clients keep from an empty response and the API rejects.
-pub(super) fn remove_empty(body: &Bytes, losses: &mut LossReport) -> Bytes {
-    const KEY: &str = "\"parts\"";
-    let has_no_parts = |at: usize| {
-        let rest = body.get(at + KEY.len()..).unwrap_or_default();
-        rest.iter().filter(|byte| !byte.is_ascii_whitespace()).take(3).eq(b":[]")
-    };
+pub(super) fn remove_empty(body: &IndexedJson, losses: &mut LossReport) -> IndexedJson {
+    let is_empty_list = |parts: Value<'_>| parts.is_array() && parts.elements().next().is_none();
     // A content can also lack the member. Each has a role, except perhaps the system instruction.
-    let count = |key| memmem::find_iter(body, key).count();
-    let contents = count("\"role\"") + count("\"systemInstruction\"") + count("\"system_instruction\"");
-    if contents <= count(KEY) && !memmem::find_iter(body, KEY).any(has_no_parts) {
+    let contents = count_members(body, &["role", "systemInstruction", "system_instruction"]);
+    if contents <= count_members(body, &["parts"]) && !values(body, "parts").any(is_empty_list) {
         return body.clone();
     }
     let mut editor = JsonEditor::new(body);
@@ -43,8 +43,7 @@ pub(super) fn remove_empty(body: &Bytes, losses: &mut LossReport) -> Bytes {
     let left = editor.remove_items(&contents, |_editor, content| {
         later -= 1;
         let content = ObjectView::of(content);
-        let is_empty = |parts: &str| parts.starts_with('[') && content.items("parts").is_empty();
-        later > 0 && content.is("role", "model") && content.get("parts").is_none_or(is_empty)
+        later > 0 && content.is("role", "model") && content.value("parts").is_none_or(is_empty_list)
     });
     if left < contents.len() {
         losses.drop("contents[]", EMPTY_MESSAGE);
@@ -61,7 +60,7 @@ pub(super) fn replace_signatures(
 ) -> bool {
     let (signs_calls, mut has_foreign) = (target.traits.signed_tool_calls, false);
     let contents = editor.root().items("contents");
-    let parsed: Vec<_> = contents.iter().map(|content| ObjectView::of(content)).collect();
+    let parsed: Vec<_> = contents.iter().copied().map(ObjectView::of).collect();
     let mut is_emptied = Vec::with_capacity(contents.len());
     // Some clients keep each chunk of a streamed turn as a content of its own.
     for turn in parsed.chunk_by(|one, next| one.is("role", "model") && next.is("role", "model")) {
@@ -83,18 +82,17 @@ pub(super) fn replace_signatures(
 }
 
 fn has_signature(content: &ObjectView<'_>, unusable: fn(&str) -> bool) -> bool {
-    let is_unusable = |part: &str| {
+    let is_unusable = |part: Value<'_>| {
         let part = ObjectView::of(part);
         SIGNATURE_FIELDS.iter().filter_map(|name| part.string(name)).any(|value| unusable(&value))
     };
-    content.get("parts").is_some_and(|parts| mentions(parts.as_bytes(), &SIGNATURE_FIELDS))
-        && content.items("parts").into_iter().any(is_unusable)
+    content.items("parts").into_iter().any(is_unusable)
 }
 
 /// Returns whether the part is to be removed. Only the first call of a turn needs a signature.
 fn edit_part(
     editor: &mut JsonEditor<'_>,
-    part: &str,
+    part: Value<'_>,
     unusable: fn(&str) -> bool,
     is_foreign: bool,
     needs_signature: &mut bool,

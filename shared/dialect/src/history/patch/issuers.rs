@@ -9,14 +9,15 @@ mod chat;
 mod gemini;
 
 use bytes::Bytes;
+use json::IndexedJson;
 
 use super::chat::TAGGED;
-use super::editor::{JsonEditor, ObjectView};
-use super::gemini::SIGNATURE_FIELDS;
+use super::editor::{JsonEditor, ObjectView, edit_events, edit_response};
+use super::gemini::{SIGNATURE_FIELDS, has_bundle};
+use super::mentions;
 use crate::ClientApi;
 use crate::canon::signature::{self, ANTHROPIC, GEMINI, OPENAI};
 use crate::canon::{ApiFeature, LossReport};
-use crate::history::bundle::MARKER;
 use crate::history::{HistoryTarget, OTHER_FAMILY, PLACEHOLDER_REASONING};
 pub use account::{AccountTag, has_compaction};
 use wire::catalog::Dialect;
@@ -57,25 +58,29 @@ impl PassthroughTagger {
     /// Tags a non-streaming response.
     #[must_use]
     pub fn tag_body(&self, body: &Bytes) -> Bytes {
-        let mut editor = JsonEditor::new(body);
-        if !self.may_be_signed(&editor) {
+        if !self.may_be_signed(body) {
             return body.clone();
         }
-        let root = editor.root();
-        self.tag_choices(&mut editor, &root);
-        for part in root.items("content").into_iter().chain(root.items("output")) {
-            self.tag_part(&mut editor, &ObjectView::of(part));
-        }
-        editor.finish()
+        edit_response(body, |editor, root| {
+            self.tag_choices(editor, root);
+            for part in root.items("content").into_iter().chain(root.items("output")) {
+                self.tag_part(editor, &ObjectView::of(part));
+            }
+        })
     }
 
     /// Decides without parsing.
-    fn may_be_signed(&self, editor: &JsonEditor<'_>) -> bool {
-        editor.mentions(match self.client {
-            ClientApi::Openai => &chat::SIGNATURE_WORDS,
-            ClientApi::Gemini => &SIGNATURE_FIELDS,
-            ClientApi::Anthropic | ClientApi::Responses => &["signature", "thinking\"", "encrypted_content"],
-        })
+    fn may_be_signed(&self, response: &[u8]) -> bool {
+        mentions(
+            response,
+            match self.client {
+                ClientApi::Openai => &chat::SIGNATURE_WORDS,
+                ClientApi::Gemini => &SIGNATURE_FIELDS,
+                ClientApi::Anthropic | ClientApi::Responses => {
+                    &["signature", "thinking\"", "encrypted_content"]
+                }
+            },
+        )
     }
 
     /// Tags a response or a chunk of the APIs in which both have the same form.
@@ -95,24 +100,21 @@ impl PassthroughTagger {
     /// Tags the next complete events of a stream.
     #[must_use]
     pub fn tag_events(&mut self, events: &Bytes) -> Bytes {
-        let mut editor = JsonEditor::new(events);
-        if !self.may_be_signed(&editor) {
+        if !self.may_be_signed(events) {
             return events.clone();
         }
-        let lines = str::from_utf8(events).unwrap_or_default().split(['\n', '\r']);
-        for event in lines.filter_map(|line| line.strip_prefix("data:")).map(ObjectView::of) {
-            self.tag_choices(&mut editor, &event);
+        edit_events(events, |editor, event| {
+            self.tag_choices(editor, event);
             self.is_signing &= !event.is("type", "content_block_start");
             let delta = event.object("delta");
             if delta.is("type", "signature_delta") && !self.is_signing {
-                self.is_signing = self.tag_member(&mut editor, &delta, "signature", "");
+                self.is_signing = self.tag_member(editor, &delta, "signature", "");
             }
-            let parts = [event.get("content_block"), event.get("item")].into_iter().flatten();
+            let parts = [event.value("content_block"), event.value("item")].into_iter().flatten();
             for part in parts.chain(event.object("response").items("output")) {
-                self.tag_part(&mut editor, &ObjectView::of(part));
+                self.tag_part(editor, &ObjectView::of(part));
             }
-        }
-        editor.finish()
+        })
     }
 
     fn tag_part(&self, editor: &mut JsonEditor<'_>, part: &ObjectView<'_>) {
@@ -141,34 +143,36 @@ fn signature_field(block: &ObjectView<'_>) -> Option<&'static str> {
 /// `is_mixed` is whether the route has several families.
 #[must_use]
 pub fn separate_issuers(
-    body: &Bytes,
+    body: &IndexedJson,
     target: HistoryTarget<'_>,
     is_mixed: bool,
     losses: &mut LossReport,
-) -> Bytes {
+) -> IndexedJson {
     let mut editor = JsonEditor::new(body);
     let is_tagged = is_mixed && target.needs_tag();
     let rejects_reasoning = target.traits.earlier_reasoning == Some(EarlierReasoning::Never);
+    let signatures =
+        || ["signature", "thought_signature", "data"].into_iter().flat_map(|name| body.values_of(name));
     match target.client {
         ClientApi::Openai
-            if editor.mentions(&[TAGGED])
-                || ((is_mixed || rejects_reasoning) && editor.mentions(&chat::SIGNATURE_WORDS)) =>
+            if signatures().any(|value| value.raw().starts_with(TAGGED))
+                || ((is_mixed || rejects_reasoning)
+                    && signatures().next().is_some()
+                    && mentions(body.body(), &chat::SIGNATURE_WORDS)) =>
         {
             chat::separate(&mut editor, target, is_mixed, losses);
         }
         ClientApi::Gemini
-            if (is_tagged && editor.mentions(&SIGNATURE_FIELDS))
-                || (target.needs_tag() && editor.mentions(&[MARKER])) =>
+            if (is_tagged && body.has_key(&SIGNATURE_FIELDS))
+                || (target.needs_tag() && has_bundle(&editor)) =>
         {
             gemini::separate(&mut editor, target, is_tagged);
         }
-        ClientApi::Anthropic if is_tagged && editor.mentions(&["thinking\""]) => {
+        ClientApi::Anthropic if is_tagged && body.has_key(&["signature", "data"]) => {
             edit_messages(&mut editor, target, losses);
         }
         // A client can take tagged reasoning from a mixed route to the model itself.
-        ClientApi::Responses
-            if (is_mixed || target.needs_tag()) && editor.mentions(&["\"encrypted_content\""]) =>
-        {
+        ClientApi::Responses if (is_mixed || target.needs_tag()) && body.has_key(&["encrypted_content"]) => {
             edit_responses(&mut editor, target, is_tagged, losses);
         }
         _untagged => {}

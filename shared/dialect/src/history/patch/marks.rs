@@ -1,6 +1,6 @@
 //! Adds cache marks to a passthrough call that has none: on the tools, the system prompt and the last message.
 
-use bytes::Bytes;
+use json::IndexedJson;
 
 use super::editor::{JsonEditor, ObjectView};
 use crate::ClientApi;
@@ -11,11 +11,9 @@ use crate::history::HistoryTarget;
 const TEXT_START: &str = r#"[{"type":"text","text":"#;
 const INPUT_TEXT_START: &str = r#"[{"type":"input_text","text":"#;
 
-pub(super) fn add(body: &Bytes, target: HistoryTarget<'_>) -> Bytes {
+pub(super) fn add(body: &IndexedJson, target: HistoryTarget<'_>) -> IndexedJson {
     let mut editor = JsonEditor::new(body);
-    if target.client == ClientApi::Gemini
-        || editor.mentions(&["\"cache_control\"", "\"prompt_cache_breakpoint\""])
-    {
+    if target.client == ClientApi::Gemini || body.has_key(&["cache_control", "prompt_cache_breakpoint"]) {
         return body.clone();
     }
     let (root, field, limit) = (editor.root(), target.cache_mark_field(), target.max_cache_marks());

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
+use json::IndexedJson;
 
 use super::editor::{JsonEditor, ObjectView};
 use super::string_values;
@@ -12,7 +12,7 @@ use crate::canon::{ApiFeature, LossReport};
 /// Base64 characters that cover the bytes by which a type is recognized.
 const HEAD_LENGTH: usize = 24;
 
-pub(super) fn correct_types(body: &Bytes, client: ClientApi, losses: &mut LossReport) -> Bytes {
+pub(super) fn correct_types(body: &IndexedJson, client: ClientApi, losses: &mut LossReport) -> IndexedJson {
     if !may_have_wrong_type(body, client) {
         return body.clone();
     }
@@ -40,20 +40,20 @@ pub(super) fn correct_types(body: &Bytes, client: ClientApi, losses: &mut LossRe
     editor.finish()
 }
 
-/// Decides without parsing.
-fn may_have_wrong_type(body: &[u8], client: ClientApi) -> bool {
+/// Decides by the keys alone, wherever they stand.
+fn may_have_wrong_type(body: &IndexedJson, client: ClientApi) -> bool {
     let differs = |key| {
         let declared = string_values(body, key).filter(|declared| declared.starts_with(b"image"));
         let mut declared = declared.peekable();
         declared.peek().is_some()
-            && !declared.eq(string_values(body, "\"data\"").filter_map(image_type).map(str::as_bytes))
+            && !declared.eq(string_values(body, "data").filter_map(image_type).map(str::as_bytes))
     };
     let has_wrong_url = |key| string_values(body, key).any(|url| wrong_url_type(url).is_some());
     match client {
-        ClientApi::Openai => has_wrong_url("\"url\""),
-        ClientApi::Responses => has_wrong_url("\"image_url\""),
-        ClientApi::Anthropic => differs("\"media_type\""),
-        ClientApi::Gemini => differs("\"mimeType\"") || differs("\"mime_type\""),
+        ClientApi::Openai => has_wrong_url("url"),
+        ClientApi::Responses => has_wrong_url("image_url"),
+        ClientApi::Anthropic => differs("media_type"),
+        ClientApi::Gemini => differs("mimeType") || differs("mime_type"),
     }
 }
 

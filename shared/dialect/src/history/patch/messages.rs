@@ -1,7 +1,10 @@
 //! Fits the history of a passthrough call of Anthropic's Messages API.
 
+use json::IndexedJson;
+use json::index::Value;
+
 use super::editor::{JsonEditor, ObjectView};
-use super::mentions;
+use super::string_values;
 use crate::anthropic::escape;
 use crate::canon::signature::ANTHROPIC;
 use crate::canon::{ApiFeature, LossReport};
@@ -14,13 +17,15 @@ struct MessagesPatch<'a> {
     target: HistoryTarget<'a>,
     losses: &'a mut LossReport,
     ids: ToolCallIds,
+    /// Whether all ids are valid and distinct, so that they need not be tracked.
+    keeps_ids: bool,
     /// Whether a tool call of the latest assistant message got another id.
     has_renamed: bool,
     tool_loop: ToolLoop,
 }
 
 pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, losses: &mut LossReport) {
-    if !editor.mentions(&["\"assistant\""]) {
+    if !editor.has_answer() {
         return;
     }
     let root = editor.root();
@@ -28,6 +33,7 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
         target,
         losses,
         ids: ToolCallIds::default(),
+        keeps_ids: has_only_usable_ids(editor.json),
         has_renamed: false,
         tool_loop: ToolLoop::default(),
     };
@@ -48,14 +54,27 @@ pub(super) fn patch(editor: &mut JsonEditor<'_>, target: HistoryTarget<'_>, loss
     }
 }
 
+fn has_only_usable_ids(json: &IndexedJson) -> bool {
+    let mut ids: Vec<_> = string_values(json, "id").collect();
+    ids.sort_unstable();
+    ids.iter().copied().all(is_valid_id) && ids.windows(2).all(|pair| pair.first() != pair.last())
+}
+
+/// Random ids would make a branch for each byte unpredictable.
+fn is_valid_id(id: &[u8]) -> bool {
+    id.iter().fold(true, |is_valid, byte| {
+        is_valid & (byte.is_ascii_alphanumeric() | (*byte == b'_') | (*byte == b'-'))
+    })
+}
+
 impl MessagesPatch<'_> {
     /// Returns whether the message is to be removed.
-    fn edit_message(&mut self, editor: &mut JsonEditor<'_>, message: &str) -> bool {
-        if !self.has_renamed && !mentions(message.as_bytes(), &["\"assistant\""]) {
-            return false;
-        }
+    fn edit_message(&mut self, editor: &mut JsonEditor<'_>, message: Value<'_>) -> bool {
         let message = ObjectView::of(message);
         if !message.is("role", "assistant") {
+            if !self.has_renamed {
+                return false;
+            }
             for block in message.items("content").into_iter().map(ObjectView::of) {
                 let given = block.string("tool_use_id").unwrap_or_default();
                 if let Some(id) = self.ids.add_result(&given).filter(|id| *id != given) {
@@ -79,13 +98,11 @@ impl MessagesPatch<'_> {
                 !is_kept
             } else {
                 // Other models write blank text, which this API rejects.
-                block.is("type", "text") && block.string("text").is_some_and(|text| text.trim().is_empty())
+                block.is("type", "text") && block.is_blank("text")
             }
         });
-        let is_empty = match message.string("content") {
-            Some(text) => text.trim().is_empty(),
-            None => left == 0 && message.get("content").is_some_and(|content| content.starts_with('[')),
-        };
+        let is_empty = message.is_blank("content")
+            || (left == 0 && message.value("content").is_some_and(Value::is_array));
         if is_empty {
             self.losses.drop("messages[]", "an empty message is left out");
         } else {
@@ -96,8 +113,10 @@ impl MessagesPatch<'_> {
 
     fn edit_id(&mut self, editor: &mut JsonEditor<'_>, block: &ObjectView<'_>) -> String {
         let Some(given) = block.string("id") else { return String::new() };
-        let is_valid = given.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-        let wanted = if is_valid { given.as_str().into() } else { escape::id(&given) };
+        if self.keeps_ids {
+            return given;
+        }
+        let wanted = if is_valid_id(given.as_bytes()) { given.as_str().into() } else { escape::id(&given) };
         let id = self.ids.add_call(&given, &wanted);
         if id != wanted {
             self.losses.drop("messages[]", DUPLICATE_ID);

@@ -1,13 +1,13 @@
 //! Turns the tool results of a passthrough call whose calls are not in its history into text of the user.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use memchr::memmem;
-use serde_json::{Value, json};
+use json::IndexedJson;
+use json::index::Value;
+use serde_json::json;
 
 use super::editor::{JsonEditor, ObjectView};
-use super::string_values;
+use super::{count_members, string_values};
 use crate::ClientApi;
 use crate::canon::LossReport;
 use crate::history::conversation_path;
@@ -21,7 +21,7 @@ const STORED_HISTORY: [&str; 6] =
 const MEDIA_PARTS: [&str; 6] =
     ["image", "document", "search_result", "image_url", "input_image", "input_file"];
 
-pub(super) fn to_text(body: &Bytes, client: ClientApi, losses: &mut LossReport) -> Bytes {
+pub(super) fn to_text(body: &IndexedJson, client: ClientApi, losses: &mut LossReport) -> IndexedJson {
     if !may_have_orphan(body, client) {
         return body.clone();
     }
@@ -37,39 +37,43 @@ pub(super) fn to_text(body: &Bytes, client: ClientApi, losses: &mut LossReport) 
         ClientApi::Responses => edit_responses(&mut editor, &root.items("input")),
     }
     let edited = editor.finish();
-    if edited != body {
+    if edited.body() != body.body() {
         losses.drop(conversation_path(client), ORPHAN_RESULT);
     }
     edited
 }
 
-/// Decides without parsing.
-fn may_have_orphan(body: &[u8], client: ClientApi) -> bool {
+/// Decides by the keys alone, wherever they stand.
+fn may_have_orphan(body: &IndexedJson, client: ClientApi) -> bool {
     let has_unknown = |key| {
-        let mut ids = None;
+        // Results mostly have the order of their calls.
+        let (mut in_order, mut ids) = (string_values(body, "id"), None);
         string_values(body, key).any(|id| {
-            !ids.get_or_insert_with(|| string_values(body, "\"id\"").collect::<BTreeSet<_>>()).contains(id)
+            !in_order.any(|call| call == id)
+                && !ids.get_or_insert_with(|| string_values(body, "id").collect::<BTreeSet<_>>()).contains(id)
         })
     };
-    let count = |word: &str| memmem::find_iter(body, word).count();
     match client {
-        ClientApi::Openai => has_unknown("\"tool_call_id\""),
-        ClientApi::Anthropic => has_unknown("\"tool_use_id\""),
+        ClientApi::Openai => has_unknown("tool_call_id"),
+        ClientApi::Anthropic => has_unknown("tool_use_id"),
         ClientApi::Gemini => {
-            let results = count("\"functionResponse\"") + count("\"function_response\"");
-            results > 0 && results > count("\"functionCall\"") + count("\"function_call\"")
+            let results = count_members(body, &["functionResponse", "function_response"]);
+            results > 0 && results > count_members(body, &["functionCall", "function_call"])
         }
         ClientApi::Responses => has_single_call_id(body),
     }
 }
 
 /// Whether a `call_id` occurs only once in a Responses request, so that a call or its output is missing.
-pub(super) fn has_single_call_id(body: &[u8]) -> bool {
-    let mut is_single = BTreeMap::new();
-    for id in string_values(body, "\"call_id\"") {
-        is_single.entry(id).and_modify(|single| *single = false).or_insert(true);
+pub(super) fn has_single_call_id(body: &IndexedJson) -> bool {
+    let mut ids: Vec<_> = string_values(body, "call_id").collect();
+    let has_single = |ids: &[&[u8]]| ids.chunk_by(|one, next| one == next).any(|same| same.len() == 1);
+    // Most outputs follow their calls directly.
+    if !has_single(&ids) {
+        return false;
     }
-    is_single.into_values().any(|single| single)
+    ids.sort_unstable();
+    has_single(&ids)
 }
 
 /// Whether an item of a Responses request stands for content that only the provider can read.
@@ -79,9 +83,9 @@ pub(super) fn is_stored_item(item: &ObjectView<'_>) -> bool {
         || (item.get("id").is_some() && item.has_only(&["id", "type"]))
 }
 
-fn edit_chat(editor: &mut JsonEditor<'_>, messages: &[&str]) {
+fn edit_chat(editor: &mut JsonEditor<'_>, messages: &[Value<'_>]) {
     let mut calls = BTreeSet::new();
-    let is_result = |message: &str| ObjectView::of(message).is("role", "tool");
+    let is_result = |message: &Value<'_>| ObjectView::of(*message).is("role", "tool");
     for run in messages.chunk_by(|one, next| is_result(one) && is_result(next)) {
         replace_and_move_last(editor, run, |message| {
             calls.extend(
@@ -93,10 +97,10 @@ fn edit_chat(editor: &mut JsonEditor<'_>, messages: &[&str]) {
     }
 }
 
-fn edit_messages(editor: &mut JsonEditor<'_>, messages: &[&str]) {
+fn edit_messages(editor: &mut JsonEditor<'_>, messages: &[Value<'_>]) {
     let mut calls = BTreeSet::new();
     for message in messages {
-        replace_and_move_last(editor, &ObjectView::of(message).items("content"), |block| {
+        replace_and_move_last(editor, &ObjectView::of(*message).items("content"), |block| {
             calls.extend(block.string("id"));
             (block.is("type", "tool_result") && !calls.contains(&block.string("tool_use_id")?))
                 .then(|| labelled_parts(block, "content", "text"))
@@ -105,28 +109,28 @@ fn edit_messages(editor: &mut JsonEditor<'_>, messages: &[&str]) {
 }
 
 /// Calls have no required id in this API, so a result is an orphan if its function was never called.
-fn edit_gemini(editor: &mut JsonEditor<'_>, contents: &[&str]) {
+fn edit_gemini(editor: &mut JsonEditor<'_>, contents: &[Value<'_>]) {
     let mut calls = BTreeSet::new();
     for content in contents {
-        replace_and_move_last(editor, &ObjectView::of(content).items("parts"), |part| {
+        replace_and_move_last(editor, &ObjectView::of(*content).items("parts"), |part| {
             calls.extend(
                 ["functionCall", "function_call"].iter().filter_map(|name| part.object(name).string("name")),
             );
             let result =
-                ObjectView::of(part.get("functionResponse").or_else(|| part.get("function_response"))?);
+                ObjectView::of(part.value("functionResponse").or_else(|| part.value("function_response"))?);
             (!calls.contains(&result.string("name")?)).then(|| {
                 let response = result.get("response").unwrap_or_default();
                 let text = json!({"text": format!("{ORPHAN_LABEL} {response}")}).to_string();
-                result.items("parts").into_iter().fold(text, |parts, media| parts + "," + media)
+                result.items("parts").into_iter().fold(text, |parts, media| parts + "," + media.raw())
             })
         });
     }
 }
 
-fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&str]) {
+fn edit_responses(editor: &mut JsonEditor<'_>, items: &[Value<'_>]) {
     let mut calls = BTreeSet::new();
-    for raw in items {
-        let item = ObjectView::of(raw);
+    for element in items {
+        let item = ObjectView::of(*element);
         // The call may be in an item that only the provider can read.
         if is_stored_item(&item) {
             return;
@@ -135,7 +139,7 @@ fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&str]) {
         if !item.is("type", "function_call_output") && !item.is("type", "custom_tool_call_output") {
             calls.insert(id);
         } else if !calls.contains(&id) {
-            editor.replace(raw, user_message(&labelled_parts(&item, "output", "input_text")));
+            editor.replace(element.raw(), user_message(&labelled_parts(&item, "output", "input_text")));
         }
     }
 }
@@ -144,31 +148,32 @@ fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&str]) {
 /// must follow it directly.
 fn replace_and_move_last(
     editor: &mut JsonEditor<'_>,
-    items: &[&str],
+    items: &[Value<'_>],
     mut to_text: impl FnMut(&ObjectView<'_>) -> Option<String>,
 ) {
-    let texts: Vec<_> = items.iter().map(|item| to_text(&ObjectView::of(item))).collect();
+    let texts: Vec<_> = items.iter().map(|item| to_text(&ObjectView::of(*item))).collect();
     if texts.iter().all(Option::is_none) {
         return;
     }
-    let kept = items.iter().zip(&texts).filter(|(_item, text)| text.is_none()).map(|(item, _text)| *item);
+    let kept =
+        items.iter().zip(&texts).filter(|(_item, text)| text.is_none()).map(|(item, _text)| item.raw());
     for (item, json) in items.iter().zip(kept.chain(texts.iter().flatten().map(String::as_str))) {
-        editor.replace(item, json.to_owned());
+        editor.replace(item.raw(), json.to_owned());
     }
 }
 
 /// The label and the content of a result, as the JSON of array elements.
 fn labelled_parts(result: &ObjectView<'_>, name: &str, text_type: &str) -> String {
-    let text_part = |text: &str| format!(r#"{{"type":"{text_type}","text":{}}}"#, Value::from(text));
+    let text_part = |text: &str| format!(r#"{{"type":"{text_type}","text":{}}}"#, json::quoted(text));
     let has_words = |text: &String| !text.trim().is_empty();
-    let is_accepted = |part: &&str| {
-        let part = ObjectView::of(part);
+    let is_accepted = |part: &Value<'_>| {
+        let part = ObjectView::of(*part);
         part.string("text").as_ref().is_some_and(has_words)
             || MEDIA_PARTS.iter().any(|kind| part.is("type", kind))
     };
     let mut parts = vec![text_part(ORPHAN_LABEL)];
     parts.extend(result.string(name).filter(has_words).as_deref().map(text_part));
-    parts.extend(result.items(name).into_iter().filter(is_accepted).map(str::to_owned));
+    parts.extend(result.items(name).into_iter().filter(is_accepted).map(|part| part.raw().to_owned()));
     parts.join(",")
 }
 

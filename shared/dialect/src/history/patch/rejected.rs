@@ -3,6 +3,8 @@
 //! This edits the request as it was sent, in the target's API, so it applies to passthrough and converted calls alike.
 
 use bytes::Bytes;
+use json::IndexedJson;
+use json::index::Value;
 use wire::catalog::Dialect;
 use wire::catalog::traits::EarlierReasoning;
 
@@ -21,7 +23,8 @@ const HOSTED_CALLS: [&str; 5] =
 /// Returns `body`, a request in the API of `target`, without earlier reasoning. `None` if it has none.
 #[must_use]
 pub fn without_reasoning(body: &Bytes, target: HistoryTarget<'_>, losses: &mut LossReport) -> Option<Bytes> {
-    let mut editor = JsonEditor::new(body);
+    let json = IndexedJson::new(body.clone());
+    let mut editor = JsonEditor::new(&json);
     match target.dialect {
         Dialect::Openai => edit_chat(&mut editor),
         Dialect::Anthropic => edit_messages(&mut editor, target),
@@ -33,10 +36,10 @@ pub fn without_reasoning(body: &Bytes, target: HistoryTarget<'_>, losses: &mut L
         Dialect::Bedrock => edit_converse(&mut editor, losses),
         _unsigned => {}
     }
-    let edited = Some(editor.finish()).filter(|edited| edited != body)?;
+    let edited = Some(editor.finish()).filter(|edited| edited.body() != body)?;
     losses.drop(losses.field_path(ApiFeature::ThoughtSignature), REJECTED);
     if target.dialect != Dialect::Anthropic {
-        return Some(edited);
+        return Some(edited.into_body());
     }
     // This removes the messages that are now empty, and turns thinking off during a tool loop.
     let (mut editor, client) = (JsonEditor::new(&edited), ClientApi::Anthropic);
@@ -45,7 +48,7 @@ pub fn without_reasoning(body: &Bytes, target: HistoryTarget<'_>, losses: &mut L
     if changes.listed().iter().any(|loss| loss.path == "thinking") {
         report_thinking_off(losses);
     }
-    Some(editor.finish())
+    Some(editor.finish().into_body())
 }
 
 fn report_thinking_off(losses: &mut LossReport) {
@@ -106,7 +109,7 @@ fn edit_responses(editor: &mut JsonEditor<'_>, losses: &mut LossReport) {
 }
 
 fn edit_converse(editor: &mut JsonEditor<'_>, losses: &mut LossReport) {
-    let has = |block: &str, name: &str| ObjectView::of(block).get(name).is_some();
+    let has = |block: Value<'_>, name: &str| ObjectView::of(block).get(name).is_some();
     let (root, mut has_reasoning, mut is_in_loop) = (editor.root(), false, false);
     editor.remove_items(&root.items("messages"), |editor, message| {
         let message = ObjectView::of(message);
@@ -114,7 +117,7 @@ fn edit_converse(editor: &mut JsonEditor<'_>, losses: &mut LossReport) {
         let left = editor.remove_items(&blocks, |_editor, block| has(block, "reasoningContent"));
         has_reasoning |= left < blocks.len();
         if message.is("role", "assistant") {
-            is_in_loop = blocks.iter().any(|block| has(block, "toolUse"));
+            is_in_loop = blocks.iter().any(|block| has(*block, "toolUse"));
         }
         left == 0 && !blocks.is_empty()
     });

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bytes::Bytes;
-use memchr::memmem;
-use serde_json::{Value, json};
+use json::IndexedJson;
+use json::index::Value;
+use serde_json::json;
 
 use super::editor::{JsonEditor, ObjectView};
 use super::orphans::{has_single_call_id, is_stored_item};
-use super::{mentions, string_values};
+use super::{count_members, string_values};
 use crate::ClientApi;
 use crate::canon::LossReport;
 use crate::history::conversation_path;
@@ -17,7 +17,7 @@ use crate::history::repair::{MISSING_RESULT, NO_RESULT};
 
 const MOVED_RESULT: &str = "a tool result is moved to directly after its call";
 
-pub(super) fn add_results(body: &Bytes, client: ClientApi, losses: &mut LossReport) -> Bytes {
+pub(super) fn add_results(body: &IndexedJson, client: ClientApi, losses: &mut LossReport) -> IndexedJson {
     if !may_lack_result(body, client) {
         return body.clone();
     }
@@ -34,7 +34,7 @@ pub(super) fn add_results(body: &Bytes, client: ClientApi, losses: &mut LossRepo
     };
     let mut pairing = Pairing::default();
     for (index, message) in messages.iter().enumerate() {
-        pairing.add_message(index, message, client);
+        pairing.add_message(index, *message, client);
     }
     let mut repairs = Repairs::default();
     for step in pairing.steps {
@@ -44,36 +44,34 @@ pub(super) fn add_results(body: &Bytes, client: ClientApi, losses: &mut LossRepo
     editor.finish()
 }
 
-/// Decides without parsing.
-fn may_lack_result(body: &[u8], client: ClientApi) -> bool {
-    let ids_exceed = |key| string_values(body, "\"id\"").count() > string_values(body, key).count();
+/// Decides by the keys alone, wherever they stand.
+fn may_lack_result(body: &IndexedJson, client: ClientApi) -> bool {
+    let ids_exceed = |key| string_values(body, "id").count() > string_values(body, key).count();
     let has_sequence = |key, is_suspect: fn(&[&[u8]]) -> bool| {
         string_values(body, key).collect::<Vec<_>>().windows(2).any(is_suspect)
     };
-    let count =
-        |words: [&str; 2]| words.iter().map(|word| memmem::find_iter(body, word).count()).sum::<usize>();
     match client {
         ClientApi::Openai => {
-            mentions(body, &["\"tool_calls\""])
-                && (ids_exceed("\"tool_call_id\"")
-                    || has_sequence("\"role\"", |roles| match roles {
+            body.has_key(&["tool_calls"])
+                && (ids_exceed("tool_call_id")
+                    || has_sequence("role", |roles| match roles {
                         [b"assistant" | b"tool", b"tool"] => false,
                         [_, b"tool"] | [b"assistant", b"assistant"] => true,
                         _other => false,
                     }))
         }
         ClientApi::Anthropic => {
-            mentions(body, &["\"tool_use\""])
-                && (ids_exceed("\"tool_use_id\"")
-                    || has_sequence("\"role\"", |roles| matches!(roles, [b"user" | b"system", b"user"]))
+            string_values(body, "type").any(|kind| kind == b"tool_use")
+                && (ids_exceed("tool_use_id")
+                    || has_sequence("role", |roles| matches!(roles, [b"user" | b"system", b"user"]))
                     || has_sequence(
-                        "\"type\"",
+                        "type",
                         |types| matches!(types, [kind, b"tool_result"] if !kind.starts_with(b"tool_")),
                     ))
         }
         ClientApi::Gemini => {
-            let calls = count(["\"functionCall\"", "\"function_call\""]);
-            calls > 0 && calls > count(["\"functionResponse\"", "\"function_response\""])
+            let calls = count_members(body, &["functionCall", "function_call"]);
+            calls > 0 && calls > count_members(body, &["functionResponse", "function_response"])
         }
         ClientApi::Responses => has_single_call_id(body),
     }
@@ -154,8 +152,8 @@ struct Pairing<'a> {
 const MAX_SEARCHED_CALLS: usize = 512;
 
 impl<'a> Pairing<'a> {
-    fn add_message(&mut self, index: usize, raw: &'a str, client: ClientApi) {
-        let message = ObjectView::of(raw);
+    fn add_message(&mut self, index: usize, element: Value<'a>, client: ClientApi) {
+        let message = ObjectView::of(element);
         if message.is("role", if client == ClientApi::Gemini { "model" } else { "assistant" }) {
             let calls =
                 message.items(if client == ClientApi::Openai { "tool_calls" } else { blocks_field(client) });
@@ -163,12 +161,12 @@ impl<'a> Pairing<'a> {
             return self.add_answer(index, calls.collect(), client);
         }
         let blocks =
-            if client == ClientApi::Openai { vec![raw] } else { message.items(blocks_field(client)) };
+            if client == ClientApi::Openai { vec![element] } else { message.items(blocks_field(client)) };
         let mut has_results = false;
         for block in blocks {
             match CallKey::of_result(&ObjectView::of(block), client) {
                 Some(key) => {
-                    self.add_result(&key, block);
+                    self.add_result(&key, block.raw());
                     has_results = true;
                 }
                 // Gemini accepts other parts among the results.
@@ -240,36 +238,40 @@ impl Repairs {
         self.results.insert(step.end, step.calls.into_iter().map(written).collect::<Vec<_>>().join(","));
     }
 
-    fn is_moved(&self, value: &str) -> bool {
-        self.moved.contains(&value.as_ptr())
+    fn is_moved(&self, value: Value<'_>) -> bool {
+        self.moved.contains(&value.raw().as_ptr())
     }
 
-    fn apply(&self, editor: &mut JsonEditor<'_>, messages: &[&str], client: ClientApi) {
+    fn apply(&self, editor: &mut JsonEditor<'_>, messages: &[Value<'_>], client: ClientApi) {
         if self.results.is_empty() {
             return;
         }
         let (field, mut rest) = (blocks_field(client), messages.iter().enumerate().peekable());
         // The results that the current message takes in front of its own blocks.
         let mut carried = None;
-        editor.remove_items(messages, |editor, raw| {
+        editor.remove_items(messages, |editor, element| {
             let (leading, results) =
                 (carried.take(), rest.next().and_then(|(at, _raw)| self.results.get(&at)));
             let next = rest.peek().map(|(_at, next)| *next);
             match results {
-                None if client == ClientApi::Openai => return self.is_moved(raw),
-                None => return self.edit_blocks(editor, &ObjectView::of(raw), field, leading),
-                Some(results) if client == ClientApi::Openai => editor.wrap(raw, "", format!(",{results}")),
+                None if client == ClientApi::Openai => return self.is_moved(element),
+                None => return self.edit_blocks(editor, &ObjectView::of(element), field, leading),
+                Some(results) if client == ClientApi::Openai => {
+                    editor.wrap(element.raw(), "", format!(",{results}"))
+                }
                 Some(results) if next.is_some_and(|next| self.takes_results(next, client)) => {
                     carried = Some(results.as_str());
                 }
-                Some(results) => editor.wrap(raw, "", format!(r#",{{"role":"user","{field}":[{results}]}}"#)),
+                Some(results) => {
+                    editor.wrap(element.raw(), "", format!(r#",{{"role":"user","{field}":[{results}]}}"#))
+                }
             }
             false
         });
     }
 
     /// Whether the message after a step can begin with its results. In Gemini's API, they stay apart from the user's text.
-    fn takes_results(&self, message: &str, client: ClientApi) -> bool {
+    fn takes_results(&self, message: Value<'_>, client: ClientApi) -> bool {
         let message = ObjectView::of(message);
         match client {
             ClientApi::Gemini => message.items("parts").into_iter().any(|part| self.is_moved(part)),
@@ -289,12 +291,12 @@ impl Repairs {
         leading: Option<&str>,
     ) -> bool {
         let (blocks, Some(content)) = (message.items(field), message.get(field)) else { return false };
-        if leading.is_none() && !blocks.iter().any(|block| self.is_moved(block)) {
+        if leading.is_none() && !blocks.iter().any(|block| self.is_moved(*block)) {
             return false;
         }
         let has_words = message.string(field).is_some_and(|text| !text.trim().is_empty());
         let text = has_words.then(|| format!(r#"{{"type":"text","text":{content}}}"#));
-        let kept = blocks.into_iter().filter(|block| !self.is_moved(block));
+        let kept = blocks.into_iter().filter(|block| !self.is_moved(*block)).map(Value::raw);
         let all: Vec<_> = leading.into_iter().chain(text.as_deref()).chain(kept).collect();
         editor.replace(content, format!("[{}]", all.join(",")));
         all.is_empty()
@@ -302,11 +304,11 @@ impl Repairs {
 }
 
 /// An output may be anywhere after its call, so only missing ones are added, after the calls of their turn.
-fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&str], mut report: impl FnMut(&'static str)) {
+fn edit_responses(editor: &mut JsonEditor<'_>, items: &[Value<'_>], mut report: impl FnMut(&'static str)) {
     let (mut answered, mut insertions) = (BTreeSet::new(), Vec::new());
     let mut last_call = None;
-    for raw in items.iter().rev() {
-        let item = ObjectView::of(raw);
+    for element in items.iter().rev() {
+        let item = ObjectView::of(*element);
         // The output of an earlier call may be in an item that only the provider can read.
         if is_stored_item(&item) {
             break;
@@ -317,7 +319,7 @@ fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&str], mut report: impl 
             last_call = None;
             continue;
         };
-        let after = *last_call.get_or_insert(*raw);
+        let after = *last_call.get_or_insert_with(|| element.raw());
         // The model continues while an asynchronous call runs.
         let is_async = item.get("async").is_some_and(|flag| flag == "true");
         if !is_async && !answered.contains(id) {
@@ -331,7 +333,7 @@ fn edit_responses(editor: &mut JsonEditor<'_>, items: &[&str], mut report: impl 
 }
 
 /// `None` for the calls whose output cannot be text, or is not matched by `call_id`.
-fn empty_output(kind: &str, id: &str) -> Option<Value> {
+fn empty_output(kind: &str, id: &str) -> Option<serde_json::Value> {
     let output_type = format!("{kind}_output");
     Some(match kind {
         "function_call" | "custom_tool_call" => {

@@ -8,11 +8,11 @@ fn body(text: &str) -> Bytes {
 }
 
 fn chat(text: &str) -> ScannedRequest {
-    scan_chat(&body(text)).unwrap()
+    scan_chat(&body(text).into()).unwrap()
 }
 
 fn refused(text: &str) -> (Option<&'static str>, String) {
-    let bad = scan_chat(&body(text)).unwrap_err();
+    let bad = scan_chat(&body(text).into()).unwrap_err();
     (bad.param, bad.message)
 }
 
@@ -63,7 +63,7 @@ fn usage_is_asked_for_however_the_options_stand() {
             chat(&text).patch(&body(&text), &RequestPatch { include_usage: true, ..RequestPatch::default() });
         let want = format!(r#"{{"model":"m",{MESSAGES},"stream":true,"stream_options":{patched}}}"#);
         assert_eq!(got, want.as_bytes(), "{options}");
-        assert!(scan_chat(&got).unwrap().include_usage);
+        assert!(scan_chat(&got.into()).unwrap().include_usage);
     }
 }
 
@@ -115,7 +115,9 @@ fn what_is_not_one_json_object_is_refused() {
     for text in ["", "hi", "[]", "null", "{", r#"{"model":"m""#, "{} x", "{\"a\":\"\u{1}\"}"] {
         assert_eq!(refused(text).0, None, "{text}");
     }
-    assert!(scan_chat(&Bytes::from_static(b"{\"model\":\"\xff\"}")).unwrap_err().message.contains("UTF-8"));
+    assert!(
+        scan_chat(&Bytes::from_static(b"{\"model\":\"\xff\"}").into()).unwrap_err().message.contains("UTF-8")
+    );
 }
 
 #[test]
@@ -178,11 +180,11 @@ fn sound_and_files_are_bounded_where_the_model_says_by_how_much() {
 #[test]
 fn an_embeddings_call_is_read() {
     let text = r#"{"input":["a","b"],"model":"e","encoding_format":"base64","zz":{"a":1}}"#;
-    let ask = scan_embeddings(&body(text)).unwrap();
+    let ask = scan_embeddings(&body(text).into()).unwrap();
     assert_eq!((ask.model.as_str(), ask.stream, ask.facts.bytes), ("e", false, text.len()));
     let patched = ask.patch(&body(text), &RequestPatch { model: Some("f"), ..RequestPatch::default() });
     assert_eq!(patched, text.replace("\"e\"", "\"f\"").as_bytes());
-    assert_eq!(scan_embeddings(&body(r#"{"model":"e","input":5}"#)).unwrap_err().param, Some("input"));
+    assert_eq!(scan_embeddings(&body(r#"{"model":"e","input":5}"#).into()).unwrap_err().param, Some("input"));
 }
 
 proptest! {
@@ -192,7 +194,7 @@ proptest! {
     ) {
         let unknown = format!("{pad}{}{pad}:{pad}[{},{pad}{number:e}]{pad}", quoted(&key), quoted(&text));
         let whole = format!(r#"{pad}{{{unknown},"model":"m",{MESSAGES}}}{pad}"#);
-        let ask = scan_chat(&body(&whole)).unwrap();
+        let ask = scan_chat(&body(&whole).into()).unwrap();
         let patched = ask.patch(&body(&whole), &RequestPatch { model: Some("n"), include_usage: true, ..RequestPatch::default() });
         let expected = whole.replace("\"model\":\"m\"", "\"model\":\"n\"");
         prop_assert_eq!(patched, expected.as_bytes());
@@ -200,7 +202,7 @@ proptest! {
 
     #[test]
     fn no_bytes_make_the_scan_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
-        drop(scan_chat(&Bytes::from(bytes.clone())));
-        drop(scan_embeddings(&Bytes::from(bytes)));
+        drop(scan_chat(&IndexedJson::from(bytes.clone())));
+        drop(scan_embeddings(&IndexedJson::from(bytes)));
     }
 }

@@ -5,26 +5,23 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::value::RawValue;
-use serde_json::{Map, Value};
+use json::IndexedJson;
+use json::index::Value;
+use serde_json::Map;
 
 use super::item::{is_gateway_content, is_gateway_id};
 use crate::canon::{ConversionError, LossReport};
-use crate::openai::scan::{object, parse_array, span};
+use crate::openai::scan::{object, optional_string, unique_fields};
 use crate::priced_fields::is_hosted_tool;
 
 /// An input item, reduced to the fields that decide whether it passes.
-#[derive(Default, Deserialize)]
+#[derive(Default)]
 struct ItemHead<'a> {
-    #[serde(borrow)]
     r#type: Option<Cow<'a, str>>,
-    #[serde(borrow)]
     id: Option<Cow<'a, str>>,
-    role: Option<&'a RawValue>,
-    encrypted_content: Option<&'a RawValue>,
-    tools: Option<&'a RawValue>,
+    role: Option<Value<'a>>,
+    encrypted_content: Option<Value<'a>>,
+    tools: Option<Value<'a>>,
 }
 
 /// The handling that `input` items need before passthrough.
@@ -38,8 +35,19 @@ pub(crate) struct InputFacts {
 
 impl<'a> ItemHead<'a> {
     /// A field of the wrong type leaves the head empty, and the upstream rejects the item.
-    fn of(item: &'a RawValue) -> Self {
-        serde_json::from_str(item.get()).unwrap_or_default()
+    fn of(item: Value<'a>) -> Self {
+        let read = || {
+            let [kind, id, role, encrypted_content, tools] =
+                unique_fields(item, ["type", "id", "role", "encrypted_content", "tools"])?;
+            Some(Self {
+                r#type: optional_string(kind)?,
+                id: optional_string(id)?,
+                role,
+                encrypted_content,
+                tools,
+            })
+        };
+        read().unwrap_or_default()
     }
 
     fn kind(&self) -> &str {
@@ -53,7 +61,7 @@ impl<'a> ItemHead<'a> {
 
     /// The reason why the whole item is removed, if it is.
     fn removal(&self) -> Option<&'static str> {
-        let is_foreign = |content: &RawValue| is_gateway_content(content.get().trim_start_matches('"'));
+        let is_foreign = |content: Value<'_>| is_gateway_content(content.raw().trim_start_matches('"'));
         match self.kind() {
             "item_reference" if self.has_gateway_id() => Some("the item is not stored"),
             "reasoning" if self.has_gateway_id() || self.encrypted_content.is_some_and(is_foreign) => {
@@ -66,7 +74,7 @@ impl<'a> ItemHead<'a> {
     /// Hosted tools are priced only in the request's `tools`.
     fn has_hosted_tools(&self) -> bool {
         let tools = self.tools.filter(|_tools| self.kind() != "mcp_list_tools");
-        tools.is_some_and(|tools| elements(tools).into_iter().any(is_hosted_tool))
+        tools.is_some_and(|tools| tools.elements().any(is_hosted_tool))
     }
 
     fn is_stored(&self) -> bool {
@@ -91,9 +99,9 @@ pub(crate) fn refusal(is_set: impl Fn(&str) -> bool) -> Option<ConversionError> 
     is_set("background").then(|| ConversionError::new("background", hint))
 }
 
-pub(crate) fn inspect(input: Option<&RawValue>) -> InputFacts {
+pub(crate) fn inspect(input: Option<Value<'_>>) -> InputFacts {
     let mut facts = InputFacts::default();
-    for head in input.map(elements).unwrap_or_default().into_iter().map(ItemHead::of) {
+    for head in input.unwrap_or(Value::ABSENT).elements().map(ItemHead::of) {
         let is_removed = head.removal().is_some();
         facts.needs_cleaning |= is_removed || head.has_gateway_id() || head.has_hosted_tools();
         facts.has_stored_items |= !is_removed && head.is_stored();
@@ -102,39 +110,34 @@ pub(crate) fn inspect(input: Option<&RawValue>) -> InputFacts {
 }
 
 /// Returns `body` without the items, ids and tools of its `input` that must not pass.
-pub(crate) fn clean(body: &Bytes, losses: &mut LossReport) -> Bytes {
+pub(crate) fn clean(body: &IndexedJson, losses: &mut LossReport) -> IndexedJson {
     let Ok([Some(input)]) = object(body, &["input"]) else { return body.clone() };
     let mut kept = Vec::new();
-    for (index, item) in elements(input).into_iter().enumerate() {
+    for (index, item) in input.elements().enumerate() {
         let head = ItemHead::of(item);
         if let Some(reason) = head.removal() {
             losses.drop(format!("input[{index}]"), reason);
         } else if head.has_gateway_id() || head.has_hosted_tools() {
             kept.push(Cow::Owned(cleaned_item(index, item, &head, losses)));
         } else {
-            kept.push(Cow::Borrowed(item.get()));
+            kept.push(Cow::Borrowed(item.raw()));
         }
     }
-    json::spliced(body, span(body, input), &format!("[{}]", kept.join(",")))
+    json::spliced(body.body(), input.span(), &format!("[{}]", kept.join(","))).into()
 }
 
-fn cleaned_item(index: usize, item: &RawValue, head: &ItemHead<'_>, losses: &mut LossReport) -> String {
-    let mut fields: Map<String, Value> = serde_json::from_str(item.get()).unwrap_or_default();
+fn cleaned_item(index: usize, item: Value<'_>, head: &ItemHead<'_>, losses: &mut LossReport) -> String {
+    let mut fields: Map<String, serde_json::Value> = serde_json::from_str(item.raw()).unwrap_or_default();
     if head.has_gateway_id() {
         fields.shift_remove("id");
     }
-    if let (Some(Value::Array(tools)), Some(given)) = (fields.get_mut("tools"), head.tools) {
-        let mut hosted = elements(given).into_iter().map(is_hosted_tool).enumerate();
+    if let (Some(serde_json::Value::Array(tools)), Some(given)) = (fields.get_mut("tools"), head.tools) {
+        let mut hosted = given.elements().map(is_hosted_tool).enumerate();
         tools.retain(|_tool| {
             let Some((at, true)) = hosted.next() else { return true };
             losses.drop(format!("input[{index}].tools[{at}]"), "hosted tools are accepted only in `tools`");
             false
         });
     }
-    Value::Object(fields).to_string()
-}
-
-/// The elements of an array; any other value has none.
-fn elements(array: &RawValue) -> Vec<&RawValue> {
-    parse_array(array).unwrap_or_default()
+    serde_json::Value::Object(fields).to_string()
 }

@@ -83,9 +83,12 @@ fn target(api: ClientApi, is_strict: bool) -> Target {
 
 /// Edits the body in the order that the edge does, and reads it.
 fn edited(client: ClientApi, body: &Bytes, target: &Target) -> ChatCall {
-    let repair = |body: &Bytes| history::patch(body, target.history(client), &mut client.losses());
+    let repair = |body: &Bytes| {
+        history::patch(&body.clone().into(), target.history(client), &mut client.losses()).into_body()
+    };
     let fit = |body: &Bytes| {
-        let fitted = fit_passthrough(body, fit_target(client, target), &mut client.losses()).unwrap();
+        let fitted =
+            fit_passthrough(&body.clone().into(), fit_target(client, target), &mut client.losses()).unwrap();
         assert_ne!(fitted, PassthroughFit::NeedsConversion);
         if let PassthroughFit::Edited(body, _names) = fitted { body } else { body.clone() }
     };

@@ -9,10 +9,10 @@ use dialect::batch::{self, BatchItem};
 use dialect::canon::LossReport;
 use dialect::fit::{FitTarget, PassthroughFit, fit_call, fit_passthrough};
 use dialect::history::{self, PassthroughTagger};
-use dialect::openai::{DisabledFeatures, RequestPatch, scan_outlined, with_model};
+use dialect::openai::{DisabledFeatures, RequestPatch, scan_call, with_model};
 use dialect::{ClientApi, DestinationModel, PassthroughRequest, UpstreamApi, UrlParams, apply_overrides};
 use fuzzing::frozen::FrozenOutputs;
-use json::OutlinedJson;
+use json::IndexedJson;
 use serde_json::value::RawValue;
 use wire::catalog::{Dialect, Model, Operation, RequestOverrides};
 
@@ -75,7 +75,7 @@ fn requests_and_responses_have_their_frozen_outputs() {
         }
     }
     outputs.record("overrides", CHAT, override_fields);
-    outputs.record("deployment", CHAT, |input| shown(with_model(&Bytes::copy_from_slice(input), "é\"")));
+    outputs.record("deployment", CHAT, |input| shown(with_model(&input.to_vec().into(), "é\"")));
     outputs.record("tag/body", include_str!("../../fixtures/anthropic/answer-tools.json"), tag);
     outputs.record("tag/events", include_str!("../../fixtures/anthropic/stream-tools.sse"), tag);
     let vectors = r#"{"model":"m","data":[{"index":1,"embedding":[0.10, 2]}, {"embedding":[3],"index":0}]}"#;
@@ -111,14 +111,15 @@ fn convert(client: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
 }
 
 fn scan(api: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
-    let json = OutlinedJson::new(body.clone());
+    let json = IndexedJson::new(body.clone());
     let off = DisabledFeatures { tools: true, choices: true, reasoning: true };
     let patch = RequestPatch { model: Some("up"), include_usage: true, cap: Some(Tokens(5)), off };
-    let (patched, priced) = match PassthroughRequest::scan_outlined(api, URL, &json) {
-        Some(scanned) => {
-            (scanned.clean(scanned.patch(body, "up", Some(5)), losses), scanned.priced().clone())
-        }
-        None => match scan_outlined(Operation::Chat, &json) {
+    let (patched, priced) = match PassthroughRequest::scan(api, URL, &json) {
+        Some(scanned) => (
+            scanned.clean(scanned.patch(body, "up", Some(5)).into(), losses).into_body(),
+            scanned.priced().clone(),
+        ),
+        None => match scan_call(Operation::Chat, &json) {
             Ok(scanned) => (scanned.patch(body, &patch), scanned.priced),
             Err(error) => return error.to_string(),
         },
@@ -133,7 +134,8 @@ fn fit(client: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
         return String::new();
     }
     let (Target { dialect, traits }, _api) = target(client);
-    let fitted = fit_passthrough(body, FitTarget { client, dialect, traits: &traits }, losses);
+    let fitted =
+        fit_passthrough(&body.clone().into(), FitTarget { client, dialect, traits: &traits }, losses);
     shown(fitted.map(|fitted| match fitted {
         PassthroughFit::Unchanged => body.to_vec(),
         PassthroughFit::NeedsConversion => b"needs conversion".to_vec(),
@@ -145,8 +147,8 @@ fn repair(client: ClientApi, body: &Bytes, losses: &mut LossReport) -> String {
     let (target, _api) = target(client);
     let target = target.history(client);
     let edited = [
-        history::patch(body, target, losses),
-        history::separate_issuers(body, target, true, losses),
+        history::patch(&body.clone().into(), target, losses).into_body(),
+        history::separate_issuers(&body.clone().into(), target, true, losses).into_body(),
         history::without_reasoning(body, target, losses).unwrap_or_default(),
     ];
     text(&edited.concat())

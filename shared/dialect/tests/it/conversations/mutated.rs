@@ -37,8 +37,8 @@ fn edits_of_a_mutated_history_leave_json() {
         fuzzing::check(&[sample], |input| {
             let (body, history) = (Bytes::copy_from_slice(input), target.history(client));
             let edited = [
-                Some(patch(&body, history, &mut client.losses())),
-                Some(separate_issuers(&body, history, true, &mut client.losses())),
+                Some(patch(&body.clone().into(), history, &mut client.losses()).into_body()),
+                Some(separate_issuers(&body.clone().into(), history, true, &mut client.losses()).into_body()),
                 without_reasoning(&body, history, &mut client.losses()),
             ];
             for text in edited.iter().flatten().filter(|text| **text != body) {

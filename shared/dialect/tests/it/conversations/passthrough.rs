@@ -10,7 +10,7 @@ const PNG: &str = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAAB";
 fn sent(target: &Target, client: ClientApi, body: &Value) -> Value {
     let (target, mut losses) = (target.history(client), client.losses());
     let body = separate_issuers(&body.to_string().into(), target, true, &mut losses);
-    serde_json::from_slice(&dialect::history::patch(&body, target, &mut losses)).unwrap()
+    serde_json::from_slice(dialect::history::patch(&body, target, &mut losses).body()).unwrap()
 }
 
 fn tagger(target: &Target, client: ClientApi) -> PassthroughTagger {
@@ -37,7 +37,11 @@ fn two_families_of_the_messages_api_get_only_their_own_signatures() {
         json!({"type": "thinking", "thinking": " ", "signature": ""})
     );
     let body = Bytes::from(body.to_string());
-    assert_eq!(separate_issuers(&body, other.history(client), false, &mut client.losses()), body);
+    assert_eq!(
+        separate_issuers(&body.clone().into(), other.history(client), false, &mut client.losses())
+            .into_body(),
+        body
+    );
 }
 
 #[test]
@@ -165,7 +169,8 @@ fn an_untagged_chat_signature_belongs_to_the_family_that_its_format_names() {
     let bare = json!({"role": "assistant", "content": "so"});
     assert_eq!(sent(&claude, client, &body)["messages"], json!([own, own, bare, bare]));
     let body = Bytes::from(json!({"messages": [answer("unknown", "x")]}).to_string());
-    let kept = separate_issuers(&body, claude.history(client), false, &mut client.losses());
+    let kept = separate_issuers(&body.clone().into(), claude.history(client), false, &mut client.losses())
+        .into_body();
     assert_eq!(kept.as_ptr(), body.as_ptr());
 }
 

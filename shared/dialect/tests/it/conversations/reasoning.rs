@@ -108,7 +108,8 @@ fn a_passthrough_call_loses_only_the_bytes_that_its_target_would_reject() {
         "f:0",
     );
     let (target, mut losses) = (Target::claude(), ClientApi::Anthropic.losses());
-    let sent = dialect::history::patch(&given.into(), target.history(ClientApi::Anthropic), &mut losses);
+    let sent =
+        dialect::history::patch(&given.into(), target.history(ClientApi::Anthropic), &mut losses).into_body();
     assert_eq!(str::from_utf8(&sent).unwrap(), body("", "", "", "esc-f-3a0"));
     assert_eq!(losses.listed().len(), 2);
 }
@@ -124,7 +125,9 @@ fn a_passthrough_call_with_the_targets_own_history_is_not_copied() {
         (1..4).for_each(|step| agent.run(&target, step));
         let body = Bytes::from(agent.body.to_string());
         assert_eq!(
-            dialect::history::patch(&body, target.history(client), &mut client.losses()).as_ptr(),
+            dialect::history::patch(&body.clone().into(), target.history(client), &mut client.losses())
+                .body()
+                .as_ptr(),
             body.as_ptr()
         );
     }

@@ -7,14 +7,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use json::Edits;
+use json::{Edits, IndexedJson};
 use memchr::memmem;
 
 use super::{chat, signature_field};
 use crate::history::PLACEHOLDER_SIGNATURE;
 use crate::history::bundle::{MARKER, ReasoningBundle};
-use crate::history::patch::editor::{JsonEditor, ObjectView};
+use crate::history::patch::editor::{JsonEditor, ObjectView, edit_events, edit_response};
 use crate::history::patch::gemini::SIGNATURE_FIELDS;
+use crate::history::patch::mentions;
 
 /// The start of a tag, which eight hexadecimal digits follow.
 const PREFIX: &str = "ptlnAcct";
@@ -68,32 +69,44 @@ impl AccountTag {
         Some(edits.apply_or_clone(request))
     }
 
+    /// Adds the edits of [`Self::remove_all`]. It reads only the members that can hold a tag.
+    pub fn add_removals(request: &IndexedJson, edits: &mut Edits) {
+        let mut finder = None;
+        for value in
+            MEMBERS.into_iter().flat_map(|name| request.values_of(name)).filter(|value| value.is_string())
+        {
+            let (text, start) = (value.between_quotes().as_bytes(), value.span().start + 1);
+            // A signature has no quotes, and text that has some may merely cite a tag.
+            let text = text.get(..memchr::memchr(b'"', text).unwrap_or(text.len())).unwrap_or_default();
+            let found = finder.get_or_insert_with(|| memmem::Finder::new(PREFIX)).find_iter(text);
+            for at in found.filter(|at| Self::read(text, *at).is_some()) {
+                edits.splice(start + at..start + at + TAG_BYTES, "");
+            }
+        }
+    }
+
     /// Tags a non-streaming response of any API.
     #[must_use]
     pub fn tag_body(self, body: &Bytes) -> Bytes {
-        let mut editor = JsonEditor::new(body);
-        if editor.mentions(&WORDS) {
-            let root = editor.root();
-            self.tag_response(&mut editor, &root);
+        if !mentions(body, &WORDS) {
+            return body.clone();
         }
-        editor.finish()
+        edit_response(body, |editor, root| self.tag_response(editor, root))
     }
 
     /// Tags complete events of a stream. A signature that comes in pieces gets a tag in each.
     #[must_use]
     pub fn tag_events(self, events: &Bytes) -> Bytes {
-        let mut editor = JsonEditor::new(events);
-        if editor.mentions(&WORDS) {
-            let lines = str::from_utf8(events).unwrap_or_default().split(['\n', '\r']);
-            for event in lines.filter_map(|line| line.strip_prefix("data:")).map(ObjectView::of) {
-                self.tag_response(&mut editor, &event);
-                self.tag_response(&mut editor, &event.object("response"));
-                for name in ["content_block", "delta", "item"] {
-                    self.tag_part(&mut editor, &event.object(name));
-                }
-            }
+        if !mentions(events, &WORDS) {
+            return events.clone();
         }
-        editor.finish()
+        edit_events(events, |editor, event| {
+            self.tag_response(editor, event);
+            self.tag_response(editor, &event.object("response"));
+            for name in ["content_block", "delta", "item"] {
+                self.tag_part(editor, &event.object(name));
+            }
+        })
     }
 
     fn tag_response(self, editor: &mut JsonEditor<'_>, response: &ObjectView<'_>) {
@@ -133,8 +146,8 @@ impl AccountTag {
 
 /// Whether a request of the Responses API has an encrypted summary in place of its earlier turns.
 #[must_use]
-pub fn has_compaction(request: &Bytes) -> bool {
-    let mut items = JsonEditor::new(request).root().items("input").into_iter().map(ObjectView::of);
+pub fn has_compaction(request: &IndexedJson) -> bool {
+    let mut items = ObjectView::root_of(request).items("input").into_iter().map(ObjectView::of);
     items.any(|item| item.get("encrypted_content").is_some() && !item.is("type", "reasoning"))
 }
 
@@ -225,6 +238,9 @@ mod tests {
         fn removing_tags_leaves_valid_json(value in r#"(ptlnAcct|cG9ydG9sYW46|c0ff|["\\: é]){0,12}"#) {
             let request = Bytes::from(json!({"signature": value, "text": value}).to_string());
             let edited = AccountTag::remove_all(&request);
+            let mut edits = Edits::default();
+            AccountTag::add_removals(&request.clone().into(), &mut edits);
+            prop_assert_eq!(&edits.apply(&request), &edited);
             prop_assert_eq!(edited.is_some(), AccountTag::latest(&request).is_some());
             let read: serde_json::Value = serde_json::from_slice(&edited.unwrap_or(request)).unwrap();
             prop_assert_eq!(&read["text"], &value);

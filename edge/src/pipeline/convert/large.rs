@@ -1,0 +1,145 @@
+//! Moves the parsing and writing of large calls to the compute pool, so that they do not delay other requests. Each limit
+//! stands for about a millisecond of work.
+
+use std::sync::Arc;
+
+use base::Code;
+use edge_core::bound::CostBound;
+use edge_core::plan::{ModelCandidate, RouteTable};
+use json::IndexedJson;
+use runtime::{BoxFuture, Host};
+
+use super::continuation::Continuation;
+use super::repair::HistoryRepair;
+use super::write::SerializedCall;
+use super::{BoundedModel, ParseError, ParsedCall};
+use crate::ingress::CallTarget;
+use crate::rejection::Rejection;
+
+/// The limits of a body that is indexed, read and passed through on a worker.
+const MAX_INLINE_BYTES: usize = 2 << 20;
+const MAX_INLINE_VALUES: usize = 32 << 10;
+
+/// The limits of a body that is converted on a worker.
+const MAX_CONVERTED_BYTES: usize = 256 << 10;
+const MAX_CONVERTED_VALUES: usize = 4 << 10;
+
+/// A call as the compute pool has written it for one model.
+pub(crate) struct WrittenCall(pub(super) Box<Result<SerializedCall, ParseError>>);
+
+/// Whether reading a body takes too long for a worker. That includes describing the fault of an invalid one.
+pub(crate) fn is_large(json: &IndexedJson) -> bool {
+    let len = json.body().len();
+    // A value and its comma take two bytes.
+    len > 2 * MAX_INLINE_VALUES && (len > MAX_INLINE_BYTES || !json.has_at_most(MAX_INLINE_VALUES))
+}
+
+/// Runs `read`, on the compute pool if the body [`is_large`].
+pub(crate) async fn read_with<T: Send + 'static>(
+    host: &Host,
+    json: &IndexedJson,
+    read: impl FnOnce(&IndexedJson) -> Result<T, Rejection> + Send + 'static,
+) -> Result<T, Rejection> {
+    if !is_large(json) {
+        return read(json);
+    }
+    let json = json.clone();
+    let job = Box::pin(host.compute_for_request(move || read(&json)));
+    job.await.map_err(|_lost| Rejection::new(Code::Internal, "The request could not be read. Try again."))?
+}
+
+/// Parses a JSON call, on the compute pool if the body [`is_large`].
+pub(crate) async fn read_call(
+    host: &Host,
+    target: &CallTarget,
+    json: &IndexedJson,
+) -> Result<Box<ParsedCall>, Rejection> {
+    if !is_large(json) {
+        return Ok(Box::new(super::read_indexed(target, json.clone())?));
+    }
+    let target = target.clone();
+    let read = move |json: &IndexedJson| -> Result<_, Rejection> {
+        let call = super::read_indexed(&target, json.clone())?;
+        // Policies would otherwise read this on a worker.
+        call.content();
+        Ok(Box::new(call))
+    };
+    Box::pin(read_with(host, json, read)).await
+}
+
+impl ParsedCall {
+    /// Parses the canonical form that [`Self::resolve`] will need. `None` if it needs none, or the call is small.
+    pub(crate) fn parse_on_pool<'a>(
+        &mut self,
+        host: &'a Host,
+        routes: &RouteTable,
+        native_responses: bool,
+    ) -> Option<BoxFuture<'a, ()>> {
+        let foreign = Arc::clone(self.foreign.as_ref().filter(|_foreign| self.is_slow_to_convert())?);
+        self.native_responses = native_responses;
+        if self.has_own_api(routes.find(routes.resolve(&self.scanned.model)).map(|named| &**named)) {
+            return None;
+        }
+        Some(Box::pin(
+            async move { drop(host.compute_for_request(move || foreign.conversion_error()).await) },
+        ))
+    }
+
+    /// Writes the call for [`super::outbound`]. `None` if that is quick, or if the job is lost.
+    pub(crate) async fn write_on_pool(
+        &self,
+        host: &Host,
+        candidate: &Arc<ModelCandidate>,
+        bound: &CostBound,
+        repair: HistoryRepair,
+    ) -> Option<WrittenCall> {
+        let model = &candidate.model;
+        let call = self.variant_at(model).unwrap_or(self);
+        if !call.is_slow_to_convert() {
+            return None;
+        }
+        let is_only_patched = call.can_pass_through(model)
+            && call.disabled_features.is_empty()
+            && model.policy.default_parameters.0.is_empty()
+            && call.scanned.facts.audio.parts == 0;
+        if is_only_patched && !is_large(&call.json) {
+            return None;
+        }
+        let own = Box::new((call.for_writing(), Arc::clone(candidate), *bound));
+        let job = Box::pin(host.compute_for_request(move || {
+            let (call, candidate, bound) = &*own;
+            Box::new(call.serialize_repaired(BoundedModel { model: &candidate.model, bound }, repair))
+        }));
+        job.await.ok().map(WrittenCall)
+    }
+
+    fn is_slow_to_convert(&self) -> bool {
+        self.attachment.is_none()
+            && (self.json.body().len() > MAX_CONVERTED_BYTES
+                || self.json.value_count() > MAX_CONVERTED_VALUES)
+    }
+
+    /// A copy with all that decides how the call is written. It shares the body and the canonical form.
+    fn for_writing(&self) -> Self {
+        let continuation = self.continuation.as_deref().map(|own| {
+            Box::new(Continuation {
+                model: own.model.clone(),
+                call: own.call.for_writing(),
+                stored: own.stored,
+            })
+        });
+        Self {
+            operation: self.operation,
+            form: self.form,
+            batch: self.batch,
+            foreign: self.foreign.clone(),
+            continuation,
+            disabled_features: self.disabled_features.clone(),
+            native_responses: self.native_responses,
+            has_lost_tools: self.has_lost_tools,
+            has_several_issuers: self.has_several_issuers,
+            rule_outcome: self.rule_outcome.clone(),
+            ..Self::of_scanned(&CallTarget::default(), self.json.clone(), self.scanned.clone())
+        }
+    }
+}
