@@ -78,7 +78,7 @@ pub(crate) struct OpenCall {
     services: Arc<Settlement>,
     hooks: CallHooks,
     pub(crate) details: RequestDetails,
-    pub(crate) arrival: Arrival,
+    pub(crate) arrival: Box<Arrival>,
     pub(crate) caller: Caller,
     permit: AdmissionPermit,
     pub(crate) times: CallTimes,
@@ -152,7 +152,7 @@ impl CallState {
         let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
             return Ok(());
         };
-        open.permit.switch_model(limit_request, open.services.now()).await
+        Box::pin(open.permit.switch_model(limit_request, open.services.now())).await
     }
 
     /// Records the start of an attempt.

@@ -1,5 +1,6 @@
 //! Identifiers. Names are validated when they are parsed, so later code can rely on them being well formed.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -32,9 +33,14 @@ pub enum IdError {
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident, $max:literal, $pattern:literal, $allowed:literal, $check:expr $(, $wildcard:expr)?) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-        #[serde(try_from = "String")]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
+
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                read_name(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
 
         impl Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -63,6 +69,7 @@ macro_rules! name {
 
             /// The name as a string.
             #[must_use]
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -100,6 +107,7 @@ macro_rules! name {
         }
 
         impl std::borrow::Borrow<str> for $type {
+            #[inline]
             fn borrow(&self) -> &str {
                 &self.0
             }
@@ -117,6 +125,19 @@ macro_rules! name {
             }
         }
     };
+}
+
+/// Reads the text of a name, without a copy if the format is binary. A receipt has six or more.
+fn read_name<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Cow<'de, str>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(transparent)]
+    struct Borrowed<'a>(#[serde(borrow)] Cow<'a, str>);
+
+    if deserializer.is_human_readable() {
+        String::deserialize(deserializer).map(Cow::Owned)
+    } else {
+        Borrowed::deserialize(deserializer).map(|text| text.0)
+    }
 }
 
 /// The JSON Schema of a name, for the admin API's description.
@@ -246,12 +267,20 @@ impl RequestId {
     pub const fn new(wall: super::WallMs, random: u128) -> Self {
         Self(((wall.as_millis() as u128) << 80) | (random >> 48))
     }
+
+    /// The identifier as it is displayed.
+    #[must_use]
+    pub fn to_ascii(self) -> [u8; 36] {
+        let mut text = *b"req_00000000000000000000000000000000";
+        let [_, _, _, _, digits @ ..] = &mut text;
+        digits.copy_from_slice(crate::Hex128(self.0).digits().as_slice());
+        text
+    }
 }
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("req_")?;
-        crate::Hex128(self.0).fmt(f)
+        f.write_str(str::from_utf8(&self.to_ascii()).map_err(|_ascii| fmt::Error)?)
     }
 }
 
