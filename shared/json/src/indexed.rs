@@ -159,3 +159,6 @@ impl fmt::Debug for IndexedJson {
         write!(f, "IndexedJson({} bytes)", self.body().len())
     }
 }
+
+#[cfg(test)]
+mod tests;
