@@ -155,7 +155,7 @@ async fn accept(
     // A guard's time is not part of the upload, and a replay does not pay for a guard again.
     optional.policy =
         edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
-    let mut call = edge.router.apply_rules(request, received.call.into()).await?;
+    let mut call = edge.router.apply_rules(request, received.call).await?;
     received.references.confine(&edge.router, request, &call);
     call = receive::remove_tags(&edge.node, request, call)?;
     optional.clearance = Clearance::if_repeatable(request, call.model());

@@ -176,9 +176,9 @@ fn texts_of<'a>(
     spans: Option<&Arc<TextSpans>>,
 ) -> InputTexts<'a> {
     match (spans, operation) {
-        (Some(spans), _) => spans.in_outline(json),
-        (None, Operation::Chat) => openai::chat_texts(json.outline()),
-        (None, _) => openai::input_texts(json.outline()),
+        (Some(spans), _) => spans.in_body(json),
+        (None, Operation::Chat) => openai::chat_texts(json),
+        (None, _) => openai::input_texts(json),
     }
 }
 
@@ -272,7 +272,7 @@ impl TokenCounterInner {
         let (mut counted, mut uncounted) = (CountedInput::default(), Vec::new());
         let (mut beyond, mut remaining_bytes) = (grown(json.body()), max_counted_bytes(tokenizer));
         for content in &texts.contents {
-            match content.whole(json).and_then(|text| self.count(tokenizer, &text, &mut remaining_bytes)) {
+            match content.text().and_then(|text| self.count(tokenizer, &text, &mut remaining_bytes)) {
                 Some(count) => {
                     let raw = json.original(content.raw.as_bytes());
                     counted.bytes += raw.len();

@@ -45,7 +45,7 @@ async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -
     let mut received =
         receive::read_call(&edge.uploads, &edge.responses, arrival, caller, body, details).await?;
     edge.guardrails.check(&edge.router, request, &mut received, || pipeline::call_runner(edge)).await?;
-    let mut call = edge.router.apply_rules(request, received.call.into()).await?;
+    let mut call = edge.router.apply_rules(request, received.call).await?;
     received.references.confine(&edge.router, request, &call);
     drop(received.content);
     let CallRequest { arrival, caller, details } = request;

@@ -253,17 +253,12 @@ impl ParsedCall {
             .is_some_and(|all| self.mixes_issuers(with_canaries(all, routes).as_ref().unwrap_or(all)));
         self.update_variants();
         let Some(foreign) = &self.foreign else { return Ok(()) };
-        if self.has_own_api(named.map(|named| &**named)) {
-            Ok(())
-        } else {
-            foreign.conversion_error().map_or(Ok(()), Err)
-        }
+        if self.has_own_api(named) { Ok(()) } else { foreign.conversion_error().map_or(Ok(()), Err) }
     }
 
     /// Whether a model of the rule's route, or else of the `named` one, speaks the call's API.
-    fn has_own_api(&self, named: Option<&ResolvedRoute>) -> bool {
-        let mut models =
-            self.rule_route().map(|route| &**route).or(named).into_iter().flat_map(ResolvedRoute::candidates);
+    fn has_own_api(&self, named: Option<&Arc<ResolvedRoute>>) -> bool {
+        let mut models = self.rule_route().or(named).into_iter().flat_map(|route| route.candidates());
         models.any(|candidate| self.shares_api_with(&self.other_api(candidate).unwrap_or(candidate).model))
     }
 

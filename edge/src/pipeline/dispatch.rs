@@ -180,7 +180,8 @@ impl Dispatcher {
                 continue;
             }
             let repair = repairs.at(&attempt.candidate);
-            let outbound = match self.outbound(state, call, (attempt, &bound), queue_timeout, repair) {
+            let body = (repair, call.write_on_pool(&self.host, &attempt.candidate, &bound, repair).await);
+            let outbound = match self.outbound(state, call, (attempt, &bound), queue_timeout, body) {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
@@ -195,7 +196,7 @@ impl Dispatcher {
                 Ok(started) => {
                     let target = (&planned.attempt, &bound);
                     if base::mutant!(AskedBehindAnswer)
-                        && let Ok(again) = self.outbound(state, call, target, queue_timeout, repair)
+                        && let Ok(again) = self.outbound(state, call, target, queue_timeout, (repair, None))
                     {
                         self.send_duplicate(again);
                     }
@@ -348,13 +349,13 @@ impl Dispatcher {
         call: &ParsedCall,
         target: (&TargetAttempt, &CostBound),
         queue_timeout: Duration,
-        repair: HistoryRepair,
+        (repair, written): (HistoryRepair, Option<convert::large::WrittenCall>),
     ) -> Result<OutboundCall, OutboundError> {
         let open = state.view().ok_or(OutboundError::DeadlineExceeded)?;
         let number = open.attempts.count + 1;
         let elapsed = self.host.now().since(open.times.fallback_started.unwrap_or(open.arrival.started));
         let attempt = AttemptParams { number, trace: open.span_of(number), elapsed, queue_timeout, repair };
-        let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt)?;
+        let mut outbound = convert::outbound(&open.arrival, &open.caller, call, target, attempt, written)?;
         let since_arrival = self.host.now().since(open.arrival.started);
         open.arrival.overrides.apply_timeouts(&mut outbound.head, since_arrival)?;
         let is_converted = outbound.translation.as_ref().is_some_and(ResponseTranslator::converts);

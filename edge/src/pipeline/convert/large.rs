@@ -77,12 +77,12 @@ impl ParsedCall {
     ) -> Option<BoxFuture<'a, ()>> {
         let foreign = Arc::clone(self.foreign.as_ref().filter(|_foreign| self.is_slow_to_convert())?);
         self.native_responses = native_responses;
-        if self.has_own_api(routes.find(routes.resolve(&self.scanned.model)).map(|named| &**named)) {
+        if self.has_own_api(routes.find(routes.resolve(&self.scanned.model))) {
             return None;
         }
-        Some(Box::pin(
-            async move { drop(host.compute_for_request(move || foreign.conversion_error()).await) },
-        ))
+        Some(Box::pin(async move {
+            drop(host.compute_for_request(move || foreign.conversion_error()).await);
+        }))
     }
 
     /// Writes the call for [`super::outbound`]. `None` if that is quick, or if the job is lost.

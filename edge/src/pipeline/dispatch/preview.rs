@@ -58,7 +58,7 @@ impl Dispatcher {
                 queue_timeout,
                 repair: HistoryRepairs::default().at(&attempt.candidate),
             };
-            let head = convert::outbound(arrival, caller, call, (attempt, &bound), params).and_then(
+            let head = convert::outbound(arrival, caller, call, (attempt, &bound), params, None).and_then(
                 |mut outbound| {
                     arrival.overrides.apply_timeouts(&mut outbound.head, Duration::ZERO)?;
                     Ok(outbound.head)

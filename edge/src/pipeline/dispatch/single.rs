@@ -26,7 +26,7 @@ impl Dispatcher {
         let bound = *route.bound(&planned.attempt.candidate).ok_or(Code::NoTarget)?;
         let target = (&planned.attempt, &bound);
         let mut outbound = self
-            .outbound(state, call, target, Duration::ZERO, HistoryRepair::default())
+            .outbound(state, call, target, Duration::ZERO, (HistoryRepair::default(), None))
             .map_err(|error| match error {
                 OutboundError::DeadlineExceeded => Code::DeadlineExceeded,
                 OutboundError::Unsupported(_) => Code::InvalidRequest,

@@ -65,6 +65,10 @@ impl Router {
         let mut call = rules::apply(self, request, call)?;
         let CallRequest { arrival, caller, details } = request;
         details.rule = call.rule().cloned();
+        if let Some(parsing) = call.parse_on_pool(&self.node.host, caller.routes(), arrival.native_responses)
+        {
+            parsing.await;
+        }
         call.resolve(caller.routes(), arrival.native_responses, rollouts::with_canaries)?;
         (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
         Ok(call)
