@@ -120,6 +120,7 @@ impl McpSender {
             retries: Since::default(),
             batch: Since::default(),
             shortened: Since::default(),
+            may_retain: Since::default(),
         })
     }
 }

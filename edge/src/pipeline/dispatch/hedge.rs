@@ -39,12 +39,11 @@ impl Dispatcher {
         route: &mut CallRoute,
         state: &mut CallState,
     ) -> CallResult {
-        let copy = body.as_bytes().filter(|_| {
+        let copy = body.parts().filter(|_| {
             planned.can_hedge(&head) && head.retries.0 != Some(0) && head.purpose.0 != CallPurpose::Shadow
         });
-        let copy = copy.map(|body| {
-            (CallHead { attempt: head.attempt + 1, ..head.clone() }, Payload::from(body.clone()))
-        });
+        let copy =
+            copy.map(|_in_memory| (CallHead { attempt: head.attempt + 1, ..head.clone() }, body.clone()));
         let (second, second_in_flight, reply) = tokio::select! {
             biased;
             exchange = self.send(&planned.attempt.path, (head, body), Some(state)) => return exchange,
