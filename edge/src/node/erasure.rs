@@ -43,6 +43,7 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
     let (mut changes, mut schedule) = (edge.snapshots.watch(), SweepSchedule::default());
     loop {
         let current = edge.snapshots.load();
+        edge.dispatcher.egress().chunks().set_tenants(&current.catalog().tenants);
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
         let retention = Retention { catalog: current.catalog(), deleted: &deleted, now: edge.host.now() };
         edge.node.token_counter.counts().sweep(&retention);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Tokens;
-use json::OutlinedJson;
+use json::IndexedJson;
 use runtime::Host;
 use upstream::{AffinityId, describe_prompt, tenant_seed};
 
@@ -50,7 +50,7 @@ async fn another_edge_of_the_region_learns_where_a_document_went() {
         assert_eq!(response.status, 200);
     };
     let is_known = |document| {
-        let json = OutlinedJson::new(body(APIS[0].1, document, 0).into());
+        let json = IndexedJson::new(body(APIS[0].1, document, 0).into());
         let (scope, chain) =
             (AffinityId::replicas(&"m".parse().unwrap()), describe_prompt(&json, tenant_seed(&tenant), None));
         edges[1].edge.egress.prefixes().lookup(scope, &chain, edges[1].host.now()).longest(Tokens(1))
