@@ -1,7 +1,7 @@
 //! Request bodies: either buffered in memory, or of known length and read in chunks on demand.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
@@ -33,11 +33,17 @@ pub struct Payload {
 enum PayloadKind {
     Buffered(Bytes),
     /// Several buffers that are too large to be worth joining.
-    Parts(Arc<[Bytes]>),
+    Parts(Arc<Parts>),
     /// Re-read from the start for each attempt.
     Stored(Arc<dyn Fn() -> ChunkStream + Send + Sync>),
     /// Streamed from another node. Can be read only once.
     Incoming(Arc<Lock<Option<mpsc::Receiver<Bytes>>>>),
+}
+
+/// The buffers of a body, and their concatenation once a reader has needed it.
+struct Parts {
+    all: Vec<Bytes>,
+    joined: OnceLock<Bytes>,
 }
 
 impl Payload {
@@ -56,7 +62,9 @@ impl Payload {
         let size = parts.iter().map(Self::size).sum();
         match parts.iter().map(Self::parts).collect::<Option<Vec<_>>>().map(|buffers| buffers.concat()) {
             Some(all) if size <= MAX_JOINED_BYTES => Bytes::from(all.concat()).into(),
-            Some(all) => Self { size, kind: PayloadKind::Parts(all.into()) },
+            Some(all) => {
+                Self { size, kind: PayloadKind::Parts(Arc::new(Parts { all, joined: OnceLock::new() })) }
+            }
             None => {
                 Self::stored(size, move || stream::iter(parts.clone()).flat_map(|part| part.chunks()).boxed())
             }
@@ -84,10 +92,14 @@ impl Payload {
         self.size
     }
 
-    /// Returns the whole body if it is one buffer in memory.
+    /// Returns the whole body if it is in memory. The first use copies a body that has several [`Self::parts`].
     #[must_use]
-    pub const fn as_bytes(&self) -> Option<&Bytes> {
-        if let PayloadKind::Buffered(bytes) = &self.kind { Some(bytes) } else { None }
+    pub fn as_bytes(&self) -> Option<&Bytes> {
+        match &self.kind {
+            PayloadKind::Buffered(bytes) => Some(bytes),
+            PayloadKind::Parts(parts) => Some(parts.joined.get_or_init(|| parts.all.concat().into())),
+            PayloadKind::Stored(_) | PayloadKind::Incoming(_) => None,
+        }
     }
 
     /// Returns the body's buffers if all of it is in memory.
@@ -95,7 +107,7 @@ impl Payload {
     pub fn parts(&self) -> Option<&[Bytes]> {
         match &self.kind {
             PayloadKind::Buffered(bytes) => Some(std::slice::from_ref(bytes)),
-            PayloadKind::Parts(parts) => Some(parts),
+            PayloadKind::Parts(parts) => Some(&parts.all),
             PayloadKind::Stored(_) | PayloadKind::Incoming(_) => None,
         }
     }
@@ -105,7 +117,7 @@ impl Payload {
     pub fn chunks(&self) -> ChunkStream {
         match &self.kind {
             PayloadKind::Buffered(bytes) => stream::iter([Ok(bytes.clone())]).boxed(),
-            PayloadKind::Parts(parts) => stream::iter(Vec::from(&**parts)).map(Ok).boxed(),
+            PayloadKind::Parts(parts) => stream::iter(parts.all.clone()).map(Ok).boxed(),
             PayloadKind::Stored(read) => read(),
             PayloadKind::Incoming(chunks) => {
                 let mut chunks = chunks.lock().take();
@@ -156,9 +168,9 @@ pub(crate) struct UploadProgress {
 
 impl OutgoingBody {
     pub(crate) fn new(payload: &Payload, host: &Host) -> Self {
-        match payload.as_bytes() {
-            Some(bytes) => bytes.clone().into(),
-            None => Self::Chunks(
+        match payload.parts() {
+            Some([bytes]) => bytes.clone().into(),
+            Some(_) | None => Self::Chunks(
                 Lock::new(payload.chunks()),
                 Arc::new(UploadProgress { host: host.clone(), state: Lock::new((host.now(), payload.size)) }),
             ),
