@@ -33,8 +33,8 @@ class Mesh:
     def __init__(self, portolan: str, data: Path) -> None:
         self.portolan, self.data = portolan, data
         self.key = f"sk-{secrets.token_hex(16)}"
-        nodes = json.loads((data / "mesh.json").read_text())["nodes"]
-        self.edges: list[str] = [node["plain"] for node in nodes if node["role"] == "edge"]
+        self.nodes: list[Json] = json.loads((data / "mesh.json").read_text())["nodes"]
+        self.edges: list[str] = [node["plain"] for node in self.nodes if node["role"] == "edge"]
         self._applying = threading.Lock()
         shared: dict[str, list[Json]] = {
             "tenants": [{"name": "acme"}],
@@ -44,6 +44,12 @@ class Mesh:
         }
         self._route = pages.mesh_configuration("clients.md", "Coding agents")["routes"][0]
         self._apply(shared)
+
+    def add_key(self, name: str) -> str:
+        """Returns the secret of a further key."""
+        secret = f"sk-{secrets.token_hex(16)}"
+        self._apply({"keys": [{"name": name, "tenant": "acme", "app": "agents", "secret": secret}]})
+        return secret
 
     def guard_routes(self) -> None:
         """Routes that are added from now on mask with every built-in detector, and add a system prompt."""
@@ -98,10 +104,11 @@ class Mesh:
 
 
 @contextmanager
-def running(portolan: str, directory: Path) -> Iterator[Mesh]:
+def running(portolan: str, directory: Path, *options: str) -> Iterator[Mesh]:
     log, data = directory / "up.log", directory / "mesh"
     with log.open("w") as output:
-        process = subprocess.Popen([portolan, "up", "--port", "0", "--data", data], stdout=output, stderr=output)
+        command = [portolan, "up", "--port", "0", "--data", str(data), *options]
+        process = subprocess.Popen(command, stdout=output, stderr=output)
     try:
         wait_until(lambda: "Ctrl-C" in log.read_text() or process.poll() is not None, "the mesh to start")
         if process.poll() is not None:

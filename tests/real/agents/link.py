@@ -1,0 +1,169 @@
+"""Counts the bytes that twenty turns of real agents send to a distant region. Start it with `run.sh link`.
+
+A load balancer alternates between two edges in a region without central. The kernel counts every packet from those
+to the nodes that can serve the model, with headers, acknowledgements and control traffic.
+"""
+
+import argparse
+import itertools
+import json
+import os
+import secrets
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import threading
+import tomllib
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from fnmatch import fnmatchcase
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import checks
+import tasks
+from clients import CLIENTS
+from imitations.script import Json, Script
+from imitations.server import serving
+from mesh import TIMEOUT_S, Mesh, running
+from targets import TARGETS
+
+TURNS, MAX_SHARE = 20, 0.15
+HOME, MODEL_REGION = "ap", "eu"
+LAYOUT = ("--wan", "--edges", "2", "--regions", f"{MODEL_REGION},us,sa,{HOME}")
+# The last two are converted to another API.
+CASES = [
+    "claude-code/anthropic-budget/peer",
+    "claude-code/anthropic-budget/central",
+    "codex/openai-responses/peer",
+    "codex/openai-responses/central",
+    "claude-code/gemini/central",
+    "codex/anthropic-budget/peer",
+]
+
+
+def reading_script(directory: Path, reader: tasks.Reader) -> Script:
+    """In each turn but the last, the agent reads another source file of 3 to 16 KB from Python's library."""
+    library = sorted(Path(sysconfig.get_path("stdlib")).glob("*.py"))
+    sources = [file for file in library if 3_000 < file.stat().st_size < 16_000]
+    steps = []
+    for number in range(TURNS - 1):
+        path, word = directory / f"part{number}.txt", secrets.token_hex(6)
+        steps += reader(path, word)
+        path.write_text(f"{word}\n{sources[number].read_text()}")
+    return Script(steps, "I have read every file ✓")
+
+
+@contextmanager
+def balancing(edges: list[str], bodies: list[bytes]) -> Iterator[str]:
+    """Yields the URL of a proxy that sends each request to the next edge, and adds its body to `bodies`."""
+    addresses = itertools.cycle([edge.removeprefix("http://") for edge in edges])
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            body = self.rfile.read(int(self.headers["content-length"]))
+            bodies.append(body)
+            with closing(HTTPConnection(next(addresses), timeout=TIMEOUT_S)) as edge, suppress(ConnectionError):
+                edge.request("POST", self.path, body, dict(self.headers))
+                response = edge.getresponse()
+                self.send_response(response.status)
+                self.send_header("content-type", response.headers["content-type"])
+                self.end_headers()
+                self.wfile.write(response.read())
+
+        def log_message(self, format: str, *args: object) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+class PacketCounter:
+    """An nftables counter of the packets that the link emulator delivers from some nodes to others."""
+
+    def __init__(self, table: str, senders: list[Json], receivers: list[Json]) -> None:
+        def addresses(nodes: list[Json], setting: str) -> str:
+            listed = (tomllib.loads(Path(node["config"]).read_text())["mesh"][setting] for node in nodes)
+            return "{" + ", ".join(address.replace(":", " . ") for address in listed) + "}"
+
+        self.table = table
+        rules = f"""
+            add table ip {table}
+            add counter ip {table} sent
+            add chain ip {table} packets {{ type filter hook output priority 0; }}
+            add rule ip {table} packets ip saddr . udp sport {addresses(senders, "advertise")} \
+                ip daddr . udp dport {addresses(receivers, "listen")} counter name sent
+        """
+        subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True)
+
+    def read(self) -> int:
+        listed = subprocess.check_output(["nft", "--json", "list", "counter", "ip", self.table, "sent"])
+        return int(json.loads(listed)["nftables"][-1]["counter"]["bytes"])
+
+
+def as_replica(provider: Json, model: Json) -> Json:
+    """The provider's model as one that the edges of its region call."""
+    replica = {"region": MODEL_REGION, "url": provider["base_url"], "credential": provider["credential"]}
+    own = {name: value for name, value in model.items() if name != "provider"}
+    own |= {"context": 200_000, "output_cap": 64_000}
+    return own | {"preset": provider["preset"], "replicas": [replica], "serving": {"probe": False}}
+
+
+def run(mesh: Mesh, case: str, directory: Path, record: Path | None) -> bool:
+    agent, target_name, path = case.split("/")
+    client, target, name = CLIENTS[agent], TARGETS[target_name], directory.name
+    (directory / "work").mkdir(parents=True)
+    script, bodies = reading_script(directory / "work", client.reader), list[bytes]()
+    service = target.imitation(target.model()["upstream_model"], script)
+    senders = [node for node in mesh.nodes if node["region"] == HOME]
+    peers = [node for node in mesh.nodes if (node["role"], node["region"]) == ("edge", MODEL_REGION)]
+    centrals = [node for node in mesh.nodes if node["role"] == "central"]
+    # A new key finds nothing that an earlier case has sent.
+    key, route, edges = mesh.add_key(name), f"{client.model_prefix}-{name}", [node["plain"] for node in senders]
+    with serving(service) as url, balancing(edges, bodies) as gateway:
+        provider, model = target.configuration(name, url, service.credential)
+        providers, models = ([], [as_replica(provider, model)]) if path == "peer" else ([provider], [model])
+        for edge in edges:
+            mesh.add_route(route, providers, models, edge, is_masked=False)
+        counter = PacketCounter(name, senders, peers if path == "peer" else centrals)
+        result = client.run(directory, gateway, key, route)
+        crossed, total = counter.read(), sum(map(len, bodies))
+    if record:
+        (record / agent).mkdir(parents=True, exist_ok=True)
+        for number, body in enumerate(bodies):
+            (record / agent / f"{number:02}.json").write_bytes(body)
+    faults = list(checks.completion(result, script, [service]))
+    # No compression of source code reaches a tenth, so fewer bytes mean that the counter missed the path.
+    if not faults and not len(bodies[-1]) / 10 < crossed <= total * MAX_SHARE:
+        faults.append(f"the limit is {MAX_SHARE:.0%}")
+    figures = f"{crossed:,} of {total:,} bytes in {len(bodies)} turns, {crossed / max(total, 1):.1%}"
+    print("FAIL" if faults else "PASS", f"{case}: {'; '.join([figures, *faults])}", flush=True)
+    return not faults
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="run.sh link")
+    parser.add_argument("cases", nargs="*", default=["*"], help=f"patterns among {', '.join(CASES)}")
+    parser.add_argument("--record", type=Path, metavar="DIR", help="save the requests as DIR/AGENT/NN.json")
+    options = parser.parse_args()
+    cases = [case for case in CASES if any(fnmatchcase(case, pattern) for pattern in options.cases)]
+    if not cases:
+        parser.error("no case matches")
+    if str(Path("/proc/self/ns/net").readlink()) == os.environ["OUTER_NETWORK"]:
+        sys.exit("error: counting packets needs a network namespace; run as root, or allow `unshare --net`")
+    with (
+        tempfile.TemporaryDirectory(prefix="portolan-link-") as root,
+        running(os.environ["PORTOLAN"], Path(root), *LAYOUT) as mesh,
+    ):
+        passed = [run(mesh, case, Path(root, f"case{number}"), options.record) for number, case in enumerate(cases)]
+    return 0 if all(passed) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
