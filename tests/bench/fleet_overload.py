@@ -1,121 +1,35 @@
 #!/usr/bin/env python3
-"""Measures goodput at two and ten times the capacity of a model, and of an edge whose CPU is throttled.
+"""Measures goodput at two and ten times the capacity of a model, and of an edge or a relay whose CPU is throttled.
 
 One tenant sends at random times whatever the responses are, a quiet one sends once a second, and both give up after
-5 s. The case `files` runs an edge out of open files.
+5 s. At a throttled node, a second quiet tenant opens a connection for each request.
+The case `files` runs an edge out of open files.
 """
 
 import argparse
-import asyncio
-import json
 import multiprocessing
 import os
-import random
-import re
 import resource
 import signal
 import time
-from collections import Counter, defaultdict
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import urlparse
 
 from harness import catalog
 from harness.cluster import Node, Verdicts, request, wait_for
 from harness.fleet import Fleet
-from harness.model_server import WORDS, ModelServer
+from harness.load_clients import FLOOD, QUIET, RECONNECTING, TIMEOUT_S, UNKNOWN, Clients
+from harness.model_server import ModelServer
 
-TIMEOUT_S = 5
 SLOTS = 8
 CPU_SHARE = float(os.environ.get("CPU_SHARE", "0.05"))
-MAX_CONNECTIONS = 8_000
-FLOOD, QUIET = 0, 1
 
 
-@dataclass
-class Result:
-    """One request. Status 0 means no response in time."""
-
-    key: int
-    status: int
-    ended: float
-    took: float
-
-
-class Clients:
-    """Sends requests to random edges over reused HTTP/1.1 connections."""
-
-    def __init__(self, edges: list[Node], model: str, words: int = 0) -> None:
-        self.results: list[Result] = []
-        self._ports = [urlparse(edge.url or "").port or 0 for edge in edges]
-        self._idle: dict[tuple[int, int], list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]] = defaultdict(list)
-        # The model server counts joined words as one, so it is not the bottleneck.
-        text = "Ticket load: NUMBER " + "_".join(random.choices(WORDS, k=words))
-        self._body = json.dumps({"model": model, "messages": [{"role": "user", "content": text}]}).encode()
-
-    async def _exchange(self, key: int) -> int:
-        port, body = random.choice(self._ports), self._body.replace(b"NUMBER", b"%d" % random.getrandbits(40), 1)
-        idle = self._idle[port, key]
-        reader, writer = idle.pop() if idle else await asyncio.open_connection("127.0.0.1", port)
-        head = f"POST /v1/chat/completions HTTP/1.1\r\nhost: edge\r\nauthorization: Bearer {catalog.secret(key)}\r\n"
-        try:
-            writer.write(f"{head}content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n".encode() + body)
-            answer = await reader.readuntil(b"\r\n\r\n")
-            length = re.search(rb"content-length: (\d+)", answer)
-            await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"0\r\n\r\n"))
-        except BaseException:
-            writer.transport.abort()
-            raise
-        idle.append((reader, writer))
-        return int(answer[9:12])
-
-    async def _call(self, key: int) -> None:
-        began = time.monotonic()
-        try:
-            async with asyncio.timeout(TIMEOUT_S):
-                status = await self._exchange(key)
-        except (OSError, asyncio.IncompleteReadError):
-            status = 0
-        self.results.append(Result(key, status, time.monotonic(), time.monotonic() - began))
-
-    def _finish(self, since: float, until: float) -> float:
-        for idle in self._idle.values():
-            for _reader, writer in idle:
-                writer.close()
-        return sum(one.status == 200 and since <= one.ended < until for one in self.results) / (until - since)
-
-    async def closed_loop(self, workers: int, seconds: float) -> float:
-        """Returns the answers a second that workers get who each wait for their response."""
-        end = time.monotonic() + seconds
-
-        async def work() -> None:
-            while time.monotonic() < end:
-                await self._call(FLOOD)
-
-        await asyncio.gather(*(work() for _ in range(workers)))
-        return self._finish(end - seconds * 0.8, end)
-
-    async def open_loop(self, per_s: float, seconds: float) -> float:
-        """Returns the answers a second, from the time at which the first clients give up."""
-        began = time.monotonic()
-        arrivals = [(random.uniform(0, seconds), FLOOD) for _ in range(int(per_s * seconds))]
-        running: set[asyncio.Task[None]] = set()
-        for at, key in sorted(arrivals + [(float(at), QUIET) for at in range(int(seconds))]):
-            if (ahead := began + at - time.monotonic()) > 0:
-                await asyncio.sleep(ahead)
-            if key == FLOOD and len(running) >= MAX_CONNECTIONS:
-                self.results.append(Result(key, 0, time.monotonic(), 0))
-                continue
-            running.add(task := asyncio.create_task(self._call(key)))
-            task.add_done_callback(running.discard)
-        await asyncio.gather(*running)
-        return self._finish(began + TIMEOUT_S, began + seconds)
-
-    def statuses(self, key: int) -> Counter[int]:
-        """The responses that one tenant got."""
-        return Counter(one.status for one in self.results if one.key == key)
+def start_fast_server() -> str:
+    """Starts a model server that answers at once, and returns its URL."""
+    return ModelServer(8, 8_000).url
 
 
 def enforce_quota(pid: int) -> None:
@@ -152,18 +66,26 @@ class Benchmark:
     def __init__(self, fleet: Fleet, seconds: float) -> None:
         self.verdicts = Verdicts()
         self._fleet, self._seconds, self._slow = fleet, seconds, ModelServer(8, 8)
-        size, replicas = catalog.Size(3, 2, 2), catalog.replicas(self._slow.url, "eu")
+        # In this process, the fast server would share the interpreter's lock with the clients.
+        self._server_process = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
+        fast = self._server_process.submit(start_fast_server).result()
+        size, replicas = catalog.Size(3, 3, 3), catalog.replicas(self._slow.url, "eu")
         models = [
             catalog.model("slow", replicas=[{**replicas[0], "concurrency": SLOTS}]),
             catalog.model("wide", replicas=catalog.replicas(ModelServer(8, 8).url, "eu")),
-            catalog.model("fast", tokenizer="o200k_base", replicas=catalog.replicas(ModelServer(8, 8_000).url, "eu")),
+            catalog.model("fast", tokenizer="o200k_base", replicas=catalog.replicas(fast, "eu")),
+            catalog.model("hosted", provider="vendor"),
         ]
-        keys = catalog.keys(size, range(2))
+        vendor = {"name": "vendor", "base_url": fast, "credential": "sk-made-up", "region": "eu"}
+        keys = catalog.keys(size, range(3))
         keys["budgets"] = [{**budget, "limit": 100_000} for budget in keys["budgets"]]
-        fleet.apply({**catalog.tenants(size), **keys, "models": models})
+        tenants = catalog.tenants(size)
+        # Their residency leaves them one relay.
+        tenants["tenants"] = [{**tenant, "residency": ["eu"]} for tenant in tenants["tenants"]]
+        fleet.apply({**tenants, **keys, "providers": [vendor], "models": models})
 
     def _overload(self, name: str, clients: Clients, capacity: float, times: int, least: float = 0.9) -> None:
-        name, goodput = f"{name}, {times} times", asyncio.run(clients.open_loop(capacity * times, self._seconds))
+        name, goodput = f"{name}, {times} times", clients.open_loop(capacity * times, self._seconds)
         measured = f"{goodput / capacity:.0%} of {capacity:.0f}/s; {dict(clients.statuses(FLOOD))}"
         self.verdicts.check(f"{name}: goodput of {least:.0%}", goodput >= least * capacity, measured)
         quiet, slowest = clients.statuses(QUIET), max(one.took for one in clients.results if one.key == QUIET)
@@ -186,12 +108,12 @@ class Benchmark:
     def cpu(self) -> None:
         """Overloads one edge with long prompts, whose tokens it counts, and with the cheapest requests."""
         edges = self._edges(1)
-        asyncio.run(Clients(edges, "fast").closed_loop(1, 2))
+        Clients(edges, "fast").closed_loop(1, 2)
         log = Path(edges[0].log)
         before = len(log.read_text())
         for name, words in (("CPU, 100 KB", 20_000), ("CPU, 100 B", 0)):
             with throttled(edges[0]):
-                capacity = asyncio.run(Clients(edges, "fast", words).closed_loop(16, self._seconds / 2))
+                capacity = Clients(edges, "fast", words).closed_loop(16, self._seconds / 2)
                 for times in (2, 10):
                     self._overload(name, Clients(edges, "fast", words), capacity, times)
         lost = [line for line in log.read_text()[before:].splitlines() if "session with central ended" in line]
@@ -207,7 +129,7 @@ class Benchmark:
         self.verdicts.check("an edge raises its limit of open files", raised[0] == raised[1], raised)
         resource.prlimit(edge.pid, resource.RLIMIT_NOFILE, (256, 256))
         clients = Clients([edge], "wide")
-        asyncio.run(clients.closed_loop(150, 0.5))
+        clients.closed_loop(150, 0.5)
         wait_for("files to close", lambda: len(list(Path(f"/proc/{edge.pid}/fd").iterdir())) < 200)
         status, _body = request(edge, catalog.secret(QUIET), "/v1/chat/completions", catalog.chat("wide", "after"))
         seen = clients.statuses(FLOOD)
