@@ -26,7 +26,7 @@ use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp, 
 use edge_core::plan::RouteTable;
 use runtime::Lock;
 use tokio::sync::watch;
-use wire::catalog::{Budget, BudgetScope, Catalog};
+use wire::catalog::{Budget, BudgetScope, Catalog, Route};
 use wire::control::NodeAddr;
 
 use budgets::ModelBudgets;
@@ -46,6 +46,7 @@ pub struct ConfigSnapshot {
     views: views::TenantViews,
     guardrails: guardrails::GuardrailTable,
     has_outages: bool,
+    has_cached_routes: bool,
     wrapped_models: Arc<BTreeSet<ModelName>>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
@@ -122,6 +123,11 @@ impl ConfigSnapshot {
         self.has_outages
     }
 
+    /// Whether any route stores responses.
+    pub(crate) const fn has_cached_routes(&self) -> bool {
+        self.has_cached_routes
+    }
+
     /// The models behind a route of their own name that has guardrails, prompts or rules.
     pub(crate) fn wrapped_models(&self) -> &BTreeSet<ModelName> {
         &self.wrapped_models
@@ -160,6 +166,7 @@ impl ConfigSnapshot {
             views: self.views.clone(),
             guardrails: self.guardrails.successor(&self.catalog, &catalog),
             has_outages: self.has_outages,
+            has_cached_routes: self.has_cached_routes,
             wrapped_models: Arc::clone(&self.wrapped_models),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
@@ -187,6 +194,7 @@ impl ConfigSnapshot {
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());
+            next.has_cached_routes = new.routes.values().any(stores_responses);
             next.wrapped_models = Arc::new(rules::wrapped_models(new));
             next.serving_stamp = stamp;
         }
@@ -348,6 +356,11 @@ impl SnapshotWatcher {
             std::future::pending::<()>().await;
         }
     }
+}
+
+/// Whether a route has a cache, or serves stale responses after an error.
+pub(crate) fn stores_responses(route: &Route) -> bool {
+    route.policy.cache.is_some() || route.stale_if_error_s.is_some()
 }
 
 fn nanos(at: Mono) -> i64 {

@@ -105,7 +105,7 @@ impl CostBound {
             Operation::Chat | Operation::Completions => {
                 let (each, wire_cap) = output_per_choice(size, model, input, strict);
                 // Fitting raises a cap to the target's minimum.
-                let min = model.profile.traits.for_dialect(model.dialect).min_output_cap.unwrap_or(0);
+                let min = model.profile.traits.min_output_cap_in(model.dialect).unwrap_or(0);
                 (each.map(|each| each.max(Tokens(min.into()))), wire_cap)
             }
             // These APIs accept no cap, so the model's own limit is the bound.

@@ -87,10 +87,6 @@ enum Forwarded {
     Unsupported,
 }
 
-fn stores_responses(route: &Route) -> bool {
-    route.policy.cache.is_some() || route.stale_if_error_s.is_some()
-}
-
 impl EdgeCache {
     pub(crate) fn new(
         node: &Arc<NodeContext>,

@@ -107,11 +107,11 @@ impl SteeringContext {
         offered: SiteSet,
     ) -> SteeringRequest {
         let ids = &routers.notice.ids;
-        let within: SiteSet = ids
-            .regions()
-            .filter(|(region, _)| self.residency.allows(*region))
-            .map(|(_, site)| site)
-            .collect();
+        let within: SiteSet = if self.residency.regions().is_none() {
+            routers.regions
+        } else {
+            ids.regions().filter(|(region, _)| self.residency.allows(*region)).map(|(_, site)| site).collect()
+        };
         let defaults = Tokens(routers.speed(pool).output_tokens.into());
         SteeringRequest {
             class: ids.class(pool.id, &self.residency),

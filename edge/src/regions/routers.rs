@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
+use base::{LookupMap, ModelName, Mono, NanoUsd, Tokens, WallMs};
 use prometheus_client::metrics::counter::Counter;
 use runtime::Lock;
 use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile, SteeringRequest};
@@ -24,7 +24,9 @@ const DEFAULT_RTT: Duration = Duration::from_millis(150);
 pub(super) struct Routers {
     pub(super) schedule: PlanState,
     pub(super) notice: Arc<PlanMetadata>,
-    pub(super) pools: BTreeMap<ModelName, Arc<ModelRouter>>,
+    pub(super) pools: LookupMap<ModelName, Arc<ModelRouter>>,
+    /// The sites that are regions.
+    pub(super) regions: SiteSet,
     pub(super) speeds: RegionalSpeeds,
     /// The sites at which each model is latched.
     pub(super) latched: BTreeMap<ModelName, SiteSet>,
@@ -89,7 +91,7 @@ impl Routers {
         at: WallMs,
     ) -> Self {
         let CurrentPlan { schedule, notice, .. } = plan;
-        let (mut pools, mut latched) = (BTreeMap::new(), BTreeMap::<_, SiteSet>::new());
+        let (mut pools, mut latched) = (LookupMap::default(), BTreeMap::<_, SiteSet>::new());
         for latch in notice.latches.iter().filter(|latch| latch.closes_site(&notice.latches.iter(), catalog))
         {
             if let Some(site) = notice.ids.site(&latch.site) {
@@ -121,7 +123,8 @@ impl Routers {
             drop(router);
             pools.insert(model.name.clone(), pool);
         }
-        Self { schedule, notice, pools, speeds, latched, attempts: Lock::default() }
+        let regions = notice.ids.regions().map(|(_name, site)| site).collect();
+        Self { schedule, notice, pools, regions, speeds, latched, attempts: Lock::default() }
     }
 }
 

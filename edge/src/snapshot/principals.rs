@@ -64,6 +64,8 @@ pub struct Principal {
     pub(crate) guard_model: Option<ModelName>,
     /// Whether the gateway makes the call for a guardrail or a shadow. Its content is checked as the client's.
     pub(crate) is_internal: bool,
+    /// Whether its tenant, app or key may name a guardrail.
+    pub(crate) may_have_guardrails: bool,
     models: Option<BTreeSet<ModelName>>,
     /// The attributes, from the first call on. A change to them compiles the key again.
     attributes: OnceLock<Attributes>,
@@ -99,6 +101,7 @@ impl Principal {
             external_key: None,
             guard_model: None,
             is_internal: true,
+            may_have_guardrails: true,
             models: None,
             attributes: OnceLock::new(),
         }
@@ -354,6 +357,14 @@ impl PrincipalIndex {
             external_key: None,
             guard_model: None,
             is_internal: false,
+            may_have_guardrails: [
+                Some(&tenant.policy.caller),
+                app.policy.0.as_deref(),
+                key.policy.0.as_deref(),
+            ]
+            .into_iter()
+            .flatten()
+            .any(|policy| !policy.guardrails.is_empty()),
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
             attributes: OnceLock::new(),
         };
@@ -379,7 +390,10 @@ impl PrincipalIndex {
 
 /// Whether the principals of an app's keys hold a part of its policy.
 fn is_compiled_into_keys(policy: &CallerPolicy) -> bool {
-    !policy.allowed_ips.is_empty() || !policy.labels.is_empty() || policy.environment.is_some()
+    !policy.allowed_ips.is_empty()
+        || !policy.labels.is_empty()
+        || policy.environment.is_some()
+        || !policy.guardrails.is_empty()
 }
 
 /// The policy of an app or key, if it has an IP allow-list.

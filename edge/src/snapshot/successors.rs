@@ -52,14 +52,20 @@ fn one_more_key_leaves_other_holders_and_offers_as_they_are() {
 }
 
 #[test]
-fn a_key_that_has_made_calls_follows_the_attributes_of_its_app() {
+fn a_key_that_has_made_calls_follows_the_attributes_and_guardrails_of_its_app() {
     let (snapshots, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
     catalog.apply(key(0, "t0", 0));
-    for (environment, team) in
-        [(None, None), (None, Some("a")), (None, Some("b")), (Some("test"), None), (None, None)]
-    {
+    for (environment, team, guardrail) in [
+        (None, None, None),
+        (None, Some("a"), None),
+        (None, Some("b"), None),
+        (Some("test"), None, None),
+        (None, None, None),
+        (None, None, Some("pii")),
+    ] {
         let policy = wire::catalog::policy::CallerPolicy {
             environment: environment.map(|name: &str| name.parse().unwrap()),
+            guardrails: guardrail.iter().map(|name: &&str| name.parse().unwrap()).collect(),
             labels: team.iter().map(|team: &&str| ("team".to_owned(), (*team).to_owned())).collect(),
             ..Default::default()
         };
@@ -67,7 +73,9 @@ fn a_key_that_has_made_calls_follows_the_attributes_of_its_app() {
         catalog.apps.values_mut().for_each(|app| app.policy.0 = Some(Arc::new(policy.clone())));
         snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
         let snapshot = snapshots.load();
-        assert_eq!(snapshot.principal(&KeyHash([0; 32])).unwrap().attributes(snapshot.catalog()), &expected);
+        let principal = snapshot.principal(&KeyHash([0; 32])).unwrap();
+        assert_eq!(principal.may_have_guardrails, guardrail.is_some());
+        assert_eq!(principal.attributes(snapshot.catalog()), &expected);
     }
 }
 

@@ -7,7 +7,10 @@ use wire::regions::{IdMap, PoolId, Site, SiteSet};
 
 /// The last known speeds. They outlast the reports, so that the restart of an edge changes no plan.
 #[derive(Clone, Debug, Default)]
-pub struct RegionalSpeeds(BTreeMap<PoolId, BTreeMap<Site, SpeedProfile>>);
+pub struct RegionalSpeeds {
+    by_site: BTreeMap<PoolId, BTreeMap<Site, SpeedProfile>>,
+    means: BTreeMap<PoolId, SpeedProfile>,
+}
 
 impl RegionalSpeeds {
     /// Takes the mean of each region's current `reports`, and forgets the pools and regions that have no id.
@@ -17,25 +20,30 @@ impl RegionalSpeeds {
             current.entry((pool, site)).or_default().push(speed);
         }
         for ((pool, site), speeds) in current {
-            self.0
+            self.by_site
                 .entry(pool)
                 .or_default()
                 .extend(SpeedProfile::mean(speeds.iter().copied()).map(|mean| (site, mean)));
         }
         let regions: SiteSet = ids.regions().map(|(_, site)| site).collect();
-        self.0 = ids.pools().filter_map(|(_, pool)| self.0.remove_entry(&pool)).collect();
-        self.0.values_mut().for_each(|sites| sites.retain(|site, _| regions.contains(*site)));
+        self.by_site = ids.pools().filter_map(|(_, pool)| self.by_site.remove_entry(&pool)).collect();
+        self.by_site.values_mut().for_each(|sites| sites.retain(|site, _| regions.contains(*site)));
+        self.means = self
+            .by_site
+            .iter()
+            .filter_map(|(pool, sites)| Some((*pool, SpeedProfile::mean(sites.values().copied())?)))
+            .collect();
     }
 
     /// The speed of a replica at `site`. A site that has served nothing is assumed to be like the others.
     #[must_use]
     pub fn at(&self, pool: PoolId, site: Site) -> Option<SpeedProfile> {
-        self.0.get(&pool)?.get(&site).copied().or_else(|| self.mean(pool))
+        self.by_site.get(&pool)?.get(&site).copied().or_else(|| self.mean(pool))
     }
 
     /// The mean over the pool's regions.
     #[must_use]
     pub fn mean(&self, pool: PoolId) -> Option<SpeedProfile> {
-        SpeedProfile::mean(self.0.get(&pool)?.values().copied())
+        self.means.get(&pool).copied()
     }
 }

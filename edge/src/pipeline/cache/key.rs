@@ -127,6 +127,9 @@ pub(crate) async fn stale_digest(
     call: &ParsedCall,
     body: Bytes,
 ) -> Option<ShortDigest> {
+    if !request.caller.snapshot().has_cached_routes() {
+        return None;
+    }
     request.caller.routes().find(call.model())?.stale_if_error()?;
     let (target, mut hasher) = (&request.arrival.target, KeyHasher::new());
     hasher.add(&[target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()]);

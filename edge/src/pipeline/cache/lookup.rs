@@ -25,6 +25,7 @@ use crate::pipeline::request::CallRequest;
 use crate::pipeline::upload::media_type;
 use crate::pipeline::{overrides, routing};
 use crate::rejection::Rejection;
+use crate::snapshot::stores_responses;
 
 /// The number of identical requests in flight that a request waits for in turn. If they all fail, it goes upstream.
 const MAX_WAITS: usize = 2;
@@ -48,7 +49,9 @@ impl EdgeCache {
         policy: Option<&Arc<CallPolicy>>,
         stale_digest: Option<ShortDigest>,
     ) -> Result<CacheLookup, Rejection> {
-        if !request.caller.route(call.model()).is_some_and(super::stores_responses) {
+        let caller = &request.caller;
+        if !caller.snapshot().has_cached_routes() || !caller.route(call.model()).is_some_and(stores_responses)
+        {
             return Ok(CacheLookup::Forward(CacheUse::default()));
         }
         Box::pin(find(self, request, call, policy, stale_digest)).await

@@ -22,7 +22,7 @@ pub(super) struct Generations {
 impl Generations {
     /// `None` if the tenant or the route is gone, or the route stores no responses.
     pub(super) fn of(catalog: &Catalog, tenant: &TenantName, route: &ModelName) -> Option<Self> {
-        let route = catalog.routes.get(route).filter(|route| super::stores_responses(route))?;
+        let route = catalog.routes.get(route).filter(|route| crate::snapshot::stores_responses(route))?;
         if base::mutant!(PurgeIgnored) {
             return Some(Self::default());
         }

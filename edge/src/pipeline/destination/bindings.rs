@@ -13,7 +13,14 @@ use crate::snapshot::guardrails::CompiledGuardrail;
 /// The guardrails of the tenant, the app, the key, the route `name` and its models, in that order, each once.
 pub(crate) fn guardrails(caller: &Caller, name: Option<&str>) -> Vec<Arc<CompiledGuardrail>> {
     let (snapshot, principal, mut all) = (caller.snapshot(), caller.principal(), Vec::new());
-    if snapshot.catalog().guardrails.is_empty() {
+    let may_apply = || {
+        principal.may_have_guardrails
+            || !snapshot.wrapped_models().is_empty()
+            || name
+                .and_then(|name| caller.route(name))
+                .is_some_and(|route| !route.policy.guardrails.is_empty())
+    };
+    if snapshot.catalog().guardrails.is_empty() || !may_apply() {
         return all;
     }
     let app = snapshot.catalog().apps.get(&(principal.tenant.clone(), principal.app.clone()));
@@ -36,6 +43,9 @@ pub(crate) fn guardrails(caller: &Caller, name: Option<&str>) -> Vec<Arc<Compile
 /// The prompts of a call and their texts. The route's come first, so that its tenants share a cached prefix.
 pub(crate) fn prompts(caller: &Caller, name: &str) -> (Vec<PromptRef>, Vec<Arc<str>>) {
     let (mut versions, mut texts) = (Vec::<PromptRef>::new(), Vec::new());
+    if caller.snapshot().catalog().prompts.is_empty() {
+        return (versions, texts);
+    }
     let of_route = caller.route(name).into_iter().flat_map(|route| &route.policy.prompts);
     for reference in of_route.chain(&caller.principal().tenant_policy.prompts) {
         if versions.iter().all(|known| known.name != reference.name)

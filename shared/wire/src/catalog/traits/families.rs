@@ -107,6 +107,14 @@ impl ModelTraits {
         let defaults = of_kind("dialect").find(|section| section.name == dialect.as_str());
         defaults.map_or_else(|| self.clone(), |defaults| self.merged_over(&defaults.traits))
     }
+
+    /// The `min_output_cap` of [`Self::for_dialect`].
+    #[must_use]
+    pub fn min_output_cap_in(&self, dialect: Dialect) -> Option<u32> {
+        self.min_output_cap.or_else(|| {
+            of_kind("dialect").find(|section| section.name == dialect.as_str())?.traits.min_output_cap
+        })
+    }
 }
 
 impl Model {
