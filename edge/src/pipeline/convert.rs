@@ -107,6 +107,8 @@ pub(crate) struct ParsedCall {
     json: IndexedJson,
     /// The share of the memory budget that the index of a large body takes.
     pub(crate) index_memory: Option<Arc<egress::BodyBuffer>>,
+    /// The random part of the placeholders for long texts in a conversion. A short call has none.
+    nonce: Option<u64>,
     scanned: ScannedRequest,
     input_tokens: InputTokens,
     /// Set if one model can be sent `previous_response_id` instead of the history.
@@ -215,6 +217,7 @@ impl ParsedCall {
             scanned,
             json,
             index_memory: None,
+            nonce: None,
             input_tokens: InputTokens::default(),
             continuation: None,
             disabled_features: BTreeSet::new(),

@@ -12,6 +12,7 @@ pub mod batch;
 mod bedrock;
 pub mod canon;
 mod cohere;
+mod elided;
 pub mod estimated;
 pub mod fit;
 pub mod framing;
@@ -39,6 +40,7 @@ pub mod wav;
 
 pub use adapter::{ApiAdapter, StreamTranscoder};
 pub use api::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, TranslationError, UrlParams};
+pub use elided::ElidedTexts;
 pub use listed_model::ListedModel;
 pub use mapped::{template_overhead_bytes, write_fields};
 pub use passthrough::PassthroughRequest;

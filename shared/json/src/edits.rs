@@ -82,7 +82,8 @@ impl Edits {
         (!self.is_empty()).then(|| {
             let added: usize =
                 self.edits.iter().map(|(_span, replacement)| self.text(replacement).len()).sum();
-            let mut out = Vec::with_capacity(source.len() + added);
+            let removed: usize = self.edits.iter().map(|(span, _replacement)| span.len()).sum();
+            let mut out = Vec::with_capacity((source.len() + added).saturating_sub(removed));
             self.write(source, &mut out);
             out.into()
         })

@@ -159,6 +159,18 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Whether this is a string with more than whitespace. Only its start is decoded.
+    pub fn has_words(self) -> bool {
+        let mut rest = self.between_quotes().trim_start();
+        while rest.starts_with('\\')
+            && let Some((decoded, _sequence, after)) = crate::escape::decode(rest, true)
+            && decoded.is_whitespace()
+        {
+            rest = after.trim_start();
+        }
+        !rest.is_empty()
+    }
+
     /// The elements of an array. Any other value has none.
     #[inline]
     pub fn elements(self) -> impl Iterator<Item = Self> {

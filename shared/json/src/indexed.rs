@@ -138,21 +138,6 @@ impl<T: Into<Bytes>> From<T> for IndexedJson {
     }
 }
 
-impl IndexedJson {
-    pub fn unshortened(body: Bytes) -> Self {
-        Self::new(body)
-    }
-    pub fn outline(&self) -> &Bytes {
-        self.body()
-    }
-    pub const fn is_shortened(&self) -> bool {
-        true
-    }
-    pub const fn original<'a>(&'a self, value: &'a [u8]) -> &'a [u8] {
-        value
-    }
-}
-
 /// Shows no text, which may be a user's content.
 impl fmt::Debug for IndexedJson {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

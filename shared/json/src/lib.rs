@@ -29,7 +29,7 @@ pub mod tree;
 
 pub use cursor::{Cursor, for_each_element, for_each_member};
 pub use edits::{Edits, span, spliced};
-pub use indexed::{IndexedJson, IndexedJson as OutlinedJson};
+pub use indexed::IndexedJson;
 pub use raw_object::{RawObject, array};
 pub use string::{quoted, utf8};
 pub use string_paths::for_each_string;

@@ -10,7 +10,7 @@ use dialect::canon::{self, ApiFeature, ConversionError, EmbeddingsCall, LossRepo
 use dialect::gemini::{self, EmbedMethod};
 use dialect::measure::MeasuredRequest;
 use dialect::openai::{ScannedRequest, UsedFeatures};
-use dialect::{ClientApi, PassthroughRequest, PricedFields, UrlParams};
+use dialect::{ClientApi, ElidedTexts, PassthroughRequest, PricedFields, UrlParams};
 use json::shape::ShapeCheck;
 use json::{Edits, IndexedJson};
 use wire::catalog::{CallFeature, Dialect, Model};
@@ -24,13 +24,24 @@ use crate::ingress::{CallKind, CallTarget};
 pub(super) struct ForeignCall {
     target: CallTarget,
     /// The client's bytes. Their share of the memory budget also covers the canonical request, which is about as large.
-    body: Bytes,
+    json: IndexedJson,
+    /// See [`ElidedTexts::take`].
+    pub(super) nonce: Option<u64>,
     pub(super) measured: MeasuredRequest,
     passthrough: Option<Box<PassthroughRequest>>,
     /// The fields that affect the request's price.
     priced: PricedFields,
-    /// The canonical request, and the fields lost in parsing it.
-    canonical: OnceLock<Result<(CanonicalRequest, LossReport), ConversionError>>,
+    canonical: OnceLock<Result<ParsedRequest, ConversionError>>,
+}
+
+/// The result of parsing a body.
+#[derive(Debug)]
+struct ParsedRequest {
+    request: CanonicalRequest,
+    /// The fields that the canonical form lacks.
+    losses: LossReport,
+    /// The long texts, if `request` has placeholders for them.
+    texts: Option<ElidedTexts>,
 }
 
 /// A client's chat or embeddings request in the canonical form, independent of its API.
@@ -64,16 +75,16 @@ impl ForeignCall {
         let (mut scanned, priced, canonical) = match &passthrough {
             Some(passthrough) => (passthrough.settings(), passthrough.priced().clone(), OnceLock::new()),
             None => {
-                let (request, losses) = CanonicalRequest::read(target, json.body())?;
-                let (scanned, priced) = request.settings(&losses);
-                (scanned, priced, OnceLock::from(Ok((request, losses))))
+                let parsed = CanonicalRequest::read(target, json.body())?;
+                let (scanned, priced) = parsed.request.settings(&parsed.losses);
+                (scanned, priced, OnceLock::from(Ok(parsed)))
             }
         };
         let measured = MeasuredRequest::of(target.form.api, json);
         scanned.facts = measured.size;
         scanned.uses = UsedFeatures { choices: scanned.choices > 1, ..measured.uses() };
-        let (target, body) = (target.clone(), json.body().clone());
-        Ok((Self { target, body, measured, passthrough, priced, canonical }, scanned))
+        let (target, json) = (target.clone(), json.clone());
+        Ok((Self { target, json, nonce: None, measured, passthrough, priced, canonical }, scanned))
     }
 
     /// A compaction is only ever passed through.
@@ -82,12 +93,22 @@ impl ForeignCall {
     }
 
     /// The first use parses the body.
-    fn canonical(&self) -> Result<&(CanonicalRequest, LossReport), ConversionError> {
+    fn canonical(&self) -> Result<&ParsedRequest, ConversionError> {
         if self.is_compaction() {
             return Err(no_compaction());
         }
-        let parsed = self.canonical.get_or_init(|| CanonicalRequest::read(&self.target, &self.body));
+        let parsed =
+            self.canonical.get_or_init(|| self.parse_without_texts().map_or_else(|| self.parse(), Ok));
         parsed.as_ref().map_err(ConversionError::clone)
+    }
+
+    fn parse(&self) -> Result<ParsedRequest, ConversionError> {
+        CanonicalRequest::read(&self.target, self.json.body())
+    }
+
+    fn parse_without_texts(&self) -> Option<ParsedRequest> {
+        let (texts, short) = ElidedTexts::take(&self.json, self.nonce?)?;
+        Some(ParsedRequest { texts: Some(texts), ..CanonicalRequest::read(&self.target, &short).ok()? })
     }
 
     /// The reason why the call cannot be converted for any model, if there is one. This parses the body.
@@ -125,7 +146,7 @@ impl ForeignCall {
 
     /// Whether the canonical call has all of the request, and only tools that are plain functions.
     pub(super) fn is_fully_parsed(&self) -> bool {
-        self.canonical().is_ok_and(|(_request, losses)| losses.is_empty())
+        self.canonical().is_ok_and(|parsed| parsed.losses.is_empty())
             && self.chat().is_some_and(|call| call.client_tools.is_empty() && call.search.is_none())
     }
 
@@ -144,7 +165,7 @@ impl ForeignCall {
         let passthrough = scanned_again.as_ref().map_or(self.passthrough.as_deref(), Option::as_ref);
         let passthrough = passthrough
             .ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
-        let (body, cap) = (edited.map_or(&self.body, IndexedJson::body), bound.wire_cap.map(|cap| cap.0));
+        let (body, cap) = (edited.unwrap_or(&self.json).body(), bound.wire_cap.map(|cap| cap.0));
         passthrough.add_patch(body, model.upstream_name(), cap, edits);
         Ok(())
     }
@@ -157,9 +178,10 @@ impl ForeignCall {
         }
     }
 
-    /// The conversation, if this is a chat request that can be converted. This parses the body.
+    /// The conversation, if this is a chat request that can be converted. This parses the body. Long texts may be
+    /// placeholders.
     pub(super) fn chat(&self) -> Option<&canon::ChatCall> {
-        match &self.canonical().ok()?.0 {
+        match &self.canonical().ok()?.request {
             CanonicalRequest::Chat(call) => Some(call),
             CanonicalRequest::Embed(_) => None,
         }
@@ -172,7 +194,7 @@ impl ForeignCall {
 
     /// The number of dimensions that an embeddings request asks for.
     pub(super) fn dimensions(&self) -> Option<u64> {
-        match &self.canonical().ok()?.0 {
+        match &self.canonical().ok()?.request {
             CanonicalRequest::Embed(embed) => embed.dimensions,
             CanonicalRequest::Chat(_) => None,
         }
@@ -189,17 +211,30 @@ impl ForeignCall {
         (reasoning + if is_passthrough { self.measured.picture_bytes } else { 0 }) as u64
     }
 
-    /// Converts the call, which arrived in `api`, for one target.
+    /// Converts the call for one target.
     ///
     /// # Errors
     /// [`ConversionError`] names, in the client's terms, the field that the target cannot express.
     pub(super) fn serialize(
         &self,
-        api: ClientApi,
+        to: BoundedModel<'_>,
+        off: &BTreeSet<CallFeature>,
+    ) -> Result<SerializedCall, ConversionError> {
+        let parsed = self.canonical()?;
+        let written = self.write(parsed, to, off);
+        let Some(texts) = &parsed.texts else { return written };
+        match written.ok().and_then(|written| written.with_texts(texts)) {
+            Some(written) => Ok(written),
+            None => self.write(&self.parse()?, to, off),
+        }
+    }
+
+    fn write(
+        &self,
+        ParsedRequest { request, losses, .. }: &ParsedRequest,
         BoundedModel { model, bound }: BoundedModel<'_>,
         off: &BTreeSet<CallFeature>,
     ) -> Result<SerializedCall, ConversionError> {
-        let (request, losses) = self.canonical()?;
         let mut losses = losses.clone();
         let name = model.upstream_name().to_owned();
         match request {
@@ -209,7 +244,7 @@ impl ForeignCall {
                 if let Some(cap) = bound.wire_cap {
                     call.max_tokens = Some(call.max_tokens.map_or(cap.0, |most| most.min(cap.0)));
                 }
-                write_call(api, BoundedModel { model, bound }, call, &self.priced, losses)
+                write_call(self.target.form.api, BoundedModel { model, bound }, call, &self.priced, losses)
             }
             CanonicalRequest::Embed(embed) => {
                 let embed = EmbeddingsCall { model: name, ..embed.clone() };
@@ -221,7 +256,7 @@ impl ForeignCall {
 }
 
 impl CanonicalRequest {
-    fn read(target: &CallTarget, body: &[u8]) -> Result<(Self, LossReport), ConversionError> {
+    fn read(target: &CallTarget, body: &[u8]) -> Result<ParsedRequest, ConversionError> {
         let (api, mut report) = (target.form.api, target.form.api.losses());
         let losses = &mut report;
         let request = match target.verb {
@@ -241,7 +276,7 @@ impl CanonicalRequest {
                 Self::Chat(Box::new(call))
             }
         };
-        Ok((request, report))
+        Ok(ParsedRequest { request, losses: report, texts: None })
     }
 
     /// The settings and priced fields of a request that cannot be passed through.

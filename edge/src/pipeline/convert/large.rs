@@ -8,6 +8,7 @@ use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, RouteTable};
 use json::IndexedJson;
 use runtime::{BoxFuture, Host};
+use wire::catalog::Operation;
 
 use super::continuation::Continuation;
 use super::repair::HistoryRepair;
@@ -23,6 +24,9 @@ const MAX_INLINE_VALUES: usize = 32 << 10;
 /// The limits of a body that is converted on a worker.
 const MAX_CONVERTED_BYTES: usize = 256 << 10;
 const MAX_CONVERTED_VALUES: usize = 4 << 10;
+
+/// A shorter body is converted with its texts.
+const MIN_ELIDED_BYTES: usize = 8 << 10;
 
 /// A call as the compute pool has written it for one model.
 pub(crate) struct WrittenCall(pub(super) Box<Result<SerializedCall, ParseError>>);
@@ -68,13 +72,17 @@ pub(crate) async fn read_call(
 }
 
 impl ParsedCall {
-    /// Parses the canonical form that [`Self::resolve`] will need. `None` if it needs none, or the call is small.
-    pub(crate) fn parse_on_pool<'a>(
+    /// Lets a conversion skip long texts. Returns a job that parses the canonical form, if the call is large and
+    /// [`Self::resolve`] will need that.
+    pub(crate) fn prepare_conversion<'a>(
         &mut self,
         host: &'a Host,
         routes: &RouteTable,
         native_responses: bool,
     ) -> Option<BoxFuture<'a, ()>> {
+        if self.operation == Operation::Chat && self.json.body().len() >= MIN_ELIDED_BYTES {
+            self.set_nonce(host.random_u64());
+        }
         let foreign = Arc::clone(self.foreign.as_ref().filter(|_foreign| self.is_slow_to_convert())?);
         self.native_responses = native_responses;
         if self.has_own_api(routes.find(routes.resolve(&self.scanned.model))) {
@@ -113,6 +121,13 @@ impl ParsedCall {
         job.await.ok().map(WrittenCall)
     }
 
+    fn set_nonce(&mut self, nonce: u64) {
+        self.nonce = Some(nonce);
+        if let Some(foreign) = self.foreign.as_mut().and_then(Arc::get_mut) {
+            foreign.nonce = Some(nonce);
+        }
+    }
+
     fn is_slow_to_convert(&self) -> bool {
         self.attachment.is_none()
             && (self.json.body().len() > MAX_CONVERTED_BYTES
@@ -134,6 +149,7 @@ impl ParsedCall {
             batch: self.batch,
             foreign: self.foreign.clone(),
             continuation,
+            nonce: self.nonce,
             disabled_features: self.disabled_features.clone(),
             native_responses: self.native_responses,
             has_lost_tools: self.has_lost_tools,
@@ -143,3 +159,6 @@ impl ParsedCall {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use dialect::fit::{
 };
 use dialect::history::{AccountTag, separate_issuers};
 use dialect::openai::{self, DisabledFeatures, RequestPatch, VectorEncoding};
-use dialect::{ApiAdapter, ClientApi, DestinationModel, PricedFields, UrlParams, wav};
+use dialect::{ApiAdapter, ClientApi, DestinationModel, ElidedTexts, PricedFields, UrlParams, wav};
 use edge_core::bound::CostBound;
 use egress::Payload;
 use json::{Edits, IndexedJson};
@@ -47,6 +47,11 @@ impl SerializedCall {
             encoding: VectorEncoding::default(),
             content_headers: Vec::new(),
         }
+    }
+
+    /// The call with `texts` in place of their placeholders; `None` if the conversion has changed any.
+    pub(super) fn with_texts(self, texts: &ElidedTexts) -> Option<Self> {
+        Some(Self { body: texts.restore(self.body.as_bytes()?)?.into(), ..self })
     }
 }
 
@@ -98,8 +103,11 @@ impl ParsedCall {
                 }
                 self.convert_chat(&self.patched(&json, unpatched)?, target, losses)?
             }
-            None => self.converted(self.patched(&json, Some(target))?, target, losses)?,
-            Some(foreign) => foreign.serialize(self.form.api, target, &self.disabled_features)?,
+            None => match self.converted_around_texts(&json, target, &losses) {
+                Some(written) => written,
+                None => self.converted(self.patched(&json, Some(target))?, target, losses)?,
+            },
+            Some(foreign) => foreign.serialize(target, &self.disabled_features)?,
         };
         if let Some(json) = written.body.as_bytes().filter(|_json| self.operation == Operation::Chat)
             && let Some(json) = self.priced().with_tier(json, to, &mut written.losses)
@@ -217,6 +225,19 @@ impl ParsedCall {
     ) -> Result<SerializedCall, ConversionError> {
         let call = ClientApi::Openai.read_call(UrlParams::default(), body, &mut losses)?;
         write_call(ClientApi::Openai, to, call, self.priced(), losses)
+    }
+
+    /// Converts a long chat completion without decoding its texts. `None` if that fails for any reason.
+    fn converted_around_texts(
+        &self,
+        json: &IndexedJson,
+        to: BoundedModel<'_>,
+        losses: &LossReport,
+    ) -> Option<SerializedCall> {
+        let (texts, short) = ElidedTexts::take(json, self.nonce?)?;
+        self.convert_chat(&self.patched(&short.into(), Some(to)).ok()?, to, losses.clone())
+            .ok()?
+            .with_texts(&texts)
     }
 
     /// Converts an OpenAI call to the API of `model`.

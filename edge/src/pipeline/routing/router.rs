@@ -66,7 +66,8 @@ impl Router {
         let mut call = rules::apply(self, request, call)?;
         let CallRequest { arrival, caller, details } = request;
         details.rule = call.rule().cloned();
-        if let Some(parsing) = call.parse_on_pool(&self.node.host, caller.routes(), arrival.native_responses)
+        if let Some(parsing) =
+            call.prepare_conversion(&self.node.host, caller.routes(), arrival.native_responses)
         {
             parsing.await;
         }

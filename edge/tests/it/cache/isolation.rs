@@ -28,7 +28,7 @@ async fn no_response_crosses_tenants_scopes_models_guardrails_prompts_or_purges(
             world.install(revision as u64, versioned(&server, scope, versions)).await;
             let requests = prop::collection::vec((0..KEYS.len(), 0..2, 0..2, prop::bool::weighted(0.1)), 24);
             for (key, user, text, is_beta) in requests.new_tree(&mut runner).unwrap().current() {
-                // The texts differ beyond the part that an outline keeps.
+                // The texts differ only far from their start.
                 let messages = [json!({"role": "user", "content": format!("{text:>900}")})];
                 let caller = world.caller().with_key(KEYS[key]);
                 let request = caller.post(

@@ -7,7 +7,8 @@ use serde_json::value::RawValue;
 use super::*;
 use crate::{Cursor, for_each_string};
 
-const SAMPLE: &str = r#" {"id":{"\u0069d":[0,-1.5e+2,true,null],"":"é\ud83d"},"a1a":{},"a2a":[{"id":"x","ie":"y"}]} "#;
+const SAMPLE: &str =
+    r#" {"id":{"\u0069d":[0,-1.5e+2,true,null],"":"é\ud83d"},"a1a":{},"a2a":[{"id":"x","ie":" \n\u2003"}]} "#;
 
 fn assert_agrees_with_other_readers(body: &[u8]) {
     let (json, shown) = (IndexedJson::from(body.to_vec()), body.escape_ascii());
@@ -27,7 +28,8 @@ fn assert_agrees_with_other_readers(body: &[u8]) {
     let mut members: Vec<_> = root.flattened().flat_map(Value::members).collect();
     members.sort_by_key(|(_name, value)| value.span().start);
     for (name, _value) in &members {
-        let expected = members.iter().filter(|(other, _value)| other == name).map(|(_name, value)| value.span());
+        let expected =
+            members.iter().filter(|(other, _value)| other == name).map(|(_name, value)| value.span());
         assert!(json.values_of(name).map(Value::span).eq(expected), "{name} in {shown}");
     }
     if let Ok(parsed) = serde_json::from_slice(body) {
@@ -38,6 +40,7 @@ fn assert_agrees_with_other_readers(body: &[u8]) {
 fn assert_same_value(value: Value<'_>, expected: &serde_json::Value) {
     assert_eq!(&value.raw().parse::<serde_json::Value>().unwrap(), expected);
     assert_eq!(value.string().as_deref(), expected.as_str());
+    assert_eq!(value.has_words(), expected.as_str().is_some_and(|text| !text.trim().is_empty()));
     assert_eq!(value.elements().count(), expected.as_array().map_or(0, Vec::len));
     value.elements().enumerate().for_each(|(nth, element)| assert_same_value(element, &expected[nth]));
     for (name, member) in expected.as_object().into_iter().flatten() {
@@ -67,7 +70,9 @@ fn the_limits_are_those_of_the_shape_check() {
         let nested = format!(r#"{}"x"{}"#, r#"{"a":"#.repeat(depth), "}".repeat(depth));
         assert_agrees_with_other_readers(nested.as_bytes());
     }
-    for (objects, is_accepted) in [(shape::ALWAYS_FEW_VALUES - 1, true), (shape::ALWAYS_FEW_VALUES + 1, false)] {
+    for (objects, is_accepted) in
+        [(shape::ALWAYS_FEW_VALUES - 1, true), (shape::ALWAYS_FEW_VALUES + 1, false)]
+    {
         let json = IndexedJson::from(format!("[{}]", vec!["{}"; objects].join(",")));
         assert!(!json.has_at_most(objects) && json.has_at_most(objects + 1));
         assert_eq!(json.check_shape(ShapeCheck::Size).is_ok(), is_accepted);

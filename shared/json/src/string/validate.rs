@@ -102,7 +102,11 @@ impl StringScan {
     #[inline(always)]
     fn read<S: Simd>(&mut self, bytes: u8x64<S>) -> Option<u64> {
         let is_backslash = bytes.simd_eq(b'\\');
-        let common = is_backslash | bytes.simd_eq(b'n') | bytes.simd_eq(b't') | bytes.simd_eq(b'"');
+        let common = is_backslash
+            | bytes.simd_eq(b'n')
+            | bytes.simd_eq(b't')
+            | bytes.simd_eq(b'r')
+            | bytes.simd_eq(b'"');
         let backslash = is_backslash.to_bitmask();
         let escaped;
         (escaped, self.first_escaped) = escaped_bytes(backslash, self.first_escaped);
@@ -119,7 +123,7 @@ impl StringScan {
     /// Returns the `rare` bytes that begin no escape, and the bytes of `\u` escapes that are not hexadecimal digits.
     #[inline(always)]
     fn invalid_bytes<S: Simd>(&mut self, bytes: u8x64<S>, rare: u64) -> u64 {
-        let short = bytes.simd_eq(b'r') | bytes.simd_eq(b'/') | bytes.simd_eq(b'b') | bytes.simd_eq(b'f');
+        let short = bytes.simd_eq(b'/') | bytes.simd_eq(b'b') | bytes.simd_eq(b'f');
         let hex = (bytes - b'0').simd_le(9) | ((bytes | 0x20) - b'a').simd_le(5);
         let units = rare & bytes.simd_eq(b'u').to_bitmask();
         let digits = self.digits | units << 1 | units << 2 | units << 3 | units << 4;

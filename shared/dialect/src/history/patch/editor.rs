@@ -42,12 +42,7 @@ impl<'a> ObjectView<'a> {
 
     /// Whether a member is a string of whitespace.
     pub(super) fn is_blank(&self, name: &str) -> bool {
-        // No escape of whitespace has one of these letters, so they spare most strings the decoding.
-        let has_letter = |value: &Value<'_>| value.between_quotes().contains(['e', 'i', 'o', 's']);
-        self.value(name)
-            .filter(|value| !has_letter(value))
-            .and_then(Value::string)
-            .is_some_and(|text| text.trim().is_empty())
+        self.value(name).is_some_and(|value| value.is_string() && !value.has_words())
     }
 
     pub(super) fn string(&self, name: &str) -> Option<String> {
