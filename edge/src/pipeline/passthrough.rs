@@ -103,8 +103,10 @@ async fn accept(
         edge.admission.read_under_limits(&request.caller, ClientApi::Openai, reading).await?
     };
     if request.arrival.idempotency_key.is_some() {
-        let content = format!("{} {method} {} {}", listed.name, listed.line.target, blake3::hash(&body));
-        match edge.idempotency.claim(request, content.as_bytes()).await? {
+        let hashed = body.clone();
+        let hash = edge.node.run_hash(hashed.len(), move || blake3::hash(&hashed)).await?;
+        let content = format!("{} {method} {} {hash}", listed.name, listed.line.target);
+        match edge.idempotency.claim(request, &content.into()).await? {
             ClaimOutcome::NoKey => {}
             ClaimOutcome::First(claim) => optional.claim = Some(claim),
             ClaimOutcome::Repeat(first) => {
@@ -183,11 +185,13 @@ async fn dispatch(
     };
     let headers = egress::call::headers::for_upstream(&arrival.headers);
     let (overrides, started, runs_once) = (arrival.overrides.clone(), arrival.started, line.method != "GET");
+    let may_retain = Since(arrival.allows_retention(&open.caller, body.len() as u64));
     let head = |attempt: &TargetAttempt, elapsed: Duration, queue_timeout: Duration| {
         let mut head = CallHead {
             operation: Operation::Passthrough,
             headers: headers.clone(),
             keys: Since(keys.clone()),
+            may_retain,
             purpose: Since(CallPurpose::Passthrough(Only(Box::new(line.clone())))),
             ..sender.head(attempt, attempt.candidate.model.timeouts, elapsed, queue_timeout)?
         };

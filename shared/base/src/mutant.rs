@@ -159,6 +159,8 @@ mutants! {
     BatchBilledWhole,
     /// The results of a batch are handed out in reverse order.
     BatchResultsReversed,
+    /// A node does not compare a block that it rebuilt from references with its digest.
+    BlockUnverified,
     /// A continued stream is billed the input that its last upstream reports, which includes the resent text.
     ResentTextBilled,
     /// The copy of a call is also held and charged under the caller's budgets.
@@ -189,6 +191,8 @@ mutants! {
     PurgeIgnored,
     /// A response is sent without the checks of its guardrails.
     ResponseUnguarded,
+    /// A request that reuses the scan of a text does not learn the values of its placeholders.
+    ReusedScanLacksValues,
     /// A tool call that reached a server is retried.
     ToolCallRetried,
     /// A tool call that reached a server is charged only if its result arrives.

@@ -6,6 +6,7 @@ mod deployment;
 mod embeddings;
 mod error;
 mod features;
+mod fields;
 mod input_size;
 mod models;
 mod output_text;
@@ -28,9 +29,7 @@ pub use error::{UpstreamError, error_body, error_event, upstream_error};
 pub use features::{DisabledFeatures, UsedFeatures};
 pub use input_size::{CountedInput, InputSize, MediaTokenBounds};
 pub use models::{model, models_list};
-pub use request::{
-    BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings, scan_outlined,
-};
+pub use request::{BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings};
 pub use reshape::{is_stream, response_to_stream, stream_to_response};
 pub use response::{BadResponseError, check_chat, check_embeddings};
 

@@ -17,6 +17,7 @@ use crate::pipeline::upload::body;
 use crate::regions::RegionSteering;
 use crate::regions::reachability::LinkView;
 use crate::rejection::Rejection;
+use crate::tokenize::Sampling;
 
 /// The measurements and services from which routes are computed.
 #[derive(Debug)]
@@ -65,6 +66,10 @@ impl Router {
         let mut call = rules::apply(self, request, call)?;
         let CallRequest { arrival, caller, details } = request;
         details.rule = call.rule().cloned();
+        if let Some(parsing) = call.parse_on_pool(&self.node.host, caller.routes(), arrival.native_responses)
+        {
+            parsing.await;
+        }
         call.resolve(caller.routes(), arrival.native_responses, rollouts::with_canaries)?;
         (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
         Ok(call)
@@ -87,7 +92,8 @@ impl Router {
                 ModelRole::Target,
                 caller,
             );
-            call.count_tokens(&self.node.token_counter, &self.node.host, counted).await;
+            call.count_tokens(&self.node, caller, counted, Sampling::Adaptive).await;
+            call.describe_on_pool(&self.node, arrival, caller, counted).await;
         }
         let route = super::route(&RoutingContext::new(self, arrival, caller, call, &details.route_trace))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;
