@@ -202,9 +202,12 @@ impl UpstreamInstance {
         tls: Option<&UpstreamTls>,
         expected_streams: Option<usize>,
     ) -> Result<UpstreamConnection, DialError> {
+        let began = host.now();
         let (stream, h2) = self.connect(host, tls).await?;
+        let has_large_windows =
+            self.connections().lock().multiplexed.needs_large_windows(host.now().since(began));
         let is_grpc = self.spec.origin.transport() == Transport::Grpc;
-        let h2 = (h2 || is_grpc).then_some(Http2Options { is_grpc, expected_streams });
+        let h2 = (h2 || is_grpc).then_some(Http2Options { is_grpc, has_large_windows, expected_streams });
         let opened = UpstreamConnection::open(host, stream, h2).await;
         let connection = opened.map_err(|error| DialError::Connect(std::io::Error::other(error)))?;
         let mut pool = self.connections().lock();

@@ -11,7 +11,10 @@ use crate::transport::http2::{Http2Connection, Http2Stream};
 /// Maximum connections per instance. When all are full, calls wait for a stream of the least loaded one.
 const MAX_CONNECTIONS: usize = 128;
 
-/// The HTTP/2 connections of an instance, oldest first.
+/// A server is distant if connecting to it takes this long.
+const DISTANT_CONNECT_TIME: Duration = Duration::from_millis(50);
+
+/// The HTTP/2 connections of an instance: the one with large windows, then the others from the oldest.
 #[derive(Default)]
 pub(super) struct MultiplexedPool {
     connections: Vec<Http2Connection>,
@@ -48,12 +51,12 @@ impl MultiplexedPool {
         self.connections.retain(|connection| connection.is_usable(now, idle_timeout));
     }
 
-    /// Takes a stream of the oldest connection that has one free, so that surplus connections expire.
+    /// Takes a stream of the first connection that has one free, so that surplus connections expire.
     pub(super) fn free_stream(&mut self, now: Mono, idle_timeout: Duration) -> Option<Http2Stream> {
         for connection in self.connections.iter().filter(|connection| connection.is_usable(now, idle_timeout))
         {
             let limit = connection.max_streams();
-            if connection.calls() < limit {
+            if connection.has_room(limit) {
                 return Some(connection.stream());
             }
             self.stream_limit = Some(limit.max(1));
@@ -86,10 +89,17 @@ impl MultiplexedPool {
         DialPlan::Dial { notify, expected_streams: self.stream_limit }
     }
 
+    /// Whether a new connection gets large windows. A distant server has one such connection, which bounds their memory.
+    pub(super) fn needs_large_windows(&self, connect_time: Duration) -> bool {
+        connect_time >= DISTANT_CONNECT_TIME
+            && !self.connections.iter().any(Http2Connection::has_large_windows)
+    }
+
     /// Adds a new connection. Beyond the limit, it serves only the call that opened it.
     pub(super) fn add(&mut self, connection: &Http2Connection) {
         if self.connections.len() < MAX_CONNECTIONS {
-            self.connections.push(connection.clone());
+            let place = if connection.has_large_windows() { 0 } else { self.connections.len() };
+            self.connections.insert(place, connection.clone());
         }
     }
 

@@ -26,11 +26,21 @@ struct Server {
     closed: AtomicUsize,
     /// Makes the open connections stop reading and writing, without closing them.
     silence: Notify,
+    /// The wait before a new connection's handshake.
+    handshake_delay: runtime::Lock<Option<Duration>>,
 }
 
 impl Server {
-    async fn drive(self: Arc<Self>, mut connection: runtime::BoxFuture<'static, std::io::Result<()>>) {
+    async fn drive(
+        self: Arc<Self>,
+        host: Host,
+        mut connection: runtime::BoxFuture<'static, std::io::Result<()>>,
+    ) {
         self.accepted.fetch_add(1, Ordering::SeqCst);
+        let delay = *self.handshake_delay.lock();
+        if let Some(delay) = delay {
+            host.sleep(delay).await;
+        }
         tokio::select! {
             biased;
             () = self.silence.notified() => std::future::pending().await,
@@ -50,7 +60,9 @@ impl Fixture {
         let handler =
             Handler::new(move |_request| clock.sleep(delay).map(|()| Ok(Response::new(body::full(ANSWER)))));
         let serve = move |stream| {
-            Arc::clone(&state).drive(serve_connection(&own, stream, http.clone(), handler.clone())).boxed()
+            Arc::clone(&state)
+                .drive(own.clone(), serve_connection(&own, stream, http.clone(), handler.clone()))
+                .boxed()
         };
         let running = TestServer::per_connection(&host, listen(&host).await, Box::new(serve)).detached();
         let origin = format!("https://{}", running.address()).parse().unwrap();
@@ -129,6 +141,17 @@ async fn calls_beyond_the_stream_limit_share_further_connections_which_close_whe
         world.burst(1).await;
     }
     assert_eq!(world.connections(), [3, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_one_connection_to_a_distant_server_has_large_windows_and_takes_few_calls() {
+    for (delay, connections) in [(None, 1), (Some(SECOND / 10), 2)] {
+        let world = Fixture::start(1_000, SECOND).await;
+        *world.server.handshake_delay.lock() = delay;
+        world.burst(1).await;
+        assert_eq!((world.burst(64).await, world.connections()), (1, [1, 0]));
+        assert_eq!((world.burst(140).await, world.connections()), (1, [connections, 0]));
+    }
 }
 
 #[tokio::test(start_paused = true)]

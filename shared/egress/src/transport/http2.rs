@@ -19,6 +19,12 @@ use crate::transport::connection::MAX_BUFFER;
 /// Stream flow-control window in bytes: how far an upstream can send ahead of a slow client.
 const STREAM_WINDOW: u32 = 256 * 1024;
 
+/// The same on a connection with large windows, over which a distant server sends a large response without waiting.
+const LARGE_STREAM_WINDOW: u32 = 2 * 1024 * 1024;
+
+/// Maximum calls on such a connection, so that slow clients hold at most 128 MiB there.
+const MAX_LARGE_WINDOW_CALLS: usize = 64;
+
 /// Connection flow-control window in bytes. Streams have their own limit, and slow clients must not stall the others.
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
@@ -40,6 +46,7 @@ type Driver = Connection<TokioIo<ObservedStream>, OutgoingBody, HostRuntime>;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Http2Options {
     pub(crate) is_grpc: bool,
+    pub(crate) has_large_windows: bool,
     /// The stream limit of the server's earlier connections. Without it, one stream is assumed until the server tells.
     pub(crate) expected_streams: Option<usize>,
 }
@@ -56,6 +63,7 @@ pub(crate) struct Http2Connection {
 /// The use of a connection, shared by its socket, its calls and the pool.
 struct Activity {
     host: Host,
+    has_large_windows: bool,
     state: Lock<ActivityState>,
 }
 
@@ -80,11 +88,16 @@ impl Http2Connection {
     pub(crate) async fn open(host: &Host, stream: ByteStream, options: Http2Options) -> hyper::Result<Self> {
         let now = host.now();
         let state = Lock::new(ActivityState { calls: 0, last_read: now, last_used: now, is_retired: false });
-        let activity = Arc::new(Activity { host: host.clone(), state });
+        let activity =
+            Arc::new(Activity { host: host.clone(), has_large_windows: options.has_large_windows, state });
         let runtime = HostRuntime::new(host);
         let (sender, driver) = Builder::new(runtime.clone())
             .timer(runtime)
-            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_stream_window_size(if options.has_large_windows {
+                LARGE_STREAM_WINDOW
+            } else {
+                STREAM_WINDOW
+            })
             .initial_connection_window_size(CONNECTION_WINDOW)
             .initial_max_send_streams(options.expected_streams.unwrap_or(1))
             .max_header_list_size(u32::try_from(MAX_BUFFER).unwrap_or(u32::MAX))
@@ -114,6 +127,16 @@ impl Http2Connection {
     /// The number of concurrent streams that the server allows; 0 once the connection has closed.
     pub(crate) fn max_streams(&self) -> usize {
         self.driver.lock().as_ref().map_or(0, Driver::current_max_send_streams)
+    }
+
+    pub(crate) fn has_large_windows(&self) -> bool {
+        self.activity.has_large_windows
+    }
+
+    /// Whether the connection takes another call, if the server allows `max_streams`.
+    pub(crate) fn has_room(&self, max_streams: usize) -> bool {
+        let calls = self.calls();
+        calls < max_streams && (calls < MAX_LARGE_WINDOW_CALLS || !self.has_large_windows())
     }
 
     /// The number of calls in progress.
