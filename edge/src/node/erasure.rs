@@ -15,6 +15,7 @@ use runtime::StopToken;
 
 use crate::api::stored::{self, StoredObjects};
 use crate::pipeline::services::Edge;
+use crate::reuse::Retention;
 use crate::snapshot::ConfigSnapshot;
 use evidence::SeenTenants;
 
@@ -42,10 +43,13 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
     let (mut changes, mut schedule) = (edge.snapshots.watch(), SweepSchedule::default());
     loop {
         let current = edge.snapshots.load();
+        edge.dispatcher.egress().chunks().set_tenants(&current.catalog().tenants);
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
+        let retention = Retention { catalog: current.catalog(), deleted: &deleted, now: edge.host.now() };
+        edge.node.token_counter.counts().sweep(&retention);
+        edge.guardrails.sweep(&retention);
         if !deleted.is_empty() {
             edge.reporter.erase(&deleted);
-            edge.guardrails.verdicts.erase_texts();
             edge.dispatcher.egress().erase_captures(&deleted);
             schedule.restart(edge.host.now());
         }

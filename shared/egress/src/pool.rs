@@ -26,7 +26,7 @@ use arc_swap::ArcSwap;
 use base::{ModelName, Mono, Name, RegionName};
 use dialect::ApiAdapter;
 use runtime::{AbortOnDrop, Host, Lock};
-use telemetry::metrics::{KeyMetrics, QueueMetrics};
+use telemetry::metrics::{KeyMetrics, LinkMetrics, QueueMetrics};
 use telemetry::trace::Tracer;
 use upstream::{KeyBlock, QueueLimits, UpstreamLimits};
 use wire::call::{CallHead, ServeAt};
@@ -66,6 +66,10 @@ pub struct EgressOptions {
     pub bodies: MemoryBudget,
     /// Memory budget for responses other than event streams.
     pub responses: MemoryBudget,
+    /// Memory for the chunks that distant nodes may refer to.
+    pub retained_bytes: usize,
+    /// Metrics of bodies on distant links.
+    pub link: LinkMetrics,
     /// Idle timeout for connections whose peer announces none.
     pub idle_timeout: Duration,
     /// Maximum idle connections per instance.
@@ -104,6 +108,8 @@ impl EgressOptions {
             max_request: 64 << 20,
             bodies: MemoryBudget::new(1 << 30),
             responses: MemoryBudget::new(1 << 30),
+            retained_bytes: 256 << 20,
+            link: LinkMetrics::default(),
             idle_timeout: Duration::from_secs(50),
             max_idle: 256,
             min_idle: 1,
@@ -210,6 +216,7 @@ pub(crate) struct EgressState {
     accounts: ArcSwap<Accounts>,
     pub(crate) batches: crate::batching::BatchLanes,
     pub(crate) prefixes: siblings::SharedPrefixes,
+    pub(crate) chunks: crate::LinkChunks,
     pauses: PauseFeed,
     served_names: wildcards::ServedNames,
     rotation: AtomicU32,
@@ -238,6 +245,7 @@ impl Egress {
         };
         let shared = Arc::new(EgressState {
             host: host.clone(),
+            chunks: crate::LinkChunks::new(host, &options),
             options,
             keep_alive,
             groups: ArcSwap::default(),
@@ -387,9 +395,8 @@ pub struct InstanceStatus {
 
 /// A slot for a call, or the reason why there is none.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the large variant is the common one, on the hot path")]
 pub(crate) enum SlotResult {
-    Acquired(InstancePermit),
+    Acquired(Box<InstancePermit>),
     /// Every instance is at capacity.
     Full {
         /// When a rate limit admits the call. `None` if another call must end first.
@@ -413,23 +420,16 @@ pub(crate) enum SlotResult {
 impl EgressState {
     /// Acquires a slot on an instance that is not in `tried`. A new call takes no slot that a queued call can use.
     pub(crate) fn acquire(self: &Arc<Self>, call: &CallHead, tried: &TriedTargets, now: Mono) -> SlotResult {
-        match self.queue(&call.model) {
-            Some(queue) if !queue.is_empty() && call.takes_slot() && !self.may_overtake(call, &queue) => {
-                SlotResult::Full { until: None }
+        let groups = self.groups.load();
+        let Some(group) = groups.get(&call.model) else { return SlotResult::None };
+        if !group.queue.is_empty() && call.takes_slot() {
+            if !group.slots_differ {
+                return SlotResult::Full { until: None };
             }
-            Some(_queue) => self.acquire_now(SlotRequest::new(call, tried), now),
-            None => SlotResult::None,
+            // A slot may suit this call and none of the queued ones, which get their turn first.
+            self.dispatch_queue(&group.queue);
         }
-    }
-
-    /// Whether a new call may take a slot although others are queued, because slots differ in the calls that they admit.
-    /// The queued calls get their turn first.
-    fn may_overtake(self: &Arc<Self>, call: &CallHead, queue: &Arc<SlotQueue>) -> bool {
-        let slots_differ = self.groups.load().get(&call.model).is_some_and(|group| group.slots_differ);
-        if slots_differ {
-            self.dispatch_queue(queue);
-        }
-        slots_differ
+        self.acquire_now(SlotRequest::new(call, tried), now)
     }
 
     /// When the configured rates admit the call, if they now keep it from every instance.
@@ -489,5 +489,6 @@ async fn sweep(host: Host, shared: Weak<EgressState>) {
         let Some(shared) = shared.upgrade() else { return };
         shared.maintain_pools();
         shared.run_health_checks();
+        shared.chunks.expire(host.now());
     }
 }

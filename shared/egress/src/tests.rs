@@ -2,6 +2,7 @@
 
 mod auth;
 mod batching;
+mod blocks;
 mod cancelling;
 mod capture;
 mod collector;
@@ -14,6 +15,7 @@ mod keys;
 mod mesh;
 mod multiplexing;
 mod network;
+mod overhead;
 mod probing;
 mod proxies;
 mod replicas;

@@ -82,7 +82,8 @@ impl Edits {
         (!self.is_empty()).then(|| {
             let added: usize =
                 self.edits.iter().map(|(_span, replacement)| self.text(replacement).len()).sum();
-            let mut out = Vec::with_capacity(source.len() + added);
+            let removed: usize = self.edits.iter().map(|(span, _replacement)| span.len()).sum();
+            let mut out = Vec::with_capacity((source.len() + added).saturating_sub(removed));
             self.write(source, &mut out);
             out.into()
         })
@@ -92,6 +93,24 @@ impl Edits {
     #[must_use]
     pub fn apply_or_clone(self, source: &Bytes) -> Bytes {
         self.apply(source).unwrap_or_else(|| source.clone())
+    }
+
+    /// The edited `source` in pieces, of which the unchanged ones share its buffer.
+    #[must_use]
+    pub fn into_pieces(mut self, source: &Bytes) -> Vec<Bytes> {
+        if self.edits.iter().any(|(_span, replacement)| matches!(replacement, Replacement::Removal)) {
+            return vec![self.apply_or_clone(source)];
+        }
+        self.edits.sort_by_key(|(span, _replacement)| (span.start, span.end));
+        let (mut pieces, mut copied) = (Vec::with_capacity(2 * self.edits.len() + 1), 0);
+        for (span, replacement) in &self.edits {
+            let Some(kept) = source.get(copied..span.start) else { continue };
+            pieces.extend([source.slice_ref(kept), Bytes::copy_from_slice(self.text(replacement))]);
+            copied = span.end;
+        }
+        pieces.extend(source.get(copied..).map(|rest| source.slice_ref(rest)));
+        pieces.retain(|piece| !piece.is_empty());
+        pieces
     }
 
     /// As [`Self::apply`], for a text.

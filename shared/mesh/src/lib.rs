@@ -8,12 +8,14 @@
 
 mod assembler;
 mod authorize;
+mod batch;
 mod congestion;
 mod connection;
 mod credentials;
 mod directory;
 mod endpoint;
 mod error;
+mod flow;
 mod identity;
 pub mod join;
 mod links;
@@ -27,6 +29,7 @@ pub mod tls;
 mod transport;
 
 pub use authorize::{ExpectedPeer, PeerCheck, PeerRejection};
+pub use batch::FrameBatch;
 pub use connection::MeshConnection;
 pub use credentials::{CA_FILE, CERTIFICATE_FILE, CredentialsError, KEY_FILE, NodeCredentials};
 pub use directory::PeerDirectory;

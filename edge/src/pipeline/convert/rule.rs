@@ -7,12 +7,14 @@ use bytes::Bytes;
 use dialect::measure::TextSpans;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::ResolvedRoute;
+use json::IndexedJson;
+use runtime::Host;
 use wire::catalog::Operation;
 use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
 
 use super::continuation::Continuation;
-use super::{Attachment, ParsedCall};
+use super::{Attachment, ParsedCall, large};
 use crate::identity::Caller;
 use crate::ingress::CallTarget;
 use crate::rejection::Rejection;
@@ -95,7 +97,7 @@ impl ParsedCall {
 
     /// The tokens of the input's text, estimated without a tokenizer.
     pub(crate) fn estimated_text_tokens(&self) -> Tokens {
-        crate::tokenize::estimate_input(self.operation, &self.json, self.text_spans())
+        self.input().estimate()
     }
 
     /// Whether the call generates text, and so has the parameters that a rule can override.
@@ -104,22 +106,25 @@ impl ParsedCall {
     }
 
     /// Replaces [`Self::client_body`] before a rule is chosen. `unexpanded` gives the body of a continuation.
-    pub(crate) fn replace_body(
+    pub(crate) async fn replace_body(
         &mut self,
+        host: &Host,
         target: &CallTarget,
-        body: &Bytes,
+        json: &IndexedJson,
         unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
     ) -> Result<(), Rejection> {
-        let mut call = Self { attachment: self.attachment.take(), ..super::read(target, body.clone())? };
+        let mut call = large::read_call(host, target, json).await?;
+        call.attachment = self.attachment.take();
+        call.index_memory.clone_from(&self.index_memory);
         if let Some(Attachment::Files(files)) = call.attachment.as_deref_mut() {
-            files.replace_fields(body);
+            files.replace_fields(json.body());
             files.add_to_facts(&mut call.scanned.facts);
         }
         if let Some(mut continuation) = self.continuation.take() {
             continuation.call = super::read(target, unexpanded()?)?;
             call.set_continuation(*continuation);
         }
-        *self = call;
+        *self = *call;
         Ok(())
     }
 
@@ -134,6 +139,6 @@ impl ParsedCall {
             let unexpanded = unexpanded.rewritten(target, edit)?;
             call.set_continuation(Continuation { model: model.clone(), call: unexpanded, stored: *stored });
         }
-        Ok(Self { has_lost_tools: self.has_lost_tools, ..call })
+        Ok(Self { has_lost_tools: self.has_lost_tools, index_memory: self.index_memory.clone(), ..call })
     }
 }

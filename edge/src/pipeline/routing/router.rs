@@ -17,6 +17,7 @@ use crate::pipeline::upload::body;
 use crate::regions::RegionSteering;
 use crate::regions::reachability::LinkView;
 use crate::rejection::Rejection;
+use crate::tokenize::Sampling;
 
 /// The measurements and services from which routes are computed.
 #[derive(Debug)]
@@ -52,19 +53,24 @@ impl Router {
     pub(crate) async fn apply_rules(
         &self,
         request: &mut CallRequest,
-        mut call: ParsedCall,
-    ) -> Result<ParsedCall, Rejection> {
+        mut call: Box<ParsedCall>,
+    ) -> Result<Box<ParsedCall>, Rejection> {
         call.measure_audio(&self.node.host, request.caller.snapshot().catalog()).await?;
         // Agents offer web search unasked and work without it, so it is removed where another tool would be refused.
         if !destination::may_use_tool(&request.caller, ProviderTool::Web)
             && call.content().has(ProviderTool::Web)
         {
             let hold = |copy| body::hold_copy(&self.node, &request.caller, copy);
-            call = call.without_tools(&request.arrival.target, ProviderTool::Web, hold)?;
+            *call = call.without_tools(&request.arrival.target, ProviderTool::Web, hold)?;
         }
         let mut call = rules::apply(self, request, call)?;
         let CallRequest { arrival, caller, details } = request;
         details.rule = call.rule().cloned();
+        if let Some(parsing) =
+            call.prepare_conversion(&self.node.host, caller.routes(), arrival.native_responses)
+        {
+            parsing.await;
+        }
         call.resolve(caller.routes(), arrival.native_responses, rollouts::with_canaries)?;
         (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
         Ok(call)
@@ -75,7 +81,7 @@ impl Router {
         &self,
         CallRequest { arrival, caller, details }: &mut CallRequest,
         call: &mut ParsedCall,
-    ) -> Result<CallRoute, Rejection> {
+    ) -> Result<Box<CallRoute>, Rejection> {
         // Tokens are counted where the model's tokenizer is known, and estimated elsewhere.
         let extended = substitutes::extended_route(caller, call)
             .inspect(|resolved_route| call.add_issuers(resolved_route));
@@ -87,7 +93,8 @@ impl Router {
                 ModelRole::Target,
                 caller,
             );
-            call.count_tokens(&self.node.token_counter, &self.node.host, counted).await;
+            call.count_tokens(&self.node, caller, counted, Sampling::Adaptive).await;
+            call.describe_on_pool(&self.node, arrival, caller, counted).await;
         }
         let route = super::route(&RoutingContext::new(self, arrival, caller, call, &details.route_trace))
             .inspect_err(|no_route| details.budget = no_route.budget().cloned())?;

@@ -8,14 +8,15 @@ use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
 use super::disk::DiskMetrics;
+use super::link::LinkMetrics;
 use super::queue::BATCH_SIZES;
 use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
     GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
     NODE_CERTIFICATE_EXPIRY, PromptCacheMetrics, ProviderFamilies, QualityFamilies, QueueMetrics,
-    RecallMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics, StoreMetrics,
-    TraceMetrics, UnknownUsageMetrics, metrics, signed,
+    RecallMetrics, ReuseMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics,
+    StoreMetrics, TraceMetrics, UnknownUsageMetrics, metrics, signed,
 };
 
 /// Buckets around 1. A mean outside 0.85 to 1.15 is reported as deviating.
@@ -118,11 +119,13 @@ metrics! {
         pub geo: GeoMetrics;
         pub steering: SteeringMetrics;
         pub keys: KeyMetrics;
+        pub link: LinkMetrics;
         pub shared_limits: SharedLimitMetrics;
         pub store: StoreMetrics;
         pub continuations: ContinuationMetrics;
         pub mcp: McpMetrics;
         pub guardrails: GuardrailMetrics;
+        pub reuse: ReuseMetrics;
         pub cache: CacheMetrics;
         pub prompt_cache: PromptCacheMetrics;
         pub unknown_usage: UnknownUsageMetrics;
