@@ -26,7 +26,7 @@ use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp, 
 use edge_core::plan::RouteTable;
 use runtime::Lock;
 use tokio::sync::watch;
-use wire::catalog::{Budget, BudgetScope, Catalog};
+use wire::catalog::{Budget, BudgetScope, Catalog, Route};
 use wire::control::NodeAddr;
 
 use budgets::ModelBudgets;
@@ -46,6 +46,7 @@ pub struct ConfigSnapshot {
     views: views::TenantViews,
     guardrails: guardrails::GuardrailTable,
     has_outages: bool,
+    has_cached_routes: bool,
     wrapped_models: Arc<BTreeSet<ModelName>>,
     model_budgets: Arc<ModelBudgets>,
     model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
@@ -99,11 +100,18 @@ impl ConfigSnapshot {
         self.views.of(&self.catalog, tenant)
     }
 
-    /// The view for a principal's calls. A guardrail may use a public model that the tenant's own list leaves out.
-    pub(crate) fn view_of(&self, principal: &Principal) -> &views::ServingView {
+    pub(crate) const fn public_view(&self) -> &views::ServingView {
+        &self.views.public
+    }
+
+    /// The view for a principal's calls, unless it is the public one. A guardrail may use a public model that the tenant's
+    /// own list leaves out.
+    pub(crate) fn own_view(&self, principal: &Principal) -> Option<views::ServingView> {
         let own = self.view(&principal.tenant);
         let is_unlisted = |model: &ModelName| own.routes.find(model.as_str()).is_none();
-        if principal.guard_model.as_ref().is_some_and(is_unlisted) { &self.views.public } else { own }
+        let is_public =
+            std::ptr::eq(own, self.public_view()) || principal.guard_model.as_ref().is_some_and(is_unlisted);
+        (!is_public).then(|| own.clone())
     }
 
     pub(crate) const fn guardrails(&self) -> &guardrails::GuardrailTable {
@@ -113,6 +121,11 @@ impl ConfigSnapshot {
     /// Whether any provider's status feed reports an outage.
     pub(crate) const fn has_outages(&self) -> bool {
         self.has_outages
+    }
+
+    /// Whether any route stores responses.
+    pub(crate) const fn has_cached_routes(&self) -> bool {
+        self.has_cached_routes
     }
 
     /// The models behind a route of their own name that has guardrails, prompts or rules.
@@ -153,6 +166,7 @@ impl ConfigSnapshot {
             views: self.views.clone(),
             guardrails: self.guardrails.successor(&self.catalog, &catalog),
             has_outages: self.has_outages,
+            has_cached_routes: self.has_cached_routes,
             wrapped_models: Arc::clone(&self.wrapped_models),
             model_budgets: Arc::clone(&self.model_budgets),
             model_limiters: Arc::clone(&self.model_limiters),
@@ -180,6 +194,7 @@ impl ConfigSnapshot {
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());
+            next.has_cached_routes = new.routes.values().any(stores_responses);
             next.wrapped_models = Arc::new(rules::wrapped_models(new));
             next.serving_stamp = stamp;
         }
@@ -341,6 +356,11 @@ impl SnapshotWatcher {
             std::future::pending::<()>().await;
         }
     }
+}
+
+/// Whether a route has a cache, or serves stale responses after an error.
+pub(crate) fn stores_responses(route: &Route) -> bool {
+    route.policy.cache.is_some() || route.stale_if_error_s.is_some()
 }
 
 fn nanos(at: Mono) -> i64 {

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, NanoUsd, Tokens, WallMs};
+use base::{LookupMap, ModelName, Mono, NanoUsd, Tokens, WallMs};
+use prometheus_client::metrics::counter::Counter;
 use runtime::Lock;
 use steering::{PlanState, PoolRouter, RouterOptions, SiteProfile, SteeringRequest};
+use telemetry::metrics::SteeringMetrics;
 use upstream::{AffinityId, ModelSpeed, RegionalSpeeds, TenantFailureFilter};
 use wire::catalog::{Catalog, Model, ServingPolicy, SpeedProfile};
 use wire::regions::{IdMap, PlanMetadata, PoolId, Site, SiteSet, SiteStatus};
@@ -22,10 +24,14 @@ const DEFAULT_RTT: Duration = Duration::from_millis(150);
 pub(super) struct Routers {
     pub(super) schedule: PlanState,
     pub(super) notice: Arc<PlanMetadata>,
-    pub(super) pools: BTreeMap<ModelName, Arc<ModelRouter>>,
+    pub(super) pools: LookupMap<ModelName, Arc<ModelRouter>>,
+    /// The sites that are regions.
+    pub(super) regions: SiteSet,
     pub(super) speeds: RegionalSpeeds,
     /// The sites at which each model is latched.
     pub(super) latched: BTreeMap<ModelName, SiteSet>,
+    /// The counters of attempts that have been used with this plan, by site and reason.
+    attempts: Lock<Vec<(Site, &'static str, Counter)>>,
 }
 
 /// The router of one model.
@@ -40,6 +46,17 @@ pub(super) struct ModelRouter {
 }
 
 impl Routers {
+    pub(super) fn count_attempt(&self, site: Site, reason: &'static str, metrics: &SteeringMetrics) {
+        let mut known = self.attempts.lock();
+        if let Some((.., counter)) = known.iter().find(|(at, why, _counter)| *at == site && *why == reason) {
+            counter.inc();
+        } else if let Some(name) = self.notice.ids.name(site) {
+            let counter = metrics.attempts(name.to_string(), reason);
+            counter.inc();
+            known.push((site, reason, counter));
+        }
+    }
+
     /// The speed of a pool's mean replica.
     pub(super) fn speed(&self, pool: &ModelRouter) -> SpeedProfile {
         SpeedProfile::effective(pool.serving.speed, self.speeds.mean(pool.id))
@@ -74,7 +91,7 @@ impl Routers {
         at: WallMs,
     ) -> Self {
         let CurrentPlan { schedule, notice, .. } = plan;
-        let (mut pools, mut latched) = (BTreeMap::new(), BTreeMap::<_, SiteSet>::new());
+        let (mut pools, mut latched) = (LookupMap::default(), BTreeMap::<_, SiteSet>::new());
         for latch in notice.latches.iter().filter(|latch| latch.closes_site(&notice.latches.iter(), catalog))
         {
             if let Some(site) = notice.ids.site(&latch.site) {
@@ -106,7 +123,8 @@ impl Routers {
             drop(router);
             pools.insert(model.name.clone(), pool);
         }
-        Self { schedule, notice, pools, speeds, latched }
+        let regions = notice.ids.regions().map(|(_name, site)| site).collect();
+        Self { schedule, notice, pools, regions, speeds, latched, attempts: Lock::default() }
     }
 }
 

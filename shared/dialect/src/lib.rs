@@ -12,6 +12,7 @@ pub mod batch;
 mod bedrock;
 pub mod canon;
 mod cohere;
+mod elided;
 pub mod estimated;
 pub mod fit;
 pub mod framing;
@@ -39,13 +40,14 @@ pub mod wav;
 
 pub use adapter::{ApiAdapter, StreamTranscoder};
 pub use api::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, TranslationError, UrlParams};
+pub use elided::ElidedTexts;
 pub use listed_model::ListedModel;
 pub use mapped::{template_overhead_bytes, write_fields};
 pub use passthrough::PassthroughRequest;
 pub use priced_fields::{DestinationModel, PricedFields};
 
-pub use overrides::apply_overrides;
+pub use overrides::{apply_overrides, apply_overrides_around_history};
 pub use response_repair::ResponseRepair;
 pub use table::support_table;
-pub use target::{UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
+pub use target::{ResponseFindings, UpstreamApi, UpstreamStreamMeter, UpstreamStreamReader};
 pub use usage::UnknownCounters;

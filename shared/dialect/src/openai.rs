@@ -6,8 +6,8 @@ mod deployment;
 mod embeddings;
 mod error;
 mod features;
+mod fields;
 mod input_size;
-mod limits;
 mod models;
 mod output_text;
 pub mod realtime;
@@ -28,11 +28,8 @@ pub use embeddings::{
 pub use error::{UpstreamError, error_body, error_event, upstream_error};
 pub use features::{DisabledFeatures, UsedFeatures};
 pub use input_size::{CountedInput, InputSize, MediaTokenBounds};
-pub use limits::{RateLimitInfo, rate_headers};
 pub use models::{model, models_list};
-pub use request::{
-    BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings, scan_outlined,
-};
+pub use request::{BadRequestError, RequestPatch, ScannedRequest, scan_call, scan_chat, scan_embeddings};
 pub use reshape::{is_stream, response_to_stream, stream_to_response};
 pub use response::{BadResponseError, check_chat, check_embeddings};
 

@@ -54,19 +54,14 @@ impl TokenEstimator {
     /// Estimates the tokens of a complete text.
     #[must_use]
     pub fn estimate_text(text: &str) -> Tokens {
-        Self::estimate_utf8(text.as_bytes())
+        Tokens(Self::milli_tokens(text.as_bytes(), false).div_ceil(1_000))
     }
 
-    /// Like [`Self::estimate_text`], for bytes that may start or end within a character.
+    /// The estimate of a part of a text in thousandths of a token, so that parts add up without rounding. If it
+    /// `has_escapes`, it is from the contents of a JSON string. It may start or end within a character.
     #[must_use]
-    pub fn estimate_utf8(text: &[u8]) -> Tokens {
-        Tokens(blocks::milli_tokens(text, false).div_ceil(1_000))
-    }
-
-    /// Estimates the text that the `contents` of a JSON string stand for, without copying it.
-    #[must_use]
-    pub fn estimate_escaped(contents: &[u8]) -> Tokens {
-        Tokens(blocks::milli_tokens(contents, true).div_ceil(1_000))
+    pub fn milli_tokens(part: &[u8], has_escapes: bool) -> u64 {
+        blocks::milli_tokens(part, has_escapes)
     }
 
     /// Adds more text.

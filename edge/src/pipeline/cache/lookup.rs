@@ -9,7 +9,6 @@ use tokio::sync::watch;
 use wire::catalog::Operation;
 use wire::idempotency::ShortDigest;
 
-use super::directives::Directives;
 use super::key::{Digest, KeyInputs};
 use super::replay::{CacheHit, HitSource};
 use super::reshape::{self, ResponseForm};
@@ -18,6 +17,7 @@ use super::store::{CacheEntry, Generations};
 use super::{CacheUse, EdgeCache, Forwarded};
 use crate::ingress::CallKind;
 use crate::pipeline::arrival::Arrival;
+use crate::pipeline::arrival::directives::Directives;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::guardrails::CallPolicy;
@@ -25,6 +25,7 @@ use crate::pipeline::request::CallRequest;
 use crate::pipeline::upload::media_type;
 use crate::pipeline::{overrides, routing};
 use crate::rejection::Rejection;
+use crate::snapshot::stores_responses;
 
 /// The number of identical requests in flight that a request waits for in turn. If they all fail, it goes upstream.
 const MAX_WAITS: usize = 2;
@@ -48,7 +49,9 @@ impl EdgeCache {
         policy: Option<&Arc<CallPolicy>>,
         stale_digest: Option<ShortDigest>,
     ) -> Result<CacheLookup, Rejection> {
-        if !request.caller.route(call.model()).is_some_and(super::stores_responses) {
+        let caller = &request.caller;
+        if !caller.snapshot().has_cached_routes() || !caller.route(call.model()).is_some_and(stores_responses)
+        {
             return Ok(CacheLookup::Forward(CacheUse::default()));
         }
         Box::pin(find(self, request, call, policy, stale_digest)).await
@@ -85,14 +88,17 @@ async fn find(
         stale_if_error: Duration::from_secs(route.stale_if_error_s.unwrap_or_default().into()),
         directives,
     };
-    let exact = route.policy.cache.as_ref().map(|settings| {
-        bypass_reason(request, directives).map_or(Ok(()), Err)?;
-        let models =
-            routing::eligible_models(&cache.router, arrival, caller, call).ok_or(Forwarded::Unsupported)?;
-        let key =
-            inputs.exact(settings.scope, models.iter().map(AsRef::as_ref)).ok_or(Forwarded::Unsupported)?;
-        Ok(terms(key, settings.ttl_s))
-    });
+    let exact = match (route.policy.cache.as_ref(), bypass_reason(request, directives)) {
+        (None, _) => None,
+        (Some(_settings), Some(reason)) => Some(Err(reason)),
+        (Some(settings), None) => {
+            let key = match routing::eligible_models(&cache.router, arrival, caller, call) {
+                Some(models) => inputs.exact(&cache.node, settings.scope, &models).await,
+                None => None,
+            };
+            Some(key.map(|key| terms(key, settings.ttl_s)).ok_or(Forwarded::Unsupported))
+        }
+    };
     let (reason, slot) = match exact {
         Some(Ok(terms)) => match (Lookup { cache, inputs, terms: &terms }).run().await? {
             Found::Hit(source) => {
