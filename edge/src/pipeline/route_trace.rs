@@ -62,4 +62,9 @@ impl RouteTrace {
     pub(crate) fn decision(&self) -> Option<Decision> {
         self.decision.as_ref().map(|decision| decision.lock().clone())
     }
+
+    /// [`Self::decision`] as JSON.
+    pub(crate) fn to_json(&self) -> Option<String> {
+        serde_json::to_string(&*self.decision.as_ref()?.lock()).ok()
+    }
 }

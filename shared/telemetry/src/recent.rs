@@ -119,12 +119,14 @@ struct RecentEntry {
     row: RequestRow,
     /// A [`RequestTimeline`] as JSON, which is smaller than the value and has a known size.
     timeline: Box<str>,
+    /// The timeline's routing decision as JSON; empty if there is none.
+    decision: Box<str>,
     residency: Residency,
 }
 
 impl RecentEntry {
     fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.timeline.len()
+        ENTRY_BYTES + self.timeline.len() + self.decision.len()
     }
 
     fn position(&self) -> SearchCursor {
@@ -166,21 +168,24 @@ impl RecentRequests {
         self.ring(class)?.sampler.sample(request.0, now)
     }
 
-    /// Adds a record, and evicts the oldest of its class to make room.
+    /// Adds a record, and evicts the oldest of its class to make room. `decision` is the JSON of the timeline's routing
+    /// decision, which is parsed only for a reader.
     pub fn record(
         &self,
         class: RecentClass,
         row: RequestRow,
         timeline: RequestTimeline,
+        decision: Option<String>,
         residency: Residency,
     ) {
         let (Some(ring), Ok(id)) = (self.ring(class), row.request.parse::<RequestId>()) else { return };
         // A timeline has only strings, numbers and lists, so serialization cannot fail.
-        let mut json = serde_json::to_string(&timeline).unwrap_or_default();
-        if json.len() > MAX_TIMELINE_BYTES {
-            json = serde_json::to_string(&RequestTimeline { decision: None, ..timeline }).unwrap_or_default();
-        }
-        let entry = Arc::new(RecentEntry { id, row, timeline: json.into(), residency });
+        let timeline: Box<str> = serde_json::to_string(&timeline).unwrap_or_default().into();
+        let decision = decision
+            .filter(|json| timeline.len() + json.len() <= MAX_TIMELINE_BYTES)
+            .unwrap_or_default()
+            .into();
+        let entry = Arc::new(RecentEntry { id, row, timeline, decision, residency });
         let mut state = ring.state.lock();
         state.bytes += entry.bytes();
         state.entries.push_back(entry);
@@ -249,7 +254,8 @@ impl RecentRequests {
             None => FindReply::default(),
             Some(entry) if !entry.residency.allows(reader) => FindReply::withheld(),
             Some(entry) => {
-                let timeline = serde_json::from_str(&entry.timeline).unwrap_or_default();
+                let mut timeline: RequestTimeline = serde_json::from_str(&entry.timeline).unwrap_or_default();
+                timeline.decision = serde_json::from_str(&entry.decision).ok();
                 FindReply { recent: Some((entry.row.clone(), timeline)), ..FindReply::default() }
             }
         }

@@ -51,7 +51,7 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     }
     let (row, timeline) = (row(&reporter.node, summary, weight), timeline(summary));
     let residency = summary.caller.map(Caller::residency).cloned().unwrap_or_default();
-    reporter.recent.record(class, row, timeline, residency);
+    reporter.recent.record(class, row, timeline, summary.details.route_trace.to_json(), residency);
 }
 
 /// The class of a sampled request, and the number of requests that it stands for.
@@ -114,17 +114,12 @@ pub(super) fn row(node: &NodeContext, summary: &CallSummary<'_>, weight: u32) ->
 fn timeline(summary: &CallSummary<'_>) -> RequestTimeline {
     let CallSummary { arrival, details, response, .. } = *summary;
     let since = |at: Option<Mono>| at.map(|at| offset(arrival, at));
-    let decision = details.route_trace.decision().and_then(|decision| serde_json::to_value(decision).ok());
     let timeline = RequestTimeline {
         trace: Some(base::Hex128(arrival.trace.trace).to_string()),
         identified_us: since(details.identified),
         routed_us: since(details.routed),
         guardrails: summary.guardrails(),
         prompts: summary.prompts(),
-        decision: match decision {
-            Some(serde_json::Value::Object(fields)) => Some(fields),
-            _unrecorded => None,
-        },
         chunks: response.chunks,
         bytes_in: details.bytes_in,
         bytes_out: response.bytes,

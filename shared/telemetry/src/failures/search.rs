@@ -164,7 +164,7 @@ mod tests {
             log.record_with_row(FailureClass::Refused, || refusal(number, tenant, start));
         }
         for row in [5, 6].map(|number| refusal(number, "acme", start).1) {
-            memory.record(RecentClass::Refused, row, RequestTimeline::default(), Default::default());
+            memory.record(RecentClass::Refused, row, RequestTimeline::default(), None, Default::default());
         }
         let may_send: TenantCheck =
             Arc::new(|id: &TenantId| (id.name.as_str() != "deleted").then(|| id.name.as_str() == "acme"));

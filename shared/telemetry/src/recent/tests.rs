@@ -28,7 +28,7 @@ fn store(bytes: usize) -> RecentRequests {
 }
 
 fn add(store: &RecentRequests, class: RecentClass, row: RequestRow) {
-    store.record(class, row, RequestTimeline::default(), Residency::default());
+    store.record(class, row, RequestTimeline::default(), None, Residency::default());
 }
 
 fn query(text: &str) -> SearchQuery {
@@ -167,7 +167,7 @@ fn a_flood_evicts_only_its_own_class_and_the_search_says_from_when_it_is_complet
 fn a_record_reaches_only_its_tenant_and_the_regions_of_its_residency() {
     let store = store(1 << 20);
     let residency = std::iter::once(region("eu")).collect();
-    store.record(RecentClass::Success, row(1, "acme"), RequestTimeline::default(), residency);
+    store.record(RecentClass::Success, row(1, "acme"), RequestTimeline::default(), None, residency);
     add(&store, RecentClass::Anonymous, row(2, ""));
     let of = |tenant: &str| TenantScope(Some([tenant.parse().unwrap()].into()));
 
