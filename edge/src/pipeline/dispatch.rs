@@ -352,9 +352,13 @@ impl Dispatcher {
     async fn forward(
         &self,
         link: &NodeLink,
-        (head, body): (CallHead, Payload),
+        (mut head, body): (CallHead, Payload),
         mut state: Option<&mut CallState>,
     ) -> CallResult {
+        let batch = match self.links.live(&link.node).filter(|_direct| link.via.is_none()) {
+            Some(direct) => self.egress.enter_window(&direct, &mut head).await?,
+            None => None,
+        };
         let mut first = self.links.live(link.first_hop());
         if first.is_none() && link.via.is_none() {
             let address = link.address();
@@ -372,7 +376,9 @@ impl Dispatcher {
         if let Some(state) = &mut state {
             state.on_connected(self.host.now());
         }
-        self.egress.forward(&connection, head, body, state.and_then(CallState::progress_mut)).await
+        self.egress
+            .forward_in_window(&connection, head, body, state.and_then(CallState::progress_mut), batch)
+            .await
     }
 }
 

@@ -19,12 +19,12 @@ use telemetry::metrics::QueueMetrics;
 use tokio::sync::{Notify, Semaphore};
 use upstream::{QueueLimits, QueueRequest, ResourceId};
 
-use crate::{FairQueue, WaitResult};
+use crate::FairQueue;
 
-const LIMITS: QueueLimits =
+pub(crate) const LIMITS: QueueLimits =
     QueueLimits { total: 12_288, per_tenant: 12_288, batch_aging: Duration::from_secs(10) };
 /// Longer than in a model's queue, which also defers shedding: a slow node reads a burst slowly, so that it seems to last.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The requests per round are halved after a longer round of the scheduler, and otherwise increased by one.
 const TARGET_ROUND: Duration = Duration::from_millis(10);
 /// A worker that finishes early must find another request to take.
@@ -98,17 +98,9 @@ impl CpuGate {
     /// Waits for a request's turn. Returns false if the request is shed. Cancel safe.
     pub async fn wait(&self, tenant: &TenantName, weight: u32, priority: Priority) -> bool {
         let Some((state, _pacer)) = &self.0 else { return true };
-        let (tenant, now) = (tenant.clone(), state.host.now());
-        let waiter =
-            QueueRequest { tenant, weight, priority, until: now + MAX_WAIT, resource: ResourceId::default() };
-        if !state.queue.refuse_excess(&waiter, now) {
-            let waiting = Box::pin(state.queue.wait(waiter, (), || state.exhausted.notify_one()));
-            if matches!(waiting.await, WaitResult::Served(())) {
-                return true;
-            }
-        }
-        Box::pin(state.spend(1)).await;
-        false
+        let (tenant, until) = (tenant.clone(), state.host.now() + MAX_WAIT);
+        let waiter = QueueRequest { tenant, weight, priority, until, resource: ResourceId::default() };
+        Box::pin(state.wait(waiter)).await
     }
 
     /// Waits until the node has time for a batch of new connections, behind the refusals that are due. Cancel safe.
@@ -120,6 +112,14 @@ impl CpuGate {
 }
 
 impl GateState {
+    async fn wait(&self, waiter: QueueRequest) -> bool {
+        let is_served = self.queue.wait_unless_excess(waiter, || self.exhausted.notify_one()).await.is_some();
+        if !is_served {
+            self.spend(1).await;
+        }
+        is_served
+    }
+
     async fn spend(&self, permits: u32) {
         if let Ok(spent) = self.permits.acquire_many(permits).await {
             spent.forget();

@@ -8,6 +8,7 @@ pub(crate) mod progress;
 pub(crate) mod queue;
 pub(crate) mod server;
 mod spare;
+pub(crate) mod start_window;
 
 use std::future::poll_fn;
 use std::mem;
@@ -35,6 +36,7 @@ use wire::ledger::Outcome;
 use crate::call::source::{AttemptTimeouts, DeadlineTimer};
 use crate::forward::encoding::BlockSender;
 use crate::forward::progress::{CallProgress, PendingTail, TAIL_TIMEOUT};
+use crate::forward::start_window::UnconfirmedBatch;
 use crate::pool::EgressState;
 use crate::transport::websocket::Uplink;
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse, target_of};
@@ -113,7 +115,19 @@ impl Egress {
         body: Payload,
         progress: Option<&'a mut CallProgress>,
     ) -> BoxFuture<'a, CallResult> {
-        Box::pin(async move { self.forward_call(connection, &call, body, progress).await })
+        self.forward_in_window(connection, call, body, progress, None)
+    }
+
+    /// As [`Self::forward`], for a call that has passed [`Self::enter_window`].
+    pub fn forward_in_window<'a>(
+        &'a self,
+        connection: &'a MeshConnection,
+        call: CallHead,
+        body: Payload,
+        progress: Option<&'a mut CallProgress>,
+        batch: Option<UnconfirmedBatch>,
+    ) -> BoxFuture<'a, CallResult> {
+        Box::pin(async move { self.forward_call(connection, &call, body, progress, batch).await })
     }
 
     async fn forward_call(
@@ -122,6 +136,7 @@ impl Egress {
         call: &CallHead,
         body: Payload,
         progress: Option<&mut CallProgress>,
+        batch: Option<UnconfirmedBatch>,
     ) -> CallResult {
         // Enforce data residency by the peer's certificate, independently of routing.
         if !call.residency.allows(&connection.peer().region) {
@@ -141,7 +156,10 @@ impl Egress {
         let remaining = timeouts.deadline.since(host.now()) + grace;
         let streams = ongoing.streams.insert(streams);
         let begun = host
-            .timeout(remaining, begin(&self.shared, connection, streams, (call, body), &mut ongoing.sent))
+            .timeout(
+                remaining,
+                begin(&self.shared, connection, streams, (call, body), &mut ongoing.sent, batch),
+            )
             .await;
         let Some((sender, receiver)) = ongoing.disarm() else {
             return Err(unreachable(true));
@@ -232,7 +250,11 @@ async fn begin(
     streams: &mut (FrameSender, FrameReceiver),
     (call, body): (&CallHead, Payload),
     sent: &mut bool,
+    batch: Option<UnconfirmedBatch>,
 ) -> Result<ForwardResult, MeshError> {
+    if batch.is_some() {
+        unless_stopped(streams.0.end(FrameKind::CONFIRM_START).await)?;
+    }
     // The serving node buffers no larger body, so that is streamed like an upload.
     let parts = body.parts().filter(|_parts| body.size() <= shared.options.max_request as u64);
     let mut frame = match parts {
@@ -253,6 +275,10 @@ async fn begin(
     drop(body);
     let (sender, receiver) = streams;
     if frame.is_none() {
+        frame = receiver.recv().await?;
+    }
+    drop(batch);
+    if frame.as_ref().is_some_and(|frame| frame.kind == FrameKind::CONFIRM_START) {
         frame = receiver.recv().await?;
     }
     let mut notes: Vec<AttemptNote> = Vec::new();

@@ -84,6 +84,8 @@ pub struct EgressOptions {
     pub queue: QueueMetrics,
     /// Paces the requests that the node starts.
     pub cpu_gate: Arc<crate::CpuGate>,
+    /// Paces the calls that it forwards.
+    pub start_windows: Arc<crate::StartWindows>,
     /// Metrics of provider keys.
     pub keys: KeyMetrics,
     /// Exports spans.
@@ -117,6 +119,7 @@ impl EgressOptions {
             queue_limits: QueueLimits { total: 256, per_tenant: 128, batch_aging: Duration::from_secs(10) },
             queue: QueueMetrics::default(),
             cpu_gate: Arc::default(),
+            start_windows: Arc::default(),
             keys: KeyMetrics::default(),
             tracer: Tracer::default(),
             captures: crate::CaptureStore::default(),
@@ -127,7 +130,8 @@ impl EgressOptions {
     #[must_use]
     pub fn with_queues(self, host: &Host, metrics: impl Fn(&'static str) -> QueueMetrics) -> Self {
         let cpu_gate = Arc::new(crate::CpuGate::new(host, crate::ThreadPool::Async, metrics("cpu")));
-        Self { queue: metrics("server"), cpu_gate, ..self }
+        let start_windows = Arc::new(crate::StartWindows::new(metrics("cpu")));
+        Self { queue: metrics("server"), cpu_gate, start_windows, ..self }
     }
 }
 

@@ -52,6 +52,8 @@ impl FrameKind {
     pub const BLOCKS_ACK: Self = Self(0x802a);
     /// The payload of a response's [`FrameKind::DATA`] frame, as a zstd frame.
     pub const COMPRESSED: Self = Self(0x802b);
+    /// Before a call's head, asks for the same frame in return when the call starts; no payload. Needs format level 3.
+    pub const CONFIRM_START: Self = Self(0x002c);
     /// A request between central nodes, with a payload that central defines.
     pub const RPC_REQUEST: Self = Self(0x8030);
     /// The response to [`FrameKind::RPC_REQUEST`].
@@ -80,6 +82,7 @@ impl FrameKind {
                 | Self::BLOCK
                 | Self::BLOCKS_ACK
                 | Self::COMPRESSED
+                | Self::CONFIRM_START
                 | Self::RPC_REQUEST
                 | Self::RPC_REPLY
                 | Self::STORE_REPORT
@@ -97,7 +100,7 @@ impl FrameKind {
     pub const fn limit(self) -> usize {
         match self {
             Self::DATA | Self::BLOCK | Self::COMPRESSED => MAX_DATA,
-            Self::MESSAGE_END => 0,
+            Self::MESSAGE_END | Self::CONFIRM_START => 0,
             _other => MAX_MESSAGE,
         }
     }

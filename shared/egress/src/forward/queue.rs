@@ -112,13 +112,6 @@ impl<T, S> FairQueue<T, S> {
         self.dispatch_while(|| true, try_acquire)
     }
 
-    /// Whether a call is refused without waiting; see [`WeightedFairQueue::refuse_excess`].
-    pub(crate) fn refuse_excess(&self, waiter: &QueueRequest, now: Mono) -> bool {
-        let Some(shed) = self.state.lock().queue.refuse_excess(waiter, now) else { return false };
-        self.metrics.record_shed(shed.len() + 1);
-        true
-    }
-
     /// Records that a client left after its call had waited for the default resource and been served.
     pub(crate) fn record_abandoned(&self, tenant: &TenantName, priority: Priority) {
         self.state.lock().queue.record_abandoned(tenant, priority, ResourceId::default());
@@ -166,6 +159,25 @@ impl<T, S> FairQueue<T, S> {
         let id = entered?;
         self.waiting.fetch_add(1, Ordering::SeqCst);
         Ok(QueueGuard { queue: self, id })
+    }
+}
+
+impl<S> FairQueue<(), S> {
+    /// As [`Self::wait`], after [`WeightedFairQueue::refuse_excess`]. Returns `None` if the call is not served.
+    pub(crate) async fn wait_unless_excess(
+        &self,
+        waiter: QueueRequest,
+        dispatch: impl FnOnce(),
+    ) -> Option<S> {
+        let refused = self.state.lock().queue.refuse_excess(&waiter, self.host.now());
+        if let Some(shed) = refused {
+            self.metrics.record_shed(shed.len() + 1);
+            return None;
+        }
+        match self.wait(waiter, (), dispatch).await {
+            WaitResult::Served(granted) => Some(granted),
+            WaitResult::TimedOut | WaitResult::QueueFull(_) => None,
+        }
     }
 }
 

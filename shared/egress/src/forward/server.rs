@@ -48,12 +48,12 @@ pub fn serve_forwarded<'a>(
     mut receiver: FrameReceiver,
 ) -> BoxFuture<'a, Result<(), MeshError>> {
     Box::pin(async move {
-        let mut call: Box<CallHead> = match receiver.expect(FrameKind::CALL_HEAD).await {
+        let (mut call, confirms_start) = match head(&mut receiver).await {
             Err(MeshError::Reset) => return close(&mut sender, &cancelled_tail(false, Vec::new())).await,
             read => read?,
         };
         let server_span = ServerSpan::begin(egress, &mut call);
-        let tail = serve(egress, call, connection, (&mut sender, &mut receiver)).await?;
+        let tail = serve(egress, call, confirms_start, connection, (&mut sender, &mut receiver)).await?;
         if let Some(mut server_span) = server_span {
             server_span.set_result(tail.code);
         }
@@ -63,9 +63,24 @@ pub fn serve_forwarded<'a>(
     })
 }
 
+/// Reads a call's head, and whether its sender wants to know when it starts.
+async fn head(receiver: &mut FrameReceiver) -> Result<(Box<CallHead>, bool), MeshError> {
+    match receiver.recv().await? {
+        Some(frame) if frame.kind == FrameKind::CALL_HEAD => Ok((frame.decode()?, false)),
+        Some(frame) if frame.kind == FrameKind::CONFIRM_START => {
+            Ok((receiver.expect(FrameKind::CALL_HEAD).await?, true))
+        }
+        other => Err(MeshError::Unexpected {
+            expected: FrameKind::CALL_HEAD,
+            found: other.map(|frame| frame.kind),
+        }),
+    }
+}
+
 async fn serve(
     egress: &Egress,
     call: Box<CallHead>,
+    confirms_start: bool,
     connection: &MeshConnection,
     (sender, receiver): (&mut FrameSender, &mut FrameReceiver),
 ) -> Result<CallTail, MeshError> {
@@ -89,7 +104,7 @@ async fn serve(
         error = wait_for_reset(receiver, inbound.as_ref()) => return tail_after_reset(error, progress).await,
         exchange = async {
             connection.wait_for_cancellations().await;
-            serve_in_turn(egress, call, body, &mut progress).await
+            serve_in_turn(egress, call, body, &mut progress, confirms_start.then_some(&mut *sender)).await
         } => exchange,
     };
     match exchange {
@@ -108,12 +123,16 @@ async fn serve_in_turn(
     call: Box<CallHead>,
     body: Payload,
     progress: &mut CallProgress,
+    confirm_to: Option<&mut FrameSender>,
 ) -> crate::CallResult {
     let gate = &egress.shared.options.cpu_gate;
     if !(gate.try_pass() || gate.wait(&call.tenant, call.weight, call.priority).await) {
-        let message =
-            "the node that serves the model has no processor time for more requests; try again shortly";
-        return Err(rejection(Code::Overloaded, message, Some(RETRY_AFTER_MS)));
+        return Err(no_processor_time());
+    }
+    if let Some(sender) = confirm_to
+        && let Err(error) = sender.end(FrameKind::CONFIRM_START).await
+    {
+        return Err(rejection(Code::MeshUnreachable, &error.to_string(), None));
     }
     egress.serve(*call, body, Some(progress)).await
 }
@@ -301,6 +320,11 @@ fn rejection(code: Code, message: &str, retry_after_ms: Option<u32>) -> Box<Call
     let mut error = CallError::aborted(code, message, false);
     error.failure.retry_after_ms = retry_after_ms;
     error
+}
+
+pub(super) fn no_processor_time() -> Box<CallError> {
+    let message = "the node that serves the model has no processor time for more requests; try again shortly";
+    rejection(Code::Overloaded, message, Some(RETRY_AFTER_MS))
 }
 
 fn too_large() -> Box<CallError> {

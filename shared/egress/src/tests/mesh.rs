@@ -84,6 +84,43 @@ async fn a_call_is_served_by_another_node() {
 }
 
 #[tokio::test]
+async fn calls_beyond_the_window_wait_until_the_peer_starts_earlier_ones() {
+    let host = Host::real();
+    let fake = FakeUpstream::start_on(
+        &host,
+        |request| if request == 0 { vec![ok(ANSWER)] } else { vec![Step::Hang] },
+    )
+    .await;
+    let (connection, _serving) = connected(&host, &fake).await;
+    let (near, mut head) = (Egress::new(&host, options()), call(false));
+    let try_enter =
+        || futures_util::FutureExt::now_or_never(near.enter_window(&connection, &mut call(false)));
+    assert!((0..1_000).all(|_nth| matches!(try_enter(), Some(Ok(None)))), "an older peer confirms nothing");
+
+    host.formats().raise(3);
+    let fill = || std::iter::from_fn(try_enter).take(100_000).filter_map(Result::unwrap).collect::<Vec<_>>();
+    let send = |batch| {
+        near.forward_in_window(
+            &connection,
+            call(false),
+            Bytes::from_static(BODY.as_bytes()).into(),
+            None,
+            batch,
+        )
+    };
+    let mut batches = fill();
+    assert!((16..5_000).contains(&batches.len()), "{} batches", batches.len());
+    assert_eq!(read(send(batches.pop()).await.unwrap()).await.0, ANSWER);
+
+    batches.extend(fill());
+    tokio::select! {
+        biased;
+        entered = near.enter_window(&connection, &mut head) => assert!(entered.is_ok()),
+        _ended = futures_util::future::select_all(batches.drain(14..).map(Some).map(send)) => panic!("the start of the call freed no room"),
+    }
+}
+
+#[tokio::test]
 async fn a_pause_that_one_edge_is_asked_for_reaches_central_and_the_other_edges() {
     let host = Host::real();
     host.formats().raise(2);
