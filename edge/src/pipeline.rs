@@ -157,7 +157,7 @@ async fn accept(
         edge.guardrails.check(&edge.router, request, &mut received, || call_runner(edge)).await?;
     let mut call = edge.router.apply_rules(request, received.call).await?;
     received.references.confine(&edge.router, request, &call);
-    call = receive::remove_tags(&edge.node, request, call)?;
+    call = receive::remove_tags(&edge.node, request, call).await?;
     optional.clearance = Clearance::if_repeatable(request, call.model());
     let digest = cache::stale_digest(&edge.node, request, &call, received.content).await;
     let recorder = received.references.authorize(&edge.responses, request, &call).await?;

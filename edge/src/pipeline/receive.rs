@@ -148,7 +148,7 @@ async fn read_upload(
 }
 
 /// Removes the tags from a call's body. Routing rules may read them, so this follows those.
-pub(crate) fn remove_tags(
+pub(crate) async fn remove_tags(
     node: &NodeContext,
     request: &CallRequest,
     call: Box<ParsedCall>,
@@ -156,8 +156,9 @@ pub(crate) fn remove_tags(
     if !request.details.has_body_tags {
         return Ok(call);
     }
-    let edit = |body: &[u8]| hold_copy(node, &request.caller, body_tags::without_tags(body));
-    Ok(Box::new(call.rewritten(&request.arrival.target, &edit)?.with_rule_of(*call)))
+    let edit = |json: &IndexedJson| Ok(body_tags::without_tags(json.body()));
+    let untagged = call.rewritten(node, request, Arc::new(edit)).await?;
+    Ok(Box::new(untagged.with_rule_of(*call)))
 }
 
 /// Replaces a body by its edited copy, also in the memory budget.

@@ -2,6 +2,7 @@
 //! conversion drops or cannot read.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use json::{IndexedJson, RawObject};
@@ -9,7 +10,8 @@ use wire::catalog::Operation;
 use wire::catalog::policy::provider_tools::ProviderTool;
 
 use super::{ParsedCall, provider_tools};
-use crate::ingress::CallTarget;
+use crate::pipeline::context::NodeContext;
+use crate::pipeline::request::CallRequest;
 use crate::rejection::Rejection;
 
 /// The kinds of content in a chat request, or in a realtime session so far.
@@ -120,25 +122,28 @@ impl ParsedCall {
         self.scanned.facts.messages
     }
 
-    /// The call without the providers' tools of one kind. `hold` counts the copy of its body.
-    pub(crate) fn without_tools(
-        self,
-        target: &CallTarget,
+    /// The call without the providers' tools of one kind.
+    pub(crate) async fn without_tools(
+        &self,
+        node: &NodeContext,
+        request: &CallRequest,
         removed: ProviderTool,
-        hold: impl Fn(Bytes) -> Result<Bytes, Rejection>,
-    ) -> Result<Self, Rejection> {
-        let call = self.rewritten(target, &|json: &[u8]| {
-            let left =
-                provider_tools::filter(&json.to_vec().into(), &mut |tool| tool == removed).into_owned();
-            // Providers reject a choice among no tools.
-            let without_choice = RawObject::parse(left.as_bytes())
-                .filter(|body| body.get("tools").is_none())
-                .map(|mut body| {
-                    body.remove("tool_choice");
-                    body.write()
-                });
-            hold(without_choice.unwrap_or_else(|| left.into()))
-        })?;
-        Ok(Self { has_lost_tools: true, ..call })
+    ) -> Result<Box<Self>, Rejection> {
+        let mut call = self
+            .rewritten(node, request, Arc::new(move |json: &IndexedJson| Ok(remove_tools(json, removed))))
+            .await?;
+        call.has_lost_tools = true;
+        Ok(call)
     }
+}
+
+fn remove_tools(json: &IndexedJson, removed: ProviderTool) -> Bytes {
+    let left = provider_tools::filter(json, &mut |tool| tool == removed).into_owned();
+    // Providers reject a choice among no tools.
+    let without_choice =
+        RawObject::parse(left.as_bytes()).filter(|body| body.get("tools").is_none()).map(|mut body| {
+            body.remove("tool_choice");
+            body.write()
+        });
+    without_choice.unwrap_or_else(|| left.into())
 }

@@ -8,7 +8,7 @@ use dialect::measure::TextSpans;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::ResolvedRoute;
 use json::IndexedJson;
-use runtime::Host;
+use runtime::{BoxFuture, Host};
 use wire::catalog::Operation;
 use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
@@ -17,7 +17,13 @@ use super::continuation::Continuation;
 use super::{Attachment, ParsedCall, large};
 use crate::identity::Caller;
 use crate::ingress::CallTarget;
+use crate::pipeline::context::NodeContext;
+use crate::pipeline::request::CallRequest;
+use crate::pipeline::upload::body::hold_copy;
 use crate::rejection::Rejection;
+
+/// Returns an edited copy of a body.
+type BodyEdit = dyn Fn(&IndexedJson) -> Result<Bytes, Rejection> + Send + Sync;
 
 /// Set on every call to a route that has rules.
 #[derive(Clone, Debug)]
@@ -129,16 +135,27 @@ impl ParsedCall {
     }
 
     /// Parses the call again from an edited body, so that every bound and conversion sees the edit.
-    pub(crate) fn rewritten(
-        &self,
-        target: &CallTarget,
-        edit: &impl Fn(&[u8]) -> Result<Bytes, Rejection>,
-    ) -> Result<Self, Rejection> {
-        let mut call = super::read(target, edit(self.client_body())?)?;
-        if let Some(Continuation { model, call: unexpanded, stored }) = self.continuation.as_deref() {
-            let unexpanded = unexpanded.rewritten(target, edit)?;
-            call.set_continuation(Continuation { model: model.clone(), call: unexpanded, stored: *stored });
-        }
-        Ok(Self { has_lost_tools: self.has_lost_tools, index_memory: self.index_memory.clone(), ..call })
+    pub(crate) fn rewritten<'a>(
+        &'a self,
+        node: &'a NodeContext,
+        request: &'a CallRequest,
+        edit: Arc<BodyEdit>,
+    ) -> BoxFuture<'a, Result<Box<Self>, Rejection>> {
+        Box::pin(async move {
+            let own_edit = Arc::clone(&edit);
+            let copy = large::read_with(&node.host, &self.json, move |json| own_edit(json)).await?;
+            let json = IndexedJson::new(hold_copy(node, &request.caller, copy)?);
+            let mut call = large::read_call(&node.host, &request.arrival.target, &json).await?;
+            if let Some(Continuation { model, call: unexpanded, stored }) = self.continuation.as_deref() {
+                let unexpanded = unexpanded.rewritten(node, request, edit).await?;
+                call.set_continuation(Continuation {
+                    model: model.clone(),
+                    call: *unexpanded,
+                    stored: *stored,
+                });
+            }
+            (call.has_lost_tools, call.index_memory) = (self.has_lost_tools, self.index_memory.clone());
+            Ok(call)
+        })
     }
 }

@@ -13,7 +13,6 @@ use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::scores::ModelScores;
 use crate::pipeline::routing::standing::ModelStandings;
 use crate::pipeline::routing::{CallRoute, RoutingContext, last_resort, rollouts, rules, substitutes};
-use crate::pipeline::upload::body;
 use crate::regions::RegionSteering;
 use crate::regions::reachability::LinkView;
 use crate::rejection::Rejection;
@@ -60,10 +59,9 @@ impl Router {
         if !destination::may_use_tool(&request.caller, ProviderTool::Web)
             && call.content().has(ProviderTool::Web)
         {
-            let hold = |copy| body::hold_copy(&self.node, &request.caller, copy);
-            *call = call.without_tools(&request.arrival.target, ProviderTool::Web, hold)?;
+            call = call.without_tools(&self.node, request, ProviderTool::Web).await?;
         }
-        let mut call = rules::apply(self, request, call)?;
+        let mut call = rules::apply(self, request, call).await?;
         let CallRequest { arrival, caller, details } = request;
         details.rule = call.rule().cloned();
         if let Some(parsing) =

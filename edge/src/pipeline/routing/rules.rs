@@ -83,14 +83,14 @@ impl RuleRefusal {
 ///
 /// # Errors
 /// [`Rejection`] if the body cannot take the overrides, or its copy exceeds the memory budget.
-pub(crate) fn apply(
+pub(crate) async fn apply(
     router: &Router,
-    request @ CallRequest { arrival, caller, details }: &CallRequest,
+    request: &CallRequest,
     mut call: Box<ParsedCall>,
 ) -> Result<Box<ParsedCall>, Rejection> {
-    let outcome = select(router, arrival, caller, &call, &details.route_trace);
+    let outcome = select(router, &request.arrival, &request.caller, &call, &request.details.route_trace);
     if let Some((rule, resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref()) {
-        call = overrides::apply(router, request, call, rule, resolved_route)?;
+        call = overrides::apply(router, request, call, rule, resolved_route).await?;
     }
     call.set_rule_outcome(outcome);
     Ok(call)

@@ -30,6 +30,9 @@ const SPARE_DIVISOR: usize = 16;
 /// reserves nothing.
 const ARRIVED_DIVISOR: usize = 32;
 
+/// A body too small for a spare buffer gets its whole announced length once that divided by this has arrived.
+const WHOLE_DIVISOR: usize = 8;
+
 /// A tenant may use at most this multiple of the free budget.
 const TENANT_PER_FREE: usize = 3;
 
@@ -219,9 +222,11 @@ impl BodyBuffer {
             return Ok(());
         }
         if len > self.joined.capacity() && !self.move_to_spare(len) {
-            // Double the capacity to limit copying. Fall back to the exact size if the budget does not allow that.
+            let is_near = self.announced < MIN_SPARE_BYTES && len >= self.announced / WHOLE_DIVISOR;
+            let wanted = if is_near { self.announced } else { self.announced.min(self.len() * 2) };
+            // Grow in large steps to limit copying. Fall back to the exact size if the budget does not allow that.
             self.reservation
-                .grow_to(len.max(self.announced.min(self.len() * 2)))
+                .grow_to(len.max(wanted))
                 .or_else(|MemoryFullError| self.reservation.grow_to(len))?;
             self.joined.reserve_exact(self.reservation.bytes - self.joined.len());
             if self.joined.is_empty() {

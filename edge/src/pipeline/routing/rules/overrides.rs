@@ -1,9 +1,11 @@
 //! Applies the `parameters` of a rule, and those of its single targets, to a call.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base::ModelName;
 use edge_core::plan::ResolvedRoute;
+use json::IndexedJson;
 use wire::catalog::policy::rule::Rule;
 
 use crate::ingress::CallKind;
@@ -11,25 +13,25 @@ use crate::pipeline::convert::variants::CallVariant;
 use crate::pipeline::convert::{ParsedCall, parameters};
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::Router;
-use crate::pipeline::upload::body;
 use crate::rejection::Rejection;
 
 /// Returns the call with the overrides of `rule`, whose targets are in `route`.
 ///
 /// # Errors
 /// [`Rejection`] if the body cannot take them, or its copies exceed the memory budget.
-pub(super) fn apply(
+pub(super) async fn apply(
     router: &Router,
-    CallRequest { arrival, caller, details }: &CallRequest,
+    request: &CallRequest,
     call: Box<ParsedCall>,
     rule: &Rule,
     route: &ResolvedRoute,
 ) -> Result<Box<ParsedCall>, Rejection> {
+    let CallRequest { arrival, details, .. } = request;
     if rule.deny.is_some() || !call.has_parameters() || arrival.target.verb == CallKind::CountTokens {
         return Ok(call);
     }
     let kind = (arrival.target.form.api, call.operation());
-    let overridden = |values: &BTreeMap<String, String>, target: Option<&ModelName>| {
+    let overridden = |values: BTreeMap<String, String>, target: Option<&ModelName>| {
         details.route_trace.step("rule", || {
             let set = values.iter().map(|(name, value)| {
                 let note =
@@ -39,9 +41,10 @@ pub(super) fn apply(
             let target = target.map(|target| format!(" for {target}")).unwrap_or_default();
             format!("{} sets {}{target}", rule.name, set.collect::<Vec<_>>().join(", "))
         });
-        call.rewritten(&arrival.target, &|json: &[u8]| {
-            body::hold_copy(&router.node, caller, parameters::overridden(json, kind, values)?)
-        })
+        let edit = move |json: &IndexedJson| {
+            parameters::overridden(json.body(), kind, &values).map_err(Rejection::from)
+        };
+        call.rewritten(&router.node, request, Arc::new(edit))
     };
     let mut variants = Vec::new();
     for (target, own) in &*rule.target_parameters {
@@ -49,11 +52,11 @@ pub(super) fn apply(
         if !models.is_empty() {
             let mut values = rule.parameters.clone();
             values.extend(own.clone());
-            variants.push(CallVariant { models, call: overridden(&values, Some(target))? });
+            variants.push(CallVariant { models, call: *overridden(values, Some(target)).await? });
         }
     }
     let mut call =
-        if rule.parameters.is_empty() { call } else { Box::new(overridden(&rule.parameters, None)?) };
+        if rule.parameters.is_empty() { call } else { overridden(rule.parameters.clone(), None).await? };
     call.set_variants(variants);
     Ok(call)
 }
