@@ -44,6 +44,11 @@ pub(crate) struct Fingerprints {
 pub(crate) struct ResultKey(u128);
 
 impl FingerprintSecret {
+    /// Whether any request has needed fingerprints.
+    pub(crate) fn is_used(&self) -> bool {
+        self.0.get().is_some()
+    }
+
     /// Begins a request of `tenant`.
     pub(crate) fn begin(&self, host: &Host, tenant: &TenantId, body: Bytes) -> Fingerprints {
         let secret = self.0.get_or_init(|| {

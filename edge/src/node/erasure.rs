@@ -41,13 +41,11 @@ pub(super) fn start(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, data: &Path,
 
 async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
     let (mut changes, mut schedule) = (edge.snapshots.watch(), SweepSchedule::default());
+    let mut results_swept = edge.host.now();
     loop {
         let current = edge.snapshots.load();
         edge.dispatcher.egress().chunks().set_tenants(&current.catalog().tenants);
         let deleted = previous.catalog().tenants_missing_in(current.catalog());
-        let retention = Retention { catalog: current.catalog(), deleted: &deleted, now: edge.host.now() };
-        edge.node.token_counter.counts().sweep(&retention);
-        edge.guardrails.sweep(&retention);
         if !deleted.is_empty() {
             edge.reporter.erase(&deleted);
             edge.dispatcher.egress().erase_captures(&deleted);
@@ -60,9 +58,28 @@ async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
             edge.idempotency.erase(|key| current.principal(key).is_none() || was_of_deleted(key));
             edge.cache.sweep();
         }
+        if !deleted.is_empty() || edge.host.now().since(results_swept) >= SWEEP_INTERVAL {
+            results_swept = edge.host.now();
+            sweep_results(edge, Arc::clone(&current), deleted).await;
+        }
         previous = current;
         let _changed_or_due = edge.host.timeout(SWEEP_INTERVAL, changes.next()).await;
     }
+}
+
+/// Sweeps token counts, scans and verdicts. Full tables would delay the requests of a worker.
+async fn sweep_results(edge: &Edge, current: Arc<ConfigSnapshot>, deleted: Vec<TenantId>) {
+    if !edge.node.fingerprints.is_used() {
+        return;
+    }
+    let (counter, guardrails, now) =
+        (edge.node.token_counter.clone(), Arc::clone(&edge.guardrails), edge.host.now());
+    let sweeping = edge.host.compute(move || {
+        let retention = Retention { catalog: current.catalog(), deleted: &deleted, now };
+        counter.counts().sweep(&retention);
+        guardrails.sweep(&retention);
+    });
+    let _done_or_stopped = sweeping.await;
 }
 
 async fn erase_from_disk(edge: &Edge, objects: &Arc<StoredObjects>, path: &Path, started: Mono) {
