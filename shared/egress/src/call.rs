@@ -5,6 +5,7 @@ pub(crate) mod background;
 pub(crate) mod events;
 mod form;
 pub mod headers;
+mod large;
 pub(crate) mod mcp;
 pub(crate) mod opaque;
 mod passthrough;

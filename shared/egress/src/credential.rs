@@ -38,6 +38,7 @@ struct CredentialInner {
 }
 
 /// A credential resolved for one request.
+#[derive(Clone)]
 pub(crate) struct RequestAuth {
     credential: Credential,
     /// Set for schemes that use access tokens.

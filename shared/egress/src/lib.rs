@@ -24,6 +24,7 @@ mod exchange;
 mod fair_semaphore;
 mod forward;
 mod payload;
+mod pieces;
 mod pool;
 mod provider;
 mod replica;

@@ -8,12 +8,14 @@ use std::{fmt, io};
 use base::Mono;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body::{Body, Frame, SizeHint};
 use runtime::{Host, Lock};
 use tokio::sync::mpsc;
+
+use crate::pieces::BodyPieces;
 
 /// Buffered parts are copied into one buffer up to this total size.
 const MAX_JOINED_BYTES: u64 = 64 * 1024;
@@ -155,7 +157,7 @@ impl fmt::Debug for Payload {
 
 /// Adapts a [`Payload`] to hyper's request body.
 pub(crate) enum OutgoingBody {
-    Buffered(Option<Bytes>),
+    Buffered(BodyPieces),
     Chunks(Lock<ChunkStream>, Arc<UploadProgress>),
 }
 
@@ -183,7 +185,7 @@ impl OutgoingBody {
 
     fn remaining(&self) -> u64 {
         match self {
-            Self::Buffered(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
+            Self::Buffered(pieces) => pieces.remaining() as u64,
             Self::Chunks(_, progress) => progress.state.lock().1,
         }
     }
@@ -191,26 +193,29 @@ impl OutgoingBody {
 
 impl From<Bytes> for OutgoingBody {
     fn from(bytes: Bytes) -> Self {
-        Self::Buffered(Some(bytes))
+        Self::Buffered(bytes.into())
     }
 }
 
 impl Body for OutgoingBody {
-    type Data = Bytes;
+    type Data = BodyPieces;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<BodyPieces>>>> {
         if self.is_end_stream() {
             return Poll::Ready(None);
         }
         let chunk = match &mut *self {
-            Self::Buffered(bytes) => bytes.take().unwrap_or_default(),
+            Self::Buffered(pieces) => std::mem::take(pieces),
             Self::Chunks(chunks, progress) => {
                 let chunk =
                     ready!(chunks.lock().poll_next_unpin(cx)).ok_or(io::ErrorKind::UnexpectedEof)??;
                 let mut state = progress.state.lock();
                 *state = (progress.host.now(), state.1.saturating_sub(chunk.len() as u64));
-                chunk
+                chunk.into()
             }
         };
         Poll::Ready(Some(Ok(Frame::data(chunk))))

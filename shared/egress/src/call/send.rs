@@ -1,6 +1,5 @@
 //! The sending half of an attempt: sends the request over any transport and waits for the response headers.
 
-use std::borrow::Cow;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -19,10 +18,11 @@ use wire::catalog::{Operation, Transport};
 
 use super::{AttemptProgress, ExchangeError, UpstreamAttempt};
 use crate::call::source::{DeadlineTimer, RawBody};
-use crate::call::{form, request};
+use crate::call::{form, large, request};
 use crate::credential::{AccessTokenError, RequestAuth};
 use crate::forward::DEADLINE_GRACE;
 use crate::payload::{OutgoingBody, UploadProgress};
+use crate::pieces::BodyPieces;
 use crate::pool::instance::InstancePermit;
 use crate::transport::connection::{PendingResponse, SendError, UpstreamConnection};
 use crate::transport::dial::DialError;
@@ -36,6 +36,12 @@ struct OutgoingRequest<'a> {
     permit: &'a InstancePermit,
     auth: Option<&'a RequestAuth>,
     body: &'a Payload,
+}
+
+impl OutgoingRequest<'_> {
+    fn is_signed(self) -> bool {
+        self.permit.credential().is_some_and(Credential::signs_body)
+    }
 }
 
 fn invalid_input(why: &dyn std::fmt::Display) -> ExchangeError {
@@ -58,12 +64,12 @@ impl UpstreamAttempt<'_> {
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono, Option<RequestAuth>), ExchangeError> {
-        let is_read = attempt.capture.is_some() || self.reads_body(permit);
-        let prepared = match (!is_read).then(|| self.uncopied_body(&permit.instance().spec)).flatten() {
-            Some(body) => body,
-            None => Cow::Owned(Box::pin(self.prepare_body(permit)).await?),
+        let prepared = if self.needs_preparation(permit) {
+            Some(Box::pin(self.prepare_body(permit)).await?)
+        } else {
+            None
         };
-        let (body, mut replaced) = (&*prepared, false);
+        let (body, mut replaced) = (prepared.as_ref().unwrap_or(self.body), false);
         let is_pooled = permit.instance().spec.origin.transport().is_pooled()
             && self.call.operation != Operation::Realtime;
         loop {
@@ -87,27 +93,16 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    /// Whether the whole body may have to be checked, converted or signed.
-    fn reads_body(&self, permit: &InstancePermit) -> bool {
+    /// Whether the body may have to be buffered, checked or changed.
+    fn needs_preparation(&self, permit: &InstancePermit) -> bool {
         let (instance, upstream) = (permit.instance(), &permit.instance().spec);
         instance.validators.request.is_some()
             || upstream.origin.transport() != Transport::Http
             || upstream.uses_msgpack()
             || permit.credential().is_some_and(Credential::signs_body)
             || instance.adapter_selection(self.call).is_some()
-    }
-
-    /// The body with the operator's overrides; `None` if it must be buffered first.
-    fn uncopied_body(&self, upstream: &Upstream) -> Option<Cow<'_, Payload>> {
-        if self.call.operation != Operation::Chat {
-            return Some(Cow::Borrowed(self.body));
-        }
-        let (parts, overrides) = (self.body.parts()?, upstream.request_for(self.call));
-        if !overrides.changes_body() {
-            return Some(Cow::Borrowed(self.body));
-        }
-        dialect::apply_overrides_around_history(parts, &overrides)
-            .map(|parts| Cow::Owned(Payload::concat(parts)))
+            || (self.call.operation == Operation::Chat
+                && (self.body.parts().is_none() || upstream.request_for(self.call).changes_body()))
     }
 
     /// Converts the body to the instance's format and validates it against the model's schema.
@@ -123,24 +118,28 @@ impl UpstreamAttempt<'_> {
         let validator = validator.filter(|_validator| is_json);
         let transport = upstream.origin.transport();
         let selection = permit.instance().adapter_selection(self.call);
-        let is_read = operation == Operation::Chat
+        let overrides = Some(upstream.request_for(self.call))
+            .filter(|overrides| operation == Operation::Chat && overrides.changes_body());
+        let is_read =
+            validator.is_some() || upstream.uses_msgpack() || (is_json && transport != Transport::Http);
+        let needs_buffer = is_read
+            || operation == Operation::Chat
             || selection.is_some()
-            || validator.is_some()
-            || upstream.uses_msgpack()
-            || (is_json && transport != Transport::Http);
-        let mut body = match self.body.as_bytes() {
-            Some(body) => body.clone(),
-            None if is_read || permit.credential().is_some_and(Credential::signs_body) => {
-                Box::pin(self.buffer_body()).await?
-            }
-            None => return Ok(self.body.clone()),
-        };
-        if operation == Operation::Chat {
-            body = dialect::apply_overrides(&body, &upstream.request_for(self.call));
+            || permit.credential().is_some_and(Credential::signs_body);
+        let mut payload = self.body.clone();
+        if needs_buffer && payload.parts().is_none() {
+            payload = Box::pin(self.buffer_body()).await?.into();
         }
-        if let Some(selection) = selection {
-            body = dialect::apply_overrides(&body, &selection);
+        if let Some(overrides) = &overrides {
+            payload = self.override_parts(payload.parts().unwrap_or_default(), overrides).await?;
         }
+        if let Some(selection) = &selection {
+            payload = self.override_parts(payload.parts().unwrap_or_default(), selection).await?;
+        }
+        if !is_read {
+            return Ok(payload);
+        }
+        let mut body = payload.as_bytes().cloned().unwrap_or_default();
         validator
             .map_or(Ok(()), |validator| validator.check(&body))
             .map_err(|violation| invalid_input(&violation))?;
@@ -251,11 +250,18 @@ impl UpstreamAttempt<'_> {
             {
                 *timer = armed;
             }
-            attempt.connected = Some(now);
             let (responding, progress) = {
-                let request = self
-                    .build_request(outgoing, connection.is_shared(), attempt)
-                    .map_err(ExchangeError::from_fault)?;
+                let (absolute, sender) = (connection.is_shared(), (outgoing.permit, outgoing.auth));
+                let head =
+                    if large::is_large(outgoing.body) && outgoing.is_signed() && attempt.capture.is_none() {
+                        let signing =
+                            Box::pin(self.sign_large(sender, outgoing.body, absolute, attempt.span()));
+                        signing.await.inspect(|_head| now = self.now())
+                    } else {
+                        self.build_head(outgoing, absolute, attempt).map_err(ExchangeError::from_fault)
+                    };
+                attempt.connected = Some(now);
+                let request = self.add_body(head?, outgoing);
                 let progress = request.body().progress();
                 (connection.start(request), progress)
             };
@@ -286,13 +292,7 @@ impl UpstreamAttempt<'_> {
         }
     }
 
-    fn build_request(
-        &self,
-        outgoing: OutgoingRequest<'_>,
-        absolute: bool,
-        attempt: &AttemptProgress,
-    ) -> Result<Request<OutgoingBody>, UpstreamFault> {
-        let mut head = self.build_head(outgoing, absolute, attempt)?;
+    fn add_body(&self, mut head: Request<()>, outgoing: OutgoingRequest<'_>) -> Request<OutgoingBody> {
         // Some servers answer 411 to a POST without a length, which hyper omits for an empty body.
         if outgoing.body.size() == 0 && head.method() == http::Method::POST {
             head.headers_mut().insert(http::header::CONTENT_LENGTH, http::HeaderValue::from_static("0"));
@@ -302,7 +302,12 @@ impl UpstreamAttempt<'_> {
             let grace = if self.call.shortened.total { DEADLINE_GRACE } else { Duration::ZERO };
             grpc::frame(head.headers_mut(), outgoing.body, self.timeouts.deadline.since(self.now()) + grace)
         });
-        Ok(head.map(|()| OutgoingBody::new(framed.as_ref().unwrap_or(outgoing.body), &self.shared.host)))
+        let body = framed.as_ref().unwrap_or(outgoing.body);
+        // Other bodies are uploads, whose progress restarts the first-byte timeout.
+        head.map(|()| match body.parts().filter(|_parts| self.call.operation == Operation::Chat) {
+            Some(parts) => OutgoingBody::Buffered(BodyPieces::new(parts)),
+            None => OutgoingBody::new(body, &self.shared.host),
+        })
     }
 
     async fn response_on(
@@ -397,8 +402,7 @@ impl UpstreamAttempt<'_> {
         absolute: bool,
         attempt: &AttemptProgress,
     ) -> Result<Request<()>, UpstreamFault> {
-        let is_signed = outgoing.permit.credential().is_some_and(Credential::signs_body);
-        let body = if is_signed { outgoing.body.as_bytes() } else { None };
+        let body = if outgoing.is_signed() { outgoing.body.as_bytes() } else { None };
         let body: &[u8] = body.map(Bytes::as_ref).unwrap_or_default();
         let recipient = request::Recipient { instance: outgoing.permit.instance(), auth: outgoing.auth };
         let head = request::build(&self.shared.host, recipient, self.call, body, absolute, attempt.span())

@@ -239,11 +239,13 @@ async fn request(stream: &mut ByteStream) -> Option<String> {
     let mut read = Vec::new();
     loop {
         let text = String::from_utf8_lossy(&read).into_owned();
-        if let Some((head, body)) = text.split_once("\r\n\r\n") {
+        if let Some((head, _body)) = text.split_once("\r\n\r\n") {
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-            if body.len() >= length.map_or(0, |length| length.parse().unwrap()) {
-                return Some(text);
-            }
+            let length: usize = length.map_or(0, |length| length.parse().unwrap());
+            let mut rest = vec![0; (head.len() + 4 + length).saturating_sub(read.len())];
+            stream.read_exact(&mut rest).await.ok()?;
+            read.extend_from_slice(&rest);
+            return Some(String::from_utf8_lossy(&read).into_owned());
         }
         let mut piece = [0; 4096];
         match stream.read(&mut piece).await {

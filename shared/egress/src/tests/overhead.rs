@@ -11,7 +11,7 @@ async fn the_state_of_a_call_is_small() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_body_in_parts_is_sent_without_being_joined() {
+async fn a_large_body_in_parts_arrives_whole_and_needs_no_buffer() {
     let net = network::MemoryNetwork::new();
     let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
     let egress = Egress::new(&net.host(), EgressOptions { bodies: MemoryBudget::new(0), ..options() });
@@ -48,4 +48,21 @@ async fn a_call_has_its_own_deadline_on_a_connection_that_kept_a_timer() {
             (u64::from(second_ms / 1_000), 1)
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_is_changed_and_signed_off_the_workers_arrives_signed() {
+    let net = network::MemoryNetwork::new();
+    let fake = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let egress = Egress::new(&net.host(), options());
+    let scheme = wire::catalog::Sigv4 { region: "us-east-1".into(), service: "bedrock".into() };
+    let credential = Some(Credential::new(Auth::Sigv4(scheme), "AKIDEXAMPLE:example-secret"));
+    let request = RequestOverrides { remove: ["model".into()].into(), ..RequestOverrides::default() };
+    egress.install(vec![Upstream { request, credential, keys: Vec::new(), ..upstream("a", &fake) }]);
+    let messages = format!(r#""messages":["{}"]}}"#, "x".repeat(2 << 20));
+    let body = Bytes::from(format!(r#"{{"model":"m",{messages}"#));
+    read(egress.serve(call(false), body.into(), None).await.unwrap()).await;
+    let received = fake.requests().remove(0);
+    let (head, body) = received.split_once("\r\n\r\n{").unwrap();
+    assert!(head.contains("authorization: AWS4-HMAC-SHA256 ") && body == messages, "{head}");
 }

@@ -1,0 +1,72 @@
+//! The passes over a whole request body that an upstream can require. For a large body they run off the worker threads.
+
+use std::sync::Arc;
+
+use base::Code;
+use bytes::Bytes;
+use http::Request;
+use telemetry::trace::TraceContext;
+use upstream::UpstreamFault;
+use wire::catalog::RequestOverrides;
+
+use super::request::{self, Recipient};
+use super::{ExchangeError, UpstreamAttempt};
+use crate::Payload;
+use crate::credential::RequestAuth;
+use crate::pool::instance::InstancePermit;
+
+/// A pass over this many bytes takes a millisecond or two.
+const MAX_INLINE_BYTES: u64 = 2 << 20;
+
+pub(super) const fn is_large(body: &Payload) -> bool {
+    body.size() > MAX_INLINE_BYTES
+}
+
+impl UpstreamAttempt<'_> {
+    /// Applies the operator's `overrides` to a body in `parts`, with as little copying as its layout allows.
+    pub(super) async fn override_parts(
+        &self,
+        parts: &[Bytes],
+        overrides: &RequestOverrides,
+    ) -> Result<Payload, ExchangeError> {
+        if !is_large(self.body) {
+            return Ok(with_overrides(parts, overrides));
+        }
+        let (parts, overrides) = (parts.to_vec(), overrides.clone());
+        self.shared
+            .host
+            .compute_for_request(move || with_overrides(&parts, &overrides))
+            .await
+            .map_err(interrupted)
+    }
+
+    /// Builds the head of a request whose signature covers a large `body`.
+    pub(super) async fn sign_large(
+        &self,
+        (permit, auth): (&InstancePermit, Option<&RequestAuth>),
+        body: &Payload,
+        absolute: bool,
+        span: Option<TraceContext>,
+    ) -> Result<Request<()>, ExchangeError> {
+        let (host, instance, auth) = (self.shared.host.clone(), Arc::clone(permit.instance()), auth.cloned());
+        let (call, body) = (self.call.clone(), body.clone());
+        let build = move || {
+            let recipient = Recipient { instance: &instance, auth: auth.as_ref() };
+            request::build(&host, recipient, &call, body.as_bytes()?, absolute, span)
+        };
+        let head = self.shared.host.compute_for_request(build).await.map_err(interrupted)?;
+        head.ok_or_else(|| ExchangeError::from_fault(UpstreamFault::Malformed))
+    }
+}
+
+fn with_overrides(parts: &[Bytes], overrides: &RequestOverrides) -> Payload {
+    match (dialect::apply_overrides_around_history(parts, overrides), parts) {
+        (Some(split), _) => Payload::concat(split),
+        (None, [whole]) => dialect::apply_overrides(whole, overrides).into(),
+        (None, _) => dialect::apply_overrides(&Bytes::from(parts.concat()), overrides).into(),
+    }
+}
+
+fn interrupted(_stopping: runtime::JoinError) -> ExchangeError {
+    ExchangeError::without_health_signal(Code::Internal, "the request could not be prepared for the model")
+}
