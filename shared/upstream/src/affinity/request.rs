@@ -84,10 +84,10 @@ impl PromptReader {
         match depth.checked_sub(1) {
             _any if value.is_null() => {}
             _any if value.is_string() => {
-                self.push(speaker, without_billing_line(value.between_quotes().as_bytes()))
+                self.push(speaker, without_billing_line(value.between_quotes().as_bytes()));
             }
             Some(depth) if value.is_array() => {
-                value.elements().for_each(|item| self.read(item, speaker, depth))
+                value.elements().for_each(|item| self.read(item, speaker, depth));
             }
             Some(depth) if value.is_object() => {
                 members(value).for_each(|(name, member)| self.read_member(name, member, speaker, depth));
