@@ -1,6 +1,8 @@
 //! A body together with its index. The text is validated once, and every reader then skips strings and containers in
 //! constant time.
 
+#![expect(clippy::mem_forget, reason = "the code that `self_cell` generates uses it")]
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 

@@ -10,7 +10,6 @@ use base::Tokens;
 use bytes::Bytes;
 use json::index::Value;
 use json::{Edits, IndexedJson, quoted};
-use wire::catalog::Operation;
 
 use super::features::{self, DisabledFeatures, UsedFeatures};
 use super::input_size::{self, InputSize};

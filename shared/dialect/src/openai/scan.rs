@@ -108,7 +108,7 @@ pub(super) fn syntax_error(object: &str) -> String {
 }
 
 /// Reads two lists of names from an object. A field that is repeated, or in another letter case, is an error.
-pub(super) fn fields<'a, const N: usize, const M: usize>(
+pub(crate) fn fields<'a, const N: usize, const M: usize>(
     object: Value<'a>,
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],

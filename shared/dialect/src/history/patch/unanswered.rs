@@ -257,9 +257,9 @@ impl Repairs {
                 None if client == ClientApi::Openai => return self.is_moved(element),
                 None => return self.edit_blocks(editor, &ObjectView::of(element), field, leading),
                 Some(results) if client == ClientApi::Openai => {
-                    editor.wrap(element.raw(), "", format!(",{results}"))
+                    editor.wrap(element.raw(), "", format!(",{results}"));
                 }
-                Some(results) if next.is_some_and(|next| self.takes_results(next, client)) => {
+                Some(results) if next.is_some_and(|next| self.takes_results(*next, client)) => {
                     carried = Some(results.as_str());
                 }
                 Some(results) => {
