@@ -263,7 +263,7 @@ impl Repairs {
                     carried = Some(results.as_str());
                 }
                 Some(results) => {
-                    editor.wrap(element.raw(), "", format!(r#",{{"role":"user","{field}":[{results}]}}"#))
+                    editor.wrap(element.raw(), "", format!(r#",{{"role":"user","{field}":[{results}]}}"#));
                 }
             }
             false
