@@ -174,7 +174,7 @@ impl Http2Stream {
 /// call should not have to wait for a ping to prove that.
 impl Drop for Http2Stream {
     fn drop(&mut self) {
-        let Activity { host, state } = &*self.connection.activity;
+        let Activity { host, state, .. } = &*self.connection.activity;
         let (now, mut state) = (host.now(), state.lock());
         state.calls = state.calls.saturating_sub(1);
         state.last_used = now;
