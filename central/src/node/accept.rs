@@ -130,7 +130,6 @@ impl MeshAcceptor {
         }
     }
 
-    #[expect(clippy::cognitive_complexity, reason = "a flat table with one arm per kind of stream")]
     async fn serve_stream(
         &self,
         connection: &MeshConnection,
