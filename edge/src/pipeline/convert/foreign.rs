@@ -10,7 +10,7 @@ use dialect::canon::{self, ApiFeature, ConversionError, EmbeddingsCall, LossRepo
 use dialect::gemini::{self, EmbedMethod};
 use dialect::measure::MeasuredRequest;
 use dialect::openai::{ScannedRequest, UsedFeatures};
-use dialect::{ClientApi, ElidedTexts, PassthroughRequest, PricedFields, UrlParams};
+use dialect::{ElidedTexts, PassthroughRequest, PricedFields, UrlParams};
 use json::shape::ShapeCheck;
 use json::{Edits, IndexedJson};
 use wire::catalog::{CallFeature, Dialect, Model};
