@@ -187,7 +187,7 @@ impl BoundEdge {
 
         let snapshots = SnapshotStore::new(identity.region.clone());
         let (budgets, writer) = Budgets::open(&host, &config.data).await?;
-        let options = control_options(&config, bound, &metrics, pace, drain);
+        let options = control_options(&config, bound, &metrics, drain);
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
 
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
@@ -366,7 +366,7 @@ async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServe
     }
     let (metrics, pace) = (edge.node.metrics.clone(), edge.pacer.accept_pace());
     let handler: RequestHandler = Arc::new(move |request, via| router::handle(&edge, &objects, request, via));
-    listeners.run(&handler, &metrics, drain).await;
+    listeners.run(&handler, &metrics, pace, drain).await;
 }
 
 /// Applies each new configuration to the components that cache part of it.
