@@ -15,7 +15,8 @@ use crate::api::{EndpointRequest, cors, count_tokens, info};
 use crate::identity::verifier::SentToken;
 use crate::identity::{self, AuthError, Credential};
 use crate::ingress::{
-    self, CallKind, ConnectionInfo, PathError, PathMatch, RequestBody, ResponseBody, ResponseFuture, headers,
+    self, CallKind, ConnectionInfo, Endpoint, PathError, PathMatch, RequestBody, ResponseBody,
+    ResponseFuture, headers,
 };
 use crate::pipeline;
 use crate::pipeline::arrival::origin::CallOrigin;

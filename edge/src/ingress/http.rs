@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::IpAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -199,11 +199,13 @@ where
         .max_buf_size(HTTP1_BUFFER.max(headers))
         .max_header_size(headers);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
-    let stopping = pin!(stop.requested());
+    // The stop signal takes a lock that all connections share, so it is polled only after its own wake-up.
+    let (mut wakes, mut stop_wakes) = (WakeFilter::default(), WakeFilter::default());
+    let mut stopping = pin!(stop.requested());
     tokio::select! {
         biased;
-        ended = when_woken(connection.as_mut()) => ended?,
-        () = when_woken(stopping) => {
+        ended = poll_fn(|cx| wakes.poll(cx, |cx| connection.as_mut().poll(cx))) => ended?,
+        () = poll_fn(|cx| stop_wakes.poll(cx, |cx| stopping.as_mut().poll(cx))) => {
             connection.as_mut().graceful_shutdown();
             connection.as_mut().await?;
         }
@@ -251,25 +253,16 @@ where
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(SEND_BUFFER);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
-    let closing = pin!(async {
-        tokio::select! {
-            biased;
-            () = stop.requested() => {}
-            () = wait_until_idle(&listener.host, &streams) => {}
-        }
-    });
+    let mut stop_wakes = WakeFilter::default();
+    let mut stopping = pin!(stop.requested());
     tokio::select! {
         biased;
         ended = connection.as_mut() => return ended,
-        () = when_woken(closing) => connection.as_mut().graceful_shutdown(),
+        () = poll_fn(|cx| stop_wakes.poll(cx, |cx| stopping.as_mut().poll(cx))) => {}
+        () = wait_until_idle(&listener.host, &streams) => {}
     }
+    connection.as_mut().graceful_shutdown();
     connection.await
-}
-
-/// Polls `work` only after its own wake-ups, and not at every one of its task.
-fn when_woken<F: Future>(mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
-    let mut wakes = WakeFilter::default();
-    poll_fn(move |cx| wakes.poll(cx, |cx| work.as_mut().poll(cx)))
 }
 
 /// Waits until a connection has had no stream for [`IDLE_TIMEOUT`].

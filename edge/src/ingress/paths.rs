@@ -392,7 +392,7 @@ mod tests {
     #[test]
     fn what_several_apis_share_is_told_by_what_one_of_them_sends() {
         let api = |target: &str, name: &'static str| {
-            let headers = [(http::HeaderName::from_static(name), "x".parse().unwrap())];
+            let headers = [(HeaderName::from_static(name), "x".parse().unwrap())];
             form(&target.parse().unwrap(), &headers.into_iter().collect()).api
         };
         assert_eq!(api("/v1/models", "anthropic-version"), ClientApi::Anthropic);

@@ -88,7 +88,7 @@ impl<'a> CallSummary<'a> {
         }
     }
 
-    pub(super) const fn code(&self) -> Option<Code> {
+    pub(super) fn code(&self) -> Option<Code> {
         match self.end {
             CallEnd::Rejected(rejection) => Some(rejection.code()),
             CallEnd::Replayed => None,
