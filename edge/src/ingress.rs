@@ -12,6 +12,7 @@ mod client_certificate;
 mod decompress;
 pub(crate) mod event_stream;
 mod forwarded;
+mod header_timer;
 pub(crate) mod headers;
 mod http;
 mod http3;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
+pub(crate) use accept_pace::AcceptPace;
 pub(crate) use acme::AcmeSlots;
 pub(crate) use aliases::resolve_alias;
 pub(crate) use body::{BodyError, BodyLimits, RequestBody};

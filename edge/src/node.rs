@@ -207,6 +207,7 @@ impl BoundEdge {
             trace_sampler,
             rng: Rng::new(&host),
             masking_keys: Default::default(),
+            fingerprints: Default::default(),
             body_memory: serving.bodies.clone(),
             stall_monitor: StallMonitor::default(),
             lame_duck: AtomicBool::new(false),
@@ -283,6 +284,7 @@ async fn start_background_tasks(
     regions::start(local, Arc::clone(edge.dispatcher.regions()), &config.data, background.clone()).await;
     drop(host.spawn("kept", stored::maintain(Arc::clone(objects))));
     erasure::start(edge, objects, &config.data, background.clone());
+    siblings::share_chunks(Arc::clone(edge), background.clone());
     dns::start(geo, edge, edge.dispatcher.mesh(), background);
     drop(host.spawn("readiness", readiness::watch(Arc::clone(edge), background.clone())));
     watch_tokenizers(edge, config.tokenizers.clone(), background.clone());
@@ -345,7 +347,15 @@ async fn egress_options(
     let tls = egress::UpstreamTls::load(host, None).await.map_err(NodeError::UpstreamCa)?;
     let memory = || MemoryBudget::new(config.node_limits.held_bytes);
     let defaults = EgressOptions::new(identity.node.clone()).with_queues(host, |name| metrics.queue(name));
-    Ok(EgressOptions { tls: Some(tls), bodies: memory(), responses: memory(), ..defaults })
+    let (retained_bytes, link) = (config.node_limits.held_bytes / 4, metrics.link.clone());
+    Ok(EgressOptions {
+        tls: Some(tls),
+        retained_bytes,
+        link,
+        bodies: memory(),
+        responses: memory(),
+        ..defaults
+    })
 }
 
 /// Serves clients until `drain`.
@@ -354,11 +364,9 @@ async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServe
     if let Some(gate) = gate {
         gate.wait(&edge, &drain).await;
     }
-    let metrics = edge.node.metrics.clone();
-    let handler: RequestHandler = Arc::new(move |request, via| {
-        Box::pin(router::handle(Arc::clone(&edge), Arc::clone(&objects), request, Arc::clone(via)))
-    });
-    listeners.run(&handler, &metrics, drain).await;
+    let (metrics, pace) = (edge.node.metrics.clone(), edge.pacer.accept_pace());
+    let handler: RequestHandler = Arc::new(move |request, via| router::handle(&edge, &objects, request, via));
+    listeners.run(&handler, &metrics, pace, drain).await;
 }
 
 /// Applies each new configuration to the components that cache part of it.

@@ -1,5 +1,6 @@
 //! The first stage of a call: its request head has arrived, and its body has not been read.
 
+pub(crate) mod directives;
 pub(crate) mod origin;
 pub(crate) mod tap;
 
@@ -13,8 +14,8 @@ use wire::call::BackgroundMode;
 use wire::catalog::{Dialect, Model, Operation};
 use wire::idempotency::ShortDigest;
 
-use crate::identity::AuthError;
 use crate::identity::verifier::SentToken;
+use crate::identity::{AuthError, Caller};
 use crate::ingress::headers::{self, Attribution};
 use crate::ingress::{CallTarget, ConnectionInfo, idempotency_key};
 use crate::limits::LimitPermits;
@@ -44,6 +45,8 @@ pub(crate) struct Arrival {
     /// The path and query, for routing rules. An alias of a path is already resolved.
     pub(crate) uri: http::Uri,
     pub(crate) headers: HeaderMap,
+    /// Whether any header sets one of the gateway's options. Stages look for none otherwise.
+    pub(crate) has_options: bool,
     pub(crate) attribution: Attribution,
     /// Hash of the idempotency key.
     pub(crate) idempotency_key: Option<ShortDigest>,
@@ -79,13 +82,41 @@ pub(crate) struct RequestHead {
 }
 
 impl Arrival {
+    /// Whether a distant node may keep this call's body of `size` bytes, so that later calls can refer to it.
+    pub(crate) fn allows_retention(&self, caller: &Caller, size: u64) -> bool {
+        size >= wire::blocks::MIN_ENCODED_BYTES as u64
+            && caller.principal().tenant_policy.retains_prompts()
+            && !directives::Directives::read(&self.headers).no_store
+    }
+
     /// Parses the head of a call that starts now.
-    pub(crate) fn new(node: &NodeContext, head: RequestHead, origin: CallOrigin) -> Result<Self, Rejection> {
+    pub(crate) fn new(
+        node: &NodeContext,
+        head: RequestHead,
+        origin: CallOrigin,
+    ) -> Result<Box<Self>, Rejection> {
+        Self::started_at(node.host.now(), node, head, origin)
+    }
+
+    /// As [`Self::new`], for a caller that has read the clock.
+    pub(crate) fn started_at(
+        started: Mono,
+        node: &NodeContext,
+        head: RequestHead,
+        origin: CallOrigin,
+    ) -> Result<Box<Self>, Rejection> {
         let RequestHead { request, key, target, connection, headers } = head;
-        let (trace, parent) = trace(node, &headers);
-        Ok(Self {
+        let (mut has_options, mut traceparent) = (false, None);
+        for (name, value) in &headers {
+            match name.as_str() {
+                "traceparent" => traceparent = traceparent.or(Some(value)),
+                other => has_options |= headers::is_option(other),
+            }
+        }
+        let (trace, parent) = trace(node, traceparent, started);
+        let mut arrival = Box::new(Self {
             request,
-            started: node.host.now(),
+            started,
             at: node.host.wall(),
             operation: target.verb.operation(),
             target,
@@ -94,10 +125,11 @@ impl Arrival {
             token: None,
             connection,
             uri: http::Uri::default(),
-            attribution: headers::parse_attribution(&headers)?,
-            idempotency_key: idempotency_key::parse(&headers)?,
-            wants_cost: headers.get(headers::COST).is_some_and(|value| value == "true"),
+            attribution: Attribution::default(),
+            idempotency_key: None,
+            wants_cost: false,
             headers,
+            has_options,
             debug: false,
             overrides: Overrides::default(),
             native_responses: node.host.formats().in_force() >= 2,
@@ -106,7 +138,19 @@ impl Arrival {
             background: None,
             _node_permits: None,
             share: None,
-        })
+        });
+        if has_options {
+            arrival.read_options()?;
+        }
+        Ok(arrival)
+    }
+
+    #[inline(never)]
+    fn read_options(&mut self) -> Result<(), Rejection> {
+        self.attribution = headers::parse_attribution(&self.headers)?;
+        self.idempotency_key = idempotency_key::parse(&self.headers)?;
+        self.wants_cost = self.headers.get(headers::COST).is_some_and(|value| value == "true");
+        Ok(())
     }
 
     /// The mode in which the provider of `model` is asked to run the call in the background, if it is.
@@ -138,8 +182,8 @@ impl Arrival {
 
 /// The call's trace context and parent span: a child of the client's trace, or a new trace. A context that this node
 /// does not trace is propagated unchanged.
-fn trace(node: &NodeContext, headers: &HeaderMap) -> (TraceContext, Option<u64>) {
-    let inbound = headers.get("traceparent").and_then(|value| TraceContext::parse(value.to_str().ok()?));
+fn trace(node: &NodeContext, traceparent: Option<&HeaderValue>, now: Mono) -> (TraceContext, Option<u64>) {
+    let inbound = traceparent.and_then(|value| TraceContext::parse(value.to_str().ok()?));
     match inbound {
         Some(caller) if node.tracer.is_exported(caller) => {
             (caller.child(node.rng.next_u64()), Some(caller.span))
@@ -147,8 +191,7 @@ fn trace(node: &NodeContext, headers: &HeaderMap) -> (TraceContext, Option<u64>)
         Some(caller) => (caller, None),
         None => {
             let (wide, narrow) = (node.rng.next_u128(), node.rng.next_u64());
-            let sampled =
-                node.tracer.is_enabled() && node.trace_sampler.sample(&node.tracer, narrow, node.host.now());
+            let sampled = node.tracer.is_enabled() && node.trace_sampler.sample(&node.tracer, narrow, now);
             (TraceContext::root((wide, narrow), sampled), None)
         }
     }

@@ -1,19 +1,21 @@
 //! Request bodies: either buffered in memory, or of known length and read in chunks on demand.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
 use base::Mono;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body::{Body, Frame, SizeHint};
 use runtime::{Host, Lock};
 use tokio::sync::mpsc;
+
+use crate::pieces::BodyPieces;
 
 /// Buffered parts are copied into one buffer up to this total size.
 const MAX_JOINED_BYTES: u64 = 64 * 1024;
@@ -32,10 +34,18 @@ pub struct Payload {
 #[derive(Clone)]
 enum PayloadKind {
     Buffered(Bytes),
+    /// Several buffers that are too large to be worth joining.
+    Parts(Arc<Parts>),
     /// Re-read from the start for each attempt.
     Stored(Arc<dyn Fn() -> ChunkStream + Send + Sync>),
     /// Streamed from another node. Can be read only once.
     Incoming(Arc<Lock<Option<mpsc::Receiver<Bytes>>>>),
+}
+
+/// The buffers of a body, and their concatenation once a reader has needed it.
+struct Parts {
+    all: Vec<Bytes>,
+    joined: OnceLock<Bytes>,
 }
 
 impl Payload {
@@ -52,9 +62,12 @@ impl Payload {
     pub fn concat(parts: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let parts: Vec<Self> = parts.into_iter().map(Into::into).collect();
         let size = parts.iter().map(Self::size).sum();
-        match parts.iter().map(|part| part.as_bytes().cloned()).collect::<Option<Vec<_>>>() {
+        match parts.iter().map(Self::parts).collect::<Option<Vec<_>>>().map(|buffers| buffers.concat()) {
             Some(all) if size <= MAX_JOINED_BYTES => Bytes::from(all.concat()).into(),
-            Some(_) | None => {
+            Some(all) => {
+                Self { size, kind: PayloadKind::Parts(Arc::new(Parts { all, joined: OnceLock::new() })) }
+            }
+            None => {
                 Self::stored(size, move || stream::iter(parts.clone()).flat_map(|part| part.chunks()).boxed())
             }
         }
@@ -81,10 +94,24 @@ impl Payload {
         self.size
     }
 
-    /// Returns the whole body if it is one buffer in memory.
+    /// Returns the whole body if it is in memory. The first use copies a body that has several [`Self::parts`].
     #[must_use]
-    pub const fn as_bytes(&self) -> Option<&Bytes> {
-        if let PayloadKind::Buffered(bytes) = &self.kind { Some(bytes) } else { None }
+    pub fn as_bytes(&self) -> Option<&Bytes> {
+        match &self.kind {
+            PayloadKind::Buffered(bytes) => Some(bytes),
+            PayloadKind::Parts(parts) => Some(parts.joined.get_or_init(|| parts.all.concat().into())),
+            PayloadKind::Stored(_) | PayloadKind::Incoming(_) => None,
+        }
+    }
+
+    /// Returns the body's buffers if all of it is in memory.
+    #[must_use]
+    pub fn parts(&self) -> Option<&[Bytes]> {
+        match &self.kind {
+            PayloadKind::Buffered(bytes) => Some(std::slice::from_ref(bytes)),
+            PayloadKind::Parts(parts) => Some(&parts.all),
+            PayloadKind::Stored(_) | PayloadKind::Incoming(_) => None,
+        }
     }
 
     /// Reads the body from the start.
@@ -92,6 +119,7 @@ impl Payload {
     pub fn chunks(&self) -> ChunkStream {
         match &self.kind {
             PayloadKind::Buffered(bytes) => stream::iter([Ok(bytes.clone())]).boxed(),
+            PayloadKind::Parts(parts) => stream::iter(parts.all.clone()).map(Ok).boxed(),
             PayloadKind::Stored(read) => read(),
             PayloadKind::Incoming(chunks) => {
                 let mut chunks = chunks.lock().take();
@@ -129,7 +157,7 @@ impl fmt::Debug for Payload {
 
 /// Adapts a [`Payload`] to hyper's request body.
 pub(crate) enum OutgoingBody {
-    Buffered(Option<Bytes>),
+    Buffered(BodyPieces),
     Chunks(Lock<ChunkStream>, Arc<UploadProgress>),
 }
 
@@ -142,9 +170,9 @@ pub(crate) struct UploadProgress {
 
 impl OutgoingBody {
     pub(crate) fn new(payload: &Payload, host: &Host) -> Self {
-        match payload.as_bytes() {
-            Some(bytes) => bytes.clone().into(),
-            None => Self::Chunks(
+        match payload.parts() {
+            Some([bytes]) => bytes.clone().into(),
+            Some(_) | None => Self::Chunks(
                 Lock::new(payload.chunks()),
                 Arc::new(UploadProgress { host: host.clone(), state: Lock::new((host.now(), payload.size)) }),
             ),
@@ -157,7 +185,7 @@ impl OutgoingBody {
 
     fn remaining(&self) -> u64 {
         match self {
-            Self::Buffered(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
+            Self::Buffered(pieces) => pieces.remaining() as u64,
             Self::Chunks(_, progress) => progress.state.lock().1,
         }
     }
@@ -165,26 +193,29 @@ impl OutgoingBody {
 
 impl From<Bytes> for OutgoingBody {
     fn from(bytes: Bytes) -> Self {
-        Self::Buffered(Some(bytes))
+        Self::Buffered(bytes.into())
     }
 }
 
 impl Body for OutgoingBody {
-    type Data = Bytes;
+    type Data = BodyPieces;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<BodyPieces>>>> {
         if self.is_end_stream() {
             return Poll::Ready(None);
         }
         let chunk = match &mut *self {
-            Self::Buffered(bytes) => bytes.take().unwrap_or_default(),
+            Self::Buffered(pieces) => std::mem::take(pieces),
             Self::Chunks(chunks, progress) => {
                 let chunk =
                     ready!(chunks.lock().poll_next_unpin(cx)).ok_or(io::ErrorKind::UnexpectedEof)??;
                 let mut state = progress.state.lock();
                 *state = (progress.host.now(), state.1.saturating_sub(chunk.len() as u64));
-                chunk
+                chunk.into()
             }
         };
         Poll::Ready(Some(Ok(Frame::data(chunk))))

@@ -7,15 +7,23 @@ use bytes::Bytes;
 use dialect::measure::TextSpans;
 use dialect::openai::ScannedRequest;
 use edge_core::plan::ResolvedRoute;
+use json::IndexedJson;
+use runtime::{BoxFuture, Host};
 use wire::catalog::Operation;
 use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::policy::rule::Rule;
 
 use super::continuation::Continuation;
-use super::{Attachment, ParsedCall};
+use super::{Attachment, ParsedCall, large};
 use crate::identity::Caller;
 use crate::ingress::CallTarget;
+use crate::pipeline::context::NodeContext;
+use crate::pipeline::request::CallRequest;
+use crate::pipeline::upload::body::hold_copy;
 use crate::rejection::Rejection;
+
+/// Returns an edited copy of a body.
+type BodyEdit = dyn Fn(&IndexedJson) -> Result<Bytes, Rejection> + Send + Sync;
 
 /// Set on every call to a route that has rules.
 #[derive(Clone, Debug)]
@@ -95,7 +103,7 @@ impl ParsedCall {
 
     /// The tokens of the input's text, estimated without a tokenizer.
     pub(crate) fn estimated_text_tokens(&self) -> Tokens {
-        crate::tokenize::estimate_input(self.operation, &self.json, self.text_spans())
+        self.input().estimate()
     }
 
     /// Whether the call generates text, and so has the parameters that a rule can override.
@@ -104,36 +112,50 @@ impl ParsedCall {
     }
 
     /// Replaces [`Self::client_body`] before a rule is chosen. `unexpanded` gives the body of a continuation.
-    pub(crate) fn replace_body(
+    pub(crate) async fn replace_body(
         &mut self,
+        host: &Host,
         target: &CallTarget,
-        body: &Bytes,
+        json: &IndexedJson,
         unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
     ) -> Result<(), Rejection> {
-        let mut call = Self { attachment: self.attachment.take(), ..super::read(target, body.clone())? };
+        let mut call = large::read_call(host, target, json).await?;
+        call.attachment = self.attachment.take();
+        call.index_memory.clone_from(&self.index_memory);
         if let Some(Attachment::Files(files)) = call.attachment.as_deref_mut() {
-            files.replace_fields(body);
+            files.replace_fields(json.body());
             files.add_to_facts(&mut call.scanned.facts);
         }
         if let Some(mut continuation) = self.continuation.take() {
             continuation.call = super::read(target, unexpanded()?)?;
             call.set_continuation(*continuation);
         }
-        *self = call;
+        *self = *call;
         Ok(())
     }
 
     /// Parses the call again from an edited body, so that every bound and conversion sees the edit.
-    pub(crate) fn rewritten(
-        &self,
-        target: &CallTarget,
-        edit: &impl Fn(&[u8]) -> Result<Bytes, Rejection>,
-    ) -> Result<Self, Rejection> {
-        let mut call = super::read(target, edit(self.client_body())?)?;
-        if let Some(Continuation { model, call: unexpanded, stored }) = self.continuation.as_deref() {
-            let unexpanded = unexpanded.rewritten(target, edit)?;
-            call.set_continuation(Continuation { model: model.clone(), call: unexpanded, stored: *stored });
-        }
-        Ok(Self { has_lost_tools: self.has_lost_tools, ..call })
+    pub(crate) fn rewritten<'a>(
+        &'a self,
+        node: &'a NodeContext,
+        request: &'a CallRequest,
+        edit: Arc<BodyEdit>,
+    ) -> BoxFuture<'a, Result<Box<Self>, Rejection>> {
+        Box::pin(async move {
+            let own_edit = Arc::clone(&edit);
+            let copy = large::read_with(&node.host, &self.json, move |json| own_edit(json)).await?;
+            let json = IndexedJson::new(hold_copy(node, &request.caller, copy)?);
+            let mut call = large::read_call(&node.host, &request.arrival.target, &json).await?;
+            if let Some(Continuation { model, call: unexpanded, stored }) = self.continuation.as_deref() {
+                let unexpanded = unexpanded.rewritten(node, request, edit).await?;
+                call.set_continuation(Continuation {
+                    model: model.clone(),
+                    call: *unexpanded,
+                    stored: *stored,
+                });
+            }
+            (call.has_lost_tools, call.index_memory) = (self.has_lost_tools, self.index_memory.clone());
+            Ok(call)
+        })
     }
 }

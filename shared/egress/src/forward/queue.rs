@@ -162,6 +162,25 @@ impl<T, S> FairQueue<T, S> {
     }
 }
 
+impl<S> FairQueue<(), S> {
+    /// As [`Self::wait`], after [`WeightedFairQueue::refuse_excess`]. Returns `None` if the call is not served.
+    pub(crate) async fn wait_unless_excess(
+        &self,
+        waiter: QueueRequest,
+        dispatch: impl FnOnce(),
+    ) -> Option<S> {
+        let refused = self.state.lock().queue.refuse_excess(&waiter, self.host.now());
+        if let Some(shed) = refused {
+            self.metrics.record_shed(shed.len() + 1);
+            return None;
+        }
+        match self.wait(waiter, (), dispatch).await {
+            WaitResult::Served(granted) => Some(granted),
+            WaitResult::TimedOut | WaitResult::QueueFull(_) => None,
+        }
+    }
+}
+
 impl<T, S> Drop for QueueGuard<'_, T, S> {
     fn drop(&mut self) {
         self.queue.state.lock().queue.remove(self.id);

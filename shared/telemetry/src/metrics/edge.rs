@@ -8,14 +8,15 @@ use wire::catalog::Operation;
 use wire::ledger::{Outcome, Usage};
 
 use super::disk::DiskMetrics;
+use super::link::LinkMetrics;
 use super::queue::BATCH_SIZES;
 use super::shared_limits::SharedLimitMetrics;
 use super::{
     AcmeMetrics, CacheMetrics, CertificateMetrics, ContinuationMetrics, Counter, EPOCH, FloatGauge, Gauge,
     GeoMetrics, GuardrailMetrics, Histogram, KeyMetrics, LINK_RTT_SECONDS, McpMetrics, MetricsExporter,
     NODE_CERTIFICATE_EXPIRY, PromptCacheMetrics, ProviderFamilies, QualityFamilies, QueueMetrics,
-    RecallMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics, StoreMetrics,
-    TraceMetrics, UnknownUsageMetrics, metrics, signed,
+    RecallMetrics, ReuseMetrics, RolloutMetrics, RuleMetrics, SECONDS, ShadowMetrics, SteeringMetrics,
+    StoreMetrics, TraceMetrics, UnknownUsageMetrics, metrics, signed,
 };
 
 /// Buckets around 1. A mean outside 0.85 to 1.15 is reported as deviating.
@@ -118,11 +119,13 @@ metrics! {
         pub geo: GeoMetrics;
         pub steering: SteeringMetrics;
         pub keys: KeyMetrics;
+        pub link: LinkMetrics;
         pub shared_limits: SharedLimitMetrics;
         pub store: StoreMetrics;
         pub continuations: ContinuationMetrics;
         pub mcp: McpMetrics;
         pub guardrails: GuardrailMetrics;
+        pub reuse: ReuseMetrics;
         pub cache: CacheMetrics;
         pub prompt_cache: PromptCacheMetrics;
         pub unknown_usage: UnknownUsageMetrics;
@@ -165,6 +168,7 @@ metrics! {
     }
     state {
         exporter: OnceLock<MetricsExporter>;
+        answered_by_path: [OnceLock<Counter>; 4];
     }
 }
 
@@ -265,11 +269,11 @@ impl EdgeMetrics {
 
     /// Counts a finished attempt under `ok` or its error code.
     pub fn record_attempt(&self, path: AttemptPath, result: Result<(), Code>) {
-        let result = match result {
-            Ok(()) => "ok",
-            Err(code) => code.as_str(),
+        let series = || self.attempts.with_static([path.as_str(), result.err().map_or("ok", Code::as_str)]);
+        match self.answered_by_path.get(path as usize).filter(|_| result.is_ok()) {
+            Some(answered) => answered.get_or_init(series).inc(),
+            None => series().inc(),
         };
-        self.attempts.with_static([path.as_str(), result]).inc();
     }
 
     /// Counts a failed attempt that its upstream may bill.
