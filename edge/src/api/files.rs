@@ -43,7 +43,7 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
             let mut attribution = stored::submitter::describe(endpoint, &caller);
             let body = body::read_body(&endpoint.edge.node, &caller, &endpoint.head.headers, body).await?;
             let mut body = crate::pipeline::upload::json_text::without_mark(body);
-            if body_tags::read_json(ClientApi::Openai, &body, &mut tags)? {
+            if body_tags::read_json(ClientApi::Openai, &json::IndexedJson::new(body.clone()), &mut tags)? {
                 body = body_tags::without_tags(&body);
             }
             attribution.extend(ingress::tags::as_header(&tags));
