@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base::UserHash;
 use bytes::Bytes;
+use egress::BodyBuffer;
 use json::IndexedJson;
 use wire::attributes::TextSet;
 use wire::catalog::Operation;
@@ -98,6 +99,11 @@ async fn read_json(
     {
         json = replace(node, caller, json, copy)?.into();
     }
+    // The index counts at once, since the request may wait for the compute pool again.
+    let mut index_memory = None;
+    if is_text {
+        hold_index(node, caller, &json, &mut index_memory)?;
+    }
     if let Some(deployment) = arrival.target.deployment().map(str::to_owned) {
         let edit = move |json: &IndexedJson| {
             dialect::openai::with_model(json, &deployment)
@@ -107,17 +113,28 @@ async fn read_json(
         json = replace(node, caller, json, copy)?.into();
     }
     let (mut call, references) = references::read_call(store, arrival, caller, &json).await?;
-    if large::is_large(call.client_json()) {
-        let memory = node.body_memory.for_tenant(&caller.principal().tenant);
-        call.index_memory =
-            Some(Arc::new(memory.reserve(call.client_json().index_bytes()).map_err(BodyError::from)?));
-    }
+    hold_index(node, caller, call.client_json(), &mut index_memory)?;
+    call.index_memory = index_memory.map(Arc::from);
     let mut tags = arrival.attribution.tags.clone();
     details.has_body_tags = is_text && body_tags::read_json(api, &json, &mut tags)?;
     // Tensors are indexed only if a user may be named among them.
     let may_name_user = is_text || end_user::is_mentioned(json.body());
     let user = may_name_user.then(|| end_user::from_json(api, &json)).flatten();
     Ok(ReceivedCall { call, references, content: json.into_body(), user, tags })
+}
+
+/// Grows `held` to the size of the index that a large body has so far.
+fn hold_index(
+    node: &NodeContext,
+    caller: &Caller,
+    json: &IndexedJson,
+    held: &mut Option<Box<BodyBuffer>>,
+) -> Result<(), BodyError> {
+    if large::is_large(json) {
+        let empty = || Box::new(node.body_memory.for_tenant(&caller.principal().tenant).buffer());
+        held.get_or_insert_with(empty).reserve(json.index_bytes())?;
+    }
+    Ok(())
 }
 
 /// Reads a multipart form, or the input of a mapped model.

@@ -68,10 +68,12 @@ impl IndexedJson {
         is_indexed && (1..=max_values).contains(&self.value_count())
     }
 
-    /// The memory that the index takes.
+    /// The memory that the index takes; 0 until it is built.
     #[must_use]
     pub fn index_bytes(&self) -> usize {
-        self.index().map_or(0, BodyIndex::memory_bytes)
+        self.0.with_dependent(|_body, lazy| {
+            lazy.get().and_then(Option::as_ref).map_or(0, BodyIndex::memory_bytes)
+        })
     }
 
     /// The body as text. It is empty if there is no [`Self::first_value`].

@@ -58,6 +58,7 @@ pub(crate) fn without_mark(body: Bytes) -> Bytes {
 
 /// A copy of the body with whole numbers written as integers; `None` if it needs no change or is not a JSON object.
 pub(crate) fn with_integers(json: &IndexedJson) -> Option<Bytes> {
+    json.check_shape(json::shape::ShapeCheck::Size).ok()?;
     let mut edits = Edits::default();
     find_edits(json.root()?, 0, &mut edits);
     edits.apply(json.body())
