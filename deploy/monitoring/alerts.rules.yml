@@ -375,7 +375,7 @@ groups:
           summary: '{{ $labels.instance }} cannot write its usage store'
           runbook: docs/operate/monitoring.md#portolanusagestorefailing
       - alert: PortolanDiskFilling
-        expr: portolan_disk_full_in_days < 7
+        expr: portolan_disk_full_in_seconds / 86400 < 7
         for: 30m
         labels: {severity: warning}
         annotations:

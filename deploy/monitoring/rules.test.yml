@@ -575,8 +575,8 @@ tests:
     interval: 1m
     input_series:
       - *alive
-      - {series: 'portolan_disk_full_in_days{instance="e1"}', values: 5x60}
-      - {series: 'portolan_disk_full_in_days{instance="e2"}', values: 3650x30 1x5 3650x25}
+      - {series: 'portolan_disk_full_in_seconds{instance="e1"}', values: 432000x60}
+      - {series: 'portolan_disk_full_in_seconds{instance="e2"}', values: 315360000x30 86400x5 315360000x25}
       - {series: 'portolan_usage_refusing{instance="c1"}', values: 1x60}
       - {series: 'portolan_usage_lost_entries{instance="c1"}', values: 9x60}
     promql_expr_test:

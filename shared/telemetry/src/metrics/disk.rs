@@ -12,8 +12,8 @@ metrics! {
     pub struct DiskMetrics {
         size: Gauge = "portolan_disk_size_bytes", "Size of the file system of the data directory, in bytes";
         free: Gauge = "portolan_disk_free_bytes", "Free space on the file system of the data directory, in bytes";
-        full_in: FloatGauge = "portolan_disk_full_in_days",
-            "Days until the disk of the data directory is full at the present rate; 3650 if it is not filling";
+        full_in: FloatGauge = "portolan_disk_full_in_seconds",
+            "Time until the disk of the data directory is full at the present rate; ten years if it is not filling";
     }
 }
 
@@ -22,6 +22,6 @@ impl DiskMetrics {
     pub fn set(&self, disk: Option<DiskOutlook>) {
         self.size.set(disk.map_or(0, |disk| signed(disk.size_bytes)));
         self.free.set(disk.map_or(0, |disk| signed(disk.free_bytes)));
-        self.full_in.set(disk.map_or(MAX_DAYS, |disk| disk.full_in_days().min(MAX_DAYS)));
+        self.full_in.set(disk.map_or(MAX_DAYS, |disk| disk.full_in_days().min(MAX_DAYS)) * 86_400.0);
     }
 }
