@@ -91,22 +91,28 @@ async fn perform(world: World) -> StepResult<Vec<Violation>> {
     }
     drill.history = evicted;
     drill.recover("eviction", model).await?;
-    for retains in [false, true] {
-        drill.configure(Some(retains)).await?;
-        drill.turn("a change of retention", "acme", model, Cost::Full).await?;
-    }
+    forbid_retention(&mut drill, model).await?;
     drill.world.partition(&drill.machines(&SENDERS), &drill.machines(&PEERS), CutMode::Drop);
     drill.world.sleep(12 * SECOND).await;
     for _sender in SENDERS {
         drill.turn("a detour", "acme", model, Cost::Any).await?;
     }
     drill.turn("a detour", "acme", model, Cost::NewOnly).await?;
+    Ok(drill.violations)
+}
+
+/// Forbids retention for the tenant and then for one request. The turn after each must find nothing to refer to.
+async fn forbid_retention(drill: &mut Drill, model: &str) -> StepResult {
+    for retains in [false, true] {
+        drill.configure(Some(retains)).await?;
+        drill.turn("a change of retention", "acme", model, Cost::Full).await?;
+    }
     drill.history = drill.text(HISTORY_BYTES);
     for directive in ["no-store", "no-cache"] {
         drill.cache_control = directive;
         drill.turn("`no-store`", "acme", model, Cost::Full).await?;
     }
-    Ok(drill.violations)
+    Ok(())
 }
 
 impl Drill {
