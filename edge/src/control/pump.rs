@@ -124,19 +124,7 @@ async fn write(
     sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(session.hello())).await?;
     loop {
         if records_wanted.swap(false, Ordering::Relaxed) {
-            tracing::warn!("central has lost part of its state; reporting this edge's keys and leases");
-            let revoked = directory.revoked_operators();
-            if !revoked.is_empty() {
-                sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedOperators(revoked)).await?;
-            }
-            let revoked = directory.revoked_nodes();
-            if !revoked.is_empty() {
-                sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedNodes(revoked)).await?;
-            }
-            // The work is interrupted only when the process ends.
-            for part in host.compute(session.records()).await.unwrap_or_default() {
-                sender.send(FrameKind::RPC_REPLY, &part).await?;
-            }
+            send_records(host, session, directory, sender).await?;
         }
         let mut receipts = 0;
         if session.is_welcomed() {
@@ -162,6 +150,29 @@ async fn write(
         host.sleep(BATCH_DELAY).await;
         let _woken = host.timeout(REPORT_INTERVAL, session.wait_for_update(linger(receipts))).await;
     }
+}
+
+/// Sends the records from which central recovers lost state.
+async fn send_records(
+    host: &Host,
+    session: &ControlSession,
+    directory: &PeerDirectory,
+    sender: &mut FrameSender,
+) -> Result<(), MeshError> {
+    tracing::warn!("central has lost part of its state; reporting this edge's keys and leases");
+    let revoked = directory.revoked_operators();
+    if !revoked.is_empty() {
+        sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedOperators(revoked)).await?;
+    }
+    let revoked = directory.revoked_nodes();
+    if !revoked.is_empty() {
+        sender.send(FrameKind::RPC_REPLY, &RecordsPart::RevokedNodes(revoked)).await?;
+    }
+    // The work is interrupted only when the process ends.
+    for part in host.compute(session.records()).await.unwrap_or_default() {
+        sender.send(FrameKind::RPC_REPLY, &part).await?;
+    }
+    Ok(())
 }
 
 /// Sends receipts on a stream of their own, which has its own flow control. The session acknowledges them.
