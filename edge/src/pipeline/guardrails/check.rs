@@ -106,15 +106,21 @@ impl CallPolicy {
         if guardrails.is_empty() {
             return Ok(None);
         }
-        let mut scanner =
-            RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails));
+        let new_scanner =
+            || RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails));
         let mut known = fingerprints.map(|request| KnownScans::new(&self.services, request, &guardrails));
-        let (json, hold) = (json.clone(), self.holder(kind));
-        let scanning = self.compute(json.body().len(), move || {
-            let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
-            (scanner.scan_indexed(kind, &json, cache).map(|masked| masked.map(hold)), scanner)
-        });
-        let (scanned, scanner) = scanning.await?;
+        let hold = self.holder(kind);
+        let inline = known.as_mut().and_then(|known| known.scan_inline(new_scanner(), kind, json));
+        let (scanned, scanner) = if let Some((scanned, scanner)) = inline {
+            (scanned.map(|masked| masked.map(hold)), scanner)
+        } else {
+            let (json, mut scanner) = (json.clone(), new_scanner());
+            let scanning = self.compute(json.body().len(), move || {
+                let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
+                (scanner.scan_indexed(kind, &json, cache).map(|masked| masked.map(hold)), scanner)
+            });
+            scanning.await?
+        };
         self.record_scan((&guardrails, stage_of(kind)), &scanner, scanned.as_ref().err().copied())?;
         scanned.ok().flatten().transpose()
     }

@@ -36,6 +36,21 @@ async fn a_text_is_scanned_and_counted_once_per_tenant_and_policy() {
     assert_eq!(text_bytes(&setup, "reused").await, times(3), "retention is off");
 }
 
+#[tokio::test]
+async fn a_scan_that_moves_to_the_compute_pool_counts_each_text_and_match_once() {
+    let setup = GuardedEdge::guarding(&format!("stages: [request], {RULES}")).await;
+    let texts = ["boats ", "piers ", "tides "].map(|word| format!("{}{MAIL}", word.repeat(7_000)));
+    let messages = texts.each_ref().map(|text| json!({"role": "user", "content": text}));
+    let (body, total) = (json!({"model": "m", "max_tokens": 50, "messages": messages}), texts.concat().len());
+    for turn in 0..2 {
+        let response = setup.post(CHAT, &body).await;
+        assert_masked(&setup.sent().to_string());
+        assert_eq!(setup.record(&response).await["guardrails"][0]["rules"]["mail"], 3);
+        assert_eq!(text_bytes(&setup, "new").await, [total, 0]);
+        assert_eq!(text_bytes(&setup, "reused").await, [turn * total, 0]);
+    }
+}
+
 /// The bytes with `result` of the rules and of the tokenizer.
 async fn text_bytes(setup: &GuardedEdge, result: &str) -> [usize; 2] {
     let metrics = setup.get("/metrics").await;

@@ -22,6 +22,8 @@ use crate::walk::{BodyKind, edit_indexed};
 
 /// A shorter text is scanned about as fast as it is looked up.
 const MIN_REUSED_BYTES: usize = 256;
+/// A placeholder takes about as long to derive as this many bytes take to scan.
+const BYTES_PER_PLACEHOLDER: usize = 128;
 /// The deepest nesting of JSON strings in which a masked value is searched.
 const MAX_ESCAPE_LEVELS: usize = 2;
 /// The number of times that the search for a text's masked values may read it.
@@ -34,6 +36,14 @@ pub trait ScanCache {
 
     /// Keeps a new scan.
     fn insert(&mut self, context: &[u8], text: &[u8], scan: Arc<TextScan>);
+
+    /// Announces work that takes about as long as a scan of `bytes`.
+    ///
+    /// # Errors
+    /// Any error, to end the scan before that work.
+    fn spend(&mut self, _bytes: usize) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// The effects of all rule sets on one text. `Debug` shows only the findings.
@@ -118,7 +128,9 @@ impl ReusingScanner<'_> {
     ) -> Result<Arc<TextScan>> {
         let TextTraits { kind, is_json, has_escapes, is_repeat, is_history } = traits;
         let context = [kind as u8, is_json.into(), has_escapes.into(), string.is_some().into()];
-        if let Some(known) = self.cache.get(&context, written.as_bytes())
+        let known = self.cache.get(&context, written.as_bytes());
+        self.cache.spend(known.as_ref().map_or(0, |known| known.values.len() * BYTES_PER_PLACEHOLDER))?;
+        if let Some(known) = known
             && (is_history || !known.needs_history)
             && (base::mutant!(ReusedScanLacksValues)
                 || known.values.iter().all(|value| self.assign(value, written)))
@@ -126,6 +138,7 @@ impl ReusingScanner<'_> {
             return self.record(&known.findings, is_repeat).map(|()| known);
         }
 
+        self.cache.spend(written.len())?;
         let (text, traits) = match string.map(Value::text) {
             Some(text) => {
                 let traits = traits.of_string(&text);
@@ -174,6 +187,7 @@ impl ReusingScanner<'_> {
 impl TextEditor for ReusingScanner<'_> {
     fn edit(&mut self, text: &str, traits: TextTraits) -> Result<Option<String>> {
         if text.len() < MIN_REUSED_BYTES {
+            self.cache.spend(text.len())?;
             return self.scanner.edit(text, traits);
         }
         let (scan, mut edits) = (self.scan(text, None, traits)?, Edits::default());
@@ -201,6 +215,7 @@ impl TextEditor for ReusingScanner<'_> {
 
     fn edit_in_place(&mut self, value: Value<'_>, traits: TextTraits, edits: &mut Edits) -> Result<bool> {
         if value.raw().len() < MIN_REUSED_BYTES {
+            self.cache.spend(value.raw().len())?;
             return self.scanner.edit_in_place(value, traits, edits);
         }
         if let Some(splices) = &self.scan(value.raw(), None, traits)?.splices {
