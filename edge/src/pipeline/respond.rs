@@ -11,7 +11,7 @@
 mod closing;
 pub(crate) mod continuer;
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -295,7 +295,6 @@ struct ResponseRelay {
     last_activity: Mono,
     /// Whether the client has received an event with an id of the upstream.
     has_sent_id: bool,
-    idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl ResponseRelay {
@@ -320,16 +319,20 @@ impl ResponseRelay {
             closing,
             last_activity: now,
             has_sent_id: false,
-            idle_timer: None,
         })
     }
 
     /// The rare steps and the ends are boxed, so that a waiting stream does not carry their state.
     async fn relay_events(mut self: Box<Self>, node: &NodeContext, sender: &BodySender) -> BodyEnd {
+        let mut idle_timer = pin!(node.host.sleep(node.limits.keep_alive));
         let (mut ahead, mut end_mark) = (None, Bytes::new());
         loop {
             let last_activity = self.last_activity;
-            let next = if ahead.is_some() { ahead.take() } else { self.next(node, sender).await };
+            let next = if ahead.is_some() {
+                ahead.take()
+            } else {
+                self.next(node, sender, idle_timer.as_mut()).await
+            };
             let events = match (next, &mut self.continuer) {
                 (Some(events), None) => events,
                 (Some(events), Some(continuer)) => continuer.splice(events),
@@ -521,10 +524,13 @@ impl ResponseRelay {
 
     /// Waits for the next events, sending keep-alives meanwhile. One timer serves the whole stream; it is reset
     /// when it fires, not on each event.
-    async fn next(&mut self, node: &NodeContext, sender: &BodySender) -> Option<Bytes> {
+    async fn next(
+        &mut self,
+        node: &NodeContext,
+        sender: &BodySender,
+        mut idle_timer: Pin<&mut Sleep>,
+    ) -> Option<Bytes> {
         loop {
-            let idle_timer =
-                self.idle_timer.get_or_insert_with(|| Box::pin(node.host.sleep(node.limits.keep_alive)));
             tokio::select! {
                 biased;
                 next = self.body.next() => {

@@ -28,12 +28,21 @@ pub fn for_each_output_text(events: &[u8], mut take: impl FnMut(&str)) {
 }
 
 fn read_chunk(chunk: &[u8], take: &mut dyn FnMut(&str)) -> Option<()> {
+    // The ids before the choices are most of a chunk. The first bracket after its own is at the top level.
+    let (ids, list) = chunk.split_at(1 + memchr::memchr2(b'[', b'{', chunk.get(1..)?)?);
+    if ids.starts_with(b"{") && ids.ends_with(b",\"choices\":") {
+        return read_choices(&mut Cursor::new(list), list, take);
+    }
     for_each_field(&mut Cursor::new(chunk), chunk, &mut |cursor, name| match name {
-        b"choices" => cursor.elements(|cursor| {
-            ChoiceTexts::read(cursor, chunk)?.pass(take);
-            Some(())
-        }),
+        b"choices" => read_choices(cursor, chunk, take),
         _other => cursor.skip_value().map(drop),
+    })
+}
+
+fn read_choices(cursor: &mut Cursor<'_>, text: &[u8], take: &mut dyn FnMut(&str)) -> Option<()> {
+    cursor.elements(|cursor| {
+        ChoiceTexts::read(cursor, text)?.pass(take);
+        Some(())
     })
 }
 
@@ -108,6 +117,16 @@ fn pass_strings(values: &[Option<&[u8]>], take: &mut dyn FnMut(&str)) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_choices_at_the_top_level_count() {
+        for before in [r#""id":"a""#, r#""id":"[{""#, r#""x":{"a":1,"choices":[{"text":"no"}]}"#] {
+            let (event, mut all) =
+                (format!(r#"data: {{{before},"choices":[{{"text":"A"}}]}}"#), String::new());
+            for_each_output_text(event.as_bytes(), |text| all.push_str(text));
+            assert_eq!(all, "A", "{event}");
+        }
+    }
 
     #[test]
     fn texts_come_in_order_whatever_they_are_for() {

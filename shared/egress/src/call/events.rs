@@ -26,21 +26,42 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct UpstreamEvents {
     /// `None` once the stream has ended.
-    source: Option<Box<BodySource>>,
+    source: Option<BodySource>,
     /// Set if the upstream's API needs an adapter.
     transcoder: Option<Box<StreamTranscoder>>,
     splitter: SseSplitter,
     meter: UpstreamStreamMeter,
     inspector: EventInspector,
     /// Complete events not yet yielded: those of one read, and the preamble.
-    pending: VecDeque<Bytes>,
+    pending: PendingEvents,
     failed: Option<FailureVerdict>,
     first_byte: Option<Mono>,
 }
 
+/// A queue whose first item is inline. A stream's memory has left the processor's caches by its next chunk, so each
+/// separate allocation that a chunk touches costs a miss.
+#[derive(Debug, Default)]
+struct PendingEvents {
+    first: Option<Bytes>,
+    later: VecDeque<Bytes>,
+}
+
+impl PendingEvents {
+    fn push(&mut self, events: Bytes) {
+        match self.first {
+            None => self.first = Some(events),
+            Some(_) => self.later.push_back(events),
+        }
+    }
+
+    fn pop(&mut self) -> Option<Bytes> {
+        mem::replace(&mut self.first, self.later.pop_front())
+    }
+}
+
 impl UpstreamEvents {
     pub(crate) fn new(
-        mut source: Box<BodySource>,
+        mut source: BodySource,
         transcoder: Option<Box<StreamTranscoder>>,
         meter: UpstreamStreamMeter,
         max_event: usize,
@@ -53,7 +74,7 @@ impl UpstreamEvents {
             transcoder,
             meter,
             inspector: EventInspector::new(seeks_output),
-            pending: VecDeque::new(),
+            pending: PendingEvents::default(),
             failed: None,
             first_byte: None,
         }
@@ -85,7 +106,7 @@ impl UpstreamEvents {
     /// Polls the next complete events. Returns `None` at the end, whether the stream succeeded or failed.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         loop {
-            if let Some(events) = self.pending.pop_front() {
+            if let Some(events) = self.pending.pop() {
                 return Poll::Ready(Some(events));
             }
             if self.source.is_none() {
@@ -97,7 +118,7 @@ impl UpstreamEvents {
 
     /// Takes events that were already read, without polling the upstream.
     pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
-        self.pending.pop_front()
+        self.pending.pop()
     }
 
     /// When the first body bytes arrived.
@@ -187,15 +208,12 @@ impl UpstreamEvents {
     fn process(&mut self, read: &Bytes) {
         let Self { source, splitter, meter, inspector, pending, .. } = self;
         let (was_done, was_committed) = (meter.done(), inspector.is_committed());
-        let seeks_content = !was_committed || source.as_deref().is_some_and(BodySource::awaits_content);
+        let seeks_content = !was_committed || source.as_ref().is_some_and(BodySource::awaits_content);
         inspector.seeks_content = seeks_content;
         // A slice that is held back would keep its whole read buffer alive.
         let keep = |events: Bytes| if was_committed { events } else { Bytes::copy_from_slice(&events) };
-        let taken = splitter.push(
-            read,
-            |event| inspector.inspect(meter, event),
-            |events| pending.push_back(keep(events)),
-        );
+        let taken =
+            splitter.push(read, |event| inspector.inspect(meter, event), |events| pending.push(keep(events)));
         if let Some(source) = source.as_mut().filter(|_| seeks_content && !inspector.seeks_content) {
             source.on_content();
         }
@@ -225,7 +243,9 @@ impl UpstreamEvents {
             }
         }
         let rest = mem::replace(&mut self.splitter, SseSplitter::new(0)).into_remainder();
-        self.pending.extend(self.inspector.close(&mut self.meter, &rest));
+        if let Some(last) = self.inspector.close(&mut self.meter, &rest) {
+            self.pending.push(last);
+        }
         if let Some(verdict) = self.fault_verdict() {
             return self.fail(verdict);
         }

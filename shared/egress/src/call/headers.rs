@@ -122,9 +122,9 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// Returns the response headers that the client may see.
 pub(crate) fn for_caller(headers: &HeaderMap, rules: &ResponseRules) -> HeaderMap {
-    let connection = headers.get_all(CONNECTION);
+    let connection = headers.keys().find(|name| **name == CONNECTION).map(|name| headers.get_all(name));
     let is_hop_by_hop = |name: &str| {
-        let lists = connection.iter().filter_map(|value| value.to_str().ok());
+        let lists = connection.iter().flat_map(|all| all.iter()).filter_map(|value| value.to_str().ok());
         lists.flat_map(|list| list.split(',')).any(|listed| listed.trim().eq_ignore_ascii_case(name))
     };
     let passes =

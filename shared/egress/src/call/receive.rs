@@ -74,7 +74,7 @@ impl UpstreamAttempt<'_> {
                 && is_streamed(is_events)
                 && !(adapted && operation == Operation::Speech) =>
             {
-                self.start_events(source, transcoder, progress).await?
+                start_events(self.open_events(*source, transcoder), progress).await?
             }
             _any => self.read_buffered(BodyReader::new(source, transcoder), &head.headers, progress).await?,
         };
@@ -112,37 +112,18 @@ impl UpstreamAttempt<'_> {
         make(&OpenaiResponseDefaults { id: &id, created, model })
     }
 
-    async fn start_events(
+    fn open_events(
         &self,
-        source: Box<BodySource>,
+        source: BodySource,
         transcoder: Option<Box<StreamTranscoder>>,
-        progress: &mut AttemptProgress,
-    ) -> Result<ResponseContent, ExchangeError> {
+    ) -> Box<UpstreamEvents> {
         let max = self.shared.options.max_event;
         let meter = if self.call.operation.is_capped() {
             UpstreamStreamMeter::new(self.target(), self.call.hide_usage)
         } else {
             UpstreamStreamMeter::typed(source.permit.instance().spec.tokens_per_s)
         };
-        let mut events = Box::new(UpstreamEvents::new(source, transcoder, meter, max));
-        let started = poll_fn(|cx| {
-            let started = events.poll_started(cx);
-            progress.first_byte = events.first_byte();
-            progress.usage = events.usage().filter(|_| started.is_pending()).map(Box::new);
-            started
-        })
-        .await;
-        match started {
-            Ok(()) => Ok(ResponseContent::Events(events)),
-            Err(verdict) => {
-                let upstream_message = events.error_message().unwrap_or_default().to_owned();
-                let failure = ExchangeError {
-                    upstream_message: upstream_message.as_str().into(),
-                    ..ExchangeError::new(verdict, error_message(verdict.code, upstream_message))
-                };
-                Err(failure.with_usage(events.usage()))
-            }
-        }
+        Box::new(UpstreamEvents::new(source, transcoder, meter, max))
     }
 
     async fn start_opaque(
@@ -394,6 +375,31 @@ impl UpstreamAttempt<'_> {
             all.push(piece).map_err(ExchangeError::out_of_memory)?;
         }
         Ok(all.finish())
+    }
+}
+
+/// Waits for the first content of a stream.
+async fn start_events(
+    mut events: Box<UpstreamEvents>,
+    progress: &mut AttemptProgress,
+) -> Result<ResponseContent, ExchangeError> {
+    let started = poll_fn(|cx| {
+        let started = events.poll_started(cx);
+        progress.first_byte = events.first_byte();
+        progress.usage = events.usage().filter(|_| started.is_pending()).map(Box::new);
+        started
+    })
+    .await;
+    match started {
+        Ok(()) => Ok(ResponseContent::Events(events)),
+        Err(verdict) => {
+            let upstream_message = events.error_message().unwrap_or_default().to_owned();
+            let failure = ExchangeError {
+                upstream_message: upstream_message.as_str().into(),
+                ..ExchangeError::new(verdict, error_message(verdict.code, upstream_message))
+            };
+            Err(failure.with_usage(events.usage()))
+        }
     }
 }
 
