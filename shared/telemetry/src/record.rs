@@ -289,7 +289,7 @@ impl CallRecorder {
     /// Queues a record without blocking.
     pub fn record(&self, record: &CallRecord<'_>) {
         if let Some(queue) = &self.queue
-            && !queue.push(&record.to_line())
+            && !record.with_line(|line| queue.push(line))
         {
             self.dropped.inc();
         }
@@ -511,7 +511,7 @@ mod tests {
         };
         let hops = RecordedHops { hops: &[hop], notes: &[(0, note)] };
         let record: serde_json::Value =
-            serde_json::from_slice(&CallRecord { hops, ..record() }.to_line()).unwrap();
+            serde_json::from_slice(&CallRecord { hops, ..record() }.with_line(<[u8]>::to_vec)).unwrap();
         let fields =
             |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
         let outcomes = [Outcome::Complete, Outcome::CallerGone, Outcome::Cut, Outcome::Failed, Outcome::Lost]
@@ -531,7 +531,7 @@ mod tests {
     fn records_beyond_the_queues_size_are_dropped_and_counted() {
         let recorder = CallRecorder { queue: Some(Arc::default()), dropped: Counter::default() };
         let record = record();
-        for _call in 0..MAX_QUEUED_BYTES / record.to_line().len() + 3 {
+        for _call in 0..MAX_QUEUED_BYTES / record.with_line(<[u8]>::len) + 3 {
             recorder.record(&record);
         }
         assert_eq!(recorder.dropped.get(), 3);

@@ -202,7 +202,7 @@ impl Writer for Output<'_> {
 }
 
 impl Output<'_> {
-    #[inline(never)]
+    #[inline]
     fn push(&mut self, byte: u8) {
         if let Some(buffer) = &mut self.0 {
             buffer.push(byte);

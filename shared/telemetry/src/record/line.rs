@@ -1,6 +1,7 @@
 //! Writes a [`CallRecord`] as one line of JSON. A record has about 80 members, and serde would escape each name again for
 //! every request. Here names are literals, and only rare values go through serde.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use base::{
@@ -39,11 +40,20 @@ trait JsonValue {
 }
 
 impl CallRecord<'_> {
-    /// The record, with its line break.
-    pub(super) fn to_line(&self) -> Vec<u8> {
-        const USUAL_BYTES: usize = 2_048;
-        let mut bytes = Vec::with_capacity(USUAL_BYTES);
-        let line = &mut bytes;
+    /// Gives the record, with its line break, to `read`. Each thread reuses one buffer, which stays in its cache.
+    pub(super) fn with_line<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+        thread_local! {
+            static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+        }
+        let mut line = BUFFER.take();
+        line.clear();
+        self.write_line(&mut line);
+        let result = read(&line);
+        BUFFER.set(line);
+        result
+    }
+
+    fn write_line(&self, line: &mut Vec<u8>) {
         member(line, "{\"request\":", &self.request);
         members!(line, self; at node region trace);
         if let Some(caller) = &self.caller {
@@ -57,7 +67,6 @@ impl CallRecord<'_> {
             estimated cost overhead waited_for_credit hops weight
         );
         line.extend_from_slice(b"}\n");
-        bytes
     }
 }
 
