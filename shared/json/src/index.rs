@@ -150,10 +150,10 @@ impl<'a> Value<'a> {
     }
 
     /// The decoded string; `None` for any other value, and if it has an unpaired surrogate.
-    #[inline]
+    #[inline(always)]
     pub fn string(self) -> Option<Cow<'a, str>> {
         if self.has_escape() {
-            decode(self.raw())
+            self.escaped_string()
         } else {
             self.is_string().then(|| self.between_quotes().into())
         }
@@ -258,6 +258,13 @@ impl<'a> Value<'a> {
     #[inline(always)]
     pub fn field(self, name: &str) -> Result<Option<Self>> {
         self.fields([name]).map(|[found]| found)
+    }
+
+    #[inline(never)]
+    fn escaped_string(self) -> Option<Cow<'a, str>> {
+        let text = unescaped(self.between_quotes());
+        // That character may stand for an unpaired surrogate.
+        if text.contains(char::REPLACEMENT_CHARACTER) { decode(self.raw()) } else { Some(text.into()) }
     }
 
     /// The index of this key among `names`.

@@ -50,13 +50,19 @@ impl NameRule {
 
     pub(super) fn accepts(self, text: &str) -> bool {
         (self.min..=self.max).contains(&text.len())
-            && text.bytes().all(|byte| self.allows(byte))
+            && self.allows_all(text)
             && text.bytes().next().is_none_or(|first| self.allows_first(first))
+    }
+
+    /// The characters of an id are random, so a branch for each would often be mispredicted.
+    fn allows_all(self, text: &str) -> bool {
+        self.characters == CharacterSet::Any
+            || text.bytes().fold(true, |is_allowed, byte| is_allowed & self.allows(byte))
     }
 
     const fn allows(self, byte: u8) -> bool {
         byte.is_ascii_alphanumeric()
-            || match self.characters {
+            | match self.characters {
                 CharacterSet::Any => true,
                 CharacterSet::Alphanumeric => false,
                 CharacterSet::Word => matches!(byte, b'_' | b'-'),

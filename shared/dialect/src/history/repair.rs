@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde::de::IgnoredAny;
 use serde_json::json;
 use wire::catalog::Dialect;
 
@@ -39,7 +38,8 @@ pub(super) fn repaired_arguments(
 }
 
 fn is_json_object(text: &str) -> bool {
-    text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok()
+    let mut cursor = json::Cursor::new(text.as_bytes());
+    cursor.peek() == Some(b'{') && cursor.skip_value().is_some() && cursor.peek().is_none()
 }
 
 /// Makes tool call ids unique, and finds the call that each result belongs to.

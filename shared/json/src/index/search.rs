@@ -104,7 +104,11 @@ impl<'a> Value<'a> {
             JsonKind::Object if keys.len() < crate::string_paths::MAX_DEPTH => {
                 for (key, value) in self.pairs() {
                     keys.push(key.name());
-                    value.visit_strings(keys, visit);
+                    if value.is_string() {
+                        visit(keys, value.bytes());
+                    } else {
+                        value.visit_strings(keys, visit);
+                    }
                     keys.pop();
                 }
             }

@@ -25,6 +25,7 @@ fn assert_agrees_with_other_readers(body: &[u8]) {
     root.for_each_string(|keys, string| indexed.push((keys.to_vec(), string)));
     for_each_string(body, |keys, string| scanned.push((keys.to_vec(), string)));
     assert_eq!(indexed, scanned, "{shown}");
+    assert!(root.flattened().all(|value| value.string() == crate::string::decode(value.raw())), "{shown}");
     let mut members: Vec<_> = root.flattened().flat_map(Value::members).collect();
     members.sort_by_key(|(_name, value)| value.span().start);
     for (name, _value) in &members {
