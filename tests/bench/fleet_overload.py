@@ -25,6 +25,8 @@ from harness.model_server import ModelServer
 
 SLOTS = 8
 CPU_SHARE = float(os.environ.get("CPU_SHARE", "0.05"))
+MIN_GOODPUT = 0.5
+"""The share of its capacity that an edge keeps in a flood that it cannot even refuse."""
 
 
 def start_fast_server() -> str:
@@ -48,16 +50,16 @@ def enforce_quota(pid: int) -> None:
 
 
 @contextmanager
-def throttled(edge: Node) -> Iterator[None]:
-    """Limits an edge's CPU time."""
-    enforcer = multiprocessing.get_context("spawn").Process(target=enforce_quota, args=(edge.pid,), daemon=True)
+def throttled(node: Node) -> Iterator[None]:
+    """Limits a node's CPU time."""
+    enforcer = multiprocessing.get_context("spawn").Process(target=enforce_quota, args=(node.pid,), daemon=True)
     enforcer.start()
     try:
         yield
     finally:
         enforcer.kill()
         enforcer.join()
-        os.kill(edge.pid, signal.SIGCONT)
+        os.kill(node.pid, signal.SIGCONT)
 
 
 class Benchmark:
@@ -88,8 +90,27 @@ class Benchmark:
         name, goodput = f"{name}, {times} times", clients.open_loop(capacity * times, self._seconds)
         measured = f"{goodput / capacity:.0%} of {capacity:.0f}/s; {dict(clients.statuses(FLOOD))}"
         self.verdicts.check(f"{name}: goodput of {least:.0%}", goodput >= least * capacity, measured)
-        quiet, slowest = clients.statuses(QUIET), max(one.took for one in clients.results if one.key == QUIET)
-        self.verdicts.check(f"{name}: quiet tenant served", set(quiet) == {200}, f"{dict(quiet)} in {slowest:.1f} s")
+        for key in clients.quiet:
+            seen, slowest = clients.statuses(key), max(one.took for one in clients.results if one.key == key)
+            served = f"{name}: quiet tenant served" + (" on new connections" if key == RECONNECTING else "")
+            if key == RECONNECTING and least <= MIN_GOODPUT:
+                print(f"NOTE {served}: {dict(seen)} in {slowest:.1f} s")
+            else:
+                self.verdicts.check(served, set(seen) == {200}, f"{dict(seen)} in {slowest:.1f} s")
+
+    def _cost(self, node: Node, clients: Clients, workers: int, key: int = FLOOD) -> tuple[float, float]:
+        """Returns the answers a second that `workers` get, and the node's CPU seconds for each response."""
+        before = node.cpu_s()
+        rate = clients.closed_loop(workers, self._seconds / 2, key)
+        return rate, (node.cpu_s() - before) / len(clients.results)
+
+    @contextmanager
+    def _keeping_session(self, name: str, edge: Node) -> Iterator[None]:
+        log = Path(edge.log)
+        before = len(log.read_text())
+        yield
+        lost = [line for line in log.read_text()[before:].splitlines() if "session with central ended" in line]
+        self.verdicts.check(f"{name}: the edge keeps its session with central", not lost, lost[:1])
 
     def _edges(self, count: int) -> list[Node]:
         while len(self._fleet.edges()) < count:
@@ -106,18 +127,29 @@ class Benchmark:
         self.verdicts.check("shed requests are free", charged <= reached, f"{charged} charged, {reached} at the server")
 
     def cpu(self) -> None:
-        """Overloads one edge with long prompts, whose tokens it counts, and with the cheapest requests."""
+        """Overloads one edge with long prompts, whose tokens it counts, and with the cheapest requests.
+
+        The goal is 90 % of the capacity that refusals leave. Their cost is that of the response to an unknown key.
+        """
         edges = self._edges(1)
         Clients(edges, "fast").closed_loop(1, 2)
-        log = Path(edges[0].log)
-        before = len(log.read_text())
-        for name, words in (("CPU, 100 KB", 20_000), ("CPU, 100 B", 0)):
-            with throttled(edges[0]):
-                capacity = Clients(edges, "fast", words).closed_loop(16, self._seconds / 2)
+        for name, words, workers in (("CPU, 100 KB", 20_000, 16), ("CPU, 100 B", 0, 128)):
+            with self._keeping_session(name, edges[0]), throttled(edges[0]):
+                _rate, refusal = self._cost(edges[0], Clients(edges, "fast", words), workers, UNKNOWN)
                 for times in (2, 10):
-                    self._overload(name, Clients(edges, "fast", words), capacity, times)
-        lost = [line for line in log.read_text()[before:].splitlines() if "session with central ended" in line]
-        self.verdicts.check("the edge keeps its session with central", not lost, lost[:1])
+                    capacity, answer = self._cost(edges[0], Clients(edges, "fast", words), workers)
+                    bound = max(0, (answer - times * refusal) / (answer - refusal))
+                    print(f"NOTE {name}: {answer * 1e6:.0f} µs, refusal {refusal * 1e6:.0f} µs; bound {bound:.0%}")
+                    clients = Clients(edges, "fast", words, (QUIET, RECONNECTING))
+                    self._overload(name, clients, capacity, times, max(MIN_GOODPUT, 0.9 * bound))
+
+    def relay(self) -> None:
+        """Overloads the only central node that may relay the tenants' requests."""
+        edges = self._edges(1)
+        with self._keeping_session("relay", edges[0]), throttled(self._fleet.nodes["central-eu"]):
+            for times in (2, 10):
+                capacity = Clients(edges, "hosted").closed_loop(128, self._seconds / 2)
+                self._overload("relay", Clients(edges, "hosted", 0, (QUIET, RECONNECTING)), capacity, times)
 
     def files(self) -> None:
         """Starts an edge with a low soft limit of open files, and then lowers its limit for good."""
@@ -141,7 +173,7 @@ def main() -> None:
     """Runs the chosen cases."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="the portolan executable")
-    parser.add_argument("--case", action="append", choices=["files", "cpu", "model"], help="default: all")
+    parser.add_argument("--case", action="append", choices=["files", "cpu", "relay", "model"], help="default: all")
     parser.add_argument("--seconds", type=int, default=25, help="duration of each load")
     options = parser.parse_args()
     if options.seconds <= TIMEOUT_S:
@@ -149,7 +181,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with Fleet(options.binary) as fleet:
         benchmark = Benchmark(fleet, options.seconds)
-        for case in (benchmark.files, benchmark.cpu, benchmark.model):
+        for case in (benchmark.files, benchmark.cpu, benchmark.relay, benchmark.model):
             if not options.case or case.__name__ in options.case:
                 case()
     benchmark.verdicts.finish()
