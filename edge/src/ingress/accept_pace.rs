@@ -9,7 +9,7 @@ use egress::CpuGate;
 use runtime::Host;
 
 /// A listener accepts a batch at least this often. One with fewer connections, such as that of health checks, never waits.
-const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The connections that a listener has accepted since it last waited.
 #[derive(Clone, Debug)]

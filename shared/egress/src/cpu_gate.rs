@@ -33,6 +33,8 @@ const MAX_STARTS_PER_WORKER: usize = 16;
 const MAX_JOBS_PER_WORKER: usize = 4;
 /// A refusal costs one permit, and takes a fifth to a tenth of the time of the cheapest request.
 const PERMITS_PER_START: usize = 4;
+/// The permits for each worker after a [`JOB_POLL_INTERVAL`] without a start.
+const PERMITS_PER_JOB_POLL: usize = 2;
 const MAX_PERMITS_PER_WORKER: usize = 64;
 /// A new connection takes about as long as two refusals. Rounds continue until this many permits are free.
 const PERMITS_PER_ACCEPT_BATCH: u32 = 2 * CpuGate::ACCEPT_BATCH;
@@ -187,11 +189,11 @@ impl ThreadPool {
     }
 
     /// The permits of a round that may start `credits` requests.
-    fn permits(self, credits: usize, load: SchedulerLoad) -> usize {
+    const fn permits(self, credits: usize, load: SchedulerLoad) -> usize {
         match self {
-            Self::Async => PERMITS_PER_START * credits,
             // The longer the jobs take, the more rounds start nothing, and the more refusals a request is worth.
-            Self::Compute => PERMITS_PER_START * credits.max(load.workers * MIN_STARTS_PER_WORKER),
+            Self::Compute if credits == 0 => load.workers * PERMITS_PER_JOB_POLL,
+            Self::Async | Self::Compute => PERMITS_PER_START * credits,
         }
     }
 }

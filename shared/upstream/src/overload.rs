@@ -38,8 +38,6 @@ pub struct OverloadDetector {
     mark: usize,
     /// Served calls a second, as of the last sign.
     rate: usize,
-    /// Whether [`Self::limit_depth`] has taken effect.
-    is_limited: bool,
 }
 
 impl OverloadDetector {
@@ -65,7 +63,6 @@ impl OverloadDetector {
                 mark: backlog,
                 lost: self.lost,
                 rate: self.rate_at(now),
-                is_limited: self.is_limited,
                 ..Self::default()
             };
         }
@@ -79,15 +76,13 @@ impl OverloadDetector {
         (self.served.saturating_mul(1_000) / millis).max(self.rate - self.rate / 4).max(MIN_RATE)
     }
 
-    /// Limits the queue to the calls of one second if it cannot catch up: it already loses calls, or its backlog would take a
-    /// fifth of `patience` to serve. Returns the limit, which holds until the overload ends.
-    pub(crate) fn limit_depth(&mut self, waiting: usize, patience: Duration) -> Option<usize> {
-        if self.is_shedding() && !self.is_limited {
-            let backlog_s = ((waiting + self.lost) / self.rate.max(1)) as u64;
-            self.is_limited = (self.lost > 0 && self.outlasts(patience))
-                || backlog_s * PATIENCE_PER_SIGN.as_secs() >= patience.as_secs();
-        }
-        self.is_limited.then_some(self.rate)
+    /// The served calls a second, if the queue cannot catch up: it already loses calls, or its backlog would take a fifth of
+    /// `patience` to serve.
+    pub(crate) fn rate_if_behind(&self, waiting: usize, patience: Duration) -> Option<usize> {
+        let backlog_s = ((waiting + self.lost) / self.rate.max(1)) as u64;
+        let is_behind = (self.lost > 0 && self.outlasts(patience))
+            || backlog_s * PATIENCE_PER_SIGN.as_secs() >= patience.as_secs();
+        (self.is_shedding() && is_behind).then_some(self.rate)
     }
 
     pub fn on_served(&mut self, now: Mono) {
@@ -109,11 +104,10 @@ impl OverloadDetector {
         self.abandoned += 1;
     }
 
-    /// Whether the newest call goes first, since its client is the most likely to wait for the response. A limited queue
-    /// is short enough to keep its order.
+    /// Whether the newest call goes first, since its client is the most likely to wait for the response.
     #[must_use]
     pub const fn is_overloaded(&self) -> bool {
-        self.signs > 0 && !self.is_limited
+        self.signs > 0
     }
 
     /// Whether the overload has lasted long enough to shed calls that may wait for `patience`.

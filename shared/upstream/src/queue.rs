@@ -12,6 +12,7 @@
 //! resource, and serving one resource does not affect the order for another. The queue reads no clock, wakes no task
 //! and treats resources as opaque.
 
+mod excess;
 mod shedding;
 
 use std::collections::{BTreeMap, VecDeque, vec_deque};
@@ -87,6 +88,7 @@ pub struct WeightedFairQueue<T> {
     limits: QueueLimits,
     flows: BTreeMap<TenantName, TenantFlow<T>>,
     resources: BTreeMap<ResourceId, ResourceState>,
+    depth_limits: BTreeMap<(TenantName, Priority), excess::DepthLimit>,
     last_id: u64,
     depths: [usize; 2],
     waited: Duration,
@@ -158,6 +160,7 @@ impl<T> WeightedFairQueue<T> {
             limits,
             flows: BTreeMap::new(),
             resources: BTreeMap::new(),
+            depth_limits: BTreeMap::new(),
             last_id: 0,
             depths: [0; 2],
             waited: Duration::ZERO,

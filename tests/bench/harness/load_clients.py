@@ -17,7 +17,7 @@ from .model_server import WORDS
 TIMEOUT_S = 5
 MAX_CONNECTIONS = 8_000
 FLOOD, QUIET, RECONNECTING, UNKNOWN = range(4)
-"""Numbers of keys. The third opens a connection for each request, and the last is not in the catalog."""
+"""Numbers of keys. The second connects before the load, the third for each request; the last is not in the catalog."""
 CONTENT_LENGTH = re.compile(rb"content-length: (\d+)")
 
 
@@ -132,6 +132,10 @@ class Clients:
         """Returns the answers a second, from the time at which the first clients give up."""
         flood = [(random.uniform(0, seconds), FLOOD) for _ in range(int(per_s * seconds))]
         arrivals = deque(sorted(flood + [(float(at), key) for at in range(int(seconds)) for key in self.quiet]))
+        for port in self._ports:
+            self._idle[port, QUIET] = [socket.create_connection(("127.0.0.1", port)) for _ in range(TIMEOUT_S)]
+            for connection in self._idle[port, QUIET]:
+                connection.settimeout(0)
         began = time.monotonic()
         while arrivals:
             now = time.monotonic()

@@ -40,23 +40,6 @@ impl<T> WeightedFairQueue<T> {
         shed
     }
 
-    /// Decides before [`Self::shed`] whether to refuse a call at once, which costs less than shedding it later. If so, also
-    /// removes and returns its tenant's oldest calls beyond the limit. Only for a queue with one resource.
-    pub fn refuse_excess(&mut self, arrival: &QueueRequest, now: Mono) -> Option<Vec<T>> {
-        let TenantFlow { queues, detectors, .. } = self.flows.get_mut(&arrival.tenant)?;
-        let queue = queues.get(arrival.priority as usize)?;
-        let detector = detectors.get_mut(&(arrival.resource, arrival.priority))?;
-        let excess = queue.len().checked_sub(detector.limit_depth(queue.len(), arrival.until.since(now))?)?;
-        detector.on_arrival(queue.len(), TARGET_DELAY, now);
-        detector.on_shed();
-        let oldest: Vec<EntryKey> = queue
-            .iter()
-            .take(excess)
-            .map(|entry| (arrival.tenant.clone(), arrival.priority, entry.id))
-            .collect();
-        Some(oldest.iter().filter_map(|key| self.evict(key)).collect())
-    }
-
     /// Records that a call's client left after the call had waited and been served.
     pub fn record_abandoned(&mut self, tenant: &TenantName, priority: Priority, resource: ResourceId) {
         self.record(tenant, priority, resource, OverloadDetector::on_abandoned);
@@ -146,7 +129,7 @@ impl<T> WeightedFairQueue<T> {
         Some((arrival.tenant.clone(), arrival.priority, oldest.id))
     }
 
-    fn evict(&mut self, (tenant, priority, id): &EntryKey) -> Option<T> {
+    pub(super) fn evict(&mut self, (tenant, priority, id): &EntryKey) -> Option<T> {
         let entry = self.flows.get_mut(tenant)?.take(*priority, *id)?;
         self.record(tenant, *priority, entry.resource, OverloadDetector::on_shed);
         self.count(*priority, false);

@@ -97,7 +97,7 @@ fn a_full_queue_drops_batch_work_and_then_the_longest_tenants_calls() {
 }
 
 #[test]
-fn a_lasting_excess_is_refused_at_once_and_the_rest_waits_about_a_second() {
+fn a_lasting_excess_is_refused_at_once_and_the_rest_waits_little() {
     for (per_s, from_ms) in [(200, 16_000), (1_000, 5_000)] {
         let mut calls = steady(per_s, 1);
         calls.extend((0..40).map(|_nth| (20_000, QUIET)));
@@ -108,6 +108,16 @@ fn a_lasting_excess_is_refused_at_once_and_the_rest_waits_about_a_second() {
         assert!(refused.len() as u64 >= (per_s - 100) * (39_000 - from_ms) / 1_000, "{}", refused.len());
         assert!(!refused.contains(&QUIET));
     }
+}
+
+#[test]
+fn the_limit_outlives_a_gap_in_a_flood_but_not_its_end() {
+    let mut calls = steady(1_000, 1);
+    calls.retain(|(ms, _tenant)| *ms < 6_000 || (8_000..10_000).contains(ms));
+    calls.extend([(16_000, 0); 500]);
+    let (served, _refused) = run_refusing(calls);
+    assert_eq!(served.iter().find(|(ms, _waited)| (11_000..16_000).contains(ms)), None);
+    assert_eq!(served.iter().filter(|(ms, _waited)| *ms >= 16_000).count(), 500);
 }
 
 #[test]
