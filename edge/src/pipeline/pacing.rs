@@ -1,19 +1,25 @@
 //! Holds a request back while the node's processors are saturated. This comes before the body is read, so that shedding costs
 //! little; for the same reason a shed request is only counted, and has no record.
 
+mod refusals;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Code;
-use egress::{CpuGate, ThreadPool};
+use egress::{CpuGate, NO_PROCESSOR_TIME, ThreadPool};
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
+use runtime::Host;
+use telemetry::metrics::QueueMetrics;
 
 use crate::ingress::AcceptPace;
+use crate::pipeline::arrival::Arrival;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::request::CallRequest;
 use crate::rejection::Rejection;
+use refusals::{CallGroup, RecentRefusals};
 
 /// A smaller body is decoded, scanned and counted on the async threads.
 const MIN_COMPUTE_BYTES: usize = 1_024;
@@ -24,6 +30,9 @@ pub(crate) struct RequestPacer {
     /// The calls that other edges forward pass it too.
     workers: Arc<CpuGate>,
     compute: Arc<CpuGate>,
+    refusals: RecentRefusals,
+    metrics: QueueMetrics,
+    host: Host,
 }
 
 impl RequestPacer {
@@ -31,6 +40,9 @@ impl RequestPacer {
         Self {
             workers: Arc::clone(workers),
             compute: Arc::new(CpuGate::new(&node.host, ThreadPool::Compute, node.metrics.queue("cpu"))),
+            refusals: RecentRefusals::default(),
+            metrics: node.metrics.queue("cpu"),
+            host: node.host.clone(),
         }
     }
 
@@ -55,12 +67,41 @@ impl RequestPacer {
             // A waiting request has one of the node's slots, so it counts against its tenant's share of them.
             let _share = arrival.connection.count_call(caller)?;
             if !gate.wait(&principal.tenant, principal.weight, priority).await {
-                let why = "This node has no processor time for more requests. Retry shortly.";
-                return Err(Rejection::new(Code::Overloaded, why).retry_after(Duration::from_secs(1)));
+                return Err(overloaded("This node has no processor time for more requests. Retry shortly."));
             }
         }
         Ok(())
     }
+
+    /// Records the failure of a call that has no last resort.
+    pub(crate) fn record_failure(&self, arrival: &Arrival, model: &str, failure: &Rejection) {
+        if failure.code() == Code::Overloaded
+            && failure.message() == NO_PROCESSOR_TIME
+            && let Some(group) = call_group(arrival, model)
+        {
+            self.refusals.insert(group, self.host.now());
+        }
+    }
+
+    /// Refuses a call if no relay or peer had time for a similar one a moment ago.
+    pub(crate) fn repeat_refusal(&self, arrival: &Arrival, model: &str) -> Result<(), Rejection> {
+        if !self.refusals.is_empty()
+            && call_group(arrival, model).is_some_and(|group| self.refusals.contains(&group, self.host.now()))
+        {
+            self.metrics.record_shed(1);
+            return Err(overloaded(NO_PROCESSOR_TIME));
+        }
+        Ok(())
+    }
+}
+
+fn overloaded(why: &'static str) -> Rejection {
+    Rejection::new(Code::Overloaded, why).retry_after(Duration::from_secs(1))
+}
+
+fn call_group(arrival: &Arrival, model: &str) -> Option<CallGroup> {
+    let key = arrival.key.ok().filter(|_key| matches!(arrival.origin, CallOrigin::Client))?;
+    Some((key, arrival.attribution.priority, model.to_owned()))
 }
 
 fn may_need_compute(headers: &HeaderMap) -> bool {

@@ -48,7 +48,7 @@ pub use forward::chunks::LinkChunks;
 pub use forward::memory::{BodyBuffer, MemoryBudget, MemoryFullError};
 pub use forward::progress::{CallProgress, PendingTail};
 pub use forward::queue::{FairQueue, NotReady, WaitResult};
-pub use forward::server::{reject_draining, serve_forwarded};
+pub use forward::server::{NO_PROCESSOR_TIME, reject_draining, serve_forwarded};
 pub use forward::start_window::{StartWindows, UnconfirmedBatch};
 pub use forward::{link_timeout, stream_timeout};
 pub use payload::{ChunkStream, Payload};

@@ -20,6 +20,10 @@ use crate::pool::EgressState;
 use crate::spans::ServerSpan;
 use crate::{CallError, Egress, Payload, UpstreamBody, UpstreamResponse};
 
+/// The message of a forwarded call that was shed, by its sender or by the serving node.
+pub const NO_PROCESSOR_TIME: &str =
+    "the node that serves the model has no processor time for more requests; try again shortly";
+
 /// Retry hint. It is short because other nodes can serve at once, and this node cannot know when it will be replaced.
 const RETRY_AFTER_MS: u32 = 1_000;
 
@@ -323,8 +327,7 @@ fn rejection(code: Code, message: &str, retry_after_ms: Option<u32>) -> Box<Call
 }
 
 pub(super) fn no_processor_time() -> Box<CallError> {
-    let message = "the node that serves the model has no processor time for more requests; try again shortly";
-    rejection(Code::Overloaded, message, Some(RETRY_AFTER_MS))
+    rejection(Code::Overloaded, NO_PROCESSOR_TIME, Some(RETRY_AFTER_MS))
 }
 
 fn too_large() -> Box<CallError> {
