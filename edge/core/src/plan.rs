@@ -23,7 +23,7 @@ use wire::catalog::policy::replica::ReplicaTags;
 use wire::catalog::{Operation, Residency};
 
 pub use links::{Detour, Detours, NodeLink, NodeLinks};
-pub use receivers::prefer_receivers;
+pub use receivers::{prefer_receivers, steady_rtt};
 pub use routes::{
     InvalidName, McpRoutes, ModelCandidate, OrderRequest, ResolvedRoute, RouteTable, SubstituteGate,
 };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::Name;
-use edge_core::plan::{Detours, NodeLinks};
+use base::{Name, Role};
+use edge_core::plan::{Detours, NodeLinks, steady_rtt};
 use runtime::{Host, StopToken};
 use tokio::sync::watch;
 
@@ -41,7 +41,13 @@ impl LinkView {
 
     fn refresh(&self, own: &Name, snapshots: &SnapshotStore, links: &mesh::PeerLinks) {
         let (nodes, direct) = (snapshots.nodes(), Arc::clone(&self.direct.borrow()));
-        let seen = NodeLinks::new(&nodes, own, snapshots.home(), &links.rtts());
+        let mut rtts = links.rtts();
+        for (node, rtt) in &mut rtts {
+            if let Some(relay) = links.live(node).filter(|link| link.peer().role == Role::Central) {
+                *rtt = steady_rtt(*rtt, relay.min_rtt());
+            }
+        }
+        let seen = NodeLinks::new(&nodes, own, snapshots.home(), &rtts);
         let seen = seen.with_detours(&nodes, &self.detours.borrow()).with_direct(direct);
         self.links.store(Arc::new(seen.with_relay_loads(|node| links.calls(node))));
     }

@@ -3,6 +3,8 @@
 //! The order by round-trip time differs between edges and changes with every measurement. Rendezvous hashing gives all
 //! edges the same choice, spreads conversations evenly, and moves only those of a node that is lost.
 
+use std::time::Duration;
+
 use base::Tokens;
 use wire::blocks::{DISTANT_RTT, MIN_ENCODED_BYTES};
 use wire::prompt::chain_name;
@@ -31,6 +33,13 @@ pub fn prefer_receivers(paths: &mut [UpstreamPath], conversation: u64, input: To
     }
 }
 
+/// The round trip by which a relay is ranked. An upload raises the `smoothed` time of the distant relay that gets it, which
+/// must not send the next turn to another region. A rise by more than half counts.
+#[must_use]
+pub fn steady_rtt(smoothed: Duration, lowest: Duration) -> Duration {
+    if lowest >= DISTANT_RTT && smoothed <= lowest + lowest / 2 { lowest } else { smoothed }
+}
+
 /// Whether `other` is connected directly, in the same distant region as `best`, and neither much slower nor busier.
 fn is_equivalent(best: &NodeLink, other: &NodeLink) -> bool {
     (best.role, &best.region, best.load_step) == (other.role, &other.region, other.load_step)
@@ -43,7 +52,6 @@ fn is_equivalent(best: &NodeLink, other: &NodeLink) -> bool {
 mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
-    use std::time::Duration;
 
     use base::Role;
 
@@ -75,6 +83,13 @@ mod tests {
         let chosen = choices(&[("a", "eu", 200, 0), ("b", "eu", 201, 0), ("c", "eu", 215, 0)]);
         assert_eq!(chosen, choices(&[("c", "eu", 198, 0), ("a", "eu", 203, 0), ("b", "eu", 204, 0)]));
         assert_eq!(chosen.iter().collect::<BTreeSet<_>>().len(), 3);
+    }
+
+    #[test]
+    fn a_short_queue_does_not_change_the_rank_of_a_distant_relay() {
+        let ms = Duration::from_millis;
+        let ranked = [(240, 168), (300, 168), (3, 2)].map(|(now, lowest)| steady_rtt(ms(now), ms(lowest)));
+        assert_eq!(ranked, [168, 300, 3].map(ms));
     }
 
     #[test]
