@@ -1,7 +1,8 @@
 """Counts the bytes that twenty turns of real agents send to a distant region. Start it with `run.sh link`.
 
 A load balancer alternates between two edges in a region without central. The kernel counts every packet from those
-to the nodes that can serve the model, with headers, acknowledgements and control traffic.
+to the nodes that can serve the model, with headers, acknowledgements and receipts. The traffic of the idle mesh is
+subtracted, since it grows with the time that the agent takes.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import sys
 import sysconfig
 import tempfile
 import threading
+import time
 import tomllib
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -30,7 +32,7 @@ from imitations.server import serving
 from mesh import TIMEOUT_S, Mesh, running
 from targets import TARGETS
 
-TURNS, MAX_SHARE = 20, 0.15
+TURNS, MAX_SHARE, IDLE_S = 20, 0.15, 2
 HOME, MODEL_REGION = "ap", "eu"
 LAYOUT = ("--wan", "--edges", "2", "--regions", f"{MODEL_REGION},us,sa,{HOME}")
 # The last two are converted to another API.
@@ -102,6 +104,15 @@ class PacketCounter:
         """
         subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True)
 
+    def idle_rate(self) -> float:
+        """Bytes per second, in the quieter of two periods."""
+        rates = []
+        for _period in range(2):
+            began, before = time.monotonic(), self.read()
+            time.sleep(IDLE_S)
+            rates.append((self.read() - before) / (time.monotonic() - began))
+        return min(rates)
+
     def read(self) -> int:
         listed = subprocess.check_output(["nft", "--json", "list", "counter", "ip", self.table, "sent"])
         return int(json.loads(listed)["nftables"][-1]["counter"]["bytes"])
@@ -132,8 +143,10 @@ def run(mesh: Mesh, case: str, directory: Path, record: Path | None) -> bool:
         for edge in edges:
             mesh.add_route(route, providers, models, edge, is_masked=False)
         counter = PacketCounter(name, senders, peers if path == "peer" else centrals)
+        idle_rate, before, began = counter.idle_rate(), counter.read(), time.monotonic()
         result = client.run(directory, gateway, key, route)
-        crossed, total = counter.read(), sum(map(len, bodies))
+        idle = round(idle_rate * (time.monotonic() - began))
+        crossed, total = counter.read() - before - idle, sum(map(len, bodies))
     if record:
         (record / agent).mkdir(parents=True, exist_ok=True)
         for number, body in enumerate(bodies):
@@ -143,6 +156,7 @@ def run(mesh: Mesh, case: str, directory: Path, record: Path | None) -> bool:
     if not faults and not len(bodies[-1]) / 10 < crossed <= total * MAX_SHARE:
         faults.append(f"the limit is {MAX_SHARE:.0%}")
     figures = f"{crossed:,} of {total:,} bytes in {len(bodies)} turns, {crossed / max(total, 1):.1%}"
+    figures += f" ({(crossed + idle) / max(total, 1):.1%} with idle traffic)"
     print("FAIL" if faults else "PASS", f"{case}: {'; '.join([figures, *faults])}", flush=True)
     return not faults
 
