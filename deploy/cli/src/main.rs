@@ -1,6 +1,6 @@
 //! Entry point of the `portolan` executable.
 
-/// glibc's allocator is several times slower, and maps the memory of a large body anew for many requests.
+/// Open streams take less memory with this allocator than with glibc's.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

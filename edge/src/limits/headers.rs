@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::WallMs;
+use bytes::BytesMut;
 use dialect::ClientApi;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -47,22 +48,37 @@ impl RateLimitStatus {
 
     /// Sets those headers in a response. Gemini's API has none of its own, and gets OpenAI's.
     pub(crate) fn add_headers(&self, api: ClientApi, now: WallMs, headers: &mut HeaderMap) {
+        if self.requests.is_none() && self.tokens.is_none() {
+            return;
+        }
         let is_anthropic = api == ClientApi::Anthropic;
-        let (names, mut digits) = (if is_anthropic { &ANTHROPIC } else { &OPENAI }, itoa::Buffer::new());
-        let mut set = |name: &HeaderName, text: &str| {
-            if let Ok(value) = HeaderValue::from_str(text) {
+        let names = if is_anthropic { &ANTHROPIC } else { &OPENAI };
+        // The values share one allocation.
+        let mut text = BytesMut::with_capacity(128);
+        let mut set = |name: &HeaderName, text: &mut BytesMut| {
+            if let Ok(value) = HeaderValue::from_maybe_shared(text.split().freeze()) {
                 headers.insert(name.clone(), value);
             }
         };
         for ([limit, remaining, reset], rate) in names.iter().zip([&self.requests, &self.tokens]) {
             let Some(rate) = rate else { continue };
-            set(limit, digits.format(rate.limit));
-            set(remaining, digits.format(rate.remaining));
+            for (name, number) in [(limit, rate.limit), (remaining, rate.remaining)] {
+                write_number(&mut text, number);
+                set(name, &mut text);
+            }
             let wait_ms = whole_millis(rate.reset);
-            let text = if is_anthropic { timestamp(now, wait_ms) } else { duration(wait_ms) };
-            set(reset, &text);
+            if is_anthropic {
+                text.extend_from_slice(timestamp(now, wait_ms).as_bytes());
+            } else {
+                write_duration(&mut text, wait_ms);
+            }
+            set(reset, &mut text);
         }
     }
+}
+
+fn write_number(text: &mut BytesMut, number: u64) {
+    text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
 /// Rounds up, as every reset does, so that clients do not retry too early.
@@ -71,8 +87,8 @@ fn whole_millis(time: Duration) -> u64 {
 }
 
 /// Formats a duration as OpenAI does: `0s`, `12ms`, `1s`, `6m0s`, `1h0m0s`.
-fn duration(ms: u64) -> String {
-    let (s, mut text) = (ms.div_ceil(1_000), String::with_capacity(16));
+fn write_duration(text: &mut BytesMut, ms: u64) {
+    let s = ms.div_ceil(1_000);
     let parts: &[(u64, &str)] = match (ms, s) {
         (1..=999, _) => &[(ms, "ms")],
         (_, 0..=59) => &[(s, "s")],
@@ -80,10 +96,9 @@ fn duration(ms: u64) -> String {
         (_, _) => &[(s / 3_600, "h"), (s / 60 % 60, "m"), (s % 60, "s")],
     };
     for (number, unit) in parts {
-        text.push_str(itoa::Buffer::new().format(*number));
-        text.push_str(unit);
+        write_number(text, *number);
+        text.extend_from_slice(unit.as_bytes());
     }
-    text
 }
 
 /// Formats the end of a wait as RFC 3339, in whole seconds.
@@ -100,7 +115,11 @@ mod tests {
 
     #[test]
     fn durations_are_written_as_openai_does_and_never_too_short() {
-        let written = [0, 12, 1_000, 1_001, 59_001, 360_000, 86_400_000].map(duration);
+        let written = [0, 12, 1_000, 1_001, 59_001, 360_000, 86_400_000].map(|ms| {
+            let mut text = BytesMut::new();
+            write_duration(&mut text, ms);
+            String::from_utf8(text.to_vec()).unwrap()
+        });
         assert_eq!(written, ["0s", "12ms", "1s", "2s", "1m0s", "6m0s", "24h0m0s"]);
         assert_eq!(whole_millis(Duration::from_nanos(1)), 1);
     }

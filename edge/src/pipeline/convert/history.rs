@@ -39,6 +39,9 @@ impl ParsedCall {
 
     /// Whether the models of `resolved_route` and of its fallback that would be sent a signature belong to several families.
     pub(super) fn mixes_issuers(&self, resolved_route: &ResolvedRoute) -> bool {
+        if resolved_route.is_single_model() && resolved_route.last_resort().is_none() {
+            return false;
+        }
         // A chat completion passes through with its signatures, even to a model that takes no reasoning.
         let is_chat = self.form.api == ClientApi::Openai;
         let mut issuers = resolved_route
