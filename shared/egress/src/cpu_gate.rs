@@ -29,13 +29,18 @@ pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 const TARGET_ROUND: Duration = Duration::from_millis(10);
 /// A worker that finishes early must find another request to take.
 const MIN_STARTS_PER_WORKER: usize = 2;
-const MAX_STARTS_PER_WORKER: usize = 16;
+const MAX_STARTS_PER_WORKER: usize = 64;
+/// The next round begins when this many credits are left, so that requests seldom wait at a node that keeps up.
+const LOW_CREDITS: usize = 32;
+/// After this time without a job, requests are not expected to become jobs.
+const JOB_MEMORY: Duration = Duration::from_secs(1);
 const MAX_JOBS_PER_WORKER: usize = 4;
 /// A refusal costs one permit, and takes a fifth to a tenth of the time of the cheapest request.
 const PERMITS_PER_START: usize = 4;
 /// The permits for each worker after a [`JOB_POLL_INTERVAL`] without a start.
 const PERMITS_PER_JOB_POLL: usize = 2;
-const MAX_PERMITS_PER_WORKER: usize = 64;
+/// Unspent permits add up to this many.
+const SAVED_PERMITS_PER_WORKER: usize = 64;
 /// A new connection takes about as long as two refusals. Rounds continue until this many permits are free.
 const PERMITS_PER_ACCEPT_BATCH: u32 = 2 * CpuGate::ACCEPT_BATCH;
 /// Even a node that never catches up starts requests this often, so that a quiet tenant is served.
@@ -78,7 +83,7 @@ impl CpuGate {
                 host: host.clone(),
                 credits: AtomicUsize::new(load.workers),
                 exhausted: Notify::new(),
-                permits: Semaphore::new(load.workers * MAX_PERMITS_PER_WORKER),
+                permits: Semaphore::new(load.workers * SAVED_PERMITS_PER_WORKER),
                 queue: FairQueue::new(host.clone(), LIMITS, metrics),
             });
             (Arc::clone(&state), host.spawn("cpu-gate", state.pace(pool)).abort_on_drop())
@@ -91,7 +96,7 @@ impl CpuGate {
         let Some((state, _pacer)) = &self.0 else { return true };
         let before =
             state.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-        if before == Ok(1) {
+        if matches!(before, Ok(1 | LOW_CREDITS)) {
             state.exhausted.notify_one();
         }
         before.is_ok()
@@ -137,6 +142,7 @@ impl GateState {
 
     async fn pace(self: Arc<Self>, pool: ThreadPool) {
         let (mut window, mut is_idle, mut opened) = (usize::MAX, true, self.host.now());
+        let mut expects_jobs_until = opened;
         loop {
             if is_idle {
                 self.exhausted.notified().await;
@@ -146,16 +152,20 @@ impl GateState {
             runtime::next_round().await;
             let (Some(load), now) = (self.host.scheduler_load(), self.host.now()) else { return };
             window = next_window(window, now.since(began), load.workers);
-            let credits = pool.room(load).min(window).max(usize::from(now.since(opened) >= MAX_PAUSE));
+            if load.request_jobs > 0 {
+                expects_jobs_until = now + JOB_MEMORY;
+            }
+            let room = pool.room(load, now < expects_jobs_until);
+            let credits = room.min(window).max(usize::from(now.since(opened) >= MAX_PAUSE));
             if credits > 0 {
                 opened = now;
             } else if pool == ThreadPool::Compute {
                 self.host.sleep(JOB_POLL_INTERVAL).await;
             }
             let has_credits = self.release(credits);
-            let missing =
-                (load.workers * MAX_PERMITS_PER_WORKER).saturating_sub(self.permits.available_permits());
-            self.permits.add_permits(pool.permits(credits, load).min(missing));
+            let permits = pool.permits(credits, load);
+            let most = permits.max(load.workers * SAVED_PERMITS_PER_WORKER);
+            self.permits.add_permits(permits.min(most.saturating_sub(self.permits.available_permits())));
             is_idle = has_credits && !self.lacks_permits();
         }
     }
@@ -177,14 +187,14 @@ impl GateState {
 
 impl ThreadPool {
     /// The number of requests that the pool can take now.
-    const fn room(self, load: SchedulerLoad) -> usize {
+    const fn room(self, load: SchedulerLoad, expects_jobs: bool) -> usize {
         match self {
             Self::Async if load.is_backlogged() => 0,
-            Self::Async => usize::MAX,
             Self::Compute if load.request_jobs >= load.workers * MAX_JOBS_PER_WORKER => 0,
             // A request becomes a job only some rounds later, when its body has been read.
             Self::Compute if load.request_jobs >= load.workers => load.workers,
-            Self::Compute => load.workers * MAX_JOBS_PER_WORKER,
+            Self::Compute if expects_jobs => load.workers * MAX_JOBS_PER_WORKER,
+            Self::Async | Self::Compute => usize::MAX,
         }
     }
 
@@ -259,7 +269,7 @@ mod tests {
 
     #[test]
     fn long_rounds_shrink_the_window_to_two_requests_for_each_worker() {
-        let after = |round| (0..40).fold(8, |window, _nth| next_window(window, round, 2));
-        assert_eq!((after(TARGET_ROUND * 2), after(TARGET_ROUND)), (4, 32));
+        let after = |round| (0..200).fold(8, |window, _nth| next_window(window, round, 2));
+        assert_eq!((after(TARGET_ROUND * 2), after(TARGET_ROUND)), (4, 128));
     }
 }
