@@ -155,9 +155,10 @@ impl fmt::Debug for Payload {
     }
 }
 
-/// Adapts a [`Payload`] to hyper's request body.
+/// Adapts a [`Payload`] to hyper's request body. Each connection has room for 32 of them, so it is kept small.
 pub(crate) enum OutgoingBody {
-    Buffered(BodyPieces),
+    Buffered(Bytes),
+    Pieces(Box<BodyPieces>),
     Chunks(Lock<ChunkStream>, Arc<UploadProgress>),
 }
 
@@ -185,7 +186,8 @@ impl OutgoingBody {
 
     fn remaining(&self) -> u64 {
         match self {
-            Self::Buffered(pieces) => pieces.remaining() as u64,
+            Self::Buffered(bytes) => bytes.len() as u64,
+            Self::Pieces(pieces) => pieces.remaining() as u64,
             Self::Chunks(_, progress) => progress.state.lock().1,
         }
     }
@@ -193,7 +195,7 @@ impl OutgoingBody {
 
 impl From<Bytes> for OutgoingBody {
     fn from(bytes: Bytes) -> Self {
-        Self::Buffered(bytes.into())
+        Self::Buffered(bytes)
     }
 }
 
@@ -209,7 +211,8 @@ impl Body for OutgoingBody {
             return Poll::Ready(None);
         }
         let chunk = match &mut *self {
-            Self::Buffered(pieces) => std::mem::take(pieces),
+            Self::Buffered(bytes) => BodyPieces::from(std::mem::take(bytes)),
+            Self::Pieces(pieces) => std::mem::take(&mut **pieces),
             Self::Chunks(chunks, progress) => {
                 let chunk =
                     ready!(chunks.lock().poll_next_unpin(cx)).ok_or(io::ErrorKind::UnexpectedEof)??;

@@ -305,8 +305,8 @@ impl UpstreamAttempt<'_> {
         let body = framed.as_ref().unwrap_or(outgoing.body);
         // Other bodies are uploads, whose progress restarts the first-byte timeout.
         head.map(|()| match body.parts().filter(|_parts| self.call.operation == Operation::Chat) {
-            Some(parts) => OutgoingBody::Buffered(BodyPieces::new(parts)),
-            None => OutgoingBody::new(body, &self.shared.host),
+            Some(parts @ [_, _, ..]) => OutgoingBody::Pieces(Box::new(BodyPieces::new(parts))),
+            Some(_) | None => OutgoingBody::new(body, &self.shared.host),
         })
     }
 
