@@ -91,7 +91,10 @@ impl LossTolerantCubic {
 
     /// Continues in congestion avoidance, below the window that the retreat has found.
     fn end_retreat(&mut self, now: Instant) {
-        (self.cubic, self.phase) = (cubic(self.window(), now, self.mtu), Phase::Plain);
+        // Slow start loses at most half. More means that the jump has displaced other flows, which need room to recover.
+        let was_far_too_fast = self.window() < self.cubic.window() / 3;
+        let window = if was_far_too_fast { self.window() / 4 * 3 } else { self.window() };
+        (self.cubic, self.phase) = (cubic(window, now, self.mtu), Phase::Plain);
         self.cubic.on_congestion_event(now, now, false, 0);
     }
 

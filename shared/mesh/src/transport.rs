@@ -5,7 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quinn::{ConnectionId, ConnectionIdGenerator, EndpointConfig, TransportConfig, VarInt};
+use quinn::{
+    AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, TransportConfig, VarInt,
+};
 use ring::hmac;
 use runtime::Host;
 
@@ -39,6 +41,10 @@ pub(crate) const STREAM_LIMIT_RAISE_AT: u32 = INITIAL_STREAMS / 2;
 const CONSENSUS_STREAMS: u32 = 128;
 /// The unacknowledged bytes that a connection's streams may have within their base windows: 100 ms at 2 Gbit/s.
 const BASE_SEND_WINDOW: u64 = 24 * 1024 * 1024;
+/// The packets that a peer may leave unacknowledged. QUIC's default of one costs every request a packet of its own.
+const ACK_THRESHOLD: u32 = 7;
+/// The time for which it may do so. On a slow link, a longer one releases bursts that overflow a short queue.
+const MAX_ACK_DELAY: Duration = Duration::from_millis(2);
 /// Datagram buffer size in bytes, per direction. The oldest datagrams are dropped first.
 const DATAGRAM_BUFFER: usize = 64 * 1024;
 /// Length of local connection ids.
@@ -121,7 +127,10 @@ pub(crate) fn transport(purpose: ConnectionPurpose, version: MeshVersion) -> Tra
         MeshVersion::V2 => (MAX_WINDOW + MAX_WINDOW / 4, WINDOW_BUDGET + ADVANCE_BUDGET, 2),
     };
     let window = BASE_WINDOW * u64::from(purpose.max_streams()) + beyond_base;
+    let mut acks = AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(ACK_THRESHOLD.into()).max_ack_delay(Some(MAX_ACK_DELAY));
     config
+        .ack_frequency_config(Some(acks))
         .max_idle_timeout(Some(IDLE_TIMEOUT_MS.into()))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_concurrent_bidi_streams(VarInt::from_u32(purpose.max_streams().min(INITIAL_STREAMS)))

@@ -128,12 +128,12 @@ fn on_a_slow_link_the_jump_costs_one_burst_of_loss_and_no_time() {
         assert!(total(&ours) <= total(&cubic).mul_f64(1.1));
         let dropped_later =
             |figures: &[(Duration, u32)]| figures[1..].iter().map(|(_, dropped)| dropped).sum::<u32>();
-        assert!(dropped_later(&ours) <= dropped_later(&cubic) + 50);
+        assert!(dropped_later(&ours) <= 2 * dropped_later(&cubic));
     }
 }
 
 #[test]
-fn a_small_request_costs_little_more_than_one_packet_each_way() {
+fn acknowledgements_add_few_packets() {
     in_virtual_time(async {
         let nodes = Nodes::new(Link { round_trip: ms(1), ..CLEAN }, 1);
         let (connection, _received) = nodes.connect(Sender::Mesh).await;
@@ -145,6 +145,11 @@ fn a_small_request_costs_little_more_than_one_packet_each_way() {
         let packets = u64::from(nodes.uplink.take_counters().offered) + connection.received() - before;
         println!("{packets} packets for 200 requests of 1 KB");
         assert!(packets <= 440);
+
+        let before = connection.received();
+        request(&nodes.host, &connection, MEGABYTE.len()).await;
+        let acknowledgements = connection.received() - before;
+        assert!(acknowledgements <= 120, "{acknowledgements} for 700 packets");
     });
 }
 
