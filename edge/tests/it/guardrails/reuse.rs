@@ -38,7 +38,8 @@ async fn a_text_is_scanned_and_counted_once_per_tenant_and_policy() {
 
 #[tokio::test]
 async fn a_scan_that_moves_to_the_compute_pool_counts_each_text_and_match_once() {
-    let setup = GuardedEdge::guarding(&format!("stages: [request], {RULES}")).await;
+    let yaml = tenant_guardrail(&format!("stages: [request], {RULES}"));
+    let setup = GuardedEdge::with(&yaml, |config| config.node_limits.body_bytes = 1 << 20).await;
     let texts = ["boats ", "piers ", "tides "].map(|word| format!("{}{MAIL}", word.repeat(7_000)));
     let messages = texts.each_ref().map(|text| json!({"role": "user", "content": text}));
     let (body, total) = (json!({"model": "m", "max_tokens": 50, "messages": messages}), texts.concat().len());

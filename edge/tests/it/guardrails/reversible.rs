@@ -35,7 +35,7 @@ async fn a_placeholder_is_the_same_at_another_edge_and_restored_for_no_other_req
 #[tokio::test]
 async fn a_value_in_a_text_whose_scan_is_reused_is_restored() {
     let (setup, placeholder) = masking("").await;
-    let text = format!("{}{MAIL}", "boats\n".repeat(12_000));
+    let text = format!("{}{MAIL}", "boats\n".repeat(1_000));
     for _turn in 0..2 {
         assert_eq!(content(&setup.chat(&text).await), MAIL);
         assert_eq!(setup.sent()["messages"][0]["content"], text.replace(MAIL, placeholder));
