@@ -684,7 +684,7 @@ mod tests {
         fn a_counted_bound_lies_between_the_tokens_and_the_bytes(said in ".{0,300}", role in "system|user|tool") {
             let content = serde_json::Value::from(said.as_str());
             let messages = format!(r#"[{{"role":"{role}","content":{content}}}]"#);
-            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let [counted, unknown] = runtime.block_on(sizes(&messages)).map(|size| size.input.unwrap());
             prop_assert!(Tokenizer::O200kBase.count(&said).unwrap() <= counted && counted <= unknown);
         }

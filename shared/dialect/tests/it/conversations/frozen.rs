@@ -57,6 +57,11 @@ const REQUESTS: [(&str, ClientApi, &str); 13] = [
     ("gemini-grounding", ClientApi::Gemini, GROUNDING),
 ];
 
+/// Digests of release 0.2 and their replacements. It takes a key such as `"\"tool_call_id"` for the id of a result, and so
+/// leaves a call without one.
+const CORRECTED: [(&str, &str); 2] =
+    [("8daa26ab398bb990", "d60186d2015e2c78"), ("9f3d9e3fb7ff654f", "8c28eea71919b31c")];
+
 type Subject = fn(ClientApi, &Bytes, &mut LossReport) -> String;
 
 #[test]
@@ -80,7 +85,8 @@ fn requests_and_responses_have_their_frozen_outputs() {
     outputs.record("tag/events", include_str!("../../fixtures/anthropic/stream-tools.sse"), tag);
     let vectors = r#"{"model":"m","data":[{"index":1,"embedding":[0.10, 2]}, {"embedding":[3],"index":0}]}"#;
     outputs.record("batch", vectors, split_batch);
-    outputs.assert_matches(include_str!("../../golden/requests.txt"));
+    let golden = include_str!("../../golden/requests.txt").to_owned();
+    outputs.assert_matches(&CORRECTED.iter().fold(golden, |golden, (old, new)| golden.replace(old, new)));
 }
 
 /// Takes the request from a fixture that also has its result, and completes a sample that has only a history.
