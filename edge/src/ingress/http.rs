@@ -20,6 +20,7 @@ use runtime::{ByteStream, Elapsed, Host, Lock, StopToken, WakeFilter};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use super::header_timer::HeaderTimer;
 use super::io::{ClientIo, HttpVersion};
@@ -101,11 +102,11 @@ pub(super) async fn serve(
     let mut io = ClientIo::new(stream, &listener.host, listener.limits.stall_timeout);
     match tls {
         Some(tls) => {
-            if let Some(stream) = handshake(&listener, &stop, Box::pin(tls.accept(io))).await {
+            if let Some(stream) = handshake(&listener, &stop, Box::pin(accept_tls(tls, io))).await {
                 let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
                 let version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
                 let listener = listener.with_chain(stream.get_ref().1.peer_certificates());
-                serve_http(Box::new(stream), version, &listener, &stop).await;
+                serve_http(stream, version, &listener, &stop).await;
             }
         }
         None => {
@@ -114,6 +115,11 @@ pub(super) async fn serve(
             }
         }
     }
+}
+
+/// Returns the stream in a box, or the task of every connection would keep room for two copies of it.
+async fn accept_tls(tls: TlsAcceptor, io: ClientIo) -> io::Result<Box<TlsStream<ClientIo>>> {
+    Ok(Box::new(tls.accept(io).await?))
 }
 
 /// Runs the handshake before a connection's first request, until the header timeout or `stop`. Failures are common on a
