@@ -96,7 +96,8 @@ async fn serve(
             Err(error) => return tail_after_reset(error, CallProgress::not_started()).await,
         };
     let is_audio = matches!(call.operation, Operation::Realtime | Operation::Speech);
-    let compresses = !is_audio && (was_encoded || encoding::is_distant(shared, connection));
+    // Flow control counts compressed bytes, so a compressed stream would run far ahead of a stalled client.
+    let compresses = !is_audio && !call.stream && (was_encoded || encoding::is_distant(shared, connection));
     let stopped = sender.stopped();
     // Checked before each step of the call: after a process stall, nothing else reveals that the caller timed out.
     let given_up = poll_fn(|_cx| connection.check_alive().map_or_else(Poll::Ready, |()| Poll::Pending));
