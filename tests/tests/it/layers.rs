@@ -21,7 +21,7 @@ const EDGE: Layers = &[
     &["budget", "limits", "tokenize", "identity"],
     &["snapshot", "rejection"],
     &["ingress"],
-    &["config", "rng"],
+    &["config", "rng", "reuse"],
 ];
 
 const CENTRAL: Layers = &[
