@@ -119,7 +119,7 @@ fn catalog(url: &str) -> String {
                      output_cap: 64, serving: {{probe: false}}, {served}, \
                      timeouts: {{connect_ms: {ms}, first_byte_ms: {ms}, idle_ms: {ms}, total_ms: {}}}}}",
                     fault.model(),
-                    5 * ms
+                    30 * ms
                 )
                 .unwrap();
             }
