@@ -86,7 +86,12 @@ impl Arrival {
     pub(crate) fn allows_retention(&self, caller: &Caller, size: u64) -> bool {
         size >= wire::blocks::MIN_ENCODED_BYTES as u64
             && caller.principal().tenant_policy.retains_prompts()
-            && !directives::Directives::read(&self.headers).no_store
+            && !self.has_no_store()
+    }
+
+    /// Whether the request has `Cache-Control: no-store`.
+    pub(crate) fn has_no_store(&self) -> bool {
+        directives::Directives::read(&self.headers).no_store
     }
 
     /// Parses the head of a call that starts now.

@@ -106,6 +106,8 @@ struct CheckedRequest {
     attribution: Attribution,
     trace: TraceContext,
     is_dry_run: bool,
+    /// Findings and verdicts can contain parts of the text, so none are kept for such a request.
+    no_store: bool,
     operation: Operation,
     form: dialect::ClientFormat,
     /// The headers that external guards may see.
@@ -169,6 +171,7 @@ impl CallPolicy {
             attribution: arrival.attribution.clone(),
             trace: arrival.trace,
             is_dry_run: arrival.is_dry_run(),
+            no_store: arrival.has_no_store(),
             operation: arrival.operation,
             form: arrival.target.form,
             headers: external::shown_headers(&guardrails, &arrival.headers),

@@ -128,8 +128,9 @@ impl CallPolicy {
             Operation::Infer => ContentError::Uninspectable("it consists of tensors"),
             _with_text => {
                 let has_rules = self.at(GuardrailStage::Request).any(|guardrail| guardrail.rules.is_some());
-                let fingerprints =
-                    has_rules.then(|| call.fingerprints(&self.services.node, &self.caller)).flatten();
+                let fingerprints = (has_rules && !self.origin.no_store)
+                    .then(|| call.fingerprints(&self.services.node, &self.caller))
+                    .flatten();
                 return self
                     .check_indexed(BodyKind::Request(operation), call.client_json(), fingerprints)
                     .await;

@@ -52,6 +52,20 @@ async fn a_scan_that_moves_to_the_compute_pool_counts_each_text_and_match_once()
     }
 }
 
+#[tokio::test]
+async fn the_findings_of_a_request_with_no_store_are_not_kept() {
+    let setup = GuardedEdge::guarding(&format!("stages: [request], {RULES}")).await;
+    let (caller, text) = (setup.world.caller(), format!("{}{MAIL}", "boats ".repeat(100)));
+    let mut request = caller.post(CHAT, chat("m", &text, false).to_string());
+    request.headers_mut().insert("cache-control", "no-store".parse().unwrap());
+    assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
+    assert_masked(&setup.sent().to_string());
+    for reused in [0, text.len()] {
+        assert_eq!(setup.chat(&text).await.status, 200);
+        assert_eq!(text_bytes(&setup, "reused").await, [reused, 0]);
+    }
+}
+
 /// The bytes with `result` of the rules and of the tokenizer.
 async fn text_bytes(setup: &GuardedEdge, result: &str) -> [usize; 2] {
     let metrics = setup.get("/metrics").await;

@@ -141,6 +141,9 @@ impl GuardCheck<'_> {
         if let Ok(parent) = HeaderValue::try_from(origin.trace.to_string()) {
             headers.insert("traceparent", parent);
         }
+        if origin.no_store {
+            headers.insert(http::header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        }
         let head = RequestHead {
             request: RequestId::new(node.host.wall(), node.rng.next_u128()),
             key: origin.key,

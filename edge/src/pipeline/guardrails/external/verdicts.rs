@@ -73,7 +73,8 @@ impl CallPolicy {
         let (node, principal) = (&self.services.node, self.caller.principal());
         // A batch repeats a deferred line until its window ends, and would pay for each check.
         let is_batch = self.origin.connection.http == "batch";
-        (is_batch || (!rechecks_history && principal.tenant_policy.retains_prompts())).then(|| {
+        let retains = principal.tenant_policy.retains_prompts() && !self.origin.no_store;
+        (is_batch || (!rechecks_history && retains)).then(|| {
             Box::new(node.fingerprints.begin(&node.host, &principal.tenant_id, Bytes::new()).stored(is_batch))
         })
     }
