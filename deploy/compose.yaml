@@ -33,7 +33,7 @@ services:
       timeout: 5s
       start_period: 10s
     # Requests in progress get 25 s to finish.
-    stop_grace_period: 150s
+    stop_grace_period: 210s
     restart: unless-stopped
 
 volumes:

@@ -35,7 +35,7 @@ pub(super) fn cache(Conversion { config, grades, .. }: &Conversion<'_>) -> Optio
         return None;
     }
     for setting in [switch].into_iter().chain(config.setting("cache_params")) {
-        grades.set(setting, Approximate, "each edge caches the responses to a tenant's identical requests");
+        grades.set(setting, Approximate, "each region caches the responses to a tenant's identical requests");
     }
     let ttl = ["ttl", "default_in_redis_ttl", "default_in_memory_ttl"]
         .into_iter()
