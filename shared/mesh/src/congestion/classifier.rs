@@ -18,7 +18,7 @@ pub(super) struct LossClassifier {
     allowance: u64,
     /// The lowest RTT of the path so far.
     min_rtt: Duration,
-    /// When `current` began. An interval lasts half of `min_rtt`.
+    /// The start of `current`. An interval lasts half of `min_rtt`.
     interval_start: Instant,
     current: RttInterval,
     previous: RttInterval,
