@@ -23,7 +23,7 @@ profdata=${LLVM_PROFDATA:-$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:
 [[ $("$profdata" merge --version 2>/dev/null) == *"LLVM version $llvm."* ]] ||
     fail "${profdata:-llvm-profdata} is missing, or is not of LLVM $llvm: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA to such a program"
 profdata=$(realpath -s "$(command -v "$profdata")")
-[ $# = 0 ] || exit 0
+[ "${1:-}" != --check ] || exit 0
 cd "$repository"
 
 # The profile names functions by their symbols, which depend on Cargo's profile. So both builds use the same one, and differ only in
