@@ -63,7 +63,7 @@ impl LinkChunks {
             let stays =
                 |new: &Tenant| new.retains_chunks() && new.id() == old.id() && new.steering == old.steering;
             if !change.new.is_some_and(stays) {
-                self.store.lock().erase(change.key, self.host.now());
+                self.change_store(|store| store.erase(change.key, self.host.now()));
                 self.index.lock().erase(change.key);
             }
         }
@@ -87,9 +87,7 @@ impl LinkChunks {
 
     pub(crate) fn expire(&self, now: Mono) {
         self.index.lock().expire(now);
-        let mut store = self.store.lock();
-        store.expire(now);
-        self.metrics.set_retained(store.bytes());
+        self.change_store(|store| store.expire(now));
     }
 
     /// Records an acknowledgement to this node, also for the other edges.
@@ -123,16 +121,24 @@ impl LinkChunks {
         let now = self.host.now();
         let new = decoder.push(block, |ids| self.store.lock().lookup(&call.tenant, ids, now))?;
         // The permission is read under the lock, so that no chunk is added after an erasure.
-        let mut store = self.store.lock();
-        if self.owner(call).is_some() {
-            store.insert(&call.tenant, new, now);
-        }
+        self.change_store(|store| {
+            if self.owner(call).is_some() {
+                store.insert(&call.tenant, new, now);
+            }
+        });
         Ok(())
     }
 
     /// The value of [`wire::blocks::BlocksAck::horizon`].
     pub(super) fn horizon(&self, call: &CallHead) -> Option<Duration> {
         self.owner(call).map(|tenant| self.store.lock().horizon(&tenant.name, self.host.now()))
+    }
+
+    /// Changes the store and reports its size under one lock, so that the gauge is never behind.
+    fn change_store(&self, change: impl FnOnce(&mut ChunkStore)) {
+        let mut store = self.store.lock();
+        change(&mut store);
+        self.metrics.set_retained(store.bytes());
     }
 
     /// The call's tenant, if both allow retention.
@@ -142,5 +148,43 @@ impl LinkChunks {
             .get(&call.tenant)
             .filter(|tenant| *call.may_retain && tenant.retains_chunks())
             .map(Tenant::id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use telemetry::metrics::CentralMetrics;
+    use test_kit::fixtures;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_gauge_follows_eviction_expiry_and_erasure_at_once() {
+        let (host, metrics) = (Host::real(), CentralMetrics::new());
+        let options = EgressOptions {
+            link: metrics.link.clone(),
+            retained_bytes: 10_000,
+            ..EgressOptions::new("n1".parse().unwrap())
+        };
+        let (chunks, tenant) = (LinkChunks::new(&host, &options), "acme".parse::<TenantName>().unwrap());
+        chunks.set_tenants(&fixtures::catalog().tenants);
+        let insert = |id: u64, len: usize| {
+            chunks
+                .change_store(|store| store.insert(&tenant, vec![(id, vec![0_u8; len].into())], host.now()));
+        };
+        let kilobytes = || {
+            let page = metrics.exporter().render(None).unwrap().text;
+            let value = page.lines().find_map(|line| line.strip_prefix("portolan_link_retained_bytes "));
+            value.unwrap().parse::<usize>().unwrap() / 1_000
+        };
+        insert(1, 8_000);
+        assert_eq!(kilobytes(), 8);
+        insert(2, 3_000);
+        assert_eq!(kilobytes(), 3);
+        chunks.expire(host.now() + delta::RETENTION);
+        assert_eq!(kilobytes(), 0);
+        insert(3, 3_000);
+        chunks.set_tenants(&SharedMap::new());
+        assert_eq!(kilobytes(), 0);
     }
 }
