@@ -7,6 +7,8 @@
 //! tenants leave, so some budget always remains. Its first body may use all that is free. The budget also works for
 //! units other than bytes.
 
+mod text;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +17,8 @@ use base::TenantName;
 use bytes::Bytes;
 use runtime::Lock;
 
-use super::spare::{MIN_SPARE_BYTES, SpareBuffers};
+use super::spare::{MIN_SPARE_BYTES, SpareBuffers, reusable_capacity};
+pub use text::TextBuffer;
 
 /// Bodies up to this size may use the reserve. Most requests are smaller.
 const SMALL_BODY_BYTES: usize = 64 * 1024;
@@ -30,8 +33,10 @@ const SPARE_DIVISOR: usize = 16;
 /// reserves nothing.
 const ARRIVED_DIVISOR: usize = 32;
 
-/// A body too small for a spare buffer gets its whole announced length once that divided by this has arrived.
+/// Without a spare buffer, a body below [`MAX_WHOLE_BYTES`] gets its whole announced length once that divided by this
+/// has arrived. The buffer of a longer one doubles.
 const WHOLE_DIVISOR: usize = 8;
+const MAX_WHOLE_BYTES: usize = 1024 * 1024;
 
 /// A tenant may use at most this multiple of the free budget.
 const TENANT_PER_FREE: usize = 3;
@@ -144,6 +149,24 @@ impl MemoryReservation {
         Ok(())
     }
 
+    /// Takes and reserves a spare buffer for `len` bytes, if there is one and it fits the budget.
+    fn take_spare(&mut self, len: usize) -> Option<Vec<u8>> {
+        if len < MIN_SPARE_BYTES {
+            return None;
+        }
+        let spare = self.budget.inner.spare.lock().take(len);
+        spare.filter(|buffer| self.grow_to(buffer.capacity()).is_ok())
+    }
+
+    /// Keeps the buffer of a large body for a later one.
+    fn keep_spare(&self, buffer: Vec<u8>) {
+        let (budget, max_bytes) = (&self.budget.inner, self.budget.inner.limit / SPARE_DIVISOR);
+        if (MIN_SPARE_BYTES..=max_bytes).contains(&buffer.capacity()) {
+            let excess = budget.spare.lock().put(buffer, max_bytes);
+            drop(excess);
+        }
+    }
+
     /// Returns the budget's usage after growing this reservation to `total`, or `None` if that is not allowed.
     fn used_after_growth(&self, held: usize, total: usize) -> Option<usize> {
         let limit = self.budget.inner.limit;
@@ -173,7 +196,7 @@ pub struct BodyBuffer {
     reservation: MemoryReservation,
     first: Bytes,
     joined: Vec<u8>,
-    /// The length that the sender announced. The buffer is not pre-allocated beyond it.
+    /// The length that the sender announced. A new buffer reserves no more in advance.
     announced: usize,
 }
 
@@ -222,33 +245,31 @@ impl BodyBuffer {
             return Ok(());
         }
         if len > self.joined.capacity() && !self.move_to_spare(len) {
-            let is_near = self.announced < MIN_SPARE_BYTES && len >= self.announced / WHOLE_DIVISOR;
+            let is_near = self.announced < MAX_WHOLE_BYTES && len >= self.announced / WHOLE_DIVISOR;
             let wanted = if is_near { self.announced } else { self.announced.min(self.len() * 2) };
             // Grow in large steps to limit copying. Fall back to the exact size if the budget does not allow that.
             self.reservation
                 .grow_to(len.max(wanted))
                 .or_else(|MemoryFullError| self.reservation.grow_to(len))?;
-            self.joined.reserve_exact(self.reservation.bytes - self.joined.len());
+            let reserved = self.reservation.bytes;
+            let capacity = if reserved == self.announced { reusable_capacity(reserved) } else { reserved };
+            self.joined.reserve_exact(capacity - self.joined.len());
             if self.joined.is_empty() {
                 self.joined.extend_from_slice(&std::mem::take(&mut self.first));
             }
         }
+        // A body that is longer than announced may still fit its buffer.
+        self.reservation.grow_to(len)?;
         self.joined.extend_from_slice(&chunk);
         Ok(())
     }
 
     /// Moves the bytes so far into a spare buffer for the whole announced body, if there is one and it fits the budget.
     fn move_to_spare(&mut self, len: usize) -> bool {
-        if self.announced < MIN_SPARE_BYTES
-            || !(self.announced / ARRIVED_DIVISOR..=self.announced).contains(&len)
-        {
+        if !(self.announced / ARRIVED_DIVISOR..=self.announced).contains(&len) {
             return false;
         }
-        let spare = self.reservation.budget.inner.spare.lock().take(self.announced);
-        let Some(mut buffer) = spare.filter(|buffer| self.reservation.grow_to(buffer.capacity()).is_ok())
-        else {
-            return false;
-        };
+        let Some(mut buffer) = self.reservation.take_spare(self.announced) else { return false };
         buffer.extend_from_slice(&std::mem::take(&mut self.first));
         buffer.extend_from_slice(&self.joined);
         self.joined = buffer;
@@ -274,10 +295,8 @@ impl AsRef<[u8]> for ReservedBytes {
 impl Drop for ReservedBytes {
     fn drop(&mut self) {
         let BodyBuffer { reservation, joined, announced, .. } = &mut self.0;
-        if joined.len() == *announced && *announced >= MIN_SPARE_BYTES {
-            let budget = &reservation.budget.inner;
-            let excess = budget.spare.lock().put(std::mem::take(joined), budget.limit / SPARE_DIVISOR);
-            drop(excess);
+        if joined.len() == *announced {
+            reservation.keep_spare(std::mem::take(joined));
         }
     }
 }
@@ -302,6 +321,25 @@ mod tests {
         let shorter = [receive(4, 15), receive(4, 15), receive(4, 15)];
         assert!(shorter.iter().all(|body| *body == vec![4; 15 * MIB / 8]));
         assert_eq!(budget.used(), (16 + 16 + 15) * MIB / 8);
+    }
+
+    #[test]
+    fn a_growing_conversation_reuses_its_buffers_and_none_grows() {
+        let (budget, frame) = (MemoryBudget::new(1024 * MIB), Bytes::from(vec![0; 64 * 1024]));
+        let mut new_buffers = 0;
+        for len in (530_000..1_000_000).step_by(10_000) {
+            let mut body = budget.buffer();
+            body.announce(len).unwrap();
+            (0..2).for_each(|_| body.push(frame.clone()).unwrap());
+            assert!(body.joined.capacity() >= len);
+            // A spare buffer is charged by its capacity.
+            new_buffers += usize::from(budget.used() == len);
+            while body.len() < len {
+                body.push(frame.slice(..frame.len().min(len - body.len()))).unwrap();
+            }
+            assert_eq!(body.finish().len(), len);
+        }
+        assert_eq!(new_buffers, 4);
     }
 
     #[test]

@@ -4,7 +4,13 @@
 use std::collections::VecDeque;
 
 /// The allocator reuses smaller buffers itself.
-pub(super) const MIN_SPARE_BYTES: usize = 1024 * 1024;
+pub(super) const MIN_SPARE_BYTES: usize = 128 * 1024;
+
+/// The capacity of a new buffer for `len` bytes. There are four sizes for each power of two, so that the next turns of a
+/// growing conversation fit the same buffer. The excess is not written, and is charged once the buffer is reused.
+pub(super) fn reusable_capacity(len: usize) -> usize {
+    if len < MIN_SPARE_BYTES { len } else { len.next_multiple_of(len.next_power_of_two() / 8) }
+}
 
 /// Empty buffers, oldest first.
 #[derive(Debug, Default)]
