@@ -1,4 +1,4 @@
-//! Reuse of token counts and of the rules' findings between requests.
+//! Reuse of token counts, the rules' findings and guards' verdicts between requests.
 
 use super::*;
 
@@ -63,6 +63,24 @@ async fn the_findings_of_a_request_with_no_store_are_not_kept() {
     for reused in [0, text.len()] {
         assert_eq!(setup.chat(&text).await.status, 200);
         assert_eq!(text_bytes(&setup, "reused").await, [reused, 0]);
+    }
+}
+
+#[tokio::test]
+async fn the_moderation_verdicts_of_a_request_with_no_store_are_not_kept() {
+    let setup = GuardedEdge::guarding(
+        "stages: [request], external: {api: moderation, model: judge, timeout_ms: 30000}",
+    )
+    .await;
+    setup.guard.does(reply(&json!({"results": [{"flagged": false}]})));
+    let caller = setup.world.caller();
+    let mut request = caller.post(CHAT, chat("m", "hi", false).to_string());
+    request.headers_mut().insert("cache-control", "no-store".parse().unwrap());
+    assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
+    assert_eq!(setup.guard.asked().len(), 1);
+    for expectation in ["the text is moderated again", "the second verdict is reused"] {
+        assert_eq!(setup.chat("hi").await.status, 200);
+        assert_eq!(setup.guard.asked().len(), 2, "{expectation}");
     }
 }
 
