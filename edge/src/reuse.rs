@@ -13,6 +13,7 @@ use std::sync::OnceLock;
 
 use base::{Mono, TenantId, TenantName};
 use bytes::Bytes;
+use json::IndexedJson;
 use polyval::Polyval;
 use polyval::universal_hash::UniversalHash as _;
 use runtime::{Host, Lock};
@@ -81,6 +82,22 @@ impl Fingerprints {
         Self { is_stored_request, ..self }
     }
 
+    /// The fingerprints for an `edited` copy of the `original` body. Its unchanged texts are not hashed again.
+    pub(crate) fn after_edit(&self, original: &IndexedJson, edited: &IndexedJson) -> Self {
+        let known = self.known.lock();
+        let moved = edited
+            .unchanged_strings(original)
+            .filter_map(|(old, new)| Some((place(new), *known.get(&place(old))?)))
+            .collect();
+        Self {
+            tenant: self.tenant.clone(),
+            text_hash: self.text_hash.clone(),
+            body: edited.body().clone(),
+            known: Lock::new(moved),
+            ..*self
+        }
+    }
+
     /// The key of a result that depends on `parts`: settings and texts, within the body or not.
     pub(crate) fn key(&self, parts: &[&[u8]]) -> ResultKey {
         let mut hasher = blake3::Hasher::new_keyed(&self.result_key);
@@ -109,8 +126,13 @@ impl Fingerprints {
             return hash();
         }
         // A request's stages run one at a time, so none waits for this lock.
-        *self.known.lock().entry((text.as_ptr().addr(), text.len())).or_insert_with(hash)
+        *self.known.lock().entry(place(text)).or_insert_with(hash)
     }
+}
+
+/// The address and length of a slice.
+fn place(text: &[u8]) -> (usize, usize) {
+    (text.as_ptr().addr(), text.len())
 }
 
 impl fmt::Debug for FingerprintSecret {

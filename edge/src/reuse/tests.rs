@@ -40,6 +40,28 @@ async fn a_text_of_the_body_is_hashed_once_for_all_stages() {
 }
 
 #[tokio::test]
+async fn only_the_masked_text_of_a_copy_is_hashed_again() {
+    let original = IndexedJson::from(format!(r#"["{}","{}"]"#, "a".repeat(300), "b".repeat(300)));
+    let keys = |request: &Fingerprints, json: &IndexedJson| -> Vec<ResultKey> {
+        json.root().unwrap().elements().map(|text| request.key(&[text.between_quotes().as_bytes()])).collect()
+    };
+    let secret = FingerprintSecret::default();
+    let request = Fingerprints { body: original.body().clone(), ..begin(&secret, "a") };
+    let before = keys(&request, &original);
+    for mask in ["[A]", "[EMAIL]"] {
+        let mut edits = json::Edits::default();
+        edits.replace(5..8, mask);
+        let masked = original.edited_in(&mut edits, |_len| Some(String::new())).unwrap();
+        let inherited = request.after_edit(&original, &masked);
+        assert_eq!(inherited.known.lock().len(), 1);
+        let after = keys(&inherited, &masked);
+        assert_eq!(inherited.known.lock().len(), 2);
+        assert_eq!(after, keys(&begin(&secret, "a"), &masked));
+        assert_eq!([after[0] == before[0], after[1] == before[1]], [false, true]);
+    }
+}
+
+#[tokio::test]
 async fn a_full_table_keeps_the_results_of_a_small_tenant() {
     let (secret, table) = (FingerprintSecret::default(), ResultTable::new(100_000, LIFETIME));
     let (small, large) = (begin(&secret, "small"), begin(&secret, "large"));

@@ -16,6 +16,8 @@ const SEPARATOR: &str = "\n\n";
 const BILLING_LINE_START: &str = "x-anthropic-billing-header:";
 const MAX_BILLING_LINE_BYTES: usize = 512;
 
+const NO_OBJECT: PromptError = PromptError { field: "body", reason: "must be a JSON object" };
+
 /// A request cannot take a system prompt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the required system prompt cannot be added: `{field}` {reason}")]
@@ -31,14 +33,14 @@ struct Insertion<'a> {
     edits: Edits,
 }
 
-/// Returns a chat or token count request with `prompt` before its own system content.
+/// Returns the edits that put `prompt` before the system content of a chat or token count request.
 ///
 /// # Errors
 /// [`PromptError`] if the system content is malformed, ambiguous or stored at the provider.
-pub fn insert_system_prompt(api: ClientApi, body: &Bytes, prompt: &str) -> Result<Bytes, PromptError> {
-    let mut index = JsonIndex::default();
-    let root = index.parse(body).ok().filter(|root| root.kind() == JsonKind::Object);
-    let root = root.ok_or(PromptError { field: "body", reason: "must be a JSON object" })?;
+pub fn insert_system_prompt(api: ClientApi, root: Value<'_>, prompt: &str) -> Result<Edits, PromptError> {
+    if !root.is_object() {
+        return Err(NO_OBJECT);
+    }
     let mut insertion = Insertion { prompt, edits: Edits::default() };
     match api {
         ClientApi::Openai => insertion.chat(root)?,
@@ -46,17 +48,17 @@ pub fn insert_system_prompt(api: ClientApi, body: &Bytes, prompt: &str) -> Resul
         ClientApi::Responses => insertion.text_field(root, "instructions")?,
         ClientApi::Gemini => insertion.gemini(root)?,
     }
-    Ok(insertion.edits.apply_or_clone(body))
+    Ok(insertion.edits)
 }
 
-/// Returns a request to `/v1/completions` with `prompt` before each of its own prompts.
+/// Returns the edits that put `prompt` before each prompt of a request to `/v1/completions`.
 ///
 /// # Errors
 /// [`PromptError`] if those are not texts, or if the response would repeat them.
-pub fn prefix_completion_prompt(body: &Bytes, prompt: &str) -> Result<Bytes, PromptError> {
-    let mut index = JsonIndex::default();
-    let root = index.parse(body).ok().filter(|root| root.kind() == JsonKind::Object);
-    let root = root.ok_or(PromptError { field: "body", reason: "must be a JSON object" })?;
+pub fn prefix_completion_prompt(root: Value<'_>, prompt: &str) -> Result<Edits, PromptError> {
+    if !root.is_object() {
+        return Err(NO_OBJECT);
+    }
     if non_null(find(root, &["echo"])?).is_some_and(|echo| echo.raw() != "false") {
         return Err(PromptError { field: "echo", reason: "would reveal it; remove that field" });
     }
@@ -69,7 +71,7 @@ pub fn prefix_completion_prompt(body: &Bytes, prompt: &str) -> Result<Bytes, Pro
         }
         insertion.insert_in_string(text, None);
     }
-    Ok(insertion.edits.apply_or_clone(body))
+    Ok(insertion.edits)
 }
 
 /// Removes `prompt` from the `instructions` that a response of the Responses API repeats. Instructions that do not begin

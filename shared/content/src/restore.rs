@@ -58,11 +58,7 @@ pub fn restore_body(kind: BodyKind, body: &[u8], placeholders: &Arc<Placeholders
 ///
 /// # Errors
 /// [`ContentError::Uninspectable`].
-pub fn mask_known_values(
-    kind: BodyKind,
-    json: &IndexedJson,
-    placeholders: &Placeholders,
-) -> Result<Option<Bytes>> {
+pub fn mask_known_values(kind: BodyKind, json: &IndexedJson, placeholders: &Placeholders) -> Result<Edits> {
     edit_indexed(kind, json, &mut KnownValues { placeholders, filter: placeholders.known_filter() })
 }
 

@@ -56,24 +56,28 @@ pub const fn has_response_text(operation: Operation) -> bool {
 
 /// Passes the texts of `body` to `editor`, and returns the new body if it changed.
 pub(crate) fn edit_body(kind: BodyKind, body: &[u8], editor: &mut impl TextEditor) -> Result<Option<Bytes>> {
-    let mut index = JsonIndex::default();
-    let root = match kind {
-        BodyKind::Response(operation) if !has_response_text(operation) => return Ok(None),
-        _with_text => index.parse(body).map_err(ContentError::from),
-    };
-    edit_root(kind, body, root, editor)
+    Ok(find_edits(kind, body, editor)?.apply(body))
 }
 
-/// As [`edit_body`], with the index that a request has already.
+/// Returns the changes of [`edit_body`], found with the index that a request has already.
 pub(crate) fn edit_indexed(
     kind: BodyKind,
     json: &IndexedJson,
     editor: &mut impl TextEditor,
-) -> Result<Option<Bytes>> {
+) -> Result<Edits> {
     match matches!(kind, BodyKind::Request(_)).then(|| json.root()).flatten() {
         Some(root) => edit_root(kind, json.body(), Ok(root), editor),
-        None => edit_body(kind, json.body(), editor),
+        None => find_edits(kind, json.body(), editor),
     }
+}
+
+fn find_edits(kind: BodyKind, body: &[u8], editor: &mut impl TextEditor) -> Result<Edits> {
+    let mut index = JsonIndex::default();
+    let root = match kind {
+        BodyKind::Response(operation) if !has_response_text(operation) => return Ok(Edits::default()),
+        _with_text => index.parse(body).map_err(ContentError::from),
+    };
+    edit_root(kind, body, root, editor)
 }
 
 fn edit_root(
@@ -81,7 +85,7 @@ fn edit_root(
     body: &[u8],
     root: Result<Value<'_>>,
     editor: &mut impl TextEditor,
-) -> Result<Option<Bytes>> {
+) -> Result<Edits> {
     let (BodyKind::Request(operation) | BodyKind::Response(operation)) = kind;
     let is_response = kind == BodyKind::Response(operation);
     if matches!(operation, Operation::Realtime | Operation::Infer) {
@@ -93,7 +97,10 @@ fn edit_root(
         && root.is_err()
         && let Ok(text) = str::from_utf8(body)
     {
-        return Ok(editor.edit(text, TextTraits::plain(TextKind::Assistant))?.map(Bytes::from));
+        if let Some(edited) = editor.edit(text, TextTraits::plain(TextKind::Assistant))? {
+            edits.splice(0..body.len(), edited);
+        }
+        return Ok(edits);
     }
     let mut walker =
         Walker { editor, edits: &mut edits, handled: &[], buffer: &mut String::new(), changes: 0 };
@@ -106,7 +113,7 @@ fn edit_root(
         BodyKind::Response(_) if is_transcript => walker.transcript(root?)?,
         BodyKind::Response(_) => walker.response(root?, false)?,
     }
-    Ok(edits.apply(body))
+    Ok(edits)
 }
 
 pub(crate) fn require_object(value: Value<'_>) -> Result<Value<'_>> {

@@ -1,6 +1,7 @@
 //! Replaces byte ranges of a JSON text, and keeps every other byte.
 
 use std::borrow::Cow;
+use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -98,17 +99,13 @@ impl Edits {
     /// The edited `source` in pieces, of which the unchanged ones share its buffer.
     #[must_use]
     pub fn into_pieces(mut self, source: &Bytes) -> Vec<Bytes> {
-        if self.edits.iter().any(|(_span, replacement)| matches!(replacement, Replacement::Removal)) {
+        if self.has_removal() {
             return vec![self.apply_or_clone(source)];
         }
-        self.edits.sort_by_key(|(span, _replacement)| (span.start, span.end));
-        let (mut pieces, mut copied) = (Vec::with_capacity(2 * self.edits.len() + 1), 0);
-        for (span, replacement) in &self.edits {
-            let Some(kept) = source.get(copied..span.start) else { continue };
-            pieces.extend([source.slice_ref(kept), Bytes::copy_from_slice(self.text(replacement))]);
-            copied = span.end;
+        let mut pieces = Vec::with_capacity(2 * self.edits.len() + 2);
+        for (kept, added) in self.parts(source.len()) {
+            pieces.extend([source.slice(kept), Bytes::copy_from_slice(added)]);
         }
-        pieces.extend(source.get(copied..).map(|rest| source.slice_ref(rest)));
         pieces.retain(|piece| !piece.is_empty());
         pieces
     }
@@ -121,6 +118,24 @@ impl Edits {
             String::from_utf8(edited)
                 .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
         )
+    }
+
+    pub(crate) fn has_removal(&self) -> bool {
+        self.edits.iter().any(|(_span, replacement)| matches!(replacement, Replacement::Removal))
+    }
+
+    /// The ranges that remain of a source of `len` bytes, each with the text that follows it. No comma is removed.
+    pub(crate) fn parts(&mut self, len: usize) -> impl Iterator<Item = (Range<usize>, &[u8])> + Clone {
+        self.edits.sort_by_key(|(span, _replacement)| (span.start, span.end));
+        let (sorted, mut copied) = (&*self, 0);
+        let changes =
+            sorted.edits.iter().map(move |(span, replacement)| (span.clone(), sorted.text(replacement)));
+        changes.chain([(len..len, b"".as_slice())]).filter_map(move |(span, added)| {
+            if span.start < copied || span.start > len {
+                return None;
+            }
+            Some((mem::replace(&mut copied, span.end)..span.start, added))
+        })
     }
 
     fn add_buffered(&mut self, span: Range<usize>, write: impl FnOnce(&mut Vec<u8>)) {

@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use crate::escape::{UNIT_BYTES, unescape_json};
 use crate::string::decode;
-pub(crate) use parse::BodyIndex;
 pub use parse::JsonIndex;
+pub(crate) use parse::{BodyIndex, KnownString};
 
 /// The keys and values of one body or event. Each takes 16 bytes while the body is inspected. A response of 16,000
 /// tokens with 20 alternatives for each has about 3.7 million.

@@ -3,6 +3,8 @@
 
 #![expect(clippy::mem_forget, reason = "the code that `self_cell` generates uses it")]
 
+mod copy;
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -15,9 +17,15 @@ use crate::shape::{self, ShapeCheck, ShapeError};
 /// The index of a valid body, once a reader has asked for it.
 type LazyIndex<'a> = OnceLock<Option<BodyIndex<'a>>>;
 
+/// The input of an index.
+struct Source {
+    body: Bytes,
+    copy: Option<Box<copy::EditedCopy>>,
+}
+
 self_cell::self_cell! {
     struct BodyWithIndex {
-        owner: Bytes,
+        owner: Source,
         #[not_covariant]
         dependent: LazyIndex,
     }
@@ -30,13 +38,13 @@ pub struct IndexedJson(Arc<BodyWithIndex>);
 impl IndexedJson {
     #[must_use]
     pub fn new(body: Bytes) -> Self {
-        Self(Arc::new(BodyWithIndex::new(body, |_body| OnceLock::new())))
+        Self::of_source(Source { body, copy: None })
     }
 
     #[inline]
     #[must_use]
     pub fn body(&self) -> &Bytes {
-        self.0.borrow_owner()
+        &self.0.borrow_owner().body
     }
 
     #[must_use]
@@ -60,10 +68,9 @@ impl IndexedJson {
     /// Whether the body is valid and has at most `max_values` keys and values. If it has more, they are not indexed yet.
     #[must_use]
     pub fn has_at_most(&self, max_values: usize) -> bool {
-        let is_indexed = self.0.with_dependent(|body, lazy| {
+        let is_indexed = self.0.with_dependent(|source, lazy| {
             lazy.get().is_some()
-                || BodyIndex::of(body, max_values)
-                    .is_some_and(|index| lazy.get_or_init(|| Some(index)).is_some())
+                || source.index(max_values).is_some_and(|index| lazy.get_or_init(|| Some(index)).is_some())
         });
         is_indexed && (1..=max_values).contains(&self.value_count())
     }
@@ -71,7 +78,7 @@ impl IndexedJson {
     /// The memory that the index takes; 0 until it is built.
     #[must_use]
     pub fn index_bytes(&self) -> usize {
-        self.0.with_dependent(|_body, lazy| {
+        self.0.with_dependent(|_source, lazy| {
             lazy.get().and_then(Option::as_ref).map_or(0, BodyIndex::memory_bytes)
         })
     }
@@ -131,8 +138,21 @@ impl IndexedJson {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
+    fn of_source(source: Source) -> Self {
+        Self(Arc::new(BodyWithIndex::new(source, |_source| OnceLock::new())))
+    }
+
     fn index(&self) -> Option<&BodyIndex<'_>> {
-        self.0.with_dependent(|body, lazy| lazy.get_or_init(|| BodyIndex::of(body, MAX_VALUES)).as_ref())
+        self.0.with_dependent(|source, lazy| lazy.get_or_init(|| source.index(MAX_VALUES)).as_ref())
+    }
+}
+
+impl Source {
+    fn index(&self, max_values: usize) -> Option<BodyIndex<'_>> {
+        match &self.copy {
+            Some(copy) => copy.index(max_values),
+            None => BodyIndex::of(crate::utf8(&self.body)?, &[], max_values),
+        }
     }
 }
 

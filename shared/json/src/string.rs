@@ -8,8 +8,8 @@ use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, u8x64};
 use memchr::memchr;
 
-pub(crate) use validate::measure;
 pub use validate::validated_len;
+pub(crate) use validate::{Contents, measure};
 
 /// In a shorter text, such as a stream event, the end of a string is found by searching for quotes.
 const MIN_VALIDATED_BYTES: usize = 4_096;

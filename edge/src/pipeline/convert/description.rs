@@ -46,6 +46,14 @@ impl ParsedCall {
             .then(|| Arc::clone(self.description.fingerprints.get_or_init(begin)))
     }
 
+    /// Takes the fingerprints of the texts that this edited copy shares with the `original` call.
+    pub(super) fn inherit_fingerprints(&mut self, original: &Self) {
+        if let Some(known) = original.description.fingerprints.get() {
+            self.description.fingerprints =
+                OnceLock::from(Arc::new(known.after_edit(&original.json, &self.json)));
+        }
+    }
+
     /// Counts the input tokens for each model of `resolved_route`.
     pub(crate) async fn count_tokens(
         &mut self,

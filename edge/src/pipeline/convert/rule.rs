@@ -120,6 +120,7 @@ impl ParsedCall {
         unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
     ) -> Result<(), Rejection> {
         let mut call = large::read_call(host, target, json).await?;
+        call.inherit_fingerprints(self);
         call.attachment = self.attachment.take();
         call.index_memory.clone_from(&self.index_memory);
         if let Some(Attachment::Files(files)) = call.attachment.as_deref_mut() {

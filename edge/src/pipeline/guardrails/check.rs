@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use content::{BodyKind, Listing, RuleScanner, ScanCache, ScanOptions};
 use guardrails::RuleSet;
-use json::IndexedJson;
+use json::{Edits, IndexedJson};
 use telemetry::record::GuardrailStage;
 
 use super::reversible::Masking;
 use super::scans::KnownScans;
 use super::{CallPolicy, results};
-use crate::pipeline::upload::body::hold_copy;
+use crate::pipeline::upload::body::{hold_copy, hold_edited};
 use crate::rejection::Rejection;
 use crate::reuse::Fingerprints;
 use crate::snapshot::guardrails::CompiledGuardrail;
@@ -83,6 +83,26 @@ impl CallPolicy {
         }
     }
 
+    /// As [`Self::holder`], for the copy of `json` with some edits. It returns `None` if there are none.
+    pub(super) fn editor(
+        &self,
+        kind: BodyKind,
+        json: &IndexedJson,
+    ) -> impl FnOnce(Edits) -> Result<Option<IndexedJson>, Rejection> + Send + use<> {
+        let (node, caller, json) = (Arc::clone(&self.services.node), self.caller.clone(), json.clone());
+        move |edits: Edits| match kind {
+            _unchanged if edits.is_empty() => Ok(None),
+            BodyKind::Request(_) => {
+                let edited = hold_edited(&node, &caller, &json, edits)?;
+                let _indexed = edited.root();
+                Ok(Some(edited))
+            }
+            BodyKind::Response(_) => {
+                Ok(Some(IndexedJson::new(hold_copy(&node, &caller, edits.apply_or_clone(json.body()))?)))
+            }
+        }
+    }
+
     /// Fails closed if a newer central has accepted rules that this edge cannot compile.
     fn require_compiled(&self) -> Result<(), Rejection> {
         for guardrail in self.guardrails.iter().filter(|one| one.rules.is_none() && !one.is_external()) {
@@ -109,20 +129,20 @@ impl CallPolicy {
         let new_scanner =
             || RuleScanner::new(rule_sets(&guardrails, masking)).with_options(scan_options(&guardrails));
         let mut known = fingerprints.map(|request| KnownScans::new(&self.services, request, &guardrails));
-        let hold = self.holder(kind);
+        let apply = self.editor(kind, json);
         let inline = known.as_mut().and_then(|known| known.scan_inline(new_scanner(), kind, json));
         let (scanned, scanner) = if let Some((scanned, scanner)) = inline {
-            (scanned.map(|masked| masked.map(hold)), scanner)
+            (scanned.map(apply), scanner)
         } else {
             let (json, mut scanner) = (json.clone(), new_scanner());
             let scanning = self.compute(json.body().len(), move || {
                 let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
-                (scanner.scan_indexed(kind, &json, cache).map(|masked| masked.map(hold)), scanner)
+                (scanner.scan_indexed(kind, &json, cache).map(apply), scanner)
             });
             scanning.await?
         };
         self.record_scan((&guardrails, stage_of(kind)), &scanner, scanned.as_ref().err().copied())?;
-        scanned.ok().flatten().transpose()
+        scanned.unwrap_or(Ok(None))
     }
 
     async fn submit_body(

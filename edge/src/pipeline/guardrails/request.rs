@@ -8,6 +8,7 @@ use std::sync::Arc;
 use content::{BodyKind, ContentError};
 use dialect::canon::ConversionError;
 use json::IndexedJson;
+use json::index::Value;
 use telemetry::record::GuardrailStage;
 use wire::catalog::Operation;
 
@@ -153,18 +154,19 @@ impl CallPolicy {
         }
         let mut edited = masked;
         if let Some(prompt) = self.prompt_text.clone() {
-            let body = edited.as_ref().unwrap_or_else(|| call.client_json()).body().clone();
+            let body = edited.as_ref().unwrap_or_else(|| call.client_json()).clone();
             let (api, operation) = (target.form.api, call.operation());
-            let hold = self.holder(BodyKind::Request(operation));
-            let inserting = self.compute(body.len(), move || {
+            let apply = self.editor(BodyKind::Request(operation), &body);
+            let inserting = self.compute(body.body().len(), move || {
+                let root = body.root().unwrap_or(Value::ABSENT);
                 let prompted = if operation == Operation::Completions {
-                    content::prefix_completion_prompt(&body, &prompt)
+                    content::prefix_completion_prompt(root, &prompt)
                 } else {
-                    content::insert_system_prompt(api, &body, &prompt)
+                    content::insert_system_prompt(api, root, &prompt)
                 };
-                hold(prompted.map_err(|error| ConversionError::new(error.field, error.reason))?)
+                apply(prompted.map_err(|error| ConversionError::new(error.field, error.reason))?)
             });
-            edited = Some(inserting.await??);
+            edited = inserting.await??.or(edited);
         }
         let Some(edited) = edited else { return Ok(()) };
         call.replace_body(&self.services.node.host, target, &edited, || {

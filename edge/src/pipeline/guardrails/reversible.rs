@@ -75,18 +75,17 @@ impl CallPolicy {
         masked: Option<IndexedJson>,
     ) -> Result<Option<IndexedJson>, Rejection> {
         let Some((masking, json)) = masking.zip(masked.clone()) else { return Ok(masked) };
-        let (placeholders, hold) = (Arc::clone(&masking.placeholders), self.holder(kind));
+        let (placeholders, apply) = (Arc::clone(&masking.placeholders), self.editor(kind, &json));
         let searching = self.compute(json.body().len(), move || {
             let placeholders = placeholders.lock();
             if placeholders.has_overflowed() {
                 Err(TOO_MANY_VALUES)
             } else {
-                content::mask_known_values(kind, &json, &placeholders).map(|changed| changed.map(hold))
+                content::mask_known_values(kind, &json, &placeholders).map(apply)
             }
         });
         match searching.await? {
-            Ok(None) => Ok(masked),
-            Ok(Some(changed)) => changed.map(Some),
+            Ok(changed) => Ok(changed?.or(masked)),
             Err(error) => self.record_content_error((&masking.first, Request), error).map(|()| masked),
         }
     }

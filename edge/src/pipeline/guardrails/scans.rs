@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use content::{BodyKind, ContentError, RuleScanner, ScanCache, TextScan};
-use json::IndexedJson;
+use json::{Edits, IndexedJson};
 use telemetry::metrics::TextBytes;
 
 use super::Guardrails;
@@ -67,14 +66,14 @@ impl KnownScans {
         mut scanner: RuleScanner,
         kind: BodyKind,
         json: &IndexedJson,
-    ) -> Option<(Result<Option<Bytes>, ContentError>, RuleScanner)> {
+    ) -> Option<(Result<Edits, ContentError>, RuleScanner)> {
         if json.body().len() > MAX_INLINE_BODY_BYTES || json.value_count() > MAX_INLINE_VALUES {
             return None;
         }
         self.allowance = MAX_INLINE_BYTES;
         let scanned = scanner.scan_indexed(kind, json, Some(&mut *self));
         (self.allowance, self.repeated_bytes) = (usize::MAX, self.bytes.new + self.bytes.reused);
-        (scanned != Err(TOO_MUCH_WORK)).then_some((scanned, scanner))
+        (scanned.as_ref().err() != Some(&TOO_MUCH_WORK)).then_some((scanned, scanner))
     }
 }
 

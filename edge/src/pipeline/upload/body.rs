@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
+use json::{Edits, IndexedJson};
 
 use crate::identity;
 use crate::ingress::{BodyError, BodyLimits, ContentCoding, RequestBody};
@@ -18,6 +19,20 @@ pub(crate) fn hold_copy(
     let mut held = node.body_memory.for_tenant(&caller.principal().tenant).buffer();
     held.push(copy).map_err(BodyError::from)?;
     Ok(held.finish())
+}
+
+/// Applies `edits` to a request, and counts the copy in the memory budget. Its unchanged long texts are not read again.
+pub(crate) fn hold_edited(
+    node: &NodeContext,
+    caller: &identity::Caller,
+    json: &IndexedJson,
+    mut edits: Edits,
+) -> Result<IndexedJson, Rejection> {
+    let memory = node.body_memory.for_tenant(&caller.principal().tenant);
+    match json.edited_in(&mut edits, |len| memory.text_buffer(len).ok()) {
+        Some(edited) => Ok(edited),
+        None => hold_copy(node, caller, edits.apply_or_clone(json.body())).map(IndexedJson::new),
+    }
 }
 
 /// Buffers and decompresses a body, within the tenant's share of the memory budget.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::{fmt, iter, mem};
 
-use bytes::Bytes;
 use guardrails::{Findings, RuleSet};
 use json::escape::unescape_all;
 use json::index::Value;
@@ -81,7 +80,7 @@ struct ReusingScanner<'a> {
 }
 
 impl RuleScanner {
-    /// As [`Self::scan_body`], but scans only the texts that `cache` lacks.
+    /// Returns the changes of [`Self::scan_body`], and scans only the texts that `cache` lacks.
     ///
     /// # Errors
     /// [`crate::ContentError`] if the body must not be forwarded.
@@ -90,7 +89,7 @@ impl RuleScanner {
         kind: BodyKind,
         json: &IndexedJson,
         cache: Option<&mut dyn ScanCache>,
-    ) -> Result<Option<Bytes>> {
+    ) -> Result<Edits> {
         let Some(cache) = cache else { return edit_indexed(kind, json, self) };
         let (sender, assigned) = mpsc::channel();
         let sets = self.sets.iter().enumerate().map(|(index, set)| reporting(set, index, sender.clone()));

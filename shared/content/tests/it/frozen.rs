@@ -1,10 +1,11 @@
 //! The bytes and error texts that release 0.2 gives for requests and their mutations.
 
-use content::{RuleScanner, insert_system_prompt};
+use content::RuleScanner;
 use dialect::ClientApi;
 use fuzzing::frozen::FrozenOutputs;
 use guardrails::Action::Mask;
 
+use crate::prompts::with_prompt;
 use crate::samples::builtins;
 use crate::{MAIL, REQUEST, bodies, bytes};
 
@@ -18,7 +19,7 @@ fn requests_have_their_frozen_outputs() {
             masked.map_or_else(|error| error.to_string(), |masked| text(&masked.unwrap_or_default()))
         });
         outputs.record(&format!("prompt/{nth}"), &sample, |body| {
-            let inserted = ClientApi::ALL.map(|api| insert_system_prompt(api, &bytes(body), "\"Rules\""));
+            let inserted = ClientApi::ALL.map(|api| with_prompt(api, &bytes(body), "\"Rules\""));
             inserted.map(|body| body.map_or_else(|error| error.to_string(), |body| text(&body))).concat()
         });
     }

@@ -1,11 +1,11 @@
 //! Mutated bodies and streams.
 
-use content::{ContentError, GateMode, RuleScanner, TextCollector, insert_system_prompt, list_texts};
+use content::{ContentError, GateMode, RuleScanner, TextCollector, list_texts};
 use dialect::ClientApi;
 use guardrails::Action::Mask;
 use serde_json::value::RawValue;
 
-use crate::prompts::{INSERTIONS, without_insertion};
+use crate::prompts::{INSERTIONS, with_prompt, without_insertion};
 use crate::samples::{FORMATS, Part, builtins, client_events, pieces};
 use crate::{MAIL, REQUEST, bodies, bytes, filter, gate, joined};
 
@@ -30,9 +30,7 @@ fn valid_json_is_read_and_stays_valid_without_its_values() {
 #[test]
 fn an_accepted_request_has_the_prompt_once() {
     fuzzing::check(&INSERTIONS.map(|(_api, template)| without_insertion(template)), |input| {
-        for inserted in
-            ClientApi::ALL.into_iter().flat_map(|api| insert_system_prompt(api, &bytes(input), "RULES"))
-        {
+        for inserted in ClientApi::ALL.into_iter().flat_map(|api| with_prompt(api, &bytes(input), "RULES")) {
             assert_eq!(is_json(&inserted), is_json(input));
             assert_eq!(String::from_utf8_lossy(&inserted).matches("RULES").count(), 1);
         }

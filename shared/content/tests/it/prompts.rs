@@ -1,7 +1,9 @@
 //! Insertion of system prompts.
 
-use content::{StreamFilter, hide_system_prompt, insert_system_prompt};
+use bytes::Bytes;
+use content::{PromptError, StreamFilter, hide_system_prompt, insert_system_prompt};
 use dialect::ClientApi::{self, Anthropic, Gemini, Openai, Responses};
+use json::index::{JsonIndex, Value};
 use serde_json::json;
 
 use crate::samples::sse;
@@ -44,7 +46,7 @@ pub(crate) fn without_insertion(template: &str) -> String {
 #[test]
 fn the_prompt_comes_first_and_the_clients_bytes_are_kept() {
     for (api, template) in INSERTIONS {
-        let inserted = insert_system_prompt(api, &bytes(without_insertion(template)), PROMPT).unwrap();
+        let inserted = with_prompt(api, &bytes(without_insertion(template)), PROMPT).unwrap();
         assert_eq!(inserted, template.replace(['<', '>'], "").replace('P', r#"Say \"hi\"."#));
     }
 }
@@ -61,7 +63,7 @@ fn a_request_that_could_lose_the_prompt_is_refused() {
         (Responses, "[]", "body"),
     ];
     for (api, body, field) in cases {
-        assert_eq!(insert_system_prompt(api, &bytes(body), PROMPT).unwrap_err().field, field);
+        assert_eq!(with_prompt(api, &bytes(body), PROMPT).unwrap_err().field, field);
     }
 }
 
@@ -69,7 +71,7 @@ fn a_request_that_could_lose_the_prompt_is_refused() {
 fn a_response_repeats_only_the_clients_instructions() {
     for own in [json!(null), json!(""), json!("a\nb"), json!(PROMPT)] {
         let request = json!({"instructions": own});
-        let echo = insert_system_prompt(Responses, &bytes(request.to_string()), PROMPT).unwrap();
+        let echo = with_prompt(Responses, &bytes(request.to_string()), PROMPT).unwrap();
         assert_eq!(json(hide_system_prompt(&echo, PROMPT).unwrap()), request);
         assert_eq!(
             json(hide_system_prompt(&echo, "A later version.").unwrap()),
@@ -84,4 +86,10 @@ fn a_response_repeats_only_the_clients_instructions() {
         filter.push(&event(json(&echo)), &mut out).unwrap();
         assert_eq!(out, event(request));
     }
+}
+
+pub(crate) fn with_prompt(api: ClientApi, body: &Bytes, prompt: &str) -> Result<Bytes, PromptError> {
+    let mut index = JsonIndex::default();
+    insert_system_prompt(api, index.parse(body).unwrap_or(Value::ABSENT), prompt)
+        .map(|edits| edits.apply_or_clone(body))
 }

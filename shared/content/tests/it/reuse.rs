@@ -140,6 +140,6 @@ fn scan(
     let sets = sets.iter().map(|set| key.into_iter().fold(set.clone(), reversible));
     let options = ScanOptions { refuses_unread: false, replacing_history: vec![1] };
     let mut scanner = RuleScanner::new(sets.collect()).with_options(options);
-    let masked = scanner.scan_indexed(REQUEST, body, cache);
+    let masked = scanner.scan_indexed(REQUEST, body, cache).map(|edits| edits.apply(body.body()));
     (masked, (scanner.findings().to_vec(), scanner.place(), ASSIGNED.take()))
 }

@@ -122,7 +122,7 @@ fn mask(request: &Bytes, key: u8) -> (Bytes, Arc<Placeholders>) {
     (
         mask_known_values(REQUEST, &::json::IndexedJson::new(masked.clone()), &placeholders)
             .unwrap()
-            .unwrap_or(masked),
+            .apply_or_clone(&masked),
         placeholders,
     )
 }

@@ -7,7 +7,7 @@ use super::search::{KeyFilter, key_hash};
 use super::{IndexError, JsonKind, MAX_VALUES, Node, Result, Value, unescaped};
 use crate::cursor::{Cursor, after_scalar};
 use crate::shape::MAX_DEPTH;
-use crate::string::measure;
+use crate::string::{Contents, measure};
 
 /// The nodes that an index of a body starts with: enough for a short request, and for a long one in proportion.
 const MIN_NODES: usize = 48;
@@ -26,11 +26,21 @@ pub(crate) struct BodyIndex<'a> {
     pub(crate) is_complete: bool,
 }
 
+/// A valid string that was copied from another indexed text. Offsets are those of its opening quote.
+pub(crate) struct KnownString {
+    pub(crate) start: usize,
+    pub(crate) contents: Contents,
+    /// The offset before a series of edits. `None` if one of them changed the string.
+    pub(crate) original_start: Option<usize>,
+}
+
 /// A method that reads a value takes its offset, and returns the offset after it.
 struct Parser<'a> {
     bytes: &'a [u8],
     nodes: Vec<Node>,
     max_values: usize,
+    /// The strings ahead that need no validation, in order.
+    known: &'a [KnownString],
     /// Set for a [`BodyIndex`].
     keys: Option<&'a mut KeyFilter>,
     /// The limit that the text exceeds.
@@ -42,8 +52,14 @@ impl JsonIndex {
     pub fn parse<'a>(&'a mut self, bytes: &'a [u8]) -> Result<Value<'a>> {
         let source = crate::utf8(bytes).ok_or(IndexError("it is not UTF-8"))?;
         self.0.clear();
-        let mut parser =
-            Parser { bytes, nodes: mem::take(&mut self.0), max_values: MAX_VALUES, keys: None, excess: None };
+        let mut parser = Parser {
+            bytes,
+            nodes: mem::take(&mut self.0),
+            max_values: MAX_VALUES,
+            known: &[],
+            keys: None,
+            excess: None,
+        };
         let is_valid = parser.first_value() == Some(true);
         self.0 = parser.nodes;
         let error = IndexError(parser.excess.unwrap_or("it is not valid JSON"));
@@ -52,10 +68,10 @@ impl JsonIndex {
 }
 
 impl<'a> BodyIndex<'a> {
-    pub(crate) fn of(bytes: &'a [u8], max_values: usize) -> Option<Self> {
-        let (text, mut keys) = (crate::utf8(bytes)?, KeyFilter::default());
+    pub(crate) fn of(text: &'a str, known: &[KnownString], max_values: usize) -> Option<Self> {
+        let (bytes, mut keys) = (text.as_bytes(), KeyFilter::default());
         let nodes = Vec::with_capacity(MIN_NODES + bytes.len() / BYTES_PER_NODE);
-        let mut parser = Parser { bytes, nodes, max_values, keys: Some(&mut keys), excess: None };
+        let mut parser = Parser { bytes, nodes, max_values, known, keys: Some(&mut keys), excess: None };
         let is_complete = parser.first_value()? && parser.excess.is_none();
         Some(Self { text, nodes: parser.nodes, keys, is_complete })
     }
@@ -135,7 +151,13 @@ impl Parser<'_> {
 
     #[inline(always)]
     fn string(&mut self, start: usize) -> Option<usize> {
-        let contents = measure(self.bytes.get(start + 1..)?)?;
+        let contents = match self.known.split_first() {
+            Some((next, later)) if next.start == start => {
+                self.known = later;
+                next.contents
+            }
+            Some(_) | None => measure(self.bytes.get(start + 1..)?)?,
+        };
         self.add(JsonKind::String, start..start + contents.len + 2, contents.has_escape)
     }
 
