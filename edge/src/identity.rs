@@ -35,7 +35,7 @@ use verifier::SentToken;
 const SCHEME: &str = "bearer ";
 
 /// Headers in which clients of Anthropic's and Gemini's APIs send the bare key.
-const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
+pub(crate) const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
 
 /// Azure's header. Earlier releases ignored it, so it counts only if no other key is sent.
 const AZURE_KEY_HEADER: &str = "api-key";

@@ -3,7 +3,7 @@
 //! Matches paths, reads request bodies, and protects the node from slow, large and numerous clients. It does not
 //! authenticate or route calls. Every request of every HTTP version goes through one [`RequestHandler`].
 
-mod accept_pace;
+mod accept_queue;
 mod acme;
 mod aliases;
 mod body;
@@ -37,7 +37,6 @@ use std::sync::Arc;
 use ::http::{HeaderValue, Request, Response};
 use prometheus_client::metrics::gauge::Gauge;
 
-pub(crate) use accept_pace::AcceptPace;
 pub(crate) use acme::AcmeSlots;
 pub(crate) use aliases::resolve_alias;
 pub(crate) use body::{BodyError, BodyLimits, RequestBody};

@@ -364,9 +364,9 @@ async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServe
     if let Some(gate) = gate {
         gate.wait(&edge, &drain).await;
     }
-    let (metrics, pace) = (edge.node.metrics.clone(), edge.pacer.accept_pace());
+    let (metrics, gates) = (edge.node.metrics.clone(), edge.pacer.gates());
     let handler: RequestHandler = Arc::new(move |request, via| router::handle(&edge, &objects, request, via));
-    listeners.run(&handler, &metrics, pace, drain).await;
+    listeners.run(&handler, &metrics, gates, drain).await;
 }
 
 /// Applies each new configuration to the components that cache part of it.

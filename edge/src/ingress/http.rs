@@ -102,7 +102,9 @@ pub(super) async fn serve(
     let mut io = ClientIo::new(stream, &listener.host, listener.limits.stall_timeout);
     match tls {
         Some(tls) => {
-            if let Some(stream) = handshake(&listener, &stop, Box::pin(accept_tls(tls, io))).await {
+            if listener.queue.wait(address, &[]).await
+                && let Some(stream) = handshake(&listener, &stop, Box::pin(accept_tls(tls, io))).await
+            {
                 let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
                 let version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
                 let listener = listener.with_chain(stream.get_ref().1.peer_certificates());
@@ -110,7 +112,9 @@ pub(super) async fn serve(
             }
         }
         None => {
-            if let Some(version) = handshake(&listener, &stop, Box::pin(io.sniff())).await {
+            if let Some(version) = handshake(&listener, &stop, Box::pin(io.sniff())).await
+                && listener.queue.wait(address, io.read_ahead()).await
+            {
                 serve_http(Box::new(io), version, &listener, &stop).await;
             }
         }

@@ -89,6 +89,9 @@ pub(super) async fn serve(
 ) {
     // The handshake proves this address. A later one may be spoofed until its path is validated.
     let peer = incoming.remote_address().ip();
+    if !listener.queue.wait(Some(peer), &[]).await {
+        return incoming.refuse();
+    }
     let Ok(connecting) = incoming.accept() else { return };
     let Some(connection) = handshake(&listener, &stop, async { Ok(connecting.await?) }).await else { return };
     // QUIC carries no PROXY header, so such a proxy's client is unknown.

@@ -59,6 +59,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientIo<S> {
         Ok(version)
     }
 
+    /// The bytes that [`Self::sniff`] has read.
+    pub(crate) fn read_ahead(&self) -> &[u8] {
+        &self.read_ahead
+    }
+
     /// Fails a write that has been blocked for longer than the timeout.
     fn check_stall<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {

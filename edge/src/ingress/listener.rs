@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use ::http::HeaderValue;
 use base::Mono;
+use egress::CpuGate;
+use futures_util::FutureExt as _;
 use geodns::GeoLocator;
 use runtime::{Host, JoinError, StopToken, StreamListener};
 use rustls::ServerConfig;
@@ -15,11 +17,12 @@ use telemetry::metrics::{EdgeMetrics, GeoMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
+use super::accept_queue::AcceptQueue;
 use super::certificate::{CertificateReloader, ListenerCertificate, TlsError};
 use super::shares::TenantShares;
 use super::{
-    AcceptPace, AcmeSlots, ClientCertificate, ClientLocation, ClientPeer, ConnectionInfo, RequestHandler,
-    forwarded, http, http3,
+    AcmeSlots, ClientCertificate, ClientLocation, ClientPeer, ConnectionInfo, RequestHandler, forwarded,
+    http, http3,
 };
 use crate::config::{AddressSource, ClientSettings, IngressConfig, NodeLimits, TlsFiles, TlsSource};
 
@@ -58,6 +61,7 @@ pub(super) struct ListenerContext {
     pub(super) http1: Arc<ConnectionInfo>,
     pub(super) http2: Arc<ConnectionInfo>,
     pub(super) http3: Arc<ConnectionInfo>,
+    pub(super) queue: Arc<AcceptQueue>,
     geo: Option<(GeoLocator, GeoMetrics)>,
     shares: TenantShares,
     clients: Arc<ClientSettings>,
@@ -185,10 +189,12 @@ impl Listeners {
         self,
         handler: &RequestHandler,
         metrics: &EdgeMetrics,
-        pace: AcceptPace,
+        gates: [Arc<CpuGate>; 2],
         stop: StopToken,
     ) {
         let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
+        // These run until the last connection has ended, since one may still wait at `stop`.
+        let mut queues = Vec::new();
         for mut bound in self.bound {
             let challenges = bound.challenges_only.then(|| self.acme.challenge_handler());
             let context = Arc::new(bound.context(
@@ -198,23 +204,19 @@ impl Listeners {
                 metrics,
                 self.geo.clone(),
             ));
+            let starting = Arc::clone(&context.queue).run(gates.clone());
+            queues.push(self.host.spawn("accept-queue", starting).abort_on_drop());
             if let Some(reloader) = bound.reloader.take() {
                 let (host, metrics, stop) = (self.host.clone(), metrics.certificates.clone(), stop.clone());
                 let watch = async move { reloader.watch(&host, &metrics, &stop).await };
                 tasks.push(self.host.spawn("certificate", watch));
             }
             if let Some(udp) = bound.udp.clone() {
-                let accept = accept_quic(
-                    udp,
-                    Arc::clone(&context),
-                    Arc::clone(&self.connection_slots),
-                    pace.clone(),
-                    stop.clone(),
-                );
+                let accept =
+                    accept_quic(udp, Arc::clone(&context), Arc::clone(&self.connection_slots), stop.clone());
                 tasks.push(self.host.spawn("accept-quic", accept));
             }
-            let accept =
-                accept_tcp(bound, context, Arc::clone(&self.connection_slots), pace.clone(), stop.clone());
+            let accept = accept_tcp(bound, context, Arc::clone(&self.connection_slots), stop.clone());
             tasks.push(self.host.spawn("accept", accept));
         }
         for task in tasks {
@@ -222,6 +224,7 @@ impl Listeners {
             let _ended: Result<(), JoinError> = task.await;
         }
         drop(self.connection_slots.acquire_many(self.limits.connections).await);
+        drop(queues);
     }
 }
 
@@ -311,6 +314,7 @@ impl BoundListener {
             http1: via("1.1", alt_svc.clone()),
             http2: via("2", alt_svc),
             http3: via("3", None),
+            queue: Arc::new(AcceptQueue::new(host, limits.connections)),
             geo: geo.map(|places| (places, metrics.geo.clone())),
             shares,
             clients: Arc::clone(&self.clients),
@@ -322,7 +326,6 @@ async fn accept_tcp(
     bound: BoundListener,
     context: Arc<ListenerContext>,
     slots: Arc<Semaphore>,
-    mut pace: AcceptPace,
     stop: StopToken,
 ) {
     let tls = bound.tls.clone().map(TlsAcceptor::from);
@@ -331,7 +334,7 @@ async fn accept_tcp(
         let accepted = tokio::select! {
             biased;
             () = stop.requested() => return,
-            accepted = bound.tcp.accept() => accepted,
+            accepted = context.queue.wait_for_room().then(|()| bound.tcp.accept()) => accepted,
         };
         match accepted {
             Ok((stream, peer)) => {
@@ -341,7 +344,6 @@ async fn accept_tcp(
                 let serving =
                     http::serve(stream, peer.ip(), tls.clone(), Arc::clone(&context), stop.clone(), permit);
                 drop(context.host.spawn("connection", serving));
-                pace.after_accept(&context.host).await;
             }
             Err(error) => {
                 tracing::warn!(%error, at = %bound.at, "cannot accept a connection");
@@ -355,7 +357,6 @@ async fn accept_quic(
     udp: quinn::Endpoint,
     context: Arc<ListenerContext>,
     slots: Arc<Semaphore>,
-    mut pace: AcceptPace,
     stop: StopToken,
 ) {
     let mut quiet_until = Mono::ZERO;
@@ -363,11 +364,12 @@ async fn accept_quic(
         let accepted = tokio::select! {
             biased;
             () = stop.requested() => return,
-            accepted = udp.accept() => accepted,
+            accepted = context.queue.wait_for_room().then(|()| udp.accept()) => accepted,
         };
         let Some(incoming) = accepted else { return };
         // Under load, require address validation first: a spoofed address then costs one packet and no slot.
-        let is_under_load = slots.available_permits() < context.limits.connections as usize / 2;
+        let is_under_load = slots.available_permits() < context.limits.connections as usize / 2
+            || context.queue.is_backlogged();
         if is_under_load && !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
                 tracing::debug!(%error, "failed to send a QUIC retry packet");
@@ -378,7 +380,6 @@ async fn accept_quic(
             Some(permit) => {
                 let serving = http3::serve(incoming, Arc::clone(&context), stop.clone(), permit);
                 drop(context.host.spawn("connection", serving));
-                pace.after_accept(&context.host).await;
             }
             None => incoming.refuse(),
         }

@@ -13,7 +13,6 @@ use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use runtime::Host;
 use telemetry::metrics::QueueMetrics;
 
-use crate::ingress::AcceptPace;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::context::NodeContext;
@@ -46,8 +45,8 @@ impl RequestPacer {
         }
     }
 
-    pub(crate) fn accept_pace(&self) -> AcceptPace {
-        AcceptPace::new([Arc::clone(&self.compute), Arc::clone(&self.workers)])
+    pub(crate) fn gates(&self) -> [Arc<CpuGate>; 2] {
+        [Arc::clone(&self.compute), Arc::clone(&self.workers)]
     }
 
     /// Waits until the node has time for a client's request. Calls that the edge makes itself do not wait.

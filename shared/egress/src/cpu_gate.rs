@@ -73,7 +73,7 @@ struct GateState {
 }
 
 impl CpuGate {
-    /// The connections that a listener accepts after [`Self::wait_to_accept`].
+    /// The connections of a flood that a listener starts to serve after [`Self::wait_to_accept`].
     pub const ACCEPT_BATCH: u32 = 16;
 
     #[must_use]
