@@ -38,7 +38,7 @@ const SCHEME: &str = "bearer ";
 pub(crate) const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
 
 /// Azure's header. Earlier releases ignored it, so it counts only if no other key is sent.
-const AZURE_KEY_HEADER: &str = "api-key";
+pub(crate) const AZURE_KEY_HEADER: &str = "api-key";
 
 /// Browsers cannot set WebSocket headers, so OpenAI's clients send the key as a subprotocol with this prefix.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";

@@ -14,7 +14,7 @@ use egress::CpuGate;
 use runtime::{Host, Lock};
 use tokio::sync::{Notify, oneshot};
 
-use crate::identity::KEY_HEADERS;
+use crate::identity::{AZURE_KEY_HEADER, KEY_HEADERS};
 
 /// A listener starts a batch at least this often. One with fewer connections, such as that of health checks, never waits.
 const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,7 +44,7 @@ impl ClientId {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             if KEY_HEADERS
                 .iter()
-                .chain(&["authorization"])
+                .chain(&["authorization", AZURE_KEY_HEADER])
                 .any(|key| name.eq_ignore_ascii_case(key.as_bytes()))
             {
                 line.hash(&mut hasher);
