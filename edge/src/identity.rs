@@ -11,10 +11,10 @@ pub(crate) mod verifier;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use base::{KeyHash, Mono, RegionName, WallMs};
-use edge_core::plan::RouteTable;
+use edge_core::plan::{ResolvedRoute, RouteTable};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use jwt::TokenErrorKind;
@@ -27,6 +27,7 @@ use wire::stored::ObjectOwner;
 
 use crate::ingress::{CertificateRefusal, ClientLocation};
 use crate::snapshot::external::ExternalCaller;
+use crate::snapshot::resolutions::NameResolution;
 use crate::snapshot::rules::RuleTable;
 use crate::snapshot::views::ServingView;
 use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
@@ -103,6 +104,8 @@ pub(crate) struct Caller {
     snapshot: Arc<ConfigSnapshot>,
     /// The tenant's routes and rules, unless they are the public ones.
     own_view: Option<ServingView>,
+    /// The first name that the call has resolved, which is nearly always its only one.
+    resolution: OnceLock<Arc<NameResolution>>,
     residency: Residency,
     /// Provider ids in the call that only a grant allows.
     granted_ids: Vec<String>,
@@ -163,6 +166,7 @@ impl Caller {
     pub(crate) fn replaced_by(&self, principal: Principal) -> Self {
         Self {
             own_view: self.snapshot.own_view(&principal),
+            resolution: OnceLock::new(),
             principal: Arc::new(principal),
             granted_ids: Vec::new(),
             confinements: Vec::new(),
@@ -194,11 +198,32 @@ impl Caller {
         self.own_view.as_ref().unwrap_or_else(|| self.snapshot.public_view())
     }
 
+    /// The meaning of an exact or wildcard name for the tenant. The key may still lack the permission for it.
+    pub(crate) fn resolve(&self, name: &str) -> Option<Cow<'_, Arc<NameResolution>>> {
+        if let Some(known) = self.resolved(name) {
+            return Some(Cow::Borrowed(known));
+        }
+        let found = self.snapshot.resolutions().get(self.routes(), &self.principal, name)?;
+        match self.resolution.set(found) {
+            Ok(()) => self.resolution.get().map(Cow::Borrowed),
+            Err(further) => Some(Cow::Owned(further)),
+        }
+    }
+
+    /// As [`RouteTable::find`], without a search if the call has resolved the name.
+    pub(crate) fn find_route(&self, name: &str) -> Option<&Arc<ResolvedRoute>> {
+        self.resolved(name).map(|known| &known.route).or_else(|| self.routes().find(name))
+    }
+
+    fn resolved(&self, name: &str) -> Option<&Arc<NameResolution>> {
+        self.resolution.get().filter(|known| *known.name == *name)
+    }
+
     /// The configured route that a name, an alias or a dated name leads to.
     pub(crate) fn route(&self, model: &str) -> Option<&wire::catalog::Route> {
         let (routes, catalog) = (self.routes(), self.snapshot().catalog());
         let configured = Some(&catalog.routes).filter(|routes| !routes.is_empty())?;
-        let route = configured.get(routes.find(routes.resolve(model))?.name())?;
+        let route = configured.get(self.find_route(routes.resolve(model))?.name())?;
         // A private route may have the name of the model that another tenant calls.
         catalog.offers_route(route, Some(&self.principal().tenant)).then_some(route)
     }
@@ -268,6 +293,7 @@ pub(crate) fn identify(
         }
         Some(principal) => Ok(Caller {
             own_view: snapshot.own_view(&principal),
+            resolution: OnceLock::new(),
             residency: principal.steering.residency.clone(),
             external: principal.external_key.as_ref().and_then(|_key| ExternalCaller::of(&key)),
             principal,

@@ -11,6 +11,7 @@ pub(crate) mod external;
 pub(crate) mod guardrails;
 pub(crate) mod isolated;
 mod principals;
+pub(crate) mod resolutions;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
 mod token_cache;
@@ -45,6 +46,7 @@ pub struct ConfigSnapshot {
     serving_stamp: Stamp,
     views: views::TenantViews,
     guardrails: guardrails::GuardrailTable,
+    resolutions: Arc<resolutions::ResolutionTable>,
     has_outages: bool,
     has_cached_routes: bool,
     wrapped_models: Arc<BTreeSet<ModelName>>,
@@ -118,6 +120,10 @@ impl ConfigSnapshot {
         &self.guardrails
     }
 
+    pub(crate) fn resolutions(&self) -> &resolutions::ResolutionTable {
+        &self.resolutions
+    }
+
     /// Whether any provider's status feed reports an outage.
     pub(crate) const fn has_outages(&self) -> bool {
         self.has_outages
@@ -165,6 +171,7 @@ impl ConfigSnapshot {
             serving_stamp: self.serving_stamp,
             views: self.views.clone(),
             guardrails: self.guardrails.successor(&self.catalog, &catalog),
+            resolutions: self.resolutions.successor(&self.catalog, &catalog),
             has_outages: self.has_outages,
             has_cached_routes: self.has_cached_routes,
             wrapped_models: Arc::clone(&self.wrapped_models),

@@ -2,4 +2,5 @@
 
 mod certificates;
 mod golden;
+mod resolutions;
 mod snapshots;

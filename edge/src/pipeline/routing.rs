@@ -174,7 +174,6 @@ impl<'a> RoutingContext<'a> {
 /// [`RouteError`] if it has no target.
 fn route(context: &RoutingContext<'_>) -> Result<Box<CallRoute>, RouteError> {
     let resolved_route = &*resolve(context)?;
-    let resolved_route = &*substitutes::add(resolved_route, context);
     let (with_canaries, rollouts) = rollouts::assign(resolved_route, None, context);
     match substitutes::route_over(with_canaries.as_ref().unwrap_or(resolved_route), context) {
         Ok(mut route) => {
@@ -195,7 +194,6 @@ pub(crate) fn eligible_models(
 ) -> Option<Vec<Arc<ModelCandidate>>> {
     let context = &RoutingContext { router, arrival, caller, call, trace: &RouteTrace::default(), drawn: 0 };
     let resolved_route = &*resolve(context).ok()?;
-    let resolved_route = &*substitutes::add(resolved_route, context);
     let (with_canaries, _rollouts) = rollouts::assign(resolved_route, None, context);
     Some(
         filters::eligible(with_canaries.as_ref().unwrap_or(resolved_route), context.target_role(), context)
@@ -211,13 +209,12 @@ pub(crate) fn eligible_models(
 /// # Errors
 /// [`RouteError`] if there is none.
 pub(crate) fn first_model(context: &RoutingContext<'_>) -> Result<Arc<ModelCandidate>, RouteError> {
-    let named = &*resolve(context)?;
-    let own = substitutes::add(named, context);
+    let own = resolve(context)?;
     let (route, role) = last_resort::or_own(&own, context.target_role(), context.caller);
     filters::eligible(route, role, context)?.models().next().cloned().ok_or(RouteError::ModelNotFound)
 }
 
-/// The targets of the requested name, if the key and the route's rules allow the call.
+/// The targets and substitutes of the requested name, if the key and the route's rules allow the call.
 fn resolve<'a>(context: &RoutingContext<'a>) -> Result<Cow<'a, Arc<ResolvedRoute>>, RouteError> {
     let RoutingContext { caller, call, .. } = *context;
     let resolved_route = destination::find_name(caller, call.model())?;
@@ -226,8 +223,9 @@ fn resolve<'a>(context: &RoutingContext<'a>) -> Result<Cow<'a, Arc<ResolvedRoute
     rules::check(call)?;
     let resolved_route = call.rule_route().unwrap_or(resolved_route);
 
-    // The wildcard's match.
-    Ok(caller.routes().filled(call.model(), resolved_route)?)
+    let extended =
+        substitutes::extend(caller, call)?.inspect(|route| substitutes::record(route, context.trace));
+    Ok(extended.map_or(Cow::Borrowed(resolved_route), Cow::Owned))
 }
 
 /// Checks, filters and orders the models of `resolved_route`, whose own targets have `role`.

@@ -64,8 +64,8 @@ pub struct Principal {
     pub(crate) guard_model: Option<ModelName>,
     /// Whether the gateway makes the call for a guardrail or a shadow. Its content is checked as the client's.
     pub(crate) is_internal: bool,
-    /// Whether its tenant, app or key may name a guardrail.
-    pub(crate) may_have_guardrails: bool,
+    /// The guardrails of its tenant, app and key, in that order.
+    pub(crate) guardrails: Box<[Name]>,
     models: Option<BTreeSet<ModelName>>,
     /// The attributes, from the first call on. A change to them compiles the key again.
     attributes: OnceLock<Attributes>,
@@ -101,7 +101,7 @@ impl Principal {
             external_key: None,
             guard_model: None,
             is_internal: true,
-            may_have_guardrails: true,
+            guardrails: Box::default(),
             models: None,
             attributes: OnceLock::new(),
         }
@@ -357,14 +357,12 @@ impl PrincipalIndex {
             external_key: None,
             guard_model: None,
             is_internal: false,
-            may_have_guardrails: [
-                Some(&tenant.policy.caller),
-                app.policy.0.as_deref(),
-                key.policy.0.as_deref(),
-            ]
-            .into_iter()
-            .flatten()
-            .any(|policy| !policy.guardrails.is_empty()),
+            guardrails: [Some(&tenant.policy.caller), app.policy.0.as_deref(), key.policy.0.as_deref()]
+                .into_iter()
+                .flatten()
+                .flat_map(|policy| &policy.guardrails)
+                .cloned()
+                .collect(),
             models: key.models.as_ref().map(|models| models.iter().cloned().collect()),
             attributes: OnceLock::new(),
         };

@@ -62,6 +62,8 @@ fn a_key_that_has_made_calls_follows_the_attributes_and_guardrails_of_its_app() 
         (Some("test"), None, None),
         (None, None, None),
         (None, None, Some("pii")),
+        (None, None, Some("secrets")),
+        (None, None, None),
     ] {
         let policy = wire::catalog::policy::CallerPolicy {
             environment: environment.map(|name: &str| name.parse().unwrap()),
@@ -74,7 +76,7 @@ fn a_key_that_has_made_calls_follows_the_attributes_and_guardrails_of_its_app() 
         snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
         let snapshot = snapshots.load();
         let principal = snapshot.principal(&KeyHash([0; 32])).unwrap();
-        assert_eq!(principal.may_have_guardrails, guardrail.is_some());
+        assert_eq!(principal.guardrails.to_vec(), policy.guardrails);
         assert_eq!(principal.attributes(snapshot.catalog()), &expected);
     }
 }

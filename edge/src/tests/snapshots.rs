@@ -39,14 +39,14 @@ routes: [{name: r, targets: [tiny], guardrails: [t]}]",
     assert!(Arc::ptr_eq(&before, &after));
 }
 
-fn store() -> SnapshotStore {
+pub(super) fn store() -> SnapshotStore {
     let store = SnapshotStore::new("here".parse().unwrap());
     assert!(store.install(Stamp { era: Era(1), revision: Revision(1) }, fixtures::catalog(), Mono::ZERO));
     store
 }
 
 /// Adds or replaces the objects in the YAML `text`.
-fn apply(store: &SnapshotStore, text: &str) -> Arc<ConfigSnapshot> {
+pub(super) fn apply(store: &SnapshotStore, text: &str) -> Arc<ConfigSnapshot> {
     let (mut catalog, mut stamp) = (store.load().catalog().clone(), store.load().stamp());
     let files = [SourceFile { name: "test".into(), text: text.to_owned() }];
     let parsed =

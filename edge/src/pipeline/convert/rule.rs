@@ -55,7 +55,7 @@ impl ParsedCall {
 
     /// The route of the requested name, with the targets that its rule leaves.
     pub(crate) fn resolved_route<'a>(&'a self, caller: &'a Caller) -> Option<&'a Arc<ResolvedRoute>> {
-        self.rule_route().or_else(|| caller.routes().find(self.model()))
+        self.rule_route().or_else(|| caller.find_route(self.model()))
     }
 
     /// The route with the targets that its rule leaves, if a rule applies.

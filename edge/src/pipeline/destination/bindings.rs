@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use base::LookupSet;
 use edge_core::plan::ModelCandidate;
 use wire::catalog::{Model, PromptRef, Route};
 
@@ -12,32 +13,27 @@ use crate::snapshot::guardrails::CompiledGuardrail;
 
 /// The guardrails of the tenant, the app, the key, the route `name` and its models, in that order, each once.
 pub(crate) fn guardrails(caller: &Caller, name: Option<&str>) -> Vec<Arc<CompiledGuardrail>> {
-    let (snapshot, principal, mut all) = (caller.snapshot(), caller.principal(), Vec::new());
-    let may_apply = || {
-        principal.may_have_guardrails
-            || !snapshot.wrapped_models().is_empty()
-            || name
-                .and_then(|name| caller.route(name))
-                .is_some_and(|route| !route.policy.guardrails.is_empty())
-    };
-    if snapshot.catalog().guardrails.is_empty() || !may_apply() {
+    let (snapshot, mut all) = (caller.snapshot(), Vec::new());
+    if snapshot.catalog().guardrails.is_empty() {
         return all;
     }
-    let app = snapshot.catalog().apps.get(&(principal.tenant.clone(), principal.app.clone()));
-    let of_caller = [
-        Some(&principal.tenant_policy.caller.guardrails),
-        app.and_then(|app| Some(&app.policy.0.as_ref()?.guardrails)),
-        principal.definition(snapshot.catalog()).and_then(|key| Some(&key.policy.0.as_ref()?.guardrails)),
-    ];
-    let wrappers = name.and_then(|name| wrappers_behind(caller, name)).unwrap_or_default();
-    let routes = name.and_then(|name| caller.route(name)).into_iter().chain(wrappers);
-    let lists = of_caller.into_iter().flatten().chain(routes.map(|route| &route.policy.guardrails));
-    for guardrail in lists.flatten().filter_map(|name| snapshot.guardrails().get(name)) {
+    let of_caller = caller.principal().guardrails.iter().filter_map(|name| snapshot.guardrails().get(name));
+    let resolution = name.and_then(|name| caller.resolve(caller.routes().resolve(name)));
+    let of_name =
+        resolution.iter().flat_map(|one| one.guardrails.get_or_init(|| route_guardrails(caller, &one.name)));
+    for guardrail in of_caller.chain(of_name) {
         if !all.iter().any(|known| Arc::ptr_eq(known, guardrail)) {
             all.push(Arc::clone(guardrail));
         }
     }
     all
+}
+
+/// The guardrails of the route `name` and of its models. All keys of the caller's tenant share the result.
+fn route_guardrails(caller: &Caller, name: &str) -> Vec<Arc<CompiledGuardrail>> {
+    let routes = caller.route(name).into_iter().chain(wrappers_behind(caller, name).unwrap_or_default());
+    let names: LookupSet<_> = routes.flat_map(|route| &route.policy.guardrails).collect();
+    names.into_iter().filter_map(|name| caller.snapshot().guardrails().get(name)).cloned().collect()
 }
 
 /// The prompts of a call and their texts. The route's come first, so that its tenants share a cached prefix.
@@ -78,7 +74,6 @@ pub(super) fn wrappers<'a>(caller: &'a Caller, candidate: &ModelCandidate) -> Ve
 fn wrappers_behind<'a>(caller: &'a Caller, name: &str) -> Option<Vec<&'a Route>> {
     caller.snapshot().wrapped_models().first()?;
     let routes = caller.routes();
-    let name = routes.resolve(name);
     let own = routes.find(name)?;
     let rules = caller.rules().find(routes.pattern_of(name).map_or(name, base::ModelName::as_str));
     let route = routes.filled(name, rules.map_or(own, |rules| &rules.all_targets)).ok()?;

@@ -21,7 +21,7 @@ pub(crate) enum NameError {
 
 /// The route of an exact or wildcard name that the caller may request.
 pub(crate) fn find_name<'a>(caller: &'a Caller, name: &str) -> Result<&'a Arc<ResolvedRoute>, NameError> {
-    let route = caller.routes().find(name).ok_or(NameError::NotFound)?;
+    let route = caller.find_route(name).ok_or(NameError::NotFound)?;
     caller.principal().may_use_model(name).then_some(route).ok_or(NameError::Forbidden)
 }
 

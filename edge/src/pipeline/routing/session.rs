@@ -7,7 +7,7 @@ use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute, TargetAttempt};
 use wire::catalog::policy::replica::ReplicaTags;
 
 use super::region_pin::serving_region;
-use super::{CallRoute, RouteError, Router, RoutingContext, rollouts, rules, substitutes};
+use super::{CallRoute, RouteError, Router, RoutingContext, rollouts, rules};
 use crate::identity::Caller;
 use crate::pipeline::arrival::Arrival;
 use crate::pipeline::convert::ParsedCall;
@@ -46,8 +46,7 @@ impl Router {
         call.set_rule_outcome(None);
         call.set_rule_outcome(rules::select(self, arrival, caller, call, trace));
         let context = &RoutingContext::new(self, arrival, caller, call, trace);
-        let named = &*super::resolve(context)?;
-        let own = substitutes::add(named, context);
+        let own = super::resolve(context)?;
         let with_canaries = rollouts::with_canaries(&own, caller.routes());
         let own = with_canaries.as_ref().unwrap_or(&own);
         let former = caller

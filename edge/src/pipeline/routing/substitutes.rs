@@ -2,7 +2,6 @@
 //!
 //! Substitutes pass the same filters as the route's own models, and the call's hold covers them.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use base::{BudgetId, Code};
@@ -15,29 +14,28 @@ use super::filters::ExclusionReason;
 use super::{CallRoute, RouteError, RoutingContext};
 use crate::identity::Caller;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::route_trace::RouteTrace;
+use crate::snapshot::resolutions::{ExtendedRoute, extend_route};
 
 /// The call's route with every model that its wildcard match and its tenant's substitutes add, for the stages before
 /// routing. `None` if they add nothing.
 pub(crate) fn extended_route(caller: &Caller, call: &ParsedCall) -> Option<Arc<ResolvedRoute>> {
-    let (routes, rules) = (caller.routes(), &caller.principal().tenant_policy.substitutes);
-    if rules.is_empty() && routes.pattern_of(call.model()).is_none() {
-        return None;
-    }
-    let filled = routes.filled(call.model(), call.resolved_route(caller)?).ok()?;
-    Some(routes.substituted(call.model(), &filled, rules).map_or_else(|| filled.into_owned(), Arc::new))
+    extend(caller, call).ok().flatten()
 }
 
-/// The route with the substitutes of the caller's tenant.
-pub(super) fn add<'a>(
-    resolved_route: &'a Arc<ResolvedRoute>,
-    context: &RoutingContext<'_>,
-) -> Cow<'a, Arc<ResolvedRoute>> {
-    let RoutingContext { caller, call, trace, .. } = *context;
-    let rules = &caller.principal().tenant_policy.substitutes;
-    let substituted = || caller.routes().substituted(call.model(), resolved_route, rules);
-    let Some(route) = (!rules.is_empty()).then(substituted).flatten() else {
-        return Cow::Borrowed(resolved_route);
-    };
+/// Extends the targets that the call's rule leaves, or else those of its name.
+pub(super) fn extend(caller: &Caller, call: &ParsedCall) -> ExtendedRoute {
+    match call.rule_route() {
+        Some(targets) => extend_route(caller.routes(), caller.principal(), call.model(), targets),
+        None => caller.resolve(call.model()).map_or(Ok(None), |resolution| resolution.extended.clone()),
+    }
+}
+
+/// Records the substitutes of a route.
+pub(super) fn record(route: &ResolvedRoute, trace: &RouteTrace) {
+    if !trace.is_recording() {
+        return;
+    }
     let gate = route.substitute_gate();
     for model in route.candidates().filter(|model| route.is_substitute(model)) {
         let when = if gate.is_conditional(model.index) {
@@ -47,7 +45,6 @@ pub(super) fn add<'a>(
         };
         trace.step("substitute", || format!("{} is a substitute, used {when}", model.model.name));
     }
-    Cow::Owned(Arc::new(route))
 }
 
 /// Like [`super::route_over`], but if no model can serve, the error is about the route's own models.
