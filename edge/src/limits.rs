@@ -15,6 +15,7 @@ use std::time::Duration;
 use base::Mono;
 use edge_core::limits::{Cost, LimitExceeded, LimiterPermit, RateKind, RateStatus};
 use egress::SharePermit;
+use smallvec::SmallVec;
 
 use crate::snapshot::SharedLimiter;
 use queue::LimitQueue;
@@ -118,10 +119,13 @@ impl RateLimitStatus {
     }
 }
 
+/// The slots of one acquisition. Those at arrival and at a model are single.
+type TakenSlots = SmallVec<[(LimitLevel, SharedLimiter, LimiterPermit); 1]>;
+
 /// Limiter slots that a call acquired together. If dropped unsettled, the call counts against no rate limit.
 #[derive(Debug)]
 pub(crate) struct LimitPermits {
-    taken: Vec<(LimitLevel, SharedLimiter, LimiterPermit)>,
+    taken: TakenSlots,
     /// The parts of limits that edges share.
     shares: Vec<(LimitLevel, Box<SharePermit>)>,
     /// The call's tokens, once it is settled.
@@ -140,7 +144,7 @@ impl LimitPermits {
         limit_requests: &[LimitRequest<L>],
         now: Mono,
     ) -> Result<(Self, RateLimitStatus), Box<LimitRefusal>> {
-        let limiters: Vec<_> =
+        let limiters: SmallVec<[_; 5]> =
             limit_requests.iter().map(|limit_request| L::borrow(&limit_request.limiter).lock()).collect();
         let (mut model, mut others, sharing) = (None, None, limit_queue.shared_limits());
         for (limit_request, limiter) in
@@ -153,7 +157,7 @@ impl LimitPermits {
             }
         }
         let is_allowed = model.is_none() && others.is_none();
-        let (mut taken, mut shares) = (Vec::with_capacity(limit_requests.len()), Vec::new());
+        let (mut taken, mut shares) = (TakenSlots::with_capacity(limit_requests.len()), Vec::new());
         let mut rate_limits = RateLimitStatus::default();
         for (request, mut limiter) in limit_requests.iter().zip(limiters) {
             let (level, cost) = (request.level, request.cost);
@@ -218,7 +222,12 @@ impl LimitPermits {
     }
 
     pub(crate) fn empty(limit_queue: &LimitQueue) -> Self {
-        Self { taken: Vec::new(), shares: Vec::new(), used_tokens: None, limit_queue: limit_queue.clone() }
+        Self {
+            taken: TakenSlots::new(),
+            shares: Vec::new(),
+            used_tokens: None,
+            limit_queue: limit_queue.clone(),
+        }
     }
 
     /// Acquires further limiters for the same call, as separate permits.
@@ -235,7 +244,8 @@ impl LimitPermits {
 
     /// Splits off the permits of `level` and the later ones.
     pub(crate) fn split(&mut self, level: LimitLevel) -> Self {
-        let apart = self.taken.split_off(self.taken.partition_point(|(of, ..)| *of < level));
+        let first = self.taken.partition_point(|(of, ..)| *of < level);
+        let apart = self.taken.drain(first..).collect();
         let shares = self.shares.extract_if(.., |(of, _share)| *of >= level).collect();
         Self { taken: apart, shares, used_tokens: self.used_tokens, limit_queue: self.limit_queue.clone() }
     }

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp, TenantName};
+use base::{Epoch, KeyHash, LookupMap, ModelName, Mono, Name, RegionName, SharedMap, Stamp, TenantName};
 use edge_core::plan::RouteTable;
 use runtime::Lock;
 use tokio::sync::watch;
@@ -51,7 +51,7 @@ pub struct ConfigSnapshot {
     has_cached_routes: bool,
     wrapped_models: Arc<BTreeSet<ModelName>>,
     model_budgets: Arc<ModelBudgets>,
-    model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
+    model_limiters: Arc<LookupMap<ModelName, SharedLimiter>>,
     rollouts: Arc<rollouts::RolloutTrackers>,
 }
 
@@ -185,7 +185,7 @@ impl ConfigSnapshot {
             next.views.update_tenants(old, new);
         } else {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
-            let mut own = BTreeMap::clone(&self.model_limiters);
+            let mut own: BTreeMap<_, _> = LookupMap::clone(&self.model_limiters).into_iter().collect();
             own.retain(|name, _limiter| {
                 old.models.get(name).and_then(|model| old.limiting_wildcard(model)).is_none()
             });
@@ -197,7 +197,7 @@ impl ConfigSnapshot {
                 let shared = new.limiting_wildcard(model).and_then(|of| limiters.get(&of.name)).cloned();
                 limiters.extend(shared.map(|limiter| (model.name.clone(), limiter)));
             }
-            next.model_limiters = Arc::new(limiters);
+            next.model_limiters = Arc::new(limiters.into_iter().collect());
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());

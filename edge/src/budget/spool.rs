@@ -141,7 +141,9 @@ impl ReceiptSpool {
             charges += item.receipt.charges.len();
             fits
         });
-        let receipts: Vec<Receipt> = fitting.map(|item| Receipt::clone(&item.receipt)).collect();
+        // Receipts are large, so they are counted before their vector is allocated.
+        let counted = track.items.iter().skip(skip).take(fitting.count());
+        let receipts: Vec<Receipt> = counted.map(|item| Receipt::clone(&item.receipt)).collect();
         (!receipts.is_empty()).then_some(ReceiptBatch { incarnation, first, receipts })
     }
 

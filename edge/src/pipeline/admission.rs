@@ -129,7 +129,12 @@ impl AdmissionPermit {
         self.hold.as_ref().is_some_and(Hold::waited)
     }
 
-    /// Acquires the limiter of the next model to try. The previous model's limiter counts one request of zero tokens.
+    /// Whether the call has a slot in this model's limiter.
+    pub(crate) fn holds_model(&self, limiter: &SharedLimiter) -> bool {
+        self.model_limits.as_ref().is_some_and(|model| model.holds_slot_in(limiter))
+    }
+
+    /// Acquires the limiter of another model to try. The previous model's limiter counts one request of zero tokens.
     ///
     /// # Errors
     /// [`LimitRefusal`] if that model is at its limit.
@@ -138,9 +143,6 @@ impl AdmissionPermit {
         limit_request: LimitRequest,
         now: Mono,
     ) -> Result<(), Box<LimitRefusal>> {
-        if self.model_limits.as_ref().is_some_and(|model| model.holds_slot_in(&limit_request.limiter)) {
-            return Ok(());
-        }
         let (mut next, mut allowance) = self.caller_limits.acquire_more(&[limit_request], now)?;
         next.confirm(&mut allowance).await?;
         if let Some(mut before) = self.model_limits.replace(next) {
@@ -244,7 +246,7 @@ fn try_first_model(
 ) -> Option<LimitGrant> {
     let model = route.first(&admission.view.load(), &[]).filter(|_model| !arrival.is_dry_run())?;
     let [node, tenant, app, key] = caller_limit_requests(admission, caller, route);
-    let requests = [node, tenant, app, key, borrowed_model_request(caller, route, &model)?];
+    let requests = [node, tenant, app, key, model_limit_request(caller, route, &model)?];
     let (permits, rate_limits) = LimitPermits::acquire(&admission.limit_queue, &requests, now).ok()?;
     Some(LimitGrant { permits, rate_limits, limited_models: Vec::new() })
 }
@@ -328,7 +330,7 @@ fn model_limit_requests<'a>(
         }
         ended = model.is_none();
         before.extend(model.as_ref().map(|model| model.index));
-        let of_model = model.as_ref().and_then(|model| borrowed_model_request(caller, route, model));
+        let of_model = model.as_ref().and_then(|model| model_limit_request(caller, route, model));
         let requests = caller_limit_requests(admission, caller, route).into_iter().chain(of_model);
         let requests = requests.map(|request| request.cloned()).collect();
         Some(ModelLimitRequest { model: model.map(|model| model.index), limit_requests: requests })
@@ -354,15 +356,7 @@ fn caller_limit_requests<'a>(
 }
 
 /// The call's request to the limiter of one model of its route.
-pub(crate) fn model_limit_request(
-    caller: &Caller,
-    route: &CallRoute,
-    model: &ModelCandidate,
-) -> Option<LimitRequest> {
-    borrowed_model_request(caller, route, model).map(|request| request.cloned())
-}
-
-fn borrowed_model_request<'a>(
+pub(crate) fn model_limit_request<'a>(
     caller: &'a Caller,
     route: &CallRoute,
     model: &ModelCandidate,

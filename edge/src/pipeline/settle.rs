@@ -149,10 +149,10 @@ impl CallState {
     ) -> Result<(), Box<LimitRefusal>> {
         let Some(open) = &mut self.0 else { return Ok(()) };
         open.enter_rollout(route, model);
-        let Some(limit_request) = admission::model_limit_request(&open.caller, route, model) else {
-            return Ok(());
-        };
-        Box::pin(open.permit.switch_model(limit_request, open.services.now())).await
+        let lacking = admission::model_limit_request(&open.caller, route, model)
+            .filter(|request| !open.permit.holds_model(request.limiter));
+        let Some(request) = lacking else { return Ok(()) };
+        Box::pin(open.permit.switch_model(request.cloned(), open.services.now())).await
     }
 
     /// Records the start of an attempt.

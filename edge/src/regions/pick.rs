@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::{Priority, Tokens};
 use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath, prefer_receivers};
+use smallvec::SmallVec;
 use steering::{CachedInput, NoSiteError, SiteDecision, SteeringPreferences, SteeringRequest};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency, SpeedProfile};
@@ -37,7 +38,7 @@ pub(crate) struct SteeringContext {
     priority: Priority,
     preferences: SteeringPreferences,
     /// Models whose demand already includes this call.
-    counted: Vec<usize>,
+    counted: SmallVec<[usize; 2]>,
 }
 
 /// An attempt, with the router decision that chose it.
@@ -76,7 +77,7 @@ impl SteeringContext {
                 money: principal.steering.second_worth.unwrap_or(defaults.money),
                 ..defaults
             },
-            counted: Vec::new(),
+            counted: SmallVec::new(),
         }
     }
 
@@ -91,7 +92,7 @@ impl SteeringContext {
             key_hash: 0,
             priority: Priority::Interactive,
             preferences: SteeringPreferences::default(),
-            counted: Vec::new(),
+            counted: SmallVec::new(),
         }
     }
 

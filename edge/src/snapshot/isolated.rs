@@ -3,10 +3,9 @@
 //! A private configuration has a single key, of the mesh's own tenant, and no route. Requests are never authenticated
 //! against it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{KeyHash, ModelName, Mono, Name, Priority, RegionName, Since, TenantName};
+use base::{KeyHash, LookupMap, ModelName, Mono, Name, Priority, RegionName, Since, TenantName};
 use wire::catalog::policy::ModelPolicy;
 use wire::catalog::{App, Catalog, CatalogObject, Change, Key, Limits, Model, Tenant};
 use wire::idempotency::IdempotencyFallback;
@@ -57,7 +56,7 @@ impl ConfigSnapshot {
     ) -> SnapshotStore {
         self.private_store(
             self.catalog.clone(),
-            Arc::new(BTreeMap::from([(model.clone(), limiter)])),
+            Arc::new(LookupMap::from_iter([(model.clone(), limiter)])),
             home,
             now,
         )
@@ -66,7 +65,7 @@ impl ConfigSnapshot {
     fn private_store(
         &self,
         catalog: Catalog,
-        model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
+        model_limiters: Arc<LookupMap<ModelName, SharedLimiter>>,
         home: &RegionName,
         now: Mono,
     ) -> SnapshotStore {

@@ -56,6 +56,7 @@ pub fn with_level<R>(level: u16, ceiling: u16, work: impl FnOnce() -> R) -> (R, 
 }
 
 /// The current pass, if its payload is below `level`.
+#[inline]
 fn pass_below(level: u16, human_readable: bool) -> Option<CodecPass> {
     PASS.get().filter(|pass| pass.level < level && !human_readable)
 }

@@ -23,7 +23,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{ModelName, Mono, Name, RegionName};
+use base::{LookupMap, ModelName, Mono, Name, RegionName};
 use dialect::ApiAdapter;
 use runtime::{AbortOnDrop, Host, Lock};
 use telemetry::metrics::{KeyMetrics, LinkMetrics, QueueMetrics};
@@ -227,7 +227,8 @@ pub(crate) struct EgressState {
     sweeper: Lock<Option<AbortOnDrop<()>>>,
 }
 
-type Groups = BTreeMap<ModelName, InstanceGroup>;
+/// The instances of each model, in order of names.
+type Groups = LookupMap<ModelName, InstanceGroup>;
 
 /// The accounts of upstreams that have keys.
 type Accounts = BTreeMap<(ServeAt, Name), Arc<ProviderAccount>>;
@@ -273,7 +274,7 @@ impl Egress {
     pub fn install(&self, upstreams: Vec<Upstream>) {
         let (old, now) = (self.shared.groups.load_full(), self.shared.host.now());
         let accounts = self.accounts(&upstreams, now);
-        let mut groups = Groups::new();
+        let mut groups = Groups::default();
         for spec in upstreams {
             let was = old.get(&spec.model);
             let before = was.and_then(|group| {
@@ -293,6 +294,7 @@ impl Egress {
             };
             group.push(instance, self.shared.options.queue_limits);
         }
+        groups.sort_unstable_keys();
         for (account_id, account) in &accounts {
             let has = |group: &&InstanceGroup| {
                 group

@@ -62,11 +62,14 @@ pub fn dollars(text: &str) -> Result<NanoUsd, String> {
 /// Formats an amount so that [`dollars`] parses it back.
 #[must_use]
 pub fn text(amount: NanoUsd) -> String {
-    let (whole, nano) = (amount.0 / 1_000_000_000, amount.0 % 1_000_000_000);
-    let digits = format!("{nano:09}");
-    match digits.trim_end_matches('0') {
-        "" => whole.to_string(),
-        fraction => format!("{whole}.{fraction}"),
+    // Every response has a cost, and `format!` would take most of the time.
+    let digits = amount.0.to_string();
+    let (whole, fraction) = digits.split_at(digits.len().saturating_sub(DECIMALS));
+    let (point_and_zeros, _unused) = ".000000000".split_at(1 + DECIMALS - fraction.len());
+    let whole = if whole.is_empty() { "0" } else { whole };
+    match fraction.trim_end_matches('0') {
+        "" => whole.to_owned(),
+        fraction => [whole, point_and_zeros, fraction].concat(),
     }
 }
 
@@ -118,6 +121,13 @@ mod tests {
             ["", ".", "e5", "1e", "1e1.5", "1e999", "_1", "1_", "1__0", "1,000", "0x10", "--1", ".inf", "$1"]
         {
             assert_eq!(normalize(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_amount_is_written_without_needless_zeros() {
+        for written in ["0", "0.000000001", "0.00012", "0.1", "1", "10", "1.05", "18446744073.709551615"] {
+            assert_eq!(text(dollars(written).unwrap()), written);
         }
     }
 

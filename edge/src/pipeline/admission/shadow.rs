@@ -33,7 +33,7 @@ impl Admission {
         if reached.refused.is_some() || reached.downgrade != Downgrade::default() {
             return Err(ShadowRefusal::Budget);
         }
-        let limit_request = model_limit_request(caller, route, &model);
+        let limit_request = model_limit_request(caller, route, &model).map(|request| request.cloned());
         let (mut model_limits, mut allowance) =
             LimitPermits::acquire(&self.limit_queue, limit_request.as_slice(), self.node.host.now())
                 .map_err(|_limited| ShadowRefusal::Busy)?;

@@ -6,6 +6,7 @@ use base::{Code, Name, RegionName, Tokens};
 use edge_core::bound::{CostBound, MissingBounds};
 use edge_core::decision::Reason;
 use edge_core::plan::{ModelCandidate, ModelRole, ResolvedRoute};
+use smallvec::SmallVec;
 use wire::catalog::{Budget, Operation};
 
 use super::{RouteError, RoutingContext, capacity, region_pin};
@@ -84,7 +85,7 @@ fn missing_settings(lacks: MissingBounds) -> String {
 /// The models that are left, each with a `T`: nothing at first, and later the call's [`CostBound`] there.
 #[derive(Debug)]
 pub(crate) struct Candidates<'a, T = ()> {
-    left: Vec<(Destination<'a>, T)>,
+    left: SmallVec<[(Destination<'a>, T); 1]>,
     trace: &'a RouteTrace,
 }
 
@@ -122,7 +123,7 @@ impl<'a, T> Candidates<'a, T> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn only(destination: Destination<'a>, trace: &'a RouteTrace) -> Self {
-        Self { left: vec![(destination, ())], trace }
+        Self { left: SmallVec::from_buf([(destination, ())]), trace }
     }
 }
 
@@ -139,7 +140,7 @@ fn permitted<'a>(
     context: &RoutingContext<'a>,
 ) -> Result<Candidates<'a>, RouteError> {
     let (sender, trace, gate) = (context.sender(), context.trace, resolved_route.substitute_gate());
-    let (mut left, mut furthest, mut is_in_scenario) = (Vec::new(), None::<Denial>, false);
+    let (mut left, mut furthest, mut is_in_scenario) = (SmallVec::<[_; 1]>::new(), None::<Denial>, false);
     for model in resolved_route.candidates() {
         let checked = sender.check(model, Approach::new(resolved_route, role, model));
         is_in_scenario |= checked.err() != Some(Denial::Scenario) && !gate.is_conditional(model.index);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base::Mono;
 use runtime::Lock;
+use smallvec::SmallVec;
 use upstream::{
     AffinityId, Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, PrefixMatches,
     QueueLimits, ReplicaBalancer,
@@ -107,8 +108,12 @@ impl InstanceGroup {
         now: Mono,
     ) -> Option<SlotResult> {
         let mut replicas = self.replicas.lock();
-        let (mut free, mut best, mut blocked, mut due) =
-            (Vec::new(), None::<Availability>, None::<KeyBlock>, None::<&Arc<UpstreamInstance>>);
+        let (mut free, mut best, mut blocked, mut due) = (
+            SmallVec::<[_; 8]>::new(),
+            None::<Availability>,
+            None::<KeyBlock>,
+            None::<&Arc<UpstreamInstance>>,
+        );
         let (mut slow, limits) = (None, &shared.options.limits);
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
             let has_probe = member.has_probe();

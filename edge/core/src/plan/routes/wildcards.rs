@@ -1,6 +1,6 @@
 //! Resolves names by patterns such as `openai/*`.
 //!
-//! A wildcard model is instantiated for each call and keeps its name and index, so no table grows with the names that
+//! A wildcard model is instantiated on demand and keeps its name and index, so no table grows with the names that
 //! callers send. A name that a configured model already has at the same provider goes to that model instead, with its
 //! price, status, limits and budgets. No pattern leads to the upstream name of a model that the table lacks.
 
@@ -186,6 +186,7 @@ impl RouteTable {
     /// The pattern that resolves `name`; `None` if the name is configured itself, or unknown.
     #[must_use]
     pub fn pattern_of(&self, name: &str) -> Option<&ModelName> {
+        self.wildcards.patterns.first()?;
         let is_exact = || !name.ends_with(wildcard::WILDCARD) && self.exact(name).is_some();
         self.longest_match(name).filter(|_pattern| !is_exact())
     }
