@@ -11,6 +11,7 @@ pub(crate) mod external;
 pub(crate) mod guardrails;
 pub(crate) mod isolated;
 mod principals;
+pub(crate) mod resolutions;
 pub(crate) mod rollouts;
 pub(crate) mod rules;
 mod token_cache;
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{Epoch, KeyHash, ModelName, Mono, Name, RegionName, SharedMap, Stamp, TenantName};
+use base::{Epoch, KeyHash, LookupMap, ModelName, Mono, Name, RegionName, SharedMap, Stamp, TenantName};
 use edge_core::plan::RouteTable;
 use runtime::Lock;
 use tokio::sync::watch;
@@ -45,11 +46,12 @@ pub struct ConfigSnapshot {
     serving_stamp: Stamp,
     views: views::TenantViews,
     guardrails: guardrails::GuardrailTable,
+    resolutions: Arc<resolutions::ResolutionTable>,
     has_outages: bool,
     has_cached_routes: bool,
     wrapped_models: Arc<BTreeSet<ModelName>>,
     model_budgets: Arc<ModelBudgets>,
-    model_limiters: Arc<BTreeMap<ModelName, SharedLimiter>>,
+    model_limiters: Arc<LookupMap<ModelName, SharedLimiter>>,
     rollouts: Arc<rollouts::RolloutTrackers>,
 }
 
@@ -118,6 +120,10 @@ impl ConfigSnapshot {
         &self.guardrails
     }
 
+    pub(crate) fn resolutions(&self) -> &resolutions::ResolutionTable {
+        &self.resolutions
+    }
+
     /// Whether any provider's status feed reports an outage.
     pub(crate) const fn has_outages(&self) -> bool {
         self.has_outages
@@ -165,6 +171,7 @@ impl ConfigSnapshot {
             serving_stamp: self.serving_stamp,
             views: self.views.clone(),
             guardrails: self.guardrails.successor(&self.catalog, &catalog),
+            resolutions: self.resolutions.successor(&self.catalog, &catalog),
             has_outages: self.has_outages,
             has_cached_routes: self.has_cached_routes,
             wrapped_models: Arc::clone(&self.wrapped_models),
@@ -178,7 +185,7 @@ impl ConfigSnapshot {
             next.views.update_tenants(old, new);
         } else {
             let models = new.models.values().map(|model| (model.name.clone(), model.limits));
-            let mut own = BTreeMap::clone(&self.model_limiters);
+            let mut own: BTreeMap<_, _> = LookupMap::clone(&self.model_limiters).into_iter().collect();
             own.retain(|name, _limiter| {
                 old.models.get(name).and_then(|model| old.limiting_wildcard(model)).is_none()
             });
@@ -190,7 +197,7 @@ impl ConfigSnapshot {
                 let shared = new.limiting_wildcard(model).and_then(|of| limiters.get(&of.name)).cloned();
                 limiters.extend(shared.map(|limiter| (model.name.clone(), limiter)));
             }
-            next.model_limiters = Arc::new(limiters);
+            next.model_limiters = Arc::new(limiters.into_iter().collect());
             next.views = self.views.with_routes(new, RouteTable::compile(new, home));
             next.rollouts = Arc::new(self.rollouts.successor(new));
             next.has_outages = new.providers.values().any(|provider| provider.policy.outage().is_some());
