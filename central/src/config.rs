@@ -77,7 +77,7 @@ pub struct CentralConfig {
     pub metrics: Option<SocketAddr>,
     /// File with the keys that encrypt provider credentials. Without it, this node neither encrypts nor decrypts any.
     pub seal_keys: Option<PathBuf>,
-    /// PEM file of CAs to trust for providers, in addition to the public ones.
+    /// PEM file of CAs to trust in all outbound TLS but the mesh's, in addition to the public ones and the system's.
     pub upstream_authorities: Option<PathBuf>,
     /// The tokens and CAs for fetching issuers' keys.
     pub issuer_credentials: Vec<crate::oidc::IssuerCredential>,

@@ -54,7 +54,7 @@ pub struct Config {
     pub record: RecordConfig,
     /// Trace export; `None` disables it.
     pub traces: Option<TracesConfig>,
-    /// PEM file of CAs to trust for upstream TLS, in addition to the public ones.
+    /// PEM file of CAs to trust in all outbound TLS but the mesh's, in addition to the public ones and the system's.
     pub upstream_ca_file: Option<PathBuf>,
     /// Directory of `tokenizer.json` files that models name, each `NAME.json`.
     pub tokenizers: PathBuf,

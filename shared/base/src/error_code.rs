@@ -75,7 +75,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The body or a header is malformed, or names a [stored object](./client-apis.md) that is not the tenant's. For
+    /// The body or a header is malformed, or names a [stored object](./client-apis.md) that the caller does not own. For
     /// `previous_response_id`, the body spells this code `previous_response_not_found`.
     ///
     /// Correct what the message names.
@@ -196,7 +196,7 @@ codes! {
     UpstreamInvalid = "upstream_invalid_response", 502, Upstream, Yes;
     /// The upstream returned an error, which may be a 404.
     ///
-    /// Run `portolan explain`. Check `upstream_model`, and that the URL does not end in `/v1`.
+    /// Run `portolan explain`. Check `upstream_model` and the URL.
     UpstreamError = "upstream_error", 502, Upstream, Yes;
     /// The upstream rejected the gateway's credential, or its account may not call.
     ///

@@ -108,9 +108,7 @@ pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -
         finish(admin, &done, given).await?;
         if done.changed && fields.keys().any(|path| path.starts_with("price.")) {
             let price = cell(&fetch(admin, kind, &options.name).await?, "price");
-            out::stderr_line(format_args!(
-                "Other rates stay unless you set price.RATE=USD. The price is now: {price}"
-            ));
+            out::stderr_line(format_args!("The price is now: {price}"));
         }
         return Ok(());
     }
