@@ -6,6 +6,7 @@
 mod deleted_tenants;
 mod distant_links;
 mod duplicate_identity;
+mod start_window;
 mod stored_objects;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,8 @@ const DELETIONS: &str = "(deletions)";
 const OBJECTS: &str = "(objects)";
 /// The same for the world in which conversations cross distant links.
 const LINKS: &str = "(links)";
+/// The same for the world in which an edge's windows of unstarted calls fill.
+const WINDOWS: &str = "(windows)";
 
 /// The scenarios that are to find a mutant, the likeliest first.
 #[must_use]
@@ -60,6 +63,7 @@ pub const fn scenarios(mutant: Mutant) -> &'static [&'static str] {
         Mutant::ReturnUnramped => &["region-returns-cold"],
         Mutant::SupersededGoesOn => &[TWINS],
         Mutant::BlockUnverified => &[LINKS],
+        Mutant::StartWindowLeaked => &[WINDOWS],
         Mutant::DeletedTenantKept | Mutant::LostTenantErased => &[DELETIONS],
         Mutant::BatchUnfenced | Mutant::ResponseSavedLate => &[OBJECTS],
         Mutant::HandoverSkipped | Mutant::NewTenantErased | Mutant::BackgroundNotAwaited => &[OBJECTS],
@@ -188,6 +192,9 @@ impl MutantSearch {
         }
         if name == LINKS {
             return distant_links::play(seed, mutant);
+        }
+        if name == WINDOWS {
+            return start_window::play(seed, mutant);
         }
         if name == TWINS {
             return duplicate_identity::play(seed, mutant);

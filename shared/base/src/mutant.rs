@@ -103,6 +103,8 @@ mutants! {
     SharedSlotsUncounted,
     /// A call that a silent node has received is sent elsewhere at once.
     SuspectLinkAbandoned,
+    /// A batch of calls that ends while others wait keeps its room in the sender's window.
+    StartWindowLeaked,
     /// A region that was down gets all its calls back at once.
     ReturnUnramped,
     /// The age of a saved snapshot is counted from when it was written, not from when it was last confirmed current.

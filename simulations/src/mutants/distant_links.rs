@@ -303,7 +303,7 @@ fn wrong_block(call: &CallHead, body: Bytes) -> Option<Vec<u8>> {
     Some(block)
 }
 
-fn secret(tenant: &str) -> String {
+pub(super) fn secret(tenant: &str) -> String {
     format!("sk-{tenant:-<48}")
 }
 

@@ -145,6 +145,9 @@ impl WindowCount {
 
 impl Drop for UnconfirmedBatch {
     fn drop(&mut self) {
+        if base::mutant!(StartWindowLeaked) && !self.0.queue.is_empty() {
+            return;
+        }
         self.0.count.lock().unconfirmed -= BATCH_CALLS;
         self.0.dispatch();
     }
