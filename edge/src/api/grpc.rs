@@ -134,9 +134,12 @@ async fn buffer_response(
     let (mut head, answer) = answered.into_parts();
     let mut body = answer.read_to_end(endpoint.edge.dispatcher.response_memory()).await?;
     if !kserve::is_protobuf(&head.headers) {
-        body = grpc::write(InferDirection::Response, &kserve::parse_response(&head.headers, &body)?)
-            .concat()
-            .into();
+        let headers = head.headers.clone();
+        let converting = endpoint.edge.host.compute_if_large(body.len(), move || {
+            kserve::parse_response(&headers, &body)
+                .map(|parsed| grpc::write(InferDirection::Response, &parsed).concat())
+        });
+        body = converting.await??.into();
     }
     head.headers.remove(rest::JSON_LENGTH_HEADER);
     Ok((head.headers, body))

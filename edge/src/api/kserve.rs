@@ -7,6 +7,7 @@ use dialect::ClientApi;
 use dialect::kserve::proto::{ModelMetadata, ProtoTensor, ServerMetadata};
 use dialect::kserve::{self, InferDirection, InferMessage, grpc, rest};
 use http::header::CONTENT_TYPE;
+use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -141,10 +142,19 @@ async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> 
     if !is_protobuf(answered.headers()) {
         return Ok(answered);
     }
-    let (mut head, answer) = answered.into_parts();
-    let answer =
-        parse_response(&head.headers, &answer.read_to_end(edge.dispatcher.response_memory()).await?)?;
-    let written = rest::write_response(&answer, &read(InferDirection::Request, headers, &body)?)?;
+    let (head, answer) = answered.into_parts();
+    let answer = answer.read_to_end(edge.dispatcher.response_memory()).await?;
+    let headers = headers.clone();
+    let converting = edge
+        .host
+        .compute_if_large(body.len() + answer.len(), move || to_rest(head, &answer, &headers, &body));
+    converting.await?
+}
+
+/// Converts a gRPC response to the encoding that the request with `headers` and `body` asks for.
+fn to_rest(mut head: Parts, answer: &Bytes, headers: &HeaderMap, body: &Bytes) -> HandlerResult {
+    let answer = parse_response(&head.headers, answer)?;
+    let written = rest::write_response(&answer, &read(InferDirection::Request, headers, body)?)?;
     head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(written.media_type()));
     if let Some(length) = written.json_length {
         head.headers.insert(rest::JSON_LENGTH_HEADER, length.into());

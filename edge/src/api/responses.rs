@@ -4,12 +4,14 @@
 mod background;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dialect::canon::ConversionError;
 use json::{RawObject, array, quoted};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
+use wire::responses::StoreRecord;
 use wire::stored::BackgroundAction;
 
 use super::{EndpointRequest, files, info};
@@ -36,7 +38,14 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
             Box::pin(query.delete()).await?;
             json!({"id": id, "object": "response.deleted", "deleted": true}).to_string().into()
         }
-        ("GET", ["input_items"]) => page(endpoint, &id, input_items(&mut lookup, &id).await?)?,
+        ("GET", ["input_items"]) => {
+            let chain = lookup.chain(&id).await?;
+            let (uri, id) = (endpoint.head.uri.clone(), id.to_string());
+            let listing = endpoint.edge.host.compute_if_large(expand::stored_bytes(&chain), move || {
+                input_items(&chain).map(|items| page(&uri, &id, items))
+            });
+            listing.await?.ok_or(LookupError::NotFound)??
+        }
         (_, []) => return Err(PathError::MethodNotAllowed("GET, DELETE").into()),
         (_, ["cancel"]) => return Err(PathError::MethodNotAllowed("POST").into()),
         (_, ["input_items"]) => return Err(PathError::MethodNotAllowed("GET").into()),
@@ -57,16 +66,13 @@ fn retrieval(uri: &http::Uri) -> Result<BackgroundAction, ConversionError> {
 }
 
 /// The items that the model was given: those of earlier turns, and the request's own.
-async fn input_items(lookup: &mut Lookup<'_>, id: &str) -> Result<Vec<Bytes>, LookupError> {
-    let chain = lookup.chain(id).await?;
-    let (last, earlier) = chain.split_last().ok_or(LookupError::NotFound)?;
-    let turn = last.turn.as_ref().ok_or(LookupError::NotFound)?;
-    Ok([expand::history(earlier), turn.input.clone()].concat())
+fn input_items(chain: &[Arc<StoreRecord>]) -> Option<Vec<Bytes>> {
+    let (last, earlier) = chain.split_last()?;
+    Some([expand::history(earlier), last.turn.as_ref()?.input.clone()].concat())
 }
 
-fn page(endpoint: &EndpointRequest, response: &str, items: Vec<Bytes>) -> Result<Bytes, ConversionError> {
-    let [limit, after, order] =
-        ["limit", "after", "order"].map(|name| ingress::parameter(&endpoint.head.uri, name));
+fn page(uri: &http::Uri, response: &str, items: Vec<Bytes>) -> Result<Bytes, ConversionError> {
+    let [limit, after, order] = ["limit", "after", "order"].map(|name| ingress::parameter(uri, name));
     let limit = limit.map_or(Some(PAGE_ITEMS.0), |given| given.parse().ok());
     let limit = limit.filter(|limit| (1..=PAGE_ITEMS.1).contains(limit));
     let limit = limit.ok_or_else(|| ConversionError::new("limit", "must be from 1 to 100"))?;

@@ -4,7 +4,7 @@ pub(crate) mod masking_keys;
 
 use std::sync::atomic::AtomicBool;
 
-use base::{Code, Name, RegionName};
+use base::{Name, RegionName};
 use egress::MemoryBudget;
 use runtime::{Host, StopToken};
 use telemetry::metrics::EdgeMetrics;
@@ -12,15 +12,11 @@ use telemetry::trace::{TraceSampler, Tracer};
 
 use crate::config::NodeLimits;
 use crate::ingress::StallMonitor;
-use crate::rejection::Rejection;
 use crate::reuse::FingerprintSecret;
 use crate::rng::Rng;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 use masking_keys::MaskingKeys;
-
-/// More bytes are hashed on the compute pool. SHA-256 takes up to a millisecond for these.
-const MAX_INLINE_HASHED_BYTES: usize = 256 * 1024;
 
 /// The parts of an edge that belong to no stage. Holds no per-call state.
 #[derive(Debug)]
@@ -44,20 +40,4 @@ pub(crate) struct NodeContext {
     pub(crate) lame_duck: AtomicBool,
     /// Signalled when graceful shutdown begins.
     pub(crate) draining: StopToken,
-}
-
-impl NodeContext {
-    /// Runs a `hash` of `len` bytes, on the compute pool if it would delay other requests.
-    pub(crate) async fn run_hash<T: Send + 'static>(
-        &self,
-        len: usize,
-        hash: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Rejection> {
-        if len <= MAX_INLINE_HASHED_BYTES {
-            return Ok(hash());
-        }
-        let job = Box::pin(self.host.compute_for_request(hash));
-        job.await
-            .map_err(|_lost| Rejection::new(Code::Internal, "The request could not be hashed. Try again."))
-    }
 }

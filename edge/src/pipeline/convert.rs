@@ -131,7 +131,7 @@ pub(crate) struct ParsedCall {
 #[derive(Debug)]
 enum Attachment {
     Files(UploadedFiles),
-    Tensors(TensorRequest),
+    Tensors(Arc<TensorRequest>),
     Infer(mapped::InferInput),
 }
 
@@ -173,7 +173,10 @@ pub(crate) fn read_buffered(
         return read(target, body);
     }
     let (tensors, fields) = TensorRequest::read(target, headers, body)?;
-    Ok(ParsedCall { attachment: Some(Box::new(Attachment::Tensors(tensors))), ..read(target, fields)? })
+    Ok(ParsedCall {
+        attachment: Some(Box::new(Attachment::Tensors(Arc::new(tensors)))),
+        ..read(target, fields)?
+    })
 }
 
 /// Parses a call from a multipart form.

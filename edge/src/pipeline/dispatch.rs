@@ -46,7 +46,7 @@ use crate::pipeline::convert::response::ResponseTranslator;
 use crate::pipeline::convert::{self, AttemptParams, OutboundCall, OutboundError, ParsedCall};
 use crate::pipeline::routing::filters::ExclusionReason;
 use crate::pipeline::routing::{CallRoute, Router};
-use crate::pipeline::settle::CallState;
+use crate::pipeline::settle::{CallState, OpenCall};
 use crate::regions::reachability::LinkView;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
@@ -177,7 +177,15 @@ impl Dispatcher {
             let repair =
                 failures.as_ref().map(|failures| failures.repairs.at(&attempt.candidate)).unwrap_or_default();
             let body = (repair, call.write_on_pool(&self.host, &attempt.candidate, &bound, repair).await);
-            let outbound = match self.outbound(state, call, (attempt, &bound), queue_timeout, body) {
+            let prefill = state.view().and_then(OpenCall::prefill);
+            let converted =
+                match (self.outbound(state, call, (attempt, &bound), queue_timeout, body), prefill) {
+                    (Ok(outbound), Some(prefill)) => {
+                        Box::pin(outbound.with_prefill(&self.host, prefill)).await
+                    }
+                    (converted, _) => converted,
+                };
+            let outbound = match converted {
                 Ok(outbound) => outbound,
                 Err(OutboundError::DeadlineExceeded) => return Err(deadline_exceeded()),
                 Err(OutboundError::Unsupported(why)) => {
@@ -268,6 +276,7 @@ impl Dispatcher {
                 state.set_provider_key(reply.provider_key.take());
                 account.tag_response(&mut outbound.translation, &planned.attempt, call, route, state);
                 first_byte::read_start(
+                    &self.host,
                     reply,
                     call.streams_response(),
                     outbound.translation.as_ref(),
@@ -324,7 +333,8 @@ impl Dispatcher {
         {
             outbound.head.purpose.0 = wire::call::CallPurpose::Background(mode.into());
         }
-        open.with_prefill(outbound).map(Box::new)
+        open.mark_continuation(&mut outbound);
+        Ok(Box::new(outbound))
     }
 
     /// Sends one copy of an attempt. A hedge passes no `state`, so its progress is not tracked.

@@ -193,10 +193,11 @@ impl IdempotencyStore {
     ) -> Result<ClaimOutcome, Rejection> {
         let Some(hash) = arrival.idempotency_key else { return Ok(ClaimOutcome::NoKey) };
         let (target, content) = (arrival.target.clone(), content.clone());
-        let fingerprint = Box::pin(
-            self.node.run_hash(content.len(), move || idempotency_key::fingerprint(&target, &content)),
-        )
-        .await?;
+        let hashing = self
+            .node
+            .host
+            .compute_if_large(content.len(), move || idempotency_key::fingerprint(&target, &content));
+        let fingerprint = hashing.await?;
         let principal = caller.principal();
         let hash = ShortDigest(principal.tenant_id.scope(hash.0));
         let claim = KeyClaim {

@@ -79,14 +79,37 @@ pub(crate) async fn handle(
         return rejection_response(&edge.node, rejection, &reply_to);
     }
     request.attribute_to_token_user();
-    let (headers, caller, now) =
-        (std::mem::take(&mut request.arrival.headers), request.caller.clone(), request.arrival.at);
-    let mut request =
-        McpRequest { edge, request, reply_to, method: "other", headers: &headers, is_counted: false };
-    let (headers, body) = match request.read(&headers, body).await {
+    let all = std::mem::take(&mut request.arrival.headers);
+    let mut request = McpRequest::new(edge, request, &all);
+    let (headers, body) = match request.read(&all, body).await {
         Ok(read) => read,
         Err(refusal) => return request.refuse(refusal),
     };
+    if body.len() <= runtime::MAX_INLINE_BYTES {
+        return Box::pin(answer(request, (method, endpoint), headers, body)).await;
+    }
+    let (own, request, all) = (Arc::clone(edge), request.request, all.clone());
+    let (method, endpoint) = (method.clone(), endpoint.clone());
+    let answering = Box::pin(async move {
+        let request = McpRequest::new(&own, request, &all);
+        let headers = request.read_headers(&all);
+        match headers {
+            Ok(headers) => Box::pin(answer(request, (&method, &endpoint), headers, body)).await,
+            Err(refusal) => request.refuse(refusal),
+        }
+    });
+    let answered = edge.host.compute_in_steps(answering).await;
+    answered.unwrap_or_else(|lost| rejection_response(&edge.node, lost.into(), &reply_to))
+}
+
+/// Answers a request whose body has arrived.
+async fn answer(
+    mut request: McpRequest<'_>,
+    (method, endpoint): (&Method, &Endpoint),
+    headers: RequestHeaders<'_>,
+    body: Bytes,
+) -> Response<ResponseBody> {
+    let (edge, caller, now) = (request.edge, request.request.caller.clone(), request.request.arrival.at);
     edge.dispatcher.pool_sync().wait().await;
     if edge.mcp.session_keys().is_empty()
         && !ClientMessage::read(&headers, &body).is_ok_and(|message| message.version().is_stateless())
@@ -133,19 +156,26 @@ pub(crate) async fn handle(
     }
 }
 
-impl McpRequest<'_> {
+impl<'e> McpRequest<'e> {
+    fn new(edge: &'e Arc<Edge>, request: CallRequest, headers: &'e HeaderMap) -> Self {
+        Self { edge, request, reply_to: ReplyTo::default(), method: "other", headers, is_counted: false }
+    }
+
+    fn read_headers<'h>(&self, all: &'h HeaderMap) -> McpResult<RequestHeaders<'h>> {
+        let origins = match &self.edge.cors {
+            CorsOrigins::Listed(listed) => listed.as_slice(),
+            CorsOrigins::Any => &[],
+        };
+        Ok(RequestHeaders::read(all.iter().map(|(name, value)| (name.as_str(), value.as_bytes())), origins)?)
+    }
+
     async fn read<'h>(
         &mut self,
         all: &'h HeaderMap,
         body: RequestBody,
     ) -> McpResult<(RequestHeaders<'h>, Bytes)> {
         self.request.arrival.share = self.request.arrival.connection.count_call(&self.request.caller)?;
-        let origins = match &self.edge.cors {
-            CorsOrigins::Listed(listed) => listed.as_slice(),
-            CorsOrigins::Any => &[],
-        };
-        let headers =
-            RequestHeaders::read(all.iter().map(|(name, value)| (name.as_str(), value.as_bytes())), origins)?;
+        let headers = self.read_headers(all)?;
         let reading = pin!(read_body(&self.edge.node, &self.request.caller, all, body));
         let body =
             self.edge.admission.read_under_limits(&self.request.caller, ClientApi::Openai, reading).await?;

@@ -104,7 +104,7 @@ async fn accept(
     };
     if request.arrival.idempotency_key.is_some() {
         let hashed = body.clone();
-        let hash = edge.node.run_hash(hashed.len(), move || blake3::hash(&hashed)).await?;
+        let hash = edge.node.host.compute_if_large(hashed.len(), move || blake3::hash(&hashed)).await?;
         let content = format!("{} {method} {} {hash}", listed.name, listed.line.target);
         match edge.idempotency.claim(request, &content.into()).await? {
             ClaimOutcome::NoKey => {}

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dialect::ClientApi;
 use json::IndexedJson;
+use runtime::Host;
 use wire::call::BackgroundMode;
 use wire::catalog::{Model, Operation, Residency};
 
@@ -22,7 +23,7 @@ use crate::pipeline::arrival::Arrival;
 use crate::pipeline::arrival::origin::CallOrigin;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::convert::continuation::Continuation;
-use crate::pipeline::convert::{self, ParsedCall, large};
+use crate::pipeline::convert::{ParsedCall, large};
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::Router;
 use crate::pipeline::routing::rules::confinement;
@@ -58,7 +59,7 @@ pub(crate) async fn read_call(
     let call = if api == ClientApi::Responses {
         Box::pin(read_expanded(store, arrival, caller, json, &mut references)).await?
     } else if arrival.operation == Operation::Infer {
-        Box::new(convert::read_buffered(target, &arrival.headers, json.body().clone())?)
+        Box::pin(large::read_tensors(host, arrival, json)).await?
     } else {
         large::read_call(host, target, json).await?
     };
@@ -165,7 +166,7 @@ impl References {
 
     /// The number of stored items that precede the request's own.
     pub(crate) fn history_len(&self) -> usize {
-        self.expansion.as_ref().map_or(0, |one| expand::history(&one.chain).len())
+        self.expansion.as_ref().map_or(0, |one| one.history_len)
     }
 
     /// Has the turn stored with the values of `placeholders`, and so encrypted.
@@ -174,18 +175,21 @@ impl References {
     }
 
     /// Takes the items to store from an `edited` copy of the expanded body.
-    pub(crate) fn replace_input(&mut self, edited: &Bytes) -> Result<(), Rejection> {
-        self.expansion.as_mut().map_or(Ok(()), |one| one.replace_input(edited).ok_or_else(expand::malformed))
+    pub(crate) async fn replace_input(&mut self, host: &Host, edited: &IndexedJson) -> Result<(), Rejection> {
+        let Some(expansion) = &mut self.expansion else { return Ok(()) };
+        let edited = large::read_with(host, edited, read_request).await?;
+        expansion.replace_input(edited).ok_or_else(expand::malformed)
     }
 
     /// An `edited` copy of the expanded body, with `previous_response_id` in place of the history again.
-    pub(crate) fn without_history(
+    pub(crate) async fn without_history(
         &self,
-        node: &NodeContext,
+        node: &Arc<NodeContext>,
         caller: &Caller,
         edited: &Bytes,
     ) -> Result<Bytes, Rejection> {
-        self.expansion.as_ref().ok_or_else(expand::malformed)?.without_history(node, caller, edited)
+        let expansion = self.expansion.as_ref().ok_or_else(expand::malformed)?;
+        expansion.without_history(node, caller, edited).await
     }
 
     /// Checks the request's provider ids, and restricts `caller` to the regions and models that its references allow.

@@ -215,16 +215,19 @@ impl ShadowCopy {
     async fn admit(
         self,
         sender: &ShadowSender,
-    ) -> Result<(ParsedCall, Box<CallRoute>, CallState), DropReason> {
+    ) -> Result<(Box<ParsedCall>, Box<CallRoute>, CallState), DropReason> {
         let Self { request, body, candidate, pair } = self;
         let CallRequest { arrival, caller, details } = &request;
-        let own = Bytes::copy_from_slice(&body);
-        drop(body);
-        let mut call = convert::read(&arrival.target, own).map_err(|_unreadable| DropReason::Ineligible)?;
-        if call.may_have_effects()
-            || call
-                .resolve(caller.routes(), arrival.native_responses, routing::rollouts::with_canaries)
-                .is_err()
+        let (host, target) = (&sender.node.host, arrival.target.clone());
+        let reading = host.compute_if_large(body.len(), move || {
+            let call = convert::read(&target, Bytes::copy_from_slice(&body)).ok();
+            call.filter(|call| !call.may_have_effects()).map(Box::new)
+        });
+        let mut call = reading.await.ok().flatten().ok_or(DropReason::Ineligible)?;
+        if let Some(parsing) = call.prepare_conversion(host, caller.routes(), arrival.native_responses) {
+            parsing.await;
+        }
+        if call.resolve(caller.routes(), arrival.native_responses, routing::rollouts::with_canaries).is_err()
         {
             return Err(DropReason::Ineligible);
         }

@@ -26,6 +26,12 @@ const fn cut_message(code: Code) -> &'static str {
     }
 }
 
+impl From<runtime::JoinError> for Rejection {
+    fn from(_lost: runtime::JoinError) -> Self {
+        Self::new(Code::Internal, "The request could not be processed. Try again.")
+    }
+}
+
 impl From<PathError> for Rejection {
     fn from(error: PathError) -> Self {
         match error {

@@ -27,6 +27,7 @@ mod inference;
 mod instances;
 mod jwts;
 mod kept_fields;
+mod large_bodies;
 mod learning;
 mod lifecycle;
 mod limits;

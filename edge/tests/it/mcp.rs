@@ -5,6 +5,7 @@ mod billing;
 mod catalogs;
 mod guardrails;
 mod identity;
+mod large;
 mod server;
 mod sessions;
 

@@ -177,8 +177,12 @@ impl Egress {
             }
         };
         let json_length = call.headers.iter().find(|(name, _value)| name == JSON_LENGTH_HEADER);
-        let json_length = json_length.map(|(_name, value)| value.as_slice());
-        Some((BatchItem::read(call.operation, call.dialect, &bytes, json_length)?, bytes))
+        let json_length = json_length.map(|(_name, value)| value.clone());
+        let (operation, dialect) = (call.operation, call.dialect);
+        let reading = self.shared.host.compute_if_large(bytes.len(), move || {
+            Some((BatchItem::read(operation, dialect, &bytes, json_length.as_deref())?, bytes))
+        });
+        reading.await.ok()?
     }
 }
 

@@ -50,7 +50,7 @@ const RETRY_AFTER_MS: u32 = 1_000;
 
 /// The inputs of one attempt.
 pub(crate) struct UpstreamAttempt<'a> {
-    pub(crate) shared: &'a EgressState,
+    pub(crate) shared: &'a Arc<EgressState>,
     pub(crate) call: &'a CallHead,
     pub(crate) body: &'a Payload,
     pub(crate) timeouts: AttemptTimeouts,

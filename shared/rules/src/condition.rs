@@ -86,7 +86,7 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    fn reads(&self, is_wanted: &dyn Fn(&Field) -> bool) -> bool {
+    pub(crate) fn reads(&self, is_wanted: &dyn Fn(&Field) -> bool) -> bool {
         let any = |nodes: &[Self]| nodes.iter().any(|node| node.reads(is_wanted));
         match self {
             Self::Constant(_) | Self::List(_) | Self::Element => false,

@@ -8,6 +8,7 @@ mod body;
 mod catalog;
 mod check;
 mod condition;
+mod copied;
 mod evaluate;
 mod example;
 mod field_cache;
@@ -20,6 +21,7 @@ mod variable;
 
 pub use catalog::{caller_policies, rated_models, wrapped_model};
 pub use condition::{Condition, ConditionError};
+pub use copied::CopiedFacts;
 pub use evaluate::Facts;
 pub use example::{ExampleFacts, TIME};
 pub use parameters::Parameter;

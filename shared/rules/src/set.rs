@@ -3,10 +3,15 @@
 //! Rules are tried in order, and the first that matches wins. The nested rules of a match are tried first. If none of
 //! them wins, the enclosing rule does, unless it has no action of its own and only groups them.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use wire::calendar::BudgetTimeZone;
 use wire::catalog::policy::rule::{RouteRules, Rule, RuleException};
 
 use crate::condition::{Condition, ConditionError, Field};
+use crate::copied::CopiedFacts;
 use crate::evaluate::{Evaluator, Facts};
 use crate::example::ExampleFacts;
 use crate::field_cache::assign_slots;
@@ -47,6 +52,8 @@ pub struct RuleSet {
     rules: Vec<CompiledRule>,
     zone: BudgetTimeZone,
     body_members: Vec<String>,
+    /// The fields that any condition reads or tests.
+    fields: BTreeSet<Field>,
     /// The number of fields that a call caches.
     slots: usize,
 }
@@ -139,6 +146,13 @@ impl RuleSet {
         let mut body_members: Vec<_> = conditions.flat_map(|one| &one.body_members).cloned().collect();
         body_members.sort_unstable_by(|one, other| (one.len(), one).cmp(&(other.len(), other)));
         body_members.dedup();
+        let fields = RefCell::new(BTreeSet::new());
+        for condition in rules.iter().filter_map(CompiledRule::compiled) {
+            condition.root.reads(&|field| {
+                fields.borrow_mut().insert(field.clone());
+                false
+            });
+        }
         let mut roots: Vec<_> = rules
             .iter_mut()
             .filter_map(|CompiledRule { rule, condition, .. }| {
@@ -147,7 +161,7 @@ impl RuleSet {
             })
             .collect();
         let slots = assign_slots(&mut roots);
-        Self { rules, zone: source.time_zone.clone(), body_members, slots }
+        Self { rules, zone: source.time_zone.clone(), body_members, fields: fields.into_inner(), slots }
     }
 
     /// All rules, in the order of [`effective_rules`].
@@ -166,6 +180,24 @@ impl RuleSet {
     #[must_use]
     pub fn reads_member(&self, name: &str) -> bool {
         self.body_members.iter().any(|member| member == name)
+    }
+
+    /// Whether any condition reads the body.
+    #[must_use]
+    pub const fn reads_body(&self) -> bool {
+        !self.body_members.is_empty()
+    }
+
+    /// Whether any condition reads or tests `variable`.
+    #[must_use]
+    pub fn reads_variable(&self, variable: Variable) -> bool {
+        self.fields.contains(&Field::Variable(variable))
+    }
+
+    /// Copies those `facts` of a call with `body` that the conditions read.
+    #[must_use]
+    pub fn copy_facts(&self, facts: &dyn Facts, body: Bytes) -> CopiedFacts {
+        CopiedFacts::new(&self.fields, facts, body)
     }
 
     /// The rules that may apply to some call of a key. `key` gives its tenant, app, name, environment and labels.
@@ -206,13 +238,33 @@ impl RuleSet {
         mut accept: impl FnMut(usize) -> Option<T>,
     ) -> Option<T> {
         let evaluator = Evaluator::new(facts, &self.body_members, self.slots);
-        self.select_in(0..self.rules.len(), &evaluator, &mut observe, &mut accept)
+        let mut judge = |compiled: &CompiledRule| match &compiled.condition {
+            None => Ok(true),
+            Some(Ok(condition)) => {
+                evaluator.holds(condition, compiled.rule.time_zone.as_ref().unwrap_or(&self.zone))
+            }
+            Some(Err(_invalid)) => Err(EvalError::Invalid),
+        };
+        self.select_in(0..self.rules.len(), &mut judge, &mut observe, &mut accept)
+    }
+
+    /// As [`Self::select`], with the `verdicts` that an earlier selection has observed, in their order. That must have
+    /// skipped every rule that `accept` skips; any further condition is undecided.
+    pub fn select_again<T>(
+        &self,
+        verdicts: &[Verdict],
+        mut observe: impl FnMut(usize, Verdict),
+        mut accept: impl FnMut(usize) -> Option<T>,
+    ) -> Option<T> {
+        let mut verdicts = verdicts.iter().copied();
+        let mut judge = |_rule: &CompiledRule| verdicts.next().unwrap_or(Err(EvalError::Limit));
+        self.select_in(0..self.rules.len(), &mut judge, &mut observe, &mut accept)
     }
 
     fn select_in<T>(
         &self,
         range: std::ops::Range<usize>,
-        evaluator: &Evaluator<'_>,
+        judge: &mut impl FnMut(&CompiledRule) -> Verdict,
         observe: &mut impl FnMut(usize, Verdict),
         accept: &mut impl FnMut(usize) -> Option<T>,
     ) -> Option<T> {
@@ -220,13 +272,7 @@ impl RuleSet {
         while let Some(compiled) = self.rules.get(next).filter(|_rule| next < range.end) {
             let index = next;
             next += 1 + compiled.descendants;
-            let verdict = match &compiled.condition {
-                None => Ok(true),
-                Some(Ok(condition)) => {
-                    evaluator.holds(condition, compiled.rule.time_zone.as_ref().unwrap_or(&self.zone))
-                }
-                Some(Err(_invalid)) => Err(EvalError::Invalid),
-            };
+            let verdict = judge(compiled);
             observe(index, verdict);
             if compiled.may_confine && verdict.is_err_and(EvalError::is_undecided) {
                 return accept(index);
@@ -234,7 +280,7 @@ impl RuleSet {
             if !verdict.unwrap_or_else(|error| error.is_undecided() && compiled.may_deny) {
                 continue;
             }
-            let nested = self.select_in(index + 1..next, evaluator, observe, accept);
+            let nested = self.select_in(index + 1..next, judge, observe, accept);
             let applies = !compiled.is_only_group && (verdict.is_ok() || compiled.rule.deny.is_some());
             if let Some(chosen) = nested.or_else(|| applies.then(|| accept(index)).flatten()) {
                 return Some(chosen);

@@ -29,13 +29,18 @@ impl RequestJobs {
         Arc::strong_count(&self.unfinished) - 1
     }
 
+    /// Counts a job as unfinished until the result is dropped.
+    pub(crate) fn count(&self) -> Arc<()> {
+        Arc::clone(&self.unfinished)
+    }
+
     /// Runs `work` in its turn. If the future is dropped before that, the work never runs.
     pub(crate) fn run<'a, T: Send + 'static>(
         &'a self,
         host: &'a Host,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> BoxFuture<'a, Result<T, JoinError>> {
-        let counted = Arc::clone(&self.unfinished);
+        let counted = self.count();
         Box::pin(async move {
             let turn = self.turns.acquire().await;
             let mut running = pin!(host.compute(move || {

@@ -5,6 +5,7 @@ use std::io;
 
 use base::RequestId;
 use bytes::Bytes;
+use runtime::Host;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -43,23 +44,30 @@ struct StreamFlag {
 
 impl BatchInput {
     /// The line at offset `at` of a validated file, and the offset of the next.
-    pub(super) async fn line(&self, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
+    pub(super) async fn line(&self, host: &Host, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
         let text = self.text(at).await?;
         if content(&text).is_empty() {
-            Ok(None)
-        } else {
-            Ok(Some((serde_json::from_slice(content(&text))?, at + text.len() as u64)))
+            return Ok(None);
         }
+        let next = at + text.len() as u64;
+        let parsing =
+            host.compute_if_large(text.len(), move || serde_json::from_slice::<BatchLine>(content(&text)));
+        Ok(Some((parsing.await.map_err(|_lost| io::ErrorKind::Interrupted)??, next)))
     }
 
     /// Returns the number of calls to `endpoint`, and the validation errors.
-    pub(super) async fn validate(&self, endpoint: &str) -> io::Result<(usize, Vec<Value>)> {
+    pub(super) async fn validate(&self, host: &Host, endpoint: &str) -> io::Result<(usize, Vec<Value>)> {
         let (mut ids, mut errors, mut at, mut number) = (BTreeSet::new(), Vec::new(), 0, 1);
         let breaks = |text: &[u8]| memchr::memchr_iter(b'\n', text).count();
         while at < self.size && errors.len() < MAX_REPORTED_ERRORS {
             let text = self.text(at).await?;
             let is_end = at > 0 && content(&text).is_empty() && text.len() < MAX_LINE_BYTES;
-            if let Some((code, message)) = validate_line(&text, endpoint, &mut ids).filter(|_fault| !is_end) {
+            let (line, endpoint) = (text.clone(), endpoint.to_owned());
+            let validating =
+                host.compute_if_large(text.len(), move || (validate_line(&line, &endpoint, &mut ids), ids));
+            let fault;
+            (fault, ids) = validating.await.map_err(|_lost| io::ErrorKind::Interrupted)?;
+            if let Some((code, message)) = fault.filter(|_fault| !is_end) {
                 errors.push(
                     json!({"code": code, "message": message, "line": number + breaks(text.trim_ascii_end())}),
                 );

@@ -177,7 +177,7 @@ async fn open_input(store: &ObjectStore, id: &str, token: u64) -> io::Result<Bat
     };
     let input = BatchInput { size: content.bytes, data };
     if !batch.history.contains_key(&BatchStatus::InProgress) {
-        let Some(found) = unless_missing(input.validate(&batch.order.endpoint).await)? else {
+        let Some(found) = unless_missing(input.validate(&store.host, &batch.order.endpoint).await)? else {
             return update(store, id, token, &fail_without_input).await.map(|()| empty);
         };
         let status = if found.1.is_empty() { BatchStatus::InProgress } else { BatchStatus::Failed };
@@ -324,7 +324,7 @@ impl BatchRunner<'_> {
 
     /// Reads a line. If its bytes are gone, the batch fails once its open calls have ended, and keeps its results.
     async fn line(&mut self, at: u64) -> io::Result<Option<(BatchLine, u64)>> {
-        let found = unless_missing(self.input.line(at).await)?;
+        let found = unless_missing(self.input.line(&self.store.host, at).await)?;
         if found.is_none() {
             update(self.store, &self.entry.id, self.token, &fail_without_input).await?;
             self.progress.ending = Some(BatchStatus::Failed);
@@ -365,7 +365,12 @@ impl BatchRunner<'_> {
         };
         self.unreachable_tries.remove(&at);
         (self.concurrency, self.backoff.1) = (MAX_CONCURRENCY.min(self.concurrency + 1), Duration::ZERO);
-        self.append(status == 200, jsonl::response_line(&custom_id, request, status, &body)).await
+        let writing = self
+            .store
+            .host
+            .compute_if_large(body.len(), move || jsonl::response_line(&custom_id, request, status, &body));
+        let line = writing.await.map_err(|_lost| io::ErrorKind::Interrupted)?;
+        self.append(status == 200, line).await
     }
 
     fn is_transient(&mut self, at: u64, code: Code) -> bool {

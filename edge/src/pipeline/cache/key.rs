@@ -76,7 +76,7 @@ impl KeyInputs<'_> {
             values.iter().for_each(|value| hasher.add(value.as_bytes()));
         }
         let (json, ignored) = (call.client_json().clone(), ignored_members(target.form.api));
-        let hashing = node.run_hash(json.body().len(), move || {
+        let hashing = node.host.compute_if_large(json.body().len(), move || {
             let root = json.root().filter(|root| root.is_object() && !root.repeats_own_key())?;
             let mut kept: Vec<_> =
                 root.members().filter(|(name, _value)| ignored.iter().all(|one| *name != *one)).collect();
@@ -134,7 +134,7 @@ pub(crate) async fn stale_digest(
     let (target, mut hasher) = (&request.arrival.target, KeyHasher::new());
     hasher.add(&[target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()]);
     hasher.add(target.model.as_bytes());
-    let hash = node.run_hash(body.len(), move || {
+    let hash = node.host.compute_if_large(body.len(), move || {
         hasher.add(&body);
         hasher.finish()
     });

@@ -13,8 +13,10 @@ use wire::catalog::Operation;
 use super::continuation::Continuation;
 use super::repair::HistoryRepair;
 use super::write::SerializedCall;
-use super::{BoundedModel, ParseError, ParsedCall};
+use super::{Attachment, BoundedModel, ParseError, ParsedCall};
 use crate::ingress::CallTarget;
+use crate::pipeline::arrival::Arrival;
+use crate::pipeline::upload::end_user;
 use crate::rejection::Rejection;
 
 /// The limits of a body that is indexed, read and passed through on a worker.
@@ -22,7 +24,7 @@ const MAX_INLINE_BYTES: usize = 2 << 20;
 const MAX_INLINE_VALUES: usize = 32 << 10;
 
 /// The limits of a body that is converted on a worker.
-const MAX_CONVERTED_BYTES: usize = 256 << 10;
+const MAX_CONVERTED_BYTES: usize = runtime::MAX_INLINE_BYTES;
 const MAX_CONVERTED_VALUES: usize = 4 << 10;
 
 /// A shorter body is converted with its texts.
@@ -71,6 +73,26 @@ pub(crate) async fn read_call(
     Box::pin(read_with(host, json, read)).await
 }
 
+/// Parses a KServe request, on the compute pool if it is large.
+pub(crate) async fn read_tensors(
+    host: &Host,
+    arrival: &Arrival,
+    json: &IndexedJson,
+) -> Result<Box<ParsedCall>, Rejection> {
+    if json.body().len() <= MAX_CONVERTED_BYTES {
+        return Ok(Box::new(super::read_buffered(&arrival.target, &arrival.headers, json.body().clone())?));
+    }
+    let (target, headers, json) = (arrival.target.clone(), arrival.headers.clone(), json.clone());
+    let reading = host.compute_if_large(json.body().len(), move || {
+        // The search for the user would otherwise index the body on a worker.
+        if end_user::is_mentioned(json.body()) {
+            let _indexed = json.root();
+        }
+        super::read_buffered(&target, &headers, json.body().clone()).map(Box::new)
+    });
+    Ok(reading.await??)
+}
+
 impl ParsedCall {
     /// Lets a conversion skip long texts. Returns a job that parses the canonical form, if the call is large and
     /// [`Self::resolve`] will need that.
@@ -113,12 +135,29 @@ impl ParsedCall {
         if is_only_patched && !is_large(&call.json) {
             return None;
         }
-        let own = Box::new((call.for_writing(), Arc::clone(candidate), *bound));
+        let writing = call.convert_with(host, candidate, bound, move |call, target| {
+            Box::new(call.serialize_repaired(target, repair))
+        });
+        writing.await.map(WrittenCall)
+    }
+
+    /// Runs `work` that writes the call for a model, on the compute pool if that is slow. `None` if the job is lost.
+    pub(super) async fn convert_with<T: Send + 'static>(
+        &self,
+        host: &Host,
+        candidate: &Arc<ModelCandidate>,
+        bound: &CostBound,
+        work: impl FnOnce(&Self, BoundedModel<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
+        if !self.is_slow_to_convert() {
+            return Some(work(self, BoundedModel { model: &candidate.model, bound }));
+        }
+        let own = Box::new((self.for_writing(), Arc::clone(candidate), *bound));
         let job = Box::pin(host.compute_for_request(move || {
             let (call, candidate, bound) = &*own;
-            Box::new(call.serialize_repaired(BoundedModel { model: &candidate.model, bound }, repair))
+            work(call, BoundedModel { model: &candidate.model, bound })
         }));
-        job.await.ok().map(WrittenCall)
+        job.await.ok()
     }
 
     fn set_nonce(&mut self, nonce: u64) {
@@ -129,9 +168,14 @@ impl ParsedCall {
     }
 
     fn is_slow_to_convert(&self) -> bool {
-        self.attachment.is_none()
-            && (self.json.body().len() > MAX_CONVERTED_BYTES
-                || self.json.value_count() > MAX_CONVERTED_VALUES)
+        match self.attachment.as_deref() {
+            None => {
+                self.json.body().len() > MAX_CONVERTED_BYTES || self.json.value_count() > MAX_CONVERTED_VALUES
+            }
+            Some(Attachment::Tensors(tensors)) => tensors.len() > MAX_CONVERTED_BYTES,
+            // A file is converted in pieces, as it is sent.
+            Some(Attachment::Files(_) | Attachment::Infer(_)) => false,
+        }
     }
 
     /// A copy with all that decides how the call is written. It shares the body and the canonical form.
@@ -143,7 +187,12 @@ impl ParsedCall {
                 stored: own.stored,
             })
         });
+        let attachment = match self.attachment.as_deref() {
+            Some(Attachment::Tensors(tensors)) => Some(Box::new(Attachment::Tensors(Arc::clone(tensors)))),
+            Some(Attachment::Files(_) | Attachment::Infer(_)) | None => None,
+        };
         Self {
+            attachment,
             operation: self.operation,
             form: self.form,
             batch: self.batch,

@@ -1,19 +1,38 @@
 //! Adds the text of an interrupted stream to a call that is converted for its target.
 
+use std::sync::Arc;
+
 use base::Tokens;
 use dialect::apply_overrides;
 use dialect::canon::ConversionError;
 use dialect::prefill::{Obstacle, Prefill};
+use edge_core::bound::CostBound;
+use edge_core::plan::ModelCandidate;
+use runtime::Host;
 
 use super::repair::HistoryRepair;
 use super::{BoundedModel, OutboundCall, OutboundError, ParsedCall};
 
 impl ParsedCall {
-    /// Checks that `prefill` continues the call correctly at a model.
+    /// Returns `prefill` if it continues the call correctly at a model.
     ///
     /// # Errors
     /// The [`Obstacle`] in the request, also one that the model's `request` settings add.
-    pub(crate) fn check_prefill(
+    pub(crate) async fn check_prefill(
+        &self,
+        host: &Host,
+        candidate: &Arc<ModelCandidate>,
+        bound: &CostBound,
+        prefill: Prefill,
+    ) -> Result<Prefill, Obstacle> {
+        let call = self.variant_at(&candidate.model).unwrap_or(self);
+        let checking = call.convert_with(host, candidate, bound, move |call, target| {
+            call.try_prefill(target, &prefill).map(|()| prefill)
+        });
+        checking.await.ok_or(Obstacle::Request)?
+    }
+
+    fn try_prefill(
         &self,
         target @ BoundedModel { model, bound }: BoundedModel<'_>,
         prefill: &Prefill,
@@ -22,8 +41,7 @@ impl ParsedCall {
         if bound.extras.input_passes(bound.input) > 1 || bound.extras.web_searches > 0 {
             return Err(Obstacle::ToolCall);
         }
-        let written =
-            self.variant_at(model).unwrap_or(self).serialize_repaired(target, HistoryRepair::default());
+        let written = self.serialize_repaired(target, HistoryRepair::default());
         let body =
             written.ok().and_then(|written| written.body.as_bytes().cloned()).ok_or(Obstacle::Request)?;
         let min_cap =
@@ -35,11 +53,18 @@ impl ParsedCall {
 
 impl OutboundCall {
     /// Writes `prefill` into the body, which [`ParsedCall::check_prefill`] has accepted.
-    pub(crate) fn add_prefill(&mut self, prefill: &Prefill) -> Result<(), OutboundError> {
-        let body = self.body.as_bytes().and_then(|body| prefill.apply(body, Tokens(0)).ok());
+    pub(crate) async fn with_prefill(
+        mut self: Box<Self>,
+        host: &Host,
+        prefill: &Prefill,
+    ) -> Result<Box<Self>, OutboundError> {
+        let (len, body, prefill) =
+            (usize::try_from(self.body.size()).unwrap_or(usize::MAX), self.body.clone(), prefill.clone());
+        let writing = host.compute_if_large(len, move || prefill.apply(body.as_bytes()?, Tokens(0)).ok());
+        let body = writing.await.ok().flatten();
         let unfit =
             || OutboundError::Unsupported(ConversionError::new("", "takes no prefill".to_owned()).into());
         self.body = body.ok_or_else(unfit)?.into();
-        Ok(())
+        Ok(self)
     }
 }

@@ -3,11 +3,14 @@
 //! The account that issued a signature may be unavailable, and a provider can lose a response that it has stored. Only the
 //! upstream's error tells. A repair stays within the call's hold: that covers the expanded history with all reasoning.
 
+use std::sync::Arc;
+
 use base::Code;
 use dialect::history::{AccountTag, RefusalText, without_reasoning};
 use edge_core::bound::CostBound;
 use edge_core::plan::ModelCandidate;
 use json::RawObject;
+use runtime::Host;
 use wire::call::CallFailure;
 use wire::catalog::{Model, Operation};
 
@@ -39,10 +42,11 @@ impl HistoryRepairs {
     }
 
     /// Adds the repair that `failure` calls for. Returns false if there is none, or if it would not change the request.
-    pub(crate) fn add(
+    pub(crate) async fn add(
         &mut self,
+        host: &Host,
         call: &ParsedCall,
-        candidate: &ModelCandidate,
+        candidate: &Arc<ModelCandidate>,
         bound: &CostBound,
         failure: &CallFailure,
     ) -> bool {
@@ -50,30 +54,38 @@ impl HistoryRepairs {
         if !is_refusal || call.operation != Operation::Chat || self.0.len() >= MAX_REPAIRS {
             return false;
         }
+        let (done, failure) = (self.at(candidate), failure.clone());
+        let finding =
+            call.convert_with(host, candidate, bound, move |call, target| done.next(call, target, &failure));
+        let repair = finding.await.flatten();
+        self.0.extend(repair.map(|repair| (candidate.index, repair)));
+        repair.is_some()
+    }
+}
+
+impl HistoryRepair {
+    /// These changes and the one that `failure` calls for.
+    fn next(self, call: &ParsedCall, target: BoundedModel<'_>, failure: &CallFailure) -> Option<Self> {
         let text = RefusalText::new(&failure.message, failure.body.as_deref().unwrap_or_default());
-        let model: &Model = &candidate.model;
-        let (done, target) = (self.at(candidate), BoundedModel { model, bound });
         let has_reasoning = || {
-            call.serialize_repaired(target, done)
-                .is_ok_and(|mut sent| call.remove_reasoning(&mut sent, model))
+            call.serialize_repaired(target, self)
+                .is_ok_and(|mut sent| call.remove_reasoning(&mut sent, target.model))
         };
         let has_added_summary = || {
             !call.passes_through(target)
                 && call
-                    .serialize_repaired(target, done)
+                    .serialize_repaired(target, self)
                     .is_ok_and(|mut sent| remove_summary(&mut sent).is_some())
         };
-        let repair = if !done.expands && text.lacks_previous_response() && call.unexpanded(target).is_some() {
-            HistoryRepair { expands: true, ..done }
-        } else if !done.removes_reasoning && text.rejects_reasoning() && has_reasoning() {
-            HistoryRepair { removes_reasoning: true, ..done }
+        if !self.expands && text.lacks_previous_response() && call.unexpanded(target).is_some() {
+            Some(Self { expands: true, ..self })
+        } else if !self.removes_reasoning && text.rejects_reasoning() && has_reasoning() {
+            Some(Self { removes_reasoning: true, ..self })
         } else if text.rejects_summary() && has_added_summary() {
-            HistoryRepair { removes_summary: true, ..done }
+            Some(Self { removes_summary: true, ..self })
         } else {
-            return false;
-        };
-        self.0.push((candidate.index, repair));
-        true
+            None
+        }
     }
 }
 

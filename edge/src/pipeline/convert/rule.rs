@@ -101,9 +101,10 @@ impl ParsedCall {
         self.foreign.as_deref().map(|foreign| &foreign.measured.texts)
     }
 
-    /// The tokens of the input's text, estimated without a tokenizer.
-    pub(crate) fn estimated_text_tokens(&self) -> Tokens {
-        self.input().estimate()
+    /// A function that estimates the tokens of the input's text without a tokenizer, on any thread.
+    pub(crate) fn text_estimator(&self) -> impl FnOnce() -> Tokens + Send + use<> {
+        let input = self.input();
+        move || input.estimate()
     }
 
     /// Whether the call generates text, and so has the parameters that a rule can override.
@@ -117,7 +118,7 @@ impl ParsedCall {
         host: &Host,
         target: &CallTarget,
         json: &IndexedJson,
-        unexpanded: impl FnOnce() -> Result<Bytes, Rejection>,
+        unexpanded: impl Future<Output = Result<Bytes, Rejection>>,
     ) -> Result<(), Rejection> {
         let mut call = large::read_call(host, target, json).await?;
         call.inherit_fingerprints(self);
@@ -128,7 +129,8 @@ impl ParsedCall {
             files.add_to_facts(&mut call.scanned.facts);
         }
         if let Some(mut continuation) = self.continuation.take() {
-            continuation.call = super::read(target, unexpanded()?)?;
+            let own = IndexedJson::new(unexpanded.await?);
+            continuation.call = *large::read_call(host, target, &own).await?;
             call.set_continuation(*continuation);
         }
         *self = *call;

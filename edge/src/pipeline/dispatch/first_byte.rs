@@ -5,6 +5,7 @@ use base::{Code, TenantName, Tokens};
 use bytes::Bytes;
 use egress::{CallError, CallProgress, MemoryBudget, UpstreamBody, UpstreamResponse};
 use http::HeaderMap;
+use runtime::Host;
 use wire::call::{CallFailure, CallTail};
 use wire::ledger::Outcome;
 
@@ -42,7 +43,7 @@ impl StartedResponse {
     }
 }
 
-/// A body being read. If dropped unfinished, it moves to `progress`, so that its usage can still be collected.
+/// A body being read or translated. If dropped unfinished, it moves to `progress`, so that its usage can still be collected.
 struct BodyGuard<'a> {
     body: &'a mut UpstreamBody,
     progress: Option<&'a mut CallProgress>,
@@ -62,6 +63,7 @@ impl Drop for BodyGuard<'_> {
 /// # Errors
 /// [`egress::CallError`] if the body is truncated within that part, or cannot be translated.
 pub(super) async fn read_start(
+    host: &Host,
     reply: &mut UpstreamResponse,
     stream: bool,
     translation: Option<&ResponseTranslator>,
@@ -76,13 +78,16 @@ pub(super) async fn read_start(
     let is_counted = stream && body.is_final() && is_event_stream(headers) && lacks_usage(body.tail());
     let mut translator = None;
     let (start, rest) = if !is_counted && let Some(start) = body.take_buffered() {
-        translate_complete(start, stream, translation, body.tail())?
+        let mut guard = BodyGuard { body, progress };
+        let translated = translate(host, start, stream, translation).await;
+        guard.progress = None;
+        complete(translated, guard.body.tail())?
     } else if stream {
         translator = translation.map(|translation| Box::new(translation.stream()));
         (Bytes::new(), RemainingBody::Streaming(body.take()))
     } else {
         let mut guard = BodyGuard { body, progress };
-        let buffered = buffer(guard.body, translation, &memory.for_tenant(tenant)).await;
+        let buffered = buffer(host, guard.body, translation, &memory.for_tenant(tenant)).await;
         guard.progress = None;
         buffered?
     };
@@ -91,6 +96,7 @@ pub(super) async fn read_start(
 
 /// Reads a non-streaming response that arrives in pieces.
 async fn buffer(
+    host: &Host,
     body: &mut UpstreamBody,
     translation: Option<&ResponseTranslator>,
     memory: &MemoryBudget,
@@ -110,12 +116,10 @@ async fn buffer(
             }
             None => {
                 let tail = body.tail();
-                return match tail.outcome {
-                    Outcome::Complete => translate_complete(start.finish(), false, translation, tail),
-                    Outcome::CallerGone | Outcome::Cut | Outcome::Failed | Outcome::Lost => {
-                        Err(truncation_failure(tail))
-                    }
-                };
+                if tail.outcome != Outcome::Complete {
+                    return Err(truncation_failure(tail));
+                }
+                return complete(translate(host, start.finish(), false, translation).await, tail);
             }
         }
     }
@@ -126,17 +130,25 @@ async fn buffer(
 }
 
 /// Converts a complete response to the client's API.
-fn translate_complete(
+async fn translate(
+    host: &Host,
     body: Bytes,
     stream: bool,
     translation: Option<&ResponseTranslator>,
-    tail: CallTail,
-) -> Result<(Bytes, RemainingBody), Box<CallError>> {
-    let translated = match translation {
-        None => Some(body),
-        Some(translation) if stream => translation.translate_events(&body).ok(),
-        Some(translation) => translation.translate_body(&body).ok(),
+) -> Option<Bytes> {
+    let Some(translation) = translation else { return Some(body) };
+    let len = body.len();
+    let convert = move |translation: &ResponseTranslator| {
+        if stream { translation.translate_events(&body).ok() } else { translation.translate_body(&body).ok() }
     };
+    if len <= runtime::MAX_INLINE_BYTES {
+        return convert(translation);
+    }
+    let translation = Box::new(translation.clone());
+    host.compute_if_large(len, move || convert(&translation)).await.ok()?
+}
+
+fn complete(translated: Option<Bytes>, tail: CallTail) -> Result<(Bytes, RemainingBody), Box<CallError>> {
     match translated {
         Some(translated) => Ok((translated, RemainingBody::Ended(tail))),
         None => Err(translation_failure(Code::UpstreamInvalid, tail)),

@@ -59,7 +59,7 @@ impl Dispatcher {
             }
             Some(IssuerSearch::Exhausted) | None => {}
         }
-        if repairs.add(call, &planned.attempt.candidate, &bound, &failed.failure) {
+        if repairs.add(&self.host, call, &planned.attempt.candidate, &bound, &failed.failure).await {
             route.forget_refusals();
             return Some((planned, queue_timeout));
         }

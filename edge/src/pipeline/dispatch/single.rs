@@ -24,13 +24,15 @@ impl Dispatcher {
     ) -> Result<StartedResponse, Code> {
         let (mut planned, _queue_timeout) = self.next(route).ok_or(Code::NoTarget)?;
         let bound = *route.bound(&planned.attempt.candidate).ok_or(Code::NoTarget)?;
+        let repair = HistoryRepair::default();
+        let written = call.write_on_pool(&self.host, &planned.attempt.candidate, &bound, repair).await;
         let target = (&planned.attempt, &bound);
-        let mut outbound = self
-            .outbound(state, call, target, Duration::ZERO, (HistoryRepair::default(), None))
-            .map_err(|error| match error {
+        let mut outbound = self.outbound(state, call, target, Duration::ZERO, (repair, written)).map_err(
+            |error| match error {
                 OutboundError::DeadlineExceeded => Code::DeadlineExceeded,
                 OutboundError::Unsupported(_) => Code::InvalidRequest,
-            })?;
+            },
+        )?;
         (outbound.head.purpose.0, outbound.translation) = (CallPurpose::Shadow, None);
         // A batch would share its attempts with clients' calls.
         outbound.head.batch.0 = None;

@@ -24,14 +24,18 @@ impl CallPolicy {
     ///
     /// # Errors
     /// [`Rejection`] if a guardrail blocks the body, or fails closed.
-    pub(crate) async fn check_body(&self, kind: BodyKind, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
+    pub(crate) async fn check_body(
+        self: &Arc<Self>,
+        kind: BodyKind,
+        body: &Bytes,
+    ) -> Result<Option<Bytes>, Rejection> {
         let json = IndexedJson::new(body.clone());
         Ok(self.check_indexed(kind, &json, None).await?.map(IndexedJson::into_body))
     }
 
     /// As [`Self::check_body`]. With the body's `fingerprints`, the rules scan only texts that are new to them.
     pub(super) async fn check_indexed(
-        &self,
+        self: &Arc<Self>,
         kind: BodyKind,
         json: &IndexedJson,
         fingerprints: Option<Arc<Fingerprints>>,
@@ -146,7 +150,7 @@ impl CallPolicy {
     }
 
     async fn submit_body(
-        &self,
+        self: &Arc<Self>,
         guards: &[Arc<CompiledGuardrail>],
         kind: BodyKind,
         body: &Bytes,
@@ -157,7 +161,7 @@ impl CallPolicy {
             (Ok(listing), body) => (listing, body),
             (Err(error), _body) => return self.record_content_error(checks, error).map(|()| None),
         };
-        let Some((texts, changed)) = self.ask_guards(checks, listing, masking).await?.changed else {
+        let Some((texts, changed)) = self.ask_guards(checks, listing, size, masking).await?.changed else {
             return Ok(None);
         };
         let hold = self.holder(kind);

@@ -94,11 +94,28 @@ struct GuardCheck<'a> {
 }
 
 impl CallPolicy {
-    /// Asks `guards` in order, each about the texts as the ones before have left them.
+    /// Asks `guards` in order, each about the texts as the ones before have left them. `size` is that of the listed body.
     ///
     /// # Errors
     /// [`Rejection`] if an enforcing guard blocks a text, or fails closed.
     pub(super) async fn ask_guards(
+        self: &Arc<Self>,
+        (guards, stage): (&[Arc<CompiledGuardrail>], GuardrailStage),
+        listing: Listing,
+        size: usize,
+        masking: Option<&Masking>,
+    ) -> Result<Approval, Rejection> {
+        if size <= runtime::MAX_INLINE_BYTES {
+            return self.ask_in_order((guards, stage), listing, masking).await;
+        }
+        let (policy, guards, masking) = (Arc::clone(self), guards.to_vec(), masking.cloned());
+        let asking = Box::pin(async move {
+            policy.ask_in_order((guards.as_slice(), stage), listing, masking.as_ref()).await
+        });
+        self.services.node.host.compute_in_steps(asking).await.map_err(|_lost| results::interrupted())?
+    }
+
+    async fn ask_in_order(
         &self,
         (guards, stage): (&[Arc<CompiledGuardrail>], GuardrailStage),
         mut listing: Listing,

@@ -52,7 +52,7 @@ impl Guardrails {
         if let Some(policy) = policy.as_ref().filter(|_| arrival.operation != Operation::Mcp) {
             if policy.guardrails.iter().any(|one| one.definition.moderation_model().is_some())
                 && let Some(found) =
-                    ModerationRestriction::find(router, request, call, references.confinements())
+                    ModerationRestriction::find(router, request, call, references.confinements()).await
             {
                 policy.moderation.get_or_init(|| found);
             }
@@ -63,7 +63,7 @@ impl Guardrails {
 }
 
 async fn apply(
-    policy: &CallPolicy,
+    policy: &Arc<CallPolicy>,
     request: &mut CallRequest,
     call: &mut ParsedCall,
     references: &mut References,
@@ -120,7 +120,7 @@ impl CallPolicy {
     }
 
     async fn check_request(
-        &self,
+        self: &Arc<Self>,
         operation: Operation,
         call: &ParsedCall,
     ) -> Result<Option<IndexedJson>, Rejection> {
@@ -150,7 +150,7 @@ impl CallPolicy {
         masked: Option<IndexedJson>,
     ) -> Result<(), Rejection> {
         if let Some(masked) = &masked {
-            references.replace_input(masked.body())?;
+            references.replace_input(&self.services.node.host, masked).await?;
         }
         let mut edited = masked;
         if let Some(prompt) = self.prompt_text.clone() {
@@ -169,9 +169,7 @@ impl CallPolicy {
             edited = inserting.await??.or(edited);
         }
         let Some(edited) = edited else { return Ok(()) };
-        call.replace_body(&self.services.node.host, target, &edited, || {
-            references.without_history(&self.services.node, &self.caller, edited.body())
-        })
-        .await
+        let unexpanded = references.without_history(&self.services.node, &self.caller, edited.body());
+        call.replace_body(&self.services.node.host, target, &edited, unexpanded).await
     }
 }

@@ -30,6 +30,7 @@ const TOO_MANY_VALUES: ContentError =
     ContentError::Uninspectable("it has more than 100,000 distinct values to mask reversibly");
 
 /// The placeholders of a request while its guardrails run.
+#[derive(Clone)]
 pub(super) struct Masking {
     pub(super) placeholders: Arc<Lock<Placeholders>>,
     /// Errors name this one of the reversible guardrails.

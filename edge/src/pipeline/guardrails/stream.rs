@@ -191,7 +191,7 @@ impl ExternalStage {
     /// Takes `events`, asks the guards if a check is due, and returns the events that they release.
     async fn check(
         &mut self,
-        policy: &CallPolicy,
+        policy: &Arc<CallPolicy>,
         events: &Bytes,
         is_last: bool,
     ) -> Result<CheckedEvents, Rejection> {
@@ -214,7 +214,8 @@ impl ExternalStage {
             return Ok((output.into(), None));
         }
         let listing = compute_with(policy, &mut self.gate, self.held, |gate| gate.listing()).await?;
-        let Approval { changed, holdback_chars } = policy.ask_guards(checks, listing, None).await?;
+        let Approval { changed, holdback_chars } =
+            policy.ask_guards(checks, listing, self.held, None).await?;
         let release = move |gate: &mut StreamGate| {
             gate.hold_back(holdback_chars);
             (gate.release(changed.as_ref().map(|(_listed, changed)| changed.as_slice()), &mut output), output)

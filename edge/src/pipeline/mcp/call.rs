@@ -169,19 +169,30 @@ impl RunningCall {
                 exchange.into_stream(),
             ))));
         }
-        let read = self.link.read_body(&mut body).await;
+        let read = match self.link.read_body(&mut body).await {
+            Ok(whole) => {
+                let reading =
+                    self.link.mcp.node.host.compute_if_large(whole.len(), move || {
+                        (exchange.read_body(status, &whole), exchange)
+                    });
+                reading.await.map_err(|_lost| Code::Internal)
+            }
+            Err(code) => Err(code),
+        };
         let tail = body.tail();
         let failure = |code, reached| {
             let mut failed = CallError::aborted(code, "", reached);
             failed.tail = CallTail { hops: tail.hops.clone(), ..failed.tail };
             failed
         };
-        match read.map(|body| exchange.read_body(status, &body)) {
-            Ok((_reply, Outcome::SessionExpired)) => {
+        match read {
+            Ok(((_reply, Outcome::SessionExpired), exchange)) => {
                 self.state.on_attempt_failed(&failure(Code::NotFound, false));
                 Delivery::SessionLost(exchange.session_expired())
             }
-            Ok((reply, outcome)) => Delivery::Answered(ServerAnswer::Whole(reply, outcome, tail)),
+            Ok(((reply, outcome), _exchange)) => {
+                Delivery::Answered(ServerAnswer::Whole(reply, outcome, tail))
+            }
             Err(code) => Delivery::Answered(ServerAnswer::Failed(failure(code, true))),
         }
     }

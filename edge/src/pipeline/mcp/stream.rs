@@ -33,10 +33,17 @@ enum Connection {
     Refused,
 }
 
+/// A job that returns the relay and the events of one read.
+type RelayJob = BoxFuture<'static, Option<(StreamRelay, Vec<RelayEvent>)>>;
+
 /// A server's stream, translated for one client.
 pub(super) struct ServerStream {
     connection: Connection,
     relay: Option<StreamRelay>,
+    /// Set while a large event is parsed. The job has the relay, and outlasts a cancelled [`Self::next`].
+    job: Option<RelayJob>,
+    /// The bytes that were read since the last event.
+    unparsed: usize,
     /// The events of the last read that the client has yet to get.
     pending: VecDeque<Bytes>,
     /// The id that replaces the next keep-alive. Sending it sooner would send the response's head without the cost.
@@ -49,6 +56,18 @@ pub(super) struct ServerStream {
     opened: Mono,
     pause: Duration,
     failures: u32,
+}
+
+/// The job has its own task, because it must not hold a turn while the stream waits for its client.
+fn push_on_pool(host: &runtime::Host, mut relay: StreamRelay, read: Bytes) -> RelayJob {
+    let push = move || {
+        let mut events = Vec::new();
+        relay.push(&read, |event| events.push(event));
+        (relay, events)
+    };
+    let own = host.clone();
+    let task = host.spawn("mcp-event", async move { own.compute_for_request(push).await }).abort_on_drop();
+    Box::pin(async move { task.await.ok()?.ok() })
 }
 
 impl ServerStream {
@@ -75,6 +94,8 @@ impl ServerStream {
         Self {
             connection,
             relay: Some(relay),
+            job: None,
+            unparsed: 0,
             pending: VecDeque::new(),
             position: None,
             outcome: None,
@@ -97,6 +118,14 @@ impl ServerStream {
     pub(super) async fn next(&mut self, link: &ServerLink) -> Option<Bytes> {
         let host = &link.mcp.node.host;
         while self.pending.is_empty() && self.outcome.is_none() {
+            if let Some(job) = &mut self.job {
+                let (relay, events) = job.await.unzip();
+                (self.job, self.relay) = (None, relay);
+                for event in events.unwrap_or_else(|| vec![RelayEvent::Finished(Outcome::Unknown)]) {
+                    self.on_event(link, event);
+                }
+                continue;
+            }
             // The first body has the server's timeouts already.
             let read = match self.deadline.filter(|_deadline| self.tail.is_some()) {
                 Some(deadline) => host.timeout(deadline.since(host.now()), self.read()).await.ok().flatten(),
@@ -105,25 +134,37 @@ impl ServerStream {
             if read.is_none() && self.reconnect(link).is_some() {
                 continue;
             }
-            let on_event = |event| match event {
-                RelayEvent::ToClient(event) => {
-                    let event = event.to_bytes();
-                    if event.starts_with(b"id:") {
-                        self.position = None;
-                    }
-                    self.pending.extend(Some(event).filter(|event| !event.starts_with(b":")));
-                }
-                RelayEvent::Position(event) => self.position = Some(event),
-                RelayEvent::ToServer(request) => drop(link.notify(request)),
-                RelayEvent::ListChanged(_kind) => link.mcp.request_refresh(&link.server),
-                RelayEvent::Finished(outcome) => self.outcome = Some(outcome),
-            };
+            let mut relay = self.relay.take()?;
+            self.unparsed += read.as_ref().map_or(0, Bytes::len);
             match read {
-                Some(read) => self.relay.as_mut()?.push(&read, on_event),
-                None => self.relay.take()?.finish(on_event),
+                Some(read) if self.unparsed > runtime::MAX_INLINE_BYTES => {
+                    self.job = Some(push_on_pool(host, relay, read));
+                }
+                Some(read) => {
+                    relay.push(&read, |event| self.on_event(link, event));
+                    self.relay = Some(relay);
+                }
+                None => relay.finish(|event| self.on_event(link, event)),
             }
         }
         self.pending.pop_front()
+    }
+
+    fn on_event(&mut self, link: &ServerLink, event: RelayEvent) {
+        self.unparsed = 0;
+        match event {
+            RelayEvent::ToClient(event) => {
+                let event = event.to_bytes();
+                if event.starts_with(b"id:") {
+                    self.position = None;
+                }
+                self.pending.extend(Some(event).filter(|event| !event.starts_with(b":")));
+            }
+            RelayEvent::Position(event) => self.position = Some(event),
+            RelayEvent::ToServer(request) => drop(link.notify(request)),
+            RelayEvent::ListChanged(_kind) => link.mcp.request_refresh(&link.server),
+            RelayEvent::Finished(outcome) => self.outcome = Some(outcome),
+        }
     }
 
     /// The bytes for a client whose stream is idle.

@@ -70,6 +70,8 @@ pub(super) struct Expansion {
     pub(super) has_references: bool,
     /// The responses that it continues, the oldest first.
     pub(super) chain: Vec<Arc<StoreRecord>>,
+    /// The number of items in `chain`.
+    pub(super) history_len: usize,
     /// The request's own input items, with references resolved.
     pub(super) input: Vec<Bytes>,
     /// The regions that all stored items must stay in.
@@ -125,7 +127,6 @@ impl Request {
         caller: &Caller,
     ) -> Result<(IndexedJson, Expansion), Rejection> {
         let Self { json, items } = self;
-        let body = json.body();
         let items =
             items.ok_or_else(|| ConversionError::new("input", "must be a string or a list of items"))?;
         let mut lookup = Lookup::new(store, caller);
@@ -144,6 +145,7 @@ impl Request {
             confinements: chain.last().map(|last| last.confinements.0.clone()).unwrap_or_default(),
             has_references: items.iter().any(|item| item.is_bare),
             chain,
+            history_len: 0,
             input: Vec::with_capacity(items.len()),
             placeholders: None,
             losses: Vec::new(),
@@ -160,26 +162,47 @@ impl Request {
         if !is_changed && expansion.chain.is_empty() {
             return Ok((json, expansion));
         }
-        let mut members = RawObject::parse_unique(body).ok_or_else(malformed)?;
-        if let Some((model, tokens)) = expansion.holder(store) {
-            let own = if is_changed {
-                with_input(&store.node, caller, members.clone(), expansion.input.iter())?
-            } else {
-                body.clone()
-            };
-            expansion.unexpanded = Some((model, tokens, own));
-        }
-        match expansion.provider_root() {
-            Some(id) => members.set(PREVIOUS, json::quoted(id)),
-            None => members.remove(PREVIOUS),
-        }
-        let history = history(&expansion.chain);
-        let expanded = with_input(&store.node, caller, members, history.iter().chain(&expansion.input))?;
-        Ok((expanded.into(), expansion))
+        let size = json.body().len() + expansion.input_bytes() + stored_bytes(&expansion.chain);
+        let (node, caller) = (Arc::clone(&store.node), caller.clone());
+        let writing = store.node.host.compute_if_large(size, move || {
+            let expanded = expansion.write(&node, &caller, json.body(), is_changed);
+            expanded.map(|expanded| (IndexedJson::new(expanded), expansion))
+        });
+        writing.await?
     }
 }
 
 impl Expansion {
+    /// Writes `body` with the history and the resolved `input`, which differs from its own if it `is_changed`.
+    fn write(
+        &mut self,
+        node: &NodeContext,
+        caller: &Caller,
+        body: &Bytes,
+        is_changed: bool,
+    ) -> Result<Bytes, Rejection> {
+        let mut members = RawObject::parse_unique(body).ok_or_else(malformed)?;
+        if let Some((model, tokens)) = self.holder(node) {
+            let own = if is_changed {
+                with_input(node, caller, members.clone(), self.input.iter())?
+            } else {
+                body.clone()
+            };
+            self.unexpanded = Some((model, tokens, own));
+        }
+        match self.provider_root() {
+            Some(id) => members.set(PREVIOUS, json::quoted(id)),
+            None => members.remove(PREVIOUS),
+        }
+        let history = history(&self.chain);
+        self.history_len = history.len();
+        with_input(node, caller, members, history.iter().chain(&self.input))
+    }
+
+    pub(super) fn input_bytes(&self) -> usize {
+        self.input.iter().map(Bytes::len).sum()
+    }
+
     /// The id of the response that the request continues.
     pub(super) fn previous(&self) -> Option<&String> {
         self.chain.last()?.ids.first()
@@ -191,32 +214,35 @@ impl Expansion {
     }
 
     /// Replaces `input` by the last items of `edited`.
-    pub(super) fn replace_input(&mut self, edited: &Bytes) -> Option<()> {
-        let items = Request::read(&IndexedJson::new(edited.clone()))?.items?;
+    pub(super) fn replace_input(&mut self, edited: Request) -> Option<()> {
+        let items = edited.items?;
         let history = items.len().checked_sub(self.input.len())?;
         self.input = items.into_iter().skip(history).map(|item| item.json).collect();
         Some(())
     }
 
-    pub(super) fn without_history(
+    pub(super) async fn without_history(
         &self,
-        node: &NodeContext,
+        node: &Arc<NodeContext>,
         caller: &Caller,
         edited: &Bytes,
     ) -> Result<Bytes, Rejection> {
-        let (mut members, previous) =
-            RawObject::parse_unique(edited).zip(self.previous()).ok_or_else(malformed)?;
-        members.set(PREVIOUS, json::quoted(previous));
-        with_input(node, caller, members, self.input.iter())
+        let previous = json::quoted(self.previous().ok_or_else(malformed)?);
+        let (own, caller, body, input) =
+            (Arc::clone(node), caller.clone(), edited.clone(), self.input.clone());
+        let writing = node.host.compute_if_large(edited.len(), move || {
+            let mut members = RawObject::parse_unique(&body).ok_or_else(malformed)?;
+            members.set(PREVIOUS, previous);
+            with_input(&own, &caller, members, input.iter())
+        });
+        writing.await?
     }
 
     /// The model whose upstream has the previous response. Every token stored there was the input or output of some
     /// turn, so the sum of the chain's usage bounds them.
-    fn holder(&self, store: &ResponseStore) -> Option<(ModelName, Tokens)> {
-        let last = self
-            .chain
-            .last()
-            .filter(|last| store.node.host.wall().since(last.created) < PROVIDER_RETENTION)?;
+    fn holder(&self, node: &NodeContext) -> Option<(ModelName, Tokens)> {
+        let last =
+            self.chain.last().filter(|last| node.host.wall().since(last.created) < PROVIDER_RETENTION)?;
         let model = last.turn.as_ref()?.held_by.clone()?;
         let tokens = self.chain.iter().try_fold(0_u64, |sum, record| {
             let usage = RawObject::parse_unique(
@@ -341,6 +367,12 @@ pub(super) fn stores_responses(store: &ResponseStore, caller: &Caller) -> bool {
 pub(crate) fn history(chain: &[Arc<StoreRecord>]) -> Vec<Bytes> {
     let turns = chain.iter().filter_map(|record| record.turn.as_ref());
     turns.flat_map(|turn| turn.input.iter().cloned().chain(output(turn))).collect()
+}
+
+/// The size of a chain's inputs and responses.
+pub(crate) fn stored_bytes(chain: &[Arc<StoreRecord>]) -> usize {
+    let turns = chain.iter().filter_map(|record| record.turn.as_ref());
+    turns.flat_map(|turn| turn.input.iter().chain([&turn.response])).map(Bytes::len).sum()
 }
 
 fn output(turn: &StoredTurn) -> Vec<Bytes> {

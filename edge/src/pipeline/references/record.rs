@@ -75,8 +75,13 @@ impl ResponseRecorder {
             return Ok(response);
         }
         if let Some(body) = response.body().as_buffered() {
-            self.record_ids(body);
-            let patched = self.on_response(body, true);
+            let size = body.len() + self.expansion.as_deref().map_or(0, Expansion::input_bytes);
+            let (recorder, body) = (Arc::clone(&self), body.clone());
+            let recording = self.store.node.host.compute_if_large(size, move || {
+                recorder.record_ids(&body);
+                recorder.on_response(&body, true)
+            });
+            let patched = recording.await?;
             self.persist().await;
             return Ok(match patched {
                 Some(patched) => response.map(|_original| ResponseBody::buffered(patched)),
@@ -91,10 +96,17 @@ impl ResponseRecorder {
             ResponseBody::streaming(&stall_monitor, |sender| async move {
                 loop {
                     let events = match body.next_chunk().await {
-                        Ok(Some(events)) => self.on_events(events),
+                        Ok(Some(events)) => events,
                         Ok(None) => return BodyEnd::Complete,
                         Err(_aborted) => return BodyEnd::Aborted,
                     };
+                    let recorder = Arc::clone(&self);
+                    let recording = self
+                        .store
+                        .node
+                        .host
+                        .compute_if_large(events.len(), move || recorder.on_events(events));
+                    let Ok(events) = recording.await else { return BodyEnd::Aborted };
                     self.persist().await;
                     sender.send(events).await;
                 }

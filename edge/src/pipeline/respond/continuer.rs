@@ -16,7 +16,7 @@ use wire::ledger::Outcome;
 
 use crate::ingress::BodySender;
 use crate::pipeline::context::NodeContext;
-use crate::pipeline::convert::{BoundedModel, ParsedCall};
+use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::dispatch::{Dispatcher, RemainingBody};
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::settle::CallState;
@@ -113,7 +113,7 @@ impl StreamContinuer {
             open.attempts.last.clone().filter(|_| tail.outcome == Outcome::Cut && is_upstream_fault)?;
         let candidate = Arc::clone(&attempt.candidate);
         let count = |result| node.metrics.continuations.count(&candidate.model.name, result);
-        let (carried, prefill) = match self.prepare(state, &tail, &attempt) {
+        let (carried, prefill) = match self.prepare(node, state, &tail, &attempt).await {
             Ok(prepared) => prepared,
             Err(reason) => {
                 count(reason);
@@ -152,9 +152,10 @@ impl StreamContinuer {
     }
 
     /// The usage so far and the prefill, or else the reason not to continue. Changes nothing.
-    fn prepare(
-        &self,
-        state: &CallState,
+    async fn prepare(
+        &mut self,
+        node: &NodeContext,
+        state: &mut CallState,
         tail: &CallTail,
         attempt: &TargetAttempt,
     ) -> Result<(CarriedUsage, Prefill), &'static str> {
@@ -169,9 +170,7 @@ impl StreamContinuer {
             .zip(self.route.bound(&attempt.candidate))
             .ok_or(NO_UPSTREAM)?;
         let prefill = self.splicer.prefill(carried.usage.output);
-        self.call
-            .check_prefill(BoundedModel { model: &attempt.candidate.model, bound }, &prefill)
-            .map_err(Obstacle::as_str)?;
-        Ok((carried, prefill))
+        let checking = self.call.check_prefill(&node.host, &attempt.candidate, bound, prefill);
+        Ok((carried, checking.await.map_err(Obstacle::as_str)?))
     }
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod confinement;
 mod facts;
+mod large;
 pub(crate) mod moderation;
 mod overrides;
 
@@ -88,7 +89,9 @@ pub(crate) async fn apply(
     request: &CallRequest,
     mut call: Box<ParsedCall>,
 ) -> Result<Box<ParsedCall>, Rejection> {
-    let outcome = select(router, &request.arrival, &request.caller, &call, &request.details.route_trace);
+    let verdicts = large::evaluate(router, request, &call).await;
+    let trace = Some(&request.details.route_trace);
+    let outcome = choose(router, &request.arrival, &request.caller, &call, trace, verdicts.as_deref());
     if let Some((rule, resolved_route)) = outcome.as_ref().and_then(|outcome| outcome.applied.as_ref()) {
         call = overrides::apply(router, request, call, rule, resolved_route).await?;
     }
@@ -104,21 +107,28 @@ pub(super) fn select(
     call: &ParsedCall,
     trace: &RouteTrace,
 ) -> Option<RuleOutcome> {
-    choose(router, arrival, caller, call, Some(trace))
+    choose(router, arrival, caller, call, Some(trace), None)
 }
 
-/// Without a `trace`, the choice is a preview, and counts in no metric.
+/// The rules of the requested route, if the caller may request it.
+fn rules_of<'a>(caller: &'a Caller, call: &ParsedCall) -> Option<&'a Arc<ResolvedRules>> {
+    let (routes, rules) = (caller.routes(), Some(caller.rules()).filter(|rules| !rules.is_empty())?);
+    let name = routes.resolve(call.model());
+    let route = rules.find(routes.pattern_of(name).map_or(name, base::ModelName::as_str))?;
+    destination::find_name(caller, name).ok()?;
+    Some(route)
+}
+
+/// Without a `trace`, the choice is a preview, and counts in no metric. `verdicts` are those of [`large::evaluate`].
 fn choose(
     router: &Router,
     arrival: &Arrival,
     caller: &Caller,
     call: &ParsedCall,
     trace: Option<&RouteTrace>,
+    verdicts: Option<&[Verdict]>,
 ) -> Option<RuleOutcome> {
-    let (routes, rules) = (caller.routes(), Some(caller.rules()).filter(|rules| !rules.is_empty())?);
-    let name = routes.resolve(call.model());
-    let route = rules.find(routes.pattern_of(name).map_or(name, base::ModelName::as_str))?;
-    destination::find_name(caller, name).ok()?;
+    let route = rules_of(caller, call)?;
     let (is_counted, untraced) = (trace.is_some() && !arrival.is_dry_run(), RouteTrace::default());
     let trace = trace.unwrap_or(&untraced);
     let choice = RuleChoice {
@@ -131,7 +141,7 @@ fn choose(
         is_counted,
         is_undecided: Cell::new(false),
     };
-    let applied = choice.select().map(|(chosen, targets)| (Arc::clone(&chosen.rule), targets));
+    let applied = choice.select(verdicts).map(|(chosen, targets)| (Arc::clone(&chosen.rule), targets));
     Some(RuleOutcome {
         applied,
         is_undecided: choice.is_undecided.get(),
@@ -196,26 +206,32 @@ struct RuleChoice<'a, 'r> {
 }
 
 impl<'r> RuleChoice<'_, 'r> {
-    fn select(&self) -> Option<(&'r ResolvedRule, Arc<ResolvedRoute>)> {
+    fn select(&self, verdicts: Option<&[Verdict]>) -> Option<(&'r ResolvedRule, Arc<ResolvedRoute>)> {
         let (trace, unmatched, failed) = (self.trace, Cell::new(0_usize), Cell::new(None));
-        let chosen = self.route.conditions.select(
-            &CallFacts::new(self.router, self.arrival, self.caller, self.call),
-            |index, verdict: Verdict| match verdict {
-                Ok(is_match) => unmatched.set(unmatched.get() + usize::from(!is_match)),
-                Err(error) => {
-                    failed.set(Some(index));
-                    self.report_error(index, error);
-                }
-            },
-            |index| {
-                let resolved = self.route.rules.get(index)?;
-                if failed.get() == Some(index) {
-                    self.is_undecided.set(true);
-                    return Some((resolved, Arc::clone(&resolved.resolved_route)));
-                }
-                Some((resolved, self.targets_of(resolved)?))
-            },
-        );
+        let observe = |index: usize, verdict: Verdict| match verdict {
+            Ok(is_match) => unmatched.set(unmatched.get() + usize::from(!is_match)),
+            Err(error) => {
+                failed.set(Some(index));
+                self.report_error(index, error);
+            }
+        };
+        let accept = |index: usize| {
+            let resolved = self.route.rules.get(index)?;
+            if failed.get() == Some(index) {
+                self.is_undecided.set(true);
+                return Some((resolved, Arc::clone(&resolved.resolved_route)));
+            }
+            Some((resolved, self.targets_of(resolved)?))
+        };
+        let conditions = &self.route.conditions;
+        let chosen = match verdicts {
+            Some(verdicts) => conditions.select_again(verdicts, observe, accept),
+            None => conditions.select(
+                &CallFacts::new(self.router, self.arrival, self.caller, self.call),
+                observe,
+                accept,
+            ),
+        };
         // The names of rules that do not match may tell a client about other tenants.
         trace.step("rule", || match &chosen {
             Some((resolved, _resolved_route)) => {

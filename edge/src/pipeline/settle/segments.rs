@@ -15,7 +15,7 @@ use wire::ledger::Outcome;
 
 use super::bill::amount;
 use super::{CallBill, CallState, OpenCall, ended};
-use crate::pipeline::convert::{OutboundCall, OutboundError, ParsedCall};
+use crate::pipeline::convert::{OutboundCall, ParsedCall};
 
 /// Tokens that a chat template may add around a prefill.
 const PREFILL_FRAMING: u64 = 64;
@@ -184,19 +184,19 @@ impl OpenCall {
         self.segments.as_ref().map(|closed| &closed.first_bound).or(of_attempt)
     }
 
-    /// Adds the prefill to an attempt between two segments. Its response is not translated, because the stream's own
+    /// The text so far, between two segments.
+    pub(crate) fn prefill(&self) -> Option<&Prefill> {
+        self.segments.as_ref()?.prefill.as_ref()
+    }
+
+    /// Marks an attempt between two segments as a continuation. Its response is not translated, because the stream's own
     /// translator goes on.
-    ///
-    /// # Errors
-    /// [`OutboundError`] if the request takes no prefill.
-    pub(crate) fn with_prefill(&self, mut outbound: OutboundCall) -> Result<OutboundCall, OutboundError> {
-        let Some(closed) = &self.segments else { return Ok(outbound) };
-        let Some(prefill) = &closed.prefill else { return Ok(outbound) };
-        outbound.add_prefill(prefill)?;
+    pub(crate) fn mark_continuation(&self, outbound: &mut OutboundCall) {
+        let Some(closed) = self.segments.as_ref().filter(|closed| closed.prefill.is_some()) else { return };
         let head = &mut outbound.head;
         (head.tokens, head.input) = (closed.next_bound.likely_tokens(), closed.next_bound.likely);
         head.purpose.0 = CallPurpose::Continuation(closed.failed_replicas.clone());
-        Ok(OutboundCall { translation: None, ..outbound })
+        outbound.translation = None;
     }
 
     /// The client's bill for a stream with closed segments, and the overhead of its last segment.

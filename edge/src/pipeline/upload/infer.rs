@@ -2,6 +2,7 @@
 //! form, or as the URL's query with a raw body. Forms and raw bodies are spooled.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,6 +19,7 @@ use super::{MultipartForm, Uploads, body, json_text, media_type};
 use crate::identity::Caller;
 use crate::ingress::{self, RequestBody};
 use crate::pipeline::arrival::Arrival;
+use crate::pipeline::context::NodeContext;
 use crate::rejection::Rejection;
 
 /// Maximum bytes of `parameters` in a JSON body. Parsed, they take many times as much memory.
@@ -59,11 +61,13 @@ impl InferUpload {
         media_type::check_unencoded(headers)?;
         let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let mut upload = if media_type.is_some() && media_type::check_json_headers(headers).is_ok() {
-            Self::from_json(
-                uploads,
-                caller,
-                &json_text::without_mark(body::read_body(&uploads.node, caller, headers, body).await?),
-            )?
+            let json = json_text::without_mark(body::read_body(&uploads.node, caller, headers, body).await?);
+            let (node, caller) = (Arc::clone(&uploads.node), caller.clone());
+            uploads
+                .node
+                .host
+                .compute_if_large(json.len(), move || Self::from_json(&node, &caller, &json))
+                .await??
         } else if media_type.is_some_and(|kind| kind.to_ascii_lowercase().starts_with("multipart/form-data"))
         {
             Self::from_form(MultipartForm::read(uploads, caller, headers, body).await?)?
@@ -102,7 +106,7 @@ impl InferUpload {
         Ok(Self { fields, file: file.map(|range| (form.stored, range)), size, identity })
     }
 
-    fn from_json(uploads: &Uploads, caller: &Caller, json: &Bytes) -> Result<Self, Rejection> {
+    fn from_json(node: &NodeContext, caller: &Caller, json: &Bytes) -> Result<Self, Rejection> {
         let JsonRequest { model, user, data, parameters } = serde_json::from_slice(json).map_err(|error| {
             let place = format!("line {}, column {}", error.line(), error.column());
             let hint = "send an object with `model`, `data` in base64 and `parameters`, or other bytes as application/octet-stream";
@@ -129,7 +133,7 @@ impl InferUpload {
         let file = match data.map(decode).transpose()?.filter(|bytes| !bytes.is_empty()) {
             Some(bytes) => {
                 let range = 0..bytes.len() as u64;
-                Some((StoredBytes::Memory(body::hold_copy(&uploads.node, caller, bytes.into())?), range))
+                Some((StoredBytes::Memory(body::hold_copy(node, caller, bytes.into())?), range))
             }
             None => None,
         };

@@ -22,29 +22,40 @@ use super::{BatchMember, BatchPart, BatchReply};
 use crate::{CallError, Egress, Payload, UpstreamResponse};
 
 /// Runs a batch until it has a result or none of its calls waits for one.
-pub(super) async fn send(egress: Egress, mut members: Vec<BatchMember>, slot: LaneSlot) {
-    let request =
-        batch::join(&items(&members)).and_then(|body| Some((head(&egress, &members, &body)?, body)));
-    let mut replies = match request {
-        Some((call, body)) => {
-            egress.shared.options.queue.record_batch(members.len());
-            let all_gone = poll_fn(|cx| {
-                let gone = members.iter_mut().all(|member| member.reply.poll_closed(cx).is_ready());
-                if gone { Poll::Ready(()) } else { Poll::Pending }
-            });
-            let result = tokio::select! {
-                biased;
-                result = egress.serve_request(call, Payload::concat(body.pieces), None, true) => result,
-                () = all_gone => return,
-            };
-            slot.finish(result.is_ok());
-            match result {
-                Ok(response) => split_response(&egress, &members, response),
-                Err(failed) => split_failure(&members, &failed),
-            }
-        }
-        None => resend(&members, false),
+pub(super) async fn send(egress: Egress, members: Vec<BatchMember>, slot: LaneSlot) {
+    let (host, bytes) = (&egress.shared.host, members.iter().map(|member| member.bytes).sum());
+    let joining = host.compute_if_large(bytes, move || {
+        let body = batch::join(&items(&members));
+        (body, members)
+    });
+    // The calls of a lost job fail, because their channels close.
+    let Ok((body, mut members)) = joining.await else { return };
+    let Some((call, body)) = body.and_then(|body| Some((head(&egress, &members, &body)?, body))) else {
+        return deliver(resend(&members, false), members);
     };
+    egress.shared.options.queue.record_batch(members.len());
+    let all_gone = poll_fn(|cx| {
+        let gone = members.iter_mut().all(|member| member.reply.poll_closed(cx).is_ready());
+        if gone { Poll::Ready(()) } else { Poll::Pending }
+    });
+    let result = tokio::select! {
+        biased;
+        result = egress.serve_request(call, Payload::concat(body.pieces), None, true) => result,
+        () = all_gone => return,
+    };
+    slot.finish(result.is_ok());
+    let mut response = match result {
+        Ok(response) => response,
+        Err(failed) => return deliver(split_failure(&members, &failed), members),
+    };
+    let (own, body) = (egress.clone(), response.body.take_buffered().unwrap_or_default());
+    let splitting = host.compute_if_large(body.len(), move || {
+        deliver(split_response(&own, &members, response, &body), members);
+    });
+    let _delivered = splitting.await;
+}
+
+fn deliver(mut replies: Vec<BatchReply>, members: Vec<BatchMember>) {
     if base::mutant!(BatchResultsReversed) {
         replies.reverse();
     }
@@ -98,11 +109,12 @@ fn split_response(
     egress: &Egress,
     members: &[BatchMember],
     mut response: UpstreamResponse,
+    body: &Bytes,
 ) -> Vec<BatchReply> {
-    let (body, tail) = (response.body.take_buffered().unwrap_or_default(), response.body.tail());
+    let tail = response.body.tail();
     let (shares, json_length) = (shares(members, &tail), response.headers.remove(JSON_LENGTH_HEADER));
     let parts =
-        batch::split(&items(members), (&body, json_length.as_ref().map(HeaderValue::as_bytes)), &shares);
+        batch::split(&items(members), (body, json_length.as_ref().map(HeaderValue::as_bytes)), &shares);
     let Some(parts) = parts else {
         let message = "the model's response does not have one result for each input";
         let mut failed = CallError::aborted(Code::UpstreamInvalid, message, true);

@@ -1,19 +1,21 @@
-//! The passes over a whole request body that an upstream can require. For a large body they run off the worker threads.
+//! The passes over a whole request or response. For a large body they run off the worker threads.
 
 use std::sync::Arc;
 
 use base::Code;
 use bytes::Bytes;
-use http::Request;
+use dialect::UnknownCounters;
+use http::{HeaderMap, Request};
 use telemetry::trace::TraceContext;
 use upstream::UpstreamFault;
 use wire::catalog::RequestOverrides;
 
+use super::receive::CheckedResponse;
 use super::request::{self, Recipient};
 use super::{ExchangeError, UpstreamAttempt};
 use crate::Payload;
 use crate::credential::RequestAuth;
-use crate::pool::instance::InstancePermit;
+use crate::pool::instance::{InstancePermit, UpstreamInstance};
 
 /// A pass over this many bytes takes a millisecond or two.
 const MAX_INLINE_BYTES: u64 = 2 << 20;
@@ -38,6 +40,28 @@ impl UpstreamAttempt<'_> {
             .compute_for_request(move || with_overrides(&parts, &overrides))
             .await
             .map_err(interrupted)
+    }
+
+    /// As [`Self::check_response`], on the compute pool.
+    pub(super) async fn check_large(
+        &self,
+        instance: &Arc<UpstreamInstance>,
+        headers: &HeaderMap,
+        raw: Bytes,
+        is_transcoded: bool,
+        counters: &mut UnknownCounters,
+    ) -> Result<CheckedResponse, ExchangeError> {
+        let (shared, call, body) = (Arc::clone(self.shared), self.call.clone(), self.body.clone());
+        let (timeouts, is_retry) = (self.timeouts, self.is_retry);
+        let (instance, headers, mut found) =
+            (Arc::clone(instance), headers.clone(), std::mem::take(counters));
+        let check = move || {
+            let attempt = UpstreamAttempt { shared: &shared, call: &call, body: &body, timeouts, is_retry };
+            (attempt.check_response(&instance, &headers, &raw, is_transcoded, &mut found), found)
+        };
+        let (checked, found) = self.shared.host.compute_for_request(check).await.map_err(interrupted)?;
+        *counters = found;
+        checked
     }
 
     /// Builds the head of a request whose signature covers a large `body`.
@@ -68,5 +92,5 @@ fn with_overrides(parts: &[Bytes], overrides: &RequestOverrides) -> Payload {
 }
 
 fn interrupted(_stopping: runtime::JoinError) -> ExchangeError {
-    ExchangeError::without_health_signal(Code::Internal, "the request could not be prepared for the model")
+    ExchangeError::without_health_signal(Code::Internal, "the request or its response could not be processed")
 }

@@ -13,7 +13,8 @@ use dialect::kserve::{InferDirection, grpc, rest};
 use dialect::openai::chat::OpenaiResponseDefaults;
 use dialect::openai::{BadResponseError, results};
 use dialect::{
-    ApiAdapter, ClientApi, ResponseFindings, StreamTranscoder, UpstreamApi, UpstreamStreamMeter, vectors,
+    ApiAdapter, ClientApi, ResponseFindings, StreamTranscoder, UnknownCounters, UpstreamApi,
+    UpstreamStreamMeter, vectors,
 };
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use http::response::Parts;
@@ -34,6 +35,14 @@ const JSON: &str = "application/json";
 const BINARY: &str = "application/octet-stream";
 /// The size of an answer's envelope, with ids, usage and timings.
 const MAX_EMPTY_ANSWER: usize = 1_024;
+
+/// A valid, whole response in the call's API.
+pub(super) struct CheckedResponse {
+    body: Bytes,
+    usage: Option<Usage>,
+    /// False if that is unknown.
+    has_text: bool,
+}
 
 impl UpstreamAttempt<'_> {
     /// Reads a response with a success status and sets the content type that the client will see.
@@ -150,36 +159,51 @@ impl UpstreamAttempt<'_> {
         let read = self.read_all(&mut reader, self.shared.options.max_reply).await;
         let BodyReader { mut source, transcoder, .. } = reader;
         progress.first_byte = source.first_byte();
-        let mut findings = ResponseFindings::default();
-        let checked = read.and_then(|raw| {
-            let instance = source.permit.instance();
-            let adapter = instance.spec.adapter_for(self.call).filter(|_adapter| transcoder.is_none());
-            let body = if transcoder.is_some() {
-                Ok(raw.clone())
-            } else {
-                self.adapt_and_validate(instance, raw.clone())
-            };
-            let (body, usage) = body
-                .and_then(|body| self.check_body(&instance.spec, headers, body, &mut findings))
-                .map_err(|failure| failure.with_usage(self.usage_of_failure(adapter, &raw)))?;
-            let are_known = findings.knows_counters && body.as_ptr() == raw.as_ptr();
-            // The operator's mapping decides which counters matter.
-            if !are_known && !matches!(adapter, Some(ApiAdapter::Mapped(_))) {
-                progress.unknown_counters.read(&raw);
+        let (instance, is_transcoded) = (source.permit.instance(), transcoder.is_some());
+        let counters = &mut progress.unknown_counters;
+        let checked = match read {
+            Ok(raw) if raw.len() > runtime::MAX_INLINE_BYTES => {
+                Box::pin(self.check_large(instance, headers, raw, is_transcoded, counters)).await
             }
-            Ok((self.check_vectors(body, usage)?, usage))
-        });
-        let (body, usage) = checked.inspect_err(|failure| {
+            read => {
+                read.and_then(|raw| self.check_response(instance, headers, &raw, is_transcoded, counters))
+            }
+        };
+        let CheckedResponse { body, usage, has_text } = checked.inspect_err(|failure| {
             source.permit.set_health(failure.verdict.health);
             source.permit.settle(failure.usage.as_deref().copied());
         })?;
         source.permit.set_health(HealthSignal::Good);
         if source.permit.watches_output() {
-            source.permit.set_output(findings.has_text || self.has_output(&body, usage), usage);
+            source.permit.set_output(has_text || self.has_output(&body, usage), usage);
         }
         source.permit.settle(usage);
         source.finish();
         Ok(ResponseContent::Buffered(body, usage))
+    }
+
+    /// Validates a whole response, converts it to the call's API, and adds its unknown usage counters to `counters`.
+    pub(super) fn check_response(
+        &self,
+        instance: &UpstreamInstance,
+        headers: &HeaderMap,
+        raw: &Bytes,
+        is_transcoded: bool,
+        counters: &mut UnknownCounters,
+    ) -> Result<CheckedResponse, ExchangeError> {
+        let mut findings = ResponseFindings::default();
+        let adapter = instance.spec.adapter_for(self.call).filter(|_adapter| !is_transcoded);
+        let body =
+            if is_transcoded { Ok(raw.clone()) } else { self.adapt_and_validate(instance, raw.clone()) };
+        let (body, usage) = body
+            .and_then(|body| self.check_body(&instance.spec, headers, body, &mut findings))
+            .map_err(|failure| failure.with_usage(self.usage_of_failure(adapter, raw)))?;
+        let are_known = findings.knows_counters && body.as_ptr() == raw.as_ptr();
+        // The operator's mapping decides which counters matter.
+        if !are_known && !matches!(adapter, Some(ApiAdapter::Mapped(_))) {
+            counters.read(raw);
+        }
+        Ok(CheckedResponse { body: self.check_vectors(body, usage)?, usage, has_text: findings.has_text })
     }
 
     /// Whether an answer has output. A long one with several tokens is not parsed for that.

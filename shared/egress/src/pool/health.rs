@@ -336,7 +336,7 @@ impl EgressState {
     }
 
     async fn send_probe(
-        &self,
+        self: &Arc<Self>,
         permit: Box<InstancePermit>,
         call: &CallHead,
         body: Bytes,

@@ -50,6 +50,11 @@ impl<'a> CallFacts<'a> {
         }
     }
 
+    /// Sets the estimate of the prompt's tokens, if it is known.
+    pub(super) fn with_tokens(self, tokens: Option<Tokens>) -> Self {
+        Self { tokens: tokens.map(OnceCell::from).unwrap_or_default(), ..self }
+    }
+
     fn policies(&self) -> impl Iterator<Item = &'a CallerPolicy> + use<'a> {
         let policies = *self.policies.get_or_init(|| {
             let catalog = self.caller.snapshot().catalog();
@@ -125,9 +130,7 @@ impl Facts for CallFacts<'_> {
             Variable::Stream => Value::Bool(call.stream()),
             Variable::Priority => principal.priority.max(arrival.attribution.priority).as_str().into(),
             Variable::MaxTokens => Value::count(call.scanned().cap?.0),
-            Variable::PromptTokens => {
-                Value::count(self.tokens.get_or_init(|| call.estimated_text_tokens()).0)
-            }
+            Variable::PromptTokens => Value::count(self.tokens.get_or_init(|| call.text_estimator()()).0),
             Variable::PromptBytes => Value::count(call.len()),
             Variable::PromptMessages => Value::count(call.message_count()),
             Variable::Modalities => Value::List(self.modalities()),

@@ -24,13 +24,16 @@ pub(crate) struct ModerationRestriction {
 
 impl ModerationRestriction {
     /// The restriction by the call's rule, or by the `stored` confinements of its earlier turns.
-    pub(crate) fn find(
+    pub(crate) async fn find(
         router: &Router,
-        CallRequest { arrival, caller, .. }: &CallRequest,
+        request: &CallRequest,
         call: &ParsedCall,
         stored: &[Confinement],
     ) -> Option<Self> {
-        let applied = super::choose(router, arrival, caller, call, None).and_then(|outcome| outcome.applied);
+        let verdicts = super::large::evaluate(router, request, call).await;
+        let CallRequest { arrival, caller, .. } = request;
+        let applied = super::choose(router, arrival, caller, call, None, verdicts.as_deref())
+            .and_then(|outcome| outcome.applied);
         if let Some((rule, targets)) = applied {
             let is_in_house = !rule.allows(RuleException::Moderation)
                 && targets.candidates().all(|target| target.model.provider.is_none());
