@@ -300,7 +300,9 @@ impl OptionalStages {
         if let Some(recorder) = self.recorder {
             result = recorder.tee(result).boxed().await;
         }
-        result = result.map(|response| self.cache.finish(response));
+        if self.cache.applies() {
+            result = self.cache.finish(result).boxed().await;
+        }
         if let Some(policy) = self.policy {
             Arc::clone(&policy).log_response(&mut result).boxed().await;
             // The cache and the log keep placeholders. A replay passes no guardrail, so its claim keeps the values.

@@ -20,18 +20,18 @@ use std::sync::Arc;
 
 use base::Stamp;
 use egress::MemoryBudget;
-use http::{HeaderName, HeaderValue, Response};
+use http::{HeaderName, HeaderValue};
 use runtime::Lock;
 use telemetry::metrics::CacheResult;
 use tokio::sync::watch;
 use wire::catalog::Route;
 use wire::edge_query::{CacheCounts, RouteCacheCounts};
 
-use crate::ingress::ResponseBody;
 use crate::pipeline::admission::Admission;
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::dispatch::Dispatcher;
 use crate::pipeline::routing::Router;
+use crate::rejection::HandlerResult;
 pub(crate) use key::stale_digest;
 pub(crate) use lookup::CacheLookup;
 pub(crate) use replay::CacheHit;
@@ -138,15 +138,21 @@ impl EdgeCache {
 }
 
 impl CacheUse {
+    /// Whether the cache has any part in the response.
+    pub(crate) const fn applies(&self) -> bool {
+        self.reason.is_some() || self.slot.is_some()
+    }
+
     /// Sets `Cache-Status` on an upstream's response, and stores the response as it passes.
-    pub(crate) fn finish(self, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+    pub(crate) async fn finish(self, result: HandlerResult) -> HandlerResult {
+        let mut response = result?;
         let Self { reason, slot } = self;
         if let Some(reason) = reason {
             response.headers_mut().append(CACHE_STATUS, reason.status());
         }
         match slot {
-            Some(slot) => slot.tee(response),
-            None => response,
+            Some(slot) => slot.tee(response).await,
+            None => Ok(response),
         }
     }
 }

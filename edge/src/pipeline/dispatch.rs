@@ -270,8 +270,7 @@ impl Dispatcher {
         let mut started = match sent {
             Ok(ref mut reply) => {
                 self.relay_failures.clear(&planned.attempt);
-                quotes::remove(&mut reply.notes, call);
-                state.add_notes(std::mem::take(&mut reply.notes));
+                quotes::record_notes(&self.host, reply, call, state).await;
                 self.confirm_account(&account, reply.provider_key.as_ref(), &planned.attempt, route);
                 state.set_provider_key(reply.provider_key.take());
                 account.tag_response(&mut outbound.translation, &planned.attempt, call, route, state);

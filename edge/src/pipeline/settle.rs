@@ -194,6 +194,14 @@ impl CallState {
         }
     }
 
+    /// Replaces the notes that were added last, one for one.
+    pub(crate) fn replace_last_notes(&mut self, notes: Vec<AttemptNote>) {
+        let Some(open) = &mut self.0 else { return };
+        for ((_hop, stored), note) in open.attempts.notes.iter_mut().rev().zip(notes.into_iter().rev()) {
+            *stored = note;
+        }
+    }
+
     /// Records the provider key that served the current attempt.
     pub(crate) fn set_provider_key(&mut self, provider_key: Option<Name>) {
         if let Some(open) = &mut self.0 {

@@ -193,3 +193,14 @@ async fn a_client_that_leaves_during_a_job_on_its_response_is_charged_and_frees_
         setup.world.quiet().await;
     }
 }
+
+#[tokio::test]
+async fn a_job_removes_the_quotes_of_a_large_request_from_the_recorded_error() {
+    let setup = Box::pin(Setup::start()).await;
+    setup.model.does(Behaviour::Fail(400, r#"{"error":{"message":"Refused:word word word word word"}}"#));
+    let response = Box::pin(setup.world.caller().chat(chat("m", &large_text()).to_string())).await;
+    let record = setup.world.records(1).await.pop().unwrap().to_string();
+    assert!(record.contains("Refused:[request text]") && !record.contains("word word"), "{record}");
+    // The second job looks for a repair.
+    assert_eq!((response.status.as_u16(), setup.jobs.take()), (400, 2));
+}

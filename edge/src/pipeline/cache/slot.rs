@@ -27,6 +27,7 @@ use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::guardrails::CallPolicy;
 use crate::pipeline::routing::CallRoute;
 use crate::pipeline::settle::{CallHook, OpenCall};
+use crate::rejection::HandlerResult;
 
 /// Announces a request's stream to the identical requests that wait. It is dropped when there is nothing more to wait for.
 pub(super) type StreamAnnouncer = watch::Sender<Option<StreamHandle>>;
@@ -117,7 +118,12 @@ impl CacheSlot {
     }
 
     /// Passes the response through, and stores it if it completes.
-    pub(super) fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
+    pub(super) async fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> HandlerResult {
+        let (host, len) = (self.cache.node.host.clone(), response.body().as_buffered().map_or(0, Bytes::len));
+        Ok(host.compute_if_large(len, move || self.pass(response)).await?)
+    }
+
+    fn pass(self: Arc<Self>, response: Response<ResponseBody>) -> Response<ResponseBody> {
         let is_forbidden = !self.terms.ttl.is_zero() && Directives::read(response.headers()).no_store;
         if response.status() != StatusCode::OK || is_forbidden || !self.is_storable.load(Ordering::Relaxed) {
             self.release_waiters();

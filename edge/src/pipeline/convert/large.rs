@@ -179,7 +179,7 @@ impl ParsedCall {
     }
 
     /// A copy with all that decides how the call is written. It shares the body and the canonical form.
-    fn for_writing(&self) -> Self {
+    pub(crate) fn for_writing(&self) -> Self {
         let continuation = self.continuation.as_deref().map(|own| {
             Box::new(Continuation {
                 model: own.model.clone(),

@@ -44,9 +44,9 @@ impl StartedResponse {
 }
 
 /// A body being read or translated. If dropped unfinished, it moves to `progress`, so that its usage can still be collected.
-struct BodyGuard<'a> {
-    body: &'a mut UpstreamBody,
-    progress: Option<&'a mut CallProgress>,
+pub(super) struct BodyGuard<'a> {
+    pub(super) body: &'a mut UpstreamBody,
+    pub(super) progress: Option<&'a mut CallProgress>,
 }
 
 impl Drop for BodyGuard<'_> {

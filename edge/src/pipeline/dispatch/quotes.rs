@@ -3,9 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use egress::{CallError, UpstreamResponse};
+use runtime::Host;
 use wire::call::AttemptNote;
 
+use super::first_byte::BodyGuard;
 use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::settle::CallState;
 
 /// A run of this many bytes that a message shares with a string of the request counts as a quote. Shorter runs are
 /// common in unrelated English.
@@ -20,8 +24,61 @@ const REPLACEMENT: &str = "[request text]";
 /// Selects one of the 16,384 slots of the filter.
 const FILTER_MASK: u128 = (1 << 14) - 1;
 
+/// Records a failed attempt without quotes. For a large call the messages follow, so that a disconnect loses only those.
+pub(super) async fn record_failure(
+    host: &Host,
+    failed: &mut CallError,
+    call: &ParsedCall,
+    state: &mut CallState,
+) {
+    let withheld = remove_or_withhold(&mut failed.notes, call);
+    state.on_attempt_failed(failed);
+    if let Some(notes) = withheld {
+        state.replace_last_notes(remove_on_pool(host, notes, call).await);
+    }
+}
+
+/// As [`record_failure`], for the notes on the instances that failed before `reply`.
+pub(super) async fn record_notes(
+    host: &Host,
+    reply: &mut UpstreamResponse,
+    call: &ParsedCall,
+    state: &mut CallState,
+) {
+    let withheld = remove_or_withhold(&mut reply.notes, call);
+    state.add_notes(std::mem::take(&mut reply.notes));
+    if let Some(notes) = withheld {
+        let mut guard = BodyGuard { body: &mut reply.body, progress: state.progress_mut() };
+        let notes = remove_on_pool(host, notes, call).await;
+        guard.progress = None;
+        drop(guard);
+        state.replace_last_notes(notes);
+    }
+}
+
+/// Removes the quotes of a small call. For a large one, empties the messages and returns the notes as they were.
+fn remove_or_withhold(notes: &mut [AttemptNote], call: &ParsedCall) -> Option<Vec<AttemptNote>> {
+    if notes.iter().all(|note| note.message.is_empty()) || call.len() <= runtime::MAX_INLINE_BYTES {
+        remove(notes, call);
+        return None;
+    }
+    let withheld = notes.to_vec();
+    notes.iter_mut().for_each(|note| note.message.clear());
+    Some(withheld)
+}
+
+/// Returns no notes if the job is lost.
+async fn remove_on_pool(host: &Host, mut notes: Vec<AttemptNote>, call: &ParsedCall) -> Vec<AttemptNote> {
+    let own = Box::new(call.for_writing());
+    let removing = host.compute_if_large(call.len(), move || {
+        remove(&mut notes, &own);
+        notes
+    });
+    removing.await.unwrap_or_default()
+}
+
 /// Removes from each note the text that it shares with the strings of `call`.
-pub(super) fn remove(notes: &mut [AttemptNote], call: &ParsedCall) {
+fn remove(notes: &mut [AttemptNote], call: &ParsedCall) {
     for note in notes.iter_mut().filter(|note| note.message.len() >= MIN_PROMPT_BYTES) {
         let tensors = serde_json::json!({"input": call.tensor_texts().map(Vec::from_iter)}).to_string();
         for body in [&call.client_body()[..], tensors.as_bytes()] {

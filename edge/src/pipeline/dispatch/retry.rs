@@ -48,8 +48,7 @@ impl Dispatcher {
     ) -> Option<(PlannedAttempt, Duration)> {
         let EndedAttempt { planned, queue_timeout, bound, is_translated, mut failed } = ended;
         let FailureHistory { tries, repairs, last, full } = history;
-        quotes::remove(&mut failed.notes, call);
-        state.on_attempt_failed(&failed);
+        quotes::record_failure(&self.host, &mut failed, call, state).await;
         let other_relay = self.next_relay(&planned, &failed, route, state).map(IssuerSearch::Next);
         match other_relay.or_else(|| self.search_issuer(&planned, &failed, call, route, state)) {
             Some(IssuerSearch::Next(other)) => return Some((*other, queue_timeout)),

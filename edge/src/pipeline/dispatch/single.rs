@@ -36,10 +36,11 @@ impl Dispatcher {
         (outbound.head.purpose.0, outbound.translation) = (CallPurpose::Shadow, None);
         // A batch would share its attempts with clients' calls.
         outbound.head.batch.0 = None;
-        self.attempt(&mut planned, (outbound, &bound), call, route, state).await.map_err(|mut failed| {
-            quotes::remove(&mut failed.notes, call);
-            state.on_attempt_failed(&failed);
-            failed.failure.code
-        })
+        let mut failed = match self.attempt(&mut planned, (outbound, &bound), call, route, state).await {
+            Ok(started) => return Ok(started),
+            Err(failed) => failed,
+        };
+        quotes::record_failure(&self.host, &mut failed, call, state).await;
+        Err(failed.failure.code)
     }
 }
