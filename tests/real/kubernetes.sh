@@ -408,7 +408,7 @@ YAML
     apply "$placed"
     portolan placement apply --no-wait >/dev/null
     await "a second pod is pending" has '.items | length == 2' api/v1/namespaces/models/pods
-    await "the status names the pending pod" shows '.fleets.eu.problems[0] | test("m-v1-.*Pending")' placement status
+    await "the status names the pending pod" shows '.fleets.eu.troubles[0] | test("m-v1-.*Pending")' placement status
     touch enough
     await "the new replica is ready" are_stages '["ready"]'
     check "Kubernetes removed the pending pod, and kept the drained one" are_pods .metadata.name "$first"
