@@ -13,6 +13,8 @@ use crate::{BoxFuture, Host, JoinError, RequestJobs};
 /// The most bytes that an async worker parses, converts or hashes at once, which takes about a millisecond.
 pub const MAX_INLINE_BYTES: usize = 256 << 10;
 
+type InlineOrJob<'a, T> = Either<Ready<T>, BoxFuture<'a, T>>;
+
 /// The waker of a future that is polled on the compute pool.
 #[derive(Default)]
 struct StepWaker(Notify);
@@ -32,7 +34,7 @@ impl Host {
         &self,
         len: usize,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Either<Ready<Result<T, JoinError>>, BoxFuture<'_, Result<T, JoinError>>> {
+    ) -> InlineOrJob<'_, Result<T, JoinError>> {
         if len <= MAX_INLINE_BYTES {
             Either::Left(ready(Ok(work())))
         } else {
