@@ -191,7 +191,7 @@ def migration(mesh: Mesh, options: argparse.Namespace) -> None:
         proxies = {node.name: Proxy(server.url) for node in mesh.centrals}
         use_clickhouse(cluster, lambda node: proxies[node.name].url, user="writer")
         refusal = cluster.run("usage-store", "migrate").stderr.strip()
-        mesh.verdicts.check("missing tables are explained", "usage-store schema" in refusal, refusal)
+        mesh.verdicts.check("missing tables are explained", "usage store schema" in refusal, refusal)
         killed = mesh.kill_after_insert(proxies, "totals")
         schema = [cluster.binary, "usage-store", "schema", "--config", mesh.centrals[0].config, "--server-version=18"]
         for statement in subprocess.check_output(schema, text=True).split(";")[:-1]:
