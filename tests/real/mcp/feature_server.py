@@ -16,7 +16,11 @@ Person: Any = create_model("Person", name=(str, ...))
 
 
 async def add(a: int, b: int, context: Context) -> int:
-    await context.report_progress(1, 2)
+    if not IS_OLD:
+        await context.report_progress(1, 2)
+    elif (token := getattr(context.request_context.meta, "progressToken", None)) is not None:
+        # This SDK's `report_progress` uses the session's event stream, where the result can overtake it.
+        await context.session.send_progress_notification(token, 1, 2, related_request_id=context.request_id)
     await context.warning("adding")
     return a + b
 
