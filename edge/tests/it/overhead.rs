@@ -27,13 +27,13 @@ use super::world::TestEdge;
 
 // Upper limits. `--nocapture` prints the measured cost. Lower them when the cost falls.
 const SMALL_REQUEST: Cost =
-    Cost { allocations: 90, bytes: 46_000, writes: 4, computes: 0, spawns: 0, polls: 2 };
+    Cost { allocations: 77, bytes: 43_000, writes: 4, computes: 0, spawns: 0, polls: 2 };
 const SMALL_HTTP2_REQUEST: Cost =
-    Cost { allocations: 100, bytes: 41_000, writes: 4, computes: 0, spawns: 1, polls: 3 };
+    Cost { allocations: 87, bytes: 38_000, writes: 4, computes: 0, spawns: 1, polls: 3 };
 const LARGE_REQUEST: Cost =
-    Cost { allocations: 102, bytes: 300_000, writes: 4, computes: 0, spawns: 0, polls: 3 };
-const CHUNK: Cost = Cost { allocations: 2, bytes: 300, writes: 1, computes: 0, spawns: 0, polls: 1 };
-const BYTES_PER_OPEN_STREAM: i64 = 62_000;
+    Cost { allocations: 90, bytes: 290_000, writes: 4, computes: 0, spawns: 0, polls: 3 };
+const CHUNK: Cost = Cost { allocations: 2, bytes: 200, writes: 1, computes: 0, spawns: 0, polls: 1 };
+const BYTES_PER_OPEN_STREAM: i64 = 61_000;
 
 const REPETITIONS: usize = 60;
 
