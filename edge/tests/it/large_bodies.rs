@@ -177,6 +177,7 @@ async fn each_kind_of_work_becomes_jobs_only_for_a_large_body() {
 #[tokio::test]
 async fn a_client_that_leaves_during_a_job_on_its_response_is_charged_and_frees_its_slot() {
     let setup = Box::pin(Setup::start()).await;
+    let _central = setup.world.fund_all(&[]);
     setup.answer_with(&large_text());
     // The first job finds the usage, and the second translates.
     for (job, is_estimated) in [(1, true), (2, false)] {

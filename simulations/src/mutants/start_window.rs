@@ -109,7 +109,12 @@ impl Drill {
     /// Sends more calls than fit the window of `receiver`, and waits until the mesh has recovered from `fault`.
     async fn burst(&mut self, receiver: &str, model: &str, fault: Fault) -> StepResult {
         self.machine(receiver)?.pause();
-        let calls = join_all((0..BURST).map(|_number| self.flood.chat(SENDER, model, false)));
+        let (world, flood) = (&self.world, &self.flood);
+        let calls = join_all((0..BURST).map(|number| async move {
+            // All connections at once would overflow the listener's backlog.
+            world.sleep(Duration::from_millis(number as u64 / 32)).await;
+            flood.chat(SENDER, model, false).await
+        }));
         let (answers, struck) = join(calls, Box::pin(self.strike(receiver, model, fault))).await;
         let ((waiting, refused), case) = (struck?, format!("{fault:?} of {receiver}"));
         self.require("bounded", waiting > 0, format!("{case}: no call waited"));

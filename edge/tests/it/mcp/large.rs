@@ -10,6 +10,7 @@ async fn only_large_calls_and_results_become_jobs() {
     add_server(&mut catalog, "old", &old);
     add_server(&mut catalog, "new", &new);
     let (world, jobs) = Box::pin(counting_edge(catalog)).await;
+    let _central = world.fund_all(&[]);
     let client = McpClient::when_ready(&world).await;
     for tool in ["old__echo", "new__echo"] {
         for (text, is_large) in [("hi".to_owned(), false), (large_text(), true)] {
