@@ -25,6 +25,7 @@ use wire::catalog::{Model, Residency, UNKNOWN_COUNTRY};
 use wire::responses::Confinement;
 use wire::stored::ObjectOwner;
 
+use crate::ingress::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
 use crate::ingress::{CertificateRefusal, ClientLocation};
 use crate::snapshot::external::ExternalCaller;
 use crate::snapshot::resolutions::NameResolution;
@@ -34,12 +35,6 @@ use crate::snapshot::{ConfigSnapshot, Principal, SnapshotStore};
 use verifier::SentToken;
 
 const SCHEME: &str = "bearer ";
-
-/// Headers in which clients of Anthropic's and Gemini's APIs send the bare key.
-pub(crate) const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
-
-/// Azure's header. Earlier releases ignored it, so it counts only if no other key is sent.
-pub(crate) const AZURE_KEY_HEADER: &str = "api-key";
 
 /// Browsers cannot set WebSocket headers, so OpenAI's clients send the key as a subprotocol with this prefix.
 pub(crate) const KEY_PROTOCOL: &str = "openai-insecure-api-key.";

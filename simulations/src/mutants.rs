@@ -236,8 +236,9 @@ mod tests {
     fn every_mutant_is_hunted_in_scenarios_that_exist() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         for mutant in Mutant::ALL {
-            for name in
-                scenarios(*mutant).iter().filter(|name| ![TWINS, OBJECTS, DELETIONS, LINKS].contains(name))
+            for name in scenarios(*mutant)
+                .iter()
+                .filter(|name| ![TWINS, OBJECTS, DELETIONS, LINKS, WINDOWS].contains(name))
             {
                 Scenario::load(&directory.join(format!("{name}.toml"))).unwrap();
             }

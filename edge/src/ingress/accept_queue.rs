@@ -14,7 +14,7 @@ use egress::CpuGate;
 use runtime::{Host, Lock};
 use tokio::sync::{Notify, oneshot};
 
-use crate::identity::{AZURE_KEY_HEADER, KEY_HEADERS};
+use super::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
 
 /// A listener starts a batch at least this often. One with fewer connections, such as that of health checks, never waits.
 const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! The `x-portolan-*` request and response headers: their names, and parsers for those that callers send.
+//! The `x-portolan-*` headers and those of keys: their names, and parsers for those that callers send.
 
 use base::{Name, Priority, UserHash};
 use http::{HeaderMap, HeaderName, Uri};
@@ -7,6 +7,12 @@ use wire::attributes::TextSet;
 
 use super::idempotency_key::IDEMPOTENCY_KEY;
 use super::{query, tags};
+
+/// Headers in which clients of Anthropic's and Gemini's APIs send the bare key.
+pub(crate) const KEY_HEADERS: [&str; 2] = ["x-api-key", "x-goog-api-key"];
+
+/// Azure's header. Earlier releases ignored it, so it counts only if no other key is sent.
+pub(crate) const AZURE_KEY_HEADER: &str = "api-key";
 
 /// Identifies the conversation, so that its calls reach a warm prompt cache.
 const SESSION: &str = "x-portolan-session";
