@@ -19,12 +19,12 @@ use super::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
 /// A listener starts a batch at least this often. One with fewer connections, such as that of health checks, never waits.
 const MAX_BATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// The connections of busy clients in a batch. A client is busy if it has more than this many waiting, and otherwise quiet.
-const BUSY_BATCH: usize = CpuGate::ACCEPT_BATCH as usize;
+const BUSY_BATCH: usize = CpuGate::CONNECTION_BATCH as usize;
 /// The connections of quiet clients in a batch.
 const QUIET_BATCH: usize = 256;
 /// After its oldest connection has waited this long, a client's newest is first.
 const LIFO_AFTER: Duration = Duration::from_secs(1);
-/// A full queue closes no connection earlier. This bounds the rate at which a listener accepts a flood.
+/// A full queue closes no connection earlier. Its client would only open the next.
 const MIN_WAIT: Duration = Duration::from_secs(3);
 /// A new connection closes those of its client that have waited this long.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -58,6 +58,7 @@ impl ClientId {
 #[derive(Debug)]
 pub(super) struct AcceptQueue {
     host: Host,
+    gates: [Arc<CpuGate>; 2],
     capacity: usize,
     backlog: Lock<Backlog>,
     exhausted: Notify,
@@ -65,10 +66,11 @@ pub(super) struct AcceptQueue {
 
 impl AcceptQueue {
     /// The queue takes at most a quarter of the node's `connections`, and half of its open files.
-    pub(super) fn new(host: &Host, connections: u32) -> Self {
+    pub(super) fn new(host: &Host, gates: [Arc<CpuGate>; 2], connections: u32) -> Self {
         let files = usize::try_from(runtime::open_files::hard_limit()).unwrap_or(usize::MAX);
         Self {
             host: host.clone(),
+            gates,
             capacity: (connections as usize / 4).min(files / 2).max(1),
             backlog: Lock::new(Backlog { credits: BUSY_BATCH, ..Backlog::default() }),
             exhausted: Notify::new(),
@@ -96,6 +98,11 @@ impl AcceptQueue {
         while !self.backlog.lock().make_room(self.capacity, self.host.now()) {
             self.host.sleep(FULL_POLL_INTERVAL).await;
         }
+        if self.is_backlogged() {
+            for gate in &self.gates {
+                gate.wait_to_accept().await;
+            }
+        }
     }
 
     /// Whether more connections wait than a batch can start.
@@ -104,14 +111,14 @@ impl AcceptQueue {
     }
 
     /// Starts batches of connections until it is dropped.
-    pub(super) async fn run(self: Arc<Self>, gates: [Arc<CpuGate>; 2]) {
+    pub(super) async fn run(self: Arc<Self>) {
         loop {
             let due = self.host.now() + MAX_BATCH_INTERVAL;
             while self.backlog.lock().credits > 0 {
                 self.exhausted.notified().await;
             }
-            for gate in &gates {
-                let _in_time = self.host.timeout(due.since(self.host.now()), gate.wait_to_accept()).await;
+            for gate in &self.gates {
+                let _in_time = self.host.timeout(due.since(self.host.now()), gate.wait_for_batch()).await;
             }
             self.backlog.lock().start_batch(self.host.now());
         }
@@ -225,7 +232,8 @@ mod tests {
         let host = Host::real();
         let gates = [ThreadPool::Compute, ThreadPool::Async]
             .map(|pool| Arc::new(CpuGate::new(&host, pool, QueueMetrics::default())));
-        let (queue, order) = (Arc::new(AcceptQueue::new(&host, 32_768)), Arc::new(Lock::new(Vec::new())));
+        let (queue, order) =
+            (Arc::new(AcceptQueue::new(&host, gates, 32_768)), Arc::new(Lock::new(Vec::new())));
         let connection = |key: &'static str| {
             let (queue, order) = (Arc::clone(&queue), Arc::clone(&order));
             host.spawn("connection", async move {
@@ -235,7 +243,7 @@ mod tests {
             })
         };
         let tasks: Vec<_> = std::iter::repeat_n("flood", 5_000).chain(["quiet"]).map(connection).collect();
-        let _running = host.spawn("accept-queue", Arc::clone(&queue).run(gates)).abort_on_drop();
+        let _running = host.spawn("accept-queue", Arc::clone(&queue).run()).abort_on_drop();
         for task in tasks {
             task.await.unwrap();
         }

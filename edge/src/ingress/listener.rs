@@ -203,8 +203,9 @@ impl Listeners {
                 challenges.as_ref().unwrap_or(handler),
                 metrics,
                 self.geo.clone(),
+                gates.clone(),
             ));
-            let starting = Arc::clone(&context.queue).run(gates.clone());
+            let starting = Arc::clone(&context.queue).run();
             queues.push(self.host.spawn("accept-queue", starting).abort_on_drop());
             if let Some(reloader) = bound.reloader.take() {
                 let (host, metrics, stop) = (self.host.clone(), metrics.certificates.clone(), stop.clone());
@@ -293,6 +294,7 @@ impl BoundListener {
         handler: &RequestHandler,
         metrics: &EdgeMetrics,
         geo: Option<GeoLocator>,
+        gates: [Arc<CpuGate>; 2],
     ) -> ListenerContext {
         let advertised = self.udp.as_ref().map(|_| format!("h3=\":{}\"; ma=86400", self.public_port));
         let alt_svc = advertised.and_then(|text| HeaderValue::try_from(text).ok());
@@ -314,7 +316,7 @@ impl BoundListener {
             http1: via("1.1", alt_svc.clone()),
             http2: via("2", alt_svc),
             http3: via("3", None),
-            queue: Arc::new(AcceptQueue::new(host, limits.connections)),
+            queue: Arc::new(AcceptQueue::new(host, gates, limits.connections)),
             geo: geo.map(|places| (places, metrics.geo.clone())),
             shares,
             clients: Arc::clone(&self.clients),

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use base::{Priority, TenantName};
-use runtime::{AbortOnDrop, Host, SchedulerLoad};
+use base::{Mono, Priority, TenantName};
+use runtime::{AbortOnDrop, Host, Lock, SchedulerLoad};
 use telemetry::metrics::QueueMetrics;
 use tokio::sync::{Notify, Semaphore};
 use upstream::{QueueLimits, QueueRequest, ResourceId};
@@ -42,7 +42,14 @@ const PERMITS_PER_JOB_POLL: usize = 2;
 /// Unspent permits add up to this many.
 const SAVED_PERMITS_PER_WORKER: usize = 64;
 /// A new connection takes about as long as two refusals. Rounds continue until this many permits are free.
-const PERMITS_PER_ACCEPT_BATCH: u32 = 2 * CpuGate::ACCEPT_BATCH;
+const PERMITS_PER_BATCH: u32 = 2 * CpuGate::CONNECTION_BATCH;
+/// A flooded listener accepts and queues this many connections for each permit. That leaves about a quarter of the time to
+/// the cheapest requests.
+const ACCEPTS_PER_PERMIT: usize = 5;
+/// Queueing a connection is cheaper than refusing its request, so the permits are divided by this during a flood.
+const FLOOD_DIVISOR: usize = 4;
+/// A flood of connections counts for this long after its last one.
+const FLOOD_MEMORY: Duration = Duration::from_millis(500);
 /// Even a node that never catches up starts requests this often, so that a quiet tenant is served.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// The interval at which a gate looks whether a job has ended.
@@ -69,12 +76,15 @@ struct GateState {
     exhausted: Notify,
     /// The allowance for refusals and new connections.
     permits: Semaphore,
+    /// The allowance for the connections that flooded listeners accept.
+    accepts: Semaphore,
+    flooded_until: Lock<Mono>,
     queue: FairQueue<(), ()>,
 }
 
 impl CpuGate {
-    /// The connections of a flood that a listener starts to serve after [`Self::wait_to_accept`].
-    pub const ACCEPT_BATCH: u32 = 16;
+    /// The connections of a flood that a listener starts to serve after [`Self::wait_for_batch`].
+    pub const CONNECTION_BATCH: u32 = 16;
 
     #[must_use]
     pub fn new(host: &Host, pool: ThreadPool, metrics: QueueMetrics) -> Self {
@@ -84,6 +94,8 @@ impl CpuGate {
                 credits: AtomicUsize::new(load.workers),
                 exhausted: Notify::new(),
                 permits: Semaphore::new(load.workers * SAVED_PERMITS_PER_WORKER),
+                accepts: Semaphore::new(load.workers * SAVED_PERMITS_PER_WORKER),
+                flooded_until: Lock::new(Mono::ZERO),
                 queue: FairQueue::new(host.clone(), LIMITS, metrics),
             });
             (Arc::clone(&state), host.spawn("cpu-gate", state.pace(pool)).abort_on_drop())
@@ -111,9 +123,17 @@ impl CpuGate {
     }
 
     /// Waits until the node has time for a batch of new connections, behind the refusals that are due. Cancel safe.
+    pub async fn wait_for_batch(&self) {
+        if let Some((state, _pacer)) = &self.0 {
+            state.spend(&state.permits, PERMITS_PER_BATCH).await;
+        }
+    }
+
+    /// Waits until a listener with a long queue may accept another connection. Cancel safe.
     pub async fn wait_to_accept(&self) {
         if let Some((state, _pacer)) = &self.0 {
-            state.spend(PERMITS_PER_ACCEPT_BATCH).await;
+            *state.flooded_until.lock() = state.host.now() + FLOOD_MEMORY;
+            state.spend(&state.accepts, 1).await;
         }
     }
 }
@@ -122,13 +142,13 @@ impl GateState {
     async fn wait(&self, waiter: QueueRequest) -> bool {
         let is_served = self.queue.wait_unless_excess(waiter, || self.exhausted.notify_one()).await.is_some();
         if !is_served {
-            self.spend(1).await;
+            self.spend(&self.permits, 1).await;
         }
         is_served
     }
 
-    async fn spend(&self, permits: u32) {
-        if let Ok(spent) = self.permits.acquire_many(permits).await {
+    async fn spend(&self, allowance: &Semaphore, permits: u32) {
+        if let Ok(spent) = allowance.acquire_many(permits).await {
             spent.forget();
         }
         if self.lacks_permits() {
@@ -137,7 +157,17 @@ impl GateState {
     }
 
     fn lacks_permits(&self) -> bool {
-        self.permits.available_permits() < PERMITS_PER_ACCEPT_BATCH as usize
+        self.permits.available_permits().min(self.accepts.available_permits()) < PERMITS_PER_BATCH as usize
+    }
+
+    fn add_permits(&self, permits: usize, workers: usize) {
+        let divisor = if self.host.now() < *self.flooded_until.lock() { FLOOD_DIVISOR } else { 1 };
+        for (allowance, added) in
+            [(&self.permits, permits.div_ceil(divisor)), (&self.accepts, permits * ACCEPTS_PER_PERMIT)]
+        {
+            let most = added.max(workers * SAVED_PERMITS_PER_WORKER);
+            allowance.add_permits(added.min(most.saturating_sub(allowance.available_permits())));
+        }
     }
 
     async fn pace(self: Arc<Self>, pool: ThreadPool) {
@@ -163,9 +193,7 @@ impl GateState {
                 self.host.sleep(JOB_POLL_INTERVAL).await;
             }
             let has_credits = self.release(credits);
-            let permits = pool.permits(credits, load);
-            let most = permits.max(load.workers * SAVED_PERMITS_PER_WORKER);
-            self.permits.add_permits(permits.min(most.saturating_sub(self.permits.available_permits())));
+            self.add_permits(pool.permits(credits, load), load.workers);
             is_idle = has_credits && !self.lacks_permits();
         }
     }
@@ -216,8 +244,6 @@ fn next_window(window: usize, round: Duration, workers: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use runtime::Lock;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -241,8 +267,8 @@ mod tests {
         assert!(place < 100, "the quiet tenant was number {place}");
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_flood_of_connections_and_the_waiting_requests_take_turns() {
+    /// The number of 1,000 waiting requests that have started after each of 200 batches, which follow `accepts` each.
+    async fn started_by_each_batch(accepts: usize) -> Vec<usize> {
         let host = Host::real();
         let gate = Arc::new(CpuGate::new(&host, ThreadPool::Async, QueueMetrics::default()));
         let started = Arc::new(AtomicUsize::new(0));
@@ -257,14 +283,28 @@ mod tests {
         let listener = host.spawn("listener", async move {
             let mut progress = Vec::new();
             for _batch in 0..200 {
-                gate.wait_to_accept().await;
+                for _connection in 0..accepts {
+                    gate.wait_to_accept().await;
+                }
+                gate.wait_for_batch().await;
                 progress.push(started.load(Ordering::Relaxed));
             }
             progress
         });
-        let progress = listener.await.unwrap();
+        listener.await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_connections_and_the_waiting_requests_take_turns() {
+        let progress = started_by_each_batch(0).await;
         assert!((300..=500).contains(&progress[50]), "requests started by each batch: {progress:?}");
         assert_eq!(progress.last(), Some(&1_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flooded_listener_leaves_more_turns_to_the_waiting_requests() {
+        let progress = started_by_each_batch(1).await;
+        assert!((500..=800).contains(&progress[20]), "requests started by each batch: {progress:?}");
     }
 
     #[test]
