@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base::Mono;
 use egress::CpuGate;
-use runtime::{Host, Lock};
+use runtime::{Host, Lock, StopToken};
 use tokio::sync::{Notify, oneshot};
 
 use super::headers::{AZURE_KEY_HEADER, KEY_HEADERS};
@@ -78,7 +78,7 @@ impl AcceptQueue {
     }
 
     /// Waits for the turn of a connection that began with `cleartext`. Returns false if it is shed. Cancel safe.
-    pub(super) async fn wait(&self, address: Option<IpAddr>, cleartext: &[u8]) -> bool {
+    pub(super) async fn wait(&self, address: Option<IpAddr>, cleartext: &[u8], stop: &StopToken) -> bool {
         let turn = {
             let mut backlog = self.backlog.lock();
             if backlog.credits > 0 {
@@ -90,7 +90,12 @@ impl AcceptQueue {
             }
             backlog.push(ClientId::new(address, cleartext), self.host.now())
         };
-        turn.await.is_ok()
+        tokio::select! {
+            biased;
+            started = turn => started.is_ok(),
+            // A flood would delay the shutdown.
+            () = stop.requested() => !self.is_backlogged(),
+        }
     }
 
     /// Returns when the listener may accept another connection. Cancel safe.
@@ -237,8 +242,9 @@ mod tests {
         let connection = |key: &'static str| {
             let (queue, order) = (Arc::clone(&queue), Arc::clone(&order));
             host.spawn("connection", async move {
+                let (_running, stop) = runtime::StopHandle::new();
                 let head = format!("POST / HTTP/1.1\r\nAuthorization: Bearer {key}\r\n\r\n");
-                assert!(queue.wait(None, head.as_bytes()).await);
+                assert!(queue.wait(None, head.as_bytes(), &stop).await);
                 order.lock().push(key);
             })
         };

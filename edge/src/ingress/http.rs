@@ -102,7 +102,7 @@ pub(super) async fn serve(
     let mut io = ClientIo::new(stream, &listener.host, listener.limits.stall_timeout);
     match tls {
         Some(tls) => {
-            if listener.queue.wait(address, &[]).await
+            if listener.queue.wait(address, &[], &stop).await
                 && let Some(stream) = handshake(&listener, &stop, Box::pin(accept_tls(tls, io))).await
             {
                 let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -113,7 +113,7 @@ pub(super) async fn serve(
         }
         None => {
             if let Some(version) = handshake(&listener, &stop, Box::pin(io.sniff())).await
-                && listener.queue.wait(address, io.read_ahead()).await
+                && listener.queue.wait(address, io.read_ahead(), &stop).await
             {
                 serve_http(Box::new(io), version, &listener, &stop).await;
             }

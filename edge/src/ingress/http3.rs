@@ -89,7 +89,7 @@ pub(super) async fn serve(
 ) {
     // The handshake proves this address. A later one may be spoofed until its path is validated.
     let peer = incoming.remote_address().ip();
-    if !listener.queue.wait(Some(peer), &[]).await {
+    if !listener.queue.wait(Some(peer), &[], &stop).await {
         return incoming.refuse();
     }
     let Ok(connecting) = incoming.accept() else { return };

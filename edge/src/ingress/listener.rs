@@ -193,7 +193,6 @@ impl Listeners {
         stop: StopToken,
     ) {
         let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
-        // These run until the last connection has ended, since one may still wait at `stop`.
         let mut queues = Vec::new();
         for mut bound in self.bound {
             let challenges = bound.challenges_only.then(|| self.acme.challenge_handler());
