@@ -131,6 +131,12 @@ pub(crate) async fn call(edge: &Arc<Edge>, arrival: Box<Arrival>, body: RequestB
         Ok(Accepted::Repeat(first)) => return Ok(idempotency::replay(&edge.reporter, &request, *first)),
         Err(rejection) => Err(rejection),
     };
+    if optional.claim.is_some()
+        && result.as_ref().is_ok_and(|response| response.body().as_buffered().is_some())
+    {
+        // The call is paid, so its response is stored for a retry even if the client leaves now.
+        return edge.host.spawn("finish-call", boxed(move || optional.finish(result))).await?;
+    }
     optional.finish(result).await
 }
 

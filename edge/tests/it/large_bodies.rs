@@ -26,7 +26,7 @@ pub(super) struct JobCounter {
 }
 
 struct StuckJob {
-    _work: Box<dyn FnOnce() + Send>,
+    work: Box<dyn FnOnce() + Send>,
 }
 
 impl std::fmt::Debug for StuckJob {
@@ -50,7 +50,7 @@ impl TaskSpawner for JobCounter {
     fn compute(&self, work: Box<dyn FnOnce() + Send>) {
         if self.count.load(Ordering::Relaxed) == self.stuck.load(Ordering::Relaxed) {
             self.take();
-            self.kept.lock().push(StuckJob { _work: work });
+            self.kept.lock().push(StuckJob { work });
         } else {
             self.tasks.compute(work);
         }
@@ -180,7 +180,7 @@ async fn a_client_that_leaves_during_a_job_on_its_response_is_charged_and_frees_
     let _central = setup.world.fund_all(&[]);
     setup.answer_with(&large_text());
     // The first job finds the usage, and the second translates.
-    for (job, is_estimated) in [(1, true), (2, false)] {
+    for job in [1, 2] {
         setup.jobs.stuck.store(job, Ordering::Relaxed);
         let caller = setup.world.caller();
         let request = caller.post("/v1/messages", chat("m", "hi").to_string());
@@ -190,9 +190,39 @@ async fn a_client_that_leaves_during_a_job_on_its_response_is_charged_and_frees_
             () = until(async || (setup.jobs.kept.lock().len() == job).then_some(())) => {}
         }
         let receipt = setup.world.receipts(job).await.pop().unwrap();
-        assert!(receipt.cost.0 > 0 && receipt.estimated == is_estimated, "job {job}: {receipt:?}");
+        assert!(receipt.cost.0 > 0 && !receipt.estimated, "job {job}: {receipt:?}");
         setup.world.quiet().await;
     }
+}
+
+#[tokio::test]
+async fn a_paid_response_is_replayed_to_a_client_that_left_while_it_was_stored() {
+    let setup = Box::pin(Setup::start()).await;
+    setup.answer_with(&large_text());
+    let body = json!({"model": "m", "input": "hi"});
+    let last_job = setup.post("/v1/responses", body.clone()).await.1;
+    setup.jobs.stuck.store(last_job, Ordering::Relaxed);
+    let caller = setup.world.caller();
+    let send = || {
+        let mut request = caller.post("/v1/responses", body.to_string());
+        request.headers_mut().insert("idempotency-key", "once".parse().unwrap());
+        Box::pin(caller.over(Transport::Plain1, request))
+    };
+    let job = tokio::select! {
+        biased;
+        response = send() => panic!("no job held up status {}", response.status),
+        job = until(async || setup.jobs.kept.lock().pop()) => job,
+    };
+    // The edge has seen the disconnect when the scrape's is its only connection.
+    until(async || {
+        let page = Box::pin(caller.over(Transport::Plain1, caller.get("/metrics"))).await.text();
+        page.lines().any(|line| line == r#"portolan_connections{version="1.1"} 1"#).then_some(())
+    })
+    .await;
+    (job.work)();
+    let retry = soon(send()).await;
+    assert_eq!(retry.status, 200, "{}", retry.text());
+    assert_eq!(setup.model.asked().len(), 2);
 }
 
 #[tokio::test]

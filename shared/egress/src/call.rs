@@ -69,7 +69,7 @@ pub(crate) struct AttemptProgress {
     pub(crate) first_byte: Option<Mono>,
     /// The id that the upstream gave to the request.
     pub(crate) request_id: Option<String>,
-    /// The usage in a preamble that is being held back.
+    /// The usage in a preamble that is being held back, or in a whole response whose check was cancelled.
     pub(crate) usage: Option<Box<Usage>>,
     /// The unknown usage counters of a buffered response.
     pub(crate) unknown_counters: dialect::UnknownCounters,

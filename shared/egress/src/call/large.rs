@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::Code;
+use base::{Code, Usage};
 use bytes::Bytes;
 use dialect::UnknownCounters;
 use http::{HeaderMap, Request};
@@ -12,7 +12,7 @@ use wire::catalog::RequestOverrides;
 
 use super::receive::CheckedResponse;
 use super::request::{self, Recipient};
-use super::{ExchangeError, UpstreamAttempt};
+use super::{AttemptProgress, ExchangeError, UpstreamAttempt};
 use crate::Payload;
 use crate::credential::RequestAuth;
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
@@ -22,6 +22,20 @@ const MAX_INLINE_BYTES: u64 = 2 << 20;
 
 pub(super) const fn is_large(body: &Payload) -> bool {
     body.size() > MAX_INLINE_BYTES
+}
+
+/// Reads a response's usage at once if its call is cancelled during the job, so that the charge stays exact.
+struct UsageGuard<'a, F: FnOnce() -> Option<Box<Usage>>> {
+    usage: &'a mut Option<Box<Usage>>,
+    read: Option<F>,
+}
+
+impl<F: FnOnce() -> Option<Box<Usage>>> Drop for UsageGuard<'_, F> {
+    fn drop(&mut self) {
+        if let Some(read) = self.read.take() {
+            *self.usage = read();
+        }
+    }
 }
 
 impl UpstreamAttempt<'_> {
@@ -49,8 +63,21 @@ impl UpstreamAttempt<'_> {
         headers: &HeaderMap,
         raw: Bytes,
         is_transcoded: bool,
-        counters: &mut UnknownCounters,
+        progress: &mut AttemptProgress,
     ) -> Result<CheckedResponse, ExchangeError> {
+        let whole = raw.clone();
+        let read = || match self.check_response(
+            instance,
+            headers,
+            &whole,
+            is_transcoded,
+            &mut UnknownCounters::default(),
+        ) {
+            Ok(checked) => checked.usage.map(Box::new),
+            Err(failure) => failure.usage,
+        };
+        let mut guard = UsageGuard { usage: &mut progress.usage, read: Some(read) };
+        let counters = &mut progress.unknown_counters;
         let (shared, call, body) = (Arc::clone(self.shared), self.call.clone(), self.body.clone());
         let (timeouts, is_retry) = (self.timeouts, self.is_retry);
         let (instance, headers, mut found) =
@@ -59,7 +86,9 @@ impl UpstreamAttempt<'_> {
             let attempt = UpstreamAttempt { shared: &shared, call: &call, body: &body, timeouts, is_retry };
             (attempt.check_response(&instance, &headers, &raw, is_transcoded, &mut found), found)
         };
-        let (checked, found) = self.shared.host.compute_for_request(check).await.map_err(interrupted)?;
+        let result = self.shared.host.compute_for_request(check).await;
+        guard.read = None;
+        let (checked, found) = result.map_err(interrupted)?;
         *counters = found;
         checked
     }

@@ -39,7 +39,7 @@ const MAX_EMPTY_ANSWER: usize = 1_024;
 /// A valid, whole response in the call's API.
 pub(super) struct CheckedResponse {
     body: Bytes,
-    usage: Option<Usage>,
+    pub(super) usage: Option<Usage>,
     /// False if that is unknown.
     has_text: bool,
 }
@@ -160,12 +160,12 @@ impl UpstreamAttempt<'_> {
         let BodyReader { mut source, transcoder, .. } = reader;
         progress.first_byte = source.first_byte();
         let (instance, is_transcoded) = (source.permit.instance(), transcoder.is_some());
-        let counters = &mut progress.unknown_counters;
         let checked = match read {
             Ok(raw) if raw.len() > runtime::MAX_INLINE_BYTES => {
-                Box::pin(self.check_large(instance, headers, raw, is_transcoded, counters)).await
+                Box::pin(self.check_large(instance, headers, raw, is_transcoded, progress)).await
             }
             read => {
+                let counters = &mut progress.unknown_counters;
                 read.and_then(|raw| self.check_response(instance, headers, &raw, is_transcoded, counters))
             }
         };
