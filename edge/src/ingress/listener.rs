@@ -196,16 +196,15 @@ impl Listeners {
         let mut queues = Vec::new();
         for mut bound in self.bound {
             let challenges = bound.challenges_only.then(|| self.acme.challenge_handler());
+            let queue = Arc::new(AcceptQueue::new(&self.host, gates.clone(), self.limits.connections));
             let context = Arc::new(bound.context(
                 &self.host,
-                (self.limits, shares.clone()),
+                (self.limits, shares.clone(), Arc::clone(&queue)),
                 challenges.as_ref().unwrap_or(handler),
                 metrics,
                 self.geo.clone(),
-                gates.clone(),
             ));
-            let starting = Arc::clone(&context.queue).run();
-            queues.push(self.host.spawn("accept-queue", starting).abort_on_drop());
+            queues.push(self.host.spawn("accept-queue", queue.run()).abort_on_drop());
             if let Some(reloader) = bound.reloader.take() {
                 let (host, metrics, stop) = (self.host.clone(), metrics.certificates.clone(), stop.clone());
                 let watch = async move { reloader.watch(&host, &metrics, &stop).await };
@@ -289,11 +288,10 @@ impl BoundListener {
     fn context(
         &self,
         host: &Host,
-        (limits, shares): (NodeLimits, TenantShares),
+        (limits, shares, queue): (NodeLimits, TenantShares, Arc<AcceptQueue>),
         handler: &RequestHandler,
         metrics: &EdgeMetrics,
         geo: Option<GeoLocator>,
-        gates: [Arc<CpuGate>; 2],
     ) -> ListenerContext {
         let advertised = self.udp.as_ref().map(|_| format!("h3=\":{}\"; ma=86400", self.public_port));
         let alt_svc = advertised.and_then(|text| HeaderValue::try_from(text).ok());
@@ -315,7 +313,7 @@ impl BoundListener {
             http1: via("1.1", alt_svc.clone()),
             http2: via("2", alt_svc),
             http3: via("3", None),
-            queue: Arc::new(AcceptQueue::new(host, gates, limits.connections)),
+            queue,
             geo: geo.map(|places| (places, metrics.geo.clone())),
             shares,
             clients: Arc::clone(&self.clients),
