@@ -7,6 +7,7 @@ use runtime::{BoxFuture, Host, HostParts, RequestJobs, TaskSpawner};
 use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 use wire::catalog::Catalog;
+use wire::idempotency::IdempotencyFallback;
 
 use super::caller::Transport;
 use super::server::{Behaviour, COMPLETION, MockServer};
@@ -96,7 +97,7 @@ impl Setup {
         let guard = MockServer::start(&Host::real(), Behaviour::Fail(200, r#"{"action":"NONE"}"#)).await;
         let at =
             format!("serving: {{probe: false}}, replicas: [{{name: a, region: here, url: '{}'}}]", model.url);
-        let catalog = stage::catalog(&format!(
+        let mut catalog = stage::catalog(&format!(
             r#"models: [{{name: m, {PRICE}, {at}}}, {{name: chosen, {PRICE}, {at}}}, {{name: t, dialect: kserve, price: {{input: 0}}, {at}}}]
 guardrails: [{{name: g, stages: [request], external: {{api: litellm, url: '{}', timeout_ms: 30000}}}}]
 routes:
@@ -110,6 +111,7 @@ routes:
     targets: [chosen]"#,
             guard.url
         ));
+        catalog.tenants.get_mut("acme").unwrap().idempotency_fallback = IdempotencyFallback::Local;
         let (world, jobs) = counting_edge(catalog).await;
         Self { world, jobs, model }
     }
@@ -220,8 +222,8 @@ async fn a_paid_response_is_replayed_to_a_client_that_left_while_it_was_stored()
     })
     .await;
     (job.work)();
-    let retry = soon(send()).await;
-    assert_eq!(retry.status, 200, "{}", retry.text());
+    let retry = until(async || Some(send().await).filter(|retry| retry.status == 200)).await;
+    assert!(retry.text().contains(&large_text()));
     assert_eq!(setup.model.asked().len(), 2);
 }
 
