@@ -130,7 +130,7 @@ class Program(Gateway):
         return (done.stdout + done.stderr).strip()
 
     def start(self, cores: set[int], keys: Sequence[str]) -> None:
-        self.port, self.tls_port, log = system.free_port(), system.free_port(), self.home / "log"
+        (self.port, self.tls_port), log = system.two_free_ports(), self.home / "log"
         command = [self.executable, *self.configure(len(cores), keys)]
         with system.running_on(cores), log.open("w") as out:
             self._process = process = subprocess.Popen(

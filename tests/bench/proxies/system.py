@@ -41,10 +41,10 @@ def isolated(home: Path, **more: str) -> dict[str, str]:
     return {"HOME": str(home), "PATH": SEARCH_PATH, "LANG": "C.UTF-8", "DO_NOT_TRACK": "1", **more}
 
 
-def free_port() -> int:
-    """A loopback port that is free now, for programs that cannot listen on port 0."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+def two_free_ports() -> tuple[int, int]:
+    """Different loopback ports that are free now, for programs that cannot listen on port 0."""
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        return first.getsockname()[1], second.getsockname()[1]
 
 
 def cpu_s(pid: int) -> float:
