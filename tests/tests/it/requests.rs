@@ -53,6 +53,15 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     assert!(!shown.to_string().contains(PROMPT));
     assert_eq!(report(&mesh, &["requests", "show", &refused])["refusal"]["code"], "model_not_found");
 
+    // A killed edge loses the records that it has only buffered.
+    until("the refusal is on disk", async || {
+        let (host, dir) = (Host::real(), mesh.dir().join("mesh/data/edge-ap/failures"));
+        let name =
+            host.disk().list(&dir).await.ok()?.into_iter().find(|name| name.starts_with("refused-"))?;
+        let lines = host.disk().read(&dir.join(name)).await.ok()?;
+        String::from_utf8_lossy(&lines).contains(refused_far.as_str()).then_some(())
+    })
+    .await;
     mesh::kill(mesh.edge("ap").pid);
     assert_eq!(report(&mesh, &["requests", "search"])["unresponsive"], json!(["edge-ap"]));
     assert_eq!(
