@@ -31,7 +31,7 @@ use std::time::Duration;
 use base::{Mono, Revision, WallMs};
 use mesh::PeerLinks;
 use runtime::{AbortOnDrop, Host, Lock};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use usage_store::{StoreLocation, UnexportedReceipts, UsageReader, UsageStore, UsageStoreError};
 
 use crate::consensus::{Consensus, ReadError};
@@ -44,6 +44,8 @@ pub(crate) const FILE: &str = "usage.db";
 pub(crate) const DAMAGED_FILE: &str = "usage.db.damaged";
 /// The suffixes of a SQLite database's files.
 pub(crate) const SQLITE_SUFFIXES: [&str; 3] = ["", "-wal", "-shm"];
+/// Maximum number of queries that one node runs in a store at a time.
+const MAX_READERS: usize = 8;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// Retention periods of usage data.
@@ -127,6 +129,7 @@ impl From<FeedError> for UsageError {
 pub struct UsageService {
     host: Host,
     handle: StoreHandle,
+    readers: Arc<Semaphore>,
     queue: Arc<FeedQueue>,
     status: watch::Receiver<UsageStoreStatus>,
     retention: UsageRetention,
@@ -182,6 +185,7 @@ impl UsageService {
             Self {
                 host: host.clone(),
                 handle,
+                readers: Arc::new(Semaphore::new(MAX_READERS)),
                 queue,
                 status,
                 retention,
@@ -236,7 +240,13 @@ impl UsageService {
         query: impl FnOnce(&UsageReader) -> Result<T, UsageStoreError> + Send + 'static,
     ) -> Result<T, UsageError> {
         let handle = self.handle.clone();
-        let result = self.host.compute(move || handle.query(query)).await;
+        let turn = Arc::clone(&self.readers).acquire_owned().await.map_err(|_closed| UsageError::Stopping)?;
+        // The job holds the permit, because it goes on when its caller times out or disconnects.
+        let job = move || {
+            let _turn = turn;
+            handle.query(query)
+        };
+        let result = self.host.compute(job).await;
         if let Ok(Err(damage @ UsageStoreError::Damaged(_))) = &result {
             self.queue.send(WriterCommand::Repair(damage.clone()));
         }

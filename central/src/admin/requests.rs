@@ -1,5 +1,6 @@
 //! The admin handler that searches requests: in the edges' memory and failure logs, and in the receipts.
 
+mod histogram_cache;
 mod lookup;
 mod merge;
 mod receipts;
@@ -25,6 +26,7 @@ use super::http::routes::Routes;
 use super::http::signature::SchemaSource;
 use super::{ActorExtension, ApiResult, SharedState, usage};
 use crate::api;
+pub(crate) use histogram_cache::HistogramCache;
 use merge::MergedSearch;
 
 /// The time for an edge to answer a search, including a new connection.
@@ -76,7 +78,8 @@ async fn search(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::RequestsResponse> {
     let reach = by.grants.reach(Permission::ReadUsage);
-    let query = parse_query(pairs, &reach, admin.host.wall())?;
+    let now = admin.host.wall();
+    let query = parse_query(pairs, &reach, now)?;
     let _permit = admin.begin_fan_out(FEATURE)?;
     // One more row shows whether there is another page.
     let sought = SearchQuery { limit: query.limit + 1, ..query.clone() };
@@ -93,7 +96,7 @@ async fn search(
             merged.add_edge(edge, reply);
         }
     };
-    let ((), matches) = futures_util::future::join(merging, receipts::search(&admin, &sought)).await;
+    let ((), matches) = futures_util::future::join(merging, receipts::search(&admin, &sought, now)).await;
     Ok(Json(merged.finish(matches, &reach)))
 }
 

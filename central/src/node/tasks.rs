@@ -103,6 +103,7 @@ impl NodeTasks {
             large_files: tokio::sync::Mutex::default(),
             backup_turn: Arc::default(),
             fan_outs: tokio::sync::Semaphore::new(admin::MAX_FAN_OUTS),
+            histograms: admin::HistogramCache::default(),
             rate_limiter: admin::RateLimiter::new(node.config.admin_requests_per_s),
             bearers: admin::BearerState::default(),
             console: admin::ConsoleState::new(node.console.as_ref()),

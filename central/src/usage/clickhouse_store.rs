@@ -36,8 +36,6 @@ use schema::{ServerFeatures, Table};
 
 /// Maximum size of a query's result, in bytes.
 const MAX_RESULT_BYTES: usize = 128 * 1024 * 1024;
-/// Maximum number of reports and listings that one node runs at a time.
-const MAX_READERS: usize = 8;
 /// How long a check of the tables is valid. A failed request ends that sooner.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The error of a replica that has yet to fetch the last insert, and how long a query waits for it.
@@ -71,7 +69,7 @@ impl ClickHouseStore {
             config,
             checked: Lock::default(),
             inbox: intake::InboxQueue::default(),
-            readers: Semaphore::new(MAX_READERS),
+            readers: Semaphore::new(super::MAX_READERS),
             status: Lock::default(),
         })
     }

@@ -71,6 +71,24 @@ async fn what_was_reached_is_there_after_a_restart_and_what_was_jumped_over_is_m
 }
 
 #[tokio::test]
+async fn abandoned_queries_do_not_pile_up() {
+    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let (usage, into, _writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
+    feed(&into, 1, 0..3);
+    usage.flush(None).await.unwrap();
+    let mut releases = Vec::new();
+    for _ in 0..5 * MAX_READERS {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let query = usage.query_now(move |_view| Ok(released.recv()));
+        assert!(futures_util::FutureExt::now_or_never(query).is_none());
+        releases.push(release);
+    }
+    let running = releases.iter().filter(|release| release.send(()).is_ok()).count();
+    assert_eq!(running, MAX_READERS);
+    assert_eq!(total(&usage).await.calls, 3);
+}
+
+#[tokio::test]
 async fn a_failing_store_admits_nothing_and_its_queue_survives_a_snapshot_and_a_restart() {
     let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
     // A directory in its place keeps the store from opening.

@@ -24,6 +24,8 @@ pub struct ReceiptSearch {
     pub limit: usize,
     /// The length of the counted intervals, which start at its multiples; at least 1.
     pub bucket_ms: u64,
+    /// Asks only for the page.
+    pub skips_counts: bool,
 }
 
 /// Holds if one of its conditions does, or with `is_negated` if none does. There may be no conditions.

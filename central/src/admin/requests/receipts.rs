@@ -1,6 +1,6 @@
 //! The receipts' part in the request search. They have every admitted request, whatever became of its edge.
 
-use base::{Code, UserHash};
+use base::{Code, UserHash, WallMs};
 use central_core::ReplicatedState;
 use telemetry::recent::{Condition, FilterField, RequestFilter, RequestMark, SearchQuery};
 use usage_store::{Dimension, ReceiptMatches, ReceiptSearch, SearchCondition, SearchTerm};
@@ -15,7 +15,11 @@ const NOT_RECORDED: &str = "Receipts were not searched, because they have no cou
 const UNREADABLE: &str = "The receipts cannot be read at this node, so only the edges were searched.";
 
 /// Searches without asking a majority. An error is the response's notice.
-pub(super) async fn search(admin: &AdminState, query: &SearchQuery) -> Result<ReceiptMatches, &'static str> {
+pub(super) async fn search(
+    admin: &AdminState,
+    query: &SearchQuery,
+    now: WallMs,
+) -> Result<ReceiptMatches, &'static str> {
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
     let tenants = query.tenants.0.as_ref();
     let search = ReceiptSearch {
@@ -27,8 +31,10 @@ pub(super) async fn search(admin: &AdminState, query: &SearchQuery) -> Result<Re
         before: query.before.map(|cursor| (cursor.ended, cursor.request)),
         limit: query.limit,
         bucket_ms: query.bucket_ms(),
+        skips_counts: false,
     };
-    let searching = admin.usage.queries(&admin.consensus, Freshness::Applied).search(search);
+    let store = admin.usage.queries(&admin.consensus, Freshness::Applied);
+    let searching = admin.histograms.search(search, now, |search| store.search(search));
     admin.host.timeout(RECEIPTS_TIMEOUT, searching).await.ok().and_then(Result::ok).ok_or(UNREADABLE)
 }
 

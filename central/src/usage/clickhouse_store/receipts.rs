@@ -106,6 +106,9 @@ impl Tables<'_> {
         let kept_from = self.kept_from(scope).await?;
         let mut matches =
             ReceiptMatches { receipts: with_edges(found), kept_from, ..ReceiptMatches::default() };
+        if search.skips_counts {
+            return Ok(matches);
+        }
         let mut rows = self.select(counting).await?;
         while rows.has_more() {
             let start = WallMs::from_millis(rows.number()?);

@@ -71,8 +71,10 @@ impl UsageReader {
         let mut found = ReceiptMatches { kept_from: kept_from(&self.0)?, ..ReceiptMatches::default() };
         let mut scan = Scan::new(self, search, max_rows)?;
         scan.fill_page(&mut found)?;
-        scan.rows_left = max_rows;
-        scan.count(&mut found)?;
+        if !search.skips_counts {
+            scan.rows_left = max_rows;
+            scan.count(&mut found)?;
+        }
         Ok(found)
     }
 }

@@ -85,6 +85,13 @@ fn pages_and_counts_have_every_match_once_however_early_a_scan_stops() {
 }
 
 #[test]
+fn a_search_without_counts_has_the_same_page() {
+    let ((store, _receipts), search) = (filled(), search_for(Vec::new(), 1_000));
+    let expected = ReceiptMatches { counts: BTreeMap::new(), ..store.view().search(&search).unwrap() };
+    assert_eq!(store.view().search(&ReceiptSearch { skips_counts: true, ..search }).unwrap(), expected);
+}
+
+#[test]
 fn counts_that_stop_early_say_so() {
     let found = filled().0.view().search_within(&search_for(Vec::new(), 1_000), 100).unwrap();
     assert!(found.counted_from.is_some() && !found.counts.is_empty(), "{found:?}");

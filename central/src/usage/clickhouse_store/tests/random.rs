@@ -119,6 +119,7 @@ pub(super) fn search(rng: &mut Rng, like: &Receipt) -> ReceiptSearch {
         before: rng.bool().then_some((like.at, like.request)),
         limit: rng.usize(1..30),
         bucket_ms: pick(rng, &[1, 60_000, 7 * HOUR_MS]),
+        skips_counts: rng.u8(..4) == 0,
     }
 }
 

@@ -1,0 +1,175 @@
+//! Reuses the histograms of large searches. A page reads a few receipts, but its histogram counts the whole range, which
+//! every live view and every further page would count again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use base::WallMs;
+use runtime::Lock;
+use usage_store::{MatchCounts, ReceiptMatches, ReceiptSearch};
+
+use super::RECEIPTS_TIMEOUT;
+
+/// The age from which one search counts again. The others use the old histogram until that ends or times out.
+const REFRESH_AFTER: Duration = Duration::from_secs(10);
+/// A complete histogram with fewer receipts is not kept.
+const MIN_RECEIPTS: u64 = 1_000;
+/// The most histograms that are kept. The oldest is evicted.
+const MAX_ENTRIES: usize = 256;
+
+/// Recent histograms, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct HistogramCache(Lock<VecDeque<CachedHistogram>>);
+
+#[derive(Debug)]
+struct CachedHistogram {
+    search: ReceiptSearch,
+    searched_at: WallMs,
+    is_refreshing: bool,
+    counts: BTreeMap<WallMs, MatchCounts>,
+    counted_from: Option<WallMs>,
+}
+
+impl HistogramCache {
+    /// Runs `search` at `store`, which always supplies the page. Ages in the search's range were resolved at `now`.
+    pub(super) async fn search<E, F: Future<Output = Result<ReceiptMatches, E>>>(
+        &self,
+        search: ReceiptSearch,
+        now: WallMs,
+        store: impl FnOnce(ReceiptSearch) -> F,
+    ) -> Result<ReceiptMatches, E> {
+        let cached = self.get(&search, now);
+        let mut found = store(ReceiptSearch { skips_counts: cached.is_some(), ..search.clone() }).await?;
+        match cached {
+            Some(histogram) => (found.counts, found.counted_from) = histogram,
+            None => self.insert(search, now, &found),
+        }
+        Ok(found)
+    }
+
+    fn get(
+        &self,
+        search: &ReceiptSearch,
+        now: WallMs,
+    ) -> Option<(BTreeMap<WallMs, MatchCounts>, Option<WallMs>)> {
+        let mut entries = self.0.lock();
+        entries.retain(|entry| distance(entry.searched_at, now) < REFRESH_AFTER + RECEIPTS_TIMEOUT);
+        let entry = entries.iter_mut().find(|entry| entry.is_for(search, now))?;
+        if distance(entry.searched_at, now) >= REFRESH_AFTER && !entry.is_refreshing {
+            entry.is_refreshing = true;
+            return None;
+        }
+        Some((entry.counts.clone(), entry.counted_from))
+    }
+
+    fn insert(&self, search: ReceiptSearch, now: WallMs, found: &ReceiptMatches) {
+        let mut entries = self.0.lock();
+        entries.retain(|entry| !entry.is_for(&search, now));
+        let counts = found.counts.values().flat_map(|counts| [counts.complete, counts.failed]);
+        if counts.fold(0, u64::saturating_add) < MIN_RECEIPTS && found.counted_from.is_none() {
+            return;
+        }
+        if entries.len() == MAX_ENTRIES {
+            entries.pop_front();
+        }
+        entries.push_back(CachedHistogram {
+            search,
+            searched_at: now,
+            is_refreshing: false,
+            counts: found.counts.clone(),
+            counted_from: found.counted_from,
+        });
+    }
+}
+
+impl CachedHistogram {
+    /// Whether the searches differ only in their page. Each end of the range must have the same time or the same age.
+    fn is_for(&self, search: &ReceiptSearch, now: WallMs) -> bool {
+        let ReceiptSearch { terms, tenants, from, to, bucket_ms, before: _, limit: _, skips_counts: _ } =
+            search;
+        let age = |now: WallMs, end: WallMs| now.as_millis().wrapping_sub(end.as_millis());
+        let is_same = |old: WallMs, new: WallMs| old == new || age(self.searched_at, old) == age(now, new);
+        (terms, tenants, *bucket_ms) == (&self.search.terms, &self.search.tenants, self.search.bucket_ms)
+            && is_same(self.search.from, *from)
+            && is_same(self.search.to, *to)
+    }
+}
+
+/// In either direction, so that entries also expire when the clock goes back.
+fn distance(one: WallMs, other: WallMs) -> Duration {
+    Duration::from_millis(one.as_millis().abs_diff(other.as_millis()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use base::RequestId;
+    use futures_util::FutureExt as _;
+    use usage_store::SearchTerm;
+
+    use super::*;
+
+    fn at(second: u64) -> WallMs {
+        WallMs::from_millis(1_700_000_000_000 + second * 1_000)
+    }
+
+    fn last_minute(second: u64) -> ReceiptSearch {
+        ReceiptSearch { from: at(second - 60), to: at(second), bucket_ms: 5_000, ..ReceiptSearch::default() }
+    }
+
+    /// The histogram's total when the store has `stored` matches.
+    fn total(cache: &HistogramCache, search: ReceiptSearch, second: u64, stored: u64) -> u64 {
+        let (searched_to, mut counted) = (Some((at(second), RequestId(0))), false);
+        let store = |search: ReceiptSearch| {
+            counted = !search.skips_counts;
+            let counts = counted.then_some((search.to, MatchCounts { complete: stored, failed: 0 }));
+            let counts = counts.into_iter().collect();
+            ready(Ok::<_, ()>(ReceiptMatches { searched_to, counts, ..ReceiptMatches::default() }))
+        };
+        let found = cache.search(search, at(second), store).now_or_never().unwrap().unwrap();
+        assert_eq!(found.searched_to, searched_to, "the page is never cached");
+        let total: u64 = found.counts.values().map(|counts| counts.complete).sum();
+        assert_eq!(counted, total == stored, "the store counts only when its counts are used");
+        total
+    }
+
+    #[test]
+    fn a_live_view_counts_a_large_range_every_ten_seconds_and_a_small_one_every_time() {
+        for (least, expected) in [(5_000, [100, 100, 110, 110, 200, 70]), (0, [100, 109, 110, 112, 200, 70])]
+        {
+            let cache = HistogramCache::default();
+            let poll = |second| total(&cache, last_minute(second), second, least + second) - least;
+            assert_eq!([100, 109, 110, 112, 200, 70].map(poll), expected);
+        }
+    }
+
+    #[test]
+    fn pages_share_a_histogram_but_other_readers_filters_and_ranges_do_not() {
+        let (cache, first) = (HistogramCache::default(), last_minute(100));
+        total(&cache, first.clone(), 100, 5_000);
+        let next_page = ReceiptSearch { before: Some((at(90), RequestId(7))), limit: 9, ..first.clone() };
+        assert_eq!(total(&cache, next_page, 103, 1), 5_000);
+        let acme = base::TenantId { name: "acme".parse().unwrap(), generation: 0 };
+        let term = SearchTerm { is_negated: false, any_of: Vec::new() };
+        for other in [
+            ReceiptSearch { tenants: Some([acme].into()), ..first.clone() },
+            ReceiptSearch { terms: vec![term], ..first.clone() },
+            ReceiptSearch { from: at(41), ..first.clone() },
+            ReceiptSearch { to: at(101), ..first.clone() },
+            ReceiptSearch { bucket_ms: 1_000, ..first },
+        ] {
+            assert_eq!(total(&cache, other.clone(), 103, 1), 1, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn one_search_refreshes_a_histogram_and_another_takes_over_if_it_is_cancelled() {
+        let cache = HistogramCache::default();
+        total(&cache, last_minute(100), 100, 5_000);
+        let refresh = cache.search(last_minute(110), at(110), |_search| pending::<Result<_, ()>>());
+        assert_eq!(refresh.now_or_never(), None);
+        assert_eq!(total(&cache, last_minute(114), 114, 6_000), 5_000);
+        assert_eq!(total(&cache, last_minute(115), 115, 6_000), 6_000);
+    }
+}
