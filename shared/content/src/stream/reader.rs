@@ -66,14 +66,14 @@ impl FrameReader {
             Self::Array(splitter) => {
                 let split = splitter
                     .push(bytes, |element| result = result.and_then(|()| take(Frame::Event(element))));
-                result.and_then(|()| split.map_err(array_error))?;
+                result?;
+                // The array has ended even if the same read has invalid bytes after it.
                 if splitter.close().is_ok() {
-                    take(Frame::End)
+                    take(Frame::End)?;
                 } else if bytes.iter().all(|byte| *byte == b'\n') {
-                    take(Frame::KeepAlive(bytes))
-                } else {
-                    Ok(())
+                    take(Frame::KeepAlive(bytes))?;
                 }
+                split.map_err(array_error)
             }
         }
     }

@@ -38,6 +38,17 @@ fn an_accepted_request_has_the_prompt_once() {
 }
 
 #[test]
+fn bytes_after_the_end_of_a_stream_have_one_outcome_however_they_are_read() {
+    let sets = [builtins(Mask)];
+    for format in FORMATS {
+        let reads =
+            [joined(&client_events(format, &[Part::Text(pieces(MAIL, &[8]))])), "x".to_owned()].map(bytes);
+        let (whole, split) = (filter(format, &sets, &[bytes(reads.concat())]), filter(format, &sets, &reads));
+        assert_eq!((whole.result, whole.output), (split.result, split.output));
+    }
+}
+
+#[test]
 fn a_mutated_stream_has_one_outcome_however_it_is_read() {
     let sets = [builtins(Mask)];
     let parts = [
