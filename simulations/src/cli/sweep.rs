@@ -44,7 +44,7 @@ pub(super) struct SweepArgs {
     /// First seed. Default: a random seed, which is printed.
     #[arg(long)]
     from: Option<u64>,
-    /// Number of fixed seeds (0, 1, …) that every scenario runs before the new ones.
+    /// Number of fixed seeds (0, 1, …) that every scenario runs before the new ones, however long they take.
     #[arg(long, default_value_t = 0)]
     fixed: u64,
     /// Continue after the last seed of the report in `--out` and add to that report. It must be from the same commit.
@@ -100,11 +100,11 @@ impl SweepArgs {
         words.say(&format!("{} scenarios, seeds {}from {from}", scenarios.len(), fixed_words(fixed)))?;
         let mut next = 0usize;
         self.workers.work(&words, move || {
-            if host.now().since(began) >= most || self.runs == Some(next) {
+            let round = (next / scenarios.len().max(1)) as u64;
+            if (round >= fixed && host.now().since(began) >= most) || self.runs == Some(next) {
                 return None;
             }
             let (file, scenario) = scenarios.get(next % scenarios.len().max(1))?;
-            let round = (next / scenarios.len().max(1)) as u64;
             let seed = round.checked_sub(fixed).map_or(round, |fresh| from.wrapping_add(fresh));
             next += 1;
             Some(SweepJob { file: file.clone(), scenario: Arc::clone(scenario), seed })
