@@ -119,13 +119,13 @@ impl UsageReader {
     }
 }
 
+/// With `pruned` in a condition on `receipts`, SQLite would read every receipt until the first is pruned.
+pub(crate) const KEPT_FROM: &str =
+    "SELECT CASE WHEN pruned > 0 THEN (SELECT taken FROM receipts ORDER BY place LIMIT 1) END FROM meta";
+
 /// The proposal time of the oldest retained receipt, if any receipts were pruned.
 pub(crate) fn kept_from(connection: &Connection) -> Result<Option<WallMs>, UsageStoreError> {
-    let first = connection.query_row(
-        "SELECT min(place), taken FROM receipts WHERE (SELECT pruned FROM meta) > 0",
-        (),
-        |row| row.get::<_, Option<i64>>(1),
-    )?;
+    let first = connection.query_row(KEPT_FROM, (), |row| row.get::<_, Option<i64>>(0))?;
     Ok(first.map(|taken| WallMs::from_millis(taken.unsigned_abs())))
 }
 

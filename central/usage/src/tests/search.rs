@@ -92,6 +92,15 @@ fn a_search_without_counts_has_the_same_page() {
 }
 
 #[test]
+fn finding_that_nothing_is_pruned_does_not_read_every_receipt() {
+    let (store, receipts) = filled();
+    let mut select = store.view().0.prepare(query::KEPT_FROM).unwrap();
+    assert_eq!(select.query_row((), |row| row.get::<_, Option<i64>>(0)).unwrap(), None);
+    let steps = usize::try_from(select.get_status(rusqlite::StatementStatus::VmStep)).unwrap();
+    assert!(steps < receipts.len(), "{steps} steps for {} receipts", receipts.len());
+}
+
+#[test]
 fn counts_that_stop_early_say_so() {
     let found = filled().0.view().search_within(&search_for(Vec::new(), 1_000), 100).unwrap();
     assert!(found.counted_from.is_some() && !found.counts.is_empty(), "{found:?}");
