@@ -2,10 +2,12 @@
 //! every live view and every further page would count again.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::WallMs;
 use runtime::Lock;
+use tokio::sync::OnceCell;
 use usage_store::{MatchCounts, ReceiptMatches, ReceiptSearch};
 
 use super::RECEIPTS_TIMEOUT;
@@ -26,9 +28,12 @@ struct CachedHistogram {
     search: ReceiptSearch,
     searched_at: WallMs,
     is_refreshing: bool,
-    counts: BTreeMap<WallMs, MatchCounts>,
-    counted_from: Option<WallMs>,
+    /// Empty during the first count, which equal searches wait for.
+    histogram: Arc<OnceCell<Histogram>>,
 }
+
+/// The counts, and the time before which they are partial.
+type Histogram = (BTreeMap<WallMs, MatchCounts>, Option<WallMs>);
 
 impl HistogramCache {
     /// Runs `search` at `store`, which always supplies the page. Ages in the search's range were resolved at `now`.
@@ -36,50 +41,59 @@ impl HistogramCache {
         &self,
         search: ReceiptSearch,
         now: WallMs,
-        store: impl FnOnce(ReceiptSearch) -> F,
+        mut store: impl FnMut(ReceiptSearch) -> F,
     ) -> Result<ReceiptMatches, E> {
-        let cached = self.get(&search, now);
-        let mut found = store(ReceiptSearch { skips_counts: cached.is_some(), ..search.clone() }).await?;
-        match cached {
-            Some(histogram) => (found.counts, found.counted_from) = histogram,
-            None => self.insert(search, now, &found),
+        let (histogram, mut counted) = (self.get(&search, now), None);
+        let count = async {
+            let found = store(search.clone()).await?;
+            let found = counted.insert(found);
+            Ok::<_, E>((found.counts.clone(), found.counted_from))
+        };
+        let (counts, counted_from) = histogram.get_or_try_init(|| count).await?.clone();
+        if let Some(found) = counted {
+            let mut entries = self.0.lock();
+            entries.retain(|entry| !entry.is_for(&search, now));
+            if is_large(&found) {
+                insert(&mut entries, search, now, histogram);
+            }
+            return Ok(found);
         }
-        Ok(found)
+        let page = store(ReceiptSearch { skips_counts: true, ..search }).await?;
+        Ok(ReceiptMatches { counts, counted_from, ..page })
     }
 
-    fn get(
-        &self,
-        search: &ReceiptSearch,
-        now: WallMs,
-    ) -> Option<(BTreeMap<WallMs, MatchCounts>, Option<WallMs>)> {
+    /// The search's histogram, or an empty one for the caller that must refresh it.
+    fn get(&self, search: &ReceiptSearch, now: WallMs) -> Arc<OnceCell<Histogram>> {
         let mut entries = self.0.lock();
         entries.retain(|entry| distance(entry.searched_at, now) < REFRESH_AFTER + RECEIPTS_TIMEOUT);
-        let entry = entries.iter_mut().find(|entry| entry.is_for(search, now))?;
+        let Some(entry) = entries.iter_mut().find(|entry| entry.is_for(search, now)) else {
+            let histogram = Arc::default();
+            insert(&mut entries, search.clone(), now, Arc::clone(&histogram));
+            return histogram;
+        };
         if distance(entry.searched_at, now) >= REFRESH_AFTER && !entry.is_refreshing {
             entry.is_refreshing = true;
-            return None;
+            return Arc::default();
         }
-        Some((entry.counts.clone(), entry.counted_from))
+        Arc::clone(&entry.histogram)
     }
+}
 
-    fn insert(&self, search: ReceiptSearch, now: WallMs, found: &ReceiptMatches) {
-        let mut entries = self.0.lock();
-        entries.retain(|entry| !entry.is_for(&search, now));
-        let counts = found.counts.values().flat_map(|counts| [counts.complete, counts.failed]);
-        if counts.fold(0, u64::saturating_add) < MIN_RECEIPTS && found.counted_from.is_none() {
-            return;
-        }
-        if entries.len() == MAX_ENTRIES {
-            entries.pop_front();
-        }
-        entries.push_back(CachedHistogram {
-            search,
-            searched_at: now,
-            is_refreshing: false,
-            counts: found.counts.clone(),
-            counted_from: found.counted_from,
-        });
+fn is_large(found: &ReceiptMatches) -> bool {
+    let counts = found.counts.values().flat_map(|counts| [counts.complete, counts.failed]);
+    counts.fold(0, u64::saturating_add) >= MIN_RECEIPTS || found.counted_from.is_some()
+}
+
+fn insert(
+    entries: &mut VecDeque<CachedHistogram>,
+    search: ReceiptSearch,
+    searched_at: WallMs,
+    histogram: Arc<OnceCell<Histogram>>,
+) {
+    if entries.len() == MAX_ENTRIES {
+        entries.pop_front();
     }
+    entries.push_back(CachedHistogram { search, searched_at, is_refreshing: false, histogram });
 }
 
 impl CachedHistogram {
@@ -102,10 +116,12 @@ fn distance(one: WallMs, other: WallMs) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::future::{pending, ready};
 
     use base::RequestId;
     use futures_util::FutureExt as _;
+    use futures_util::future::join_all;
     use usage_store::SearchTerm;
 
     use super::*;
@@ -161,6 +177,38 @@ mod tests {
         ] {
             assert_eq!(total(&cache, other.clone(), 103, 1), 1, "{other:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn concurrent_searches_share_the_first_count_that_succeeds() {
+        for failures in [0, 1] {
+            let (cache, counts_begun) = (HistogramCache::default(), &Cell::new(0));
+            let store = |search: ReceiptSearch| async move {
+                if search.skips_counts {
+                    return Ok(ReceiptMatches::default());
+                }
+                let fails = counts_begun.replace(counts_begun.get() + 1) < failures;
+                tokio::task::yield_now().await;
+                let counts = [(search.to, MatchCounts { complete: 5_000, failed: 0 })].into();
+                if fails { Err(()) } else { Ok(ReceiptMatches { counts, ..ReceiptMatches::default() }) }
+            };
+            let results = join_all((0..20).map(|_view| cache.search(last_minute(100), at(100), store))).await;
+            let totals: Vec<u64> =
+                results.iter().flatten().map(|found| found.counts[&at(100)].complete).collect();
+            assert_eq!(totals, vec![5_000; 20 - failures]);
+            assert_eq!(counts_begun.get(), 1 + failures);
+        }
+    }
+
+    #[test]
+    fn a_first_count_delays_no_other_search_and_is_taken_over_if_it_is_cancelled() {
+        let cache = HistogramCache::default();
+        let mut first =
+            Box::pin(cache.search(last_minute(100), at(100), |_search| pending::<Result<_, ()>>()));
+        assert_eq!((&mut first).now_or_never(), None);
+        assert_eq!(total(&cache, ReceiptSearch { from: at(0), ..last_minute(100) }, 100, 7), 7);
+        drop(first);
+        assert_eq!(total(&cache, last_minute(101), 101, 5_000), 5_000);
     }
 
     #[test]
