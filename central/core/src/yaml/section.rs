@@ -1,6 +1,6 @@
 //! Declares the settings of a struct once, for its reader, its export, the JSON Schema and the reference.
 //!
-//! A row of [`section!`] is a description for users, the struct's field, the key in quotes if it differs, and a form:
+//! A row of `section!` is a description for users, the struct's field, the key in quotes if it differs, and a form:
 //!
 //! ```text
 //! /// Whether the tenant consents to copies of its requests.
