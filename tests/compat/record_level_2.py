@@ -31,6 +31,8 @@ from harness.cluster import Cluster, Json, Node, request, wait_for
 BEGINNING = datetime(2025, 6, 2, 10, tzinfo=UTC)
 MOCK = ("127.0.52.1", 18200)
 MOCK_URL = f"http://{MOCK[0]}:{MOCK[1]}"
+CATALOG = Path(__file__).with_name("level-2") / "catalog.yaml"
+RESERVE = "central-eu/reserve"
 CHAT = "/v1/chat/completions"
 SPEND = "/v1/spend?tenant=acme&since=2025-06-02T00:00:00Z&until=2025-06-03T00:00:00Z&by="
 NOT_EXPORTED = {
@@ -43,7 +45,7 @@ REPORTS = ("epochs", "ledger decisions", "usage", "currency show", "rollout list
 
 
 class Mock(BaseHTTPRequestHandler):
-    """A model server, status page, JWK Set and Vault. A prompt's tag can make it fail or stall."""
+    """A model server, status page, JWK Set and Vault. A prompt's tag can make it fail, stall or give an id."""
 
     stalled = threading.Event()
 
@@ -67,6 +69,8 @@ class Mock(BaseHTTPRequestHandler):
             self._send(400, {"error": {"message": "the prompt asked for a failure"}})
         else:
             choice = {"index": 0, "message": {"role": "assistant", "content": "Hello."}, "finish_reason": "stop"}
+            if b"Ticket audio:" in body:
+                choice["message"] = {"role": "assistant", "audio": {"id": "audio_compat", "transcript": "Hello."}}
             usage = {"prompt_tokens": 9, "completion_tokens": 2, "prompt_tokens_details": {"cached_tokens": 3}}
             self._send(200, {"id": "c", "object": "chat.completion", "model": "m", "choices": [choice], "usage": usage})
 
@@ -129,7 +133,6 @@ def shrink(mesh: Cluster, central: Node) -> None:
 
 def fill_state(mesh: Cluster, edge: Node) -> None:
     """Fills the replicated state and a chunk of the audit log, and then causes a snapshot."""
-    mesh.operate("apply", "--prune", "-f", str(Path(__file__).with_name("level-2") / "catalog.yaml"))
     provider = {"name": "vault", "base_url": MOCK_URL, "credential": {"vault": "secret/compat/vendor#key"}}
     mesh.apply({"providers": [provider]})
     mesh.operate("pki", "delegate", "--dir", str(mesh.data / "pki"))
@@ -152,6 +155,14 @@ def fill_state(mesh: Cluster, edge: Node) -> None:
     for number in range(256):
         admin(mesh, "PUT", "/v1/currency", {"code": "EUR", "per_usd": f"1.{number:03}"})
     fill_snapshot(mesh, edge)
+
+
+def advance_clock(mesh: Cluster, central: Node, edge: Node) -> None:
+    """Restarts both nodes two hours later."""
+    for node in (edge, central):
+        mesh.stop(node, signal.SIGTERM)
+    set_clock(BEGINNING + timedelta(hours=2))
+    start(mesh, central, edge)
 
 
 def fill_logs(mesh: Cluster, edge: Node) -> Json:
@@ -183,10 +194,10 @@ def fill_logs(mesh: Cluster, edge: Node) -> Json:
     }
 
 
-def report(mesh: Cluster, out: Path) -> Json:
+def report(mesh: Cluster, out: Path, not_exported: set[str]) -> Json:
     """Writes the exports, the audit checkpoint and the backup. Returns what central reports at that point."""
     schema = json.loads(subprocess.check_output([mesh.binary, "schema", "config"]))
-    if unset := unset_fields(schema, mesh.query("get")) - NOT_EXPORTED:
+    if unset := unset_fields(schema, mesh.query("get")) - not_exported:
         raise RuntimeError(f"the catalog does not set {sorted(unset)}")
     for name, command in (
         ("export.yaml", "get"),
@@ -221,11 +232,23 @@ def archive(mesh: Cluster, out: Path) -> None:
     for name, log in {"raft-log": "central-eu/log", "journal": "edge-eu/journal", "spool": "edge-eu/spool"}.items():
         write_golden(mesh.data / "data" / log, out / f"{name}.hex")
     # The edge's copy of the upstream credentials is sealed to its node key.
-    data = ["data/central-eu", "data/edge-eu", "credentials/edge-eu/node.key"]
-    for name, members in {"data": data, "backup": ["portolan.backup"]}.items():
-        with tarfile.open(out / f"{name}.tar.gz", "w:gz") as file:
-            for member in (*members, "seal.keys"):
-                file.add(mesh.data / member, member, filter=anonymize)
+    write_archive(mesh, out / "data.tar.gz", "data/central-eu", "data/edge-eu", "credentials/edge-eu/node.key")
+    write_archive(mesh, out / "backup.tar.gz", "portolan.backup")
+
+
+def write_archive(mesh: Cluster, to: Path, *members: str) -> None:
+    """Archives paths of the mesh's directory with its sealing keys. Central's `reserve` only takes up space."""
+    with tarfile.open(to, "w:gz") as file:
+        for member in (*members, "seal.keys"):
+            file.add(mesh.data / member, member, filter=lambda one: None if RESERVE in one.name else anonymize(one))
+
+
+def recover(mesh: Cluster, central: Node, edge: Node) -> Json:
+    """Starts the killed nodes. The receipts of the release's own recovery are the reference for later ones."""
+    start(mesh, central, edge)
+    listing = ("receipts", "--tenant", "crashed")
+    wait_for("the crash receipt", lambda: len(mesh.query(*listing)["receipts"]) == 13, poll_s=1)
+    return {"crashed": mesh.query(*listing)["receipts"]}
 
 
 def main(binary: str, out: Path) -> None:
@@ -237,19 +260,13 @@ def main(binary: str, out: Path) -> None:
         central, edge = mesh.nodes["central-eu"], mesh.nodes["edge-eu"]
         shrink(mesh, central)
         start(mesh, central, edge)
+        mesh.operate("apply", "--prune", "-f", str(CATALOG))
         fill_state(mesh, edge)
-        for node in (edge, central):
-            mesh.stop(node, signal.SIGTERM)
-        set_clock(BEGINNING + timedelta(hours=2))
-        start(mesh, central, edge)
-        expected = fill_logs(mesh, edge) | report(mesh, out)
+        advance_clock(mesh, central, edge)
+        expected = fill_logs(mesh, edge) | report(mesh, out, NOT_EXPORTED)
         crash(mesh, central, edge)
         archive(mesh, out)
-        # The release's own recovery is the reference for later ones.
-        start(mesh, central, edge)
-        listing = ("receipts", "--tenant", "crashed")
-        wait_for("the crash receipt", lambda: len(mesh.query(*listing)["receipts"]) == 13, poll_s=1)
-        expected["crashed"] = mesh.query(*listing)["receipts"]
+        expected |= recover(mesh, central, edge)
         (out / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
