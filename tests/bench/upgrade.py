@@ -5,14 +5,17 @@
 
 Clients play a load balancer: they leave out an edge while it is being replaced. They never retry.
 The format level is raised to that of the new executable, unless both have the same.
+From level 3, the load also has tags, labels and shared limits, and stored objects are read after each step.
 """
 
 import argparse
 import itertools
+import json
 import signal
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 
 from harness import catalog
@@ -24,12 +27,16 @@ MODELS = ("everywhere", "only-us", "hosted")
 CLIENTS = 6
 MIXED_S = 2
 """Time under load after each step."""
+TAG = "job:upgrade"
+PAUSED_KEY = "sk-upgrade-paused-00000000000000000"
+FILE = b'{"custom_id": "a"}\n'
 
 
 class Load:
     """Clients that call every edge in service, on the local, peer and relayed paths, streaming and not."""
 
-    def __init__(self, mesh: Cluster) -> None:
+    def __init__(self, mesh: Cluster, headers: dict[str, str]) -> None:
+        self._headers = headers
         self.in_service = mesh.with_role("edge")
         self.results: dict[str, tuple[int, bytes]] = {}
         self._calling: dict[str, Node] = {}
@@ -46,7 +53,8 @@ class Load:
             with self._lock:
                 edge = self._calling[tag] = self.in_service[(client + turn // 6) % len(self.in_service)]
             body = catalog.chat(MODELS[turn % len(MODELS)], tag, stream=turn % 2 == 0, max_tokens=64)
-            self.results[tag] = request(edge, catalog.secret(client % SIZE.keys), "/v1/chat/completions", body)
+            key = catalog.secret(client % SIZE.keys)
+            self.results[tag] = request(edge, key, "/v1/chat/completions", body, **self._headers)
             with self._lock:
                 del self._calling[tag]
 
@@ -65,6 +73,53 @@ class Load:
         self._stop.set()
         for thread in self._threads:
             thread.join()
+
+
+class Level3:
+    """Settings and stored objects of level 3, which every mix of versions must keep."""
+
+    def __init__(self, mesh: Cluster) -> None:
+        self._mesh = mesh
+        self._objects: list[tuple[Node, str, tuple[int, bytes]]] = []
+        self.faults: list[str] = []
+        limits = {"requests_per_min": 600_000, "concurrency": 1_000, "scope": "mesh"}
+        tenants = [one | {"labels": {"team": "upgrade"}, "limits": limits} for one in catalog.tenants(SIZE)["tenants"]]
+        paused = {"name": "paused", "tenant": "tenant-0", "app": "app", "secret": PAUSED_KEY, "paused": True}
+        mesh.apply({"tenants": tenants, "keys": [paused]})
+        wait_for("the paused key", lambda: all(map(self._is_paused, mesh.with_role("edge"))))
+
+    def store_objects(self, load: Load) -> None:
+        """Stores a response and a file at each edge. Every edge must find each response."""
+        edges, key = self._mesh.with_role("edge"), catalog.secret(0)
+        form = b'--B\r\ncontent-disposition: form-data; name="purpose"\r\n\r\nbatch\r\n--B\r\n'
+        form += b'content-disposition: form-data; name="file"; filename="a.jsonl"\r\n\r\n' + FILE + b"\r\n--B--\r\n"
+        for edge in edges:
+            turn = {"model": "everywhere", "input": f"Ticket {edge.name}: say hello.", "max_output_tokens": 64}
+            load.results[edge.name] = request(edge, key, "/v1/responses", turn, x_portolan_tags=TAG)
+            path = f"/v1/responses/{json.loads(load.results[edge.name][1])['id']}"
+            self._objects += [(reader, path, (200, request(edge, key, path)[1])) for reader in edges]
+            file = json.loads(request(edge, key, "/v1/files", form, content_type="multipart/form-data; boundary=B")[1])
+            self._objects.append((edge, f"/v1/files/{file['id']}/content", (200, FILE)))
+
+    def check(self) -> None:
+        """Reads the objects and tries the paused key."""
+        for edge, path, expected in self._objects:
+            if (found := request(edge, catalog.secret(0), path)) != expected:
+                self.faults.append(f"{edge.name} {path}: {found[0]} {found[1][:200]!r}")
+        self.faults += [
+            f"{edge.name}: paused key" for edge in self._mesh.with_role("edge") if not self._is_paused(edge)
+        ]
+
+    def judge(self, verdicts: Verdicts) -> None:
+        """Gives the verdicts, once central has every receipt."""
+        verdicts.check("stored objects and a paused key hold after each step", not self.faults, self.faults)
+        calls = [row for row in self._mesh.receipts() if row["values"]["kind"] == "call" and row["cost"] > 0]
+        marked = [row for row in calls if TAG in row["tags"] and row["labels"] == {"team": "upgrade"}]
+        verdicts.check("every receipt has its tag and label", marked == calls, f"{len(marked)} of {len(calls)}")
+
+    @staticmethod
+    def _is_paused(edge: Node) -> bool:
+        return b"paused" in request(edge, PAUSED_KEY, "/v1/models")[1]
 
 
 def replace(mesh: Cluster, load: Load, node: Node, binary: str) -> None:
@@ -88,7 +143,7 @@ def newest_level(binary: str) -> int:
         return int(mesh.query("status")["level"])
 
 
-def upgrade(mesh: Cluster, load: Load, new: str, level: int, verdicts: Verdicts) -> None:
+def upgrade(mesh: Cluster, load: Load, new: str, level: int, verdicts: Verdicts, check: Callable[[], None]) -> None:
     """Mixes both roles' versions, takes a node of each role back, and sets `level` after the last upgrade."""
     old, old_level = mesh.binary, mesh.query("status")["level"]
     steps = [("central-eu", new), ("edge-us", new), ("central-us", new), ("central-eu", old), ("edge-us", old)]
@@ -96,6 +151,7 @@ def upgrade(mesh: Cluster, load: Load, new: str, level: int, verdicts: Verdicts)
     for added, (name, binary) in enumerate(steps, SIZE.keys):
         replace(mesh, load, mesh.nodes[name], binary)
         mesh.apply(catalog.keys(SIZE, range(added, added + 1)))
+        check()
     if level > old_level:
         refusal = mesh.run("level", str(level)).stderr.strip()
         verdicts.check("the level is refused while an edge is old", "edge-ap" in refusal, refusal)
@@ -106,6 +162,7 @@ def upgrade(mesh: Cluster, load: Load, new: str, level: int, verdicts: Verdicts)
     verdicts.check("an unknown level is refused", f"knows only level {level}" in refusal, refusal)
     mesh.operate("level", str(level))
     time.sleep(3 * MIXED_S)
+    check()
     found = mesh.query("status")["level"]
     verdicts.check(f"the mesh ends at level {level}", found == level, found)
 
@@ -130,8 +187,11 @@ def main() -> None:
         mesh.apply({"providers": [vendor], "models": models, **catalog.tenants(SIZE), **catalog.keys(SIZE, range(3))})
         edges = mesh.with_role("edge")
         wait_for("the catalog", lambda: all(request(edge, catalog.secret(0), "/v1/models")[0] == 200 for edge in edges))
-        load = Load(mesh)
-        upgrade(mesh, load, new, level, verdicts)
+        level_3 = Level3(mesh) if mesh.query("status")["level"] >= 3 else None
+        load = Load(mesh, {"x_portolan_tags": TAG} if level_3 else {})
+        if level_3:
+            level_3.store_objects(load)
+        upgrade(mesh, load, new, level, verdicts, level_3.check if level_3 else lambda: None)
         load.stop()
 
         failed = [f"{status} {body[:200]!r}" for status, body in load.results.values() if status != 200]
@@ -141,6 +201,8 @@ def main() -> None:
         billed = sum(row["cost"] for row in mesh.receipts() if row["values"]["kind"] == "call")
         counted = sum(works[-1].cost for tag, works in server.work.items() if tag in load.results)
         verdicts.check("receipts equal the server's count", billed == counted, f"{billed} and {counted} nano-dollars")
+        if level_3:
+            level_3.judge(verdicts)
         verdicts.check("the ledger balances", mesh.run("ledger", "check").returncode == 0, "")
         verdicts.check("no node exits by itself", not mesh.exited_by_themselves(), mesh.exited_by_themselves())
         verdicts.finish()
