@@ -485,3 +485,16 @@ pub(crate) fn scope(scope: &BudgetScope) -> String {
 fn micros(time: Duration) -> u32 {
     u32::try_from(time.as_micros()).unwrap_or(u32::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_frames_of_a_status_reply_keep_their_format() {
+        test_kit::golden::check::<NodeView>(3, "node-view");
+        test_kit::golden::check::<MissingTokenizersByEdge>(3, "node-view-tokenizers");
+        test_kit::golden::check::<SupportedLevels>(3, "node-view-levels");
+        test_kit::golden::check::<AppliedStamps>(3, "node-view-stamps");
+    }
+}

@@ -1,18 +1,22 @@
 //! Golden bytes for the Raft log and the messages between central nodes. Both hold openraft's types, so an
 //! upgrade of openraft that fails here is a change of format.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Epoch, NodeId, Only, Revision, WallMs};
 use central_core::audit::AuditEntry;
-use central_core::{Command, CommandEntry, CommandReply};
+use central_core::{Command, CommandEntry, CommandReply, ReplicatedState};
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use test_kit::golden::check;
+use usage_store::{EntryReceipts, RevisionRange};
 use wire::codec;
+use wire::regions::{ClassId, Site};
 
 use super::audit::{AuditRequest, AuditResponse};
 use super::protocol::{
@@ -23,11 +27,12 @@ use super::{MemberChange, MemberError, ProposeError, ReadError};
 
 const LOG: &str = include_str!("../../../tests/compat/level-1/raft-log.hex");
 const LOG_2: &str = include_str!("../../../tests/compat/level-2/raft-log.hex");
+const LOG_3: &str = include_str!("../../../tests/compat/level-3/raft-log.hex");
 const MESSAGES: &str = include_str!("../../../tests/compat/level-1/central-messages.hex");
 
 #[test]
 fn released_log_records_encode_to_the_same_bytes() {
-    for (kind, bytes) in records(LOG).chain(records(LOG_2)) {
+    for (kind, bytes) in records(LOG).chain(records(LOG_2)).chain(records(LOG_3)) {
         let reencoded = match kind {
             "1" => reencode::<NodeId>(&bytes),
             "2" => reencode::<Vote>(&bytes),
@@ -44,6 +49,27 @@ fn released_log_records_encode_to_the_same_bytes() {
 fn messages_between_central_nodes_keep_their_bytes() {
     let lines: Vec<String> = raft_messages().into_iter().chain(leader_messages()).collect();
     assert_eq!(lines.concat(), MESSAGES);
+}
+
+/// Raft's requests have no member above level 1, and are in [`MESSAGES`].
+#[test]
+fn messages_between_central_nodes_keep_their_format_of_level_3() {
+    check::<RaftResponse<StreamAppendResult<Types>>>(3, "raft-append-reply");
+    check::<RaftResponse<VoteResponse<Types>>>(3, "raft-vote-reply");
+    check::<RaftResponse<SnapshotResponse<Types>>>(3, "raft-snapshot-reply");
+    check::<MemberEnvelope>(3, "member-envelope");
+    check::<MemberResponse>(3, "member-response");
+}
+
+#[test]
+fn commands_snapshots_and_files_keep_their_format_of_level_3() {
+    check::<LogEntry>(3, "log-entry");
+    check::<CommandEntry>(3, "command-entry");
+    check::<SnapshotMeta>(3, "snapshot-meta");
+    check::<ReplicatedState>(3, "replicated-state");
+    check::<Vec<AuditEntry>>(3, "backup-audit-chunk");
+    check::<(Vec<RevisionRange>, Vec<EntryReceipts>)>(3, "usage-pending");
+    check::<BTreeMap<(Site, ClassId), scheduler::DemandForecast>>(3, "forecasts");
 }
 
 #[test]

@@ -251,3 +251,15 @@ async fn receive_page(receiver: &mut FrameReceiver) -> Result<Result<BackfillPag
     }
     codec::decode_state(&long).map_err(malformed)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_keep_their_format() {
+        test_kit::golden::check::<BackfillRequest>(3, "backfill-request");
+        test_kit::golden::check::<Result<BackfillPage, String>>(3, "backfill-reply");
+        test_kit::golden::check::<StoreReport>(3, "store-report");
+    }
+}

@@ -1,28 +1,39 @@
-//! Journal and spool records that releases 0.1 and 0.2 wrote decode, and encode to the same bytes.
+//! Journal and spool records that releases wrote decode, and encode to the same bytes.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use test_kit::golden::from_hex;
 use wire::codec;
+
+use crate::budget::spool::SpoolEntry;
 
 #[test]
 fn released_journal_records_keep_their_bytes() {
     check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-1/journal.hex"));
     check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-2/journal.hex"));
+    check::<edge_core::wallet::JournalRecord>(include_str!("../../../tests/compat/level-3/journal.hex"));
 }
 
 #[test]
 fn released_spool_records_keep_their_bytes() {
-    check::<crate::budget::spool::SpoolEntry>(include_str!("../../../tests/compat/level-1/spool.hex"));
-    check::<crate::budget::spool::SpoolEntry>(include_str!("../../../tests/compat/level-2/spool.hex"));
+    check::<SpoolEntry>(include_str!("../../../tests/compat/level-1/spool.hex"));
+    check::<SpoolEntry>(include_str!("../../../tests/compat/level-2/spool.hex"));
+    // From level 3 on, the spool writes at the level in force, also where a lower one would do.
+    for bytes in records(include_str!("../../../tests/compat/level-3/spool.hex")) {
+        let mut encoded = Vec::new();
+        codec::append(&mut encoded, &codec::decode::<SpoolEntry>(&bytes).unwrap(), 3..=3).unwrap();
+        assert_eq!(encoded, bytes);
+    }
 }
 
 fn check<T: Serialize + DeserializeOwned>(lines: &str) {
     assert!(codec::can_carry_level::<T>());
-    assert!(!lines.is_empty());
-    for line in lines.lines() {
-        let hex = line.strip_prefix("1 ").unwrap();
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+    for bytes in records(lines) {
         assert_eq!(codec::encode(&codec::decode::<T>(&bytes).unwrap()).unwrap(), bytes);
     }
+}
+
+fn records(lines: &str) -> impl Iterator<Item = Vec<u8>> {
+    assert!(!lines.is_empty());
+    lines.lines().map(|line| from_hex(line.strip_prefix("1 ").unwrap()))
 }

@@ -17,6 +17,7 @@ mod client;
 pub mod counting_host;
 mod executor;
 pub mod fixtures;
+pub mod golden;
 mod server;
 pub mod tls;
 

@@ -83,6 +83,7 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "simulations/tests/it/engine.rs",
     "simulations/tests/it/whole_mesh.rs",
     "tests/generated/src/lib.rs",
+    "tests/kit/src/golden.rs",
     "tests/src/lib.rs",
     "tests/tests/it/backup.rs",
     "tests/tests/it/direct.rs",

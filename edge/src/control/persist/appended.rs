@@ -179,4 +179,9 @@ mod tests {
         assert!(!replaced.starts_with(&whole));
         assert_eq!(parse(&replaced), Some(third));
     }
+
+    #[test]
+    fn a_record_keeps_its_format() {
+        test_kit::golden::check::<SnapshotRecord>(3, "snapshot-record");
+    }
 }

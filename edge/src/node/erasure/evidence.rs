@@ -66,3 +66,13 @@ pub(super) fn may_show_deletion(previous: &Catalog, current: &Catalog) -> bool {
     !previous.tenants_missing_in(current).is_empty()
         || current.tenants_missing_in(previous).iter().any(|added| added.generation != 0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_keeps_its_fields() {
+        test_kit::golden::check_json::<SeenTenants>(3, "seen-tenants");
+    }
+}

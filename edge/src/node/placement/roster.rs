@@ -132,3 +132,13 @@ impl ReplicaRoster {
         lacking
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_roster_keeps_its_format() {
+        test_kit::golden::check::<ReplicaRoster>(3, "replica-roster");
+    }
+}

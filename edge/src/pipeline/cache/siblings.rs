@@ -114,3 +114,13 @@ impl EdgeCache {
         None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offer_keeps_its_format() {
+        test_kit::golden::check::<Option<OfferedEntry>>(3, "offered-entry");
+    }
+}

@@ -122,3 +122,14 @@ impl IntentTable {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_and_checkpoints_keep_their_format() {
+        test_kit::golden::check::<IntentRecord>(3, "intent-record");
+        test_kit::golden::check::<IntentTable>(3, "intent-table");
+    }
+}
