@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tempfile::TempDir;
 
 use crate::client::{TestClient, get};
-pub use archive::unpacked;
+pub use archive::{entries, unpacked};
 use supervision::MeshPermit;
 
 /// What `up` says on standard error.
@@ -365,6 +365,13 @@ pub fn text_so_far(path: &Path) -> String {
 /// Writes a file of the mesh anew.
 pub fn rewrite(path: &Path, text: &str) {
     std::fs::write(path, text).unwrap();
+}
+
+/// The server of the tests that need ClickHouse.
+#[must_use]
+pub fn clickhouse_url() -> String {
+    std::env::var("CLICKHOUSE_URL")
+        .unwrap_or_else(|_unset| panic!("set CLICKHOUSE_URL, or run `.ci/full clickhouse-sql`"))
 }
 
 /// An address where nothing answers.

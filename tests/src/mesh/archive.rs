@@ -15,6 +15,14 @@ impl Mesh {
     }
 }
 
+/// The names of the entries of a gzipped tar archive.
+#[must_use]
+pub fn entries(archive: &Path) -> Vec<String> {
+    let output = Command::new("tar").arg("-tzf").arg(archive).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
+}
+
 /// One file of a gzipped tar archive.
 #[must_use]
 pub fn unpacked(archive: &Path, file: &str) -> Vec<u8> {

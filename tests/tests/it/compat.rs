@@ -3,14 +3,19 @@
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
 
-mod level_2;
+mod bucket;
 mod refresh;
+mod releases;
+mod usage;
 
 use std::path::{Path, PathBuf};
 
 use central_core::ReplicatedState;
-use serde_json::Value;
-use tests::client::get;
+use runtime::Host;
+use serde_json::{Map, Value, json};
+use test_kit::golden::contains;
+use test_kit::{Handler, TestServer, body, response};
+use tests::client::{TestClient, get};
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 
@@ -22,9 +27,9 @@ const LONGEST_RETENTION: &str =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
-    let expected: Value = serde_json::from_str(&mesh::text(&compat().join("level-1/expected.json"))).unwrap();
+    let expected = read_json(1, "expected.json");
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    mesh.replace_data(&compat().join("level-1/data.tar.gz"));
+    mesh.replace_data(&frozen(1, "data.tar.gz"));
 
     mesh.restart("edge-eu");
     let (client, url) = (mesh.client(), mesh.url("eu"));
@@ -67,18 +72,22 @@ async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
 
 #[test]
 fn the_state_in_a_snapshot_of_level_1_encodes_to_the_same_bytes() {
-    assert_eq!(reencoded_state("level-1").catalog().keys.len(), 4);
+    assert_eq!(reencoded_state(1).catalog().keys.len(), 4);
 }
 
 #[test]
 fn the_state_in_a_snapshot_of_level_2_encodes_to_the_same_bytes() {
-    assert_eq!(reencoded_state("level-2").catalog().keys.len(), 6);
+    assert_eq!(reencoded_state(2).catalog().keys.len(), 6);
+}
+
+#[test]
+fn the_state_in_a_snapshot_of_level_3_encodes_to_the_same_bytes() {
+    assert_eq!(reencoded_state(3).catalog().keys.len(), 9);
 }
 
 /// Decodes the state in a frozen snapshot, and asserts that it encodes to the same bytes.
-fn reencoded_state(level: &str) -> ReplicatedState {
-    let snapshot =
-        mesh::unpacked(&compat().join(level).join("data.tar.gz"), "data/central-eu/state.snapshot");
+fn reencoded_state(level: u16) -> ReplicatedState {
+    let snapshot = mesh::unpacked(&frozen(level, "data.tar.gz"), "data/central-eu/state.snapshot");
     // An envelope of 8 bytes, then the sections for meta and state, each with a header of 16 that ends in its length.
     let meta = usize::try_from(u64::from_le_bytes(snapshot[16..24].try_into().unwrap())).unwrap();
     let released = &snapshot[8 + 16 + meta + 16..];
@@ -86,6 +95,16 @@ fn reencoded_state(level: &str) -> ReplicatedState {
     let state: ReplicatedState = wire::codec::decode_state(released).unwrap();
     assert!(wire::codec::encode_state(&state).unwrap() == released);
     state
+}
+
+/// A model server that completes every chat.
+async fn start_upstream() -> TestServer {
+    let choice =
+        json!({"index": 0, "message": {"role": "assistant", "content": "Hello."}, "finish_reason": "stop"});
+    let completion = json!({"choices": [choice]}).to_string();
+    let handler =
+        Handler::immediate(move |_request| response(200, "application/json", body::full(completion.clone())));
+    TestServer::start(&Host::real(), handler).await
 }
 
 fn restart_central(mesh: &mut Mesh) {
@@ -108,19 +127,57 @@ fn compat() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat")
 }
 
+fn frozen(level: u16, file: &str) -> PathBuf {
+    compat().join(format!("level-{level}/{file}"))
+}
+
+fn read_json(level: u16, file: &str) -> Value {
+    serde_json::from_str(&mesh::text(&frozen(level, file))).unwrap()
+}
+
 fn query(mesh: &Mesh, command: &[&str]) -> Option<Value> {
     serde_json::from_str(&mesh.operate(&[command, &["--json"]].concat()).ok()?).ok()
 }
 
-/// Whether `found` has all of `expected`. It may have more fields and rows.
-fn contains(found: &Value, expected: &Value) -> bool {
-    match (found, expected) {
-        (Value::Object(found), Value::Object(expected)) => {
-            expected.iter().all(|(name, value)| found.get(name).is_some_and(|found| contains(found, value)))
+#[track_caller]
+fn assert_contains(found: &Value, expected: &Value) {
+    assert!(contains(found, expected), "found {found}\nexpected {expected}");
+}
+
+/// The edge at `url` serves these files, batches and responses, except for the times that [`refresh`] changes.
+async fn assert_objects(client: &TestClient, url: &str, objects: &Value) {
+    for object in objects.as_array().unwrap() {
+        let [key, path, body] = ["key", "path", "body"].map(|name| object[name].as_str().unwrap());
+        let found = client.ask(url, get(path, key)).await.unwrap();
+        if path.ends_with("/content") {
+            assert_eq!(found.text(), body, "{path}");
+        } else {
+            let mut expected: Map<String, Value> = serde_json::from_str(body).unwrap();
+            expected.retain(|name, _value| name != "created_at" && name != "expires_at");
+            assert_contains(&found.json(), &expected.into());
         }
-        (Value::Array(found), Value::Array(expected)) => {
-            expected.iter().all(|value| found.iter().any(|found| contains(found, value)))
-        }
-        (found, expected) => found == expected,
     }
+}
+
+/// Central gives the results of these commands, and these reports of the admin API.
+async fn assert_usage(mesh: &Mesh, expected: &Value) {
+    for (command, report) in expected["reports"].as_object().unwrap() {
+        assert_contains(&query(mesh, &command.split(' ').collect::<Vec<_>>()).unwrap(), report);
+    }
+    // These reports cover a packed hour: its totals by model, and its receipts by user.
+    let operator = TestClient::operator(&mesh.facts.operator, "central-eu");
+    let url = format!("https://{}", mesh.facts.admin[0]);
+    for (path, report) in expected["spend"].as_object().unwrap() {
+        assert_contains(&operator.ask(&url, get(path, "")).await.unwrap().json(), report);
+    }
+}
+
+/// Waits until the tenant `crashed` has exactly these receipts.
+async fn wait_for_receipts(mesh: &Mesh, expected: &Value) {
+    until("the recovered receipts", async || {
+        let found = &query(mesh, &["receipts", "--tenant", "crashed"])?["receipts"];
+        let has_as_many = found.as_array()?.len() == expected.as_array()?.len();
+        (has_as_many && contains(found, expected)).then_some(())
+    })
+    .await;
 }

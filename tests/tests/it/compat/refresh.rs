@@ -10,7 +10,7 @@ use mesh::pki::{self, IssuedCertificate};
 use runtime::Host;
 use tests::mesh::{rewrite, text};
 use wire::codec;
-use wire::responses::StoreRecord;
+use wire::responses::{BucketRecord, StoreRecord};
 
 /// Certifies the frozen key, to which the edge's credentials are sealed, with the CA of the mesh in `root`.
 pub(super) fn certificate(root: &Path) {
@@ -50,6 +50,30 @@ pub(super) async fn content_log(dir: &Path, by_ms: u64) {
     }
 }
 
+/// Makes each file and batch on an edge's disk `by_ms` younger.
+pub(super) async fn files(dir: &Path, by_ms: u64) {
+    for (path, file) in take_files(dir).await {
+        let is_entry = path.extension().is_some_and(|extension| extension == "json");
+        write(&path, if is_entry { stored_entry(&file, by_ms) } else { file }).await;
+    }
+}
+
+/// Makes the object of a bucket at `MESH/REGION/KIND/…` `by_ms` younger.
+pub(super) fn bucket_object(key: &str, object: Vec<u8>, by_ms: u64) -> Vec<u8> {
+    match key.split('/').nth(2).unwrap() {
+        "objects" => stored_entry(&object, by_ms),
+        "responses" | "ids" => {
+            let mut decoded: BucketRecord = codec::decode_state(&object).unwrap();
+            assert_eq!(codec::encode_state(&decoded).unwrap(), object);
+            if let BucketRecord::Record { used, .. } = &mut decoded {
+                *used = used.plus(Duration::from_millis(by_ms));
+            }
+            codec::encode_state(&decoded).unwrap()
+        }
+        _timeless => object,
+    }
+}
+
 /// Gives the intent log the current boot id.
 pub(super) async fn intent_log(dir: &Path) {
     let boot_id = Host::real().disk().boot_id().await.unwrap();
@@ -62,6 +86,16 @@ pub(super) async fn intent_log(dir: &Path) {
         file[20..24].copy_from_slice(&checksum.to_le_bytes());
         write(&path, file).await;
     }
+}
+
+/// The metadata of a file or batch begins with a line of JSON, whose times are in seconds.
+fn stored_entry(entry: &[u8], by_ms: u64) -> Vec<u8> {
+    let (line, rest) = entry.split_at(memchr::memchr(b'\n', entry).unwrap_or(entry.len()));
+    let mut json: serde_json::Value = serde_json::from_slice(line).unwrap();
+    for time in ["created_at", "kept_until"] {
+        json[time] = (json[time].as_u64().unwrap() + by_ms / 1_000).into();
+    }
+    [json.to_string().as_bytes(), rest].concat()
 }
 
 fn record_file(record: &StoreRecord) -> Vec<u8> {

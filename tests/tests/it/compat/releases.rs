@@ -1,20 +1,40 @@
-//! Current nodes open the data directories and the backup of release 0.2, and report what that release reported.
-
-use std::path::PathBuf;
+//! Current nodes open the data directories and the backups of releases from 0.2 on, and report what those reported.
 
 use runtime::Host;
 use serde_json::Value;
-use tests::client::{TestClient, get};
+use tests::client::get;
 use tests::mesh::{self, Mesh};
 use tests::until::until;
 
-use super::{KEY, assert_spent, compat, contains, query, refresh, restart_central};
+use super::{
+    KEY, assert_contains, assert_objects, assert_spent, assert_usage, frozen, query, read_json, refresh,
+    restart_central, wait_for_receipts,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn central_and_a_killed_edge_open_all_of_their_data() {
-    let mut expected = expected();
+async fn central_and_a_killed_edge_open_all_of_their_data_of_level_2() {
+    open_data(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn central_and_a_killed_edge_open_all_of_their_data_of_level_3() {
+    open_data(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_level_2_restores_the_catalog_audit_log_ledger_and_usage() {
+    restore_backup(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_level_3_restores_the_catalog_audit_log_ledger_and_usage() {
+    restore_backup(3).await;
+}
+
+async fn open_data(level: u16) {
+    let mut expected = read_json(level, "expected.json");
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    mesh.replace_data(&frozen("data.tar.gz"));
+    mesh.replace_data(&frozen(level, "data.tar.gz"));
     let data = mesh.dir().join("mesh/data/edge-eu");
     let entries = expected["content"]["entries"].as_array_mut().unwrap();
     let age_ms = Host::real().wall().as_millis() - entries[0]["at"].as_u64().unwrap();
@@ -25,6 +45,9 @@ async fn central_and_a_killed_edge_open_all_of_their_data() {
     refresh::responses(&data.join("responses"), age_ms).await;
     refresh::content_log(&data.join("content"), age_ms).await;
     refresh::intent_log(&data.join("intents")).await;
+    if level >= 3 {
+        refresh::files(&data.join("files"), age_ms).await;
+    }
     let sealed = mesh::text(&data.join("credentials.sealed"));
 
     mesh.restart("edge-eu");
@@ -41,30 +64,27 @@ async fn central_and_a_killed_edge_open_all_of_their_data() {
 
     restart_central(&mut mesh);
     until("the refreshed configuration", async || status(KEY).await.filter(|status| *status == 200)).await;
-    until("the receipts from the spool and the intent log", async || {
-        let found = &query(&mesh, &["receipts", "--tenant", "crashed"])?["receipts"];
-        let has_as_many = found.as_array()?.len() == expected["crashed"].as_array()?.len();
-        (has_as_many && contains(found, &expected["crashed"])).then_some(())
-    })
-    .await;
+    wait_for_receipts(&mesh, &expected["crashed"]).await;
     for (path, response) in expected["responses"].as_object().unwrap() {
         assert_eq!(client.ask(&url, get(path, KEY)).await.unwrap().json(), *response);
+    }
+    if level >= 3 {
+        assert_objects(&client, &url, &expected["objects"]).await;
     }
     for (request, explanation) in expected["failures"].as_object().unwrap() {
         assert_contains(&query(&mesh, &["explain", request]).unwrap()["failure"], &explanation["failure"]);
     }
     let content = query(&mesh, &["content", "show", "acme"]).unwrap();
     assert_contains(&content["entries"], &expected["content"]["entries"]);
-    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], 2);
-    assert_catalog(&mesh);
-    assert_audit_log(&mesh);
+    assert_eq!(query(&mesh, &["status"]).unwrap()["level"], level);
+    assert_catalog(&mesh, level);
+    assert_audit_log(&mesh, level);
     assert_reports(&mesh, &expected).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_backup_restores_the_catalog_audit_log_ledger_and_usage() {
+async fn restore_backup(level: u16) {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    mesh.replace_data(&frozen("backup.tar.gz"));
+    mesh.replace_data(&frozen(level, "backup.tar.gz"));
     let (backup, config) = (mesh.dir().join("mesh/portolan.backup"), &mesh.node("central-eu").config);
     let (backup, config) = (backup.to_str().unwrap(), config.to_str().unwrap());
 
@@ -73,67 +93,51 @@ async fn the_backup_restores_the_catalog_audit_log_ledger_and_usage() {
     restart_central(&mut mesh);
     until("the restored node", async || query(&mesh, &["epochs"])).await;
 
-    assert_catalog(&mesh);
-    assert_audit_log(&mesh);
+    assert_catalog(&mesh, level);
+    assert_audit_log(&mesh, level);
     // A rollout reports the current epoch, and a restore adds one.
-    let mut expected = expected();
+    let mut expected = read_json(level, "expected.json");
     let epoch = &mut expected["reports"]["rollout list"]["rollouts"][0]["epoch"];
     *epoch = (epoch.as_u64().unwrap() + 1).into();
     assert_reports(&mesh, &expected).await;
 }
 
-/// The export has the released bytes, and reading it or its source gives the stored objects and credentials.
-fn assert_catalog(mesh: &Mesh) {
-    let (source, export) = (mesh::text(&frozen("catalog.yaml")), mesh::text(&frozen("export.yaml")));
+/// The export has the released bytes, and reading it or its sources gives the stored objects and credentials.
+fn assert_catalog(mesh: &Mesh, level: u16) {
+    // Each level's source adds to those of the earlier ones.
+    let sources: Vec<_> = (2..=level).map(|level| mesh::text(&frozen(level, "catalog.yaml"))).collect();
+    let export = mesh::text(&frozen(level, "export.yaml"));
     assert_eq!(mesh.operate(&["get"]).unwrap(), export);
-    assert_eq!(mesh.operate(&["get", "--json"]).unwrap(), mesh::text(&frozen("export.json")));
+    assert_eq!(mesh.operate(&["get", "--json"]).unwrap(), mesh::text(&frozen(level, "export.json")));
     let plan = |text: &str| {
         let file = mesh.dir().join("planned.yaml");
         mesh::rewrite(&file, text);
         mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap()
     };
-    for unchanged in [plan(&source), plan(&export)] {
+    for unchanged in sources.iter().chain([&export]).map(|text| plan(text)) {
         assert!(unchanged.contains("Nothing to change"), "{unchanged}");
     }
-    let changed = plan(&source.replace("vendor-b", "vendor-c"));
+    let changed = plan(&sources[0].replace("vendor-b", "vendor-c"));
     assert!(changed.contains("credential") && !changed.contains("Nothing to change"), "{changed}");
 }
 
 /// The log extends the released checkpoint, which also covers the records that are replayed from the Raft log.
-fn assert_audit_log(mesh: &Mesh) {
-    let (export, checkpoint) = (mesh.dir().join("audit.jsonl"), frozen("checkpoint.json"));
+fn assert_audit_log(mesh: &Mesh, level: u16) {
+    let (export, checkpoint) = (mesh.dir().join("audit.jsonl"), frozen(level, "checkpoint.json"));
     let (file, checkpoint) = (export.to_str().unwrap(), checkpoint.to_str().unwrap());
     mesh.operate(&["audit", "export", file]).unwrap();
     let verified = mesh.portolan(&["audit", "verify", file, "--checkpoint", checkpoint]);
     assert!(verified.status.success(), "{verified:?}");
-    let chunk = mesh::unpacked(&frozen("data.tar.gz"), "data/central-eu/audit/0000000000.jsonl");
+    let chunk = mesh::unpacked(&frozen(level, "data.tar.gz"), "data/central-eu/audit/0000000000.jsonl");
     assert!(mesh::text(&export).as_bytes().starts_with(&chunk));
 }
 
 async fn assert_reports(mesh: &Mesh, expected: &Value) {
-    for (command, report) in expected["reports"].as_object().unwrap() {
-        assert_contains(&query(mesh, &command.split(' ').collect::<Vec<_>>()).unwrap(), report);
-    }
-    let receipts = query(mesh, &["receipts", "--tenant", "acme", "--limit", "1000"]).unwrap();
-    assert_eq!(receipts["receipts"].as_array().unwrap().len(), expected["receipts"]);
-    // These reports cover the packed hour: its totals by model, and its receipts by user.
-    let operator = TestClient::operator(&mesh.facts.operator, "central-eu");
-    let url = format!("https://{}", mesh.facts.admin[0]);
-    for (path, report) in expected["spend"].as_object().unwrap() {
-        assert_contains(&operator.ask(&url, get(path, "")).await.unwrap().json(), report);
-    }
+    assert_usage(mesh, expected).await;
+    // The tenant `crashed` made its requests after the backup.
+    let receipts = query(mesh, &["receipts", "--limit", "10000"]).unwrap();
+    let earlier =
+        receipts["receipts"].as_array().unwrap().iter().filter(|one| one["values"]["tenant"] != "crashed");
+    assert_eq!(earlier.count(), expected["receipts"]);
     assert_spent(mesh, &expected["spent"]);
-}
-
-#[track_caller]
-fn assert_contains(found: &Value, expected: &Value) {
-    assert!(contains(found, expected), "found {found}\nexpected {expected}");
-}
-
-fn expected() -> Value {
-    serde_json::from_str(&mesh::text(&frozen("expected.json"))).unwrap()
-}
-
-fn frozen(file: &str) -> PathBuf {
-    compat().join("level-2").join(file)
 }
