@@ -84,8 +84,8 @@ pub struct DeploymentPlan {
     pub round_trip: Duration,
     /// Where edges keep a record of every call; nowhere when absent.
     pub records: Option<&'static str>,
-    /// Whether nodes start as a release that supports only the format level before the newest.
-    pub previous_level: bool,
+    /// The newest format level of the earlier release as which nodes start, if they do.
+    pub earlier_level: Option<u16>,
     /// Whether central nodes send events to a webhook on the operator's machine.
     pub webhook: bool,
     /// Whether they keep usage in ClickHouse there.
@@ -211,8 +211,8 @@ impl Deployment {
             }
             nodes.insert(spot.name.clone(), node);
         }
-        if plan.previous_level {
-            nodes.values().for_each(|node| node.machine.set_build(0));
+        if let Some(level) = plan.earlier_level {
+            nodes.values().for_each(|node| node.machine.install_earlier_release(level));
         }
         let first: Vec<String> = nodes.keys().filter(|name| !plan.later.contains(name)).cloned().collect();
         for (id, spot) in (members.len() as u64 + 1..).zip(&plan.spares) {

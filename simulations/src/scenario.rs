@@ -48,7 +48,8 @@ pub struct Scenario {
     pub about: String,
     /// A file whose tables count as written at this one's end, relative to this one.
     pub include: Option<PathBuf>,
-    /// Whether nodes start at the format level before the newest, so that they can be upgraded.
+    /// Whether nodes start as an earlier release, so that they can be upgraded: one format level behind for an even seed,
+    /// and two for an odd one.
     #[serde(default)]
     pub next_level: bool,
     /// Whether a seed takes long in an unoptimised build; `sweep --light` leaves it out.

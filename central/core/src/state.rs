@@ -220,9 +220,10 @@ impl ReplicatedState {
             if requested >= wire::limits::SHARING_LEVEL && self.registry.members.is_empty() {
                 self.identities.shares_limits = Since(true);
             }
+            let adds_classes = self.level() < 3 && requested >= 3;
             self.level = requested;
             effects.push(StateEffect::LevelRaised(requested));
-            if requested >= 3 {
+            if adds_classes {
                 self.renumber(now);
             }
         }

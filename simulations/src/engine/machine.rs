@@ -54,8 +54,10 @@ struct MachineState {
     /// Tasks that wait for the process to run on, when it is paused.
     paused: Option<Vec<Waker>>,
     slow: Option<SlowCpu>,
-    /// Levels of messages that the next process knows more than this release.
+    /// The newest format level of the next process.
     supported_level: u16,
+    /// The newest format level of the earlier release.
+    earlier_level: u16,
     /// Tasks that wait until the processor of a slow machine is free.
     waiting: Vec<Waker>,
     tasks: BTreeMap<u64, AbortHandle>,
@@ -96,6 +98,7 @@ impl Machine {
             paused: None,
             slow: None,
             supported_level: wire::LEVEL,
+            earlier_level: wire::LEVEL - 1,
             waiting: Vec::new(),
             tasks: BTreeMap::new(),
             next_task: 0,
@@ -145,9 +148,16 @@ impl Machine {
         host
     }
 
-    /// Sets the build of its next process: 0 supports the format level before the newest, 1 the newest.
-    pub fn set_build(&self, levels_ahead: u16) {
-        self.0.state.lock().supported_level = wire::LEVEL - 1 + levels_ahead;
+    /// Makes its next process an earlier release, whose newest format level is `level`.
+    pub fn install_earlier_release(&self, level: u16) {
+        self.0.state.lock().earlier_level = level;
+        self.set_build(0);
+    }
+
+    /// Sets the build of its next process: 0 is the earlier release, and 1 this one.
+    pub fn set_build(&self, ahead: u16) {
+        let mut state = self.0.state.lock();
+        state.supported_level = if ahead == 0 { state.earlier_level } else { wire::LEVEL };
     }
 
     /// The host of the process that runs.

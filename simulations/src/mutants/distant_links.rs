@@ -71,7 +71,7 @@ pub(super) fn play(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
 }
 
 async fn perform(world: World) -> StepResult<Vec<Violation>> {
-    let mut drill = Drill::new(world, false).await?;
+    let mut drill = Drill::new(world, None).await?;
     for (model, receivers) in MODELS.into_iter().zip([&PEERS[..], &CENTRALS[..]]) {
         drill.recover("the start", model).await?;
         drill.corrupt(receivers).await?;
@@ -116,7 +116,7 @@ async fn forbid_retention(drill: &mut Drill, model: &str) -> StepResult {
 }
 
 impl Drill {
-    async fn new(world: World, previous_level: bool) -> StepResult<Self> {
+    async fn new(world: World, earlier_level: Option<u16>) -> StepResult<Self> {
         let at =
             |name: &str| NodeLocation { name: name.to_owned(), region: name.rsplit('-').take(1).collect() };
         let plan = DeploymentPlan {
@@ -124,7 +124,7 @@ impl Drill {
             edges: [SENDERS.map(at), PEERS.map(at)].concat(),
             later: SENDERS.into_iter().chain(PEERS).map(str::to_owned).collect(),
             round_trip: SECOND / 50,
-            previous_level,
+            earlier_level,
             ..DeploymentPlan::default()
         };
         let (mesh, random) = (Deployment::planned(&world, &plan).await?, world.random("turns"));
@@ -333,9 +333,9 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_the_previous_release_get_plain_bodies() {
+    fn nodes_of_a_release_without_blocks_get_plain_bodies() {
         async fn older(world: World) -> StepResult<Vec<Violation>> {
-            let mut drill = Drill::new(world, true).await?;
+            let mut drill = Drill::new(world, Some(BLOCKS_LEVEL - 1)).await?;
             for model in [MODELS, MODELS].concat() {
                 drill.turn("the start", "acme", model, Cost::Full).await?;
             }

@@ -64,7 +64,9 @@ impl RunEnvironment {
         recorder: &HistoryRecorder,
     ) -> Result<Self, PlayError> {
         world.default_link(usual_link(schedule));
-        let plan = DeploymentPlan { previous_level: scenario.next_level, ..plan(scenario, schedule) };
+        let releases_behind = if schedule.seed.is_multiple_of(2) { 1 } else { 2 };
+        let earlier_level = scenario.next_level.then_some(wire::LEVEL - releases_behind);
+        let plan = DeploymentPlan { earlier_level, ..plan(scenario, schedule) };
         let mesh = Deployment::planned(world, &plan).await?;
         for name in actors(&scenario.topology) {
             let _found_by_name = world.machine(&name);
@@ -243,7 +245,7 @@ pub(crate) fn plan(scenario: &Scenario, schedule: &Schedule) -> DeploymentPlan {
     DeploymentPlan {
         clickhouse: scenario.clickhouse.is_some(),
         webhook: !scenario.expect.webhooks.is_empty(),
-        previous_level: false,
+        earlier_level: None,
         centrals: topology.centrals(),
         spares: spares(topology, schedule),
         edges: all_edges(topology, schedule),

@@ -15,9 +15,16 @@ use simulations::schedule::Schedule;
 #[test]
 #[ignore = "long; `.ci/full slow` runs it"]
 fn the_level_rises_after_the_last_upgrade_and_reaches_every_node() {
+    // The nodes start two levels behind, and then one.
+    for seed in [1, 2] {
+        check_upgrade(seed);
+    }
+}
+
+fn check_upgrade(seed: u64) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/rolling-upgrade.toml");
     let scenario = Arc::new(Scenario::load(&file).unwrap());
-    let schedule = Arc::new(Schedule::draw(&scenario, 1));
+    let schedule = Arc::new(Schedule::draw(&scenario, seed));
     let outcome = play(&scenario, &schedule, &PlayOptions::default());
     assert_eq!(outcome.violations, []);
 
