@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use edge::config::Config;
+use edge::config::{BucketConfig, Config};
 use http::Method;
 use mesh::pki::{self, IssuedCertificate};
 use runtime::{Host, Lock};
@@ -442,18 +442,10 @@ async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
 
 #[tokio::test]
 async fn a_bucket_keeps_the_owners_of_provider_ids_and_no_response_of_a_tenant_that_leaves_the_region() {
-    let (mesh, host) = (Mesh { level: 3, ..Mesh::start().await }, Host::real());
-    let (bucket, dir) = (Arc::<Lock<TestBucket>>::default(), tempfile::tempdir().unwrap());
-    let (server, key) =
-        (TestServer::start(&host, TestBucket::handler(&bucket, &host)).await, dir.path().join("key"));
-    runtime::write_atomic(&**host.disk(), &key, "id:secret\r\n".into()).await.unwrap();
-    let file = format!(
-        "data = 'd'\ncentral = ['127.0.0.1:1']\nmesh = {{listen = '127.0.0.1:0', credentials = 'c'}}\n\
-         [[ingress]]\nlisten = '127.0.0.1:0'\n[bucket]\nname = 'b'\nendpoint = '{}'\ncredential_file = '{}'",
-        server.url(),
-        key.display()
-    );
-    let with_bucket = |config: &mut Config| config.bucket = Config::parse("edge.toml", &file).unwrap().bucket;
+    let mesh = Mesh { level: 3, ..Mesh::start().await };
+    let bucket = Arc::<Lock<TestBucket>>::default();
+    let (settings, _resources) = serve_bucket(&bucket).await;
+    let with_bucket = |config: &mut Config| config.bucket = Some(settings.clone());
     // Neither edge knows of the other.
     let first = mesh.edge("here", "", with_bucket).await;
     let second = mesh.edge("here/2", "provider_ids: [{ids: ['*']}]", with_bucket).await;
@@ -476,6 +468,45 @@ async fn a_bucket_keeps_the_owners_of_provider_ids_and_no_response_of_a_tenant_t
     second.install(2, mesh.catalog("residency: [there]")).await;
     skip_to_next_sweep().await;
     until(async || (responses() == 0).then_some(())).await;
+}
+
+#[tokio::test]
+async fn an_edge_serves_without_a_bucket_whose_layout_is_too_new_and_leaves_it_alone() {
+    let mesh = Mesh { level: 3, ..Mesh::start().await };
+    let bucket = Arc::<Lock<TestBucket>>::default();
+    let (settings, _resources) = serve_bucket(&bucket).await;
+    let with_bucket = |config: &mut Config| config.bucket = Some(settings.clone());
+    let mark = |layout: &'static str| {
+        let object = (layout.into(), String::new(), base::WallMs::default());
+        bucket.lock().objects.insert("test/here/layout".to_owned(), object);
+    };
+    let has_response = || bucket.lock().objects.keys().any(|key| key.contains("/responses/"));
+    mark(r#"{"version": 99, "min_version": 99}"#);
+    let edge = mesh.edge("here", "", with_bucket).await;
+    let response = respond(&edge.caller(), json!({"input": "one"})).await;
+    assert_eq!(response.status, 200);
+    let refused = respond(&edge.caller(), json!({"input": "two", "store": true})).await;
+    assert_eq!(refused.json()["error"]["code"], "storage_unavailable");
+    assert_eq!(bucket.lock().objects.len(), 1);
+
+    mark(r#"{"version": 99, "min_version": 1}"#);
+    until(async || has_response().then_some(())).await;
+}
+
+/// Returns an edge's settings for `bucket`, and what they refer to.
+async fn serve_bucket(bucket: &Arc<Lock<TestBucket>>) -> (BucketConfig, (TestServer, tempfile::TempDir)) {
+    let host = Host::real();
+    let server = TestServer::start(&host, TestBucket::handler(bucket, &host)).await;
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("key");
+    runtime::write_atomic(&**host.disk(), &key, "id:secret\r\n".into()).await.unwrap();
+    let file = format!(
+        "data = 'd'\ncentral = ['127.0.0.1:1']\nmesh = {{listen = '127.0.0.1:0', credentials = 'c'}}\n\
+         [[ingress]]\nlisten = '127.0.0.1:0'\n[bucket]\nname = 'b'\nendpoint = '{}'\ncredential_file = '{}'",
+        server.url(),
+        key.display()
+    );
+    (Config::parse("edge.toml", &file).unwrap().bucket.unwrap(), (server, dir))
 }
 
 /// A mesh whose models are all served by one scripted server.

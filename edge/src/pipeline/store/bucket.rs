@@ -1,8 +1,10 @@
 //! A client of the region's S3-compatible bucket. `rusty-s3` signs the requests, and the node's HTTP client sends them.
 //!
-//! A failed request triggers a probe. While the probe fails, every request fails at once.
+//! A failed request triggers a probe. While the probe fails, every request fails at once. A [`layout`] that is too new
+//! for this release fails the probe.
 
 mod credentials;
+mod layout;
 pub(crate) mod records;
 mod retention;
 pub(crate) mod tenants;
@@ -22,13 +24,14 @@ use jiff::Timestamp;
 use runtime::{BoxFuture, Lock};
 use rusty_s3::S3Action as _;
 use rusty_s3::actions::ListObjectsV2;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use wire::stored::BucketStatus;
 
 use crate::config::BucketConfig;
 use crate::pipeline::context::NodeContext;
 use crate::rejection::BUCKET_UNAVAILABLE;
 use credentials::CredentialSource;
+use layout::{Layout, Migration};
 
 /// Concurrent requests of one operation.
 pub(crate) const WINDOW: usize = 16;
@@ -58,6 +61,11 @@ pub(crate) struct Bucket {
     slots: Semaphore,
     is_down: AtomicBool,
     failed: Notify,
+    migrations: &'static [Migration],
+    /// The layout as it was last read.
+    layout: Lock<Option<Layout>>,
+    /// Requests wait until the layout has been accepted, or the bucket is known to be down.
+    is_checked: watch::Sender<bool>,
     /// The `Date` of the latest response in Unix seconds.
     server_time: AtomicU64,
     registered: tenants::Registered,
@@ -116,6 +124,9 @@ impl Bucket {
             slots: Semaphore::new(MAX_REQUESTS),
             is_down: AtomicBool::new(false),
             failed: Notify::new(),
+            migrations: layout::MIGRATIONS,
+            layout: Lock::default(),
+            is_checked: watch::Sender::new(false),
             server_time: AtomicU64::new(u64::MAX),
             registered: tenants::Registered::default(),
         }
@@ -204,16 +215,35 @@ impl Bucket {
             if self.is_down.swap(error.is_some(), Ordering::Relaxed) != error.is_some() {
                 log_change(&url, error.as_deref());
             }
+            self.is_checked.send_replace(true);
             *status.lock() = Some(BucketStatus { url: url.clone(), error });
             self.node.host.sleep(PROBE_INTERVAL).await;
             if self.check().is_ok() {
-                self.failed.notified().await;
+                self.wait_for_failure().await;
             }
         }
     }
 
+    /// Returns when a request has failed, or the layout can no longer be read or used.
+    async fn wait_for_failure(&self) {
+        while self.node.host.timeout(layout::CHECK_INTERVAL, self.failed.notified()).await.is_err() {
+            if self.check_layout().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn check_layout(&self) -> io::Result<()> {
+        let response = self.send(layout::KEY, Action::Get).await?;
+        let layout = Layout::parse(response.as_ref().map(|response| &**response.body()), self.migrations)?;
+        *self.layout.lock() = Some(layout);
+        self.is_checked.send_replace(true);
+        Ok(())
+    }
+
     /// Tries each permission, and both preconditions: without them, two edges could run one batch.
     async fn probe(&self) -> io::Result<()> {
+        self.check_layout().await?;
         let (key, body) = (format!("probes/{}", self.node.name), Bytes::from_static(b"probe"));
         let written = self.send(&key, Action::Put(&body, Precondition::None)).await?.unwrap_or_default();
         let version = etag(&written);
@@ -234,8 +264,12 @@ impl Bucket {
 
     async fn request(&self, key: &str, action: Action<'_>) -> io::Result<Option<Response<Bytes>>> {
         self.check()?;
-        let slot = self.node.host.timeout(TIMEOUT, self.slots.acquire()).await;
-        let _slot = slot.map_err(|_elapsed| unavailable("too many requests wait for the bucket"))?;
+        let turn = async {
+            drop(self.is_checked.subscribe().wait_for(|is_checked| *is_checked).await);
+            self.slots.acquire().await
+        };
+        let slot = self.node.host.timeout(TIMEOUT, turn).await;
+        let _slot = slot.map_err(|_elapsed| unavailable("the request waited too long for the bucket"))?;
         // The wait may have outlasted a probe.
         self.check()?;
         self.send(key, action).await.inspect_err(|error| {

@@ -137,7 +137,7 @@ impl ResponseStore {
         Ok(records)
     }
 
-    /// Probes and sweeps the bucket, and writes local records to it. Never returns.
+    /// Probes, migrates and sweeps the bucket, and writes local records to it. Never returns.
     pub(super) async fn maintain_bucket(&self) {
         let Some(bucket) = &self.bucket else { return std::future::pending().await };
         let host = &self.node.host;
@@ -162,8 +162,9 @@ impl ResponseStore {
                 }
             }
         };
-        let ((), (), (), ()) = futures_util::future::join4(
+        let ((), (), (), (), ()) = futures_util::future::join5(
             bucket.watch(&self.peers.regions.bucket),
+            bucket.run_migrations(),
             uploading,
             flushing,
             sweeping,
