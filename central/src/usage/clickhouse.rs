@@ -7,6 +7,7 @@
 //! is unavailable, receipts wait in the store and have a longer retention.
 
 mod client;
+pub(super) mod migrations;
 mod row;
 mod server;
 #[cfg(test)]
@@ -128,7 +129,6 @@ pub(crate) struct ClickHouseExporter {
     status: watch::Sender<ExportStatus>,
     /// The end of the batch that this node has logged but not sent yet.
     unsent: Option<u64>,
-    ready: bool,
 }
 
 impl ClickHouseExporter {
@@ -142,7 +142,7 @@ impl ClickHouseExporter {
         let (status, receiver) = watch::channel(ExportStatus::default());
         let client = ClickHouseClient::new(host, options, tls);
         let (consensus, usage) = (consensus.clone(), usage.clone());
-        (Self { host: host.clone(), consensus, usage, client, status, unsent: None, ready: false }, receiver)
+        (Self { host: host.clone(), consensus, usage, client, status, unsent: None }, receiver)
     }
 
     /// Starts the exporter, which runs until `stop`.
@@ -172,7 +172,8 @@ impl ClickHouseExporter {
 
     /// Resets the state while another node leads.
     fn reset(&mut self) -> Duration {
-        (self.unsent, self.ready) = (None, false);
+        self.unsent = None;
+        self.client.reset();
         self.status.send_modify(|status| (status.behind, status.failing) = (0, None));
         LEADER_CHECK_INTERVAL
     }
@@ -252,10 +253,7 @@ impl ClickHouseExporter {
 
     /// Sends a batch unless the server already has it, which is possible unless this node has just logged it.
     async fn send(&mut self, era: Era, batch: &ExportBatch) -> Result<(), ExportError> {
-        if !self.ready {
-            self.client.prepare().await?;
-            self.ready = true;
-        }
+        self.client.prepare(self.consensus.read(ReplicatedState::level)).await?;
         let is_new = self.unsent.take() == Some(batch.upto);
         if is_new || self.client.count(era, batch).await? < batch.receipts.len() as u64 {
             self.client.insert(era, batch).await?;

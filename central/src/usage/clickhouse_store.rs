@@ -1,7 +1,7 @@
 //! ClickHouse as the usage store. [`central_core::usage_store`] describes the protocol.
 //!
 //! Every node stages the receipts of its sessions ([`intake`]) and answers queries ([`reports`], [`receipts`]). The leader
-//! creates the tables ([`schema`]), publishes receipts ([`publisher`]) and deletes old data ([`retention`]). Every insert
+//! creates and migrates the tables ([`schema`]), publishes receipts ([`publisher`]) and deletes old data ([`retention`]). Every insert
 //! can be repeated, by any node and at any later time, without changing an answer.
 
 mod intake;
@@ -14,7 +14,7 @@ mod rows;
 mod schema;
 mod sql;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod totals;
 
 pub(super) use receipts::ReadScope;
@@ -28,6 +28,7 @@ use egress::UpstreamTls;
 use runtime::{AbortOnDrop, Host, Lock};
 use tokio::sync::Semaphore;
 
+use super::clickhouse::migrations::Schema;
 use super::clickhouse::{ClickHouseServer, ExportStatus};
 use super::{ClickHouseConfig, UsageError, UsageService};
 use crate::consensus::Consensus;
@@ -47,6 +48,7 @@ pub(crate) struct ClickHouseStore {
     host: Host,
     config: ClickHouseConfig,
     server: ClickHouseServer,
+    schema: Schema,
     /// The result and time of the last check that found this mesh's tables.
     checked: Lock<Option<(ServerFeatures, base::Mono)>>,
     inbox: intake::InboxQueue,
@@ -67,6 +69,7 @@ impl ClickHouseStore {
             host: host.clone(),
             server: ClickHouseServer::new(host, config.clone(), tls),
             config,
+            schema: schema::SCHEMA,
             checked: Lock::default(),
             inbox: intake::InboxQueue::default(),
             readers: Semaphore::new(super::MAX_READERS),

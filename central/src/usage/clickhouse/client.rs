@@ -7,22 +7,31 @@ use runtime::Host;
 use usage_store::ExportBatch;
 
 use super::ClickHouseConfig;
+use super::migrations::{MigrationAttempts, Schema, SchemaState};
 use super::row;
 use super::server::{ClickHouseError, ClickHouseServer, MAX_MESSAGE_CHARS};
 
 /// Maximum size of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
-/// Creates the table and its deduplicating view.
-const TABLES: &str = include_str!("receipts.sql");
-/// Adds the columns that a table of the first release lacks.
+/// The table and its view.
+pub(super) const SCHEMA: Schema = Schema { suffixes: &["", "_once"], migrations: &[] };
+/// Creates the table at version 1, and its deduplicating view.
+pub(super) const TABLES: &str = include_str!("receipts.sql");
+/// Brings a table of release 0.1 or 0.2 to version 1.
 const UPGRADE: &str = include_str!("upgrade.sql");
+/// Gives the view all of the table's columns.
+const REPLACE_VIEW: &str = "CREATE OR REPLACE VIEW {view} AS SELECT * FROM {table} FINAL";
 /// The start of the server's message about a statement that it cannot parse.
 const SYNTAX_ERROR: &str = "Code: 62";
 
 /// A client of one server.
 pub(super) struct ClickHouseClient {
+    host: Host,
     server: ClickHouseServer,
-    options: ClickHouseConfig,
+    pub(super) schema: Schema,
+    migration_attempts: MigrationAttempts,
+    /// Whether the table was created or upgraded since this node became the leader.
+    is_created: bool,
     /// Whether the server supports insert deduplication tokens.
     supports_dedup_tokens: bool,
     /// Whether the table may lack columns, whose values inserts then skip.
@@ -31,12 +40,58 @@ pub(super) struct ClickHouseClient {
 
 impl ClickHouseClient {
     pub(super) fn new(host: &Host, options: ClickHouseConfig, tls: Option<UpstreamTls>) -> Self {
-        let server = ClickHouseServer::new(host, options.clone(), tls);
-        Self { server, options, supports_dedup_tokens: false, lacks_columns: false }
+        Self {
+            host: host.clone(),
+            server: ClickHouseServer::new(host, options, tls),
+            schema: SCHEMA,
+            migration_attempts: MigrationAttempts::default(),
+            is_created: false,
+            supports_dedup_tokens: false,
+            lacks_columns: false,
+        }
+    }
+
+    /// Forgets the state of the table, while another node leads.
+    pub(super) fn reset(&mut self) {
+        self.is_created = false;
+        self.migration_attempts = MigrationAttempts::default();
+    }
+
+    /// Makes the table ready for a batch of a mesh at `level`. It fails if the table is too new for this release.
+    pub(super) async fn prepare(&mut self, level: u16) -> Result<(), ClickHouseError> {
+        let state = self.schema.read(&self.server).await?;
+        if !self.is_created {
+            self.create().await?;
+            self.is_created = true;
+        }
+        self.lacks_columns |= state.version < self.schema.newest_version();
+        if self.schema.is_due(state.version, level) || self.is_view_stale(&state) {
+            let mut attempts = std::mem::take(&mut self.migration_attempts);
+            attempts.run(&self.host, Box::pin(self.migrate(level))).await;
+            self.migration_attempts = attempts;
+        }
+        Ok(())
+    }
+
+    async fn migrate(&self, level: u16) -> Result<(), ClickHouseError> {
+        self.schema.migrate(&self.server, level).await?;
+        match self.execute(REPLACE_VIEW).await {
+            Err(ClickHouseError::Refused { message, .. }) if message.starts_with(SYNTAX_ERROR) => {
+                self.recreate_view().await
+            }
+            result => result,
+        }
+    }
+
+    /// Whether there is a view that lacks a column which a migration has added to the table.
+    fn is_view_stale(&self, state: &SchemaState) -> bool {
+        let mut added = self.schema.migrations.iter().flat_map(|migration| migration.columns);
+        state.has_column("_once", "place")
+            && added.any(|(name, _type)| state.has_column("", name) && !state.has_column("_once", name))
     }
 
     /// Creates or upgrades the table and detects the server's features. A rejected upgrade does not stop the export.
-    pub(super) async fn prepare(&mut self) -> Result<(), ClickHouseError> {
+    async fn create(&mut self) -> Result<(), ClickHouseError> {
         // The right to create is checked even with `IF NOT EXISTS`.
         if !self.has_column("", "place").await? {
             self.execute(TABLES).await?;
@@ -80,13 +135,18 @@ impl ClickHouseClient {
                 self.execute(&format!("ALTER TABLE {} ADD COLUMN {name} {kind}", self.table(""))).await?;
             }
         }
+        self.recreate_view().await
+    }
+
+    /// Replaces the view at ClickHouse 18.
+    async fn recreate_view(&self) -> Result<(), ClickHouseError> {
         self.execute(&format!("DROP TABLE IF EXISTS {}", self.table("_once"))).await?;
         self.execute(TABLES).await
     }
 
     /// Whether the table, whose name has this `end`, has the column.
     async fn has_column(&self, end: &str, column: &str) -> Result<bool, ClickHouseError> {
-        let ClickHouseConfig { database, table, .. } = &self.options;
+        let ClickHouseConfig { database, table, .. } = self.server.config();
         let query = format!(
             "SELECT count() FROM system.columns WHERE database = '{database}' AND table = '{table}{end}' \
              AND name = '{column}' FORMAT TabSeparated"
@@ -138,7 +198,8 @@ impl ClickHouseClient {
     }
 
     fn table(&self, end: &str) -> String {
-        format!("`{}`.`{}{end}`", self.options.database, self.options.table)
+        let ClickHouseConfig { database, table, .. } = self.server.config();
+        format!("`{database}`.`{table}{end}`")
     }
 
     async fn post(&self, path: &str, body: Bytes) -> Result<Bytes, ClickHouseError> {

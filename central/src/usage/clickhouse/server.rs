@@ -28,6 +28,13 @@ pub(in crate::usage) enum ClickHouseError {
     Refused { status: StatusCode, message: String },
     #[error("unexpected response from ClickHouse: {0:?}")]
     UnexpectedResponse(String),
+    #[error(
+        "a later release has migrated ClickHouse: the table {table} has schema version {version}, and this release \
+         knows versions up to {known}; upgrade this node"
+    )]
+    SchemaTooNew { table: String, version: usize, known: usize },
+    #[error("{why}; the user needs `ALTER ADD COLUMN`, or an administrator can run: {statement}")]
+    Migration { statement: String, why: Box<Self> },
     #[error("the password file cannot be read: {0}")]
     Password(String),
     #[error("a receipt cannot be written as JSON")]
@@ -54,6 +61,10 @@ pub(in crate::usage) struct ClickHouseServer {
 impl ClickHouseServer {
     pub(in crate::usage) fn new(host: &Host, options: ClickHouseConfig, tls: Option<UpstreamTls>) -> Self {
         Self { host: host.clone(), options, http: HttpClient::new(host, tls).direct_if_internal() }
+    }
+
+    pub(super) const fn config(&self) -> &ClickHouseConfig {
+        &self.options
     }
 
     pub(in crate::usage) async fn post(

@@ -1,6 +1,6 @@
 //! Each receipt is exported exactly once despite lost responses, broken connections, and server and leader crashes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -11,11 +11,20 @@ use test_kit::{Body, Handler, HttpOptions, TestServer, listen};
 use tokio::sync::Notify;
 
 use super::super::tests::{SingleNode, bill};
+use super::migrations::{Migration, Schema};
 use super::*;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+const MIGRATED: Schema = Schema {
+    migrations: &[
+        Migration { level: 2, min_version: 1, suffix: "", columns: &[("a", "UInt64"), ("b", "String")] },
+        Migration { level: 3, min_version: 1, suffix: "", columns: &[("c", "UInt64")] },
+    ],
+    ..client::SCHEMA
+};
 
 /// The fault injected into an insert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +53,13 @@ struct Table {
     denies_ddl: bool,
     /// The accepted statements, except for inserts and queries.
     statements: Vec<String>,
+    /// The table's columns, of those of version 1 only `place`, and the view's.
+    columns: BTreeSet<String>,
+    view_columns: BTreeSet<String>,
+    /// Whether the connection breaks after the next `ALTER`.
+    loses_alter_response: bool,
+    /// The settings of the last request.
+    settings: String,
 }
 
 /// A mock server that supports the queries of the exporter.
@@ -73,12 +89,19 @@ impl Server {
     async fn answer(self, request: Request<Bytes>) -> Result<Response<Body>, std::io::Error> {
         let (head, body) = request.into_parts();
         self.table.lock().headers = head.headers;
+        self.table.lock().settings = head.uri.query().unwrap_or_default().to_owned();
         let text = String::from_utf8(body.to_vec()).unwrap();
         if let Some((query, rows)) =
             text.split_once('\n').filter(|(query, _rows)| query.starts_with("INSERT"))
         {
             assert_eq!(query, "INSERT INTO `default`.`receipts` FORMAT JSONEachRow");
             return self.insert(rows).await;
+        }
+        if text.starts_with("SELECT table, name FROM system.columns") {
+            let table = self.table.lock();
+            let of_table = table.columns.iter().map(|name| format!("receipts\t{name}\n"));
+            let of_view = table.view_columns.iter().map(|name| format!("receipts_once\t{name}\n"));
+            return Ok(said(StatusCode::OK, of_table.chain(of_view).collect()));
         }
         if self.table.lock().denies_ddl && !text.starts_with("SELECT") {
             return Ok(said(StatusCode::FORBIDDEN, "Code: 497. Not enough privileges".to_owned()));
@@ -90,8 +113,33 @@ impl Server {
             return Ok(said(StatusCode::BAD_REQUEST, "Code: 62, e.displayText() = Syntax error".to_owned()));
         }
         self.table.lock().statements.extend((!text.starts_with("SELECT")).then(|| text.clone()));
+        self.define(&text)?;
         let answer = if text.starts_with("SELECT uniqExact(place)") { self.count(&text) } else { 0 };
         Ok(said(StatusCode::OK, format!("{answer}\n")))
+    }
+
+    /// Applies a statement that changes the columns.
+    fn define(&self, statement: &str) -> Result<(), std::io::Error> {
+        let mut table = self.table.lock();
+        if statement.starts_with("CREATE TABLE") {
+            table.columns.insert("place".to_owned());
+        }
+        if statement.starts_with("CREATE OR REPLACE VIEW") {
+            table.view_columns = table.columns.clone();
+        }
+        for added in statement.split("ADD COLUMN `").skip(1) {
+            let is_new = table.columns.insert(added.split('`').next().unwrap().to_owned());
+            assert!(is_new, "{statement}");
+        }
+        if statement.contains("ADD COLUMN `") && std::mem::take(&mut table.loses_alter_response) {
+            return Err(std::io::Error::other("broken"));
+        }
+        Ok(())
+    }
+
+    /// The statements of migrations that were applied.
+    fn migrations(&self) -> Vec<String> {
+        self.table.lock().statements.iter().filter(|one| one.contains("schema_v")).cloned().collect()
     }
 
     async fn insert(&self, rows: &str) -> Result<Response<Body>, std::io::Error> {
@@ -132,10 +180,7 @@ impl Server {
         let table = self.table.lock();
         let places =
             table.rows.iter().filter(|row| row["era"] == era).map(|row| row["place"].as_u64().unwrap());
-        places
-            .filter(|place| after < *place && *place <= upto)
-            .collect::<std::collections::BTreeSet<_>>()
-            .len()
+        places.filter(|place| after < *place && *place <= upto).collect::<BTreeSet<_>>().len()
     }
 
     /// The deduplicated rows by `place`. Duplicates must be equal.
@@ -203,7 +248,7 @@ async fn each_receipt_is_there_once_whatever_becomes_of_inserts() {
     let spent: u64 = once.values().map(|row| row["cost_nano"].as_u64().unwrap()).sum();
     let known = consensus.read(|state| state.usage().totals().map(|(_who, total)| total.cost.0).sum::<u64>());
     assert_eq!(spent, known);
-    let calls: std::collections::BTreeSet<_> =
+    let calls: BTreeSet<_> =
         once.values().map(|row| (row["edge"].to_string(), row["request"].to_string())).collect();
     assert_eq!(calls.len(), 250);
     let table = server.table.lock();
@@ -350,7 +395,7 @@ async fn a_released_table_at_clickhouse_18_gets_each_new_column_and_a_new_view()
     let one = SingleNode::new().await;
     let (server, at, _accepting) = Server::start(&one.host).await;
     server.table.lock().is_version_18 = true;
-    ClickHouseClient::new(&one.host, options(&one, at).await, None).prepare().await.unwrap();
+    ClickHouseClient::new(&one.host, options(&one, at).await, None).prepare(1).await.unwrap();
     let statements = server.table.lock().statements.clone();
     let added =
         statements.iter().filter_map(|one| one.strip_prefix("ALTER TABLE `default`.`receipts` ADD COLUMN "));
@@ -372,4 +417,135 @@ async fn a_user_who_may_not_create_tables_exports_to_one_that_exists() {
     let (mut exporter, _status) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink);
     exporter.step().await.map(drop).unwrap();
     assert_eq!(server.once().len(), 20);
+}
+
+#[tokio::test]
+async fn each_migration_is_applied_once_at_its_level_although_responses_are_lost_and_leaders_change() {
+    let one = SingleNode::new().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    let config = options(&one, at).await;
+    let lead_at = async |level| {
+        let mut client = ClickHouseClient::new(&one.host, config.clone(), None);
+        client.schema = MIGRATED;
+        client.prepare(level).await.unwrap();
+        client
+    };
+    let mut client = lead_at(1).await;
+    assert_eq!(server.migrations(), [""; 0]);
+
+    // An administrator has added one of the columns.
+    server.table.lock().columns.insert("b".to_owned());
+    server.table.lock().loses_alter_response = true;
+    client.prepare(3).await.unwrap();
+    assert_eq!(server.migrations().len(), 1);
+    for _leader in 0..2 {
+        lead_at(3).await;
+    }
+    assert_eq!(
+        server.migrations(),
+        [
+            "ALTER TABLE `default`.`receipts` ADD COLUMN `a` UInt64, ADD COLUMN `schema_v2_min_v1` UInt8 ALIAS 0",
+            "ALTER TABLE `default`.`receipts` ADD COLUMN `c` UInt64, ADD COLUMN `schema_v3_min_v1` UInt8 ALIAS 0",
+        ]
+    );
+    assert!(server.table.lock().view_columns.contains("c"));
+
+    // A leader has died between the table and the view.
+    server.table.lock().view_columns.remove("c");
+    client.reset();
+    client.prepare(3).await.unwrap();
+    assert!(server.table.lock().view_columns.contains("c"));
+}
+
+#[tokio::test]
+async fn a_user_who_may_not_migrate_exports_without_the_new_columns() {
+    let one = SingleNode::new().await;
+    let (consensus, usage, _writing) = one.start().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
+    server.table.lock().denies_ddl = true;
+    bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
+    let sink = (options(&one, at).await, None);
+    let (mut exporter, _status) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink.clone());
+    exporter.client.schema = MIGRATED;
+    assert_eq!(all(&mut exporter).await, [""; 0]);
+    assert_eq!(server.once().len(), 20);
+    assert_eq!(server.table.lock().settings, "input_format_skip_unknown_fields=1");
+
+    let refusal = MIGRATED.migrate(&ClickHouseServer::new(&one.host, sink.0, None), 3).await.unwrap_err();
+    assert!(
+        refusal.to_string().contains("run: ALTER TABLE `default`.`receipts` ADD COLUMN `a`"),
+        "{refusal}"
+    );
+}
+
+#[tokio::test]
+async fn receipts_wait_for_a_release_that_knows_the_table() {
+    let one = SingleNode::new().await;
+    let (consensus, usage, _writing) = one.start().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    server.table.lock().columns.insert("schema_v4_min_v3".to_owned());
+    bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
+    let sink = (options(&one, at).await, None);
+    let (mut exporter, _status) = ClickHouseExporter::new(&one.host, &consensus, &usage, sink);
+    exporter.client.schema = Schema { migrations: &[], ..MIGRATED };
+    let refusal = exporter.step().await.map(drop).unwrap_err().to_string();
+    assert!(
+        refusal.contains("receipts has schema version 4") && refusal.ends_with("upgrade this node"),
+        "{refusal}"
+    );
+    assert!(server.table.lock().statements.is_empty() && server.once().is_empty());
+
+    exporter.client.schema = MIGRATED;
+    assert_eq!(all(&mut exporter).await, [""; 0]);
+    assert_eq!(server.once().len(), 20);
+}
+
+#[tokio::test]
+async fn a_row_has_the_columns_of_version_1_and_those_of_the_migrations() {
+    let fix = "version 1 is released; add a migration to `SCHEMA` in clickhouse/client.rs";
+    assert_eq!(crc32c::crc32c(client::TABLES.as_bytes()), 0x91bd_46f6, "{fix}");
+    let created = client::TABLES.lines().filter_map(|line| line.strip_prefix("    ")?.split(' ').next());
+    let added =
+        client::SCHEMA.migrations.iter().flat_map(|migration| migration.columns).map(|(name, _type)| *name);
+    let columns: BTreeSet<_> = created.map(|name| name.trim_matches('`')).chain(added).collect();
+
+    let one = SingleNode::new().await;
+    let (consensus, usage, _writing) = one.start().await;
+    let (server, at, _accepting) = Server::start(&one.host).await;
+    bill(consensus.clone(), "edge".parse().unwrap(), 1, 1).await;
+    let sink = (options(&one, at).await, None);
+    all(&mut ClickHouseExporter::new(&one.host, &consensus, &usage, sink).0).await;
+    let row = server.table.lock().rows[0].clone();
+    assert_eq!(
+        row.as_object().unwrap().keys().map(String::as_str).collect::<BTreeSet<_>>(),
+        columns,
+        "{fix}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs a ClickHouse server"]
+async fn at_clickhouse_the_export_and_its_view_are_migrated_while_older_leaders_keep_exporting() {
+    let one = SingleNode::new().await;
+    let (consensus, usage, _writing) = one.start().await;
+    consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
+    let config = ClickHouseConfig {
+        url: crate::usage::clickhouse_store::tests::server().parse().unwrap(),
+        table: format!("export_{}", one.host.random_u64()),
+        user: Some("default".to_owned()),
+        password_file: None,
+        ..options(&one, SocketAddr::from(([127, 0, 0, 1], 1))).await
+    };
+    for (n, schema) in [client::SCHEMA, MIGRATED, client::SCHEMA].into_iter().enumerate() {
+        bill(consensus.clone(), format!("edge-{n}").parse().unwrap(), 1, 10).await;
+        let (mut exporter, _status) =
+            ClickHouseExporter::new(&one.host, &consensus, &usage, (config.clone(), None));
+        exporter.client.schema = schema;
+        while !matches!(exporter.step().await.unwrap(), ExportStep::Idle) {}
+    }
+    let query = format!("SELECT count(), sum(a + c) FROM {}_once FORMAT TabSeparated", config.table);
+    let server = ClickHouseServer::new(&one.host, config, None);
+    assert_eq!(server.post("/", query.into(), 1_024).await.unwrap(), "30\t0\n");
+    assert_eq!(MIGRATED.read(&server).await.unwrap().version, 3);
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Mono};
+use central_core::ReplicatedState;
 use central_core::usage_store::{
     PublishedStep, StagedRange, StorePhase, StoreProgress, UsageStoreCommand, UsageStoreState, key_totals,
 };
@@ -25,6 +26,7 @@ use super::schema::Table;
 use super::totals::{TotalCache, TotalUpdates};
 use super::{ClickHouseStore, ReadScope, Tables};
 use crate::consensus::Consensus;
+use crate::usage::clickhouse::migrations::MigrationAttempts;
 use crate::usage::{UsageError, UsageService};
 
 /// A step takes no further batch beyond this many receipts from each source.
@@ -51,6 +53,7 @@ pub(super) struct Publisher {
     missing_since: Option<Mono>,
     /// Whether the history was found too large to be copied unasked.
     awaits_request: bool,
+    migration_attempts: MigrationAttempts,
 }
 
 impl Publisher {
@@ -63,6 +66,7 @@ impl Publisher {
             read_ahead: inbox::ReadAhead::default(),
             missing_since: None,
             awaits_request: false,
+            migration_attempts: MigrationAttempts::default(),
         }
     }
 
@@ -130,7 +134,9 @@ impl Publisher {
         let store = Arc::clone(&self.store);
         // The time in which the server does not answer is no evidence that rows are lost.
         let missing_since = self.missing_since.take();
-        let tables = store.open(progress.owner).await?;
+        let level = self.consensus.read(ReplicatedState::level);
+        let tables =
+            Box::pin(store.open_migrated(progress.owner, level, &mut self.migration_attempts)).await?;
         let mut logged = self.read_logged(&progress).await?;
         if logged.pruned_upto > progress.published && progress.phase == StorePhase::Migrating {
             return self.copy_pruned_totals(tables, &progress).await.map(|()| Duration::ZERO);

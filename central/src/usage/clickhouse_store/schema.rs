@@ -1,4 +1,4 @@
-//! The tables: their definitions, their creation, and the settings that their engine needs.
+//! The tables: their definitions, their creation and migration, and the settings that their engine needs.
 
 use central_core::usage_store::{StorePhase, StoreProgress};
 
@@ -6,7 +6,19 @@ use super::row_binary::{malformed, put_number};
 use super::rows::{DIMENSIONS, SUMS};
 use super::sql::quote;
 use super::{ClickHouseStore, Tables};
+use crate::usage::clickhouse::migrations::{MigrationAttempts, Schema};
 use crate::usage::{ClickHouseConfig, UsageError};
+
+/// The tables that [`Table::create`] makes, and their changes since.
+pub(super) const SCHEMA: Schema = Schema {
+    suffixes: &[
+        Table::Inbox.suffix(),
+        Table::Receipts.suffix(),
+        Table::Totals.suffix(),
+        Table::Owner.suffix(),
+    ],
+    migrations: &[],
+};
 
 /// Servers from this major version on have every optional feature that is used here. Older ones are treated as 18.16.
 const MODERN_VERSION: u32 = 23;
@@ -29,21 +41,25 @@ pub(super) enum Table {
 impl Table {
     const ALL: [Self; 4] = [Self::Inbox, Self::Receipts, Self::Totals, Self::Owner];
 
+    const fn suffix(self) -> &'static str {
+        match self {
+            Self::Inbox => "_inbox",
+            Self::Receipts => "_store",
+            Self::Totals => "_totals",
+            Self::Owner => "_owner",
+        }
+    }
+
     fn name(self, config: &ClickHouseConfig) -> String {
-        let end = match self {
-            Self::Inbox => "inbox",
-            Self::Receipts => "store",
-            Self::Totals => "totals",
-            Self::Owner => "owner",
-        };
-        format!("{}_{end}", config.table)
+        format!("{}{}", config.table, self.suffix())
     }
 
     pub(super) fn qualified(self, config: &ClickHouseConfig) -> String {
         format!("`{}`.`{}`", config.database, self.name(config))
     }
 
-    /// The names and types of the columns, in the order of inserts. `name` is the type of a text with few values.
+    /// The names and types of the columns of version 1, in the order of inserts. `name` is the type of a text with few
+    /// values.
     fn columns(self, name: &'static str) -> Vec<(&'static str, &'static str)> {
         let (numbers, texts): (&[&'static str], &[&'static str]) = match self {
             Self::Owner => return vec![("owner", "UInt64")],
@@ -71,6 +87,7 @@ impl Table {
         self.columns("").iter().map(|(name, _type)| format!("`{name}`")).collect::<Vec<_>>().join(", ")
     }
 
+    /// Creates the table at version 1.
     fn create(self, config: &ClickHouseConfig, is_modern: bool) -> String {
         let columns = self.columns(if is_modern { "LowCardinality(String)" } else { "String" });
         let mut lines: Vec<String> = columns.iter().map(|(name, kind)| format!("`{name}` {kind}")).collect();
@@ -110,11 +127,13 @@ impl Table {
     }
 }
 
-/// The statements that create the store's tables, at a server of the given major version or else at a current one.
+/// The statements that create and migrate the store's tables, at a server of the given major version or else at a
+/// current one.
 #[must_use]
 pub fn create_statements(config: &ClickHouseConfig, version: Option<u32>) -> Vec<String> {
     let is_modern = version.is_none_or(|major| major >= MODERN_VERSION);
-    Table::ALL.iter().map(|table| table.create(config, is_modern)).collect()
+    let tables = Table::ALL.iter().map(|table| table.create(config, is_modern));
+    tables.chain(SCHEMA.statements(config, is_modern)).collect()
 }
 
 /// The server's features that decide the settings of a request.
@@ -125,6 +144,8 @@ pub(super) struct ServerFeatures {
     is_shared: bool,
     /// The majority of replicas, for an old server, which cannot work it out.
     quorum: u64,
+    /// A statement may name only the columns that the tables have at this version.
+    pub(super) schema_version: usize,
 }
 
 impl ServerFeatures {
@@ -153,7 +174,7 @@ impl ServerFeatures {
 }
 
 impl ClickHouseStore {
-    /// Finds out the server's version and whether the tables are replicated, whoever created them.
+    /// Finds out the versions of the server and the tables, and whether they are replicated, whoever created them.
     pub(super) async fn inspect(&self) -> Result<Tables<'_>, UsageError> {
         let plain = Tables { store: self, features: ServerFeatures::default() };
         let version = plain.select("SELECT version()".to_owned()).await?.text()?;
@@ -169,7 +190,27 @@ impl ClickHouseStore {
             );
             quorum = plain.select(replicas).await?.number()? / 2 + 1;
         }
-        Ok(Tables { store: self, features: ServerFeatures { is_modern, is_shared, quorum } })
+        let state = Box::pin(self.schema.read(&self.server)).await;
+        let schema_version = state.map_err(|error| UsageError::ClickHouse(error.to_string()))?.version;
+        Ok(Tables { store: self, features: ServerFeatures { is_modern, is_shared, quorum, schema_version } })
+    }
+
+    /// Opens the tables for the leader, after the migrations that the mesh's `level` allows.
+    pub(super) async fn open_migrated(
+        &self,
+        owner: u64,
+        level: u16,
+        attempts: &mut MigrationAttempts,
+    ) -> Result<Tables<'_>, UsageError> {
+        let tables = self.open(owner).await?;
+        if self.schema.is_due(tables.features.schema_version, level)
+            && attempts.run(&self.host, Box::pin(self.schema.migrate(&self.server, level))).await
+        {
+            // Even a migration that failed may have been applied.
+            *self.checked.lock() = None;
+            return self.open(owner).await;
+        }
+        Ok(tables)
     }
 
     /// Finds what keeps the mesh from using the server in its present phase. It changes nothing.

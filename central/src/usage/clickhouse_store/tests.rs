@@ -1,6 +1,7 @@
 //! Tests of the protocol, and a comparison of both stores. Those that are ignored need a server, whose URL is in
 //! `CLICKHOUSE_URL`; `.ci/full clickhouse-sql` starts servers and runs them.
 
+mod migrations;
 mod random;
 
 use std::ops::Range;
@@ -34,6 +35,10 @@ struct TestNode {
 
 impl TestNode {
     async fn start(url: &str, table: Option<&str>) -> Self {
+        Box::pin(Self::start_with(url, table, schema::SCHEMA)).await
+    }
+
+    async fn start_with(url: &str, table: Option<&str>, schema: Schema) -> Self {
         let one = SingleNode::new().await;
         let (consensus, usage, writing) = one.start().await;
         let config = ClickHouseConfig {
@@ -47,7 +52,8 @@ impl TestNode {
             exports: false,
             store: StoreConfig { is_enabled: true, ..StoreConfig::default() },
         };
-        let usage = usage.with_clickhouse(Some((config, None)));
+        let mut usage = usage.with_clickhouse(Some((config, None)));
+        Arc::get_mut(usage.clickhouse.as_mut().unwrap()).unwrap().schema = schema;
         let store = Arc::clone(usage.clickhouse().unwrap());
         let incarnation = register(&consensus, &edge()).await;
         consensus.propose(Command::RaiseLevel { to: 3 }).await.unwrap();
@@ -102,7 +108,7 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-fn server() -> String {
+pub(in crate::usage) fn server() -> String {
     variable("CLICKHOUSE_URL").expect("set CLICKHOUSE_URL, or run `.ci/full clickhouse-sql`")
 }
 

@@ -28,6 +28,10 @@ impl Database {
         if text.starts_with("SELECT version()") {
             return Some(b"\x0418.1".to_vec());
         }
+        // Central looks for the markers of migrations, and tables at version 1 have none.
+        if text.contains("FROM system.columns") {
+            return Some(Vec::new());
+        }
         let name = text.split_once("portolan_receipts_")?.1.split(['`', '\'']).next()?;
         if text.starts_with("SELECT engine") {
             return Some(if self.0.contains_key(name) { b"\x09MergeTree".to_vec() } else { Vec::new() });
