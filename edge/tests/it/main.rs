@@ -23,6 +23,7 @@ mod fallback;
 mod fitting;
 mod framing;
 mod guardrails;
+mod idempotency;
 mod inference;
 mod instances;
 mod jwts;

@@ -195,6 +195,15 @@ mod tests {
         assert_eq!([(0, 1), (0, 5), (2, 9)].map(evicted), ['l', 's', 'l']);
     }
 
+    #[test]
+    fn among_equal_tenants_the_one_that_added_nothing_for_longest_loses() {
+        let mut table = TenantLru::new(2, 2);
+        for number in [5, 1, 9] {
+            table.insert(&tenant(number), number, (), 1, ());
+        }
+        assert_eq!(table.next_eviction(&tenant(9), 0).unwrap().key, 5);
+    }
+
     proptest! {
         #[test]
         fn the_limits_hold_and_nothing_remains_of_removed_entries(

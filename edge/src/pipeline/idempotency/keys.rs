@@ -60,3 +60,32 @@ impl RecentKeys {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use base::RequestId;
+    use wire::idempotency::ShortDigest;
+
+    use super::*;
+
+    #[test]
+    fn other_tenants_keys_do_not_evict_a_key() {
+        let mut keys = RecentKeys::default();
+        let edge = "edge".parse().unwrap();
+        keys.claim(&claim("quiet", 0), &edge, Mono::ZERO).unwrap();
+        for (number, tenant) in (1..=MAX_KEYS as u128 + 2).zip(["loud", "louder"].into_iter().cycle()) {
+            keys.claim(&claim(tenant, number), &edge, Mono::ZERO).unwrap();
+        }
+        let holder =
+            |tenant, number, now| keys.holder(&claim(tenant, number).key, now).map(|one| one.request);
+        assert_eq!(holder("quiet", 0, Mono::ZERO), Some(RequestId(0)));
+        assert_eq!(holder("loud", 1, Mono::ZERO), None);
+        assert_eq!(holder("quiet", 0, Mono::ZERO + KEY_LIFETIME), None);
+    }
+
+    fn claim(tenant: &str, number: u128) -> KeyClaim {
+        let hash = ShortDigest(number.to_be_bytes());
+        let key = IdempotencyKey { hash, tenant: tenant.parse().unwrap() };
+        KeyClaim { key, fingerprint: hash, request: RequestId(number) }
+    }
+}

@@ -124,4 +124,15 @@ mod tests {
         assert_eq!(refusals.find(request(MAX_REFUSALS)), Some(refusal(request(MAX_REFUSALS))));
         assert_eq!(refusals.entries.lock().len(), MAX_REFUSALS);
     }
+
+    #[test]
+    fn other_tenants_refusals_do_not_evict_a_refusal() {
+        let refusals = RefusalLog::default();
+        let own = RefusalRecord { tenant: "quiet".parse().unwrap(), ..refusal(RequestId(0)) };
+        refusals.push(own.clone());
+        (1..=MAX_REFUSALS as u128).for_each(|id| refusals.push(refusal(RequestId(id))));
+        assert_eq!(refusals.find(own.request), Some(own.clone()));
+        refusals.erase(|tenant| *tenant == own.tenant);
+        assert_eq!(refusals.find(own.request), None);
+    }
 }

@@ -120,4 +120,13 @@ mod tests {
         state.add_call(RequestId(u128::MAX), call(Mono::ZERO + RATING_WINDOW));
         assert_eq!(state.calls.len(), 1);
     }
+
+    #[test]
+    fn other_tenants_calls_do_not_evict_a_call_that_can_be_rated() {
+        let mut state = LearningState::default();
+        let tenant: TenantName = "quiet".parse().unwrap();
+        state.add_call(RequestId(0), AnsweredCall { tenant: tenant.clone(), ..call(Mono::ZERO) });
+        (1..=MAX_CALLS as u128).for_each(|id| state.add_call(RequestId(id), call(Mono::ZERO)));
+        assert!(state.rate(&Feedback { tenant, request: RequestId(0), rating: 0 }, Mono::ZERO));
+    }
 }

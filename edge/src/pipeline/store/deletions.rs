@@ -61,3 +61,38 @@ impl Deletions {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_tenants_deletions_do_not_evict_one_that_an_edge_has_missed() {
+        let mut deletions = Deletions::default();
+        let away: Name = "away".parse().unwrap();
+        deletions.add(&owner("quiet"), "own", WallMs::from_millis(0), [away.clone()].into());
+        for number in 1..=MAX_DELETIONS as u64 {
+            let at = WallMs::from_millis(number);
+            deletions.add(&owner("loud"), &number.to_string(), at, [away.clone()].into());
+        }
+        let missed = deletions.missed_by(&away);
+        assert!(missed.contains(&(owner("quiet"), "own".to_owned())));
+        assert_eq!(missed.len(), MAX_DELETIONS);
+    }
+
+    #[test]
+    fn a_deletion_is_repeated_until_every_edge_has_confirmed_it() {
+        let mut deletions = Deletions::default();
+        let [first, second]: [Name; 2] = ["first", "second"].map(|name| name.parse().unwrap());
+        deletions.add(&owner("acme"), "id", WallMs::default(), [first.clone()].into());
+        deletions.add(&owner("acme"), "id", WallMs::default(), [second.clone()].into());
+        deletions.confirm(&second, owner("acme"), "id".to_owned());
+        assert_eq!(deletions.lagging(), [first.clone()].into());
+        deletions.confirm(&first, owner("acme"), "id".to_owned());
+        assert!(deletions.lagging().is_empty());
+    }
+
+    fn owner(tenant: &str) -> ObjectOwner {
+        ObjectOwner { tenant: tenant.parse().unwrap(), app: "app".parse().unwrap(), user: None }
+    }
+}

@@ -70,4 +70,14 @@ mod tests {
         }
         assert!(names.0.lock().len() <= MAX_NAMES);
     }
+
+    #[test]
+    fn a_name_in_use_outlasts_any_number_of_others() {
+        let names = ServedNames::default();
+        names.shared_signal(MatchedName(0), HealthSignal::Good);
+        for other in 1..3 * MAX_NAMES as u64 {
+            names.shared_signal(MatchedName(other), HealthSignal::Good);
+            assert_eq!(names.shared_signal(MatchedName(0), HealthSignal::Failed), HealthSignal::Failed);
+        }
+    }
 }
