@@ -40,7 +40,7 @@ impl<V: Clone> ResultTable<V> {
     pub(crate) fn new(max_bytes: usize, idle_lifetime: Duration) -> Self {
         let bytes = max_bytes / usize::from(SHARDS);
         Self {
-            shards: (0..SHARDS).map(|_shard| Lock::new(TenantLru::new(bytes, bytes))).collect(),
+            shards: (0..SHARDS).map(|_shard| Lock::new(TenantLru::with_capacity(bytes))).collect(),
             idle_lifetime,
         }
     }
@@ -62,29 +62,18 @@ impl<V: Clone> ResultTable<V> {
             return;
         }
         let entry = Entry { value, is_of_stored_request: request.is_stored_request };
-        shard.insert(&request.tenant, key, entry, ENTRY_OVERHEAD_BYTES + bytes, request.created);
-        while let Some(evicted) = shard.next_eviction(&request.tenant, 0) {
-            shard.remove(&evicted.tenant, &evicted.key);
-        }
+        shard.put(&request.tenant, key, entry, ENTRY_OVERHEAD_BYTES + bytes, request.created);
     }
 
     /// Removes idle results, and those of tenants that are deleted or have turned retention off.
     pub(crate) fn sweep(&self, retention: &Retention<'_>) {
         for mut shard in self.shards.iter().map(Lock::lock) {
+            shard.expire(retention.now, self.idle_lifetime);
             for tenant in shard.tenants() {
-                let idle = shard
-                    .by_use(&tenant)
-                    .take_while(|(_key, used)| retention.now.since(*used) >= self.idle_lifetime);
-                let mut ended: Vec<_> = idle.map(|(key, _used)| key).collect();
-                let retains = retention.setting(&tenant);
-                if retains != Some(true) {
-                    let barred = shard
-                        .iter(&tenant)
-                        .filter(|(_key, entry)| retains.is_none() || !entry.is_of_stored_request);
-                    ended.extend(barred.map(|(key, _entry)| key));
-                }
-                for key in ended {
-                    shard.remove(&tenant, &key);
+                match retention.setting(&tenant) {
+                    Some(true) => {}
+                    Some(false) => shard.retain(&tenant, |_key, entry| entry.is_of_stored_request),
+                    None => shard.clear_tenant(&tenant),
                 }
             }
         }

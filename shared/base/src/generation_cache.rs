@@ -1,5 +1,6 @@
 //! A bounded cache with two generations, which approximates LRU without an order of uses.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -11,21 +12,32 @@ pub struct GenerationCache<K, V> {
     generation_len: usize,
 }
 
-impl<K: Ord, V: Clone> GenerationCache<K, V> {
-    /// A cache of at most `capacity` entries.
+impl<K: Ord, V> GenerationCache<K, V> {
+    /// A cache of at most `capacity` entries, which always keeps the most recently used half of that number.
     #[must_use]
     pub const fn with_capacity(capacity: usize) -> Self {
         Self { newer: BTreeMap::new(), older: BTreeMap::new(), generation_len: capacity / 2 }
     }
 
     /// The value of `key`. It moves to the newer generation, so entries in use stay cached.
-    pub fn get(&mut self, key: &K) -> Option<V> {
-        if let Some(value) = self.newer.get(key) {
-            return Some(value.clone());
+    pub fn get<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+        V: Clone,
+    {
+        self.newer.get(key).cloned().or_else(|| self.get_mut(key).cloned())
+    }
+
+    /// Like [`Self::get`], for a value to change.
+    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        if !self.newer.contains_key(key) {
+            let (owned, value) = self.older.remove_entry(key)?;
+            self.insert(owned, value);
         }
-        let (key, value) = self.older.remove_entry(key)?;
-        self.insert(key, value.clone());
-        Some(value)
+        self.newer.get_mut(key)
     }
 
     /// The value of `key`, which stays in its generation.
@@ -42,6 +54,12 @@ impl<K: Ord, V: Clone> GenerationCache<K, V> {
         if self.generation_len > 0 {
             self.newer.insert(key, value);
         }
+    }
+
+    /// Removes `key`, and returns its value.
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        let older = self.older.remove(key);
+        self.newer.remove(key).or(older)
     }
 
     /// The number of entries in both generations.
@@ -96,5 +114,17 @@ mod tests {
         let mut cache = GenerationCache::with_capacity(0);
         cache.insert(1, 1);
         assert!(cache.is_empty());
+    }
+
+    #[test]
+    fn changes_and_removals_reach_both_generations() {
+        let mut cache = GenerationCache::with_capacity(4);
+        for (key, value) in [('a', 1), ('b', 2), ('a', 3)] {
+            cache.insert(key, value);
+        }
+        assert_eq!([cache.remove(&'a'), cache.remove(&'a')], [Some(3), None]);
+        *cache.get_mut(&'b').unwrap() += 10;
+        assert_eq!(cache.peek(&'b'), Some(&12));
+        assert_eq!(cache.len(), 1);
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{Eviction, Mono, Name, TenantLru, TenantName};
+use base::{Mono, Name, TenantLru, TenantName};
 use bytes::Buf as _;
 
-use crate::store::{ENTRY_BYTES, remove_expired};
+use crate::store::ENTRY_BYTES;
 use crate::{ChunkId, RETENTION};
 
 /// A chunk's time is renewed, and its id shared with other senders, at most this often.
@@ -26,7 +26,7 @@ pub struct ChunkIndex {
 impl ChunkIndex {
     #[must_use]
     pub fn new(max_bytes: usize) -> Self {
-        Self { known: TenantLru::new(max_bytes, max_bytes), horizons: BTreeMap::new() }
+        Self { known: TenantLru::with_capacity(max_bytes), horizons: BTreeMap::new() }
     }
 
     /// Returns a test of whether `receiver` probably has a chunk.
@@ -52,10 +52,7 @@ impl ChunkIndex {
         self.horizons.insert((tenant.clone(), receiver), (horizon, now));
         ids.retain(|id| !self.is_within(tenant, receiver ^ id, RENEWAL_INTERVAL.min(horizon / 4), now));
         for id in &*ids {
-            self.known.insert(tenant, receiver ^ id, (), ENTRY_BYTES, now);
-        }
-        while let Some(Eviction { tenant: owner, key, .. }) = self.known.next_eviction(tenant, 0) {
-            self.known.remove(&owner, &key);
+            self.known.put(tenant, receiver ^ id, (), ENTRY_BYTES, now);
         }
     }
 
@@ -66,7 +63,7 @@ impl ChunkIndex {
 
     /// Forgets the chunks that have expired at their receivers.
     pub fn expire(&mut self, now: Mono) {
-        remove_expired(&mut self.known, now);
+        self.known.expire(now, RETENTION);
         self.horizons.retain(|_owner, (_horizon, reported)| now.since(*reported) < RETENTION);
     }
 

@@ -26,7 +26,7 @@ pub struct ChunkStore {
 impl ChunkStore {
     #[must_use]
     pub fn new(max_bytes: usize, now: Mono) -> Self {
-        Self { chunks: TenantLru::new(max_bytes, max_bytes), created: now, lost_until: BTreeMap::new() }
+        Self { chunks: TenantLru::with_capacity(max_bytes), created: now, lost_until: BTreeMap::new() }
     }
 
     /// The memory in use.
@@ -68,18 +68,8 @@ impl ChunkStore {
 
     /// Removes the chunks that were unused for [`RETENTION`].
     pub fn expire(&mut self, now: Mono) {
-        remove_expired(&mut self.chunks, now);
+        self.chunks.expire(now, RETENTION);
         self.lost_until.retain(|_tenant, lost| now.since(*lost) < RETENTION);
-    }
-}
-
-pub(crate) fn remove_expired<K: Copy + Ord, V>(table: &mut TenantLru<K, V, Mono>, now: Mono) {
-    for tenant in table.tenants() {
-        let expired: Vec<_> =
-            table.by_use(&tenant).take_while(|(_key, used)| now.since(*used) >= RETENTION).collect();
-        for (key, _used) in expired {
-            table.remove(&tenant, &key);
-        }
     }
 }
 

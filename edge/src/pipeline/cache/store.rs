@@ -90,17 +90,12 @@ impl CacheStore {
 
     /// Replaces the entry of `key`, and returns the number of evicted entries.
     pub(super) fn put(&mut self, tenant: &TenantName, key: Digest, entry: CacheEntry) -> u64 {
-        let (bytes, mut evicted) = (entry.response.size(), 0);
-        if self.0.can_hold(bytes) {
-            self.0.insert(tenant, key, Arc::new(entry), bytes, ());
-        } else {
+        let bytes = entry.response.size();
+        if !self.0.can_hold(bytes) {
             self.0.remove(tenant, &key);
+            return 0;
         }
-        while let Some(eviction) = self.0.next_eviction(tenant, 0) {
-            self.0.remove(&eviction.tenant, &eviction.key);
-            evicted += 1;
-        }
-        evicted
+        self.0.put(tenant, key, Arc::new(entry), bytes, ())
     }
 
     pub(super) fn tenants(&self) -> Vec<TenantName> {
@@ -109,11 +104,7 @@ impl CacheStore {
 
     /// Removes the tenant's entries that `keeps` rejects.
     pub(super) fn retain(&mut self, tenant: &TenantName, mut keeps: impl FnMut(&CacheEntry) -> bool) {
-        let rejected: Vec<_> =
-            self.0.iter(tenant).filter(|(_key, entry)| !keeps(entry)).map(|(key, _entry)| key).collect();
-        for key in rejected {
-            self.0.remove(tenant, &key);
-        }
+        self.0.retain(tenant, |_key, entry| keeps(entry));
     }
 }
 
