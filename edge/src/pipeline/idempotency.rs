@@ -6,6 +6,7 @@
 
 mod guard;
 mod keys;
+mod outbox;
 mod rejections;
 mod remote;
 mod responses;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use base::{KeyHash, RequestId, Role};
 use bytes::Bytes;
+use egress::{MemoryBudget, MemoryFullError};
 use http::{HeaderName, HeaderValue, Response};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{Lock, StopToken};
@@ -42,9 +44,6 @@ use responses::ResponseCache;
 const REPLAYED: (HeaderName, HeaderValue) =
     (HeaderName::from_static("idempotent-replayed"), HeaderValue::from_static("true"));
 
-/// Longer than the ten minutes after which OpenAI's and Anthropic's clients time out and retry.
-const RESPONSE_TTL: Duration = Duration::from_secs(15 * 60);
-
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An edge's idempotency keys and cached responses.
@@ -53,7 +52,9 @@ pub(crate) struct IdempotencyStore {
     node: Arc<NodeContext>,
     remote: IdempotencyClient,
     keys: Lock<RecentKeys>,
-    responses: ResponseCache<RequestId>,
+    responses: ResponseCache,
+    /// Holds the responses of other edges while they are replayed.
+    replay_memory: MemoryBudget,
 }
 
 /// The result of claiming an idempotency key.
@@ -85,6 +86,8 @@ pub(crate) enum IdempotencyError {
     Full,
     #[error("central is unavailable")]
     Unavailable,
+    #[error("there is no memory for the response")]
+    NoMemory(#[from] MemoryFullError),
 }
 
 /// Answers a repeated request with the first response.
@@ -155,7 +158,8 @@ async fn repeat(
         // A client has its response before central learns that the call has finished.
         None | Some(Outcome::Complete) if first.edge == store.node.name => store.stored(replay),
         None | Some(Outcome::Complete) => {
-            store.remote.fetch(&first.edge, replay, &store.responses.copying).await
+            let memory = store.replay_memory.for_tenant(&claim.key.tenant);
+            store.remote.fetch(&first.edge, replay, &memory).await.transpose()?
         }
         Some(_without_whole_answer) => None,
     };
@@ -169,10 +173,15 @@ async fn repeat(
 }
 
 impl IdempotencyStore {
-    /// Starts empty. Until `stop`, reports conclusions to central and evicts expired responses.
-    pub(crate) fn start(node: &Arc<NodeContext>, remote: IdempotencyClient, stop: StopToken) -> Arc<Self> {
+    /// Starts empty. Until `stop`, reports conclusions to central and evicts expired keys and responses.
+    pub(crate) fn start(
+        node: &Arc<NodeContext>,
+        remote: IdempotencyClient,
+        replay_memory: MemoryBudget,
+        stop: StopToken,
+    ) -> Arc<Self> {
         let (keys, responses) = Default::default();
-        let started = Arc::new(Self { node: Arc::clone(node), remote, keys, responses });
+        let started = Arc::new(Self { node: Arc::clone(node), remote, keys, responses, replay_memory });
         let store = Arc::clone(&started);
         drop(node.host.spawn("idempotency", async move {
             tokio::select! {
@@ -243,15 +252,17 @@ impl IdempotencyStore {
     /// The response, unless the key's lists or guardrails have since changed so as to withhold it.
     fn stored(&self, replay: ReplayRequest) -> Option<ReplayedResponse> {
         let NodeContext { host, snapshots, .. } = &*self.node;
-        let (found, _age) = self.responses.get((replay.api_key, replay.request), host.now())?;
         let caller = identity::identify(Ok(replay.api_key), snapshots, host.now(), || host.wall()).ok()?;
+        let found = self.responses.get(&caller.principal().tenant, replay, host.now())?;
         found.clearance.check(&caller).is_ok().then_some(found.response.stored)
     }
 
     async fn sweep(&self) {
         loop {
             self.node.host.sleep(SWEEP_INTERVAL).await;
-            self.responses.sweep(self.node.host.now());
+            let now = self.node.host.now();
+            self.keys.lock().sweep(now);
+            self.responses.sweep(now);
         }
     }
 }

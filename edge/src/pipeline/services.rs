@@ -100,7 +100,12 @@ impl Edge {
             background: Arc::new(BackgroundResponses::new(&responses, &settlement.pending)),
             responses,
             guardrails: Arc::new(Guardrails::start(&node, &admission, providers, &config.data, stop)),
-            idempotency: IdempotencyStore::start(&node, claims, stop.clone()),
+            idempotency: IdempotencyStore::start(
+                &node,
+                claims,
+                dispatcher.response_memory().clone(),
+                stop.clone(),
+            ),
             cache: Arc::new(EdgeCache::new(&node, &router, &admission, &dispatcher)),
             shadows: Arc::new(ShadowSender::new(&node, &router, &admission, &dispatcher, &settlement)),
             mcp: Arc::new(McpServers::new(&node, &dispatcher)),

@@ -11,8 +11,8 @@ use runtime::{Elapsed, Lock, StopHandle};
 use wire::idempotency::{ClaimConclusion, ClaimResponse, KeyClaim, ReplayedResponse};
 use wire::ledger::{Outcome, Receipt};
 
+use super::IdempotencyStore;
 use super::responses::Replayable;
-use super::{IdempotencyStore, RESPONSE_TTL};
 use crate::ingress::{ResponseBody, headers};
 use crate::pipeline::cache::CachedResponse;
 use crate::pipeline::destination::clearance::Clearance;
@@ -89,7 +89,8 @@ impl ClaimGuard {
         }
         let store = Arc::clone(&self.store);
         let clearance: Clearance = response.extensions().get().cloned().unwrap_or_default();
-        store.responses.tee(&store.node.stall_monitor, response, move |answer| {
+        let claim = self.claim.clone();
+        store.responses.tee(&store.node.stall_monitor, &claim, response, move |answer| {
             *self.response.lock() = Some((answer, clearance.clone()));
         })
     }
@@ -125,10 +126,10 @@ impl Drop for ClaimGuard {
         {
             let request = self.claim.request;
             store.responses.put(
-                (self.api_key, request),
+                &self.claim.key.tenant,
+                self.api_key,
                 Replayable { response: CachedResponse { request, stored }, clearance },
                 self.store.node.host.now(),
-                RESPONSE_TTL,
             );
         }
         store.keys.lock().conclude(&self.claim, conclusion);

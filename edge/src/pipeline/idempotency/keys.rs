@@ -1,26 +1,27 @@
 //! The keys most recently claimed at this edge. They resolve local retries without central, and are the only check
 //! while central is unavailable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use base::{Mono, Name, TenantLru};
+use wire::idempotency::{ClaimConclusion, ClaimHolder, IdempotencyKey, KEY_LIFETIME, KeyClaim, ShortDigest};
 
-use base::{Mono, Name};
-use wire::idempotency::{ClaimConclusion, ClaimHolder, IdempotencyKey, KEY_LIFETIME, KeyClaim};
-
-/// The oldest key is evicted first. Each takes about 300 bytes.
+/// Beyond this many, the tenant with the most loses its oldest. Each takes about 300 bytes.
 const MAX_KEYS: usize = 65_536;
 
 /// Keys with their holders and claim times.
-#[derive(Debug, Default)]
-pub(super) struct RecentKeys {
-    by_key: BTreeMap<IdempotencyKey, (Mono, ClaimHolder)>,
-    by_age: BTreeSet<(Mono, IdempotencyKey)>,
+#[derive(Debug)]
+pub(super) struct RecentKeys(TenantLru<ShortDigest, ClaimHolder, Mono>);
+
+impl Default for RecentKeys {
+    fn default() -> Self {
+        Self(TenantLru::with_capacity(MAX_KEYS))
+    }
 }
 
 impl RecentKeys {
     /// The call at this edge that has a key.
     pub(super) fn holder(&self, key: &IdempotencyKey, now: Mono) -> Option<ClaimHolder> {
-        let (since, holder) = self.by_key.get(key)?;
-        (now.since(*since) < KEY_LIFETIME).then(|| holder.clone())
+        let (holder, since) = self.0.peek(&key.tenant, &key.hash)?;
+        (now.since(since) < KEY_LIFETIME).then(|| holder.clone())
     }
 
     /// Assigns a key to a call at this `edge`.
@@ -32,39 +33,31 @@ impl RecentKeys {
         if let Some(first) = self.holder(&key, now) {
             return Err(first);
         }
-        self.remove(&key);
-        if self.by_key.len() >= MAX_KEYS
-            && let Some((_since, oldest)) = self.by_age.pop_first()
-        {
-            self.by_key.remove(&oldest);
-        }
-        self.by_age.insert((now, key.clone()));
-        self.by_key
-            .insert(key, (now, ClaimHolder { request, fingerprint, edge: edge.clone(), outcome: None }));
+        let holder = ClaimHolder { request, fingerprint, edge: edge.clone(), outcome: None };
+        self.0.put(&key.tenant, key.hash, holder, 1, now);
         Ok(())
     }
 
     /// Records the end of a call. Does nothing unless the call holds its key.
     pub(super) fn conclude(&mut self, claim: &KeyClaim, conclusion: ClaimConclusion) {
-        let own = self.by_key.get_mut(&claim.key).filter(|(_since, holder)| holder.request == claim.request);
-        let Some((_since, holder)) = own else { return };
+        let IdempotencyKey { tenant, hash } = &claim.key;
+        let own = self.0.peek_mut(tenant, hash).filter(|holder| holder.request == claim.request);
+        let Some(holder) = own else { return };
         match conclusion {
             ClaimConclusion::Keep(outcome) => holder.outcome = Some(outcome),
-            ClaimConclusion::Release => self.remove(&claim.key),
+            ClaimConclusion::Release => drop(self.0.remove(tenant, hash)),
         }
     }
 
-    fn remove(&mut self, key: &IdempotencyKey) {
-        if let Some((since, _holder)) = self.by_key.remove(key) {
-            self.by_age.remove(&(since, key.clone()));
-        }
+    /// Removes expired keys, which would otherwise reduce other tenants' shares.
+    pub(super) fn sweep(&mut self, now: Mono) {
+        self.0.expire(now, KEY_LIFETIME);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use base::RequestId;
-    use wire::idempotency::ShortDigest;
 
     use super::*;
 

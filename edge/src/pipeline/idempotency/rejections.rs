@@ -38,6 +38,10 @@ impl From<IdempotencyError> for Rejection {
                 Code::IdempotencyKeysFull,
                 "Your tenant, or the mesh, has reached its limit of idempotency keys; each expires after 24 hours. Retry later, or without an Idempotency-Key.",
             ).retry_after(KEYS_FULL_RETRY_AFTER),
+            IdempotencyError::NoMemory(_) => Self::new(
+                Code::Overloaded,
+                "This node has no memory left to replay the response for this Idempotency-Key. Retry shortly with the same key.",
+            ).retry_after(DEFAULT_RETRY_AFTER),
             IdempotencyError::Unavailable => Self::new(
                 Code::IdempotencyUnavailable,
                 "This node could not reach central to check the Idempotency-Key. The request was not executed; retry shortly.",

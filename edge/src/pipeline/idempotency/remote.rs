@@ -1,7 +1,6 @@
 //! Idempotency requests to other nodes. Central nodes are tried in turn, nearest first: claims until a timeout,
 //! conclusions until they are committed. A cached response is requested once from the edge that has it.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use base::{Name, Role, TenantName};
@@ -13,9 +12,10 @@ use tokio::sync::watch;
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
 use wire::idempotency::{
-    ClaimConclusion, ClaimRequest, ClaimResponse, KeyClaim, MAX_CONCLUSIONS, ReplayRequest, ReplayedResponse,
+    ClaimConclusion, ClaimRequest, ClaimResponse, KeyClaim, ReplayRequest, ReplayedResponse,
 };
 
+use super::outbox::ConclusionOutbox;
 use super::slots::{ClaimSlot, ClaimSlots};
 use crate::budget::Budgets;
 use crate::snapshot::SnapshotStore;
@@ -25,7 +25,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that one central node has for a claim before the next is tried.
 const PER_NODE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-const MAX_PENDING_CONCLUSIONS: usize = 65_536;
 
 /// Sends idempotency requests to central and to other edges.
 #[derive(Debug)]
@@ -35,15 +34,7 @@ pub(crate) struct IdempotencyClient {
     pub(super) snapshots: SnapshotStore,
     budgets: Budgets,
     slots: ClaimSlots,
-    outbox: watch::Sender<VecDeque<PendingConclusion>>,
-}
-
-/// The outcome of a claim, queued until central has committed it.
-#[derive(Debug)]
-struct PendingConclusion {
-    claim: KeyClaim,
-    conclusion: ClaimConclusion,
-    _reported: Option<StopHandle>,
+    outbox: watch::Sender<ConclusionOutbox>,
 }
 
 impl IdempotencyClient {
@@ -85,31 +76,26 @@ impl IdempotencyClient {
         self.host.timeout(REQUEST_TIMEOUT, asking).await.ok()?
     }
 
-    /// Queues a conclusion for central. Returns false if the queue is full. `reported` is dropped once it is committed.
+    /// Queues a conclusion for central. Returns false if that evicts one. `reported` is dropped once it is committed.
     pub(super) fn conclude(
         &self,
         claim: KeyClaim,
         conclusion: ClaimConclusion,
         reported: Option<StopHandle>,
     ) -> bool {
-        self.outbox.send_if_modified(|outbox| {
-            let has_room = outbox.len() < MAX_PENDING_CONCLUSIONS;
-            if has_room {
-                outbox.push_back(PendingConclusion { claim, conclusion, _reported: reported });
-            }
-            has_room
-        })
+        let mut has_room = true;
+        self.outbox.send_modify(|outbox| has_room = outbox.push(claim, conclusion, reported));
+        has_room
     }
 
     /// Reports conclusions in batches, for ever.
     pub(super) async fn report(&self) {
         let (mut changes, mut turn) = (self.outbox.subscribe(), 0_usize);
         while changes.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
-            let entry = |one: &PendingConclusion| (one.claim.clone(), one.conclusion);
-            let batch: Vec<_> = self.outbox.borrow().iter().take(MAX_CONCLUSIONS).map(entry).collect();
-            let count = batch.len();
-            if self.send_to_central(&ClaimRequest::Conclude(batch), turn, REQUEST_TIMEOUT).await.is_some() {
-                self.outbox.send_modify(|outbox| drop(outbox.drain(..count)));
+            let batch = self.outbox.borrow().batch();
+            let request = ClaimRequest::Conclude(batch.clone());
+            if self.send_to_central(&request, turn, REQUEST_TIMEOUT).await.is_some() {
+                self.outbox.send_modify(|outbox| outbox.remove(&batch));
                 turn = 0;
             } else {
                 turn = turn.wrapping_add(1);
@@ -121,19 +107,19 @@ impl IdempotencyClient {
     /// Waits until every conclusion is reported, or until the timeout.
     pub(super) async fn flush(&self) {
         let mut changes = self.outbox.subscribe();
-        if self.host.timeout(REQUEST_TIMEOUT, changes.wait_for(VecDeque::is_empty)).await.is_err() {
+        if self.host.timeout(REQUEST_TIMEOUT, changes.wait_for(ConclusionOutbox::is_empty)).await.is_err() {
             let calls = self.outbox.borrow().len();
             tracing::warn!(calls, "failed to report the outcome of calls with idempotency keys to central");
         }
     }
 
-    /// Fetches the response cached at `edge`; `None` if it has none, on timeout, or if `memory` is exhausted.
+    /// Fetches the response cached at `edge`; `None` if it has none, or on timeout.
     pub(super) async fn fetch(
         &self,
         edge: &Name,
         replay: ReplayRequest,
         memory: &MemoryBudget,
-    ) -> Option<ReplayedResponse> {
+    ) -> Option<Result<ReplayedResponse, egress::MemoryFullError>> {
         let nodes = self.snapshots.nodes();
         let node = nodes.iter().find(|node| node.role == Role::Edge && node.name == *edge)?;
         let fetching = async {
@@ -141,11 +127,13 @@ impl IdempotencyClient {
             let head = receiver.expect::<Option<ReplayedResponse>>(FrameKind::RPC_REPLY).await.ok()??;
             let mut body = memory.buffer();
             while let Some(frame) = receiver.recv().await.ok()? {
-                if frame.kind == FrameKind::DATA {
-                    body.push(frame.payload).ok()?;
+                if frame.kind == FrameKind::DATA
+                    && let Err(full) = body.push(frame.payload)
+                {
+                    return Some(Err(full));
                 }
             }
-            Some(ReplayedResponse { body: body.finish(), ..head })
+            Some(Ok(ReplayedResponse { body: body.finish(), ..head }))
         };
         self.host.timeout(REQUEST_TIMEOUT, fetching).await.ok()?
     }

@@ -1,100 +1,92 @@
 //! In-memory cache of complete responses, for idempotent replays. It is bounded in bytes and in time, and
 //! serves a response only to the API key that requested it.
+//!
+//! When memory is full, the tenant that holds the most loses a response, or the copy of a stream in progress.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{KeyHash, Mono};
+use base::{KeyHash, Mono, RequestId, TenantLru, TenantName};
 use bytes::Bytes;
-use egress::{BodyBuffer, MemoryBudget};
 use http::Response;
 use runtime::Lock;
-use wire::idempotency::ReplayedResponse;
+use wire::idempotency::{KeyClaim, ReplayRequest, ReplayedResponse};
 
 use crate::ingress::observer::BodyObserver;
 use crate::ingress::{ResponseBody, StallMonitor};
 use crate::pipeline::cache::{CachedResponse, MAX_BODY_BYTES, response_head};
 use crate::pipeline::destination::clearance::Clearance;
 
-/// Total bytes of one cache; the oldest entry is evicted first.
+/// Total bytes of the complete responses.
 const MAX_CACHE_BYTES: usize = 128 * 1024 * 1024;
-/// Total bytes of responses that are being copied while they stream, or were fetched from another edge and are being
-/// sent.
+/// Total bytes of the copies of streams in progress.
 const MAX_COPYING_BYTES: usize = 64 * 1024 * 1024;
+/// Longer than the ten minutes after which OpenAI's and Anthropic's clients time out and retry.
+const RESPONSE_TTL: Duration = Duration::from_secs(15 * 60);
 
 /// A response, and the policies under which it was first sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Replayable {
-    pub(crate) response: CachedResponse,
-    pub(crate) clearance: Clearance,
+pub(super) struct Replayable {
+    pub(super) response: CachedResponse,
+    pub(super) clearance: Clearance,
 }
 
-/// Cached responses, keyed by API key and `K`.
+/// The complete responses, and the copies of those that are still streaming.
 #[derive(Debug)]
-pub(crate) struct ResponseCache<K> {
-    entries: Lock<CacheEntries<(KeyHash, K)>>,
-    pub(crate) copying: MemoryBudget,
+pub(super) struct ResponseCache {
+    responses: Lock<TenantLru<(KeyHash, RequestId), Replayable, Mono>>,
+    copies: Arc<Lock<CopyTable>>,
 }
 
-/// Cached responses, indexed by key and by age, and their total size in bytes.
-#[derive(Debug)]
-struct CacheEntries<K> {
-    /// Each response with its insertion and expiry times.
-    by_key: BTreeMap<K, (Replayable, Mono, Mono)>,
-    by_age: BTreeSet<(Mono, K)>,
-    bytes: usize,
-}
+/// Owns the buffers of the copies. A tenant loses its newest first: if the oldest went, a steady excess of streams
+/// would let none finish.
+type CopyTable = TenantLru<RequestId, Arc<Lock<Vec<u8>>>, Reverse<RequestId>>;
 
-impl<K> Default for ResponseCache<K> {
+impl Default for ResponseCache {
     fn default() -> Self {
-        let entries = CacheEntries { by_key: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0 };
-        Self { entries: Lock::new(entries), copying: MemoryBudget::new(MAX_COPYING_BYTES) }
+        Self {
+            responses: Lock::new(TenantLru::with_capacity(MAX_CACHE_BYTES)),
+            copies: Arc::new(Lock::new(TenantLru::with_capacity(MAX_COPYING_BYTES))),
+        }
     }
 }
 
-impl<K: Copy + Ord> ResponseCache<K> {
-    /// Stores a response for at most `lifetime`, replacing any previous one.
-    pub(crate) fn put(&self, key: (KeyHash, K), cached: Replayable, now: Mono, lifetime: Duration) {
-        let mut entries = self.entries.lock();
-        entries.remove(&key);
-        entries.bytes += cached.response.size();
-        entries.by_age.insert((now, key));
-        entries.by_key.insert(key, (cached, now, now + lifetime));
-        while let Some((_, oldest)) =
-            entries.by_age.first().copied().filter(|_| entries.bytes > MAX_CACHE_BYTES)
-        {
-            entries.remove(&oldest);
+impl ResponseCache {
+    /// Stores a response for the API key that requested it.
+    pub(super) fn put(&self, tenant: &TenantName, api_key: KeyHash, cached: Replayable, now: Mono) {
+        let key = (api_key, cached.response.request);
+        let bytes = cached.response.size();
+        self.responses.lock().put(tenant, key, cached, bytes, now);
+    }
+
+    /// An unexpired response.
+    pub(super) fn get(&self, tenant: &TenantName, replay: ReplayRequest, now: Mono) -> Option<Replayable> {
+        let responses = self.responses.lock();
+        let (cached, stored) = responses.peek(tenant, &(replay.api_key, replay.request))?;
+        (now.since(stored) < RESPONSE_TTL).then(|| cached.clone())
+    }
+
+    /// Removes expired responses.
+    pub(super) fn sweep(&self, now: Mono) {
+        self.responses.lock().expire(now, RESPONSE_TTL);
+    }
+
+    /// Removes the responses of the API keys that have ended.
+    pub(super) fn erase(&self, has_ended: impl Fn(&KeyHash) -> bool) {
+        let mut responses = self.responses.lock();
+        for tenant in responses.tenants() {
+            responses.retain(&tenant, |(api_key, _request), _cached| !has_ended(api_key));
         }
     }
 
-    /// An unexpired response and its age.
-    pub(crate) fn get(&self, key: (KeyHash, K), now: Mono) -> Option<(Replayable, Duration)> {
-        let entries = self.entries.lock();
-        let (answer, since, _) = entries.by_key.get(&key).filter(|(.., until)| now < *until)?;
-        Some((answer.clone(), now.since(*since)))
-    }
-
-    /// Removes expired entries.
-    pub(crate) fn sweep(&self, now: Mono) {
-        let mut entries = self.entries.lock();
-        let expired: Vec<_> =
-            entries.by_key.iter().filter(|(_, (.., until))| now >= *until).map(|(key, _)| *key).collect();
-        expired.iter().for_each(|key| entries.remove(key));
-    }
-
-    /// Removes the entries of the API keys that have ended.
-    pub(crate) fn erase(&self, has_ended: impl Fn(&KeyHash) -> bool) {
-        let mut entries = self.entries.lock();
-        let ended: Vec<_> = entries.by_key.keys().filter(|key| has_ended(&key.0)).copied().collect();
-        ended.iter().for_each(|key| entries.remove(key));
-    }
-
     /// Passes a response through and gives a copy to `on_complete`, which lives until the body ends. A body that is too
-    /// long, is truncated or exceeds the memory budget is not copied. A stream that ends with an error event is copied;
+    /// long, is truncated or whose copy was evicted is not given. A stream that ends with an error event is copied;
     /// the call's receipt shows whether it was complete.
-    pub(crate) fn tee(
+    pub(super) fn tee(
         &self,
         flows: &StallMonitor,
+        claim: &KeyClaim,
         response: Response<ResponseBody>,
         on_complete: impl Fn(ReplayedResponse) + Send + 'static,
     ) -> Response<ResponseBody> {
@@ -109,30 +101,57 @@ impl<K: Copy + Ord> ResponseCache<K> {
             }
             return response;
         }
-        response.map(|body| body.observed(flows, BodyCopy { copy: Some(self.copying.buffer()), on_complete }))
-    }
-}
-
-impl<K: Copy + Ord> CacheEntries<K> {
-    fn remove(&mut self, key: &K) {
-        if let Some((answer, since, _)) = self.by_key.remove(key) {
-            self.by_age.remove(&(since, *key));
-            self.bytes -= answer.response.size();
-        }
+        let copy = BodyCopy::start(&self.copies, &claim.key.tenant, claim.request, on_complete);
+        response.map(|body| body.observed(flows, copy))
     }
 }
 
 /// Collects a streamed body for `on_complete`.
 struct BodyCopy<F> {
-    /// `None` once the body is too large or was handed over.
-    copy: Option<BodyBuffer>,
+    copies: Arc<Lock<CopyTable>>,
+    tenant: TenantName,
+    request: RequestId,
+    /// Gone once the copy is evicted, too large or handed over.
+    buffer: Weak<Lock<Vec<u8>>>,
     on_complete: F,
+}
+
+impl<F> BodyCopy<F> {
+    fn start(copies: &Arc<Lock<CopyTable>>, tenant: &TenantName, request: RequestId, on_complete: F) -> Self {
+        let shared = Arc::default();
+        let buffer = Arc::downgrade(&shared);
+        copies.lock().put(tenant, request, shared, 0, Reverse(request));
+        Self { copies: Arc::clone(copies), tenant: tenant.clone(), request, buffer, on_complete }
+    }
+
+    /// Appends a chunk. This locks the table only when the buffer grows.
+    fn append(&self, chunk: &[u8]) {
+        let Some(shared) = self.buffer.upgrade() else { return };
+        let mut buffer = shared.lock();
+        let len = buffer.len() + chunk.len();
+        if len > MAX_BODY_BYTES {
+            self.remove();
+            return;
+        }
+        if len > buffer.capacity() {
+            // Spare capacity counts against the tenant's share, so the buffer grows by less than double.
+            let capacity = (len + len / 4).min(MAX_BODY_BYTES);
+            let additional = capacity - buffer.len();
+            buffer.reserve_exact(additional);
+            let age = Reverse(self.request);
+            self.copies.lock().put(&self.tenant, self.request, Arc::clone(&shared), capacity, age);
+        }
+        buffer.extend_from_slice(chunk);
+    }
+
+    fn remove(&self) -> Option<Arc<Lock<Vec<u8>>>> {
+        self.copies.lock().remove(&self.tenant, &self.request)
+    }
 }
 
 impl<F: Fn(&[u8]) + Send + 'static> BodyObserver for BodyCopy<F> {
     fn on_chunk(&mut self, chunk: Bytes) -> Bytes {
-        self.copy
-            .take_if(|copy| copy.len() + chunk.len() > MAX_BODY_BYTES || copy.push(chunk.clone()).is_err());
+        self.append(&chunk);
         // Clients disconnect at this event, possibly before the body ends.
         if dialect::openai::ends_with_done(&chunk) {
             self.on_complete();
@@ -141,44 +160,100 @@ impl<F: Fn(&[u8]) + Send + 'static> BodyObserver for BodyCopy<F> {
     }
 
     fn on_complete(&mut self) {
-        if let Some(copy) = self.copy.take() {
-            (self.on_complete)(&copy.finish());
+        if let Some(buffer) = self.remove() {
+            (self.on_complete)(&buffer.lock());
         }
+    }
+}
+
+impl<F> Drop for BodyCopy<F> {
+    fn drop(&mut self) {
+        self.remove();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use base::RequestId;
+    use std::sync::mpsc;
 
     use super::*;
 
+    const API_KEY: KeyHash = KeyHash([1; 32]);
+
     #[test]
-    fn an_answer_is_kept_for_its_api_key_until_it_is_old_replaced_or_pushed_out() {
-        let (answers, minute) = (ResponseCache::default(), Duration::from_secs(60));
-        let answer =
-            ReplayedResponse { status: 200, headers: Vec::new(), body: vec![0; MAX_BODY_BYTES].into() };
-        let put = |key, of| {
-            let replayed = CachedResponse { request: RequestId(of), stored: answer.clone() };
-            answers.put(
-                (KeyHash([1; 32]), key),
-                Replayable { response: replayed, clearance: Clearance::default() },
-                Mono::ZERO,
-                minute,
-            );
+    fn a_response_is_kept_for_its_api_key_until_it_expires_or_is_erased() {
+        let cache = ResponseCache::default();
+        let is_cached = |api_key, age| {
+            let replay = ReplayRequest { request: RequestId(0), api_key };
+            cache.get(&tenant(0), replay, Mono::ZERO + age).is_some()
         };
-        let get = |api_key, key, age| {
-            answers
-                .get((KeyHash([api_key; 32]), key), Mono::ZERO + age)
-                .map(|(found, age)| (found.response.request.0, age))
+        cache.put(&tenant(0), API_KEY, response(0, &Bytes::new()), Mono::ZERO);
+        cache.erase(|api_key| *api_key != API_KEY);
+        cache.sweep(Mono::ZERO + RESPONSE_TTL / 2);
+        assert!(is_cached(API_KEY, RESPONSE_TTL / 2));
+        assert!(!is_cached(KeyHash([2; 32]), Duration::ZERO));
+        assert!(!is_cached(API_KEY, RESPONSE_TTL));
+        cache.sweep(Mono::ZERO + RESPONSE_TTL);
+        assert!(!is_cached(API_KEY, Duration::ZERO));
+
+        cache.put(&tenant(0), API_KEY, response(0, &Bytes::new()), Mono::ZERO);
+        cache.erase(|api_key| *api_key == API_KEY);
+        assert_eq!(cache.responses.lock().bytes(), 0);
+    }
+
+    #[test]
+    fn floods_of_any_size_evict_nothing_of_a_tenant_within_its_share() {
+        for (flooders, bytes, count) in [(1, 3_000_000, 50), (1, 100, 160_000), (30, MAX_BODY_BYTES, 90)] {
+            let cache = ResponseCache::default();
+            cache.put(&tenant(0), API_KEY, response(0, &vec![0; 4_000_000].into()), Mono::ZERO);
+            let body = Bytes::from(vec![0; bytes]);
+            for number in 1..=count {
+                cache.put(&tenant(1 + number % flooders), API_KEY, response(number, &body), Mono::ZERO);
+            }
+            let replay = ReplayRequest { request: RequestId(0), api_key: API_KEY };
+            assert!(cache.get(&tenant(0), replay, Mono::ZERO).is_some(), "{flooders} send {bytes}");
+            let responses = cache.responses.lock();
+            assert!(responses.bytes() <= MAX_CACHE_BYTES && responses.count() as u128 <= count);
+        }
+    }
+
+    #[test]
+    fn a_tenant_with_too_many_streams_loses_the_copies_of_its_newest() {
+        let cache = ResponseCache::default();
+        let (sender, completed) = mpsc::channel();
+        let start = |owner, number| {
+            let sender = sender.clone();
+            let on_complete = move |_body: &[u8]| sender.send(number).unwrap();
+            let copy = BodyCopy::start(&cache.copies, &tenant(owner), RequestId(number), on_complete);
+            copy.append(&vec![0; MAX_BODY_BYTES]);
+            copy
         };
-        (0..MAX_CACHE_BYTES / MAX_BODY_BYTES).for_each(|key| put(key, 7));
-        put(2, 8);
-        assert_eq!(get(1, 0, Duration::ZERO), None);
-        assert_eq!([1, 2].map(|key| get(1, key, minute / 2)), [Some((7, minute / 2)), Some((8, minute / 2))]);
-        assert_eq!([get(2, 1, Duration::ZERO), get(1, 1, minute)], [None; 2]);
-        answers.sweep(Mono::ZERO + minute);
-        let entries = answers.entries.lock();
-        assert_eq!((entries.bytes, entries.by_key.len(), entries.by_age.len()), (0, 0, 0));
+        let mut copies: Vec<_> = (0..20).map(|number| start(1, number)).collect();
+        copies.push(start(0, 20));
+        assert_eq!(cache.copies.lock().bytes(), MAX_COPYING_BYTES);
+        copies.iter_mut().for_each(BodyObserver::on_complete);
+        assert_eq!(completed.try_iter().collect::<Vec<_>>(), (0..15).chain([20]).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn nothing_remains_of_a_copy_that_is_too_long_or_abandoned() {
+        let cache = ResponseCache::default();
+        let start = |number| BodyCopy::start(&cache.copies, &tenant(0), RequestId(number), ());
+        let too_long = start(0);
+        for bytes in [MAX_BODY_BYTES, 1, 0] {
+            too_long.append(&vec![0; bytes]);
+        }
+        start(1).append(b"abandoned");
+        assert_eq!(cache.copies.lock().count(), 0);
+    }
+
+    fn tenant(number: u128) -> TenantName {
+        format!("t{number}").parse().unwrap()
+    }
+
+    fn response(request: u128, body: &Bytes) -> Replayable {
+        let stored = ReplayedResponse { status: 200, headers: Vec::new(), body: body.clone() };
+        let response = CachedResponse { request: RequestId(request), stored };
+        Replayable { response, clearance: Clearance::default() }
     }
 }
