@@ -172,7 +172,7 @@ async fn accept(
         CacheLookup::Hit(hit) => return Ok(Accepted::CacheHit(call, hit)),
         CacheLookup::Forward(cache) => (optional.cache, optional.recorder) = (cache, recorder),
     }
-    edge.pacer.repeat_refusal(&request.arrival, call.model())?;
+    edge.pacer.repeat_refusal(request, call.model())?;
     let mut route = edge.router.route(request, &mut call).await?;
     let permit = edge.admission.admit(request, &mut call, &mut route).await?;
     optional.cache.slot.iter().for_each(|slot| slot.check_route(&route));
@@ -207,7 +207,8 @@ impl AdmittedCall {
             }
             Err(error) => {
                 if let (None, None, Some(open)) = (&slot, route.fallback_model(), state.view()) {
-                    edge.pacer.record_failure(&open.arrival, call.model(), &error);
+                    let tenant = &open.caller.principal().tenant;
+                    edge.pacer.record_failure(tenant, &open.arrival, call.model(), &error);
                 }
                 (boxed(|| fallback::fall_back(edge, slot, &mut call, &route, &mut state, error)).await, None)
             }

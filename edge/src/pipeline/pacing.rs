@@ -6,7 +6,7 @@ mod refusals;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Code;
+use base::{Code, TenantName};
 use egress::{CpuGate, NO_PROCESSOR_TIME, ThreadPool};
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
@@ -73,19 +73,26 @@ impl RequestPacer {
     }
 
     /// Records the failure of a call that has no last resort.
-    pub(crate) fn record_failure(&self, arrival: &Arrival, model: &str, failure: &Rejection) {
+    pub(crate) fn record_failure(
+        &self,
+        tenant: &TenantName,
+        arrival: &Arrival,
+        model: &str,
+        failure: &Rejection,
+    ) {
         if failure.code() == Code::Overloaded
             && failure.message() == NO_PROCESSOR_TIME
             && let Some(group) = call_group(arrival, model)
         {
-            self.refusals.insert(group, self.host.now());
+            self.refusals.insert(tenant, group, self.host.now());
         }
     }
 
     /// Refuses a call if no relay or peer had time for a similar one a moment ago.
-    pub(crate) fn repeat_refusal(&self, arrival: &Arrival, model: &str) -> Result<(), Rejection> {
+    pub(crate) fn repeat_refusal(&self, request: &CallRequest, model: &str) -> Result<(), Rejection> {
         if !self.refusals.is_empty()
-            && call_group(arrival, model).is_some_and(|group| self.refusals.contains(&group, self.host.now()))
+            && let Some(group) = call_group(&request.arrival, model)
+            && self.refusals.contains(&request.caller.principal().tenant, &group, self.host.now())
         {
             self.metrics.record_shed(1);
             return Err(overloaded(NO_PROCESSOR_TIME));

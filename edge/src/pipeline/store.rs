@@ -112,7 +112,7 @@ impl ResponseStore {
             files: Mutex::new(RecordFiles::new(host, settings.data.join("responses"))),
             changed: Notify::new(),
             is_loaded: watch::Sender::new(false),
-            unowned: Lock::default(),
+            unowned: Lock::new(lookup::UnownedIds::with_capacity(lookup::MAX_UNOWNED_IDS)),
             quota: Lock::default(),
         });
         let (store, snapshots) = (Arc::clone(&started), node.snapshots.clone());

@@ -1,18 +1,18 @@
 //! Recent refusals, kept in memory so that operators can look up the reason. Only authenticated calls are kept, so that
 //! anonymous traffic cannot evict them. The failure log has older ones too, unless it is off.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Mono, RateBucket, RequestId};
+use base::{Code, Mono, RateBucket, RequestId, TenantLru, TenantName};
 use runtime::Lock;
 use wire::refusal::RefusalRecord;
 
 use crate::budget::Budgets;
 use crate::pipeline::observe::summary::{CallEnd, CallSummary};
 
-/// The oldest is evicted first. Each takes less than a kilobyte, plus a few bytes per budget.
+/// Beyond this many, the tenant with the most loses its oldest. Each takes less than a kilobyte, plus a few bytes per
+/// budget.
 const MAX_REFUSALS: usize = 4_096;
 
 /// Most records and spans per second of calls without a known caller, so that they crowd out no others.
@@ -21,14 +21,15 @@ const ANONYMOUS_PER_SECOND: u64 = 100;
 /// The most recent refusals. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusalLog {
-    entries: Arc<Lock<VecDeque<RefusalRecord>>>,
+    entries: Arc<Lock<TenantLru<RequestId, RefusalRecord>>>,
     anonymous: Arc<Lock<RateBucket>>,
 }
 
 impl Default for RefusalLog {
     fn default() -> Self {
         let anonymous = RateBucket::new(ANONYMOUS_PER_SECOND, Duration::from_secs(1));
-        Self { entries: Arc::default(), anonymous: Arc::new(Lock::new(anonymous)) }
+        let entries = TenantLru::with_capacity(MAX_REFUSALS);
+        Self { entries: Arc::new(Lock::new(entries)), anonymous: Arc::new(Lock::new(anonymous)) }
     }
 }
 
@@ -43,19 +44,20 @@ impl RefusalLog {
     }
 
     pub(super) fn push(&self, refusal: RefusalRecord) {
-        let mut entries = self.entries.lock();
-        if entries.len() >= MAX_REFUSALS {
-            entries.pop_front();
-        }
-        entries.push_back(refusal);
+        let tenant = refusal.tenant.clone();
+        self.entries.lock().put(&tenant, refusal.request, refusal, 1, ());
     }
 
-    pub(super) fn erase(&self, is_deleted: impl Fn(&base::TenantName) -> bool) {
-        self.entries.lock().retain(|refusal| !is_deleted(&refusal.tenant));
+    pub(super) fn erase(&self, is_deleted: impl Fn(&TenantName) -> bool) {
+        let mut entries = self.entries.lock();
+        for tenant in entries.tenants().into_iter().filter(is_deleted) {
+            entries.clear_tenant(&tenant);
+        }
     }
 
     pub(super) fn find(&self, request: RequestId) -> Option<RefusalRecord> {
-        self.entries.lock().iter().rev().find(|refusal| refusal.request == request).cloned()
+        let entries = self.entries.lock();
+        entries.entries().find(|(id, _refusal)| **id == request).map(|(_id, refusal)| refusal.clone())
     }
 }
 
@@ -122,7 +124,7 @@ mod tests {
         assert_eq!(refusals.find(request(0)), None);
         assert_eq!(refusals.find(request(1)), Some(refusal(request(1))));
         assert_eq!(refusals.find(request(MAX_REFUSALS)), Some(refusal(request(MAX_REFUSALS))));
-        assert_eq!(refusals.entries.lock().len(), MAX_REFUSALS);
+        assert_eq!(refusals.entries.lock().count(), MAX_REFUSALS);
     }
 
     #[test]

@@ -1,31 +1,32 @@
 //! This edge's state for learned routing: the observations, and the recent calls that clients can still rate. The
 //! algorithm is in `edge_core::score::learned`.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::time::Duration;
 
-use base::{Mono, NanoUsd, RequestId, TenantName};
+use base::{Mono, NanoUsd, RequestId, TenantLru, TenantName};
 use edge_core::bound::CostBound;
 use edge_core::score::learned::{Learner, LearningContext};
 use wire::catalog::{CallFeature, Learning};
 use wire::feedback::{Feedback, MAX_RATING};
+use wire::ledger::Receipt;
 
 use super::RoutingContext;
 
-/// The most calls that can be rated. The oldest are forgotten first.
+/// The most calls that can be rated. Beyond that, the tenant with the most loses its oldest.
 const MAX_CALLS: usize = 100_000;
 /// The time after the start of its response for which a call can be rated.
 const RATING_WINDOW: Duration = Duration::from_secs(3_600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Input tokens at which prompts count as another kind.
 const PROMPT_SIZES: [u64; 3] = [1_000, 8_000, 64_000];
 
 /// The observations of learning groups, and their recent calls.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LearningState {
     pub(super) learner: Learner,
-    /// Request ids sort by time.
-    calls: BTreeMap<RequestId, AnsweredCall>,
+    calls: TenantLru<RequestId, AnsweredCall, Mono>,
+    next_sweep: Mono,
 }
 
 /// A call that a model of a learning group answered.
@@ -38,37 +39,44 @@ pub(super) struct AnsweredCall {
     pub(super) is_rated: bool,
 }
 
+impl Default for LearningState {
+    fn default() -> Self {
+        Self {
+            learner: Learner::default(),
+            calls: TenantLru::with_capacity(MAX_CALLS),
+            next_sweep: Mono::ZERO,
+        }
+    }
+}
+
 impl LearningState {
     pub(super) fn add_call(&mut self, request: RequestId, call: AnsweredCall) {
-        while let Some((_, oldest)) = self.calls.first_key_value()
-            && (self.calls.len() >= MAX_CALLS || call.at >= oldest.at + RATING_WINDOW)
-        {
-            self.calls.pop_first();
+        let now = call.at;
+        if now >= self.next_sweep {
+            self.next_sweep = now + SWEEP_INTERVAL;
+            self.calls.expire(now, RATING_WINDOW);
         }
-        self.calls.insert(request, call);
+        self.calls.put(&call.tenant.clone(), request, call, 1, now);
     }
 
     /// Records the cost of a complete call, if it is remembered.
-    pub(super) fn record_cost(&mut self, request: RequestId, costs: (NanoUsd, NanoUsd), now: Mono) {
-        if let Some(call) = self.calls.get(&request) {
-            self.learner.record_cost((&call.context, call.model), costs, now);
+    pub(super) fn record_cost(&mut self, receipt: &Receipt, expected: NanoUsd, now: Mono) {
+        if let Some((call, _at)) = self.calls.peek(&receipt.tenant, &receipt.request) {
+            self.learner.record_cost((&call.context, call.model), (receipt.cost, expected), now);
         }
     }
 
     /// Records that a call's response was cut off, if the call is remembered.
-    pub(super) fn record_broken_response(&mut self, request: RequestId, now: Mono) {
-        if let Some(call) = self.calls.get(&request) {
+    pub(super) fn record_broken_response(&mut self, receipt: &Receipt, now: Mono) {
+        if let Some((call, _at)) = self.calls.peek(&receipt.tenant, &receipt.request) {
             self.learner.record_broken_response((&call.context, call.model), now);
         }
     }
 
     /// Records a call's first rating. Returns whether the call is remembered and belongs to the rating's tenant.
     pub(super) fn rate(&mut self, feedback: &Feedback, now: Mono) -> bool {
-        let call = self.calls.get_mut(&feedback.request);
-        let Some(call) = call.filter(|call| call.tenant == feedback.tenant && now < call.at + RATING_WINDOW)
-        else {
-            return false;
-        };
+        let call = self.calls.peek_mut(&feedback.tenant, &feedback.request);
+        let Some(call) = call.filter(|call| now < call.at + RATING_WINDOW) else { return false };
         if !std::mem::replace(&mut call.is_rated, true) {
             let rating = f64::from(feedback.rating.min(MAX_RATING)) / f64::from(MAX_RATING);
             self.learner.record_rating((&call.context, call.model), rating, now);
@@ -118,7 +126,7 @@ mod tests {
         assert!(!rate("other", 2, Mono::ZERO));
         assert!(!rate("acme", 2, Mono::ZERO + RATING_WINDOW));
         state.add_call(RequestId(u128::MAX), call(Mono::ZERO + RATING_WINDOW));
-        assert_eq!(state.calls.len(), 1);
+        assert_eq!(state.calls.count(), 1);
     }
 
     #[test]

@@ -177,7 +177,7 @@ impl ModelScores {
             && witnesses.record_failure(0, &receipt.tenant, now)
         {
             seen.record_broken_response(now);
-            self.learning.lock().record_broken_response(receipt.request, now);
+            self.learning.lock().record_broken_response(receipt, now);
         }
     }
 
@@ -186,7 +186,7 @@ impl ModelScores {
         if candidate.is_scored
             && let Some(expected) = expected_cost(candidate, bound)
         {
-            self.learning.lock().record_cost(receipt.request, (receipt.cost, expected), self.host.now());
+            self.learning.lock().record_cost(receipt, expected, self.host.now());
         }
     }
 

@@ -1,63 +1,82 @@
 //! Recent deletions of responses. They keep a copy from coming back, and are repeated to the edges that missed them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use base::{Name, TenantName, WallMs};
+use base::{Name, TenantLru, WallMs};
 use wire::responses::StoreRecord;
 use wire::stored::ObjectOwner;
 
 use super::MAX_ID_BYTES;
 
-/// Beyond this many, the oldest deletion is forgotten.
+/// Beyond this many in either table, the tenant with the most loses its oldest.
 const MAX_DELETIONS: usize = 8_192;
 
 /// Deletions by tenant and id.
-#[derive(Debug, Default)]
-pub(super) struct Deletions(BTreeMap<(TenantName, String), Deletion>);
+#[derive(Debug)]
+pub(super) struct Deletions {
+    recent: TenantLru<String, Deletion>,
+    /// The deletions that edges have missed, with those edges. Confirmed deletions take no room from these.
+    unconfirmed: TenantLru<String, (Deletion, BTreeSet<Name>)>,
+}
 
 /// A client's request to delete a response.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Deletion {
     owner: ObjectOwner,
     at: WallMs,
-    missed_by: BTreeSet<Name>,
+}
+
+impl Default for Deletions {
+    fn default() -> Self {
+        Self {
+            recent: TenantLru::with_capacity(MAX_DELETIONS),
+            unconfirmed: TenantLru::with_capacity(MAX_DELETIONS),
+        }
+    }
 }
 
 impl Deletions {
-    pub(super) fn add(&mut self, owner: &ObjectOwner, id: &str, at: WallMs, missed_by: BTreeSet<Name>) {
+    pub(super) fn add(&mut self, owner: &ObjectOwner, id: &str, at: WallMs, mut missed_by: BTreeSet<Name>) {
         if id.len() > MAX_ID_BYTES {
             return;
         }
-        let new = || Deletion { owner: owner.clone(), at, missed_by: BTreeSet::new() };
-        let deletion = self.0.entry((owner.tenant.name.clone(), id.to_owned())).or_insert_with(new);
-        (deletion.owner, deletion.at) = (owner.clone(), at);
-        deletion.missed_by.extend(missed_by);
-        if self.0.len() > MAX_DELETIONS {
-            let oldest = self.0.values().map(|one| one.at).min();
-            self.0.retain(|_key, one| Some(one.at) != oldest);
+        let tenant = &owner.tenant.name;
+        let id = id.to_owned();
+        let deletion = Deletion { owner: owner.clone(), at };
+        if let Some((_earlier, edges)) = self.unconfirmed.remove(tenant, &id) {
+            missed_by.extend(edges);
         }
+        if !missed_by.is_empty() {
+            self.unconfirmed.put(tenant, id.clone(), (deletion.clone(), missed_by), 1, ());
+        }
+        self.recent.put(tenant, id, deletion, 1, ());
     }
 
     /// Whether a record was deleted. A server may give its id to a later response.
     pub(super) fn covers(&self, record: &StoreRecord) -> bool {
-        let found = record.ids.first().and_then(|id| self.0.get(&(record.tenant.clone(), id.clone())));
+        let Some(id) = record.ids.first() else { return false };
+        let recent = self.recent.peek(&record.tenant, id).map(|(one, ())| one);
+        let found =
+            recent.or_else(|| self.unconfirmed.peek(&record.tenant, id).map(|((one, _edges), ())| one));
         found.is_some_and(|one| record.belongs_to(&one.owner) && record.created < one.at)
     }
 
     /// The edges that have missed a deletion.
     pub(super) fn lagging(&self) -> BTreeSet<Name> {
-        let names: BTreeSet<_> = self.0.values().flat_map(|one| &one.missed_by).collect();
+        let names: BTreeSet<_> = self.unconfirmed.entries().flat_map(|(_id, (_one, edges))| edges).collect();
         names.into_iter().cloned().collect()
     }
 
     pub(super) fn missed_by(&self, edge: &Name) -> Vec<(ObjectOwner, String)> {
-        let missed = self.0.iter().filter(|(_key, one)| one.missed_by.contains(edge));
-        missed.map(|((_tenant, id), one)| (one.owner.clone(), id.clone())).collect()
+        let missed = self.unconfirmed.entries().filter(|(_id, (_one, edges))| edges.contains(edge));
+        missed.map(|(id, (one, _edges))| (one.owner.clone(), id.clone())).collect()
     }
 
     pub(super) fn confirm(&mut self, edge: &Name, owner: ObjectOwner, id: String) {
-        if let Some(deletion) = self.0.get_mut(&(owner.tenant.name, id)) {
-            deletion.missed_by.remove(edge);
+        let Some((_one, edges)) = self.unconfirmed.peek_mut(&owner.tenant.name, &id) else { return };
+        edges.remove(edge);
+        if edges.is_empty() {
+            self.unconfirmed.remove(&owner.tenant.name, &id);
         }
     }
 }

@@ -12,14 +12,14 @@ use super::remote::{self, Replies};
 use super::{MAX_ID_BYTES, ResponseStore, table};
 use crate::identity::Caller;
 
-/// Most ids remembered as belonging to no one else.
-const MAX_UNOWNED_IDS: usize = 8_192;
+/// Most ids remembered as belonging to no one else. Beyond that, the tenant with the most loses one.
+pub(super) const MAX_UNOWNED_IDS: usize = 8_192;
 
 /// With a bucket, an id counts this many times against the quota of lookups, because each takes its own requests.
 const BUCKET_WEIGHT: usize = 4;
 
 /// Granted ids that no edge knew as someone else's. An id belongs to its creator from the start, so that stays true.
-pub(super) type UnownedIds = BTreeSet<(ObjectOwner, String)>;
+pub(super) type UnownedIds = base::TenantLru<(ObjectOwner, String), ()>;
 
 /// The reason why a response and its predecessors are not available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -135,8 +135,7 @@ impl<'a> Lookup<'a> {
         if let Some(id) = store.foreign(owner, ids) {
             return Ok(Some(id.clone()));
         }
-        let is_open =
-            |id: &&String| !certain(id) && !store.unowned.lock().contains(&(owner.clone(), (*id).clone()));
+        let is_open = |id: &&String| !certain(id) && !self.is_unowned(owner, id);
         let open: Vec<_> = ids.iter().filter(is_open).cloned().collect();
         if open.is_empty() {
             return Ok(None);
@@ -168,9 +167,7 @@ impl<'a> Lookup<'a> {
             return Some(id.clone());
         }
         let shared = store.shared.as_ref()?;
-        ids.retain(|id| {
-            id.len() <= MAX_ID_BYTES && !store.unowned.lock().contains(&(owner.clone(), id.clone()))
-        });
+        ids.retain(|id| id.len() <= MAX_ID_BYTES && !self.is_unowned(owner, id));
         let foreign = shared.foreign(owner, &ids).await.ok()?;
         if foreign.is_none() {
             self.remember_unowned(owner, ids);
@@ -178,12 +175,15 @@ impl<'a> Lookup<'a> {
         foreign
     }
 
+    fn is_unowned(&self, owner: &ObjectOwner, id: &str) -> bool {
+        self.store.unowned.lock().touch(&owner.tenant.name, &(owner.clone(), id.to_owned()), ()).is_some()
+    }
+
     fn remember_unowned(&self, owner: &ObjectOwner, ids: Vec<String>) {
         let mut unowned = self.store.unowned.lock();
-        if unowned.len() + ids.len() > MAX_UNOWNED_IDS {
-            unowned.clear();
+        for id in ids {
+            unowned.put(&owner.tenant.name, (owner.clone(), id), (), 1, ());
         }
-        unowned.extend(ids.into_iter().map(|id| (owner.clone(), id)));
     }
 
     /// Deletes a response wherever it may have a copy. Edges that are away get the deletion when they return.
