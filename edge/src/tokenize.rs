@@ -8,13 +8,12 @@
 mod files;
 mod sample;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use base::{ModelName, Tokens};
+use base::{GenerationCache, ModelName, Tokens};
 use dialect::measure::TextSpans;
 use dialect::openai::{self, CountedInput, InputText, InputTexts};
 use edge_core::estimate::Calibration;
@@ -52,8 +51,8 @@ const MIN_CACHED_BYTES: usize = 64;
 const CACHE_BYTES: usize = 32 << 20;
 const CACHE_IDLE_LIFETIME: Duration = Duration::from_secs(900);
 
-/// Models whose calibration is retained; beyond that all are reset.
-const MAX_CALIBRATED_MODELS: usize = 16 * 1024;
+/// The most models whose calibration is retained.
+const MAX_CALIBRATED_MODELS: usize = 32 * 1024;
 
 /// Counts input tokens. Clones share one cache.
 #[derive(Clone, Debug)]
@@ -63,7 +62,7 @@ pub(crate) struct TokenCounter(Arc<TokenCounterInner>);
 #[derive(Debug)]
 struct TokenCounterInner {
     counts: ResultTable<Tokens>,
-    calibrations: Lock<BTreeMap<ModelName, Calibration>>,
+    calibrations: Lock<GenerationCache<ModelName, Calibration>>,
     /// Whether each vocabulary of [`Tokenizer::BUILT_IN`] has been built; the first use is slow.
     built: [AtomicBool; Tokenizer::BUILT_IN.len()],
     /// Tokenizer files that models reference.
@@ -107,7 +106,7 @@ impl TokenCounter {
     pub(crate) fn new() -> Self {
         Self(Arc::new(TokenCounterInner {
             counts: ResultTable::new(CACHE_BYTES, CACHE_IDLE_LIFETIME),
-            calibrations: Lock::default(),
+            calibrations: Lock::new(GenerationCache::with_capacity(MAX_CALIBRATED_MODELS)),
             built: Default::default(),
             files: ArcSwap::default(),
             missing: ArcSwap::default(),
@@ -122,7 +121,7 @@ impl TokenCounter {
 
     /// How the model's recent reported usage compares with the estimates.
     pub(crate) fn calibration(&self, model: &ModelName) -> Calibration {
-        self.0.calibrations.lock().get(model).copied().unwrap_or_default()
+        self.0.calibrations.lock().get(model).unwrap_or_default()
     }
 
     /// Updates the model's calibration.
@@ -131,10 +130,9 @@ impl TokenCounter {
         if let Some(calibration) = calibrations.get_mut(model) {
             return update(calibration);
         }
-        if calibrations.len() >= MAX_CALIBRATED_MODELS {
-            calibrations.clear();
-        }
-        update(calibrations.entry(model.clone()).or_default());
+        let mut calibration = Calibration::default();
+        update(&mut calibration);
+        calibrations.insert(model.clone(), calibration);
     }
 
     /// Whether a vocabulary is ready for use.

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use base::{Amount, BudgetId, Name, WindowId};
+use base::{Amount, BudgetId, GenerationCache, Name, WindowId};
 use wire::ledger::{GrantRow, WindowState};
 
-/// Maximum number of tracked accounts per edge. Beyond it the edge's entries are cleared, so a recall may be counted
-/// twice.
-const MAX_TRACKED_ACCOUNTS: usize = 4_096;
+/// Maximum number of tracked accounts per edge. A recall that is evicted may be counted twice.
+const MAX_TRACKED_ACCOUNTS: usize = 8_192;
 
 /// Tracks the recalls in progress at the edges attached to this node.
 #[derive(Debug, Default)]
 pub(super) struct RecallTracker {
     /// By edge and account: the cumulative returned credit as of the last grant.
-    active: BTreeMap<Name, BTreeMap<(BudgetId, WindowId), Amount>>,
+    active: BTreeMap<Name, GenerationCache<(BudgetId, WindowId), Amount>>,
 }
 
 /// One grant row's contribution to the recall metrics.
@@ -33,15 +32,13 @@ impl RecallTracker {
         if !self.active.contains_key(edge) && !rows.iter().any(is_recall) {
             return Vec::new();
         }
-        let active = self.active.entry(edge.clone()).or_default();
+        let empty = || GenerationCache::with_capacity(MAX_TRACKED_ACCOUNTS);
+        let active = self.active.entry(edge.clone()).or_insert_with(empty);
         let mut recalled = Vec::new();
         for row in rows {
             let account = (row.budget, row.window);
             let before = active.remove(&account);
             if is_recall(row) {
-                if active.len() >= MAX_TRACKED_ACCOUNTS {
-                    active.clear();
-                }
                 active.insert(account, row.acked_returned);
             }
             let begun = before.is_none() && is_recall(row);

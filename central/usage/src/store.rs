@@ -1,10 +1,9 @@
 //! Opens a usage store and appends receipts to it.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use base::{Name, Revision, ServiceTier, UserHash};
+use base::{GenerationCache, Name, Revision, ServiceTier, UserHash};
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 use wire::ledger::{Charge, Receipt};
 
@@ -41,10 +40,10 @@ pub struct UsageStore {
 }
 
 /// Caches the database ids of dimension combinations and edges.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct IdCache {
-    dims: BTreeMap<Dimensions, i64>,
-    edges: BTreeMap<Name, i64>,
+    dims: GenerationCache<Dimensions, i64>,
+    edges: GenerationCache<Name, i64>,
 }
 
 /// A connection for querying a store.
@@ -165,11 +164,20 @@ impl UsageReader {
     }
 }
 
+impl Default for IdCache {
+    fn default() -> Self {
+        Self {
+            dims: GenerationCache::with_capacity(MAX_CACHED_IDS),
+            edges: GenerationCache::with_capacity(MAX_CACHED_IDS),
+        }
+    }
+}
+
 impl IdCache {
     /// The id of `dims`, which is assigned if it has none.
     pub(crate) fn dims(&mut self, connection: &Connection, dims: Dimensions) -> Result<i64, UsageStoreError> {
         if let Some(known) = self.dims.get(&dims) {
-            return Ok(*known);
+            return Ok(known);
         }
         let mut find = connection.prepare_cached(
             "SELECT id FROM dims WHERE kind = ? AND tenant = ? AND app = ? AND key = ? AND model = ? AND provider = ?
@@ -189,23 +197,17 @@ impl IdCache {
                 connection.last_insert_rowid()
             }
         };
-        if self.dims.len() >= MAX_CACHED_IDS {
-            self.dims.clear();
-        }
         self.dims.insert(dims, id);
         Ok(id)
     }
 
     fn edge(&mut self, connection: &Connection, edge: &Name) -> Result<i64, UsageStoreError> {
         if let Some(known) = self.edges.get(edge) {
-            return Ok(*known);
+            return Ok(known);
         }
         connection.execute("INSERT INTO edges (name) VALUES (?) ON CONFLICT DO NOTHING", [edge.as_str()])?;
         let find = "SELECT id FROM edges WHERE name = ?";
         let id = connection.query_row(find, [edge.as_str()], |row| row.get(0))?;
-        if self.edges.len() >= MAX_CACHED_IDS {
-            self.edges.clear();
-        }
         self.edges.insert(edge.clone(), id);
         Ok(id)
     }

@@ -3,18 +3,17 @@
 //! A user's calls resemble each other, so they are not independent evidence. Each check therefore stops counting a user
 //! after that user's first few events in a period.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::NanoUsd;
+use base::{GenerationCache, NanoUsd};
 use wire::catalog::rollout::{CheckSettings, RolloutCheck};
 use wire::rollout::{Arm, PeriodCounts};
 
 use crate::Assignment;
 use crate::threshold::Threshold;
 
-/// Maximum users tracked. Beyond that all start anew, and by then no single one has much weight.
-const MAX_USERS: usize = 65_536;
+/// Maximum users tracked. Beyond that idle ones start anew, and by then no single one has much weight.
+const MAX_USERS: usize = 131_072;
 /// Maximum attempts of one user that count towards a step's minimum.
 pub(crate) const MAX_CREDITED_PER_USER: u8 = 50;
 /// Maximum attempts of one user in the test of failures, so that a large user who never fails cannot shift the rates.
@@ -76,11 +75,21 @@ struct UserWeight {
     events: [u8; CHECKS],
 }
 
+/// The weights of the users of one period.
+#[derive(Debug)]
+struct UserWeights(GenerationCache<u64, UserWeight>);
+
+impl Default for UserWeights {
+    fn default() -> Self {
+        Self(GenerationCache::with_capacity(MAX_USERS))
+    }
+}
+
 /// Counts the observations of both arms at one edge.
 #[derive(Debug, Default)]
 pub struct ArmMonitor {
     counts: PeriodCounts,
-    users: BTreeMap<u64, UserWeight>,
+    users: UserWeights,
     first_event: Threshold,
     whole_response: Threshold,
     time_per_token: Threshold,
@@ -104,7 +113,7 @@ impl ArmMonitor {
     /// Starts the counts anew, because the arms have other members now.
     pub fn begin_period(&mut self) {
         self.counts = PeriodCounts::default();
-        self.users.clear();
+        self.users = UserWeights::default();
     }
 
     /// Whether the canary loses many of its recent calls while the baseline does not. This needs no second user.
@@ -217,14 +226,11 @@ impl ArmMonitor {
         if results.iter().all(Option::is_none) {
             return;
         }
-        if self.users.len() >= MAX_USERS {
-            self.users.clear();
-        }
         let counts = match arm {
             Arm::Baseline => &mut self.counts.baseline,
             Arm::Canary => &mut self.counts.canary,
         };
-        let weight = self.users.entry(user).or_default();
+        let mut weight = self.users.0.remove(&user).unwrap_or_default();
         weight.attempts = weight.attempts.saturating_add(1);
         counts.users += u64::from(weight.attempts == 1);
         counts.credited += u64::from(weight.attempts <= MAX_CREDITED_PER_USER);
@@ -241,6 +247,7 @@ impl ArmMonitor {
                 counts.event_users |= u128::from(is_bad) << (user >> 57);
             }
         }
+        self.users.0.insert(user, weight);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Computes one model's cost for given replica counts per region. Results are cached, because a search repeats its
 //! queries.
 
-use std::collections::BTreeMap;
+use base::GenerationCache;
 
 use super::{HORIZON, ModelProfile, PlacementCost, PlacementProblem, RegionResources, UNSERVED_COST};
 use crate::flow;
@@ -16,8 +16,7 @@ pub(super) struct ModelCosts<'a> {
     model: &'a ModelProfile,
     regions: &'a [RegionResources],
     transport: TransportProblem,
-    cache: BTreeMap<Vec<u16>, f64>,
-    max_entries: usize,
+    cache: GenerationCache<Vec<u16>, f64>,
 }
 
 impl<'a> ModelCosts<'a> {
@@ -34,17 +33,13 @@ impl<'a> ModelCosts<'a> {
             model,
             regions,
             transport,
-            cache: BTreeMap::new(),
-            max_entries: MAX_CACHE_ENTRIES / problem.models.len(),
+            cache: GenerationCache::with_capacity(MAX_CACHE_ENTRIES / problem.models.len()),
         }
     }
 
     pub(super) fn cost(&mut self, row: &[u16]) -> f64 {
         if let Some(cost) = self.cache.get(row) {
-            return *cost;
-        }
-        if self.cache.len() >= self.max_entries {
-            self.cache.clear();
+            return cost;
         }
         let cost = self.effect(row).cost;
         self.cache.insert(row.to_vec(), cost);

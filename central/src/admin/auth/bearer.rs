@@ -3,7 +3,7 @@
 //!
 //! Every refusal has the same response, and its reason goes only to the audit log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use base::{KeyHash, Mono, Name, WallMs};
+use base::{GenerationCache, KeyHash, Mono, Name, WallMs};
 use central_core::ReplicatedState;
 use central_core::access::{AdminTokenCommand, Permission, Principal};
 use central_core::audit::{AuditActor, AuditEvent};
@@ -48,15 +48,15 @@ const LAST_USE_RESOLUTION: Duration = Duration::from_secs(60);
 /// A credential's use from one address counts as a new sign-in after this time.
 const SIGN_IN_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Maximum number of remembered sign-ins. Forgetting one only repeats its record.
-const MAX_SIGN_INS: usize = 10_000;
+const MAX_SIGN_INS: usize = 20_000;
 /// Minimum time between two warnings about strangers in the node's log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node's memory of bearers. No part of it grows with bad credentials.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct BearerState {
     /// The time of the last record, by the hash of the credential and the peer's address.
-    sign_ins: Lock<BTreeMap<(KeyHash, std::net::IpAddr), Mono>>,
+    sign_ins: Lock<GenerationCache<(KeyHash, std::net::IpAddr), Mono>>,
     /// The tokens whose last use is being proposed.
     storing_use: Lock<BTreeSet<KeyHash>>,
     /// The number of linearizable reads that were begun.
@@ -64,6 +64,18 @@ pub(crate) struct BearerState {
     /// The number of the last finished read, and whether it succeeded. Locked during a read.
     last_read: tokio::sync::Mutex<(u64, bool)>,
     last_warning: Lock<Option<Mono>>,
+}
+
+impl Default for BearerState {
+    fn default() -> Self {
+        Self {
+            sign_ins: Lock::new(GenerationCache::with_capacity(MAX_SIGN_INS)),
+            storing_use: Lock::default(),
+            reads_begun: AtomicU64::default(),
+            last_read: tokio::sync::Mutex::default(),
+            last_warning: Lock::default(),
+        }
+    }
 }
 
 impl BearerState {
@@ -79,11 +91,8 @@ impl BearerState {
 
     fn is_new_sign_in(&self, credential: KeyHash, peer: SocketAddr, now: Mono) -> bool {
         let (mut known, key) = (self.sign_ins.lock(), (credential, peer.ip()));
-        if known.get(&key).is_some_and(|at| now.since(*at) < SIGN_IN_INTERVAL) {
+        if known.get(&key).is_some_and(|at| now.since(at) < SIGN_IN_INTERVAL) {
             return false;
-        }
-        if known.len() >= MAX_SIGN_INS {
-            known.clear();
         }
         known.insert(key, now);
         true

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Era;
+use base::{Era, GenerationCache};
 use ring::digest;
 use usage_store::{Dimensions, ReceiptTotal};
 
@@ -75,8 +75,14 @@ impl TotalKey {
 type Placed = (u64, ReceiptTotal);
 
 /// The stored totals that the leader knows, by id.
-#[derive(Debug, Default)]
-pub(super) struct TotalCache(BTreeMap<u128, Placed>);
+#[derive(Debug)]
+pub(super) struct TotalCache(GenerationCache<u128, Placed>);
+
+impl Default for TotalCache {
+    fn default() -> Self {
+        Self(GenerationCache::with_capacity(MAX_CACHED))
+    }
+}
 
 /// Usage that is to be added to totals.
 #[derive(Debug, Default)]
@@ -112,24 +118,24 @@ impl Tables<'_> {
     pub(super) async fn update_totals(
         &self,
         updates: TotalUpdates,
-        mut cache: TotalCache,
+        cache: TotalCache,
     ) -> Result<TotalCache, UsageError> {
         let hashing = self.compute(move || {
-            if cache.0.len() > MAX_CACHED {
-                cache.0.clear();
-            }
             let updates: Vec<_> = updates.0.into_iter().map(|(key, parts)| (key.id(), key, parts)).collect();
-            let unknown = updates.iter().filter(|(id, ..)| !cache.0.contains_key(id));
+            // The step has its own copies, because its insertions may evict a total that it has yet to update.
+            let totals: BTreeMap<u128, Placed> =
+                updates.iter().filter_map(|(id, ..)| Some((*id, *cache.0.peek(id)?))).collect();
+            let unknown = updates.iter().filter(|(id, ..)| !totals.contains_key(id));
             let unknown: Vec<_> = unknown.map(|(id, key, _parts)| (key.first_hour(), *id)).collect();
-            Ok((updates, unknown, cache))
+            Ok((updates, unknown, totals, cache))
         });
-        let (updates, unknown, mut cache) = hashing.await?;
+        let (updates, unknown, mut totals, mut cache) = hashing.await?;
         for some in unknown.chunks(IDS_PER_LOOKUP) {
             let mut rows = self.select(self.lookup(some)).await?;
             while rows.has_more() {
                 let id = u128::from_str_radix(&rows.text()?, 16).map_err(|_invalid| malformed())?;
                 let found = (rows.number()?, read_total(&mut rows)?);
-                let known = cache.0.entry(id).or_default();
+                let known = totals.entry(id).or_default();
                 if found.0 > known.0 {
                     *known = found;
                 }
@@ -138,9 +144,9 @@ impl Tables<'_> {
         let adding = self.compute(move || {
             let mut rows = Vec::new();
             for (id, key, parts) in updates {
-                let known = cache.0.entry(id).or_default();
-                *known = advance(*known, &parts);
-                put_row(&mut rows, &key, id, known);
+                let total = advance(totals.get(&id).copied().unwrap_or_default(), &parts);
+                put_row(&mut rows, &key, id, &total);
+                cache.0.insert(id, total);
             }
             Ok((rows, cache))
         });

@@ -5,11 +5,10 @@
 //! later calls avoid that relay. Once every relay has failed, the failure counts as the provider's, and each call tries
 //! only the relay whose failure is oldest.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, ModelName, Mono, Name, Role};
+use base::{Code, GenerationCache, ModelName, Mono, Name, Role};
 use edge_core::plan::{NodeLink, TargetAttempt, UpstreamPath};
 use egress::CallError;
 use runtime::Lock;
@@ -26,11 +25,17 @@ const DECLINED_TTL: Duration = Duration::from_secs(2);
 /// A call with this many attempts changes its relay no more.
 const MAX_ATTEMPTS: u16 = 12;
 /// Maximum number of remembered failures.
-const MAX_FAILURES: usize = 16_384;
+const MAX_FAILURES: usize = 32_768;
 
 /// The time until which each relay is avoided for a model.
-#[derive(Debug, Default)]
-pub(super) struct RelayFailures(Lock<BTreeMap<(ModelName, Name), Mono>>);
+#[derive(Debug)]
+pub(super) struct RelayFailures(Lock<GenerationCache<(ModelName, Name), Mono>>);
+
+impl Default for RelayFailures {
+    fn default() -> Self {
+        Self(Lock::new(GenerationCache::with_capacity(MAX_FAILURES)))
+    }
+}
 
 impl RelayFailures {
     /// Records that the attempt got a response.
@@ -41,7 +46,7 @@ impl RelayFailures {
     }
 
     fn avoided_until(&self, attempt: &TargetAttempt, relay: &NodeLink, now: Mono) -> Option<Mono> {
-        self.0.lock().get(&key(attempt, relay)).copied().filter(|until| now < *until)
+        self.0.lock().peek(&key(attempt, relay)).copied().filter(|until| now < *until)
     }
 }
 
@@ -59,12 +64,7 @@ impl Dispatcher {
     /// Remembers a failure that may be the relay's own. Returns whether it is one, and another relay has had none.
     pub(super) fn blame_relay(&self, attempt: &TargetAttempt, failed: &CallError, route: &CallRoute) -> bool {
         let Some((relay, ttl)) = relay_failure(attempt, failed) else { return false };
-        let mut failures = self.relay_failures.0.lock();
-        if failures.len() >= MAX_FAILURES {
-            failures.clear();
-        }
-        failures.insert(key(attempt, relay), self.host.now() + ttl);
-        drop(failures);
+        self.relay_failures.0.lock().insert(key(attempt, relay), self.host.now() + ttl);
         matches!(self.best_relay(attempt, route), Some((None, _)))
     }
 

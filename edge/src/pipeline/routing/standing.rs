@@ -3,11 +3,10 @@
 //! The edge decides this because only it knows whether another model can take a call. Calls with one model are not
 //! tracked and take no lock here.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Elsewhere, ModelName, Mono, TenantName, Tokens};
+use base::{Code, Elsewhere, GenerationCache, ModelName, Mono, TenantName, Tokens};
 use edge_core::plan::ModelCandidate;
 use runtime::{Host, Lock};
 use upstream::{ModelSpeed, SlowModelBreaker};
@@ -25,17 +24,17 @@ const REFUSED_FOR: Duration = Duration::from_secs(15);
 const FAILED_FOR: Duration = Duration::from_secs(5);
 /// The assumed prefill time per input token of a model without a measured speed.
 const PREFILL_PER_TOKEN: Duration = Duration::from_micros(200);
-/// Maximum models tracked; beyond that all are reset.
-const MAX_MODELS: usize = 16 * 1024;
-/// Maximum refused tenants tracked per model; beyond that all are reset.
-const MAX_TENANTS: usize = 1024;
+/// Maximum models tracked.
+const MAX_MODELS: usize = 32 * 1024;
+/// Maximum refused tenants tracked per model. Each has one entry.
+const MAX_TENANTS: usize = 2048;
 
 /// This edge's observations of the models that calls can choose among.
 #[derive(Debug)]
 pub(crate) struct ModelStandings {
     host: Host,
     rng: Rng,
-    models: Lock<BTreeMap<ModelName, Standing>>,
+    models: Lock<GenerationCache<ModelName, Standing>>,
 }
 
 /// The observations of one model.
@@ -44,7 +43,7 @@ struct Standing {
     breaker: SlowModelBreaker,
     failed_until: Mono,
     /// Each tenant's consecutive refusals, and the time of the latest.
-    refusals: BTreeMap<TenantName, (u32, Mono)>,
+    refusals: GenerationCache<TenantName, (u32, Mono)>,
 }
 
 /// An attempt whose result will be recorded.
@@ -59,7 +58,11 @@ pub(crate) struct ObservedAttempt {
 
 impl ModelStandings {
     pub(crate) fn new(host: &Host) -> Self {
-        Self { host: host.clone(), rng: Rng::new(host), models: Lock::default() }
+        Self {
+            host: host.clone(),
+            rng: Rng::new(host),
+            models: Lock::new(GenerationCache::with_capacity(MAX_MODELS)),
+        }
     }
 
     /// The indices of the `candidates` that a call of `tenant` should try last. Empty unless a healthy one remains.
@@ -71,7 +74,7 @@ impl ModelStandings {
         let (now, models) = (self.host.now(), self.models.lock());
         let (mut demoted, mut has_cause, mut has_healthy) = (Vec::new(), false, false);
         for candidate in candidates {
-            let standing = models.get(&candidate.model.name);
+            let standing = models.peek(&candidate.model.name);
             let is_avoided = standing.is_some_and(|of| of.breaker.is_open(now) || of.refuses(tenant, now));
             if is_avoided || standing.is_some_and(|of| now < of.failed_until) {
                 demoted.push(candidate.index);
@@ -124,13 +127,10 @@ impl ModelStandings {
         if let Some(standing) = models.get_mut(&model.name).filter(|of| of.breaker.limit() == limit) {
             return update(standing);
         }
-        if models.len() >= MAX_MODELS {
-            models.clear();
-        }
         let mut standing = Standing {
             breaker: SlowModelBreaker::new(limit),
             failed_until: Mono::ZERO,
-            refusals: BTreeMap::new(),
+            refusals: GenerationCache::with_capacity(MAX_TENANTS),
         };
         update(&mut standing);
         models.insert(model.name.clone(), standing);
@@ -139,15 +139,14 @@ impl ModelStandings {
 
 impl Standing {
     fn refuses(&self, tenant: &TenantName, now: Mono) -> bool {
-        self.refusals.get(tenant).is_some_and(|(count, at)| *count >= MAX_REFUSALS && now < *at + REFUSED_FOR)
+        self.refusals
+            .peek(tenant)
+            .is_some_and(|(count, at)| *count >= MAX_REFUSALS && now < *at + REFUSED_FOR)
     }
 
     fn record_refusal(&mut self, tenant: TenantName, now: Mono) {
-        if self.refusals.len() >= MAX_TENANTS {
-            self.refusals.clear();
-        }
-        let (count, at) = self.refusals.entry(tenant).or_insert((0, now));
-        (*count, *at) = (count.saturating_add(1), now);
+        let count = self.refusals.remove(&tenant).map_or(0, |(count, _at)| count);
+        self.refusals.insert(tenant, (count.saturating_add(1), now));
     }
 }
 

@@ -3,15 +3,15 @@
 //! All names of a wildcard model share one circuit breaker and one state per provider key. An upstream may answer a name
 //! that it does not know with any error, so a failure counts only if the name has been served before.
 
-use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use base::GenerationCache;
 use runtime::Lock;
 use upstream::HealthSignal;
 use wire::call::CallHead;
 
-/// Maximum names remembered; beyond that all are forgotten.
-const MAX_NAMES: usize = 4_096;
+/// Maximum names remembered. A name that was served to one tenant counts for all.
+const MAX_NAMES: usize = 8_192;
 
 /// A hash of a wildcard model and of the part that matched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,8 +27,14 @@ impl MatchedName {
 }
 
 /// The names that this node's upstreams have served.
-#[derive(Debug, Default)]
-pub(crate) struct ServedNames(Lock<BTreeSet<MatchedName>>);
+#[derive(Debug)]
+pub(crate) struct ServedNames(Lock<GenerationCache<MatchedName, ()>>);
+
+impl Default for ServedNames {
+    fn default() -> Self {
+        Self(Lock::new(GenerationCache::with_capacity(MAX_NAMES)))
+    }
+}
 
 impl ServedNames {
     /// The part of `health` that concerns the whole wildcard model, after a request that reached its upstream.
@@ -36,17 +42,14 @@ impl ServedNames {
         let mut served = self.0.lock();
         match health {
             HealthSignal::Good => {
-                if served.len() >= MAX_NAMES && !served.contains(&name) {
-                    served.clear();
-                }
-                served.insert(name);
+                served.insert(name, ());
                 health
             }
             // Providers grant access and rates for each model.
             HealthSignal::ModelMissing | HealthSignal::ModelForbidden | HealthSignal::RateLimited(_) => {
                 HealthSignal::Unknown
             }
-            _failure if served.contains(&name) => health,
+            _failure if served.get(&name).is_some() => health,
             _failure => HealthSignal::Unknown,
         }
     }
