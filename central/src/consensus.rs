@@ -46,7 +46,7 @@ pub use state_machine::ApplyEvent;
 pub use status::{MemberStatus, RaftStatus};
 pub use store::{LogStoreError, StorageState};
 pub use timing::{RaftTiming, RttFit};
-pub(crate) use wall_clock::{ClockStatus, REWIND_LEVEL};
+pub(crate) use wall_clock::ClockStatus;
 
 use std::collections::BTreeMap;
 use std::io;

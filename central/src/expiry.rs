@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, WallMs};
-use central_core::identities::{EXPIRY_LEVEL, IdentityCommand};
+use base::{Feature, Mono, Name, Only, WallMs};
+use central_core::identities::IdentityCommand;
 use central_core::{Command, CommandReply, EdgeNode};
 
 use crate::identities::NodeIssuer;
@@ -44,7 +44,7 @@ pub(crate) async fn run(mesh: StatusCollector, regions: Arc<RegionScheduler>, is
     loop {
         mesh.host.sleep(INTERVAL).await;
         let (level, edges) = mesh.consensus.read(|state| (state.level(), state.registry().edges.clone()));
-        if level < EXPIRY_LEVEL || !mesh.sessions.has_quorum() {
+        if !Feature::Expiry.exists_at(level) || !mesh.sessions.has_quorum() {
             continue;
         }
         let (now, reports) = (mesh.host.now(), regions.reports.lock().clone());

@@ -4,7 +4,7 @@ pub(crate) mod schedule;
 
 use std::time::Duration;
 
-use base::{ModelName, Name, NanoUsd, Only, Role};
+use base::{Feature, ModelName, Name, NanoUsd, Only, Role};
 use central_core::verification::{ModelFingerprint, VerificationRun};
 use central_core::{Command, CommandRejection, CommandReply};
 use mesh::PeerLinks;
@@ -57,10 +57,8 @@ impl Verifier {
     ) -> Result<api::VerifyResponse, VerifyError> {
         let (catalog, nodes, level) =
             self.consensus.read(|state| (state.shared_catalog(), state.nodes(), state.level()));
-        if level < 2 {
-            let why =
-                "verification needs format level 2; upgrade every node, then run `portolan nodes level 2`";
-            return Err(VerifyError::Refused(why.to_owned()));
+        if !Feature::Verification.exists_at(level) {
+            return Err(VerifyError::Refused(Feature::Verification.upgrade_message("verification")));
         }
         let (model, name) = resolve(&catalog, &wanted.model)?;
         let max_cost = wanted.max_cost.or(model.policy.verification.max_cost).unwrap_or(DEFAULT_MAX_COST);

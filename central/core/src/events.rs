@@ -13,8 +13,6 @@ use wire::regions::Latch;
 
 use crate::CommandReply;
 
-/// The format level from which [`EventCommand`] exists.
-pub const EVENTS_LEVEL: u16 = 2;
 /// Maximum number of retained events, without those about end users.
 pub const MAX_EVENTS: u64 = 10_000;
 /// The type of the events about end users.

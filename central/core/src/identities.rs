@@ -9,8 +9,6 @@ use wire::identity::{IssuerTerms, NodeDirectory, Revocation};
 
 use crate::SealedSecret;
 
-/// The format level from which edges expire, and the state is compacted.
-pub const EXPIRY_LEVEL: u16 = 3;
 /// Maximum number of join tokens. Expired and used-up ones make room for new ones.
 pub const MAX_TOKENS: usize = 1_024;
 /// Maximum number of identities with revoked certificates. Every node holds the whole list.

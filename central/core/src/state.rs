@@ -22,7 +22,8 @@ mod usage_store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{BudgetId, Epoch, Era, Name, Revision, SharedMap, Since, Stamp, Unit, WallMs};
+use base::level::FIRST_LEVEL;
+use base::{BudgetId, Epoch, Era, Feature, Name, Revision, SharedMap, Since, Stamp, Unit, WallMs};
 use serde::{Deserialize, Serialize};
 use wire::catalog::{Budget, BudgetScope, Catalog, Change, Window};
 use wire::control::NodeAddr;
@@ -37,9 +38,6 @@ use crate::{
     NodeRegistry, SealedSecret, Shipment, StateEffect, UsageTotals,
 };
 pub use revoked::RevocationList;
-
-/// The format level that every release supports, and at which every cluster starts.
-const FIRST_LEVEL: u16 = 1;
 
 /// The state that central nodes replicate through Raft. Two nodes that applied the same entries have equal states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -212,18 +210,19 @@ impl ReplicatedState {
         if requested < self.level() {
             return CommandReply::Refused(CommandRejection::Level { asked: requested, now: self.level() });
         }
-        if self.level() < base::TenantId::LEVEL && requested >= base::TenantId::LEVEL {
+        let before = self.level();
+        let adds = |feature: Feature| feature.exists_at(requested) && !feature.exists_at(before);
+        if adds(Feature::TenantGenerations) {
             self.end_earlier_tenants(now);
         }
         if requested > self.level() {
             // Only a new mesh has no members yet. An upgraded or restored one keeps its limits per node.
-            if requested >= wire::limits::SHARING_LEVEL && self.registry.members.is_empty() {
+            if Feature::SharedLimits.exists_at(requested) && self.registry.members.is_empty() {
                 self.identities.shares_limits = Since(true);
             }
-            let adds_classes = self.level() < 3 && requested >= 3;
             self.level = requested;
             effects.push(StateEffect::LevelRaised(requested));
-            if adds_classes {
+            if adds(Feature::LearnedSpeed) {
                 self.renumber(now);
             }
         }
@@ -311,6 +310,12 @@ impl ReplicatedState {
     #[must_use]
     pub fn level(&self) -> u16 {
         self.level.max(FIRST_LEVEL)
+    }
+
+    /// Whether the mesh's format level has `feature`.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.exists_at(self.level())
     }
 
     /// The retained epochs.

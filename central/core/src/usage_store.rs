@@ -12,8 +12,6 @@ use wire::ledger::{Charge, Receipt, ReceiptBatch, ReceiptKind};
 
 use crate::Command;
 
-/// The format level that has this state.
-pub const USAGE_STORE_LEVEL: u16 = 3;
 /// Positions per log entry, as in the embedded store.
 const PLACES_PER_ENTRY: u64 = 1 << 20;
 /// Staged receipts get the upper half of an entry's positions. An entry is too small to hold this many whole receipts.

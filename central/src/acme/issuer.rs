@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, WallMs};
+use base::{Feature, Mono, Name, Only, WallMs};
 use central_core::acme::{AcmeAccount, AcmeChange, AcmeCommand, AcmeState, IssuedChain, ManagedCertificate};
 use central_core::{Command, CommandReply, CredentialId, ReplicatedState, SealedSecret};
 use egress::UpstreamTls;
@@ -18,9 +18,6 @@ use super::keys::{LeafCertificate, account_owner, certificate_owner};
 use super::schedule::{self, Lifetime};
 use crate::consensus::Consensus;
 use crate::seal::SealKeys;
-
-/// The format level from which the log can hold ACME state.
-const MIN_LEVEL: u16 = 2;
 
 /// Interval between checks of the leadership and of the certificates.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -121,7 +118,7 @@ impl CertificateIssuer {
     async fn wait_for_level(&self) {
         let started = self.host.now();
         let mut warned = false;
-        while self.consensus.read(ReplicatedState::level) < MIN_LEVEL {
+        while !self.consensus.read(|state| state.supports(Feature::Acme)) {
             // A new mesh raises its level just after its first election.
             if self.host.now().since(started) >= SUBSCRIBE_GRACE && !std::mem::replace(&mut warned, true) {
                 tracing::warn!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{Name, Only, Role};
+use base::{Feature, Name, Only, Role};
 use central_core::ReplicatedState;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -24,16 +24,12 @@ pub(crate) const MAX_FAN_OUTS: usize = 32;
 const MAX_CONCURRENT_NODES: usize = 64;
 /// The time for an edge to answer an [`EdgeQuery`], for which it may wait five seconds for an MCP server.
 const EDGE_QUERY_TIMEOUT: Duration = Duration::from_secs(8);
-/// The format level from which nodes answer these queries.
-const MIN_LEVEL: u16 = 2;
 
 impl AdminState {
-    /// Admits an admin request that queries other nodes. `feature` names it in the error.
-    pub(super) fn begin_fan_out(&self, feature: &str) -> Result<SemaphorePermit<'_>, AdminError> {
-        if self.consensus.read(ReplicatedState::level) < MIN_LEVEL {
-            return Err(AdminError::conflict(format!(
-                "{feature} needs format level {MIN_LEVEL}; upgrade every node, then run `portolan nodes level {MIN_LEVEL}`"
-            )));
+    /// Admits an admin request that queries other nodes. `subject` names it in the error.
+    pub(super) fn begin_fan_out(&self, subject: &str) -> Result<SemaphorePermit<'_>, AdminError> {
+        if !self.consensus.read(|state| state.supports(Feature::NodeQueries)) {
+            return Err(AdminError::conflict(Feature::NodeQueries.upgrade_message(subject)));
         }
         self.fan_outs.try_acquire().map_err(|_full| {
             let why = format!("this node already runs {MAX_FAN_OUTS} searches; try again shortly");

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use base::{Name, Only, RegionName, Role};
+use base::{Feature, Name, Only, RegionName, Role};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::audit::{AuditCategory, AuditEvent};
@@ -32,8 +32,6 @@ const PATH: &str = "/v1/playground";
 /// Names the edge, and tells its response from an error of the admin API.
 const EDGE_HEADER: &str = "x-portolan-playground-edge";
 
-/// The format level from which edges serve relayed requests.
-const MIN_LEVEL: u16 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most edges that are tried until one starts the request.
 const MAX_EDGES: usize = 3;
@@ -220,10 +218,8 @@ impl AdminState {
         key: &Key,
         only: Option<&Name>,
     ) -> Result<Vec<NodeAddr>, AdminError> {
-        if self.consensus.read(ReplicatedState::level) < MIN_LEVEL {
-            return Err(AdminError::conflict(format!(
-                "the playground needs format level {MIN_LEVEL}; upgrade every node, then run `portolan nodes level {MIN_LEVEL}`"
-            )));
+        if !self.consensus.read(|state| state.supports(Feature::Playground)) {
+            return Err(AdminError::conflict(Feature::Playground.upgrade_message("the playground")));
         }
         let mut edges = self.consensus.read(ReplicatedState::nodes);
         edges.retain(|node| node.role == Role::Edge && only.is_none_or(|only| node.name == *only));

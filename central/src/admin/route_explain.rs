@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{BudgetId, Name, Only, Role};
+use base::{BudgetId, Feature, Name, Only, Role};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use mesh::MeshError;
@@ -23,8 +23,6 @@ use crate::api::RouteExplainRequest;
 
 pub(super) const EXPLAIN_PATH: &str = "/v1/route/explain";
 
-/// The format level from which edges answer route queries.
-const MIN_LEVEL: u16 = 2;
 /// The time for one edge to answer, which includes its wait for the current configuration.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The most edges that are asked until one responds.
@@ -50,10 +48,8 @@ async fn explain(
     }
     let reach = by.grants.reach(Permission::ReadConfig);
     let (key, mut edges, epoch) = admin.consensus.read(|state| {
-        if state.level() < MIN_LEVEL {
-            return Err(AdminError::conflict(format!(
-                "explaining a route needs format level {MIN_LEVEL}; upgrade every node, then run `portolan nodes level {MIN_LEVEL}`"
-            )));
+        if !state.supports(Feature::RouteQueries) {
+            return Err(AdminError::conflict(Feature::RouteQueries.upgrade_message("explaining a route")));
         }
         let key = find_key(state.catalog(), &reach, request.key.as_ref())?;
         Ok((key.clone(), find_edges(state, key, &request)?, state.epoch()))

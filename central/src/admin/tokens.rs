@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{KeyHash, Name, Only, WallMs};
+use base::{Feature, KeyHash, Name, Only, WallMs};
 use central_core::access::{
     AdminToken, AdminTokenCommand, Grant, Grants, Permission, Principal, Reach, TokenIdentity,
 };
@@ -168,7 +168,7 @@ impl AdminState {
     pub(super) async fn revoke_orphaned_tokens(&self) -> Result<(), AdminError> {
         let now = self.consensus.wall();
         let orphaned = self.consensus.read(|state| {
-            (state.level() < base::TenantId::LEVEL).then(|| state.orphaned_tokens(state.catalog(), now))
+            (!state.supports(Feature::TenantGenerations)).then(|| state.orphaned_tokens(state.catalog(), now))
         });
         for hash in orphaned.unwrap_or_default() {
             Box::pin(self.change_admin_tokens(AdminTokenCommand::Revoke(hash))).await?;

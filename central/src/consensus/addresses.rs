@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base::{NodeId, Only};
+use base::{Feature, NodeId, Only};
 use central_core::Command;
 use central_core::identities::IdentityCommand;
 use futures_util::future::join_all;
@@ -21,8 +21,6 @@ use super::{Consensus, MemberStatus};
 
 /// Interval between checks of the addresses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The format level from which hosts are replicated.
-const HOSTS_LEVEL: u16 = 2;
 
 /// A DNS name or an IP address, and a port.
 type HostAndPort = (String, u16);
@@ -52,7 +50,7 @@ impl Consensus {
         let (level, announced) =
             self.read(|state| (state.level(), state.identities().hosts.get(&node.name).cloned()));
         let known = announced.unwrap_or_else(|| (node.mesh.ip().to_string(), node.mesh.port()));
-        if level < HOSTS_LEVEL || known == *host {
+        if !Feature::MemberHosts.exists_at(level) || known == *host {
             return;
         }
         let command = IdentityCommand::SetHost(node.name.clone(), host.clone());

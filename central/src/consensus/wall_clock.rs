@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use base::{Name, Only, WallMs};
-use central_core::{Command, ReplicatedState};
+use base::{Feature, Name, Only, WallMs};
+use central_core::Command;
 use futures_util::future::join_all;
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use wire::clock::ClockReport;
@@ -17,8 +17,6 @@ use super::{Consensus, ProposeError};
 
 /// The file in a member's data directory that has its steady time, in Unix milliseconds.
 const FILE: &str = "time";
-/// The format level from which the ledger can be set back.
-pub(crate) const REWIND_LEVEL: u16 = 3;
 const TICK: Duration = Duration::from_secs(1);
 /// Interval between samples of the other members, unless this machine's clock is off.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -165,7 +163,7 @@ impl Consensus {
         let Some(ahead) = self.ledger_ahead().filter(|_ahead| self.is_leader()) else { return };
         let is_behind = self.shared.cluster_clock.lock().is_behind() && !base::mutant!(SlowClocksBelieved);
         if !is_behind
-            && self.read(ReplicatedState::level) >= REWIND_LEVEL
+            && self.read(|state| state.supports(Feature::LedgerRewind))
             && self.propose_here(Command::RewindLedger(Only(())), TICK).await.is_ok()
         {
             tracing::warn!(by_s = ahead.as_secs(), "the ledger was ahead of the clocks and is set back");

@@ -1,11 +1,11 @@
 //! The problems of central nodes, for `doctor` and the console: a log that lags, unreachable providers and wrong clocks.
 
-use base::Name;
+use base::{Feature, Name};
 use serde::{Deserialize, Serialize};
 
 use super::{NodeView, StatusCollector};
 use crate::api::{AttentionKind, MemberProblem, MemberRow};
-use crate::consensus::{ClockStatus, REWIND_LEVEL};
+use crate::consensus::ClockStatus;
 
 /// A clock that is off by this many milliseconds is a problem.
 const MAX_SKEW_MS: u64 = 60_000;
@@ -72,7 +72,8 @@ fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<Memb
         .map(|by| format!("The ledger is {} s ahead of the clocks, so budgets do not reset", by.as_secs()));
     let jump = status.jump_ms.map(|ms| format!("The clocks jumped by {:+} s", ms / 1_000));
     if let Some(message) = ahead.or(jump).filter(|_message| is_leader) {
-        let first = if level < REWIND_LEVEL { "`portolan nodes level 3`, then " } else { "" };
+        let first =
+            if Feature::LedgerRewind.exists_at(level) { "" } else { "`portolan nodes level 3`, then " };
         let fix = format!(
             "Correct the clocks. If they are right, run {first}`portolan budgets ledger accept-time`."
         );

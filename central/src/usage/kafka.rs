@@ -17,9 +17,9 @@ pub use config::{KafkaConfig, KafkaLogin, SaslMechanism};
 
 use std::time::Duration;
 
-use base::{Backoff, Only};
+use base::{Backoff, Feature, Only};
 use central_core::Command;
-use central_core::events::{EVENTS_LEVEL, EventCommand};
+use central_core::events::EventCommand;
 use egress::UpstreamTls;
 use runtime::Host;
 use telemetry::metrics::EventMetrics;
@@ -50,9 +50,7 @@ enum ExportError {
     Log(#[from] ProposeError),
     #[error("a receipt cannot be written as JSON")]
     Json(#[from] serde_json::Error),
-    #[error(
-        "the export needs format level {EVENTS_LEVEL}; upgrade every node, then run `portolan nodes level {EVENTS_LEVEL}`"
-    )]
+    #[error("{}", Feature::Events.upgrade_message("the export"))]
     Level,
 }
 
@@ -134,7 +132,7 @@ impl KafkaExporter {
     /// Exports the next batch, and returns whether it was full.
     async fn step(&mut self) -> Result<bool, ExportError> {
         let (level, after) = self.consensus.read(|state| (state.level(), state.events().kafka_position));
-        if level < EVENTS_LEVEL {
+        if !Feature::Events.exists_at(level) {
             return Err(ExportError::Level);
         }
         let batch = self

@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, Only, RegionName, WindowId};
-use central_core::events::{
-    Condition, ConditionChange, EVENTS_LEVEL, EventCommand, Observation, WebhookState,
-};
+use base::{Feature, Mono, Name, Only, RegionName, WindowId};
+use central_core::events::{Condition, ConditionChange, EventCommand, Observation, WebhookState};
 use central_core::{Command, ReplicatedState};
 use wire::catalog::Catalog;
 
@@ -33,7 +31,7 @@ impl Webhooks {
             let (level, budgets) =
                 mesh.consensus.read(|state| (state.level(), state.catalog().budgets.len()));
             // Without a majority no edge is attached, which says nothing about its region.
-            if level >= EVENTS_LEVEL && mesh.consensus.is_leader() && mesh.sessions.has_quorum() {
+            if Feature::Events.exists_at(level) && mesh.consensus.is_leader() && mesh.sessions.has_quorum() {
                 self.observe_once(&mut timers).await;
                 if mesh.host.now() >= users_due {
                     let accounts = self.observe_users().await;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use base::{Code, Only, Role, TenantName};
+use base::{Code, Feature, Only, Role, TenantName};
 use dialect::canon::ConversionError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -21,8 +21,6 @@ use crate::pipeline::services::Edge;
 use crate::pipeline::upload::body::read_body;
 use crate::rejection::{HandlerResult, Rejection};
 
-/// The format level that adds learned routing.
-const LEVEL: u16 = 2;
 /// Timeout for another edge's reply.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_BODY_BYTES: usize = 16 << 10;
@@ -70,7 +68,7 @@ fn parse(body: &[u8], tenant: &TenantName) -> Result<Feedback, ConversionError> 
 
 /// Returns whether another edge knows the call.
 async fn ask_others(edge: &Edge, caller: &Caller, feedback: &Feedback) -> Result<bool, Rejection> {
-    let (nodes, is_supported) = (edge.snapshots.nodes(), edge.host.formats().in_force() >= LEVEL);
+    let (nodes, is_supported) = (edge.snapshots.nodes(), edge.host.formats().supports(Feature::Feedback));
     let is_asked = |node: &&NodeAddr| {
         is_supported
             && node.role == Role::Edge

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Amount, BudgetId, Mono, NanoUsd, Only, Unit, WallMs};
+use base::{Amount, BudgetId, Feature, Mono, NanoUsd, Only, Unit, WallMs};
 use bytes::Bytes;
 use edge_core::limits::Cost;
 use egress::SharedLimits;
@@ -28,9 +28,6 @@ use crate::snapshot::SharedLimiter;
 /// Time that one central node has before the next is asked.
 const NODE_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// The format level from which central answers requests for spend.
-const SPEND_LEVEL: u16 = 2;
-
 pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     endpoint.require_method(&Method::GET)?;
     let (edge, caller) = (&*endpoint.edge, endpoint.caller()?);
@@ -49,7 +46,7 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
         }
     }
     let mut is_reachable = edge.budgets.is_attached();
-    if is_reachable && edge.host.formats().in_force() >= SPEND_LEVEL {
+    if is_reachable && edge.host.formats().supports(Feature::SpendQueries) {
         let fetch = |accounts| Box::pin(ask_central(edge, accounts));
         is_reachable = edge.budgets.spend_cache().refresh(&edge.host, &accounts, fetch).await;
     }

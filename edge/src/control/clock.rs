@@ -3,15 +3,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use base::Only;
+use base::{Feature, Only};
 use mesh::{MeshConnection, MeshError};
 use runtime::Host;
 use wire::clock::{AgreedTime, ClockReport};
 use wire::control::StreamPurpose;
 use wire::frame::FrameKind;
 
-/// The format level from which central tells the time.
-const MIN_LEVEL: u16 = 3;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval during a session's first [`INTERVAL`], in which a new edge learns the format level.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(20);
@@ -22,7 +20,7 @@ const WARNING_S: u64 = 5;
 
 pub(super) async fn follow(host: &Host, connection: &MeshConnection) -> Infallible {
     let started = host.now();
-    while host.formats().in_force() < MIN_LEVEL {
+    while !host.formats().supports(Feature::MeshClock) {
         host.sleep(if host.now() < started + INTERVAL { STARTUP_INTERVAL } else { INTERVAL }).await;
     }
     loop {

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use base::{Only, Role, WallMs};
+use base::{Feature, Only, Role, WallMs};
 use mesh::{ConnectionPurpose, MeshError};
 use runtime::StopHandle;
 use serde::de::DeserializeOwned;
@@ -17,8 +17,6 @@ use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF};
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of one request to one central node, which may wait for an election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
-/// The format level from which central deregisters edges.
-const DEREGISTER_LEVEL: u16 = 2;
 
 impl ControlClient {
     /// Applies and saves central's revocations, renews the certificate, and follows the advertised name.
@@ -75,7 +73,7 @@ impl ControlClient {
                     _other => self.host.sleep(RECONNECT_BACKOFF.first).await,
                 }
             }
-            while self.host.formats().in_force() >= DEREGISTER_LEVEL {
+            while self.host.formats().supports(Feature::IdentityRequests) {
                 match self.request::<bool>(IdentityRequest::Deregister { boot: self.session.boot() }).await {
                     Ok(is_removed) => return Ok(is_removed),
                     Err(why) => tracing::debug!(%why, "failed to deregister; retrying"),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, Incarnation, Mono, Since, Stamp};
+use base::{Epoch, Feature, Incarnation, Mono, Since, Stamp};
 use edge_core::delivery::DeliveryWindow;
 use runtime::{Host, Lock, StopToken};
 use telemetry::metrics::UnknownUsageMetrics;
@@ -22,8 +22,6 @@ use crate::budget::Budgets;
 use crate::snapshot::SnapshotStore;
 use crate::tokenize::TokenCounter;
 
-/// The format level from which a batch of receipts can have a stream of its own.
-const RECEIPT_STREAMS_LEVEL: u16 = 3;
 /// Unacknowledged final reports are resent after this long, because the leader may have failed.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
@@ -309,7 +307,7 @@ impl ControlSession {
     }
 
     fn receipts(&self, state: &mut SessionState, now: Mono, messages: &mut Vec<ToCentral>) {
-        let may_open_streams = self.host.formats().in_force() >= RECEIPT_STREAMS_LEVEL;
+        let may_open_streams = self.host.formats().supports(Feature::ReceiptStreams);
         for (incarnation, acked) in self.budgets.unsent() {
             let (window, durable) =
                 (state.sent.entry(incarnation).or_default(), self.budgets.durable_end(incarnation));

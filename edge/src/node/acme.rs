@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only, Role};
+use base::{Feature, Name, Only, Role};
 use geodns::{GeoService, LiveZone};
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock, StopToken};
@@ -22,8 +22,6 @@ use super::sealed_file::{SealedContent, SealedFile};
 use crate::ingress::{AcmeSlots, Listeners};
 use crate::pipeline::services::Edge;
 
-/// The format level from which central serves subscriptions.
-const MIN_LEVEL: u16 = 2;
 /// Interval between attempts to subscribe at a central node.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks for a renewed node key, and between retries of a failed write.
@@ -138,7 +136,7 @@ impl AcmeResponder {
 
     async fn subscribe(self: Arc<Self>, host: Host, links: PeerLinks, central: Name) {
         loop {
-            if host.formats().in_force() >= MIN_LEVEL
+            if host.formats().supports(Feature::Acme)
                 && let Some(connection) = links.live(&central)
                 && let Err(error) = self.receive(&connection).await
             {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only, Role};
+use base::{Feature, Name, Only, Role};
 use egress::Egress;
 use mesh::{MeshConnection, MeshError, NodeCredentials, PeerLinks};
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -21,8 +21,6 @@ use super::sealed_file::{SealedContent, SealedFile};
 use crate::pipeline::services::Edge;
 use crate::snapshot::SnapshotStore;
 
-/// The format level from which central sends credentials.
-const MIN_LEVEL: u16 = 2;
 /// Interval between attempts to subscribe at a central node.
 const RESUBSCRIBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks for a renewed node key, and between retries of a failed write.
@@ -100,7 +98,7 @@ impl CredentialSubscriber {
 
     async fn subscribe(self, central: Name) {
         loop {
-            if self.host.formats().in_force() >= MIN_LEVEL
+            if self.host.formats().supports(Feature::CredentialDelivery)
                 && let Some(connection) = self.links.live(&central)
                 && let Err(error) = self.receive(&connection).await
             {

@@ -6,7 +6,7 @@ pub(crate) mod tap;
 
 use std::sync::Arc;
 
-use base::{KeyHash, Mono, RequestId, WallMs};
+use base::{Feature, KeyHash, Mono, RequestId, WallMs};
 use egress::call::headers::passes_to_upstream;
 use http::{HeaderMap, HeaderValue};
 use telemetry::trace::TraceContext;
@@ -137,7 +137,7 @@ impl Arrival {
             has_options,
             debug: false,
             overrides: Overrides::default(),
-            native_responses: node.host.formats().in_force() >= 2,
+            native_responses: node.host.formats().supports(Feature::NativeResponses),
             trace,
             parent,
             background: None,

@@ -10,6 +10,7 @@ mod record;
 
 use std::sync::Arc;
 
+use base::Feature;
 use bytes::Bytes;
 use dialect::ClientApi;
 use json::IndexedJson;
@@ -33,9 +34,6 @@ use crate::rejection::Rejection;
 use expand::Expansion;
 use ownership::RequestIds;
 pub(crate) use record::ResponseRecorder;
-
-/// The format level that adds background responses.
-pub(crate) const BACKGROUND_LEVEL: u16 = 3;
 
 /// The references of one request.
 #[derive(Debug, Default)]
@@ -86,7 +84,7 @@ async fn read_expanded(
     if let Some(mode) = request.background() {
         // The line of a batch runs in the background as it is.
         let is_detached = matches!(arrival.origin, CallOrigin::Client) && target.verb == CallKind::Chat;
-        if is_detached && host.formats().in_force() < BACKGROUND_LEVEL {
+        if is_detached && !host.formats().supports(Feature::BackgroundResponses) {
             let hint = "needs format level 3; use `stream`, or ask your operator to finish the upgrade";
             return Err(dialect::canon::ConversionError::new("background", hint).into());
         }

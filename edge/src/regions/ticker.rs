@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, Name, RegionName, Role, Stamp};
+use base::{Feature, ModelName, Mono, Name, RegionName, Role, Stamp};
 use egress::{Egress, PoolLoad};
 use runtime::{AbortOnDrop, Host, StopToken};
 use upstream::{BreakerOutcome, RegionalSpeeds};
@@ -248,7 +248,7 @@ impl RegionTicker {
             loads.push(LoadSignal::Load(pool.id, load));
         }
         let mut in_flight = siblings::in_flight_signals(egress.in_flight());
-        if self.edge.host.formats().in_force() >= 3 {
+        if self.edge.host.formats().supports(Feature::PeerSignals) {
             in_flight.push(LoadSignal::Impairments(base::Only(self.regions.readiness.lock().report())));
         }
         for (edge, link) in edges.iter().filter_map(|edge| Some((edge, self.edge.mesh.live(&edge.name)?))) {
@@ -276,7 +276,7 @@ impl RegionTicker {
         let signals: Vec<_> = own.iter().map(|speed| LoadSignal::Speed(base::Only(*speed))).collect();
         let mut reports: Vec<_> = own.into_iter().map(|speed| (&self.edge.region, speed)).collect();
         for edge in edges {
-            self.send_from_level_3(edge, siblings::pack(&signals, Vec::new(), self.ticks));
+            self.send_peer_signals(edge, siblings::pack(&signals, Vec::new(), self.ticks));
             let theirs = self.regions.neighbours.lock().take_speeds(&edge.name);
             reports.extend(theirs.into_iter().map(|speed| (&edge.region, speed)));
         }
@@ -292,12 +292,12 @@ impl RegionTicker {
             let Some((site, rtt)) = site.and_then(|site| self.rtts.get_key_value(&site)) else { continue };
             let wanted = all.iter().filter(|(audience, _)| audience.includes(*site, *rtt));
             let notes = wanted.take(MAX_ANNOUNCEMENTS / edges.len()).map(|(_, note)| note.clone());
-            self.send_from_level_3(edge, siblings::pack(&[], notes.collect(), self.ticks));
+            self.send_peer_signals(edge, siblings::pack(&[], notes.collect(), self.ticks));
         }
     }
 
-    fn send_from_level_3(&self, edge: &NodeAddr, datagrams: Vec<LoadDatagram>) {
-        if self.edge.host.formats().in_force() >= 3
+    fn send_peer_signals(&self, edge: &NodeAddr, datagrams: Vec<LoadDatagram>) {
+        if self.edge.host.formats().supports(Feature::PeerSignals)
             && let Some(link) = self.edge.mesh.live(&edge.name)
         {
             let receives_nothing = self.regions.is_nearly_silent(&edge.name);

@@ -19,9 +19,6 @@ pub struct TenantId {
 }
 
 impl TenantId {
-    /// The format level from which generations are assigned.
-    pub const LEVEL: u16 = 3;
-
     /// Makes a hash differ between the tenants of one name. Generation 0 leaves it unchanged.
     #[must_use]
     pub fn scope<const N: usize>(&self, mut hash: [u8; N]) -> [u8; N] {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use base::Feature;
 use quinn::{
     AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, TransportConfig, VarInt,
 };
@@ -64,7 +65,7 @@ pub(crate) enum MeshVersion {
 impl MeshVersion {
     /// The newest version of a process. It depends on the format level only so that tests can imitate an earlier release.
     pub(crate) fn newest(host: &Host) -> Self {
-        if host.formats().supported() >= 3 { Self::V2 } else { Self::V1 }
+        if Feature::GrantedWindows.exists_at(host.formats().supported()) { Self::V2 } else { Self::V1 }
     }
 
     /// The first destination connection id of a dial. An acceptor must choose its QUIC windows before it sees the ALPN

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use base::Feature;
 use base::level::{FIRST_LEVEL, NEWEST_LEVEL};
 
 /// Format levels of a process. Clones share the level in force.
@@ -29,9 +30,34 @@ impl FormatLevels {
         self.in_force.load(Ordering::Acquire)
     }
 
+    /// Whether the level in force has `feature`, so that every node of the mesh supports it.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.exists_at(self.in_force())
+    }
+
     /// Records that the mesh uses at least `level`. Returns whether the level in force rose.
     pub fn raise(&self, level: u16) -> bool {
         let level = level.min(self.supported);
         self.in_force.fetch_max(level, Ordering::AcqRel) < level
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feature_is_supported_from_its_level_on() {
+        let formats = FormatLevels::new(NEWEST_LEVEL);
+        for (level, expected) in
+            [(1, [false, false]), (2, [true, false]), (3, [true, true]), (4, [true, true])]
+        {
+            formats.raise(level);
+            assert_eq!(
+                [Feature::Detours, Feature::Blocks].map(|feature| formats.supports(feature)),
+                expected
+            );
+        }
     }
 }

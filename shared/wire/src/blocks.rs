@@ -8,9 +8,6 @@ use std::time::Duration;
 use base::{Name, TenantName};
 use serde::{Deserialize, Serialize};
 
-/// The format level from which nodes send blocks and compressed data.
-pub const BLOCKS_LEVEL: u16 = 3;
-
 /// Between nodes with a shorter round trip, encoding would take longer than it saves.
 pub const DISTANT_RTT: Duration = Duration::from_millis(5);
 

@@ -7,6 +7,7 @@
 
 use std::ops::RangeInclusive;
 
+use base::Feature;
 use base::level::{FIRST_LEVEL, with_level};
 use bincode::enc::write::{SizeWriter, Writer};
 use bincode::error::{DecodeError, EncodeError};
@@ -101,7 +102,7 @@ pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Vec<u8>, CodecEr
 #[inline(never)]
 pub fn encode_receipt(receipt: &Receipt) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
-    append(&mut bytes, receipt, 3..=LEVEL).map(|()| bytes)
+    append(&mut bytes, receipt, Feature::UsageStore.first_level()..=LEVEL).map(|()| bytes)
 }
 
 /// The inverse of [`encode_receipt`].

@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::Limits;
 
-/// The format level from which nodes share limits.
-pub const SHARING_LEVEL: u16 = 3;
-
 /// The nodes whose requests count together towards a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]

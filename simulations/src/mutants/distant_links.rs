@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutant::Mutant;
-use base::{Role, TenantId};
+use base::{Feature, Role, TenantId};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use delta::{BodyEncoder, ChunkScope};
@@ -20,7 +20,7 @@ use runtime::{Host, Lock};
 use serde_json::json;
 use simulation_hooks::Random;
 use test_kit::Handler;
-use wire::blocks::{BLOCKS_LEVEL, BlocksAck};
+use wire::blocks::BlocksAck;
 use wire::call::CallHead;
 use wire::control::StreamPurpose;
 use wire::frame::FrameKind;
@@ -275,7 +275,7 @@ impl Drill {
 async fn send_wrong_chunk(host: Host, to: std::net::SocketAddr, role: Role, body: Bytes) -> StepResult {
     let call = CallHead { key: "acme".parse()?, may_retain: true.into(), ..test_kit::fixtures::call_head() };
     let (len, block) = (body.len(), wrong_block(&call, body).ok_or("the body is too short")?);
-    host.formats().raise(BLOCKS_LEVEL);
+    host.formats().raise(Feature::Blocks.first_level());
     let credentials = NodeCredentials::load(&host, Path::new(configs::CREDENTIALS)).await?;
     let endpoint = MeshEndpoint::bind(&host, ([0, 0, 0, 0], MESH).into(), credentials)?;
     let connection = endpoint.connect(to, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await?;
@@ -335,7 +335,7 @@ mod tests {
     #[test]
     fn nodes_of_a_release_without_blocks_get_plain_bodies() {
         async fn older(world: World) -> StepResult<Vec<Violation>> {
-            let mut drill = Drill::new(world, Some(BLOCKS_LEVEL - 1)).await?;
+            let mut drill = Drill::new(world, Some(Feature::Blocks.first_level() - 1)).await?;
             for model in [MODELS, MODELS].concat() {
                 drill.turn("the start", "acme", model, Cost::Full).await?;
             }

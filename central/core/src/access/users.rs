@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::Since;
+use base::{Feature, Since};
 use jwt::{Claims, VerifiedToken};
 use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
@@ -15,8 +15,6 @@ pub const NAME_CLAIMS: [&str; 3] = [EMAIL, "preferred_username", "name"];
 const EMAIL: &str = "email";
 /// A longer name or email address is ignored.
 const MAX_NAME_BYTES: usize = 255;
-/// The first format level at which a principal can be stored with its profile.
-const PROFILE_LEVEL: u16 = 3;
 
 /// The facts about a user beyond its subject and groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +91,9 @@ impl Principal {
             subject: token.subject.clone(),
             groups: token.claims.texts(&sign_in.groups_claim).map(str::to_owned).collect(),
             profile: Since(
-                (level >= PROFILE_LEVEL).then(|| Box::new(UserProfile::new(token, sign_in, catalog))),
+                Feature::UserProfiles
+                    .exists_at(level)
+                    .then(|| Box::new(UserProfile::new(token, sign_in, catalog))),
             ),
         })
     }

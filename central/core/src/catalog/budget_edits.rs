@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use base::Feature;
 use wire::catalog::{Budget, Catalog};
 
 use crate::access::tenant_of_budget;
-
-/// The format level from which an edited budget keeps its spending.
-pub(crate) const INHERITING_LEVEL: u16 = 3;
 
 /// Pairs each budget of `new` that has a new ID with its version in `old`: the budget of its name, or else a removed
 /// one that differs from it in name but not in scope, unit or window.
@@ -40,7 +38,7 @@ pub(crate) fn warning(old: &Catalog, (new, after): (&Catalog, &Budget), level: u
         "its spending is not known by user"
     } else if changes_tenant((old, before), (new, after)) {
         "its spending is another tenant's"
-    } else if level < INHERITING_LEVEL {
+    } else if !Feature::BudgetInheritance.exists_at(level) {
         "keeping its spending needs `portolan nodes level 3`"
     } else {
         return Some("all that its current window has spent still counts against the limit".to_owned());

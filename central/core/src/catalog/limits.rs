@@ -1,5 +1,6 @@
 //! Size limits of a configuration: every node must be able to load whatever central accepts.
 
+use base::Feature;
 use base::level::FIRST_LEVEL;
 use wire::codec::{self, MAX_MESSAGE};
 
@@ -65,7 +66,9 @@ pub fn check_size(
         return Err(CatalogSizeError::SizeAtLevel1(size));
     }
     let mut policies = next.models.values().map(|model| &model.serving);
-    if level < 3 && policies.any(|serving| serving.placement.is_some() && serving.speed.is_none()) {
+    if !Feature::LearnedSpeed.exists_at(level)
+        && policies.any(|serving| serving.placement.is_some() && serving.speed.is_none())
+    {
         return Err(CatalogSizeError::PlacementWithoutSpeed);
     }
     if objects > MAX_OBJECTS.max(current.object_count()) {

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use base::{KeyHash, Name, TenantName};
+use base::{Feature, KeyHash, Name, TenantName};
 use serde_json::{Map, Value, json};
 use settings::{SettingError, escape_controls};
 use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change, ObjectId, Owner, SecretIssue};
 
 use crate::yaml::defaults::DEFAULT_OWNER;
 use crate::yaml::{self, SourceFile};
-
-/// The format level from which an epoch records the log position of a generated secret.
-const STAMP_LEVEL: u16 = 3;
 
 /// A tenant to create with its first key.
 #[derive(Clone, Debug)]
@@ -54,7 +51,7 @@ pub fn with_owners(
         }
         changes.extend([Change::Put(object), Change::set_owner(id, Owner::Api)]);
     }
-    for change in minted.iter_mut().filter(|_change| level < STAMP_LEVEL) {
+    for change in minted.iter_mut().filter(|_change| !Feature::SecretStamps.exists_at(level)) {
         if let Change::Put(CatalogObject::Key(key)) = change {
             key.edit_lifecycle(|lifecycle| lifecycle.issue = None);
         }
@@ -84,7 +81,7 @@ fn in_request(error: SettingError) -> SettingError {
 
 /// Gives the generated secrets of the keys that an epoch adds the stamp and the time of `position`.
 pub(crate) fn stamp_new_secrets(next: &mut Catalog, current: &Catalog, position: &SecretIssue, level: u16) {
-    if level < STAMP_LEVEL {
+    if !Feature::SecretStamps.exists_at(level) {
         return;
     }
     let keys = next.keys.clone();

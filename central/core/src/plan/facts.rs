@@ -12,6 +12,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use base::Feature;
 use wire::catalog::policy::listing::{ANY_NAME, INHERITED, StoredFacts};
 use wire::catalog::{Catalog, CatalogObject, Change, Dialect, Model, ObjectId, Operation, Owner};
 
@@ -20,9 +21,6 @@ use crate::catalogue::{self, LATEST};
 use crate::yaml::{ParsedConfig, UNSTATED_REGION};
 pub(super) use report::{add_known_models, kept_rates_warning, newer_note, problems};
 use source::FactSource;
-
-/// The first format level that stores facts.
-const FACTS_LEVEL: u16 = 3;
 
 /// Completes the models that the files define, and those whose provider they change.
 pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig, context: &PlanContext) {
@@ -42,7 +40,7 @@ pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig,
         let stated = store(&mut model, None);
         let is_first = stated.is_none() && old.and_then(Model::stored_facts).is_none();
         let lacks_price = is_first && !parsed.names_preset(&id) && is_described_by_hand(&model);
-        if context.level >= FACTS_LEVEL && !lacks_price {
+        if Feature::ModelFacts.exists_at(context.level) && !lacks_price {
             let date = stated.as_ref().map(|stated| stated.date.as_str());
             let has_own_operations =
                 !parsed.without_operations.contains(&id) || model.operations != [Operation::Chat];

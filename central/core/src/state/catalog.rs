@@ -7,7 +7,7 @@ mod registration;
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{Epoch, ModelName, RegionName};
+use base::{Epoch, Feature, ModelName, RegionName};
 use wire::catalog::{Catalog, Change, Replica, SecretIssue, Tenant, TenantSteering};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
@@ -326,7 +326,7 @@ impl ReplicatedState {
         for budget in changed().filter_map(|budget| budget.new) {
             self.ledger.set_budget(budget);
         }
-        if self.level() < budget_edits::INHERITING_LEVEL {
+        if !self.supports(Feature::BudgetInheritance) {
             return;
         }
         for (before, after) in budget_edits::replaced(old, &self.catalog) {

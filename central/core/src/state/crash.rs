@@ -7,7 +7,7 @@ mod costs;
 
 use std::sync::Arc;
 
-use base::{Incarnation, Name, RegionName, RequestId, UserHash};
+use base::{Feature, Incarnation, Name, RegionName, RequestId, UserHash};
 use wire::catalog::BudgetScope;
 use wire::ledger::{Charge, Receipt, ReceiptKind};
 
@@ -35,7 +35,7 @@ impl ReplicatedState {
                 .iter()
                 .map(|charge| self.with_generation(self.attributed(blank.clone(), *charge)))
                 .collect();
-            if self.level() >= 2 {
+            if self.supports(Feature::CrashCosts) {
                 costs::assign(&mut receipts, |account| self.ledger.budget(account));
                 let of = IncarnationId { edge: edge.clone(), incarnation };
                 for receipt in &receipts {
@@ -59,7 +59,7 @@ impl ReplicatedState {
         new_receipts: &[Receipt],
     ) {
         let mut crashed = new_receipts.iter().filter(|receipt| receipt.kind == ReceiptKind::Crash).peekable();
-        if self.level() < 2 || crashed.peek().is_none() {
+        if !self.supports(Feature::CrashCosts) || crashed.peek().is_none() {
             return;
         }
         let of = IncarnationId { edge: edge.clone(), incarnation };

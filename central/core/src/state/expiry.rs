@@ -2,11 +2,11 @@
 //!
 //! Compaction takes a bounded step with the first entry of each second of the log clock, so it needs no entries of its own.
 
-use base::{Name, WallMs};
+use base::{Feature, Name, WallMs};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::collect::CollectOrdered as _;
-use crate::identities::{EXPIRY_LEVEL, IdentityRejection, NameRecord};
+use crate::identities::{IdentityRejection, NameRecord};
 use crate::{EdgeExpiry, StateEffect};
 
 const STEP_INTERVAL_MS: u64 = 1_000;
@@ -46,7 +46,7 @@ impl ReplicatedState {
     pub(super) fn compact(&mut self, now: ApplyTime) {
         let last = *self.compacted;
         let is_due = |interval: u64| last.is_none_or(|last| last.0 / interval != now.clock.0 / interval);
-        if self.level() < EXPIRY_LEVEL || !is_due(STEP_INTERVAL_MS) {
+        if !self.supports(Feature::Expiry) || !is_due(STEP_INTERVAL_MS) {
             return;
         }
         *self.compacted = Some(now.clock);

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use base::{KeyHash, Name, Only, RegionName, Role, WallMs};
+use base::{Feature, KeyHash, Name, Only, RegionName, Role, WallMs};
 
 use super::{ApplyTime, ReplicatedState};
 use crate::identities::{
-    EXPIRY_LEVEL, Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord,
-    RevokedIdentity, TokenRecord, TokenTerms,
+    Identities, IdentityCommand, IdentityRejection, JoinRecord, MAX_TOKENS, NameRecord, RevokedIdentity,
+    TokenRecord, TokenTerms,
 };
 use crate::{CommandRejection, CommandReply, StateEffect};
 
@@ -172,7 +172,7 @@ impl ReplicatedState {
     fn is_name_free(&self, at: WallMs, name: &Name, terms: &TokenTerms) -> bool {
         let is_revoked = |role| self.identities.revocation(role, name).is_some();
         let is_released = |record: &NameRecord| {
-            let is_unused = self.level() >= EXPIRY_LEVEL
+            let is_unused = self.supports(Feature::Expiry)
                 && record.role == Role::Edge
                 && record.joined.is_some_and(|joined| at.since(joined.issued) >= REGISTRATION_GRACE);
             (record.released.is_some() || is_unused)

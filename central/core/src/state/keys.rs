@@ -1,5 +1,6 @@
 //! Applies changes of minted keys and their budgets, which begin no epoch.
 
+use base::Feature;
 use wire::catalog::{BudgetScope, Catalog, Change, ObjectId};
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
@@ -48,7 +49,7 @@ impl ReplicatedState {
         self.budgets = budget_ids;
         let old = std::mem::replace(&mut self.catalog, next);
         self.sync_budgets(now, &old);
-        if self.level() >= crate::identities::EXPIRY_LEVEL {
+        if self.supports(Feature::Expiry) {
             // No later key gets the spending of a deleted one.
             let removed = old.budgets.diff(&self.catalog.budgets).filter_map(|budget| budget.old);
             for budget in removed {

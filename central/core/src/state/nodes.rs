@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Name, NodeId, Only};
+use base::level::FIRST_LEVEL;
+use base::{Feature, Name, NodeId, Only};
 use wire::control::{NodeAddr, Welcome};
 use wire::ledger::{CreditReport, FinalReport, ReceiptBatch};
 
@@ -36,7 +37,7 @@ impl ReplicatedState {
                 if let Some(boot) = superseded {
                     effects.push(StateEffect::Superseded { edge: edge.clone(), boot });
                 }
-                if self.level() >= crate::identities::EXPIRY_LEVEL {
+                if self.supports(Feature::Expiry) {
                     self.ledger.abandon_after(edge, hello.last.max(hello.resume));
                 }
                 let level = hello.level.min(self.level());
@@ -70,7 +71,7 @@ impl ReplicatedState {
     ) -> CommandReply {
         let applied = self.ledger.receipts(edge, batch);
         applied.new_receipts.iter().for_each(|receipt| self.usage.add(receipt, &self.catalog));
-        if self.level() > super::FIRST_LEVEL {
+        if self.level() > FIRST_LEVEL {
             for receipt in applied.new_receipts {
                 self.key_records.record_use(receipt, &self.catalog, now.at);
             }
@@ -144,10 +145,10 @@ impl ReplicatedState {
         decision: &Decision,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
-        let decided = if self.level() < 2 {
-            self.ledger.decide_at_level_1(now.at, decision)
-        } else {
+        let decided = if self.supports(Feature::DecisionWindows) {
             self.ledger.decide(now.at, decision)
+        } else {
+            self.ledger.decide_at_level_1(now.at, decision)
         };
         let decided = match decided {
             Ok(decided) => decided,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Epoch, Era, KeyHash, Name, NodeId, Revision, Stamp, WallMs};
+use base::{Epoch, Era, Feature, KeyHash, Name, NodeId, Revision, Stamp, WallMs};
 use wire::catalog::{Catalog, CatalogObject, Change, Key, ObjectId};
 use wire::control::{Hello, NodeAddr};
 
@@ -13,9 +13,6 @@ use crate::audit::AuditEntry;
 use crate::collect::CollectOrdered as _;
 use crate::recovery::{LostState, RECOVERY_AUTHOR, RecoveryCommand, RecoveryStep};
 use crate::{CatalogChange, CommandRejection, CommandReply, EpochRecord, StateEffect, keys};
-
-/// The lowest format level that can hold the state of a recovery.
-const RECOVERY_LEVEL: u16 = 2;
 
 /// Raft terms and budget IDs of an era start at the era times 2²⁰, above any that the lost entries used. The product stays
 /// below 2⁵³, so it is exact in JSON.
@@ -33,7 +30,7 @@ impl ReplicatedState {
         note: String,
         keeps_tokens: bool,
     ) -> AuditEntry {
-        self.level = self.level.max(RECOVERY_LEVEL);
+        self.level = self.level.max(Feature::Recovery.first_level());
         let stamp = self.begin_era(revision, at, self.era, ("restore", note.clone()), keeps_tokens);
         self.ledger.set_restored(stamp.era);
         // Former members must not rejoin under their IDs.
@@ -68,7 +65,7 @@ impl ReplicatedState {
     /// Whether the mesh's format level allows a new era without a restore.
     #[must_use]
     pub fn can_recover(&self) -> bool {
-        self.level() >= RECOVERY_LEVEL
+        self.supports(Feature::Recovery)
     }
 
     /// Whether an edge must report its records before it may register.

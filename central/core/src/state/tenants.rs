@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Epoch, KeyHash, Name, TenantId, TenantName, WallMs};
+use base::{Epoch, Feature, KeyHash, Name, TenantId, TenantName, WallMs};
 use wire::catalog::{BudgetScope, Catalog, CatalogObject, Change};
 use wire::ledger::Receipt;
 
@@ -40,7 +40,7 @@ impl ReplicatedState {
 
     /// Follows the tenants that were created and deleted since the configuration `old`.
     pub(super) fn follow_tenants(&mut self, now: ApplyTime, old: &Catalog) {
-        if self.level() < TenantId::LEVEL {
+        if !self.supports(Feature::TenantGenerations) {
             return;
         }
         self.deleted_apps.record(old, &self.catalog, now.at);
@@ -56,7 +56,7 @@ impl ReplicatedState {
         );
     }
 
-    /// Ends the tenants that were deleted below [`TenantId::LEVEL`], as far as the state has traces of them.
+    /// Ends the tenants that were deleted before [`Feature::TenantGenerations`], as far as the state has traces of them.
     pub(super) fn end_earlier_tenants(&mut self, now: ApplyTime) {
         let of_usage = self.usage.totals().map(|(of, _total)| &of.tenant.name);
         let of_tokens = self.admin_tokens.listed(now.at).filter_map(|(_hash, token)| token.identity.tenant());

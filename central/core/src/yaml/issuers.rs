@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use base::{Name, TenantName};
+use base::level::FIRST_LEVEL;
+use base::{Feature, Name, TenantName};
 use serde_json::Value;
 use settings::{FieldReader, SettingValue, text, word};
 use wire::catalog::issuer::{
@@ -231,7 +232,7 @@ section! {
     audience: custom(
         TEXT,
         // Level 2 has no sign-in by the ID token. A file with a secret gets the error about the level instead.
-        if level == 2 && secret.is_none() {
+        if level > FIRST_LEVEL && !Feature::IdTokenSignIn.exists_at(level) && secret.is_none() {
             fields.required("audience", claim)
         } else {
             fields.or("audience", claim, String::new())

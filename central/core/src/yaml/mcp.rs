@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::Feature;
 use mcp::{AllowList, ItemKind, ToolDigest};
 use settings::{FieldReader, SettingValue, dollars, text};
 use wire::catalog::Dialect;
@@ -38,7 +39,7 @@ pub(super) fn with_query(
     level: u16,
 ) -> String {
     let Some((base, query)) = url.split_once('?') else { return url };
-    if level < 3 {
+    if !Feature::McpUrlQueries.exists_at(level) {
         fields.invalid(name, "may have a query only for an MCP server, and from format level 3");
     }
     format!("{base}{}?{query}", if base.matches('/').count() == 2 { "/" } else { "" })

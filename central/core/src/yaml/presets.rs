@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
+use base::Feature;
 use settings::{FieldKey, SettingError, SettingNode, SettingValue, SourcePosition, ValueKind, text};
 
 use super::shape::Shape;
@@ -29,7 +30,9 @@ pub(super) fn expand<'a>(
     level: u16,
 ) -> Result<Cow<'a, SettingValue>, SettingError> {
     let (inherited, named): (&[&str], _) = match (list, field(fields(item.value), "preset")) {
-        ("providers", Some(named)) if level < 2 => (&["dialect", "base_url", "auth", "request"], named),
+        ("providers", Some(named)) if !Feature::PresetTraits.exists_at(level) => {
+            (&["dialect", "base_url", "auth", "request"], named)
+        }
         ("providers", Some(named)) => (
             &[
                 "dialect",
@@ -44,8 +47,12 @@ pub(super) fn expand<'a>(
             ],
             named,
         ),
-        ("models", Some(named)) if level < 2 => (&["dialect", "request", "mapping"], named),
-        ("models", Some(named)) if level > 2 && field(fields(item.value), "lora").is_none() => {
+        ("models", Some(named)) if !Feature::PresetTraits.exists_at(level) => {
+            (&["dialect", "request", "mapping"], named)
+        }
+        ("models", Some(named))
+            if Feature::PresetDefaults.exists_at(level) && field(fields(item.value), "lora").is_none() =>
+        {
             (&["dialect", "request", "mapping", "traits", "apis", "errors", "response", "serving"], named)
         }
         ("models", Some(named)) => {
@@ -64,7 +71,7 @@ pub(super) fn expand<'a>(
     let other_scheme = scheme(item.value).is_some_and(|own| Some(own) != scheme(preset));
     // An operator who allowed unpriced tools gets no fees or holds for them from an upgrade.
     let unpriced = field(&own, "request").and_then(|request| text(field(fields(request), "unpriced")?).ok());
-    let takes_fees = level > 2 && unpriced.as_deref() != Some("allow");
+    let takes_fees = Feature::PresetDefaults.exists_at(level) && unpriced.as_deref() != Some("allow");
     let newer = field(fields(preset), "from_level_3").filter(|_newer| takes_fees);
     let mut preset = fields(preset).to_vec();
     fill(&mut preset, newer.map(fields).unwrap_or_default(), named.at);
@@ -75,8 +82,9 @@ pub(super) fn expand<'a>(
     // Replicas with a hosted service's preset are proxies of that service.
     let is_proxy = service != Some(crate::catalogue::SELF_HOSTED)
         && ["provider", "price", "lora"].into_iter().all(|name| field(&own, name).is_none());
-    if let Some((service, (key, _value))) =
-        service.zip(own.first()).filter(|_| (list == "providers" || is_proxy) && level > 2)
+    if let Some((service, (key, _value))) = service
+        .zip(own.first())
+        .filter(|_| (list == "providers" || is_proxy) && Feature::PresetDefaults.exists_at(level))
     {
         let value = SettingValue { at: named.at, kind: ValueKind::Text(service.to_owned()) };
         preset.push((FieldKey { name: "catalogue".to_owned(), ..key.clone() }, value));

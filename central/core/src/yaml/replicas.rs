@@ -1,6 +1,6 @@
 //! The settings of a model's `replicas`, `queue` and `registration`.
 
-use base::{ModelName, Name};
+use base::{Feature, ModelName, Name};
 use serde_json::Value;
 use settings::{FieldReader, SettingValue, ValueParser, flag, positive, word};
 use wire::catalog::policy::discovery::DnsRecords;
@@ -93,7 +93,11 @@ fn optional_from_level_3<T>(
     read: ValueParser<T>,
     level: u16,
 ) -> Option<Option<T>> {
-    if level < 3 { fields.required(name, read).map(Some) } else { fields.optional(name, read) }
+    if Feature::ReplicaDefaults.exists_at(level) {
+        fields.optional(name, read)
+    } else {
+        fields.required(name, read).map(Some)
+    }
 }
 
 /// A replica's host and port, in the characters of a name.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use base::Feature;
 use bytes::Bytes;
 use central::api::{
     AttentionKind, CatalogResponse, ClocksResponse, LiveSummary, StatusResponse, WebhookRow, WebhooksResponse,
@@ -100,10 +101,10 @@ fn limit_default(limits: central::api::LimitsResponse, status: &StatusResponse, 
         return;
     }
     let is_single = status.members.len() <= 1 && status.edges.iter().filter(|edge| !edge.left).count() <= 1;
-    let first = if status.level < wire::limits::SHARING_LEVEL {
-        "upgrade every node, run `portolan nodes level 3`, and then "
-    } else {
+    let first = if Feature::SharedLimits.exists_at(status.level) {
         ""
+    } else {
+        "upgrade every node, run `portolan nodes level 3`, and then "
     };
     let message =
         "limits count per edge, so each further edge raises them; objects whose limits have no scope";
@@ -198,7 +199,8 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         .into_iter()
         .filter(|edge| !edge.expired || attached.iter().all(|other| other.region != edge.region))
     {
-        let command = if status.level >= 3 { "nodes delete" } else { "budgets leases lost" };
+        let command =
+            if Feature::Expiry.exists_at(status.level) { "nodes delete" } else { "budgets leases lost" };
         let fix = format!(
             "if it runs, UDP to central is probably blocked: run `portolan doctor --config` there; if it is gone for good, `portolan {command} {}`",
             edge.name

@@ -4,17 +4,14 @@
 //! journal or from the incarnation that just ended, and requests that amount again under the new one. The amounts only size
 //! requests: central grants them like any others, and they are bounded by the same share of what remains of the budget.
 
-use base::{Amount, Mono};
+use base::{Amount, Feature, Mono};
 
 use super::Wallet;
-
-/// Below this format level, the journal may be that of release 0.1.0, whose unspent credit was not standing credit.
-const RENEWAL_LEVEL: u16 = 2;
 
 impl Wallet {
     /// Remembers the unspent credit of the current incarnation, which is about to end. `level` is the mesh's.
     pub(super) fn remember_standing_credit(&mut self, level: u16) {
-        if level < RENEWAL_LEVEL {
+        if !Feature::StandingCredit.exists_at(level) {
             return self.renewals.clear();
         }
         let unspent = self.budgets.iter().map(|(id, line)| (*id, line.unspent()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{Code, WallMs};
+use base::{Code, Feature, WallMs};
 use bytes::Bytes;
 use dialect::UpstreamApi;
 use dialect::canon::ConversionError;
@@ -18,7 +18,6 @@ use crate::identity::Caller;
 use crate::ingress::ResponseBody;
 use crate::ingress::event_stream::disable_buffering;
 use crate::pipeline::background::{INTERRUPTED, RESTARTED, locator_id};
-use crate::pipeline::references::BACKGROUND_LEVEL;
 use crate::pipeline::store::lookup::{Lookup, LookupError};
 use crate::rejection::{HandlerResult, Rejection};
 
@@ -116,7 +115,7 @@ impl ResponseQuery<'_> {
     /// The response's runner and the time at which it started.
     async fn runner(&self) -> Result<(BackgroundRunner, WallMs), LookupError> {
         let (mut lookup, id) = (self.lookup(), locator_id(self.id));
-        if self.endpoint.edge.host.formats().in_force() >= BACKGROUND_LEVEL {
+        if self.endpoint.edge.host.formats().supports(Feature::BackgroundResponses) {
             lookup.find(vec![id.clone()]).await?;
         }
         let locator = lookup.response(&id)?;

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Feature;
 use futures_util::TryStreamExt as _;
 use futures_util::future::{join, join_all};
 use runtime::AbortOnDrop;
@@ -26,9 +27,6 @@ use super::transfer::Transfer;
 use crate::pipeline::store::durability::UsedRecord;
 use channel::Channel;
 pub(crate) use receive::accept;
-
-/// The format level that adds handovers.
-const LEVEL: u16 = 3;
 
 /// The interval of attempts during the drain.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,13 +96,15 @@ async fn run(objects: Arc<StoredObjects>) {
 async fn is_worth_repeating(objects: &StoredObjects) -> bool {
     let store = &objects.edge.responses;
     let is_done = Transfer::candidates(objects).is_empty() && store.local_records(1).await.is_empty();
-    !is_done && objects.edge.host.formats().in_force() >= LEVEL && !store.peers.siblings("").is_empty()
+    !is_done
+        && objects.edge.host.formats().supports(Feature::Handover)
+        && !store.peers.siblings("").is_empty()
 }
 
 /// The edges that accept a handover now.
 async fn receivers(objects: &StoredObjects) -> Vec<NodeAddr> {
     let edge = &objects.edge;
-    if edge.host.formats().in_force() < LEVEL || base::mutant!(HandoverSkipped) {
+    if !edge.host.formats().supports(Feature::Handover) || base::mutant!(HandoverSkipped) {
         return Vec::new();
     }
     let siblings = edge.responses.peers.siblings(edge.node.name.as_str());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use base::{KeyHash, Only, Role, TenantName};
+use base::{Feature, KeyHash, Only, Role, TenantName};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshConnection};
@@ -14,7 +14,6 @@ use wire::frame::FrameKind;
 use super::Dispatcher;
 use crate::pipeline::context::NodeContext;
 
-const MIN_LEVEL: u16 = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A mesh message, so variants are only added. The answer is an `Option`; `Chunks` gets none.
@@ -62,7 +61,7 @@ impl Dispatcher {
     }
 
     fn sibling_connections(&self, edge: &NodeContext) -> Vec<MeshConnection> {
-        if edge.host.formats().in_force() < MIN_LEVEL {
+        if !edge.host.formats().supports(Feature::Siblings) {
             return Vec::new();
         }
         let nodes = edge.snapshots.nodes();

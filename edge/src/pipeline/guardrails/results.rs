@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::Code;
+use base::{Code, Feature};
 use content::{ContentError, Place, RuleScanner};
 use telemetry::record::{GuardrailRecord, GuardrailResult, GuardrailStage};
 
@@ -15,8 +15,6 @@ const MAX_RULE_NAMES: usize = 128;
 
 /// Counts the unread parts among a record's matches.
 const UNREAD: &str = "_unread";
-/// A central node of an earlier level cannot read a record with the result `unread`.
-const UNREAD_LEVEL: u16 = 3;
 
 impl CallPolicy {
     /// Whether the response may be served again: every enforcing guardrail gave a verdict, and none blocked.
@@ -50,7 +48,7 @@ impl CallPolicy {
     /// Records that a check left `parts` unread.
     pub(super) fn record_unread(&self, check: (&CompiledGuardrail, GuardrailStage), parts: u64) {
         if parts > 0 {
-            let is_known = self.services.node.host.formats().in_force() >= UNREAD_LEVEL;
+            let is_known = self.services.node.host.formats().supports(Feature::UnreadResults);
             self.record(
                 check,
                 if is_known { GuardrailResult::Unread } else { GuardrailResult::Observed },

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::Feature;
 use dialect::ClientApi;
 use dialect::canon::ConversionError;
 use json::IndexedJson;
@@ -14,7 +15,7 @@ use json::IndexedJson;
 use crate::identity::Caller;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::store::lookup::{Lookup, LookupError};
-use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore, remote};
+use crate::pipeline::store::{MAX_ID_BYTES, ResponseStore};
 use crate::rejection::Rejection;
 
 /// Most distinct ids in one request or response.
@@ -134,7 +135,7 @@ impl RequestIds {
         lookup.find(others.clone()).await?;
         others.retain(|id| lookup.get(id).is_none());
         // Grants cannot be configured below this level, so the ids that have always been passed on still are.
-        let lacks_grants = store.node.host.formats().in_force() < remote::LEVEL;
+        let lacks_grants = !store.node.host.formats().supports(Feature::ProviderGrants);
         let is_passed =
             |id: &str| lacks_grants && (call.form().api != ClientApi::Responses || is_bucket_url(id));
         if let Some(unknown) = others.iter().find(|id| !is_passed(id)) {

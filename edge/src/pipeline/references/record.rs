@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use base::{ModelName, TenantId};
+use base::{Feature, ModelName};
 use bytes::Bytes;
 use dialect::ClientApi;
 use dialect::canon::LossReport;
@@ -250,8 +250,8 @@ impl ResponseRecorder {
         let (tenant, residency) = (self.caller.principal().tenant.clone(), self.caller.residency().clone());
         let owner = self.caller.owner();
         // Edges of earlier releases could not read the record.
-        let has_owner =
-            self.store.node.host.formats().in_force() >= TenantId::LEVEL || owner.tenant.generation != 0;
+        let has_owner = self.store.node.host.formats().supports(Feature::TenantGenerations)
+            || owner.tenant.generation != 0;
         let expansion = self.expansion.as_ref().filter(|_expansion| has_owner);
         let record = Arc::new(StoreRecord {
             tenant,

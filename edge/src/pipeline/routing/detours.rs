@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, RegionName, Role};
+use base::{Feature, Name, RegionName, Role};
 use edge_core::plan::Detour;
 use mesh::PeerLinks;
 use runtime::{AbortOnDrop, Host, StopToken};
@@ -15,8 +15,6 @@ use wire::control::NodeAddr;
 use crate::pipeline::routing::Router;
 use crate::regions::reachability::LinkView;
 
-/// The format level from which nodes forward streams.
-const MIN_LEVEL: u16 = 2;
 /// Time for the links of a starting edge to open before a missing one counts as cut.
 const STARTUP_DELAY: Duration = Duration::from_secs(2);
 /// Interval between checks of which links are closed.
@@ -36,7 +34,7 @@ pub(crate) async fn maintain(router: Arc<Router>, links: PeerLinks, stop: StopTo
     let mut pingers: BTreeMap<Detour, AbortOnDrop<()>> = BTreeMap::new();
     let _early_stop = host.timeout(STARTUP_DELAY, stop.requested()).await;
     while !stop.is_requested() {
-        if host.formats().in_force() >= MIN_LEVEL {
+        if host.formats().supports(Feature::Detours) {
             let silent = Arc::clone(&silences.borrow_and_update());
             let mut reachable = links.rtts();
             reachable.retain(|(node, _)| !silent.contains(node));

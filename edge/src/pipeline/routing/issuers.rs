@@ -5,7 +5,7 @@
 //! repair removes it. A compaction cannot be removed, so the call goes on to the accounts that have not rejected it,
 //! which also finds the issuer of one without a tag.
 
-use base::Name;
+use base::{Feature, Name};
 use dialect::history::AccountTag;
 use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, ResolvedRoute};
@@ -16,8 +16,6 @@ use super::{CallRoute, RoutingContext, bound_at};
 use crate::identity::Caller;
 use crate::pipeline::convert::ParsedCall;
 
-/// Edges below this format level would send a tag to the upstream.
-const TAG_LEVEL: u16 = 3;
 /// Most attempts of one call at accounts that reject its compaction.
 const MAX_REFUSALS: usize = 16;
 
@@ -42,7 +40,7 @@ impl IssuerState {
         }
         Self {
             has_several_accounts: true,
-            may_tag: router.node.host.formats().in_force() >= TAG_LEVEL,
+            may_tag: router.node.host.formats().supports(Feature::IssuerTags),
             issuer: AccountTag::latest(call.client_body()),
             refusals: Vec::new(),
         }

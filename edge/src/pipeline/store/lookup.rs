@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Feature;
 use wire::responses::{StoreQuery, StoreRecord};
 use wire::stored::ObjectOwner;
 
@@ -199,7 +200,7 @@ impl<'a> Lookup<'a> {
         while let Some(reply) = replies.next().await {
             existed |= reply.matched.is_some();
         }
-        if store.node.host.formats().in_force() >= remote::LEVEL {
+        if store.node.host.formats().supports(Feature::SharedResponses) {
             let missed_by = &replies.missed_by() | &store.peers.unlisted();
             store.deletions.lock().add(&owner, id, store.node.host.wall(), missed_by);
         }

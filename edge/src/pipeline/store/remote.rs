@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Name, Only, RegionName, Role, Since, TenantId};
+use base::{Feature, Name, Only, RegionName, Role, Since};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
@@ -21,9 +21,6 @@ use super::bucket::records::BucketRecords;
 use super::lookup::LookupError;
 use super::peers::GONE_AFTER;
 use super::{ResponseStore, TICK, table};
-
-/// The format level that adds these requests, and the tenants' grants.
-pub(crate) const LEVEL: u16 = 2;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -56,7 +53,9 @@ impl<'a> Replies<'a> {
     ) -> Self {
         let (home, is_deletion) = (&store.node.region, matches!(query, StoreQuery::Delete(_)));
         let mut edges = store.peers.listed();
-        edges.retain(|edge| store.node.host.formats().in_force() >= LEVEL && residency.allows(&edge.region));
+        edges.retain(|edge| {
+            store.node.host.formats().supports(Feature::SharedResponses) && residency.allows(&edge.region)
+        });
         if !is_deletion {
             skip_redundant(store, &mut edges);
         }
@@ -215,7 +214,7 @@ pub(crate) async fn serve(
     store.loaded().await;
     let mut answer = Box::pin(answer(store, peer, request)).await;
     // An edge of an earlier level can learn of a bucket's failure only as this edge's.
-    if store.node.host.formats().in_force() < TenantId::LEVEL
+    if !store.node.host.formats().supports(Feature::BucketStatus)
         && answer.bucket_answered.0.take() == Some(false)
     {
         return Err(MeshError::Reset);

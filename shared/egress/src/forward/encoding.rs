@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use base::Name;
+use base::{Feature, Name};
 use bytes::Bytes;
 use delta::{BodyDecoder, BodyEncoder, DecodeError, PlannedBlock};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, MeshFrame};
 use telemetry::metrics::LinkMetrics;
-use wire::blocks::{BLOCKS_LEVEL, BlocksAck, ChunkNote, DISTANT_RTT, MIN_ENCODED_BYTES};
+use wire::blocks::{BlocksAck, ChunkNote, DISTANT_RTT, MIN_ENCODED_BYTES};
 use wire::call::CallHead;
 use wire::codec::CodecError;
 use wire::frame::{FrameKind, MAX_DATA};
@@ -21,7 +21,7 @@ use crate::pool::EgressState;
 
 /// Whether bodies are encoded on `connection`. A detour counts as distant, because only its first hop is measured.
 pub(super) fn is_distant(shared: &EgressState, connection: &MeshConnection) -> bool {
-    shared.host.formats().in_force() >= BLOCKS_LEVEL
+    shared.host.formats().supports(Feature::Blocks)
         && (connection.onward().is_some() || connection.min_rtt() >= DISTANT_RTT)
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Name, Priority};
+use base::{Code, Feature, Name, Priority};
 use mesh::MeshConnection;
 use runtime::{Host, Lock};
 use telemetry::metrics::QueueMetrics;
@@ -19,8 +19,6 @@ use crate::forward::queue::{FairQueue, NotReady};
 use crate::forward::server::no_processor_time;
 use crate::{CallError, Egress};
 
-/// The format level from which every node confirms starts.
-const CONFIRMATION_LEVEL: u16 = 3;
 const BATCH_CALLS: usize = 16;
 /// The unconfirmed batches to a near node. Each millisecond of the round trip adds one, for 16,000 calls a second.
 const MIN_BATCHES: usize = 16;
@@ -64,7 +62,7 @@ impl Egress {
         call: &mut CallHead,
     ) -> Result<Option<UnconfirmedBatch>, Box<CallError>> {
         let host = &self.shared.host;
-        if host.formats().in_force() < CONFIRMATION_LEVEL {
+        if !host.formats().supports(Feature::StartConfirmation) {
             return Ok(None);
         }
         let window =

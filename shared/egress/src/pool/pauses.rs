@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use base::{Name, Only, Role};
+use base::{Feature, Name, Only, Role};
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity, PeerLinks};
 use tokio::sync::broadcast::{self, error::RecvError};
 use wire::control::{KeyPause, StreamPurpose};
@@ -16,8 +16,6 @@ use crate::Egress;
 
 /// Pauses buffered for a slow peer. One that falls further behind is sent all running pauses instead.
 const MAX_UNSENT: usize = 256;
-/// The format level from which nodes exchange pauses.
-const MIN_LEVEL: u16 = 2;
 /// Interval between attempts to open the exchange with a node.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -60,7 +58,7 @@ impl Egress {
     pub async fn share_pauses(self, links: PeerLinks, central: Name) {
         let (host, role) = (&self.shared.host, links.endpoint().identity().role);
         loop {
-            if host.formats().in_force() >= MIN_LEVEL
+            if host.formats().supports(Feature::KeyPauses)
                 && !self.shared.accounts.load().is_empty()
                 && let Some(connection) = links.live(&central)
             {

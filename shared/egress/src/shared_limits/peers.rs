@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::{Mono, Only, Role, Stamp};
+use base::{Feature, Mono, Only, Role, Stamp};
 use futures_util::future::BoxFuture;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, NodeIdentity, PeerLinks};
 use runtime::{AbortOnDrop, Host, Lock};
@@ -18,7 +18,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use upstream::sharing::{LimitSharing, TICK};
 use wire::control::{NodeAddr, StreamPurpose};
 use wire::frame::FrameKind;
-use wire::limits::{LimitMessage, Member, SHARING_LEVEL};
+use wire::limits::{LimitMessage, Member};
 
 use super::{SharedLimits, SharingNode, SharingState};
 
@@ -112,7 +112,7 @@ impl SharingNode {
         // A stream's task holds a clone of its token.
         let mut opened: BTreeMap<Member, (Arc<()>, AbortOnDrop<()>)> = BTreeMap::new();
         loop {
-            if self.host.formats().in_force() >= SHARING_LEVEL {
+            if self.host.formats().supports(Feature::SharedLimits) {
                 let listed: Vec<Member> = nodes().into_iter().map(listed_member).collect();
                 opened.retain(|_peer, (token, _task)| Arc::strong_count(token) > 1);
                 for peer in listed.iter().filter(|peer| **peer > self.me) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-use base::{IdError, ModelName, Name, RegionName};
+use base::{Feature, IdError, ModelName, Name, RegionName};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 
@@ -96,7 +96,10 @@ impl IdMap {
         let residencies = catalog.residencies();
         let mut classes = BTreeSet::new();
         for (model, pool) in models().filter_map(|model| Some((model, self.pool(&model.name)?))) {
-            let planned = residencies.iter().filter(|_| level >= 3 || model.serving.speed.is_some()).cloned();
+            let planned = residencies
+                .iter()
+                .filter(|_| Feature::LearnedSpeed.exists_at(level) || model.serving.speed.is_some())
+                .cloned();
             classes.extend(planned.chain([Residency::default()]).map(|residency| (pool, residency)));
         }
         self.classes.reassign(classes, u16::MAX.into());

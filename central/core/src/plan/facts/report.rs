@@ -1,11 +1,12 @@
 //! The errors, notes and differences that a plan shows about facts from the catalogue.
 
+use base::Feature;
 use serde_json::{Value, json};
 use settings::decimal;
 use wire::catalog::policy::listing::{ANY_NAME, ModelFacts};
 use wire::catalog::{Catalog, Model, ObjectId};
 
-use super::{FACTS_LEVEL, FactSource, updated};
+use super::{FactSource, updated};
 use crate::catalog::CatalogProblem;
 use crate::catalogue;
 use crate::yaml::{UNSTATED_REGION, prices};
@@ -36,7 +37,7 @@ pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog, level: u16) -
         let names_entry = usage.entry.as_ref().is_some_and(|entry| entry.contains('/'));
         if names_entry && model.name.is_pattern() {
             add("catalogue".to_owned(), "names one model, which a wildcard is not; give only the service");
-        } else if names_entry && level >= FACTS_LEVEL && !model.has_prices() {
+        } else if names_entry && Feature::ModelFacts.exists_at(level) && !model.has_prices() {
             add(
                 "catalogue".to_owned(),
                 "is not in the model catalogue; correct the name, or give `price` instead",
@@ -48,7 +49,7 @@ pub(in crate::plan) fn problems(current: &Catalog, next: &Catalog, level: u16) -
 
 /// The note on the models for which this release's catalogue has other prices than the stored ones.
 pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> {
-    let models = next.models.values().filter(|_model| level >= FACTS_LEVEL);
+    let models = next.models.values().filter(|_model| Feature::ModelFacts.exists_at(level));
     let mut newer: Vec<_> =
         models.filter_map(|model| newer_prices(model, next)).take(MAX_NOTED + 1).collect();
     if let Some(last) = newer.get_mut(MAX_NOTED) {

@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use base::Revision;
-use central_core::ReplicatedState;
-use central_core::usage_store::{
-    PublishedStep, StorePhase, StoreProgress, USAGE_STORE_LEVEL, UsageStoreCommand,
-};
+use base::{Feature, Revision};
+use central_core::usage_store::{PublishedStep, StorePhase, StoreProgress, UsageStoreCommand};
 use usage_store::{BackfillPage, RevisionRange};
 
 use super::{Publisher, STEP_INTERVAL};
@@ -28,7 +25,7 @@ impl Publisher {
             tracing::info!(receipts = history, "copying usage to ClickHouse");
             return Ok(Duration::ZERO);
         }
-        if self.awaits_request || self.consensus.read(ReplicatedState::level) < USAGE_STORE_LEVEL {
+        if self.awaits_request || !self.consensus.read(|state| state.supports(Feature::UsageStore)) {
             return Ok(STEP_INTERVAL);
         }
         self.awaits_request = self.count_history(SMALL_HISTORY + 1).await? > SMALL_HISTORY;
