@@ -14,7 +14,7 @@ use mesh::pki::{self, IssuedCertificate};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, NodeIdentity};
 use runtime::{Host, Lock};
 use tokio::sync::watch;
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::identity::{IdentityRequest, JoinRequest, JoinResponse};
 
 use crate::consensus::Consensus;
@@ -152,15 +152,16 @@ impl NodeIssuer {
         mut sender: FrameSender,
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        match receiver.expect(FrameKind::RPC_REQUEST).await? {
+        // Both exchanges have the same purpose and type of request.
+        match receiver.receive_request(&exchange::RENEWAL).await? {
             IdentityRequest::Renew => {
                 let certificate = connection.peer_certificate().map(|der| der.to_vec()).unwrap_or_default();
-                sender.send(FrameKind::RPC_REPLY, &self.renew(&certificate).await).await?;
+                sender.send_reply(&exchange::RENEWAL, &self.renew(&certificate).await).await?;
             }
             IdentityRequest::Deregister { boot } => {
                 let command = IdentityCommand::Deregister { edge: connection.peer().node.clone(), boot };
                 let removed = self.propose(command).await.map(|applied| applied.is_ok());
-                sender.send(FrameKind::RPC_REPLY, &removed).await?;
+                sender.send_reply(&exchange::DEREGISTRATION, &removed).await?;
             }
         }
         sender.finish()

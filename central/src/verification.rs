@@ -12,9 +12,9 @@ use runtime::Host;
 use telemetry::metrics::VerificationMetrics;
 use wire::catalog::policy::verification::DEFAULT_MAX_COST;
 use wire::catalog::{Catalog, Model};
-use wire::control::{NodeAddr, StreamPurpose};
-use wire::frame::FrameKind;
-use wire::verification::{CheckStatus, VerificationReply, VerificationReport, VerificationRequest};
+use wire::control::NodeAddr;
+use wire::exchange;
+use wire::verification::{CheckStatus, VerificationReport, VerificationRequest};
 
 use crate::api;
 use crate::consensus::{Consensus, ProposeError};
@@ -115,19 +115,13 @@ impl Verifier {
                 refusals.push(format!("{}: cannot be reached", edge.name));
                 continue;
             };
-            let exchange = async {
-                let (mut sender, mut receiver) =
-                    connection.open(StreamPurpose::Verification(Only(()))).await?;
-                sender.send(FrameKind::RPC_REQUEST, request).await?;
-                sender.finish()?;
-                receiver.expect::<VerificationReply>(FrameKind::RPC_REPLY).await
-            };
+            let exchanging = connection.send_request(&exchange::VERIFICATION, request);
             let lost = |why: &dyn std::fmt::Display| {
                 VerifyError::Interrupted(format!("{} sent no report: {why}", edge.name))
             };
             let reply =
-                self.host.timeout(REPORT_TIMEOUT, exchange).await.map_err(|_late| lost(&"timed out"))?;
-            match reply.map_err(|error| lost(&error))? {
+                self.host.timeout(REPORT_TIMEOUT, exchanging).await.map_err(|_late| lost(&"timed out"))?;
+            match reply.map_err(|error| lost(&error))?.0 {
                 Ok(report) => return Ok(report),
                 Err(why) => refusals.push(format!("{}: {why}", edge.name)),
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Name, Only, Role};
+use base::{Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::Permission::Administer;
 use central_core::audit::{AuditCategory, AuditEvent, AuditResult};
@@ -16,7 +16,7 @@ use futures_util::StreamExt as _;
 use http::StatusCode;
 use wire::capture::{CaptureCommand, CaptureReply, CaptureSpec, MAX_DURATION_S, MAX_EXCHANGES};
 use wire::catalog::Catalog;
-use wire::control::StreamPurpose;
+use wire::exchange;
 
 use super::http::error::AdminError;
 use super::http::extract::{JsonBody, PathParams};
@@ -191,8 +191,7 @@ impl AdminState {
         let mut others = self.consensus.read(ReplicatedState::nodes);
         others.retain(|node| node.role != Role::Central || node.name != own.node);
         all.add(own.node, own.region, reply);
-        let mut replies =
-            self.fan_out::<CaptureReply>(others, StreamPurpose::Capture(Only(())), command, COMMAND_TIMEOUT);
+        let mut replies = self.fan_out::<CaptureReply>(others, &exchange::CAPTURE, command, COMMAND_TIMEOUT);
         while let Some((node, reply)) = replies.next().await {
             match reply {
                 Some(reply) => all.add(node.name, node.region, reply),

@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{Feature, Name, Only, Role};
+use base::{Feature, Name, Role};
 use central_core::ReplicatedState;
-use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use mesh::MeshError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::SemaphorePermit;
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
 use wire::edge_query::EdgeQuery;
-use wire::frame::FrameKind;
+use wire::exchange::{EDGE_QUERY, JsonExchange};
 
 use super::AdminState;
 use super::http::error::AdminError;
@@ -48,7 +47,7 @@ impl AdminState {
     pub(super) fn fan_out<R: DeserializeOwned + Send + 'static>(
         &self,
         nodes: Vec<NodeAddr>,
-        purpose: StreamPurpose,
+        exchange: &'static JsonExchange,
         query: &impl Serialize,
         timeout: Duration,
     ) -> BoxStream<'_, (NodeAddr, Option<R>)> {
@@ -57,13 +56,14 @@ impl AdminState {
         let queries = stream::iter(nodes).map(move |node| {
             let json = json.clone();
             async move {
-                let reply = match self.host.timeout(timeout, self.ask_node(&node, purpose, json)).await {
-                    Ok(Ok(reply)) => serde_json::from_str::<R>(&reply).ok(),
-                    Ok(Err(error)) => {
+                let reply = match self.overview.links.request(&node, exchange, &json, timeout).await {
+                    Ok(reply) => serde_json::from_str::<R>(&reply).ok(),
+                    Err(MeshError::TimedOut) => None,
+                    Err(error) => {
+                        let purpose = exchange.purpose;
                         tracing::debug!(node = %node.name, ?purpose, %error, "failed to query a node");
                         None
                     }
-                    Err(runtime::Elapsed) => None,
                 };
                 (node, reply)
             }
@@ -75,11 +75,11 @@ impl AdminState {
     pub(super) fn fan_out_unless_silent<R: DeserializeOwned + Send + 'static>(
         &self,
         edges: Vec<NodeAddr>,
-        purpose: StreamPurpose,
+        exchange: &'static JsonExchange,
         query: &impl Serialize,
         timeout: Duration,
     ) -> BoxStream<'_, (NodeAddr, Option<R>)> {
-        skip_silent(edges, &self.live.silent_edges(), |others| self.fan_out(others, purpose, query, timeout))
+        skip_silent(edges, &self.live.silent_edges(), |others| self.fan_out(others, exchange, query, timeout))
     }
 
     /// Passes each edge's reply to `merge` as it arrives. Returns the edges that did not respond, by name.
@@ -88,8 +88,8 @@ impl AdminState {
         query: &EdgeQuery,
         mut merge: impl FnMut(NodeAddr, R) + Send,
     ) -> Vec<Name> {
-        let purpose = StreamPurpose::EdgeQuery(Only(()));
-        let mut replies = self.fan_out_unless_silent(self.edge_nodes(), purpose, query, EDGE_QUERY_TIMEOUT);
+        let mut replies =
+            self.fan_out_unless_silent(self.edge_nodes(), &EDGE_QUERY, query, EDGE_QUERY_TIMEOUT);
         let mut unresponsive = Vec::new();
         while let Some((node, reply)) = replies.next().await {
             match reply {
@@ -99,21 +99,6 @@ impl AdminState {
         }
         unresponsive.sort();
         unresponsive
-    }
-
-    fn ask_node<'a>(
-        &'a self,
-        node: &'a NodeAddr,
-        purpose: StreamPurpose,
-        json: String,
-    ) -> BoxFuture<'a, Result<String, MeshError>> {
-        Box::pin(async move {
-            let connection = self.overview.links.connect(node).await?;
-            let (mut sender, mut receiver) = connection.open(purpose).await?;
-            sender.send(FrameKind::RPC_REQUEST, &json).await?;
-            sender.finish()?;
-            receiver.expect(FrameKind::RPC_REPLY).await
-        })
     }
 }
 

@@ -8,18 +8,19 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use base::{Feature, Name, Only, RegionName, Role};
+use base::{Feature, Name, RegionName, Role};
 use central_core::ReplicatedState;
 use central_core::access::Permission;
 use central_core::audit::{AuditCategory, AuditEvent};
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, StatusCode};
-use mesh::{FrameReceiver, MeshConnection, MeshError};
+use mesh::{FrameReceiver, MeshError};
 use runtime::Lock;
 use wire::catalog::{Catalog, Key};
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
+use wire::exchange;
 use wire::frame::FrameKind;
-use wire::playground::{MAX_BODY_BYTES, RelayedHead, RelayedReply, RelayedRequest};
+use wire::playground::{MAX_BODY_BYTES, RelayedHead, RelayedRequest};
 
 use super::audit::audit_actor;
 use super::http::error::AdminError;
@@ -145,7 +146,8 @@ async fn relay(
             continue;
         };
         // A request that may have started is not sent again, because it may be paid for.
-        let (reply, receiver) = send(&connection, &relayed)
+        let (reply, receiver) = connection
+            .send_request(&exchange::PLAYGROUND, &relayed)
             .await
             .map_err(|error| AdminError::unknown(&format!("contact with {} was lost: {error}", edge.name)))?;
         if let Some(head) = reply {
@@ -252,16 +254,6 @@ impl AdminState {
         edges.truncate(MAX_EDGES);
         Ok(edges)
     }
-}
-
-async fn send(
-    connection: &MeshConnection,
-    request: &RelayedRequest,
-) -> Result<(RelayedReply, FrameReceiver), MeshError> {
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Playground(Only(()))).await?;
-    sender.send(FrameKind::RPC_REQUEST, request).await?;
-    sender.finish()?;
-    Ok((receiver.expect(FrameKind::RPC_REPLY).await?, receiver))
 }
 
 /// Dropping the response's body cancels the request at the edge.

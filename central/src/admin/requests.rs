@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Only, WallMs};
+use base::WallMs;
 use central_core::access::{Permission, Reach};
 use futures_util::StreamExt as _;
 use http::StatusCode;
 use telemetry::recent::{
     FilterField, RecentQuery, RequestFilter, SearchCursor, SearchQuery, SearchReply, TenantScope,
 };
-use wire::control::StreamPurpose;
+use wire::exchange;
 
 use super::http::error::AdminError;
 use super::http::extract::QueryParams;
@@ -86,7 +86,7 @@ async fn search(
     let sent = RecentQuery::Search(sought.clone());
     let mut replies = admin.fan_out_unless_silent::<SearchReply>(
         admin.edge_nodes(),
-        StreamPurpose::Requests(Only(())),
+        &exchange::REQUESTS,
         &sent,
         SEARCH_TIMEOUT,
     );

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{BudgetId, Feature, Name, Only, Role};
+use base::{BudgetId, Feature, Name, Role};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use mesh::MeshError;
 use wire::catalog::{Catalog, Key, UNKNOWN_COUNTRY};
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
+use wire::exchange;
 use wire::explain::{AccountBalance, MAX_BODY_BYTES, RouteQuery, RouteReply};
-use wire::frame::FrameKind;
 
 use super::auth::tenant_filter::filter_explanation;
 use super::budgets::account_status;
@@ -82,10 +82,7 @@ impl AdminState {
     async fn query_route(&self, edge: &NodeAddr, mut query: RouteQuery) -> Result<RouteReply, MeshError> {
         let connection = self.overview.links.connect(edge).await?;
         loop {
-            let (mut sender, mut receiver) = connection.open(StreamPurpose::RouteQuery(Only(()))).await?;
-            sender.send(FrameKind::RPC_REQUEST, &query).await?;
-            sender.finish()?;
-            let reply: RouteReply = receiver.expect(FrameKind::RPC_REPLY).await?;
+            let (reply, _rest) = connection.send_request(&exchange::ROUTE_QUERY, &query).await?;
             let Some(first) = reply.as_ref().ok().filter(|_| query.balances.is_empty()) else {
                 return Ok(reply);
             };

@@ -13,7 +13,7 @@ use central_core::{Command, CommandRejection, CommandReply, CredentialId, NodeRe
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
 use upstream::registration::{ExpiryTracker, HeartbeatEvidence};
 use wire::catalog::Catalog;
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::registration::{RegistrationId, RegistrationRefusal, RegistrationRequest, ServerCredential};
 
 use super::RegionScheduler;
@@ -40,10 +40,19 @@ impl RegionScheduler {
     pub(crate) async fn serve_registration(
         &self,
         edge: &NodeIdentity,
-        mut sender: FrameSender,
-        mut receiver: FrameReceiver,
+        sender: FrameSender,
+        receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        let (action, command) = match receiver.expect(FrameKind::RPC_REQUEST).await? {
+        let handle = |request| async move { Some(self.apply_registration(edge, request).await) };
+        mesh::serve(&exchange::REGISTRATION, sender, receiver, handle).await
+    }
+
+    async fn apply_registration(
+        &self,
+        edge: &NodeIdentity,
+        request: RegistrationRequest,
+    ) -> Result<Epoch, RegistrationRefusal> {
+        let (action, command) = match request {
             RegistrationRequest::Add { model, token, mut replica, credential } => {
                 (replica.region, replica.authenticated) = (edge.region.clone(), credential.is_some().into());
                 let of = CredentialId::of_replica(&model, &replica);
@@ -71,8 +80,7 @@ impl RegionScheduler {
             Ok(_epoch) => tracing::info!(target: "audit", by = %edge.node, action, "done"),
             Err(why) => tracing::warn!(target: "audit", by = %edge.node, action, %why, "refused"),
         }
-        sender.send(FrameKind::RPC_REPLY, &committed).await?;
-        sender.finish()
+        committed
     }
 
     fn seal_credential(

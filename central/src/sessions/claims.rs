@@ -4,7 +4,7 @@
 use base::Name;
 use central_core::{Command, CommandReply};
 use mesh::{FrameReceiver, FrameSender, MeshError};
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::idempotency::{ClaimRequest, ClaimResponse, MAX_CONCLUSIONS};
 
 use crate::consensus::Consensus;
@@ -15,23 +15,23 @@ pub(crate) async fn serve(
     consensus: &Consensus,
     sessions: &EdgeSessions,
     edge: &Name,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
+    sender: FrameSender,
+    receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
-    let request: ClaimRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
-    let is_too_long =
-        matches!(&request, ClaimRequest::Conclude(conclusions) if conclusions.len() > MAX_CONCLUSIONS);
-    let verdict = if is_too_long || !sessions.has_quorum() {
-        None
-    } else {
+    let cancelled = sender.stopped();
+    mesh::serve(&exchange::CLAIMS, sender, receiver, |request| async move {
+        let is_too_long =
+            matches!(&request, ClaimRequest::Conclude(conclusions) if conclusions.len() > MAX_CONCLUSIONS);
+        if is_too_long || !sessions.has_quorum() {
+            return Some(None);
+        }
         tokio::select! {
             biased;
-            () = sender.stopped() => return Ok(()),
-            verdict = commit(consensus, edge, request) => verdict,
+            () = cancelled => None,
+            verdict = commit(consensus, edge, request) => Some(verdict),
         }
-    };
-    sender.send(FrameKind::RPC_REPLY, &verdict).await?;
-    sender.finish()
+    })
+    .await
 }
 
 async fn commit(consensus: &Consensus, edge: &Name, request: ClaimRequest) -> Option<ClaimResponse> {

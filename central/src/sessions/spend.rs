@@ -2,7 +2,7 @@
 
 use base::BudgetId;
 use mesh::{FrameReceiver, FrameSender, MeshError};
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::spend::{AccountSpend, MAX_ACCOUNTS, SpendReply};
 
 use super::EdgeSessions;
@@ -12,12 +12,16 @@ use crate::consensus::Consensus;
 pub(crate) async fn serve(
     consensus: &Consensus,
     sessions: &EdgeSessions,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
+    sender: FrameSender,
+    receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
-    let accounts: Vec<BudgetId> = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let handle = |accounts: Vec<BudgetId>| async move { Some(read_spend(consensus, sessions, &accounts)) };
+    mesh::serve(&exchange::SPEND, sender, receiver, handle).await
+}
+
+fn read_spend(consensus: &Consensus, sessions: &EdgeSessions, accounts: &[BudgetId]) -> SpendReply {
     let now = consensus.wall();
-    let reply: SpendReply = sessions.has_quorum().then(|| {
+    sessions.has_quorum().then(|| {
         consensus.read(|state| {
             // An account has no row until it asks for credit in the open window.
             let spend = |&account: &BudgetId| match state.ledger().spending(account, now) {
@@ -26,7 +30,5 @@ pub(crate) async fn serve(
             };
             accounts.iter().take(MAX_ACCOUNTS).map(spend).collect()
         })
-    });
-    sender.send(FrameKind::RPC_REPLY, &reply).await?;
-    sender.finish()
+    })
 }

@@ -8,8 +8,8 @@ use central_core::ReplicatedState;
 use futures_util::{StreamExt as _, stream};
 use mesh::MeshError;
 use telemetry::failures::FailureRecord;
-use wire::control::{NodeAddr, StreamPurpose};
-use wire::frame::FrameKind;
+use wire::control::NodeAddr;
+use wire::exchange;
 use wire::refusal::RefusalRecord;
 
 use crate::status::StatusCollector;
@@ -68,10 +68,7 @@ impl StatusCollector {
         request: RequestId,
     ) -> Result<(Option<RefusalRecord>, Option<FailureRecord>), MeshError> {
         let connection = self.links.connect(edge).await?;
-        let (mut sender, mut receiver) = connection.open(StreamPurpose::Refusal).await?;
-        sender.send(FrameKind::RPC_REQUEST, &request).await?;
-        sender.finish()?;
-        let refusal = receiver.expect(FrameKind::RPC_REPLY).await?;
+        let (refusal, mut receiver) = connection.send_request(&exchange::REFUSAL, &request).await?;
         // Edges of the first release send no further frame.
         let json = receiver.recv().await?.map(|frame| frame.decode::<Option<String>>()).transpose()?;
         Ok((refusal, json.flatten().and_then(|json| serde_json::from_str(&json).ok())))

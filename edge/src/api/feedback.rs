@@ -1,18 +1,19 @@
 //! `POST /v1/feedback`: a client rates a response for learned routing. Only the edge that served the call knows it, so a
 //! rating that arrives elsewhere is passed to the other edges within the client's residency.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Feature, Only, Role, TenantName};
+use base::{Code, Feature, Role, TenantName};
 use dialect::canon::ConversionError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
-use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use serde_json::{Value, json};
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
+use wire::exchange;
 use wire::feedback::{Feedback, MAX_RATING};
-use wire::frame::FrameKind;
 
 use super::{EndpointRequest, files, info};
 use crate::identity::Caller;
@@ -77,41 +78,27 @@ async fn ask_others(edge: &Edge, caller: &Caller, feedback: &Feedback) -> Result
     };
     let (mut replies, mut is_complete) = (FuturesUnordered::new(), true);
     for node in nodes.iter().filter(is_asked) {
-        replies.push(edge.host.timeout(TIMEOUT, ask(edge, node, feedback)));
+        replies.push(edge.dispatcher.mesh().request(node, &exchange::FEEDBACK, feedback, TIMEOUT));
     }
     while let Some(reply) = replies.next().await {
         match reply {
-            Ok(Some(true)) => return Ok(true),
-            Ok(Some(false)) => {}
-            Ok(None) | Err(_) => is_complete = false,
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(_) => is_complete = false,
         }
     }
     let why = "An edge that may have served the request cannot be reached. Retry shortly.";
     if is_complete { Ok(false) } else { Err(Rejection::new(Code::MeshUnreachable, why)) }
 }
 
-async fn ask(edge: &Edge, node: &NodeAddr, feedback: &Feedback) -> Option<bool> {
-    let connection = edge.dispatcher.mesh().connect(node).await.ok()?;
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Feedback(Only(()))).await.ok()?;
-    sender.send(FrameKind::RPC_REQUEST, feedback).await.ok()?;
-    sender.finish().ok()?;
-    receiver.expect(FrameKind::RPC_REPLY).await.ok()
-}
-
 /// Serves a rating that another edge passed on.
 pub(crate) async fn serve(
-    edge: &Edge,
-    peer: &NodeIdentity,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
+    edge: Arc<Edge>,
+    sender: FrameSender,
+    receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
-    if peer.role == Role::Edge {
-        let feedback: Feedback = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        sender.send(FrameKind::RPC_REPLY, &edge.router.scores.rate(&feedback)).await?;
-        sender.finish()?;
-        sender.stopped().await;
-    }
-    Ok(())
+    let handle = |feedback| async move { Some(edge.router.scores.rate(&feedback)) };
+    mesh::serve(&exchange::FEEDBACK, sender, receiver, handle).await
 }
 
 #[cfg(test)]

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use base::{Amount, BudgetId, Feature, Mono, NanoUsd, Only, Unit, WallMs};
+use base::{Amount, BudgetId, Feature, Mono, NanoUsd, Unit, WallMs};
 use bytes::Bytes;
 use edge_core::limits::Cost;
 use egress::SharedLimits;
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Method};
-use mesh::MeshError;
 use serde_json::{Value, json};
 use wire::catalog::{Budget, BudgetMode, Limits, Window};
-use wire::control::{NodeAddr, StreamPurpose};
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::limits::LimitKind;
 use wire::spend::SpendReply;
 
@@ -77,20 +75,13 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
 async fn ask_central(edge: &Edge, accounts: Vec<BudgetId>) -> SpendReply {
     let links = edge.dispatcher.links();
     for link in links.central().iter().filter(|link| link.rtt.is_some()) {
-        match edge.host.timeout(NODE_TIMEOUT, ask(edge, link.address(), &accounts)).await {
-            Ok(Ok(Some(figures))) => return Some(figures),
+        match edge.dispatcher.mesh().request(&link.address(), &exchange::SPEND, &accounts, NODE_TIMEOUT).await
+        {
+            Ok(Some(figures)) => return Some(figures),
             failed => tracing::debug!(node = %link.node, ?failed, "failed to read the spend of accounts"),
         }
     }
     None
-}
-
-async fn ask(edge: &Edge, node: NodeAddr, accounts: &[BudgetId]) -> Result<SpendReply, MeshError> {
-    let connection = edge.dispatcher.mesh().connect(&node).await?;
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Spend(Only(()))).await?;
-    sender.send(FrameKind::RPC_REQUEST, &accounts).await?;
-    sender.finish()?;
-    receiver.expect(FrameKind::RPC_REPLY).await
 }
 
 fn budget_json(edge: &Edge, budget: &Budget, account: BudgetId) -> Value {

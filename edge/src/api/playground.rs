@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Uri};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::OwnedSemaphorePermit;
-use wire::frame::FrameKind;
+use wire::exchange::PLAYGROUND;
 use wire::playground::{RelayedHead, RelayedReply, RelayedRequest};
 
 use crate::ingress::{
@@ -38,9 +38,9 @@ pub(crate) async fn serve(
     }
     let cancelled = sender.stopped();
     let exchange = async {
-        let request: RelayedRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        let request = receiver.receive_request(&PLAYGROUND).await?;
         if permit.is_none() {
-            sender.send(FrameKind::RPC_REPLY, &RelayedReply::None).await?;
+            sender.send_reply(&PLAYGROUND, &RelayedReply::None).await?;
             return sender.finish();
         }
         let response = Box::pin(respond(&edge, request)).await;
@@ -62,7 +62,7 @@ async fn send(sender: &mut FrameSender, response: Response<ResponseBody>) -> Res
     let headers =
         head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
     let reply: RelayedReply = Some(RelayedHead { status: head.status.as_u16(), headers });
-    sender.send(FrameKind::RPC_REPLY, &reply).await?;
+    sender.send_reply(&PLAYGROUND, &reply).await?;
     loop {
         match body.next_chunk().await {
             Ok(Some(chunk)) => sender.send_data(chunk).await?,

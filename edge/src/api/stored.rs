@@ -26,7 +26,7 @@ use base::{Code, Role, TenantId};
 use mesh::{FrameReceiver, FrameSender, MeshError};
 use runtime::{BoxFuture, Lock, StopHandle};
 use serde_json::Value;
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::stored::{ObjectOwner, StoredOperation, StoredRequest};
 
 use crate::config::{Config, FilesConfig};
@@ -164,7 +164,7 @@ pub(crate) async fn serve(
     if peer.role != Role::Edge {
         return Ok(());
     }
-    let request: StoredRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let request = receiver.receive_request(&exchange::STORED).await?;
     let is_change = matches!(
         request.operation,
         StoredOperation::Submit(..) | StoredOperation::Cancel(_) | StoredOperation::Delete(_)
@@ -179,7 +179,7 @@ pub(crate) async fn serve(
         Err(identity::AuthError::ResidencyDenied.into())
     };
     let result = result.map_err(Rejection::into_failure);
-    sender.send(FrameKind::RPC_REPLY, &result.as_ref().map(|_body| ())).await?;
+    sender.send_reply(&exchange::STORED, &result.as_ref().map(|_body| ()).map_err(Clone::clone)).await?;
     if let Ok(mut body) = result {
         while let Some(chunk) = body.next_chunk().await.map_err(|_broken| MeshError::Reset)? {
             sender.send_data(chunk).await?;

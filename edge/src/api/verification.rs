@@ -17,10 +17,10 @@ mod verdict;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Epoch, ModelName, NanoUsd, Role};
-use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use base::{Epoch, ModelName, NanoUsd};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use wire::catalog::{Catalog, Model, Operation};
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::verification::{
     CheckKind, CheckResult, CheckStatus, VerificationReply, VerificationReport, VerificationRequest,
 };
@@ -39,27 +39,17 @@ const TIME_LIMIT: Duration = Duration::from_secs(240);
 /// Serves central's request on a mesh stream.
 pub(crate) async fn serve(
     edge: Arc<Edge>,
-    origin: MeshConnection,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
-) {
-    if origin.peer().role != Role::Central {
-        return tracing::warn!(peer = %origin.peer(), "rejected a verification from a node that is not central");
-    }
-    let exchange = async {
-        let request: VerificationRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        let reply: VerificationReply = tokio::select! {
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    mesh::serve(&exchange::VERIFICATION, sender, receiver, |request| async move {
+        tokio::select! {
             biased;
-            () = edge.node.draining.requested() => Err("the edge is shutting down".to_owned()),
-            reply = Box::pin(verify(&edge, &request)) => reply,
-        };
-        sender.send(FrameKind::RPC_REPLY, &reply).await?;
-        sender.finish()?;
-        Ok::<_, MeshError>(())
-    };
-    if let Err(error) = exchange.await {
-        tracing::debug!(%error, "failed to serve a verification");
-    }
+            () = edge.node.draining.requested() => Some(Err("the edge is shutting down".to_owned())),
+            reply = Box::pin(verify(&edge, &request)) => Some(reply),
+        }
+    })
+    .await
 }
 
 /// Runs every check that applies to the requested model.

@@ -3,12 +3,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use base::{Feature, Only, Role, WallMs};
+use base::{Feature, Role, WallMs};
 use mesh::{ConnectionPurpose, MeshError};
 use runtime::StopHandle;
 use serde::de::DeserializeOwned;
-use wire::control::{NodeAddr, StreamPurpose};
-use wire::frame::FrameKind;
+use wire::control::NodeAddr;
+use wire::exchange::{DEREGISTRATION, Exchange, RENEWAL};
 use wire::identity::IdentityRequest;
 
 use super::{AttachOutcome, ControlClient, ControlError, RECONNECT_BACKOFF};
@@ -22,7 +22,7 @@ impl ControlClient {
     /// Applies and saves central's revocations, renews the certificate, and follows the advertised name.
     pub(super) async fn maintain_identity(&self) -> Infallible {
         let endpoint = self.links.endpoint();
-        let renew = || self.request::<String>(IdentityRequest::Renew);
+        let renew = || self.request(&RENEWAL, IdentityRequest::Renew);
         let report = |at: WallMs| {
             self.options.certificate_expiry.set(i64::try_from(at.as_millis() / 1_000).unwrap_or(i64::MAX));
         };
@@ -74,7 +74,10 @@ impl ControlClient {
                 }
             }
             while self.host.formats().supports(Feature::IdentityRequests) {
-                match self.request::<bool>(IdentityRequest::Deregister { boot: self.session.boot() }).await {
+                match self
+                    .request(&DEREGISTRATION, IdentityRequest::Deregister { boot: self.session.boot() })
+                    .await
+                {
                     Ok(is_removed) => return Ok(is_removed),
                     Err(why) => tracing::debug!(%why, "failed to deregister; retrying"),
                 }
@@ -96,13 +99,17 @@ impl ControlClient {
     }
 
     /// Asks the central nodes in turn, connected ones first, until one succeeds. The error is the last one's.
-    async fn request<T: DeserializeOwned>(&self, request: IdentityRequest) -> Result<T, String> {
+    async fn request<T: DeserializeOwned>(
+        &self,
+        exchange: &Exchange<IdentityRequest, Result<T, String>>,
+        request: IdentityRequest,
+    ) -> Result<T, String> {
         let nodes = self.session.snapshots().nodes();
         let mut centrals: Vec<&NodeAddr> = nodes.iter().filter(|node| node.role == Role::Central).collect();
         centrals.sort_by_cached_key(|node| self.links.live(&node.name).is_none());
         let mut last = "no central node is known".to_owned();
         for node in centrals {
-            last = match self.host.timeout(REQUEST_TIMEOUT, self.request_at(node, request)).await {
+            last = match self.host.timeout(REQUEST_TIMEOUT, self.request_at(node, exchange, request)).await {
                 Ok(Ok(Ok(response))) => return Ok(response),
                 Ok(Ok(Err(why))) => why,
                 Ok(Err(error)) => error.to_string(),
@@ -116,12 +123,10 @@ impl ControlClient {
     async fn request_at<T: DeserializeOwned>(
         &self,
         node: &NodeAddr,
+        exchange: &Exchange<IdentityRequest, Result<T, String>>,
         request: IdentityRequest,
     ) -> Result<Result<T, String>, MeshError> {
         let connection = self.links.endpoint().connect_node(node, None, ConnectionPurpose::Calls).await?;
-        let (mut sender, mut receiver) = connection.open(StreamPurpose::Identity(Only(()))).await?;
-        sender.send(FrameKind::RPC_REQUEST, &request).await?;
-        sender.finish()?;
-        receiver.expect(FrameKind::RPC_REPLY).await
+        Ok(connection.send_request(exchange, &request).await?.0)
     }
 }

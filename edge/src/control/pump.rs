@@ -9,6 +9,7 @@ use edge_core::delivery::linger;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError, PeerDirectory};
 use runtime::Host;
 use wire::control::{StreamPurpose, ToCentral, ToEdge};
+use wire::exchange;
 use wire::frame::FrameKind;
 use wire::ledger::ReceiptBatch;
 use wire::recovery::RecordsPart;
@@ -178,8 +179,7 @@ async fn send_records(
 /// Sends receipts on a stream of their own, which has its own flow control. The session acknowledges them.
 async fn send_batch(host: Host, connection: MeshConnection, batch: ReceiptBatch) {
     let sending = async {
-        let (mut sender, _receiver) = connection.open(StreamPurpose::Receipts(base::Only(()))).await?;
-        sender.send(FrameKind::RPC_REQUEST, &batch).await?;
+        let (mut sender, _receiver) = connection.open_request(&exchange::RECEIPTS, &batch).await?;
         sender.finish()
     };
     if !matches!(host.timeout(STREAM_TIMEOUT, sending).await, Ok(Ok(()))) {

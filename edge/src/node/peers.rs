@@ -7,14 +7,16 @@
 use std::sync::Arc;
 
 use base::{Name, Role};
-use mesh::{ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError};
-use runtime::Host;
+use mesh::{
+    ConnectionPurpose, FrameReceiver, FrameSender, MeshConnection, MeshEndpoint, MeshError, NodeIdentity,
+};
+use runtime::{BoxFuture, Host};
 use tokio::sync::OwnedSemaphorePermit;
 use wire::control::StreamPurpose;
 
 use crate::api::stored::{self, StoredObjects};
-use crate::api::{playground, verification};
-use crate::node::dns;
+use crate::api::{feedback, playground, verification};
+use crate::node::{dns, queries};
 use crate::pipeline::services::Edge;
 use crate::pipeline::settle::wait_group::WaitGroup;
 use crate::pipeline::{explain, store};
@@ -114,49 +116,23 @@ fn share(
     edge.admission.limit_queue.shared_limits().clone().serve(origin.peer().clone(), stream)
 }
 
-async fn serve_refusal(
-    edge: Arc<Edge>,
-    origin: MeshConnection,
-    sender: FrameSender,
-    receiver: FrameReceiver,
+/// Runs the handler of an exchange in a task, if the peer has the `role` that may start it. Otherwise the handler is
+/// dropped, which resets its stream.
+fn spawn_handler(
+    host: &Host,
+    peer: &NodeIdentity,
+    role: Role,
+    name: &'static str,
+    handler: BoxFuture<'static, Result<(), MeshError>>,
 ) {
-    if let Err(error) = edge.reporter.serve_lookup(&origin, sender, receiver).await {
-        tracing::debug!(%error, "failed to serve a refusal lookup");
+    if peer.role != role {
+        return tracing::warn!(%peer, exchange = name, "rejected a request from a node whose role is not {role}");
     }
-}
-
-async fn serve_capture(
-    edge: Arc<Edge>,
-    origin: MeshConnection,
-    sender: FrameSender,
-    receiver: FrameReceiver,
-) {
-    if let Err(error) = edge.dispatcher.egress().serve_capture_command(&origin, (sender, receiver)).await {
-        tracing::debug!(%error, "failed to serve a capture command");
-    }
-}
-
-async fn serve_replay(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
-    if let Err(error) = edge.idempotency.serve_replay(&origin, sender, receiver).await {
-        tracing::debug!(%error, "failed to serve a cached response");
-    }
-}
-
-async fn serve_store(edge: Arc<Edge>, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
-    if let Err(error) = store::remote::serve(&edge.responses, origin.peer(), sender, receiver).await {
-        tracing::debug!(%error, "failed to serve a stored response");
-    }
-}
-
-async fn serve_feedback(
-    edge: Arc<Edge>,
-    origin: MeshConnection,
-    sender: FrameSender,
-    receiver: FrameReceiver,
-) {
-    if let Err(error) = crate::api::feedback::serve(&edge, origin.peer(), sender, receiver).await {
-        tracing::debug!(%error, "failed to serve a rating");
-    }
+    drop(host.spawn(name, async move {
+        if let Err(error) = handler.await {
+            tracing::debug!(exchange = name, %error, "failed to serve a request of another node");
+        }
+    }));
 }
 
 async fn serve_connection(host: Host, connection: MeshConnection, server: PeerServer) {
@@ -164,11 +140,14 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
     let prefixes = server.edge.dispatcher.egress().prefixes().clone();
     let reports = async move { regions.receive_load_reports(&link, &prefixes).await };
     let _listening = host.spawn("beacons", reports).abort_on_drop();
+    let peer = connection.peer();
+    let for_central = |name, handler| spawn_handler(&host, peer, Role::Central, name, handler);
+    let for_edge = |name, handler| spawn_handler(&host, peer, Role::Edge, name, handler);
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
         let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
         match opening {
             StreamPurpose::EdgeQuery(_) => {
-                drop(host.spawn("query", super::queries::serve(edge, origin, sender, receiver)));
+                for_central("query", Box::pin(queries::serve(edge, peer.region.clone(), sender, receiver)));
             }
             StreamPurpose::Call => {
                 let permit = server.calls.enter_unless_draining(&server.edge.node.draining).await;
@@ -179,35 +158,43 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
                 drop(host.spawn("detour", detour(edge, origin, (sender, receiver), permit)));
             }
             StreamPurpose::Verification(_) => {
-                drop(host.spawn("verification", verification::serve(edge, origin, sender, receiver)));
+                for_central("verification", Box::pin(verification::serve(edge, sender, receiver)));
             }
             StreamPurpose::Requests(_) => {
-                let reporter = Arc::clone(&edge.reporter);
-                drop(host.spawn("requests", reporter.serve_search(origin, sender, receiver)));
+                let serving = Arc::clone(&edge.reporter).serve_search(peer.region.clone(), sender, receiver);
+                for_central("requests", Box::pin(serving));
             }
             StreamPurpose::Capture(_) => {
-                drop(host.spawn("capture", serve_capture(edge, origin, sender, receiver)));
+                let egress = edge.dispatcher.egress().clone();
+                let serving = async move { egress.serve_capture_command(&origin, (sender, receiver)).await };
+                for_central("capture", Box::pin(serving));
             }
             StreamPurpose::Playground(_) => server.spawn_playground(&connection, (sender, receiver)).await,
             StreamPurpose::Limits(_) => drop(host.spawn("limits", share(&edge, &origin, (sender, receiver)))),
             StreamPurpose::Sibling(_) => super::siblings::spawn(edge, &origin, (sender, receiver)),
             StreamPurpose::Ping(_) => drop(host.spawn("ping", MeshConnection::pong(sender))),
             StreamPurpose::Refusal => {
-                drop(host.spawn("refusal", serve_refusal(edge, origin, sender, receiver)));
+                for_central("refusal", Box::pin(Arc::clone(&edge.reporter).serve_lookup(sender, receiver)));
             }
             StreamPurpose::RouteQuery(_) => {
-                drop(host.spawn("explain", explain::serve(edge, origin, sender, receiver)));
+                for_central("explain", Box::pin(explain::serve(edge, sender, receiver)));
             }
-            StreamPurpose::Replay => drop(host.spawn("replay", serve_replay(edge, origin, sender, receiver))),
+            StreamPurpose::Replay => {
+                let serving = async move { edge.idempotency.serve_replay(&origin, sender, receiver).await };
+                for_edge("replay", Box::pin(serving));
+            }
             StreamPurpose::Stored => server.spawn_stored(origin, sender, receiver),
             StreamPurpose::Handover(_) => {
                 stored::handover::accept(&server.objects, &origin, (sender, receiver));
             }
             StreamPurpose::Responses(_) => {
-                drop(host.spawn("responses", serve_store(edge, origin, sender, receiver)));
+                let serving = async move {
+                    store::remote::serve(&edge.responses, origin.peer(), sender, receiver).await
+                };
+                for_edge("responses", Box::pin(serving));
             }
             StreamPurpose::Feedback(_) => {
-                drop(host.spawn("feedback", serve_feedback(edge, origin, sender, receiver)));
+                for_edge("feedback", Box::pin(feedback::serve(edge, sender, receiver)));
             }
             StreamPurpose::Health => {
                 let draining = edge.node.draining.clone();

@@ -2,37 +2,29 @@
 
 use std::sync::Arc;
 
-use base::{RegionName, Role};
-use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use base::RegionName;
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use serde_json::to_string;
 use wire::edge_query::EdgeQuery;
-use wire::frame::FrameKind;
+use wire::exchange;
 
 use crate::pipeline::mcp_servers;
 use crate::pipeline::services::Edge;
 
+/// Serves one query of a central node in the region `reader`.
 pub(super) async fn serve(
     edge: Arc<Edge>,
-    origin: MeshConnection,
+    reader: RegionName,
     sender: FrameSender,
     receiver: FrameReceiver,
-) {
-    if origin.peer().role != Role::Central {
-        return tracing::warn!(peer = %origin.peer(), "rejected a query from a node that is not central");
-    }
-    if let Err(error) = respond(&edge, &origin.peer().region, sender, receiver).await {
-        tracing::debug!(%error, "failed to serve a query of central");
-    }
+) -> Result<(), MeshError> {
+    let handle = |json: String| async move { answer(&edge, &reader, &json).await };
+    mesh::serve(&exchange::EDGE_QUERY, sender, receiver, handle).await
 }
 
-async fn respond(
-    edge: &Arc<Edge>,
-    reader: &RegionName,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
-) -> Result<(), MeshError> {
-    let json: String = receiver.expect(FrameKind::RPC_REQUEST).await?;
-    let reply = match serde_json::from_str(&json) {
+/// Without an answer, central lists this edge as unresponsive.
+async fn answer(edge: &Arc<Edge>, reader: &RegionName, json: &str) -> Option<String> {
+    let reply = match serde_json::from_str(json) {
         Ok(EdgeQuery::Cache) => to_string(&edge.cache.counts()),
         Ok(EdgeQuery::Guardrails) => to_string(&edge.node.metrics.guardrails.counts()),
         Ok(EdgeQuery::ContentLog(query)) => to_string(&edge.guardrails.log.search(&query, reader).await),
@@ -40,8 +32,5 @@ async fn respond(
         Ok(EdgeQuery::Mcp(query)) => to_string(&mcp_servers::status::status(&edge.mcp, query).await),
         Err(unreadable) => Err(unreadable),
     };
-    // Without a reply, central lists this edge as unresponsive.
-    let Ok(reply) = reply else { return Ok(()) };
-    sender.send(FrameKind::RPC_REPLY, &reply).await?;
-    sender.finish()
+    reply.ok()
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use base::Role;
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::StopToken;
-use wire::frame::FrameKind;
+use wire::exchange;
+use wire::siblings::SiblingQuery;
 
-use crate::pipeline::dispatch::siblings::SiblingQuery;
 use crate::pipeline::services::Edge;
 
 /// Longer than the other edge waits.
@@ -50,8 +50,8 @@ async fn answer(
     edge: &Edge,
     (mut sender, mut receiver): (FrameSender, FrameReceiver),
 ) -> Result<(), MeshError> {
-    let query: SiblingQuery = receiver.expect(FrameKind::RPC_REQUEST).await?;
-    match query {
+    // The three exchanges have the same purpose and type of request.
+    match receiver.receive_request(&exchange::SIBLING_CACHE).await? {
         SiblingQuery::CacheEntry { tenant, key, max_age } => {
             edge.cache.serve_sibling(&tenant, &key, max_age, (sender, receiver)).await
         }
@@ -60,7 +60,7 @@ async fn answer(
             Ok(())
         }
         SiblingQuery::McpSession { server, user } => {
-            sender.send(FrameKind::RPC_REPLY, &edge.mcp.export_session(&server, &user)).await?;
+            sender.send_reply(&exchange::SIBLING_SESSION, &edge.mcp.export_session(&server, &user)).await?;
             sender.finish()
         }
     }

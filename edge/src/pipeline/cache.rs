@@ -26,6 +26,7 @@ use telemetry::metrics::CacheResult;
 use tokio::sync::watch;
 use wire::catalog::Route;
 use wire::edge_query::{CacheCounts, RouteCacheCounts};
+use wire::siblings::ResponseForm;
 
 use crate::pipeline::admission::Admission;
 use crate::pipeline::context::NodeContext;
@@ -59,7 +60,7 @@ pub(crate) struct EdgeCache {
 #[derive(Debug)]
 struct CacheState {
     store: CacheStore,
-    in_flight: BTreeMap<(key::Digest, reshape::ResponseForm), RequestInFlight>,
+    in_flight: BTreeMap<(key::Digest, ResponseForm), RequestInFlight>,
 }
 
 /// The configuration of a request that others may wait for, and its stream once that starts.

@@ -23,7 +23,7 @@ mod preview;
 mod quotes;
 mod relays;
 mod retry;
-pub(crate) mod siblings;
+mod siblings;
 mod single;
 
 use std::sync::Arc;

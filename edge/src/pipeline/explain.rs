@@ -6,13 +6,13 @@ mod request;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Role};
+use base::Code;
 use edge_core::decision::{ExplainedError, Explanation};
 use edge_core::plan::TargetAttempt;
-use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use wire::catalog::Timeouts;
+use wire::exchange;
 use wire::explain::{RouteAnswer, RouteQuery, RouteReply};
-use wire::frame::FrameKind;
 
 use super::arrival::origin::DryRun;
 use super::routing::served_by;
@@ -26,22 +26,11 @@ const EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Serves one query of a central node.
 pub(crate) async fn serve(
     edge: Arc<Edge>,
-    connection: MeshConnection,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
-) {
-    if connection.peer().role != Role::Central {
-        return tracing::warn!(peer = %connection.peer(), "rejected a route query from a node that is not central");
-    }
-    let served: Result<(), MeshError> = async {
-        let query: RouteQuery = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        sender.send(FrameKind::RPC_REPLY, &Box::pin(explain(&edge, query)).await).await?;
-        sender.finish()
-    }
-    .await;
-    if let Err(error) = served {
-        tracing::debug!(%error, "failed to serve a route query");
-    }
+    sender: FrameSender,
+    receiver: FrameReceiver,
+) -> Result<(), MeshError> {
+    let handle = |query| async move { Some(Box::pin(explain(&edge, query)).await) };
+    mesh::serve(&exchange::ROUTE_QUERY, sender, receiver, handle).await
 }
 
 /// Explains what this edge would do with a call.

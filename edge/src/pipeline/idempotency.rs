@@ -15,13 +15,13 @@ mod slots;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{KeyHash, RequestId, Role};
+use base::{KeyHash, RequestId};
 use bytes::Bytes;
 use egress::{MemoryBudget, MemoryFullError};
 use http::{HeaderName, HeaderValue, Response};
 use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
 use runtime::{Lock, StopToken};
-use wire::frame::FrameKind;
+use wire::exchange;
 use wire::idempotency::{
     ArchivedClaim, ClaimHolder, ClaimResponse, IdempotencyFallback, IdempotencyKey, KeyClaim, ReplayRequest,
     ReplayedResponse, ShortDigest,
@@ -234,17 +234,13 @@ impl IdempotencyStore {
         mut sender: FrameSender,
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        if connection.peer().role != Role::Edge {
-            tracing::warn!(peer = %connection.peer(), "rejected a request for a cached response from a node that is not an edge");
-            return Ok(());
-        }
-        let replay: ReplayRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        let replay = receiver.receive_request(&exchange::REPLAY).await?;
         // The body follows in data frames, which share its bytes among concurrent requests.
         let mut head = self
             .stored(replay)
             .filter(|_| self.remote.snapshots.may_send(&replay.api_key, &connection.peer().region));
         let body = head.as_mut().map(|head| std::mem::take(&mut head.body));
-        sender.send(FrameKind::RPC_REPLY, &head).await?;
+        sender.send_reply(&exchange::REPLAY, &head).await?;
         sender.send_data(body.unwrap_or_default()).await?;
         sender.finish()
     }

@@ -8,7 +8,7 @@ use test_kit::golden::{check, check_json};
 use wire::{
     acme, blocks, call, capture, clock, control, credentials, edge_query, explain, feedback, health,
     idempotency, identity, ledger, limits, playground, recovery, refusal, regions, registration, responses,
-    spend, stored, verification,
+    siblings, spend, stored, verification,
 };
 
 #[test]
@@ -80,7 +80,7 @@ fn the_messages_between_edges_keep_their_format() {
     check::<Result<(), call::CallFailure>>(3, "stored-reply");
     check::<stored::HandoverMessage>(3, "handover-message");
     check::<Vec<crate::pipeline::store::durability::UsedRecord>>(3, "handover-records");
-    check::<crate::pipeline::dispatch::siblings::SiblingQuery>(3, "sibling-query");
+    check::<siblings::SiblingQuery>(3, "sibling-query");
 }
 
 #[test]

@@ -14,10 +14,45 @@ use telemetry::recent::RecentQuery;
 use tokio::sync::Mutex;
 use wire::control::StreamPurpose;
 use wire::edge_query::EdgeQuery;
+use wire::exchange;
 use wire::explain::{RouteQuery, RouteReply};
 use wire::frame::FrameKind;
 use wire::responses::{StoreReply, StoreRequest};
 use wire::verification::{VerificationReply, VerificationRequest};
+
+use super::server::{Behaviour, MockServer};
+use super::world::TestEdge;
+
+#[tokio::test]
+async fn an_edge_resets_each_exchange_that_a_node_of_the_wrong_role_starts() {
+    let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
+    let world = TestEdge::start(&server.url, |_config, _catalog| {}).await;
+    let for_central = [
+        exchange::REFUSAL.purpose,
+        exchange::VERIFICATION.purpose,
+        exchange::ROUTE_QUERY.purpose,
+        exchange::PLAYGROUND.purpose,
+        exchange::REQUESTS.purpose,
+        exchange::CAPTURE.purpose,
+        exchange::EDGE_QUERY.purpose,
+    ];
+    let for_edges = [
+        exchange::REPLAY.purpose,
+        exchange::STORED.purpose,
+        exchange::RESPONSES.purpose,
+        exchange::FEEDBACK.purpose,
+        exchange::SIBLING_CACHE.purpose,
+    ];
+    for (from, purposes) in [("edge/here", &for_central[..]), ("central/here", &for_edges[..])] {
+        let connection = Box::pin(world.queries.connection(from)).await;
+        for purpose in purposes {
+            // A handler would wait for the request, which never comes.
+            let (_open, mut receiver) = connection.open(*purpose).await.unwrap();
+            let ended = world.host.timeout(Duration::from_secs(30), receiver.recv()).await;
+            assert_eq!(ended.ok(), Some(Err(mesh::MeshError::Reset)), "{purpose:?}");
+        }
+    }
+}
 
 /// Queries one edge, as any node of its mesh.
 pub(super) struct QueryClient {

@@ -99,7 +99,7 @@ features! {
     MeshClock = 3,
     /// Models store the facts of the catalogue.
     ModelFacts = 3,
-    /// Edges send each other the datagrams that level 3 adds, such as their impairments.
+    /// Edges send each other their impairments, learned speeds and prefixes.
     PeerSignals = 3,
     /// A preset supplies `serving`, the fees of hosted tools and its service in the catalogue.
     PresetDefaults = 3,

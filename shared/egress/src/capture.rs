@@ -19,7 +19,7 @@ use wire::capture::{
     MAX_EXCHANGES,
 };
 use wire::catalog::Residency;
-use wire::frame::FrameKind;
+use wire::exchange;
 
 use crate::Egress;
 pub(crate) use recorder::ExchangeRecorder;
@@ -230,17 +230,17 @@ impl Egress {
     pub async fn serve_capture_command(
         &self,
         connection: &MeshConnection,
-        (mut sender, mut receiver): (FrameSender, FrameReceiver),
+        (sender, receiver): (FrameSender, FrameReceiver),
     ) -> Result<(), MeshError> {
         let peer = connection.peer();
         if peer.role != Role::Central {
             tracing::warn!(%peer, "rejected a capture command from a node that is not central");
             return Ok(());
         }
-        let json: String = receiver.expect(FrameKind::RPC_REQUEST).await?;
-        let Ok(command) = serde_json::from_str::<CaptureCommand>(&json) else { return Ok(()) };
-        let reply = self.run_capture_command(&command, &peer.region);
-        sender.send(FrameKind::RPC_REPLY, &serde_json::to_string(&reply).unwrap_or_default()).await?;
-        sender.finish()
+        mesh::serve(&exchange::CAPTURE, sender, receiver, |json| async move {
+            let command: CaptureCommand = serde_json::from_str(&json).ok()?;
+            Some(serde_json::to_string(&self.run_capture_command(&command, &peer.region)).unwrap_or_default())
+        })
+        .await
     }
 }

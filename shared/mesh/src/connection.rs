@@ -192,6 +192,10 @@ impl MeshConnection {
         !self.shared.liveness.is_stale() && self.is_open()
     }
 
+    pub(crate) fn host(&self) -> &Host {
+        &self.shared.host
+    }
+
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.shared.liveness
     }

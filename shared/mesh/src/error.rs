@@ -64,6 +64,9 @@ pub enum MeshError {
     /// The connection is closed.
     #[error("the connection ended: {0}")]
     Closed(String),
+    /// A request got no reply within its timeout.
+    #[error("the peer did not reply in time")]
+    TimedOut,
     /// The peer reset the stream.
     #[error("the peer reset the stream")]
     Reset,

@@ -23,6 +23,7 @@ mod liveness;
 mod locate;
 pub mod pki;
 mod renewal;
+mod request;
 mod stall;
 mod stream;
 pub mod tls;
@@ -37,6 +38,7 @@ pub use endpoint::MeshEndpoint;
 pub use error::MeshError;
 pub use identity::{IdentityError, NodeIdentity};
 pub use links::PeerLinks;
+pub use request::serve;
 pub use stream::{FrameReceiver, FrameSender, MeshFrame};
 pub use transport::ConnectionPurpose;
 

@@ -6,6 +6,7 @@ mod joining;
 mod malformed;
 mod reconnecting;
 mod refusals;
+mod requests;
 mod rotation;
 mod throughput;
 mod windows;

@@ -54,7 +54,7 @@ impl FrameKind {
     pub const COMPRESSED: Self = Self(0x802b);
     /// Before a call's head, asks for the same frame in return when the call starts; no payload. Needs format level 3.
     pub const CONFIRM_START: Self = Self(0x002c);
-    /// A request between central nodes, with a payload that central defines.
+    /// A request whose type follows from the stream's purpose; see [`crate::exchange`].
     pub const RPC_REQUEST: Self = Self(0x8030);
     /// The response to [`FrameKind::RPC_REQUEST`].
     pub const RPC_REPLY: Self = Self(0x8031);

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use base::{Name, Only, RequestId};
+use base::{Name, RequestId};
 use central_core::ReplicatedState;
 use central_core::access::{Permission, Reach};
 use futures_util::StreamExt as _;
 use telemetry::failures::FailureRecord;
 use telemetry::recent::{FindQuery, FindReply, RecentQuery, RequestMark, RequestRow};
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
+use wire::exchange;
 use wire::ledger::{Outcome, Receipt, ReceiptKind};
 
 use super::{FEATURE, summary, tenant_scope};
@@ -101,12 +102,8 @@ async fn ask_edges(
     let reads_failure_log =
         own.is_none_or(|(_edge, receipt)| receipt.outcome != Outcome::Complete || receipt.attempts > 1);
     let query = RecentQuery::Find(FindQuery { request, tenants: tenant_scope(reach), reads_failure_log });
-    let mut replies = admin.fan_out_unless_silent::<FindReply>(
-        edges,
-        StreamPurpose::Requests(Only(())),
-        &query,
-        FIND_TIMEOUT,
-    );
+    let mut replies =
+        admin.fan_out_unless_silent::<FindReply>(edges, &exchange::REQUESTS, &query, FIND_TIMEOUT);
     let mut search = EdgeSearch::default();
     while let Some((edge, reply)) = replies.next().await {
         match reply {

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use base::{Code, Epoch, Only};
-use mesh::MeshError;
-use wire::control::{NodeAddr, StreamPurpose};
-use wire::frame::FrameKind;
-use wire::registration::{RegistrationRefusal, RegistrationRequest};
+use base::{Code, Epoch};
+use wire::exchange;
+use wire::registration::RegistrationRequest;
 
 use crate::pipeline::services::Edge;
 use crate::rejection::Rejection;
@@ -23,29 +21,18 @@ const EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn send(edge: &Edge, request: &RegistrationRequest) -> Result<(), Rejection> {
     let links = edge.dispatcher.links();
     for link in links.central().iter().filter(|link| link.rtt.is_some()) {
-        match edge.host.timeout(REQUEST_TIMEOUT, Box::pin(send_to(edge, link.address(), request))).await {
-            Ok(Ok(Ok(epoch))) => {
+        let node = link.address();
+        match edge.dispatcher.mesh().request(&node, &exchange::REGISTRATION, request, REQUEST_TIMEOUT).await {
+            Ok(Ok(epoch)) => {
                 wait_for(edge, epoch).await;
                 return Ok(());
             }
-            Ok(Ok(Err(refusal))) if refusal.code != Code::MeshUnreachable => return Err(refusal.into()),
+            Ok(Err(refusal)) if refusal.code != Code::MeshUnreachable => return Err(refusal.into()),
             failed => tracing::debug!(node = %link.node, ?failed, "failed to commit a registration"),
         }
     }
     let message = "Central is unavailable, so the change may not have taken effect. Retry shortly.";
     Err(Rejection::new(Code::MeshUnreachable, message).retry_after(super::RETRY_AFTER))
-}
-
-async fn send_to(
-    edge: &Edge,
-    node: NodeAddr,
-    request: &RegistrationRequest,
-) -> Result<Result<Epoch, RegistrationRefusal>, MeshError> {
-    let connection = edge.dispatcher.mesh().connect(&node).await?;
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Registration(Only(()))).await?;
-    sender.send(FrameKind::RPC_REQUEST, request).await?;
-    sender.finish()?;
-    receiver.expect(FrameKind::RPC_REPLY).await
 }
 
 async fn wait_for(edge: &Edge, epoch: Epoch) {

@@ -13,8 +13,8 @@ use futures_util::stream::FuturesUnordered;
 use mesh::FrameReceiver;
 use serde_json::Value;
 use wire::call::CallFailure;
-use wire::control::{NodeAddr, StreamPurpose};
-use wire::frame::FrameKind;
+use wire::control::NodeAddr;
+use wire::exchange::STORED;
 use wire::stored::{StoredOperation, StoredRequest};
 
 use super::{batch, execute, files, store};
@@ -219,8 +219,7 @@ async fn exchange(
     other: &NodeAddr,
     request: &StoredRequest,
 ) -> Option<Result<FrameReceiver, CallFailure>> {
-    let (mut sender, mut receiver) = edge.responses.peers.open(other, StreamPurpose::Stored).await?;
-    sender.send(FrameKind::RPC_REQUEST, request).await.ok()?;
-    sender.finish().ok()?;
-    Some(receiver.expect::<Result<(), CallFailure>>(FrameKind::RPC_REPLY).await.ok()?.map(|()| receiver))
+    let connection = edge.responses.peers.connect(other).await?;
+    let (reply, receiver) = connection.send_request(&STORED, request).await.ok()?;
+    Some(reply.map(|()| receiver))
 }

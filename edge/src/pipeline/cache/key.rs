@@ -10,6 +10,7 @@ use serde::Serialize;
 use wire::catalog::Catalog;
 use wire::catalog::policy::cache::CacheScope;
 use wire::idempotency::ShortDigest;
+use wire::siblings::ResponseOrigin;
 
 use super::store::Generations;
 use crate::identity::Caller;
@@ -152,6 +153,11 @@ pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
         provider.map(|provider| (&provider.base_url, &provider.request, &provider.profile.0)),
     ))?;
     Some(hasher.finish())
+}
+
+/// Whether the model still has the settings with which it responded.
+pub(super) fn is_current(origin: &ResponseOrigin, catalog: &Catalog) -> bool {
+    model_version(catalog, origin.model.as_str()).is_some_and(|version| origin.model_version == Some(version))
 }
 
 /// Hashes each part with its length, so that no two lists of parts have the same bytes. The box keeps futures small.

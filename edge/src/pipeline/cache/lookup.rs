@@ -9,9 +9,9 @@ use tokio::sync::watch;
 use wire::catalog::Operation;
 use wire::idempotency::ShortDigest;
 
-use super::key::{Digest, KeyInputs};
+use super::key::{self, Digest, KeyInputs};
 use super::replay::{CacheHit, HitSource};
-use super::reshape::{self, ResponseForm};
+use super::reshape;
 use super::slot::{CacheSlot, EntryTerms, StreamAnnouncer, StreamHandle};
 use super::store::{CacheEntry, Generations};
 use super::{CacheUse, EdgeCache, Forwarded};
@@ -83,7 +83,7 @@ async fn find(
         route: route.name.clone(),
         generations,
         key,
-        form: ResponseForm::of(call),
+        form: reshape::requested_form(call),
         ttl: Duration::from_secs(ttl_s.into()),
         stale_if_error: Duration::from_secs(route.stale_if_error_s.unwrap_or_default().into()),
         directives,
@@ -210,7 +210,7 @@ impl Lookup<'_> {
 
     fn use_entry(&self, entry: &Arc<CacheEntry>, has_waited: bool) -> Result<HitSource, Forwarded> {
         let (age, ttl) = (entry.age(self.cache.node.host.now()), self.terms.ttl);
-        if age >= ttl || !entry.origin.is_current(self.inputs.caller.snapshot().catalog()) {
+        if age >= ttl || !key::is_current(&entry.origin, self.inputs.caller.snapshot().catalog()) {
             return Err(Forwarded::Stale);
         }
         if !self.terms.directives.accepts(age, ttl) {

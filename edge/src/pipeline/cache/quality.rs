@@ -8,8 +8,9 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use wire::catalog::Operation;
+use wire::siblings::ResponseForm;
 
-use super::reshape::{self, ResponseForm};
+use super::reshape;
 use crate::pipeline::convert::ParsedCall;
 
 /// The members that carry an upstream's own stop reason, where the client's API has no word for it.

@@ -10,10 +10,11 @@ use http::{HeaderValue, Response};
 use telemetry::metrics::CacheResult;
 use wire::call::CallTail;
 use wire::ledger::{Outcome, Receipt};
+use wire::siblings::ResponseOrigin;
 
 use super::slot::{CacheSlot, StreamReader};
-use super::store::{CacheEntry, ResponseOrigin};
-use super::{CACHE_STATUS, CachedResponse};
+use super::store::CacheEntry;
+use super::{CACHE_STATUS, CachedResponse, reshape};
 use crate::ingress::event_stream::{disable_buffering, has_end_mark, is_event_stream};
 use crate::ingress::{BodyEnd, BodySender, ResponseBody, headers};
 use crate::pipeline::admission::AdmissionPermit;
@@ -133,7 +134,7 @@ async fn relay(
         let next = reader.next().await;
         let is_complete = reader.slot.origin.get().is_some();
         let chunk = match next {
-            Ok(chunk) => reader.slot.terms.form.without_own_comments(chunk),
+            Ok(chunk) => reshape::without_own_comments(reader.slot.terms.form, chunk),
             Err(end) => {
                 let is_cut = !is_complete || end == BodyEnd::Aborted;
                 let code = is_cut.then(|| reader.slot.failure.get().copied().unwrap_or(Code::UpstreamCut));

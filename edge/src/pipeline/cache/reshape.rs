@@ -7,6 +7,7 @@ use http::header::CONTENT_TYPE;
 use json::framing::sse;
 use memchr::memmem;
 use wire::catalog::Operation;
+use wire::siblings::ResponseForm;
 
 use super::CachedResponse;
 use super::store::CacheEntry;
@@ -22,44 +23,32 @@ const UNCONVERTED_MEMBERS: [&str; 5] =
 /// The starts of the comments with one request's cost and debug output.
 const OWN_COMMENTS: [&[u8]; 2] = [b": x-portolan-", b": portolan "];
 
-/// The form in which a client asks for its response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
-pub(super) enum ResponseForm {
-    Whole,
-    Events {
-        has_usage: bool,
-    },
-    /// Gemini's stream as a JSON array.
-    Array,
+/// The form in which the client of `call` asks for its response.
+pub(super) fn requested_form(call: &ParsedCall) -> ResponseForm {
+    let form = call.form();
+    match form.framing {
+        _ if !call.stream() => ResponseForm::Whole,
+        ResponseFraming::Array => ResponseForm::Array,
+        ResponseFraming::Sse => {
+            ResponseForm::Events { has_usage: form.include_usage || form.api != ClientApi::Openai }
+        }
+    }
 }
 
-impl ResponseForm {
-    pub(super) fn of(call: &ParsedCall) -> Self {
-        let form = call.form();
-        match form.framing {
-            _ if !call.stream() => Self::Whole,
-            ResponseFraming::Array => Self::Array,
-            ResponseFraming::Sse => {
-                Self::Events { has_usage: form.include_usage || form.api != ClientApi::Openai }
-            }
-        }
+/// Removes the comments that belong to the request which produced these bytes.
+pub(super) fn without_own_comments(form: ResponseForm, bytes: Bytes) -> Bytes {
+    if !matches!(form, ResponseForm::Events { .. }) || memmem::find(&bytes, b"portolan").is_none() {
+        return bytes;
     }
-
-    /// Removes the comments that belong to the request which produced these bytes.
-    pub(super) fn without_own_comments(self, bytes: Bytes) -> Bytes {
-        if !matches!(self, Self::Events { .. }) || memmem::find(&bytes, b"portolan").is_none() {
-            return bytes;
-        }
-        let mut events = sse::split_events(&bytes);
-        events.push(bytes.slice(events.iter().map(Bytes::len).sum::<usize>()..));
-        events.retain(|event| !OWN_COMMENTS.iter().any(|start| event.starts_with(start)));
-        events.concat().into()
-    }
+    let mut events = sse::split_events(&bytes);
+    events.push(bytes.slice(events.iter().map(Bytes::len).sum::<usize>()..));
+    events.retain(|event| !OWN_COMMENTS.iter().any(|start| event.starts_with(start)));
+    events.concat().into()
 }
 
 /// The entry's response in the form that `call` asks for, if it can have that form.
 pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<CachedResponse> {
-    let (form, mut response) = (ResponseForm::of(call), entry.response.clone());
+    let (form, mut response) = (requested_form(call), entry.response.clone());
     if form == entry.form {
         return Some(response);
     }

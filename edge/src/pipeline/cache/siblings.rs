@@ -4,31 +4,20 @@
 
 use std::time::Duration;
 
-use base::{RequestId, TenantName};
+use base::TenantName;
 use bytes::Bytes;
 use mesh::{FrameReceiver, FrameSender, MeshError};
-use serde::{Deserialize, Serialize};
 use wire::catalog::Catalog;
+use wire::exchange;
 use wire::frame::FrameKind;
 use wire::idempotency::ReplayedResponse;
+use wire::siblings::{OfferedEntry, SiblingQuery};
 
-use super::reshape::ResponseForm;
 use super::slot::EntryTerms;
-use super::store::{CacheEntry, ResponseOrigin};
-use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES};
-use crate::pipeline::dispatch::siblings::SiblingQuery;
+use super::store::CacheEntry;
+use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES, key};
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// An entry without its body, which follows once the asking edge has chosen it. A mesh message.
-#[derive(Serialize, Deserialize)]
-struct OfferedEntry {
-    age: Duration,
-    request: RequestId,
-    head: ReplayedResponse,
-    form: ResponseForm,
-    origin: ResponseOrigin,
-}
 
 impl EdgeCache {
     /// Stores a sibling's entry that is younger than `max_age`, unless this edge has one.
@@ -45,10 +34,9 @@ impl EdgeCache {
             return None;
         }
         let query = SiblingQuery::CacheEntry { tenant: tenant.clone(), key: *key, max_age };
-        let (offered, sender, receiver) = self
-            .dispatcher
-            .ask_siblings(&self.node, &query, |offered: &OfferedEntry| offered.origin.is_current(catalog))
-            .await?;
+        let is_current = |offered: &OfferedEntry| key::is_current(&offered.origin, catalog);
+        let (offered, sender, receiver) =
+            self.dispatcher.ask_siblings(&self.node, &exchange::SIBLING_CACHE, &query, is_current).await?;
         let body = host.timeout(BODY_TIMEOUT, self.read_body(tenant, sender, receiver)).await.ok()??;
         let OfferedEntry { age, request, head, form, origin } = offered;
         let entry = CacheEntry {
@@ -84,7 +72,7 @@ impl EdgeCache {
             form: entry.form,
             origin: entry.origin.clone(),
         });
-        sender.send(FrameKind::RPC_REPLY, &offered).await?;
+        sender.send_reply(&exchange::SIBLING_CACHE, &offered).await?;
         if let Some(entry) = entry
             && receiver.recv().await?.is_some()
         {

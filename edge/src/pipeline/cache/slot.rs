@@ -13,12 +13,13 @@ use tokio::sync::watch;
 use wire::catalog::Catalog;
 use wire::idempotency::ReplayedResponse;
 use wire::ledger::{Outcome, Receipt};
+use wire::siblings::{ResponseForm, ResponseOrigin};
 
 use super::key::{self, Digest};
 use super::quality::ExpectedAnswer;
-use super::reshape::{self, ResponseForm};
+use super::reshape;
 use super::shared_body::{SharedBody, SharedReader};
-use super::store::{CacheEntry, Generations, ResponseOrigin};
+use super::store::{CacheEntry, Generations};
 use super::{CachedResponse, EdgeCache, MAX_BODY_BYTES, StaleResponse, response_head};
 use crate::ingress::event_stream::has_end_mark;
 use crate::ingress::{BodyEnd, ResponseBody};
@@ -170,7 +171,7 @@ impl CacheSlot {
         // The route's lifetime may have been shortened since the response was stored.
         let is_usable = terms.directives.accepts_on_error(age, terms.ttl)
             && age < terms.stale_if_error
-            && entry.origin.is_current(catalog);
+            && key::is_current(&entry.origin, catalog);
         Some(StaleResponse { cached: is_usable.then(|| reshape::response_for(&entry, call))??, age })
     }
 
@@ -183,7 +184,8 @@ impl CacheSlot {
             && self.expected.is_met_by(self.terms.form, &body, origin.usage.output)
         {
             let (terms, now) = (&self.terms, self.cache.node.host.now());
-            let stored = ReplayedResponse { body: terms.form.without_own_comments(body), ..head.clone() };
+            let stored =
+                ReplayedResponse { body: reshape::without_own_comments(terms.form, body), ..head.clone() };
             let entry = CacheEntry {
                 response: CachedResponse { request: self.request, stored },
                 form: terms.form,
@@ -235,14 +237,6 @@ impl CallHook for CacheSlot {
 impl Drop for CacheSlot {
     fn drop(&mut self) {
         self.release_waiters();
-    }
-}
-
-impl ResponseOrigin {
-    /// Whether the model still has the settings with which it responded.
-    pub(super) fn is_current(&self, catalog: &Catalog) -> bool {
-        key::model_version(catalog, self.model.as_str())
-            .is_some_and(|version| self.model_version == Some(version))
     }
 }
 

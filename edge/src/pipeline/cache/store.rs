@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{ModelName, Mono, NanoUsd, TenantLru, TenantName, Usage};
+use base::{ModelName, Mono, TenantLru, TenantName};
 use wire::catalog::Catalog;
+use wire::siblings::{ResponseForm, ResponseOrigin};
 
 use super::CachedResponse;
 use super::key::Digest;
-use super::reshape::ResponseForm;
 
 /// The purge counters of a tenant and a route.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,17 +33,6 @@ impl Generations {
             route: route.policy.cache.as_ref().map_or(0, |cache| cache.generation),
         })
     }
-}
-
-/// The upstream call that produced a complete response.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
-pub(super) struct ResponseOrigin {
-    /// The configured name.
-    pub(super) model: ModelName,
-    pub(super) model_version: Option<Digest>,
-    pub(super) usage: Usage,
-    pub(super) is_estimated: bool,
-    pub(super) cost: NanoUsd,
 }
 
 /// One stored response.
@@ -110,6 +99,7 @@ impl CacheStore {
 
 #[cfg(test)]
 mod tests {
+    use base::{NanoUsd, Usage};
     use wire::idempotency::ReplayedResponse;
 
     use super::*;

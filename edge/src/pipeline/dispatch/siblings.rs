@@ -2,39 +2,31 @@
 
 use std::time::Duration;
 
-use base::{Feature, KeyHash, Only, Role, TenantName};
+use base::{Feature, Role};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshConnection};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use wire::control::StreamPurpose;
-use wire::frame::FrameKind;
+use wire::exchange::{Exchange, SIBLING_CHUNKS};
+use wire::siblings::SiblingQuery;
 
 use super::Dispatcher;
 use crate::pipeline::context::NodeContext;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A mesh message, so variants are only added. The answer is an `Option`; `Chunks` gets none.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum SiblingQuery {
-    CacheEntry { tenant: TenantName, key: [u8; 32], max_age: Duration },
-    McpSession { server: String, user: (KeyHash, u64) },
-    Chunks(Vec<wire::blocks::ChunkNote>),
-}
-
 impl Dispatcher {
     /// The first answer that `accepts`, with its stream.
     pub(crate) async fn ask_siblings<T: DeserializeOwned>(
         &self,
         edge: &NodeContext,
+        exchange: &Exchange<SiblingQuery, Option<T>>,
         query: &SiblingQuery,
         accepts: impl Fn(&T) -> bool,
     ) -> Option<(T, FrameSender, FrameReceiver)> {
         let mut asking = FuturesUnordered::new();
         for connection in self.sibling_connections(edge) {
-            asking.push(ask::<T>(connection, query));
+            asking.push(ask(connection, exchange, query));
         }
         let first = async move {
             loop {
@@ -77,16 +69,15 @@ impl Dispatcher {
 
 async fn ask<T: DeserializeOwned>(
     connection: MeshConnection,
+    exchange: &Exchange<SiblingQuery, Option<T>>,
     query: &SiblingQuery,
 ) -> Option<(T, FrameSender, FrameReceiver)> {
-    let (mut sender, mut receiver) = connection.open(StreamPurpose::Sibling(Only(()))).await.ok()?;
-    sender.send(FrameKind::RPC_REQUEST, query).await.ok()?;
-    let answer = receiver.expect::<Option<T>>(FrameKind::RPC_REPLY).await.ok()??;
+    let (sender, mut receiver) = connection.open_request(exchange, query).await.ok()?;
+    let answer = receiver.receive_reply(exchange).await.ok()??;
     Some((answer, sender, receiver))
 }
 
 async fn tell(connection: MeshConnection, message: &SiblingQuery) -> Option<()> {
-    let (mut sender, _receiver) = connection.open(StreamPurpose::Sibling(Only(()))).await.ok()?;
-    sender.send(FrameKind::RPC_REQUEST, message).await.ok()?;
+    let (mut sender, _receiver) = connection.open_request(&SIBLING_CHUNKS, message).await.ok()?;
     sender.finish().ok()
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use base::{Name, Role, TenantName};
 use egress::MemoryBudget;
-use mesh::{FrameReceiver, MeshError, PeerLinks};
+use mesh::{MeshError, PeerLinks};
 use runtime::{Host, StopHandle};
-use serde::Serialize;
 use tokio::sync::watch;
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::exchange;
 use wire::frame::FrameKind;
 use wire::idempotency::{
     ClaimConclusion, ClaimRequest, ClaimResponse, KeyClaim, ReplayRequest, ReplayedResponse,
@@ -123,8 +122,9 @@ impl IdempotencyClient {
         let nodes = self.snapshots.nodes();
         let node = nodes.iter().find(|node| node.role == Role::Edge && node.name == *edge)?;
         let fetching = async {
-            let mut receiver = self.send_request(node, StreamPurpose::Replay, &replay).await.ok()?;
-            let head = receiver.expect::<Option<ReplayedResponse>>(FrameKind::RPC_REPLY).await.ok()??;
+            let connection = self.links.connect(node).await.ok()?;
+            let (head, mut receiver) = connection.send_request(&exchange::REPLAY, &replay).await.ok()?;
+            let head = head?;
             let mut body = memory.buffer();
             while let Some(frame) = receiver.recv().await.ok()? {
                 if frame.kind == FrameKind::DATA
@@ -150,24 +150,13 @@ impl IdempotencyClient {
         central
             .sort_by_cached_key(|node| self.links.live(&node.name).map_or(Duration::MAX, |live| live.rtt()));
         let node = central.get(turn.checked_rem(central.len())?)?;
-        let asking = async {
-            self.send_request(node, StreamPurpose::Claims, ask).await?.expect(FrameKind::RPC_REPLY).await
-        };
-        self.host.timeout(limit, asking).await.ok()?.unwrap_or_else(|error| {
-            tracing::debug!(central = %node.name, %error, "idempotency request to a central node failed");
-            None
-        })
-    }
-
-    async fn send_request(
-        &self,
-        node: &NodeAddr,
-        opening: StreamPurpose,
-        request: &(impl Serialize + Sync),
-    ) -> Result<FrameReceiver, MeshError> {
-        let (mut sender, receiver) = self.links.connect(node).await?.open(opening).await?;
-        sender.send(FrameKind::RPC_REQUEST, request).await?;
-        sender.finish()?;
-        Ok(receiver)
+        match self.links.request(node, &exchange::CLAIMS, ask, limit).await {
+            Ok(verdict) => verdict,
+            Err(MeshError::TimedOut) => None,
+            Err(error) => {
+                tracing::debug!(central = %node.name, %error, "idempotency request to a central node failed");
+                None
+            }
+        }
     }
 }

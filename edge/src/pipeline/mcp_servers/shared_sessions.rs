@@ -11,9 +11,10 @@ use base::{Code, KeyHash, Mono, TenantName};
 use mcp::{Handshake, ServerConnection};
 use runtime::{Elapsed, Lock};
 use tokio::sync::OnceCell;
+use wire::exchange;
+use wire::siblings::SiblingQuery;
 
 use super::link::{EXCHANGE_TIMEOUT, LinkError, ServerLink};
-use crate::pipeline::dispatch::siblings::SiblingQuery;
 
 /// Maximum number of sessions of one edge with one server.
 const MAX_SESSIONS: usize = 4_096;
@@ -61,7 +62,11 @@ impl ServerLink {
         let is_usable = |text: &String| {
             ServerConnection::import(&self.server, text.clone()).is_some_and(|found| accepts(&found))
         };
-        let (text, ..) = self.mcp.dispatcher.ask_siblings(&self.mcp.node, &query, is_usable).await?;
+        let (text, ..) = self
+            .mcp
+            .dispatcher
+            .ask_siblings(&self.mcp.node, &exchange::SIBLING_SESSION, &query, is_usable)
+            .await?;
         ServerConnection::import(&self.server, text)
     }
 }

@@ -2,46 +2,38 @@
 
 use std::sync::Arc;
 
-use base::{RegionName, RequestId, Role, TenantId, TenantName};
-use mesh::{FrameReceiver, FrameSender, MeshConnection, MeshError};
+use base::{RegionName, TenantId, TenantName};
+use mesh::{FrameReceiver, FrameSender, MeshError};
 use telemetry::recent::{FindQuery, FindReply, RecentQuery, RequestMark, SearchQuery, SearchReply};
+use wire::exchange;
 use wire::frame::FrameKind;
 
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::observe::CallReporter;
 
 impl CallReporter {
-    /// Serves one query of central.
+    /// Serves one query of a central node in the region `reader`.
     pub(crate) async fn serve_search(
         self: Arc<Self>,
-        origin: MeshConnection,
+        reader: RegionName,
         sender: FrameSender,
         receiver: FrameReceiver,
-    ) {
-        if origin.peer().role != Role::Central {
-            return tracing::warn!(peer = %origin.peer(), "rejected a request search from a node that is not central");
-        }
-        if let Err(error) = answer(&self, origin.peer().region.clone(), sender, receiver).await {
-            tracing::debug!(%error, "failed to serve a request search");
-        }
+    ) -> Result<(), MeshError> {
+        let handle = |json: String| async move { answer(&self, reader, &json).await };
+        mesh::serve(&exchange::REQUESTS, sender, receiver, handle).await
     }
 
     /// Serves central's lookup of one request: first its refusal, then its record in the failure log as JSON. Central nodes
     /// of the first release read only the refusal.
     pub(crate) async fn serve_lookup(
-        &self,
-        connection: &MeshConnection,
+        self: Arc<Self>,
         mut sender: FrameSender,
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        if connection.peer().role != Role::Central {
-            tracing::warn!(peer = %connection.peer(), "rejected a refusal lookup from a node that is not central");
-            return Ok(());
-        }
-        let request: RequestId = receiver.expect(FrameKind::RPC_REQUEST).await?;
+        let request = receiver.receive_request(&exchange::REFUSAL).await?;
         let mut failure = self.find_failure(request).await;
         let logged = failure.as_mut().and_then(|failure| failure.refusal.take());
-        sender.send(FrameKind::RPC_REPLY, &logged.or_else(|| self.refusals.find(request))).await?;
+        sender.send_reply(&exchange::REFUSAL, &logged.or_else(|| self.refusals.find(request))).await?;
         sender
             .send(FrameKind::RPC_REPLY, &failure.and_then(|failure| serde_json::to_string(&failure).ok()))
             .await?;
@@ -49,24 +41,12 @@ impl CallReporter {
     }
 }
 
-async fn answer(
-    reporter: &CallReporter,
-    reader: RegionName,
-    mut sender: FrameSender,
-    mut receiver: FrameReceiver,
-) -> Result<(), MeshError> {
-    let json: String = receiver.expect(FrameKind::RPC_REQUEST).await?;
-    let reply = match serde_json::from_str::<RecentQuery>(&json) {
-        Ok(RecentQuery::Search(query)) => {
-            search(reporter, query, reader).await.and_then(|reply| serde_json::to_string(&reply).ok())
-        }
-        Ok(RecentQuery::Find(query)) => serde_json::to_string(&find(reporter, &query, &reader).await).ok(),
-        Err(_unreadable) => None,
-    };
-    // Without a reply, central lists this edge as unresponsive.
-    let Some(reply) = reply else { return Ok(()) };
-    sender.send(FrameKind::RPC_REPLY, &reply).await?;
-    sender.finish()
+/// Without an answer, central lists this edge as unresponsive.
+async fn answer(reporter: &CallReporter, reader: RegionName, json: &str) -> Option<String> {
+    match serde_json::from_str(json).ok()? {
+        RecentQuery::Search(query) => serde_json::to_string(&search(reporter, query, reader).await?).ok(),
+        RecentQuery::Find(query) => serde_json::to_string(&find(reporter, &query, &reader).await).ok(),
+    }
 }
 
 /// Searches the recent requests, and the failure log for the time before them.

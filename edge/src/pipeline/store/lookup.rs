@@ -1,6 +1,6 @@
 //! Finds a caller's records at this edge, in the region's bucket, or else at other edges.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use wire::responses::{StoreQuery, StoreRecord};
 use wire::stored::ObjectOwner;
 
 use super::quota::LookupCharge;
-use super::remote::{self, Replies};
+use super::remote::Replies;
 use super::{MAX_ID_BYTES, ResponseStore, table};
 use crate::identity::Caller;
 

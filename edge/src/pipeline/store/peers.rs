@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name, Role};
-use mesh::{FrameReceiver, FrameSender, PeerLinks};
+use mesh::{MeshConnection, PeerLinks};
 use runtime::Lock;
 use tokio::sync::watch;
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
 
 use crate::pipeline::context::NodeContext;
 use crate::regions::RegionSteering;
@@ -77,14 +77,8 @@ impl PeerEdges {
         }
     }
 
-    pub(crate) async fn open(
-        &self,
-        edge: &NodeAddr,
-        purpose: StreamPurpose,
-    ) -> Option<(FrameSender, FrameReceiver)> {
-        let connection =
-            self.node.host.timeout(CONNECT_TIMEOUT, self.links.connect(edge)).await.ok()?.ok()?;
-        connection.open(purpose).await.ok()
+    pub(crate) async fn connect(&self, edge: &NodeAddr) -> Option<MeshConnection> {
+        self.node.host.timeout(CONNECT_TIMEOUT, self.links.connect(edge)).await.ok()?.ok()
     }
 
     /// Notes and returns the edges that are not silent.

@@ -5,14 +5,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Feature, Name, Only, RegionName, Role, Since};
+use base::{Feature, Name, RegionName, Since};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesh::{FrameReceiver, FrameSender, MeshError, NodeIdentity};
 use runtime::BoxFuture;
 use wire::catalog::Residency;
 use wire::codec;
-use wire::control::{NodeAddr, StreamPurpose};
+use wire::control::NodeAddr;
+use wire::exchange::RESPONSES;
 use wire::frame::FrameKind;
 use wire::responses::{StoreQuery, StoreRecord, StoreReply, StoreRequest};
 use wire::stored::ObjectOwner;
@@ -188,8 +189,8 @@ async fn ask(
 }
 
 async fn exchange(store: &ResponseStore, edge: &NodeAddr, request: &StoreRequest) -> Option<StoreReply> {
-    let (mut sender, mut receiver) = store.peers.open(edge, StreamPurpose::Responses(Only(()))).await?;
-    sender.send(FrameKind::RPC_REQUEST, request).await.ok()?;
+    let connection = store.peers.connect(edge).await?;
+    let (mut sender, mut receiver) = connection.open_request(&RESPONSES, request).await.ok()?;
     sender.finish().ok()?;
     let mut reply = store.reply_memory.for_tenant(&request.tenant).buffer();
     while let Some(frame) = receiver.recv().await.ok()? {
@@ -207,10 +208,7 @@ pub(crate) async fn serve(
     mut sender: FrameSender,
     mut receiver: FrameReceiver,
 ) -> Result<(), MeshError> {
-    if peer.role != Role::Edge {
-        return Ok(());
-    }
-    let request: StoreRequest = receiver.expect(FrameKind::RPC_REQUEST).await?;
+    let request = receiver.receive_request(&RESPONSES).await?;
     store.loaded().await;
     let mut answer = Box::pin(answer(store, peer, request)).await;
     // An edge of an earlier level can learn of a bucket's failure only as this edge's.

@@ -29,7 +29,8 @@ impl<'a> Channel<'a> {
     /// Fails unless the other edge accepts handovers.
     pub(super) async fn open(edge: &'a Edge, to: &NodeAddr) -> io::Result<Self> {
         let opening = async {
-            let (sender, receiver) = edge.responses.peers.open(to, StreamPurpose::Handover(Only(()))).await?;
+            let connection = edge.responses.peers.connect(to).await?;
+            let (sender, receiver) = connection.open(StreamPurpose::Handover(Only(()))).await.ok()?;
             let mut channel = Self { edge, sender, receiver };
             channel.wait_for(HandoverMessage::Accepted).await.ok()?;
             Some(channel)
