@@ -18,7 +18,6 @@ mod content_log;
 mod credit;
 mod currency;
 mod edit;
-mod epoch_limit;
 mod fan_out;
 mod guardrail_test;
 mod guardrails;
@@ -44,7 +43,6 @@ mod rollback;
 mod rollouts;
 mod route_explain;
 mod secrets;
-mod staging;
 mod storage;
 mod tokens;
 mod usage;
@@ -52,15 +50,24 @@ mod verification;
 mod webhooks;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
+use base::Only;
+use base::level::FIRST_LEVEL;
+use central_core::access::{Permission, Reach, visible_change_counts};
+use central_core::{CatalogChange, Command, CommandReply, ReplicatedState, StagedChange};
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
 use runtime::Host;
+use wire::catalog::{Catalog, take_part};
 
 use crate::allowed_hosts::AllowedHosts;
 use crate::audit::AuditLog;
-use crate::consensus::Consensus;
+use crate::consensus::{Consensus, ProposeError};
 use crate::live::LiveView;
 use crate::metrics::NodeMetrics;
 use crate::regions::RegionScheduler;
@@ -86,6 +93,17 @@ const MAX_FILES_BODY_BYTES: usize = 256 * 1024 * 1024;
 
 /// Maximum size of any other request, in bytes.
 const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
+
+/// Maximum number of a tenant's epochs within [`EPOCH_WINDOW`]. It is below the number of retained epochs.
+const MAX_EPOCHS: usize = 48;
+
+const EPOCH_WINDOW: Duration = Duration::from_secs(900);
+
+/// Size of a large change's part in bytes, as the decoder counts them. About half of that is transmitted.
+const PART_BYTES: usize = 512 * 1024;
+
+/// Maximum number of uncommitted parts.
+const MAX_PARTS_IN_FLIGHT: usize = 3;
 
 /// State shared by the admin handlers.
 #[derive(Debug)]
@@ -175,4 +193,78 @@ fn router(admin: Arc<AdminState>) -> Router {
         .layer(from_fn_with_state(Arc::clone(&admin), http::rate_limit::enforce))
         .layer(from_fn_with_state(Arc::clone(&admin), audit::record_request))
         .with_state(admin)
+}
+
+impl AdminState {
+    /// Refuses a further epoch to a caller who may change only tenants that have reached the limit together. Each epoch
+    /// makes other callers' plans outdated. The count is taken from the history of epochs, so all nodes and callers share it.
+    async fn check_epoch_rate(&self, by: &Actor, current: &Arc<Catalog>) -> Result<(), AdminError> {
+        let reach = by.grants_in(current).reach(Permission::ChangeConfig);
+        if reach == Reach::Mesh {
+            return Ok(());
+        }
+        let (history, newest) =
+            self.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
+        let (now, author) = (self.consensus.wall(), by.name.clone());
+        let counting = self.compute(move || {
+            let recent: Vec<_> =
+                history.records().filter(|record| now.since(record.at) < EPOCH_WINDOW).collect();
+            if recent.len() < MAX_EPOCHS {
+                return None;
+            }
+            let own = visible_change_counts(&reach, &history, &newest);
+            let mut counted =
+                recent.iter().rev().filter(|record| record.by == author || own.contains_key(&record.epoch));
+            counted.nth(MAX_EPOCHS - 1).map(|oldest| EPOCH_WINDOW.saturating_sub(now.since(oldest.at)))
+        });
+        let Some(wait) = counting.await? else { return Ok(()) };
+        let seconds = u32::try_from(wait.as_millis().div_ceil(1_000)).unwrap_or(u32::MAX);
+        let message = format!(
+            "nothing was changed: a tenant may have {MAX_EPOCHS} epochs in {} minutes; retry in {seconds} s, and put \
+             several changes into one `apply`",
+            EPOCH_WINDOW.as_secs() / 60
+        );
+        Err(AdminError::rate_limited(message).with_retry_after(seconds))
+    }
+
+    /// Proposes a command. From level 2 on, a large configuration change is split into parts, so that grants can commit
+    /// between them and no entry outlasts a replication timeout.
+    fn propose_change(&self, command: Command) -> BoxFuture<'_, Result<CommandReply, ProposeError>> {
+        Box::pin(async move {
+            if self.consensus.read(ReplicatedState::level) > FIRST_LEVEL
+                && let Command::ChangeCatalog(change) = command
+            {
+                return self.propose_in_parts(change).await;
+            }
+            self.consensus.propose(command).await
+        })
+    }
+
+    async fn propose_in_parts(&self, mut change: CatalogChange) -> Result<CommandReply, ProposeError> {
+        let mut remaining = std::mem::take(&mut change.changes).into_iter();
+        let mut part = take_part(&mut remaining, PART_BYTES);
+        if remaining.as_slice().is_empty() {
+            return self
+                .consensus
+                .propose(Command::ChangeCatalog(CatalogChange { changes: part, ..change }))
+                .await;
+        }
+        let (upload, base) = (self.host.random_u64(), change.base);
+        let (mut proposed, mut parts) = (FuturesOrdered::new(), 0);
+        loop {
+            while !part.is_empty() && proposed.len() < MAX_PARTS_IN_FLIGHT {
+                let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut remaining, PART_BYTES)));
+                let staged = StagedChange::Part { upload, base, index: parts, changes };
+                proposed.push_back(self.consensus.propose(Command::Staged(Only(staged))));
+                parts += 1;
+            }
+            match proposed.next().await {
+                Some(Ok(CommandReply::Done)) => {}
+                Some(refused) => return refused,
+                None => break,
+            }
+        }
+        drop(remaining);
+        self.consensus.propose(Command::Staged(Only(StagedChange::Commit { upload, parts, change }))).await
+    }
 }

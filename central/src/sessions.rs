@@ -6,7 +6,6 @@
 
 pub(crate) mod claims;
 mod inbox;
-mod receipts;
 mod recovery;
 mod reports;
 mod serve;
@@ -24,8 +23,9 @@ use runtime::{Host, Lock, StopToken};
 use tokio::sync::watch;
 use wire::catalog::Change;
 use wire::control::{ToEdge, Welcome};
+use wire::ledger::ReceiptBatch;
 
-use crate::consensus::Consensus;
+use crate::consensus::{Consensus, ProposeError};
 use crate::key_sets::KeySetRequests;
 use crate::usage::{ClickHouseStore, UsageService};
 use reports::ReportBatcher;
@@ -227,6 +227,16 @@ impl EdgeSessions {
     #[must_use]
     pub(crate) fn count(&self) -> usize {
         self.shared.table.lock().count()
+    }
+
+    /// Commits the receipts that an edge has delivered. After an error, the edge sends them again.
+    async fn commit_receipts(&self, edge: &Name, batch: ReceiptBatch) -> Result<(), ProposeError> {
+        let unstaged = match &self.shared.clickhouse {
+            Some(store) => Box::pin(store.commit(&self.shared.consensus, edge, batch)).await?,
+            None => Some(batch),
+        };
+        let Some(batch) = unstaged else { return Ok(()) };
+        self.shared.consensus.propose_receipts(edge, batch).await
     }
 }
 

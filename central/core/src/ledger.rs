@@ -54,7 +54,6 @@ mod rewind;
 mod rolling;
 mod rows;
 mod share;
-mod staged;
 mod utilization;
 mod versions;
 
@@ -67,6 +66,7 @@ use wire::ledger::{Charge, FinalReport, Receipt, ReceiptBatch};
 
 use crate::LogMs;
 use crate::collect::CollectOrdered as _;
+use crate::usage_store::{SpoolRange, StagedBatch};
 use account::{HolderId, LedgerAccount};
 pub use crashes::{CrashRecord, IncarnationId};
 pub use decisions::{Decision, DecisionEntry, DecisionError, DecisionKind, DecisionRecord};
@@ -311,6 +311,17 @@ impl Ledger {
                 budget_accounts.sweep(self.now);
             }
         }
+    }
+
+    /// Applies a batch of which the log has only the totals, and which starts at [`Self::next_receipt`]. Returns its
+    /// incarnation if that is now closed.
+    pub(crate) fn staged_receipts(&mut self, batch: &StagedBatch) -> Option<ClosedIncarnation> {
+        let SpoolRange { edge, incarnation, first, count, .. } = &batch.range;
+        self.edges.get_mut(edge)?.advance(*incarnation, *first, usize::try_from(*count).ok()?);
+        for charge in &batch.charges {
+            self.charge(edge, *incarnation, charge);
+        }
+        self.close_if_complete(edge, *incarnation)
     }
 }
 

@@ -1,16 +1,11 @@
 //! The replicated state and [`ReplicatedState::apply`], the only way to change it.
 
-mod acme;
-mod admin_tokens;
 mod audit;
 mod catalog;
-mod console;
 mod crash;
 mod expiry;
 mod identities;
-mod issuers;
 mod keys;
-mod lost_access;
 mod nodes;
 mod recovery;
 mod revoked;
@@ -23,19 +18,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{BudgetId, Epoch, Era, Feature, Name, Revision, SharedMap, Since, Stamp, Unit, WallMs};
+use base::{
+    BudgetId, Epoch, Era, Feature, KeyHash, Name, Only, Revision, Role, SharedMap, Since, Stamp, Unit, WallMs,
+};
 use serde::{Deserialize, Serialize};
-use wire::catalog::{Budget, BudgetScope, Catalog, Change, Window};
+use wire::catalog::issuer::FetchedKeys;
+use wire::catalog::{Budget, BudgetScope, Catalog, CatalogObject, Change, ObjectId, Window};
 use wire::control::NodeAddr;
+use wire::identity::Revocation;
 
+use crate::access::{
+    AdminToken, AdminTokenCommand, AdminTokens, ConsoleCommand, ConsoleCredential, ConsoleSessions, Principal,
+};
+use crate::acme::{AcmeCommand, AcmeState};
 use crate::catalog::IndexedCatalog;
 use crate::claims::ClaimTable;
-use crate::identities::Identities;
+use crate::identities::{Identities, MAX_REVOCATIONS, RevokedIdentity};
 use crate::ledger::Ledger;
 use crate::regions::RegionsState;
 use crate::{
-    ApplyOutcome, Command, CommandEntry, CommandRejection, CommandReply, CredentialId, EpochHistory, LogMs,
-    NodeRegistry, SealedSecret, Shipment, StateEffect, UsageTotals,
+    ApplyOutcome, Command, CommandEntry, CommandRejection, CommandReply, CredentialId, EpochHistory,
+    KeySetFetch, LogMs, NodeRegistry, SealedSecret, Shipment, StateEffect, UsageTotals,
 };
 pub use revoked::RevocationList;
 
@@ -63,14 +66,14 @@ pub struct ReplicatedState {
     /// Large changes of configuration whose parts are arriving.
     uploads: Since<2, Vec<staged::StagedUpload>>,
     identities: Since<2, Identities>,
-    acme: Since<2, Arc<crate::acme::AcmeState>>,
+    acme: Since<2, Arc<AcmeState>>,
     verifications: Since<2, crate::verification::VerificationRecords>,
     feed_readings: Since<2, crate::status_feed::FeedReadings>,
     rollouts: Since<2, crate::rollouts::RolloutRecords>,
     key_records: Since<2, crate::keys::KeyRecords>,
     audit: Since<2, crate::audit::AuditState>,
-    admin_tokens: Since<2, crate::access::AdminTokens>,
-    console_sessions: Since<2, crate::access::ConsoleSessions>,
+    admin_tokens: Since<2, AdminTokens>,
+    console_sessions: Since<2, ConsoleSessions>,
     events: Since<2, crate::events::EventState>,
     usage_store: Since<3, crate::usage_store::UsageStoreState>,
     used_names: Since<3, crate::tenants::UsedNames>,
@@ -377,6 +380,174 @@ impl ReplicatedState {
         // FNV-1a, 64 bits.
         let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         Ok(bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix))
+    }
+
+    /// The ACME account and the listener certificates.
+    #[must_use]
+    pub fn acme(&self) -> Arc<AcmeState> {
+        Arc::clone(&self.acme.0)
+    }
+
+    fn change_acme(&mut self, command: &AcmeCommand, effects: &mut Vec<StateEffect>) -> CommandReply {
+        if !Arc::make_mut(&mut self.acme.0).apply(command) {
+            return CommandReply::Superseded;
+        }
+        effects.push(StateEffect::AcmeChanged);
+        CommandReply::Done
+    }
+
+    /// Records an issuer's signing keys and the time, unless the fetch is outdated. This begins no epoch.
+    fn record_key_set(
+        &mut self,
+        now: ApplyTime,
+        fetch: &KeySetFetch,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let epoch = self.epoch();
+        let Some(mut issuer) = fetch.target(&self.catalog).cloned() else {
+            return CommandReply::Unchanged(epoch);
+        };
+        issuer.fetched = Some(Arc::new(FetchedKeys { at: now.at, keys: fetch.keys.clone() }));
+        let change = Change::Put(CatalogObject::Issuer(Only(issuer)));
+        let mut next = Catalog::clone(&self.catalog);
+        next.apply(change.clone());
+        self.catalog = self.catalog.successor(next);
+        self.key_records
+            .record_change(now.stamp, std::iter::once(ObjectId::Issuer(Only(fetch.issuer.clone()))));
+        effects.push(StateEffect::Published { stamp: now.stamp, from: epoch, epoch, changes: vec![change] });
+        CommandReply::Done
+    }
+
+    /// The console's links and sessions.
+    #[must_use]
+    pub const fn console_sessions(&self) -> &ConsoleSessions {
+        &self.console_sessions.0
+    }
+
+    /// The link or session with this hash, if it and the credential that it came from may be used now.
+    #[must_use]
+    pub fn console_credential(&self, hash: &KeyHash, now: WallMs) -> Option<&ConsoleCredential> {
+        let credential = self.console_sessions.0.get(hash, now)?;
+        let has_source = match &credential.principal {
+            Principal::Token(_) => self.usable_admin_token(&credential.source?, now).is_ok(),
+            Principal::Key(name) => self.catalog().keys.get(name)?.accepts(&credential.source?, now),
+            Principal::Certificate(_) | Principal::User { .. } => true,
+        };
+        (has_source && !self.is_barred(&credential.principal)).then_some(credential)
+    }
+
+    fn change_console_sessions(&mut self, now: ApplyTime, command: &ConsoleCommand) -> CommandReply {
+        self.console_sessions.0.apply(now.at, command);
+        CommandReply::Done
+    }
+
+    /// The admin API's tokens.
+    #[must_use]
+    pub const fn admin_tokens(&self) -> &AdminTokens {
+        &self.admin_tokens.0
+    }
+
+    /// The token with this hash, if it may be used now.
+    ///
+    /// # Errors
+    /// The reason, for the audit log.
+    pub fn usable_admin_token(&self, hash: &KeyHash, now: WallMs) -> Result<&AdminToken, String> {
+        let token = self.admin_tokens().get(hash).ok_or("no token has this secret")?;
+        let why = if token.revoked.is_some() {
+            "is revoked"
+        } else if !token.is_valid(now) {
+            "has expired"
+        } else if token.identity.tenant().is_some_and(|tenant| !self.catalog.tenants.contains_key(tenant)) {
+            "belongs to a deleted tenant"
+        } else if self.is_barred(&token.identity.creator) {
+            "has a creator who is revoked or denied"
+        } else {
+            return Ok(token);
+        };
+        Err(format!("token {} {why}", token.identity.name))
+    }
+
+    /// Whether a principal can no longer authenticate. Whoever stole its credentials may have created tokens with them.
+    #[must_use]
+    pub fn is_barred(&self, principal: &Principal) -> bool {
+        match principal {
+            Principal::Certificate(name) => {
+                self.identities.revoked.contains_key(&(Role::Operator, name.clone()))
+            }
+            Principal::User { issuer, subject, .. } => {
+                let issuer = self.catalog().issuers.get(issuer);
+                let email = principal.profile().and_then(|profile| profile.email.as_deref());
+                issuer.is_none_or(|issuer| issuer.sign_in.is_none() || issuer.deny.has_user(subject, email))
+            }
+            Principal::Token(token) => self.is_barred(&token.creator),
+            Principal::Key(name) => self.catalog().keys.get(name).is_none_or(|key| key.revoked),
+        }
+    }
+
+    fn change_admin_tokens(&mut self, now: ApplyTime, command: &AdminTokenCommand) -> CommandReply {
+        match self.admin_tokens.0.apply(now.at, command) {
+            Ok(()) => CommandReply::Done,
+            Err(why) => CommandReply::Refused(CommandRejection::AdminToken(Only(why))),
+        }
+    }
+
+    /// Records that the role bindings made from `since` to `until` are lost. Operators' certificates that were issued in
+    /// that period then need a binding, except those of `admins`.
+    pub fn record_lost_bindings(&mut self, since: WallMs, until: WallMs, admins: Vec<Name>) {
+        // A certificate states its time of issue in whole seconds.
+        let since = WallMs::from_millis(since.as_millis() / 1_000 * 1_000);
+        self.identities.lost_periods.push((since, until));
+        self.identities.confirmed_admins.extend(admins);
+    }
+
+    /// Whether an operator's certificate must be refused, because it has no role binding and a restore may have lost one.
+    #[must_use]
+    pub fn may_have_lost_binding(&self, operator: &Name, issued: WallMs) -> bool {
+        self.identities.lost_periods.iter().any(|(since, until)| (*since..*until).contains(&issued))
+            && !self.identities.confirmed_admins.contains(operator)
+            && self.catalog().role_bindings.values().all(|binding| !binding.certificates.contains(operator))
+    }
+
+    /// Repeats revocations of operators' certificates that a backup lacks, so that a restore gives no access back. Returns
+    /// whether one was new.
+    pub fn revoke_operators(&mut self, at: WallMs, names: &[Name]) -> bool {
+        let revocation =
+            |name: &Name| Revocation { role: Role::Operator, node: name.clone(), readmitted: None };
+        self.repeat_revocations(at, &names.iter().map(revocation).collect::<Vec<_>>(), at)
+    }
+
+    /// Adds the revocations of a list that was current at `as_of`, and returns whether one was new. None is lifted. They
+    /// fill at most half of the state's list, so that an edge that reports invented names can still be revoked.
+    pub fn repeat_revocations(&mut self, at: WallMs, revocations: &[Revocation], as_of: WallMs) -> bool {
+        let mut has_changed = false;
+        for revocation in revocations {
+            if self.identities.revoked.len() < MAX_REVOCATIONS / 2 {
+                has_changed |= self.repeat_revocation(at, revocation, as_of);
+            }
+        }
+        has_changed
+    }
+
+    fn repeat_revocation(&mut self, at: WallMs, revocation: &Revocation, as_of: WallMs) -> bool {
+        let (role, name) = (revocation.role, &revocation.node);
+        let known = self.identities.revoked.get(&(role, name.clone())).copied();
+        // If another node took the name after the list was current, the list refers to the former holder.
+        if known.is_some_and(|known| known.readmitted.is_none() || known.at > as_of) {
+            return false;
+        }
+        let Some(from) = revocation.readmitted else {
+            return self.revoke_identity(at, role, name) == Ok(true);
+        };
+        let readmitted = Some(from.min(at));
+        let is_member = role == Role::Central && self.is_member(name);
+        if is_member || known.is_some_and(|known| known.readmitted >= readmitted) {
+            return false;
+        }
+        // The record keeps the time of the join, so that another edge's later revocation of the new holder applies.
+        self.identities
+            .revoked
+            .insert((role, name.clone()), RevokedIdentity { at: from.min(at), readmitted });
+        true
     }
 }
 

@@ -54,8 +54,6 @@ mod hold;
 mod journal;
 mod mutants;
 mod recalls;
-mod records;
-mod renewal;
 mod serve;
 mod terms;
 mod users;

@@ -7,7 +7,6 @@
 //! Everything acquired is a guard that is released on drop. Edges share limits among themselves, without central.
 //! Budgets come last, because credit that is held cannot be spent by other requests.
 
-mod cached;
 pub(crate) mod headers;
 mod leases;
 mod preview;

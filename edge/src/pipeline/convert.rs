@@ -6,13 +6,10 @@
 //! target cannot express is rejected by name, or dropped and reported.
 
 mod apis;
-mod checks;
 mod content;
 pub(crate) mod continuation;
-mod copy;
 mod defaults;
 mod description;
-mod features;
 mod foreign;
 mod history;
 pub(crate) mod large;
@@ -21,7 +18,6 @@ pub(crate) mod mapped;
 pub(crate) mod mcp;
 mod media;
 pub(crate) mod parameters;
-mod prefill;
 pub(crate) mod probe;
 mod provider_tools;
 mod recording;

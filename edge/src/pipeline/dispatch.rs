@@ -24,7 +24,6 @@ mod quotes;
 mod relays;
 mod retry;
 mod siblings;
-mod single;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +35,7 @@ use edge_core::retry::RetryBudget;
 use egress::{CallError, CallResult, Egress, Payload, Upstream};
 use runtime::{BoxFuture, Host, Lock};
 use telemetry::metrics::EdgeMetrics;
-use wire::call::CallHead;
+use wire::call::{CallHead, CallPurpose};
 
 use crate::limits::LimitRefusal;
 use crate::pipeline::admission::rejections::limit_rejection;
@@ -330,7 +329,7 @@ impl Dispatcher {
             && target.0.path.is_provider()
             && !is_converted
         {
-            outbound.head.purpose.0 = wire::call::CallPurpose::Background(mode.into());
+            outbound.head.purpose.0 = CallPurpose::Background(mode.into());
         }
         open.mark_continuation(&mut outbound);
         Ok(Box::new(outbound))
@@ -388,6 +387,39 @@ impl Dispatcher {
         self.egress
             .forward_in_window(&connection, head, body, state.and_then(CallState::progress_mut), batch)
             .await
+    }
+
+    /// Sends a shadow copy: one attempt that neither queues nor touches the retry budget. Its response stays in the target's
+    /// API, because nobody reads it.
+    ///
+    /// # Errors
+    /// The failure's code.
+    pub(crate) async fn dispatch_once(
+        &self,
+        call: &ParsedCall,
+        route: &mut CallRoute,
+        state: &mut CallState,
+    ) -> Result<StartedResponse, Code> {
+        let (mut planned, _queue_timeout) = self.next(route).ok_or(Code::NoTarget)?;
+        let bound = *route.bound(&planned.attempt.candidate).ok_or(Code::NoTarget)?;
+        let repair = HistoryRepair::default();
+        let written = call.write_on_pool(&self.host, &planned.attempt.candidate, &bound, repair).await;
+        let target = (&planned.attempt, &bound);
+        let mut outbound = self.outbound(state, call, target, Duration::ZERO, (repair, written)).map_err(
+            |error| match error {
+                OutboundError::DeadlineExceeded => Code::DeadlineExceeded,
+                OutboundError::Unsupported(_) => Code::InvalidRequest,
+            },
+        )?;
+        (outbound.head.purpose.0, outbound.translation) = (CallPurpose::Shadow, None);
+        // A batch would share its attempts with clients' calls.
+        outbound.head.batch.0 = None;
+        let mut failed = match self.attempt(&mut planned, (outbound, &bound), call, route, state).await {
+            Ok(started) => return Ok(started),
+            Err(failed) => failed,
+        };
+        quotes::record_failure(&self.host, &mut failed, call, state).await;
+        Err(failed.failure.code)
     }
 }
 

@@ -5,11 +5,8 @@
 //! is consulted again after each failure.
 
 mod affinity;
-mod affordability;
-mod announce;
 mod call_route;
 pub(crate) mod capacity;
-mod caps;
 mod choices;
 pub(crate) mod detours;
 pub(crate) mod downgrade;
@@ -21,11 +18,9 @@ mod mcp;
 mod outages;
 mod region_pin;
 mod rejections;
-mod retries;
 pub(crate) mod rollouts;
 mod router;
 pub(crate) mod rules;
-mod same_model;
 pub(crate) mod scores;
 pub(crate) mod session;
 pub(crate) mod standing;

@@ -18,19 +18,15 @@
 mod answer_check;
 mod attempt;
 mod bill;
-mod caller_timeout;
 mod charge;
-mod debug;
 mod disconnect;
 mod estimate;
 mod intent;
-mod mcp;
 mod metered;
 mod names;
 mod output;
 mod overhead;
 mod per_response;
-mod risk;
 mod rollout;
 mod segments;
 mod service;
@@ -41,6 +37,7 @@ use std::sync::Arc;
 
 use base::{Blame, Code, Mono, Name, RequestId, Since, Usage};
 use bytes::Bytes;
+use dialect::ClientApi;
 use dialect::canon::LossReport;
 use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, TargetAttempt};
@@ -49,6 +46,7 @@ use http::{HeaderMap, HeaderValue};
 use wire::call::{AttemptNote, CallTail};
 use wire::ledger::{Outcome, Receipt, ReceiptKind, ReceiptRouting};
 
+use super::observe::debug::DebugInfo;
 use crate::identity::Caller;
 use crate::limits::LimitRefusal;
 use crate::pipeline::admission::{self, AdmissionPermit, thresholds};
@@ -369,6 +367,18 @@ impl CallState {
             open.settle(tail, now);
         }
     }
+
+    /// The debug header, if the call gets one. `tail` is that of the attempt in progress.
+    pub(crate) fn debug_header(&self, tail: Option<&CallTail>) -> Option<HeaderValue> {
+        debug_info(self.view()?, tail)?.into_header()
+    }
+
+    /// The stream comment, if it was requested and the call is not settled. The JSON has no line breaks. Gemini streams
+    /// have no comments.
+    pub(crate) fn debug_comment(&self, tail: Option<&CallTail>) -> Option<Bytes> {
+        let open = self.view().filter(|open| open.arrival.target.form.api != ClientApi::Gemini)?;
+        debug_info(open, tail)?.into_comment()
+    }
 }
 
 impl Drop for CallState {
@@ -520,4 +530,13 @@ impl OpenCall {
         let attempt = self.attempts.last.as_ref().map(|(attempt, _)| attempt);
         self.permit.payers.iter().filter(move |payer| attempt.is_none_or(|attempt| payer.pays(attempt)))
     }
+}
+
+fn debug_info<'a>(open: &'a OpenCall, tail: Option<&CallTail>) -> Option<DebugInfo<'a>> {
+    let OpenCall { services, arrival, caller, details, times, response, attempts, current, .. } = open;
+    let info = services.reporter.debug_info(arrival, caller, details)?;
+    let tail = tail.or(current.timed_out.as_deref());
+    let local_hop = tail.and_then(|tail| open.local_hop(tail, services.now()));
+    let open_hops = tail.into_iter().flat_map(|tail| &tail.hops).chain(&local_hop);
+    Some(info.with_attempts(arrival, times, response, attempts, open_hops))
 }

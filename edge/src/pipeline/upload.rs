@@ -4,7 +4,6 @@
 pub(crate) mod body;
 pub(crate) mod body_tags;
 pub(crate) mod end_user;
-mod generated;
 pub(crate) mod infer;
 pub(crate) mod json_text;
 pub(crate) mod media_type;
@@ -15,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Code;
+use bytes::Bytes;
 use dialect::canon::ConversionError;
 use dialect::framing::multipart::{MultipartError, MultipartItem, MultipartParser, PartHeader};
 use egress::MemoryBudget;
@@ -185,6 +185,26 @@ impl MultipartForm {
         match (parts.next(), parts.next()) {
             (only, None) => Ok(only),
             _several => Err(ConversionError::new(name, "is given more than once; send it once")),
+        }
+    }
+
+    /// A form for a probe, with a model's name and a WAV file.
+    pub(crate) fn of_recording(model: &str, wav: Bytes) -> Self {
+        let part = |name: &str, length: usize, text: Option<String>| FormPart {
+            head: PartHeader {
+                name: name.to_owned(),
+                filename: text.is_none().then(|| "probe.wav".to_owned()),
+                media_type: text.is_none().then(|| "audio/wav".to_owned()),
+            },
+            range: 0..length as u64,
+            text,
+        };
+        let parts = vec![part("model", 0, Some(model.to_owned())), part("file", wav.len(), None)];
+        Self {
+            parts,
+            stored: StoredBytes::Memory(wav),
+            boundary: "portolan-probe-boundary".to_owned(),
+            digest: None,
         }
     }
 }

@@ -2,8 +2,6 @@
 
 mod document;
 mod fields;
-mod mcp;
-mod settings;
 
 use bytes::Bytes;
 use dialect::history::edit_bundled_reasoning;
@@ -13,7 +11,7 @@ use wire::catalog::Operation;
 
 use crate::error::{ContentError, Result};
 use crate::text::{Place, TextEditor, TextKind, TextTraits, voided_signature};
-use document::{FileEncoding, TextDocument};
+use document::{FileEncoding, TextDocument, is_text_type};
 use fields::{Handling, Part, is_identifier};
 pub(crate) use fields::{has_identifier_form, repeats_reasoning};
 
@@ -312,6 +310,119 @@ impl<E: TextEditor> Walker<'_, E> {
     fn empty(&mut self, value: Value<'_>) {
         if value.children().next().is_some() {
             self.edits.replace(value.span(), if value.kind() == JsonKind::Array { "[]" } else { "null" });
+        }
+    }
+
+    /// Visits the texts of one JSON-RPC message of the Model Context Protocol.
+    fn mcp_message(&mut self, root: Value<'_>, is_from_server: bool) -> Result<()> {
+        let scope = Scope::of(if is_from_server { TextKind::ToolResult } else { TextKind::ToolArguments });
+        self.editor.visit(root);
+        for (key, value) in root.members() {
+            match &*key {
+                "jsonrpc" | "id" | "method" => {}
+                // A request's target has been authorized, and headers repeat it, so it must not change.
+                "params" if !is_from_server => {
+                    self.mcp_value(value, &["name", "uri", "ref", "cursor", "_meta"], scope)?;
+                }
+                _other => self.mcp_value(value, &[], scope)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn mcp_value(&mut self, value: Value<'_>, skipped: &[&str], scope: Scope) -> Result<()> {
+        if value.kind() != JsonKind::Object {
+            self.string(value, scope)?;
+            return value.children().try_for_each(|item| self.mcp_value(item, &[], scope));
+        }
+        let [type_name, media_type, action, task] = value.fields(["type", "mimeType", "action", "taskId"])?;
+        let is_media = matches!(&*text_of(type_name), "image" | "audio");
+        let is_text = is_text_type(&text_of(media_type));
+        for (key, member) in value.members().filter(|(key, _member)| !skipped.contains(&&**key)) {
+            match (&*key, member.kind() == JsonKind::String) {
+                ("arguments" | "structuredContent" | "input" | "data", false) => self.json(member, scope)?,
+                // The answer to an elicitation.
+                ("content", false) if action.is_some() => self.json(member, scope)?,
+                (
+                    "requestedSchema"
+                    | "tools"
+                    | "icons"
+                    | "annotations"
+                    | "io.modelcontextprotocol/serverInfo",
+                    false,
+                ) => self.member(Handling::Setting, member, scope)?,
+                ("blob", true) if is_text => {
+                    self.member(Handling::File(FileEncoding::TextBase64), member, scope)?;
+                }
+                ("blob", true) => self.unread(value, &key, member, scope)?,
+                ("requestState" | "progressToken" | "requestId" | "nextCursor", true) => {}
+                ("taskId" | "createdAt" | "lastUpdatedAt", true) if task.is_some() => {}
+                ("data", true) if is_media => self.unread(value, &key, member, scope)?,
+                (
+                    "type" | "role" | "method" | "level" | "mimeType" | "resultType" | "cacheScope"
+                    | "action" | "mode" | "stopReason" | "id" | "toolUseId" | "elicitationId",
+                    true,
+                ) if is_identifier(member) => {}
+                _other => self.mcp_value(member, &[], scope)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the texts of tool definitions, schemas and other settings: their prose and their values, but not their keywords,
+    /// nor names that look like identifiers.
+    fn setting(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
+        if value.kind() == JsonKind::String {
+            return if is_identifier(value) { Ok(()) } else { self.string(value, scope) };
+        }
+        items_of(Some(value)).try_for_each(|item| self.setting(item, scope))?;
+        let mut is_mcp = None;
+        for (key, member) in value.members() {
+            let mut is_mcp = || {
+                *is_mcp.get_or_insert_with(|| value.field("type").is_ok_and(|name| text_of(name) == "mcp"))
+            };
+            match &*key {
+                // The provider needs these to reach a remote MCP server, and the model does not see them.
+                "authorization" | "headers" | "server_url" if is_mcp() => {}
+                "description" | "title" | "pattern" | "$comment" if member.has_text() => {
+                    self.string(member, scope)?;
+                }
+                // The names of properties are no keywords. They are masked like their repeats in `required`.
+                "properties" if member.kind() == JsonKind::Object => {
+                    member.children().try_for_each(|name_or_schema| self.setting(name_or_schema, scope))?;
+                }
+                "enum" | "const" | "default" | "example" | "examples" | "input_examples"
+                | "stopSequences" => {
+                    self.values(member, scope)?;
+                }
+                _other => self.setting(member, scope)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn values(&mut self, value: Value<'_>, scope: Scope) -> Result<()> {
+        match value.kind() {
+            JsonKind::String => self.string(value, scope),
+            JsonKind::Number => {
+                if let Some(edited) =
+                    self.editor.edit(value.raw(), TextTraits { is_json: true, ..scope.traits })?
+                {
+                    self.edits.replace(value.span(), &edited);
+                }
+                Ok(())
+            }
+            JsonKind::Array => value.children().try_for_each(|item| self.values(item, scope)),
+            JsonKind::Object => value.children().enumerate().try_for_each(|(position, child)| {
+                let is_key = position % 2 == 0;
+                // A key in an echo may be a placeholder, which looks like an identifier.
+                if is_key && !self.editor.edits_echoes() {
+                    self.setting(child, scope)
+                } else {
+                    self.values(child, scope)
+                }
+            }),
+            JsonKind::Null | JsonKind::Bool => Ok(()),
         }
     }
 }

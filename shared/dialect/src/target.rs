@@ -10,13 +10,13 @@ mod reader;
 mod repeats;
 mod reshape;
 mod tracker;
-mod write;
 
 use std::time::Duration;
 
 use base::Usage;
 
-use crate::canon::{ChatResponse, EmbeddingsResponse};
+use crate::canon::{ChatCall, ChatResponse, ConversionError, EmbeddingsCall, EmbeddingsResponse, LossReport};
+use crate::openai::chat::CapField;
 use crate::openai::responses::target::events as responses;
 use crate::openai::{BadResponseError, UpstreamError, check_embeddings};
 use crate::{anthropic, gemini, openai};
@@ -152,6 +152,50 @@ impl UpstreamApi {
             Self::Anthropic => anthropic::for_each_output_text(events, take),
             Self::Gemini => gemini::for_each_output_text(events, take),
             Self::Responses => responses::for_each_output_text(events, take),
+        }
+    }
+
+    /// Writes a chat request. `max_output` is the model's output token limit, used if the call has none.
+    ///
+    /// # Errors
+    /// [`ConversionError`] names the field that the API cannot express.
+    pub fn write_call(
+        self,
+        call: &ChatCall,
+        max_output: Option<u64>,
+        losses: &mut LossReport,
+    ) -> Result<Vec<u8>, ConversionError> {
+        match self {
+            Self::Openai => openai::chat::write_call(call, CapField::default(), losses),
+            Self::Responses => crate::ApiAdapter::Responses.write_call(call, losses),
+            Self::Anthropic => {
+                let thinking_mode = anthropic::ThinkingMode::of(call);
+                anthropic::write_call(
+                    call,
+                    anthropic::AnthropicModelProfile { max_tokens: max_output, thinking_mode },
+                    losses,
+                )
+            }
+            Self::Gemini => gemini::write_call(call, gemini::GeminiModelProfile::of(&call.traits), losses),
+        }
+    }
+
+    /// Writes an embeddings request.
+    ///
+    /// # Errors
+    /// [`ConversionError`] names the field that the API cannot express. Anthropic's API has no embeddings.
+    pub fn write_embeddings_call(
+        self,
+        embed: &EmbeddingsCall,
+        losses: &mut LossReport,
+    ) -> Result<Vec<u8>, ConversionError> {
+        match self {
+            Self::Openai => Ok(openai::write_embeddings_call(embed, losses)),
+            Self::Anthropic | Self::Responses => Err(ConversionError::new(
+                "model",
+                "uses an API without embeddings; choose an embedding model",
+            )),
+            Self::Gemini => gemini::write_embeddings_call(embed, losses),
         }
     }
 }

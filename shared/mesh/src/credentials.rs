@@ -3,14 +3,16 @@
 //! New files are applied atomically or not at all: the key must match the certificate, which must be valid under the CA
 //! file and name the running node. Later handshakes use the new files; existing connections stay open.
 
+use std::convert::Infallible;
 use std::fmt;
+use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use base::WallMs;
+use base::{Backoff, WallMs};
 use bytes::Bytes;
 use ring::hmac;
 use runtime::{Host, Lock, StopToken};
@@ -21,10 +23,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
+use wire::identity::IssuerTerms;
 
 use crate::pki::describe;
 use crate::tls::chain_rejection;
-use crate::{IdentityError, NodeIdentity, PeerRejection};
+use crate::{IdentityError, NodeIdentity, PeerDirectory, PeerRejection, pki};
 
 /// File name of the node's certificate chain.
 pub const CERTIFICATE_FILE: &str = "node.pem";
@@ -40,6 +43,12 @@ const RENEWED_FILE: &str = "renewed.pem";
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Loading a certificate with less validity left logs a warning.
 const EXPIRES_SOON: Duration = Duration::from_secs(3 * 24 * 3600);
+
+/// Interval between checks of the certificate.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The delay between two attempts to renew.
+const RETRY_DELAY: Backoff = Backoff { first: CHECK_INTERVAL, cap: Duration::from_secs(300) };
 
 /// A node's mTLS credentials. Cheap to clone; all clones see a reload.
 #[derive(Clone)]
@@ -292,6 +301,48 @@ impl NodeCredentials {
 
     pub(crate) fn keyring(&self) -> Guard<Arc<Keyring>> {
         self.shared.current.load()
+    }
+
+    /// Calls `request` for a new certificate whenever one is due, and installs it. `report` periodically receives the expiry
+    /// of the certificate in force.
+    ///
+    /// A renewal keeps the private key, so that it replaces a single file and no crash can separate key and certificate.
+    pub async fn keep_renewed<F: Future<Output = Result<String, String>>>(
+        &self,
+        directory: &PeerDirectory,
+        request: impl Fn() -> F,
+        report: impl Fn(WallMs),
+    ) -> Infallible {
+        let host = self.host();
+        let (mut next_try, mut delay) = (host.now(), RETRY_DELAY.first);
+        loop {
+            report(self.expires());
+            host.sleep(CHECK_INTERVAL).await;
+            if !directory.current().issuer.as_ref().is_some_and(|terms| self.is_due(terms)) {
+                (next_try, delay) = (host.now(), RETRY_DELAY.first);
+            } else if host.now() >= next_try {
+                let renewed = match request().await {
+                    Ok(certificate) => {
+                        self.install_renewed(&certificate).await.map_err(|error| error.to_string())
+                    }
+                    Err(why) => Err(why),
+                };
+                if let Err(why) = renewed {
+                    let hours_left = self.expires().since(host.wall()).as_secs() / 3_600;
+                    tracing::warn!(%why, hours_left, "cannot renew the node's certificate; retrying");
+                }
+                // A success may leave the certificate due as well, because none outlasts the CA.
+                (next_try, delay) = (host.now() + delay, RETRY_DELAY.after(delay));
+            }
+        }
+    }
+
+    /// Whether less than half of central's validity remains, or the certificate is from a CA that central's has replaced.
+    fn is_due(&self, terms: &IssuerTerms) -> bool {
+        let (now, certificate) = (self.host().wall(), self.certificate());
+        let is_older = describe(&certificate).is_ok_and(|info| info.issued() <= terms.since);
+        self.expires().since(now) < Duration::from_secs(terms.validity_s.into()) / 2
+            || (is_older && !pki::is_signed_by(&certificate, &terms.authorities, now))
     }
 }
 

@@ -22,7 +22,6 @@ mod links;
 mod liveness;
 mod locate;
 pub mod pki;
-mod renewal;
 mod request;
 mod stall;
 mod stream;

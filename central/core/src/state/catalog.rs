@@ -1,21 +1,23 @@
 //! Configuration changes. Each is applied atomically as one epoch.
 
 mod checks;
-mod maintained;
-mod registration;
 
 use std::sync::Arc;
 
 use base::level::FIRST_LEVEL;
-use base::{Epoch, Feature, ModelName, RegionName};
+use base::{Code, Epoch, Feature, ModelName, Only, RegionName};
 use wire::catalog::{Catalog, Change, Replica, SecretIssue, Tenant, TenantSteering};
+use wire::registration::RegistrationRefusal;
 
 use super::{ApplyTime, BudgetIds, ReplicatedState};
 use crate::access;
+use crate::cache_purge::CachePurge;
 use crate::catalog::{IndexedCatalog, budget_edits, missing_credentials};
 use crate::collect::CollectOrdered as _;
 use crate::plan::credentials::CredentialBindings;
+use crate::registration::RegistrationCommand;
 use crate::rollouts;
+use crate::tool_approvals::ApprovalChange;
 use crate::{
     CatalogChange, CommandRejection, CommandReply, CredentialId, CredentialRefresh, EpochRecord, StateEffect,
 };
@@ -347,6 +349,82 @@ impl ReplicatedState {
         });
         if self.credentials.len() != before {
             effects.push(StateEffect::CredentialsChanged);
+        }
+    }
+
+    /// Publishes a change of registration tokens or registered replicas as an epoch, if it changes anything.
+    pub(super) fn change_registrations(
+        &mut self,
+        now: ApplyTime,
+        command: &RegistrationCommand,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let refused = |refusal| CommandReply::Refused(CommandRejection::Registration(Only(refusal)));
+        // An attached edge takes only one change per stamp, and the commands of a batch share theirs.
+        if self.catalog_stamp == now.stamp {
+            return CommandReply::Refused(CommandRejection::Conflict {
+                base: self.epoch(),
+                now: self.epoch(),
+            });
+        }
+        let mut next = Catalog::clone(&self.catalog);
+        let (by, note) = match command.apply(&mut next, now.at) {
+            Ok(author) => author,
+            Err(refusal) => return refused(refusal),
+        };
+        let (next, credential) = (self.candidate(next), command.credential());
+        // Only a new replica can make the configuration invalid, and nothing may prevent a removal.
+        if matches!(command, RegistrationCommand::Add { .. })
+            && let Some(fault) = self.validate(&next.catalog, credential.as_slice()).first()
+        {
+            return refused(RegistrationRefusal::new(
+                Code::InvalidRequest,
+                format!("The replica is invalid: {fault}."),
+            ));
+        }
+        if let Some((of, sealed)) = credential {
+            self.credentials.insert(of, sealed);
+            effects.push(StateEffect::CredentialsChanged);
+        }
+        self.publish(now, next, ChangeAuthor { by, note }, effects)
+    }
+
+    /// Publishes a cache purge as an epoch.
+    pub(super) fn purge_cache(
+        &mut self,
+        now: ApplyTime,
+        purge: &CachePurge,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let author =
+            ChangeAuthor { by: purge.by.clone(), note: format!("purge the cache of {}", purge.scope) };
+        self.publish_edit(now, |next| purge.scope.apply(next), author, effects)
+    }
+
+    pub(super) fn change_approvals(
+        &mut self,
+        now: ApplyTime,
+        change: &ApprovalChange,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        let author = ChangeAuthor { by: change.by.clone(), note: change.note() };
+        self.publish_edit(now, |next| change.apply(next), author, effects)
+    }
+
+    fn publish_edit(
+        &mut self,
+        now: ApplyTime,
+        edit: impl FnOnce(&mut Catalog) -> Result<(), String>,
+        author: ChangeAuthor,
+        effects: &mut Vec<StateEffect>,
+    ) -> CommandReply {
+        if self.catalog_stamp == now.stamp {
+            return self.shared_entry_conflict();
+        }
+        let mut next = Catalog::clone(&self.catalog);
+        match edit(&mut next) {
+            Ok(()) => self.publish(now, self.candidate(next), author, effects),
+            Err(why) => CommandReply::Refused(CommandRejection::Invalid(vec![why])),
         }
     }
 }

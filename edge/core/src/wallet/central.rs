@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use base::{Amount, Incarnation, Mono};
+use base::{Amount, BudgetId, Feature, Incarnation, Mono, WindowId};
 use wire::catalog::MIN_CREDIT_LIFETIME;
 use wire::control::Welcome;
 use wire::ledger::{CreditGrants, CreditReport, FinalReport};
+use wire::recovery::LeaseRecord;
 
 use super::account::{AccountCheckpoint, LeaseAccount};
 use super::journal::AccountMark;
@@ -304,12 +305,65 @@ impl Wallet {
         }
         records
     }
+
+    /// Remembers the unspent credit of the current incarnation, which is about to end. `level` is the mesh's.
+    ///
+    /// Credit belongs to an incarnation, so a restart returns all of it. The wallet requests each account's amount again under
+    /// the new one, without waiting for a call. The amounts only size requests: central grants them like any others, and they
+    /// are bounded by the same share of what remains of the budget.
+    pub(super) fn remember_standing_credit(&mut self, level: u16) {
+        if !Feature::StandingCredit.exists_at(level) {
+            return self.renewals.clear();
+        }
+        let unspent = self.budgets.iter().map(|(id, line)| (*id, line.unspent()));
+        self.renewals.extend(unspent.filter(|(_id, amount)| *amount > Amount::ZERO));
+    }
+
+    /// Starts to renew up to `limit` remembered accounts. Accounts that are no longer configured are dropped.
+    pub(super) fn start_renewals(&mut self, limit: usize, now: Mono) {
+        if !self.start_is_durable || self.settings.is_empty() || base::mutant!(StandingNotRenewed) {
+            return;
+        }
+        for _started in 0..limit {
+            let Some((id, amount)) = self.renewals.pop_first() else { return };
+            self.activate(&[(id, amount)]);
+            if let Some(line) = self.budgets.get_mut(&id) {
+                line.demand.inherit(amount, now);
+                line.renew(now);
+            }
+        }
+    }
+
+    /// The incarnations that central has not closed, in ascending order.
+    pub fn open_incarnations(&self) -> impl Iterator<Item = Incarnation> {
+        self.former.keys().copied().chain(self.current)
+    }
+
+    /// The leases of all those incarnations, for a central tier that has lost log entries. `receipted` equals `spent`: the
+    /// caller subtracts the receipts in its spool.
+    #[must_use]
+    pub fn lease_records(&self) -> Vec<LeaseRecord> {
+        let mut records = Vec::new();
+        for (incarnation, former) in &self.former {
+            records.extend(former.accounts.iter().map(|(key, account)| record(*incarnation, *key, account)));
+        }
+        let Some(current) = self.current else { return records };
+        for (budget, state) in &self.budgets {
+            let open = state.open().map(|(window, _account)| window);
+            let total = state.status().last_grant.map_or(Amount::ZERO, |balance| balance.spent);
+            records.extend(state.accounts().map(|(window, account)| LeaseRecord {
+                mesh_spent: if open == Some(window) { total } else { Amount::ZERO },
+                ..record(current, (*budget, window), account)
+            }));
+        }
+        records
+    }
 }
 
 /// The journal record of an account, if it has one.
 fn mark(
     incarnation: Incarnation,
-    key: (base::BudgetId, base::WindowId),
+    key: (BudgetId, WindowId),
     account: &LeaseAccount,
 ) -> Option<JournalRecord> {
     let checkpoint = account.newest_checkpoint();
@@ -331,4 +385,13 @@ impl Wallet {
             row.returned = account.map_or(row.returned, |(_window, account)| account.returned());
         }
     }
+}
+
+fn record(
+    incarnation: Incarnation,
+    (budget, window): (BudgetId, WindowId),
+    account: &LeaseAccount,
+) -> LeaseRecord {
+    let (leased, spent) = (account.granted().saturating_sub(account.returned_durably()), account.spent());
+    LeaseRecord { incarnation, budget, window, leased, spent, receipted: spent, mesh_spent: Amount::ZERO }
 }

@@ -8,6 +8,7 @@ use edge_core::limits::{Cost, Limiter};
 use runtime::{Elapsed, Lock};
 use wire::catalog::Operation;
 
+use super::billing_identity;
 use crate::budget::{BudgetError, Budgets};
 use crate::identity::Caller;
 use crate::limits::queue::LimitQueue;
@@ -19,6 +20,7 @@ use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::overrides;
 use crate::pipeline::request::CallRequest;
 use crate::pipeline::routing::CallRoute;
+use crate::pipeline::routing::downgrade::DowngradeKinds;
 use crate::regions::reachability::LinkView;
 use crate::rejection::Rejection;
 use crate::snapshot::SharedLimiter;
@@ -174,5 +176,30 @@ impl Admission {
             "substitute"
         };
         self.node.metrics.quality.record_downgrade(&caller.principal().tenant, reason);
+    }
+
+    /// Admits a cache hit. It counts as a request without tokens in the caller's limits, and holds nothing under any budget.
+    /// The permit's empty hold yields the receipt.
+    ///
+    /// # Errors
+    /// [`Rejection`] if a limit is reached.
+    pub(crate) async fn admit_cache_hit(
+        &self,
+        request: &mut CallRequest,
+    ) -> Result<AdmissionPermit, Rejection> {
+        let (caller_limits, rate_limits) =
+            self.check_caller_limits(&request.caller).await.map_err(|denied| self.refuse(request, denied))?;
+        let held = self.budgets.hold(request.arrival.request, billing_identity(self, request), &[]).await;
+        Ok(AdmissionPermit {
+            hold: Some(held.map_err(|error| self.refuse(request, AdmissionError::Budget(error, None)))?),
+            hold_amounts: Vec::new(),
+            payers: Vec::new(),
+            notices: Vec::new(),
+            lowered_cap: None,
+            downgrade: DowngradeKinds::default(),
+            rate_limits,
+            caller_limits,
+            model_limits: None,
+        })
     }
 }

@@ -2,17 +2,36 @@
 //! conversion drops or cannot read.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dialect::canon::ToolChoice;
 use json::{IndexedJson, RawObject};
-use wire::catalog::Operation;
+use serde_json::value::RawValue;
 use wire::catalog::policy::provider_tools::ProviderTool;
+use wire::catalog::{CallFeature, Operation};
 
-use super::{ParsedCall, provider_tools};
+use super::foreign::ForeignCall;
+use super::{FeatureUse, ParsedCall, provider_tools};
 use crate::pipeline::context::NodeContext;
 use crate::pipeline::request::CallRequest;
 use crate::rejection::Rejection;
+
+/// Top-level fields of any API with which a provider runs tools, or keeps or looks up state.
+const EFFECT_FIELDS: [&str; 11] = [
+    "tools",
+    "functions",
+    "mcp_servers",
+    "web_search_options",
+    "container",
+    "store",
+    "background",
+    "conversation",
+    "previous_response_id",
+    "cachedContent",
+    "cached_content",
+];
 
 /// The kinds of content in a chat request, or in a realtime session so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,6 +153,86 @@ impl ParsedCall {
             .await?;
         call.has_lost_tools = true;
         Ok(call)
+    }
+
+    /// The call's use of a feature that is to be disabled. Unlike [`Self::uses`], this may parse the body.
+    pub(crate) fn dependence_on(&self, feature: CallFeature) -> Option<FeatureUse> {
+        let Some(foreign) = &self.foreign else { return self.uses(feature) };
+        let forces_tool = foreign.chat().is_some_and(|call| {
+            matches!(call.tool_choice, Some(ToolChoice::Any | ToolChoice::Named(_)))
+                || call.search.as_ref().is_some_and(|search| search.is_forced)
+        });
+        // Features are removed from the canonical call, and a request without one may use any.
+        if foreign.conversion_error().is_some() || (feature == CallFeature::Tools && forces_tool) {
+            Some(FeatureUse::Required)
+        } else {
+            self.uses(feature)
+        }
+    }
+
+    /// The call's use of a feature, as far as its scan shows.
+    pub(crate) fn uses(&self, feature: CallFeature) -> Option<FeatureUse> {
+        let uses = &self.scanned.uses;
+        match feature {
+            CallFeature::Tools if uses.needs_tool => Some(FeatureUse::Required),
+            CallFeature::Tools if uses.tools => Some(FeatureUse::Optional),
+            CallFeature::Choices if uses.choices && self.operation != Operation::Chat => {
+                Some(FeatureUse::Required)
+            }
+            CallFeature::Choices if uses.choices => Some(FeatureUse::Optional),
+            CallFeature::Reasoning if uses.reasoning => Some(FeatureUse::Optional),
+            CallFeature::Images if uses.images => Some(FeatureUse::Required),
+            CallFeature::Audio if uses.audio => Some(FeatureUse::Required),
+            CallFeature::Tools
+            | CallFeature::Choices
+            | CallFeature::Reasoning
+            | CallFeature::Images
+            | CallFeature::Audio => self.variants.iter().find_map(|variant| variant.call.uses(feature)),
+        }
+    }
+
+    /// Disables these features for the rest of the call, as a budget's threshold does.
+    pub(crate) fn disable_features(&mut self, features: &BTreeSet<CallFeature>) {
+        self.disabled_features.extend(features);
+        self.update_variants();
+    }
+
+    pub(crate) const fn disabled_features(&self) -> &BTreeSet<CallFeature> {
+        &self.disabled_features
+    }
+
+    /// The body for a shadow copy, in the client's API, unless the call has tools, media or input that its provider looks
+    /// up. A provider runs some tools itself, and a copy must have no effect.
+    pub(crate) fn body_to_copy(&self) -> Option<&Bytes> {
+        let is_text = matches!(
+            self.operation,
+            Operation::Chat
+                | Operation::Completions
+                | Operation::Embeddings
+                | Operation::Rerank
+                | Operation::Moderations
+        );
+        let facts = &self.scanned.facts;
+        let is_plain = [CallFeature::Tools, CallFeature::Images, CallFeature::Audio]
+            .into_iter()
+            .all(|feature| self.uses(feature).is_none())
+            && self.attachment.is_none()
+            && !self.is_compaction()
+            && facts.files == 0
+            && facts.unbounded.is_none()
+            && !self.priced().has_stored_input()
+            && !self.foreign.as_deref().is_some_and(ForeignCall::has_opaque_content);
+        (is_text && is_plain).then(|| self.client_body())
+    }
+
+    /// Whether the body sets a field with an effect at its provider, even one that conversion would drop. This reads all
+    /// of the body.
+    pub(crate) fn may_have_effects(&self) -> bool {
+        let Ok(fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(self.client_body()) else {
+            return true;
+        };
+        let mut given = EFFECT_FIELDS.into_iter().filter_map(|name| fields.get(name));
+        given.any(|value| !matches!(value.get(), "null" | "false" | "[]"))
     }
 }
 

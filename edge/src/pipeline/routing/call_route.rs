@@ -1,13 +1,18 @@
 //! The result of routing: the targets that a call has left, which shrink with admission and with each failure.
 
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
-use base::{Amount, BudgetId, RegionName, Tokens, WallMs};
+use base::{Amount, BudgetId, Name, RegionName, Tokens, WallMs};
 use edge_core::bound::{CallSize, CostBound};
 use edge_core::plan::{
-    FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, SubstituteGate, TargetAttempt,
+    FailoverPlan, FailureCause, ModelCandidate, NodeLinks, ResolvedRoute, RouteTable, SubstituteGate,
+    TargetAttempt, UpstreamPath,
 };
 use edge_core::score::learned::LearningContext;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use wire::call::CallTail;
+use wire::catalog::policy::lifecycle::{Lifecycle, ModelStatus};
 use wire::catalog::policy::substitutes::SubstituteWhen;
 
 use super::bound_at;
@@ -15,11 +20,21 @@ use super::downgrade::{Downgrade, DowngradeKinds};
 use super::filters::ExclusionReason;
 use super::region_pin::serving_region;
 use super::scores::ScoreContext;
+use crate::ingress::headers;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::destination::PermittedModels;
 use crate::pipeline::route_trace::RouteTrace;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::snapshot::budgets::PayingBudget;
+
+/// RFC 9745.
+const DEPRECATION: HeaderName = HeaderName::from_static("deprecation");
+
+/// RFC 8594.
+const SUNSET: HeaderName = HeaderName::from_static("sunset");
+
+/// The last second of the year 9999, after which there is no HTTP date.
+const MAX_DATE_S: u64 = 253_402_300_799;
 
 /// One call's remaining targets, with its cost bounds and paying budgets.
 #[derive(Debug)]
@@ -58,7 +73,7 @@ pub(crate) struct CallRoute {
     /// Indices of the canaries that have had their free retry at the baseline.
     pub(super) failed_canaries: Vec<usize>,
     /// The provider and the key of each failed attempt, oldest first.
-    pub(super) failed_keys: Vec<(base::Name, base::Name)>,
+    pub(super) failed_keys: Vec<(Name, Name)>,
     pub(super) issuers: super::issuers::IssuerState,
 }
 
@@ -250,5 +265,192 @@ impl CallRoute {
         self.plan.record_failure(attempt, culprit);
         // A slow model is better than a second failure.
         self.demoted.clone_from(&self.in_outage);
+    }
+
+    /// The attempts that may follow the next one at this model; `None` if the model sets no limit.
+    pub(crate) fn retries_left(&self, candidate: &ModelCandidate) -> Option<u8> {
+        let retries = candidate.model.policy.registry.retries?;
+        Some(retries.saturating_sub(u8::try_from(self.attempts_at(candidate)).unwrap_or(u8::MAX)))
+    }
+
+    /// Counts the upstream attempts in a failed call's `tail`, and removes the model if it allows no more.
+    pub(crate) fn count_attempts(&mut self, candidate: &ModelCandidate, tail: &CallTail) {
+        let Some(retries) = candidate.model.policy.registry.retries else { return };
+        // A node that was lost reports no hops.
+        let made = tail.hops.len().max(tail.reached_upstream.into());
+        self.attempted.extend(std::iter::repeat_n(candidate.index, made));
+        if self.attempts_at(candidate) > usize::from(retries) {
+            self.bounds.retain(|(model, _bound)| *model != candidate.index);
+        }
+    }
+
+    fn attempts_at(&self, candidate: &ModelCandidate) -> usize {
+        self.attempted.iter().filter(|model| **model == candidate.index).count()
+    }
+
+    /// Leaves the paths to one model, after its attempts in `cut` failed during their responses. Each comes with whether
+    /// its node was lost. Paths that failed before the stream began are open again: they may have been merely full.
+    pub(crate) fn keep_model(
+        &mut self,
+        cut: &[(TargetAttempt, bool)],
+        failed_replicas: &[Name],
+        links: &NodeLinks,
+    ) {
+        let Some((last, _is_lost)) = cut.last() else { return };
+        self.bounds.retain(|(model, _bound)| *model == last.candidate.index);
+        self.has_choice = false;
+        self.demoted.clear();
+        // A receipt names one provider, which must have served all of the stream or none.
+        self.plan.restart_like(last);
+        for (attempt, _is_lost) in cut {
+            let region = match &attempt.path {
+                UpstreamPath::Local => &self.region,
+                UpstreamPath::Peer(link) => &link.region,
+                UpstreamPath::Central(_) | UpstreamPath::Direct => continue,
+            };
+            // An attempt that must fail would use up the retry budget, when a replica with many streams dies.
+            let mut replicas =
+                attempt.candidate.model.replicas.iter().filter(|replica| replica.region == *region);
+            if replicas.all(|replica| failed_replicas.contains(&replica.name)) {
+                self.plan.record_failure(attempt, FailureCause::Upstream);
+            }
+        }
+        let with_lost_nodes = self.plan.clone();
+        for (attempt, _is_lost) in cut.iter().filter(|(_attempt, is_lost)| *is_lost) {
+            self.plan.record_failure(attempt, FailureCause::Node);
+        }
+        // A lost node may be back already, and is better than none.
+        if self.first(links, &[]).is_none() {
+            self.plan = with_lost_nodes;
+        }
+    }
+
+    /// The most output tokens that any of the route's models may write; zero if the call takes no output cap.
+    pub(crate) fn max_output(&self, call: &ParsedCall) -> Tokens {
+        let outputs = self.bounds.iter().filter_map(|(_model, bound)| bound.output);
+        outputs.max().filter(|_most| call.accepts_cap()).unwrap_or_default()
+    }
+
+    /// Whether a budget pays for only some of the route's models, so that the call can continue without that budget.
+    pub(crate) fn has_optional_payer(&self) -> bool {
+        self.payers.iter().any(|payer| self.bounds.iter().any(|(model, _bound)| !payer.pays_for(*model)))
+    }
+
+    /// The largest output cap at which `payer` holds no more than `most`; zero if there is none.
+    pub(crate) fn largest_cap(&self, call: &ParsedCall, payer: &PayingBudget, most: Amount) -> Tokens {
+        let (mut fits, mut too_large) = (0, self.max_output(call).0.saturating_add(1));
+        while too_large - fits > 1 {
+            let middle = fits + (too_large - fits) / 2;
+            if self.hold_at(call, payer, Tokens(middle)).is_some_and(|hold| hold <= most) {
+                fits = middle;
+            } else {
+                too_large = middle;
+            }
+        }
+        Tokens(fits)
+    }
+
+    /// The amount that `payer` holds if the output cap is lowered to `cap`.
+    pub(crate) fn hold_at(&self, call: &ParsedCall, payer: &PayingBudget, cap: Tokens) -> Option<Amount> {
+        let paid = self
+            .resolved_route
+            .candidates()
+            .filter(|model| self.may_use(model) && payer.pays_for(model.index));
+        let holds = paid.filter_map(|candidate| {
+            let size = call.size(&candidate.model);
+            let size = CallSize { cap: Some(size.cap.map_or(cap, |given| given.min(cap))), ..size };
+            CostBound::of(&size, call.operation(), &candidate.model, true, self.at).hold(&payer.budget)
+        });
+        holds.max()
+    }
+
+    /// Removes the models whose hold under `budget` exceeds `most`, if a reachable model is left. Returns whether it
+    /// removed any.
+    pub(crate) fn exclude_holds_above(&mut self, budget: BudgetId, most: Amount, links: &NodeLinks) -> bool {
+        let Some(payer) = self.payers.iter().find(|payer| payer.id() == budget) else { return false };
+        let reason = ExclusionReason::Budget(payer.budget.name.clone());
+        let mut removed: Vec<_> =
+            self.holds(budget).filter(|(_model, hold)| *hold > most).map(|(model, _hold)| model).collect();
+        // An unproven canary needs its baseline for failover.
+        let canaries: Vec<_> = (self.bounds.iter().map(|(model, _bound)| *model))
+            .filter(|model| self.baseline_behind(*model).is_some_and(|baseline| removed.contains(&baseline)))
+            .collect();
+        removed.extend(canaries);
+        let is_left = |model: usize| !removed.contains(&model) && self.gate.admits(model, None);
+        let is_possible = !removed.is_empty()
+            && self.bounds.iter().any(|(model, _bound)| is_left(*model))
+            && self.first(links, &removed).is_some();
+        if is_possible {
+            self.exclude_models(&removed, &reason);
+        }
+        is_possible
+    }
+
+    /// Keeps only the models with the smallest hold under `budget`, whose output cap may then be lowered to fit. Returns
+    /// whether it removed any.
+    pub(crate) fn keep_smallest_holds(&mut self, budget: BudgetId, links: &NodeLinks) -> bool {
+        let least = self
+            .holds(budget)
+            .filter(|(model, _hold)| self.gate.admits(*model, None) && self.baseline_behind(*model).is_none())
+            .map(|(_model, hold)| hold)
+            .min();
+        least.is_some_and(|least| self.exclude_holds_above(budget, least, links))
+    }
+
+    /// The index of each model that `budget` pays for, with the hold there.
+    fn holds(&self, budget: BudgetId) -> impl Iterator<Item = (usize, Amount)> {
+        let payer = self.payers.iter().find(|payer| payer.id() == budget);
+        self.bounds.iter().filter_map(move |(model, bound)| {
+            let payer = payer.filter(|payer| payer.pays_for(*model))?;
+            Some((*model, bound.hold(&payer.budget)?))
+        })
+    }
+
+    /// Adds the headers that describe `served`: its name, its build and its deprecation. A model without these features adds
+    /// none.
+    pub(crate) fn announce(&self, served: &ModelCandidate, routes: &RouteTable, headers: &mut HeaderMap) {
+        let (name, is_substitute) = (
+            self.resolved_route.name(),
+            self.resolved_route.is_substitute(self.resolved_route.original_of(served)),
+        );
+        if is_substitute || name.is_pattern() {
+            set_header(headers, headers::MODEL, served.served_name().as_str());
+        }
+        if let Some(version) = &served.model.policy.registry.build_version {
+            set_header(headers, headers::MODEL_VERSION, version);
+        }
+        // The deprecation of one of a route's models is the operator's concern, not the client's.
+        let requested = if is_substitute {
+            routes.model(name.as_str()).map(AsRef::as_ref)
+        } else {
+            (served.model.name == *name || name.is_pattern()).then_some(served)
+        };
+        if let Some(requested) = requested {
+            add_deprecation(requested.model.policy.lifecycle, self.at, headers);
+        }
+    }
+}
+
+fn add_deprecation(lifecycle: Lifecycle, now: WallMs, headers: &mut HeaderMap) {
+    if lifecycle.status != ModelStatus::Deprecated {
+        return;
+    }
+    let seconds = |at: WallMs| (at.as_millis() / 1_000).min(MAX_DATE_S);
+    // A sunset must not precede the deprecation.
+    let since =
+        lifecycle.deprecated_at.unwrap_or_else(|| lifecycle.sunset_at.map_or(now, |sunset| sunset.min(now)));
+    set_header(headers, DEPRECATION, &format!("@{}", seconds(since)));
+    if let Some(sunset) = lifecycle.sunset_at {
+        set_header(
+            headers,
+            SUNSET,
+            &httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds(sunset))),
+        );
+    }
+}
+
+fn set_header(headers: &mut HeaderMap, name: HeaderName, value: &str) {
+    if let Ok(value) = HeaderValue::from_str(value) {
+        headers.insert(name, value);
     }
 }

@@ -5,7 +5,7 @@ use wire::call::CallTail;
 use wire::catalog::Operation;
 use wire::ledger::Outcome;
 
-use super::OpenCall;
+use super::{CallState, OpenCall};
 
 /// The usage and cost of a call or an attempt, and each budget's charge.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +72,12 @@ impl CallBill {
         let actual = open.payers().map(|payer| (payer.id(), pays(payer.budget.unit))).collect();
         Self { usage, estimated, price_from: price.map(|price| price.from), cost, actual }
     }
+
+    /// A request to an MCP server costs its fixed price if the server may have run it, whatever the client received.
+    pub(super) fn of_mcp(open: &OpenCall, tail: &CallTail) -> Self {
+        let is_waived = base::mutant!(FailedToolCallFree) && tail.code.is_some();
+        Self::of_usage(open, Usage::default(), false, tail.reached_upstream && !is_waived)
+    }
 }
 
 /// One attempt's charge in a budget's unit.
@@ -119,5 +125,28 @@ impl OpenCall {
             reported_cost,
             ..usage
         })
+    }
+}
+
+impl CallState {
+    /// Names the tool in the call's receipts.
+    pub(crate) fn set_tool(&mut self, tool: Option<&str>) {
+        if let Some(open) = &mut self.0 {
+            open.billing.tool = tool.map(Into::into);
+        }
+    }
+
+    /// Makes a call on a passthrough route free if its response has an error status.
+    pub(crate) fn waive_if_refused(&mut self, status: u16) {
+        if let Some(open) = &mut self.0 {
+            open.billing.is_refused = status >= 400;
+        }
+    }
+
+    /// Sets the status in the record of a call that got no response.
+    pub(crate) fn set_status(&mut self, status: u16) {
+        if let Some(open) = &mut self.0 {
+            open.response.status = status;
+        }
     }
 }

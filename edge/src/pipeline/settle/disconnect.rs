@@ -1,13 +1,15 @@
-//! Settles a request whose client disconnected.
+//! Settles a request whose client disconnected, or whose client's own timeout expired. The upstream has worked alike in both
+//! cases, and a short timeout must not buy that work for nothing.
 //!
 //! Settlement is immediate if nothing more can be learned. Otherwise a task waits a few seconds for the upstream's
 //! usage or for the serving node's tail. The request keeps its hold meanwhile, but not its concurrency slots.
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Code, Mono};
-use egress::{CallProgress, UpstreamBody};
+use egress::{CallError, CallProgress, UpstreamBody};
 use wire::call::CallTail;
 use wire::ledger::Outcome;
 
@@ -40,6 +42,27 @@ impl OpenCall {
             state.await_tail(progress, known, now).await;
             drop(permit);
         }));
+    }
+
+    /// Whether a failure with `code` at `now` is the expiry of a timeout that the client set.
+    pub(crate) fn is_caller_timeout(&self, code: Code, now: Mono) -> bool {
+        let elapsed = now.since(self.times.fallback_started.unwrap_or(self.arrival.started));
+        let total = self.attempts.last.as_ref().map(|(attempt, _)| attempt.candidate.model.timeouts.total_ms);
+        code == Code::DeadlineExceeded
+            && self.arrival.overrides.has_timeouts()
+            && total.is_none_or(|ms| elapsed < Duration::from_millis(ms.into()))
+    }
+
+    /// Keeps the tail of such an attempt for settlement, if it reached its upstream. Returns whether it did.
+    pub(super) fn keep_caller_timeout(&mut self, failed: &CallError, now: Mono) -> bool {
+        let is_billed = self.times.head.is_none()
+            && failed.tail.reached_upstream
+            && self.is_caller_timeout(failed.failure.code, now);
+        if is_billed {
+            self.current.timed_out =
+                Some(Box::new(CallTail { outcome: Outcome::CallerGone, ..failed.tail.clone() }));
+        }
+        is_billed
     }
 }
 

@@ -1,10 +1,15 @@
-//! Checks of wildcard names, billing units, substitutes and scenario restrictions.
+//! Checks of wildcard names, billing units, substitutes, scenario restrictions, adapters and passthrough routes.
+
+use std::collections::BTreeMap;
 
 use base::{ModelName, wildcard};
 use wire::catalog::policy::registry::BillingUnit;
-use wire::catalog::{Model, ModelGroup, ObjectId, Route, Tenant};
+use wire::catalog::{Dialect, Model, ModelGroup, ObjectId, Operation, Route, ServingPolicy, Tenant};
 
 use super::{Checker, unknown_name_message};
+
+/// The most adapters of one base model.
+const MAX_ADAPTERS: usize = 256;
 
 impl Checker<'_> {
     /// Whether a name in a list of allowed models is a pattern, or can be requested, also through a pattern.
@@ -120,5 +125,108 @@ impl Checker<'_> {
                 self.add(id, field, unknown_name_message(name));
             }
         }
+    }
+
+    /// Checks passthrough routes. They are models, but clients reach them only below `/passthrough`.
+    pub(super) fn passthrough(&mut self, id: &ObjectId, model: &Model) {
+        let Some(route) = &model.policy.passthrough.0 else {
+            if model.operations.contains(&Operation::Passthrough) {
+                self.add(id, "passthrough", "is required for the operation `passthrough`; list its `paths`");
+            }
+            return;
+        };
+        let (catalog, name) = (self.catalog, &model.name);
+        let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
+        let problems = [
+            (
+                !route.is_shared && model.policy.audience.0.len() != 1,
+                "tenants",
+                "must name exactly one tenant, since all users of a passthrough route see the same objects at the upstream; to accept that, set `passthrough.shared: true`",
+            ),
+            (
+                name.as_str().contains(['/', '*']),
+                "name",
+                "is a segment of the route's path; remove `/` and `*`",
+            ),
+            (
+                catalog.routes.get(name).is_some(),
+                "name",
+                "is also the name of a route, whose rules cannot apply to passthrough; rename one of them",
+            ),
+            (
+                model.operations != [Operation::Passthrough],
+                "operations",
+                "does not apply to a passthrough route; leave it out",
+            ),
+            (
+                model.price.is_some(),
+                "price",
+                "does not apply to a passthrough route; give each of its `paths` a `price`",
+            ),
+            (
+                route.key.as_ref().is_some_and(|key| provider.is_none_or(|provider| !provider.has_key(key))),
+                "passthrough.key",
+                "is not among the `keys` of the model's provider; name one of them, or leave it out",
+            ),
+        ];
+        for (_holds, field, message) in problems.into_iter().filter(|(holds, ..)| *holds) {
+            self.add(id, field, message);
+        }
+        self.refuse_inference_settings(id, model, "a passthrough route");
+    }
+
+    /// Checks low-rank adapters and their base models.
+    pub(super) fn adapters(&mut self) {
+        let (catalog, mut names) = (self.catalog, BTreeMap::<_, BTreeMap<_, _>>::new());
+        for model in catalog.models.values() {
+            let Some(lora) = &model.policy.lora else { continue };
+            let (id, base) = (ObjectId::Model(model.name.clone()), catalog.models.get(&lora.base));
+            if let Some(problem) = base_problem(model, base) {
+                self.add(&id, "lora.base", format!("model {:?} {problem}", lora.base.as_str()));
+            }
+            let own = [
+                ("replicas", !model.replicas.is_empty()),
+                ("provider", model.provider.is_some()),
+                ("registration", model.policy.registration.is_some()),
+                ("serving", *model.serving != ServingPolicy::default()),
+                ("queue", model.policy.queue != wire::catalog::policy::replica::QueueSettings::default()),
+            ];
+            for (field, _) in own.into_iter().filter(|(_, is_set)| *is_set) {
+                self.add(&id, field, "an adapter runs on its base model's servers; remove this field");
+            }
+            let of_base = names.entry(&lora.base).or_default();
+            let other = of_base.insert(model.upstream_name(), &model.name);
+            if let Some(other) = other
+                .or_else(|| Some(&base.filter(|base| base.upstream_name() == model.upstream_name())?.name))
+            {
+                self.add(
+                    &id,
+                    "upstream_model",
+                    format!("model {other} has this name at the same servers; choose another"),
+                );
+            }
+            if of_base.len() == MAX_ADAPTERS + 1 {
+                self.add(&id, "lora", format!("a base model has at most {MAX_ADAPTERS} adapters"));
+            }
+        }
+    }
+}
+
+fn base_problem(adapter: &Model, base: Option<&Model>) -> Option<&'static str> {
+    let Some(base) = base else {
+        return Some("does not exist; name one under `models`, not a group or route");
+    };
+    let has_servers =
+        !base.replicas.is_empty() || base.serving.placement.is_some() || base.policy.registration.is_some();
+    if base.policy.lora.is_some() {
+        Some("is an adapter itself; name its base")
+    } else if !has_servers {
+        Some("has no servers of its own; adapters cannot be loaded into a provider")
+    } else if base.name.is_pattern() || adapter.name.is_pattern() {
+        Some("or this model is a wildcard; an adapter and its base need exact names")
+    } else if base.dialect != Dialect::Openai || adapter.dialect != Dialect::Openai {
+        Some("and this model must both have the dialect `openai`")
+    } else {
+        None
     }
 }
