@@ -21,7 +21,7 @@ use crate::http::ExchangeError;
 use crate::operator::SimOperator;
 
 /// Where mesh endpoints listen.
-pub(crate) const MESH: u16 = 7000;
+pub const MESH: u16 = 7000;
 /// Where the admin API listens.
 pub(crate) const ADMIN: u16 = 7443;
 /// Where callers reach edges.
@@ -268,7 +268,10 @@ impl Deployment {
     }
 
     /// Adds a machine with the certificate of an edge, on which no node runs.
-    pub(crate) async fn add_edge_identity(&self, world: &World, name: &str) -> Result<Machine, DeployError> {
+    ///
+    /// # Errors
+    /// [`DeployError`] says what could not be set up.
+    pub async fn add_edge_identity(&self, world: &World, name: &str) -> Result<Machine, DeployError> {
         let machine = world.machine(name);
         enrol(&self.authority, &machine, &format!("edge/eu/{name}")).await?;
         Ok(machine)

@@ -1,37 +1,12 @@
-//! Large configurations, and the secrets in a configuration.
+//! The secrets in a configuration, and the limits of a change.
 
 use base::Epoch;
 use central::api;
 use http::{Method, StatusCode};
 use serde_json::json;
-use wire::catalog::{Catalog, Change};
-use wire::control::ToEdge;
 
 use crate::files;
-use crate::world::{EdgeSession, TestMesh};
-
-// On one thread of a busy machine, the change could delay the keep-alives past the connection's idle timeout.
-#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_large_change_is_one_epoch_reaches_edges_in_parts_and_can_be_applied_as_printed() {
-    let world = TestMesh::start().await;
-    let mut attached = world.edge("e1", 1, None).await;
-    assert_eq!(receive(&world, "e1", &mut attached).await.0.epoch, Epoch(0));
-    // Long names make a few objects span more than one log entry.
-    let tenants: Vec<_> = (0..6_000).map(|n| json!({ "name": format!("t{n:060}") })).collect();
-    let applied = apply(&world, &json!({ "tenants": tenants }).to_string()).await.unwrap();
-    assert_eq!(applied.epoch, Epoch(1));
-    let (by_delta, parts) = receive(&world, "e1", &mut attached).await;
-    assert!(parts > 1 && by_delta.tenants.len() == 6_000, "{parts} parts");
-    drop(attached);
-
-    let world = world.restart().await;
-    let (by_snapshot, parts) = receive(&world, "e2", &mut world.edge("e2", 1, None).await).await;
-    assert!(parts > 1 && by_snapshot == by_delta, "{parts} parts");
-    let printed: api::CatalogResponse =
-        world.admin_request(Method::GET, "/v1/catalog", json!(null)).await.unwrap();
-    assert!(!apply(&world, &printed.catalog.to_string()).await.unwrap().changed);
-    world.stop().await;
-}
+use crate::world::TestMesh;
 
 #[tokio::test]
 async fn a_sealed_credential_reaches_no_other_origin() {
@@ -122,29 +97,4 @@ async fn files_may_be_larger_than_other_requests_and_a_refusal_names_the_limits(
 
 async fn apply(world: &TestMesh, text: &str) -> Result<api::ChangeResponse, String> {
     world.admin_request(Method::POST, "/v1/apply", files(text)).await
-}
-
-/// The next snapshot or delta, applied to an empty configuration, and the number of parts before it.
-async fn receive(world: &TestMesh, name: &str, edge: &mut EdgeSession) -> (Catalog, usize) {
-    let (mut catalog, mut parts) = (Catalog::default(), 0);
-    loop {
-        let (changes, epoch) = match edge.next().await {
-            ToEdge::Part(part) => (part.0.changes, None),
-            ToEdge::Delta { changes, epoch, .. } => (changes, Some(epoch)),
-            ToEdge::Snapshot { objects, epoch, .. } => {
-                (objects.into_iter().map(Change::Put).collect(), Some(epoch))
-            }
-            // On a busy machine, applying outlasts the node's confirmation of its quorum. An edge then attaches again.
-            ToEdge::Unavailable { .. } => {
-                (*edge, catalog, parts) = (world.edge(name, 1, None).await, Catalog::default(), 0);
-                continue;
-            }
-            _other => continue,
-        };
-        changes.into_iter().for_each(|change| catalog.apply(change));
-        match epoch {
-            Some(epoch) => return (Catalog { epoch, ..catalog }, parts),
-            None => parts += 1,
-        }
-    }
 }
