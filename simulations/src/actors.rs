@@ -32,5 +32,5 @@ pub use members::CentralMembers;
 pub use model::ModelServer;
 pub use observer::{MeshObserver, observation};
 pub use operator::ConfigOperator;
-pub use registrant::{HEARTBEAT_TIMEOUT, Registrant, watch_registrations};
+pub use registrant::{Registrant, watch_registrations};
 pub use sessions::{SessionClient, session_objects};

@@ -52,8 +52,8 @@ pub struct MeshLayout {
     pub edges: Vec<&'static str>,
     /// Regions with a model server, called `model-REGION`; one called `provider` demands [`PROVIDER_KEY`].
     pub models: Vec<&'static str>,
-    /// The longest round trip between central nodes.
-    pub round_trip: Duration,
+    /// The `round_trip_ms` of central nodes; absent: not set.
+    pub round_trip: Option<Duration>,
     /// Regions with an edge for which a second machine stands ready, called `twin-REGION`, with the edge's identity.
     pub twins: Vec<&'static str>,
     /// Region with a central node that stands ready to take the place of the last of `centrals`; the number after its.
@@ -80,8 +80,8 @@ pub struct DeploymentPlan {
     pub edges: Vec<NodeLocation>,
     /// The names of those edges that are not started, because an autoscaler adds them later.
     pub later: Vec<String>,
-    /// The longest round trip between central nodes.
-    pub round_trip: Duration,
+    /// The `round_trip_ms` of central nodes; absent: not set.
+    pub round_trip: Option<Duration>,
     /// Where edges keep a record of every call; nowhere when absent.
     pub records: Option<&'static str>,
     /// The newest format level of the earlier release as which nodes start, if they do.
@@ -380,7 +380,7 @@ async fn central(
     authority: &SimCa,
     (id, region, machine): &CentralMachine<'_>,
     members: &[CentralMachine<'_>],
-    round_trip: Duration,
+    round_trip: Option<Duration>,
 ) -> Result<DeployedNode, DeployError> {
     enrol(authority, machine, &format!("central/{region}/{}", machine.name())).await?;
     write_atomic(&*machine.disk(), Path::new(SEAL_KEYS), Bytes::from(configs::seal_keys())).await?;

@@ -10,7 +10,7 @@ use central::api::{LedgerResponse, LedgerRow};
 use crate::engine::LogLine;
 use crate::faults::MachineKind;
 use crate::history::{History, InjectedFault};
-use crate::scenario::{BudgetSpec, Crowd, Expectations, LimitsSpec};
+use crate::scenario::{BudgetSpec, Crowd, Expectations, LimitsSpec, ListedModel};
 
 /// Everything known about a finished run.
 #[derive(Clone, Debug, Default)]
@@ -62,9 +62,15 @@ pub struct ScenarioFacts {
     pub output_price: u64,
     /// The multiple of these prices that a call without a reported cost is charged.
     pub rates_above_cost: Option<u64>,
-    /// The output cap of calls without `max_tokens`.
+    /// The largest output cap of calls without `max_tokens`.
     pub output_cap: u64,
-    /// Models that cost so many times that.
+    /// Models that have the catalogue's prices instead of these.
+    pub listed: BTreeMap<String, ListedModel>,
+    /// The time after which an edge ends any call.
+    pub deadline: Duration,
+    /// The time without a heartbeat after which a registered server is removed.
+    pub registration_timeout: Duration,
+    /// Models that cost so many times the prices above.
     pub dear: BTreeMap<String, u64>,
     /// The own targets of each route, without those of its rules.
     pub routes: BTreeMap<String, Vec<String>>,
@@ -215,8 +221,20 @@ impl Evidence {
     #[must_use]
     pub fn cost(&self, model: &str, (input, output): (u64, u64)) -> u64 {
         let facts = &self.facts;
+        // Records name a wildcard's model with the provider's prefix.
+        let unprefixed = model.split_once('/').map_or(model, |(_provider, name)| name);
+        if let Some(listed) = facts.listed.get(unprefixed) {
+            return input * listed.input_price + output * listed.output_price;
+        }
         let times = facts.dear.get(model).copied().unwrap_or(1);
         times * (facts.call_price + input * facts.input_price + output * facts.output_price)
+    }
+
+    /// What the tokens cost at the dearest model.
+    #[must_use]
+    pub fn dearest_cost(&self, tokens: (u64, u64)) -> u64 {
+        let models = self.facts.dear.keys().chain(self.facts.listed.keys());
+        models.map(|model| self.cost(model, tokens)).fold(self.cost("", tokens), u64::max)
     }
 
     /// The charge for tokens whose cost no server reported.

@@ -31,6 +31,12 @@ pub enum Fault {
         /// Whose.
         target: FaultTarget,
     },
+    /// A model server or provider accepts requests and passes health checks, but generates nothing. Its requests resume
+    /// when the fault heals.
+    Hang {
+        /// Which.
+        target: FaultTarget,
+    },
     /// Links between two sides are cut.
     Partition {
         /// One side.
@@ -203,6 +209,8 @@ pub enum DiskFault {
     Lies,
     /// When the fault heals, the machine restarts from a copy that was taken when it struck.
     Reverts,
+    /// Operations block until the fault heals.
+    Hangs,
 }
 
 impl Fault {
@@ -213,6 +221,7 @@ impl Fault {
             Self::Crash { .. } => "crash",
             Self::PowerOff { .. } => "power_off",
             Self::Pause { .. } => "pause",
+            Self::Hang { .. } => "hang",
             Self::Partition { .. } => "partition",
             Self::Degrade { .. } => "degrade",
             Self::CutRegion { .. } => "cut_region",
@@ -234,12 +243,14 @@ impl Fault {
         }
     }
 
-    /// Its kind in the history, where the end of an edge is what it does to the process.
+    /// Its kind in the history, where the end of an edge is what it does to the process. A disk that hangs is a
+    /// kind of its own, because it loses nothing.
     #[must_use]
     pub const fn effect(&self) -> &'static str {
         match self {
             Self::EndEdge { how: EdgeEnd::RemoveEdge, .. } => "drain",
             Self::EndEdge { .. } => "power_off",
+            Self::Disk { how: DiskFault::Hangs, .. } => "disk_hang",
             _ => self.kind(),
         }
     }
@@ -264,6 +275,7 @@ impl Fault {
             Self::Crash { target }
             | Self::PowerOff { target, .. }
             | Self::Pause { target }
+            | Self::Hang { target }
             | Self::ClockStep { target, .. }
             | Self::Slow { target, .. }
             | Self::ClockSkew { target, .. }

@@ -15,6 +15,7 @@ mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::Mono;
 use runtime::{HostClock, Lock};
@@ -383,6 +384,25 @@ impl HistoryRecorder {
 }
 
 impl History {
+    /// Counts a `disk_hang` as a `disk` fault if its node was stopped meanwhile, because the writes that waited are lost.
+    /// Any other hang loses nothing, and gets none of the exemptions of a failed disk.
+    pub fn mark_lost_writes(&mut self) {
+        const STOPS: [&str; 5] = ["crash", "power_off", "lose_region", "drain", "upgrade"];
+        /// The writes that waited have reached the disk this long after a hang.
+        const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
+        let stops: Vec<_> = self.struck.iter().filter(|fault| STOPS.contains(&fault.what)).cloned().collect();
+        for hang in self.struck.iter_mut().filter(|fault| fault.what == "disk_hang") {
+            let overlaps = |stop: &InjectedFault| {
+                stop.machines.iter().any(|name| hang.machines.contains(name))
+                    && hang.healed.is_none_or(|healed| stop.at <= healed + FLUSHED_WITHIN)
+                    && stop.healed.is_none_or(|healed| healed >= hang.at)
+            };
+            if stops.iter().any(overlaps) {
+                hang.what = "disk";
+            }
+        }
+    }
+
     /// Calls with keys in force that nobody restricts, of no crowd: what becomes of them is what an ordinary caller gets.
     pub fn ordinary_calls(&self) -> impl Iterator<Item = &ObservedCall> {
         self.calls.iter().filter(|call| !call.revoked && !call.bound && call.crowd.is_none())

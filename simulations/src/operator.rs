@@ -11,7 +11,7 @@ use central::api::{
     AddMemberRequest, ApplyRequest, CatalogResponse, ChangeResponse, EpochRow, LedgerResponse, LevelRequest,
     MembersResponse, StatusResponse, TransferRequest, UsageReport,
 };
-use central_core::yaml::{ResolvedSecrets, SourceFile};
+use central_core::yaml::{ResolvedSecrets, SourceFile, references};
 use http::{Method, Request, Response};
 use http_body_util::Full;
 use mesh::{ExpectedPeer, NodeCredentials, tls};
@@ -19,6 +19,7 @@ use runtime::{Host, Lock};
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use settings::SecretReference;
 use tokio_rustls::TlsConnector;
 
 use crate::http::{ExchangeError, HttpConnection};
@@ -37,6 +38,8 @@ pub struct SimOperator {
     port: u16,
     /// Connections by node that wait for the next read.
     idle: Arc<Lock<BTreeMap<String, HttpConnection>>>,
+    /// The environment variables of the operator's commands.
+    environment: Arc<Lock<BTreeMap<String, String>>>,
 }
 
 impl std::fmt::Debug for SimOperator {
@@ -55,7 +58,13 @@ impl SimOperator {
             NodeCredentials::load(&host, dir).await.map_err(ExchangeError::broken("loading credentials"))?;
         let tls = tls::client_config(&credentials, &ExpectedPeer::role(Role::Central), &[b"http/1.1"])
             .map_err(ExchangeError::broken("setting TLS up"))?;
-        Ok(Self { host, tls: TlsConnector::from(Arc::new(tls)), port, idle: Arc::default() })
+        Ok(Self {
+            host,
+            tls: TlsConnector::from(Arc::new(tls)),
+            port,
+            idle: Arc::default(),
+            environment: Arc::default(),
+        })
     }
 
     /// Their host; what they do runs on it.
@@ -64,19 +73,33 @@ impl SimOperator {
         &self.host
     }
 
+    /// Sets an environment variable, to which files can refer.
+    pub fn export(&self, variable: &str, value: &str) {
+        self.environment.lock().insert(variable.to_owned(), value.to_owned());
+    }
+
+    /// The values of a file's references to variables. Central reports those that have none.
+    fn resolve(&self, source: &SourceFile) -> ResolvedSecrets {
+        let mut secrets = ResolvedSecrets::default();
+        for found in references(source) {
+            if let SecretReference::Variables(text) = &found.reference
+                && let Ok(value) = text.expand(|name| self.environment.lock().get(name).cloned())
+            {
+                secrets.insert(&found, value);
+            }
+        }
+        secrets
+    }
+
     /// Applies a file through the node called `node`.
     ///
     /// # Errors
     /// [`ExchangeError`]; the source says what the node answered.
     pub async fn apply(&self, node: &str, text: &str) -> Result<ChangeResponse, ExchangeError> {
         let source = SourceFile { name: "scenario.yaml".to_owned(), text: text.to_owned() };
-        let files = ApplyRequest {
-            files: vec![source],
-            prune: false,
-            note: String::new(),
-            base: None,
-            secrets: ResolvedSecrets::default(),
-        };
+        let secrets = self.resolve(&source);
+        let files =
+            ApplyRequest { files: vec![source], prune: false, note: String::new(), base: None, secrets };
         self.apply_files(node, &files).await
     }
 

@@ -214,7 +214,7 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
             }
             Fault::ClockSkew { .. } => "the clocks of real nodes step, and run as fast as the machine's",
             Fault::Disk {
-                how: DiskFault::Slow | DiskFault::Fails | DiskFault::Lies | DiskFault::Reverts,
+                how: DiskFault::Slow | DiskFault::Fails | DiskFault::Lies | DiskFault::Reverts | DiskFault::Hangs,
                 ..
             } => "a real disk can only be full",
             Fault::Upgrade { .. } | Fault::RaiseLevel { .. } if !can.upgrade => {
@@ -235,6 +235,7 @@ fn possible(schedule: &Schedule, can: &Capabilities) -> (Schedule, Vec<String>) 
             | Fault::ClockStep { .. }
             | Fault::Crash { .. }
             | Fault::Pause { .. }
+            | Fault::Hang { .. }
             | Fault::Partition { .. }
             | Fault::Degrade { .. }
             | Fault::CutRegion { .. }

@@ -9,12 +9,14 @@ mod crowd;
 mod expectations;
 mod fault;
 mod levels;
+mod listed;
 mod load;
 mod population;
 mod range;
 mod rollout;
 mod rtt;
 mod topology;
+mod tuning;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,12 +33,16 @@ pub use expectations::{ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
 pub(crate) use levels::dollars;
 pub use levels::{AccountKey, BudgetOwner, BudgetSpec, BudgetUnit, SCENARIO, ThresholdSpec};
+pub use listed::ListedModel;
+pub(crate) use listed::PRESET;
 pub use load::{Balance, DisconnectRates, LoadSpec};
 pub use population::{Population, PopulationTenant};
 pub use range::{CountRange, DurationRange, Probability};
 pub use rollout::RolloutPlan;
 pub use rtt::RoundTrips;
+pub(crate) use topology::DEFAULT_BUDGET;
 pub use topology::{BudgetWindow, LinkSpec, ModelSpec, ServerBehaviour, ServerSpec, Topology};
+pub use tuning::{RoundTripSpec, TimeoutsSpec};
 
 /// One scenario.
 #[derive(Clone, Debug, Deserialize)]
@@ -338,6 +344,13 @@ mod tests {
         let text = format!("{SMALL}\n[[fault]]\nat = \"1s\"\ndo = \"crash\"\ntarget = \"edge-us\"\n");
         let wrong = Scenario::parse("small.toml", &text).unwrap_err().to_string();
         assert!(wrong.contains("edge-us"), "{wrong}");
+    }
+
+    #[test]
+    fn only_model_servers_hang() {
+        let text = format!("{SMALL}\n[[fault]]\nat = \"1s\"\ndo = \"hang\"\ntarget = \"edge-eu\"\n");
+        let wrong = Scenario::parse("small.toml", &text).unwrap_err().to_string();
+        assert!(wrong.starts_with("small.toml:7: edge-eu is not only model servers"), "{wrong}");
     }
 
     #[test]

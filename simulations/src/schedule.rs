@@ -9,7 +9,7 @@ use simulation_hooks::Random;
 
 use crate::deployment::NodeLocation;
 use crate::faults::Fault;
-use crate::scenario::{DurationRange, LinkSpec, Scenario, Topology};
+use crate::scenario::{DurationRange, LinkSpec, RoundTripSpec, Scenario, Topology};
 
 /// One way inside a region, where the file says nothing.
 const INSIDE: Duration = Duration::from_millis(1);
@@ -26,8 +26,9 @@ pub struct Schedule {
     pub seed: u64,
     /// Links between regions, and inside each.
     pub links: Vec<ScheduledLink>,
-    /// The longest round trip between central nodes, which their elections follow from, in milliseconds.
-    pub round_trip: u64,
+    /// The `round_trip_ms` of central nodes; absent: not set.
+    #[serde(default)]
+    pub round_trip: Option<u64>,
     /// How long a sync of a node's disk takes at least and at most, in microseconds.
     pub sync_us: (u64, u64),
     /// How long the parts of the run take, in milliseconds.
@@ -153,10 +154,10 @@ impl Schedule {
         let mut random = stream("phases");
         let [settle, chaos, serve] = [scenario.phases.settle, scenario.phases.chaos, scenario.phases.serve]
             .map(|time| time.draw(&mut random));
-        let round_trip = match scenario.topology.round_trip {
-            Some(times) => millis(times.draw(&mut random)),
-            None => measured(scenario, &links),
-        };
+        let round_trip = scenario.topology.round_trip.map(|spec| match spec {
+            RoundTripSpec::Drawn(times) => millis(times.draw(&mut random)),
+            RoundTripSpec::Measured => measured(scenario, &links),
+        });
         let sync = scenario.topology.sync;
         let mut faults = Vec::new();
         for (id, spec) in scenario.fault.iter().enumerate() {
@@ -316,7 +317,7 @@ mod tests {
         do = "lose_region"
         region = "eu"
         [swarm]
-        classes = ["crash", "power", "pause", "partition", "degrade", "flap", "clock", "disk", "slow", "skew", "operations"]
+        classes = ["crash", "power", "pause", "partition", "degrade", "flap", "clock", "disk", "slow", "skew", "operations", "hang", "disk_hang"]
         per_minute = 60
     "#;
 
@@ -330,7 +331,7 @@ mod tests {
             assert_eq!(serde_json::from_str::<Schedule>(&json).unwrap(), schedule, "{json}");
             kinds.extend(schedule.faults.iter().map(|dated| dated.fault.kind()));
         }
-        assert_eq!(kinds.len(), 14, "{kinds:?}");
+        assert_eq!(kinds.len(), 15, "{kinds:?}");
     }
 
     #[test]
@@ -345,6 +346,17 @@ mod tests {
                 .find(|wire| wire.one == "eu" && wire.other == "us")
         };
         assert!((38_000..=45_000).contains(&wire(1).unwrap().delay_us));
+    }
+
+    #[test]
+    fn central_is_told_a_round_trip_only_if_the_file_names_one() {
+        let round_trip = |line: &str| {
+            let text = TEXT.replace("[links]", &format!("{line}\n[links]"));
+            Schedule::draw(&Scenario::parse("x.toml", &text).unwrap(), 1).round_trip
+        };
+        assert_eq!(round_trip(""), None);
+        assert_eq!(round_trip("round_trip = \"220ms\""), Some(220));
+        assert!((76..=90).contains(&round_trip("round_trip = \"measured\"").unwrap()));
     }
 
     #[test]

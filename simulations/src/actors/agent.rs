@@ -27,7 +27,7 @@ use catalog::{CACHE_TENANTS, CACHED_ROUTE, MCP_SERVERS, secret};
 
 /// The first call's number, above those of all other clients.
 const FIRST_CALL: u64 = 1 << 31;
-/// Longer than any server's deadline.
+/// An agent gives up after this long.
 const PATIENCE: Duration = Duration::from_secs(25);
 const PURGE_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -21,7 +21,7 @@ use crate::scenario::Topology;
 const FIRST_CALL: u64 = 1 << 30;
 /// The server's time for any request.
 const FIXED_COST: Duration = Duration::from_millis(80);
-/// Longer than the model's deadline.
+/// A client gives up after this long.
 const PATIENCE: Duration = Duration::from_secs(25);
 const INVALID_WORD: &str = "invalid";
 
@@ -32,8 +32,7 @@ pub fn embeddings_model(topology: &Topology, ground: &dyn Backend) -> String {
     let replicas: Vec<_> = servers
         .map(|one| json!({"name": one.name, "region": one.region, "url": format!("http://{}:{MODELS}", ground.address(&one.name))}))
         .collect();
-    let timeouts = json!({"connect_ms": 1_000, "first_byte_ms": 4_000, "total_ms": 20_000});
-    let model = json!({"name": "vectors", "operations": ["embeddings"], "price": {"input": 1}, "batching": {}, "timeouts": timeouts, "replicas": replicas});
+    let model = json!({"name": "vectors", "operations": ["embeddings"], "price": {"input": 1}, "batching": {}, "timeouts": topology.timeouts, "replicas": replicas});
     json!({"models": [model]}).to_string()
 }
 

@@ -11,7 +11,7 @@ use crate::backend::Backend;
 use crate::deployment::{MODELS, NEXT_PROVIDER_KEY, PROVIDER_KEY};
 use crate::history::{Adjustment, HistoryRecorder, ObjectSettings, WriteOutcome};
 use crate::operator::SimOperator;
-use crate::scenario::{DurationRange, Topology};
+use crate::scenario::{DurationRange, PRESET, Topology};
 
 /// The key that is restricted, of the free tenant.
 pub const BOUND: &str = "sk-of-an-apprentice-0123456789abcdef0123456789abcdef";
@@ -26,6 +26,8 @@ pub struct LiveChangeOperator {
     model: String,
     /// Servers that the provider may be at, with their addresses: the first has its name.
     servers: Vec<(String, String)>,
+    /// Whether the provider has a preset.
+    has_preset: bool,
 }
 
 impl LiveChangeOperator {
@@ -45,7 +47,8 @@ impl LiveChangeOperator {
             .iter()
             .filter(|server| server.provider && first.is_some_and(|first| first.serves == server.serves));
         let servers = alike.map(|server| (server.name.clone(), ground.address(&server.name)));
-        Self { operator, centrals, recorder, model, servers: servers.collect() }
+        let has_preset = first.is_some_and(|server| topology.has_listed(server));
+        Self { operator, centrals, recorder, model, servers: servers.collect(), has_preset }
     }
 
     /// The key as it is before the first change, in the form that `apply` reads; the provider is there.
@@ -138,8 +141,9 @@ impl LiveChangeOperator {
                 let name = self.servers.first().map_or("", |(name, _address)| name);
                 let at = self.servers.iter().find(|(name, _address)| name == server);
                 let at = at.map_or("", |(_name, address)| address);
+                let preset = if self.has_preset { format!(", preset: {PRESET}") } else { String::new() };
                 format!(
-                    "providers: [{{name: {name}, base_url: \"http://{at}:{MODELS}\", credential: {credential}}}]\n"
+                    "providers: [{{name: {name}{preset}, base_url: \"http://{at}:{MODELS}\", credential: {credential}}}]\n"
                 )
             }
         }

@@ -1,7 +1,10 @@
 //! A model server that misbehaves at random: it can be slow, reject, reset, hang, or omit or misreport usage. The
 //! behaviour is chosen per request. Requests and responses are recorded in the history.
+//!
+//! Like a real server, it has slots, a queue and a context window, whatever the gateway was told.
 
 mod account;
+mod capacity;
 mod entry;
 mod mcp;
 mod preamble;
@@ -28,6 +31,7 @@ use crate::deployment::{MODELS, NEXT_PROVIDER_KEY, PROVIDER_KEY};
 use crate::history::{HistoryRecorder, KeyDecision, KeyedRequest, ServedEnd};
 use crate::scenario::{ServerBehaviour, ServerSpec};
 use account::ProviderAccount;
+use capacity::{GenerationSlot, ServerCapacity};
 use entry::RequestLogEntry;
 use preamble::Preamble;
 use reply::{ChatReply, ParsedChatRequest};
@@ -44,6 +48,9 @@ pub struct ModelServer(Arc<ModelServerInner>);
 #[derive(Debug)]
 struct ModelServerInner {
     spec: ServerSpec,
+    /// The context window, in tokens.
+    context: u64,
+    capacity: ServerCapacity,
     ground: Arc<dyn Backend>,
     recorder: HistoryRecorder,
     /// How often each call was asked here, so that asking again draws anew.
@@ -100,11 +107,13 @@ enum UsageReporting {
 }
 
 impl ModelServer {
-    /// A server on the machine of `ground` that has its name, without a process.
+    /// A server on the machine of `ground` that has its name, without a process. Its window is `context` tokens.
     #[must_use]
-    pub fn new(ground: &Arc<dyn Backend>, spec: ServerSpec, recorder: HistoryRecorder) -> Self {
+    pub fn new(ground: &Arc<dyn Backend>, spec: ServerSpec, context: u64, recorder: HistoryRecorder) -> Self {
         let ground = Arc::clone(ground);
         Self(Arc::new(ModelServerInner {
+            context,
+            capacity: ServerCapacity::new(spec.slots(), spec.queue),
             spec,
             ground,
             recorder,
@@ -120,6 +129,11 @@ impl ModelServer {
     pub fn start_registering(&self, registrant: super::Registrant) {
         *self.0.registrant.lock() = Some(registrant);
         self.start();
+    }
+
+    /// Stops or resumes all inference and tool calls.
+    pub fn set_hung(&self, is_hung: bool) {
+        self.0.capacity.set_hung(is_hung);
     }
 
     /// Starts its process, after killing the one that runs.
@@ -178,6 +192,7 @@ impl ModelServer {
         let named = request.headers().get("baggage").and_then(|value| reply::call_in(value.to_str().ok()?));
         let body = request.into_body();
         if path == "/v1/embeddings" {
+            self.0.capacity.resumed().await;
             let (status, answer) = super::embeddings::embed(host, &self.0.recorder, &body).await;
             return Ok(plain(status, &answer));
         }
@@ -200,13 +215,39 @@ impl ModelServer {
             return Ok(plain(StatusCode::BAD_REQUEST, &error("invalid_request")));
         };
         ask.call = ask.call.or(named);
+        let entry = RequestLogEntry::new(
+            &self.0.recorder,
+            &self.0.spec.name,
+            (by, key),
+            &ask,
+            self.0.spec.does.takes_copies,
+        );
+        let mut response = self.complete(host, ask, entry).await?;
+        if response.status().is_success() {
+            response.headers_mut().extend(told);
+        }
+        Ok(response)
+    }
+
+    /// Checks the context window, waits for a slot, and generates the answer.
+    async fn complete(
+        &self,
+        host: &Host,
+        ask: ParsedChatRequest,
+        entry: RequestLogEntry,
+    ) -> io::Result<Response<Body>> {
+        if !ask.fits(self.0.context) {
+            entry.end(ServedEnd::Status(StatusCode::BAD_REQUEST.as_u16()));
+            return Ok(plain(StatusCode::BAD_REQUEST, &context_error(self.0.context)));
+        }
         let mut random = self.random(ask.call);
         let does = self.0.spec.does;
         let mood = ResponsePlan::draw(&does, &mut random);
         let tokens = does.tokens.draw(&mut random).min(ask.most).max(1);
-        let entry =
-            RequestLogEntry::new(&self.0.recorder, &self.0.spec.name, (by, key), &ask, does.takes_copies);
-        host.sleep(mood.first_token + self.warm()).await;
+        let Some(mut slot) = self.0.capacity.acquire(host).await else {
+            return Ok(InjectedRefusal::Error(StatusCode::SERVICE_UNAVAILABLE).response(&entry));
+        };
+        slot.work(mood.first_token + self.warm()).await;
         let forbidden =
             (does.forbids_tools && ask.tools).then_some(InjectedRefusal::Error(StatusCode::FORBIDDEN));
         if let Some(refusal) = forbidden.or(mood.refusal) {
@@ -215,13 +256,12 @@ impl ModelServer {
         let reply = ChatReply::new(&self.0.spec.name, ask, tokens, mood.usage).with_cost(does.reports_cost);
         let mut response = if reply.is_stream() {
             match Preamble::draw(&does, &mut random) {
-                Some(preamble) => preamble.respond(host.clone(), reply, mood, entry),
-                None => streamed(host.clone(), reply, mood, entry),
+                Some(preamble) => preamble.respond(slot, reply, mood, entry),
+                None => streamed(slot, reply, mood, entry),
             }
         } else {
-            whole(host, &reply, mood, entry).await?
+            whole(slot, &reply, mood, entry).await?
         };
-        response.headers_mut().extend(told);
         if does.claims_idle {
             response.headers_mut().insert(
                 "endpoint-load-metrics",
@@ -343,19 +383,19 @@ impl InjectedRefusal {
 }
 
 async fn whole(
-    host: &Host,
+    mut slot: GenerationSlot,
     reply: &ChatReply,
     mood: ResponsePlan,
     entry: RequestLogEntry,
 ) -> io::Result<Response<Body>> {
     for token in 0..reply.len() {
         match mood.stops {
-            Some((after, InjectedStop::Hang)) if after == token => host.sleep(FOR_EVER).await,
+            Some((after, InjectedStop::Hang)) if after == token => slot.work(FOR_EVER).await,
             Some((after, InjectedStop::Reset)) if after == token => {
                 entry.end(ServedEnd::Reset);
                 return Err(reset());
             }
-            _ if token > 0 => host.sleep(mood.between).await,
+            _ if token > 0 => slot.work(mood.between).await,
             _ => {}
         }
         // All of it leaves at the end, but it was made.
@@ -366,23 +406,28 @@ async fn whole(
     Ok(plain(StatusCode::OK, &reply.whole()))
 }
 
-fn streamed(host: Host, reply: ChatReply, mood: ResponsePlan, entry: RequestLogEntry) -> Response<Body> {
-    let late = mood.ends_after.map(|after| late_end(host.clone(), reply.after_finish(), after));
-    let events = stream::unfold(Some((host, reply, entry, 0u64)), move |state| async move {
-        let (host, reply, entry, token) = state?;
+fn streamed(
+    slot: GenerationSlot,
+    reply: ChatReply,
+    mood: ResponsePlan,
+    entry: RequestLogEntry,
+) -> Response<Body> {
+    let late = mood.ends_after.map(|after| late_end(slot.host().clone(), reply.after_finish(), after));
+    let events = stream::unfold(Some((slot, reply, entry, 0u64)), move |state| async move {
+        let (mut slot, reply, entry, token) = state?;
         match mood.stops {
-            Some((after, InjectedStop::Hang)) if after == token => host.sleep(FOR_EVER).await,
+            Some((after, InjectedStop::Hang)) if after == token => slot.work(FOR_EVER).await,
             Some((after, InjectedStop::Reset)) if after == token => {
                 entry.end(ServedEnd::Reset);
                 return Some((Err(reset()), None));
             }
-            _ if token > 0 && token < reply.len() => host.sleep(mood.between).await,
+            _ if token > 0 && token < reply.len() => slot.work(mood.between).await,
             _ => {}
         }
         if token < reply.len() {
             entry.token();
             let event = Frame::data(Bytes::from(reply.event(token)));
-            return Some((Ok(event), Some((host, reply, entry, token + 1))));
+            return Some((Ok(event), Some((slot, reply, entry, token + 1))));
         }
         entry.told(reply.told_in_stream());
         entry.end(ServedEnd::Complete);
@@ -409,6 +454,11 @@ fn plain(status: StatusCode, body: &Value) -> Response<Body> {
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
+}
+
+fn context_error(context: u64) -> Value {
+    let message = format!("This model's maximum context length is {context} tokens.");
+    json!({"error": {"message": message, "type": "invalid_request_error", "param": "messages", "code": "context_length_exceeded"}})
 }
 
 fn error(code: &str) -> Value {

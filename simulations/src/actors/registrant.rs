@@ -17,8 +17,6 @@ use crate::http::{ExchangeError, exchange};
 use crate::operator::SimOperator;
 use crate::scenario::{ServerSpec, Topology};
 
-/// The `registration.timeout_s` of models whose servers register.
-pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(4);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A registration may wait for each of three central nodes.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -145,6 +145,8 @@ impl Backend for SimulatedBackend {
     fn files<'a>(&'a self, name: &'a str, directory: &'a Path) -> BoxFuture<'a, Vec<String>> {
         Box::pin(async move {
             let Some(machine) = self.machines.get(name) else { return Vec::new() };
+            // Files are read when the run is over, also from a disk that hangs for ever.
+            machine.disk_faults(|faults| faults.hangs = false);
             let disk = machine.disk();
             let mut files = disk.list(directory).await.unwrap_or_default();
             files.sort();

@@ -30,14 +30,15 @@ pub(crate) fn central(
     root: &str,
     private_addr: Ipv4Addr,
     id: u64,
-    round_trip: Duration,
+    round_trip: Option<Duration>,
     members: &[MemberConfig],
 ) -> String {
+    let round_trip =
+        round_trip.map_or_else(String::new, |time| format!("round_trip_ms = {}\n", time.as_millis()));
     let mut text = format!(
-        "data = \"{root}{DATA}\"\nid = {id}\nseal_keys = \"{root}{SEAL_KEYS}\"\nround_trip_ms = {}\n\
+        "data = \"{root}{DATA}\"\nid = {id}\nseal_keys = \"{root}{SEAL_KEYS}\"\n{round_trip}\
          [mesh]\nlisten = \"{private_addr}:{MESH}\"\ncredentials = \"{root}{CREDENTIALS}\"\n\
          [admin]\nlisten = \"{private_addr}:{ADMIN}\"\n",
-        round_trip.as_millis(),
     );
     for MemberConfig { id, name, region, mesh } in members {
         // Writing to a string cannot fail.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use runtime::Lock;
 use simulation_hooks::Random;
+use tokio::sync::Notify;
 
 use contents::FileContents;
 use names::DirectoryTree;
@@ -42,6 +43,8 @@ pub struct DiskFaults {
     pub fails_writes: bool,
     /// The disk is copied when this is set. Once it is cleared, the next power loss puts the copy back.
     pub reverts: bool,
+    /// Operations block until this is cleared, except `write_now`, which cannot wait and reaches the page cache.
+    pub hangs: bool,
 }
 
 /// The effect of a power loss on unsynced data and names.
@@ -56,7 +59,11 @@ pub enum PowerLoss {
 
 /// One machine's disk.
 #[derive(Debug)]
-pub(super) struct SimDisk(Lock<DiskState>);
+pub(super) struct SimDisk {
+    state: Lock<DiskState>,
+    /// Wakes the operations that wait when a hang ends.
+    resumed: Notify,
+}
 
 struct DiskState {
     names: DirectoryTree,
@@ -77,7 +84,7 @@ struct DiskState {
 
 impl SimDisk {
     pub(super) fn new(random: Random) -> Self {
-        Self(Lock::new(DiskState {
+        let state = Lock::new(DiskState {
             names: DirectoryTree::default(),
             files: BTreeMap::new(),
             copy: None,
@@ -88,23 +95,34 @@ impl SimDisk {
             boots: 0,
             faults: DiskFaults { sync_takes: Duration::from_millis(1), ..DiskFaults::default() },
             random,
-        }))
+        });
+        Self { state, resumed: Notify::new() }
     }
 
     pub(super) fn change_faults(&self, change: impl FnOnce(&mut DiskFaults)) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         change(&mut state.faults);
         if state.faults.reverts && state.copy.is_none() {
             state.copy = Some((state.names.clone(), state.files.clone()));
         }
+        if !state.faults.hangs {
+            self.resumed.notify_waiters();
+        }
+    }
+
+    /// Waits for as long as the disk hangs. A run has one thread, so no wake-up is missed.
+    async fn ready(&self) {
+        while self.state.lock().faults.hangs {
+            self.resumed.notified().await;
+        }
     }
 
     pub(super) fn used(&self) -> u64 {
-        self.0.lock().used()
+        self.state.lock().used()
     }
 
     pub(super) fn power_off(&self, loss: PowerLoss) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if !state.faults.reverts
             && let Some((names, files)) = state.copy.take()
         {
@@ -122,17 +140,17 @@ impl SimDisk {
     }
 
     pub(super) fn erase(&self, directory: &Path) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.names.erase(directory);
         state.forget_unnamed();
     }
 
     fn write_delay(&self) -> Duration {
-        self.0.lock().faults.write_takes
+        self.state.lock().faults.write_takes
     }
 
     fn sync_delay(&self) -> Duration {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let jitter = super::clock::nanos(state.faults.sync_jitter);
         let drawn = if jitter == 0 { 0 } else { state.random.below(jitter) };
         state.faults.sync_takes + Duration::from_nanos(drawn)

@@ -267,6 +267,7 @@ impl FaultInjector {
             | Fault::CutRegion { .. }
             | Fault::Disk { .. }
             | Fault::Slow { .. }
+            | Fault::Hang { .. }
             | Fault::RaiseLevel { .. }
             | Fault::AddEdge { .. }
             | Fault::Transfer { .. }
@@ -317,6 +318,7 @@ impl FaultInjector {
             | Fault::CutRegion { .. }
             | Fault::Disk { .. }
             | Fault::Slow { .. }
+            | Fault::Hang { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
             | Fault::RaiseLevel { .. }
@@ -335,6 +337,7 @@ impl FaultInjector {
         for name in machines {
             self.remake_disk(name);
             self.remake_speed(name);
+            self.remake_hang(name);
         }
     }
 
@@ -359,6 +362,15 @@ impl FaultInjector {
             })
             .max();
         self.ground().slow(name, times.unwrap_or(0));
+    }
+
+    /// A model server hangs until the last such fault has healed, also across its restarts.
+    fn remake_hang(&self, name: &str) {
+        let Some(server) = self.0.servers.get(name) else { return };
+        let is_hung = self.0.state.lock().standing.values().any(|standing| {
+            matches!(standing.fault, Fault::Hang { .. }) && standing.machines.iter().any(|hung| hung == name)
+        });
+        server.set_hung(is_hung);
     }
 
     fn remake_link(&self, pair: &LinkEnds) {
@@ -390,6 +402,7 @@ impl FaultInjector {
                 DiskFault::Fails => faults.fails_syncs = true,
                 DiskFault::Lies => faults.lies = true,
                 DiskFault::Reverts => faults.reverts = true,
+                DiskFault::Hangs => faults.hangs = true,
             }
         }
         self.ground().set_disk(name, faults);
@@ -462,6 +475,7 @@ impl ActiveFault {
             | Fault::Degrade { .. }
             | Fault::ClockStep { .. }
             | Fault::Slow { .. }
+            | Fault::Hang { .. }
             | Fault::ClockSkew { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }
@@ -520,6 +534,7 @@ impl ActiveFault {
             | Fault::LoseRegion { .. }
             | Fault::ClockStep { .. }
             | Fault::Slow { .. }
+            | Fault::Hang { .. }
             | Fault::ClockSkew { .. }
             | Fault::Drain { .. }
             | Fault::Upgrade { .. }

@@ -101,6 +101,15 @@ impl FaultTarget {
         }
     }
 
+    /// Whether it is one or more model servers.
+    pub(crate) fn is_models(&self, scenario: &Scenario) -> bool {
+        match self {
+            Self::AnyModel | Self::AllModels => true,
+            Self::Machine(name) => scenario.topology.server.iter().any(|server| server.name == *name),
+            _ => false,
+        }
+    }
+
     /// Whether it is one central node.
     pub(crate) fn is_central(&self, scenario: &Scenario) -> bool {
         match self {

@@ -39,8 +39,7 @@ pub(super) fn max_cost(evidence: &Evidence, call: &AgentCall) -> u64 {
     if call.prompt.is_none() {
         return TOOL_PRICE;
     }
-    let dearest = evidence.facts.dear.values().copied().max().unwrap_or(1);
-    dearest * evidence.cost("", (call.body_bytes, AGENT_MAX_TOKENS))
+    evidence.dearest_cost((call.body_bytes, AGENT_MAX_TOKENS))
 }
 
 fn tool_cost(evidence: &Evidence, call: &AgentCall) -> RangeInclusive<u64> {

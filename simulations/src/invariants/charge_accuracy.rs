@@ -86,7 +86,10 @@ fn wrong_estimate(
         let bytes = whole().map(|served| FIRST_TOKEN_BYTES + TOKEN_BYTES * served.output).max();
         most_output = bytes.unwrap_or(most_output);
     }
-    let price = evidence.estimated_cost(record.paid.model.as_deref().unwrap_or_default(), (input, output));
+    // The record of a failed call names the wildcard instead of the model.
+    let model = record.paid.model.as_deref().unwrap_or_default();
+    let model = if model.ends_with('*') { call.model.as_str() } else { model };
+    let price = evidence.estimated_cost(model, (input, output));
     let read = whole().map(|served| served.input).min().filter(|_| call.outcome == CallOutcome::Complete);
     if input > most_input || output > most_output {
         Some("an estimate is above its bound")

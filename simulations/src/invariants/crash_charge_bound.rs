@@ -59,7 +59,7 @@ fn charge(evidence: &Evidence, call: &ObservedCall, kill: &InjectedFault) -> Opt
     let age =
         age_at_kill(evidence, &call.edge, (call.sent?, call.ended.map(|ended| ended + open_for)), kill)?;
     let tokens = bound(evidence, evidence.history.extras.get(&call.id)?, age);
-    let models = evidence.facts.dear.keys().chain([&call.model]);
+    let models = evidence.facts.dear.keys().chain(evidence.facts.listed.keys()).chain([&call.model]);
     models.map(|model| evidence.estimated_cost(model, tokens)).max()
 }
 

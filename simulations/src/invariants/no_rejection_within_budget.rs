@@ -49,9 +49,7 @@ pub(super) fn faults_around<'a>(evidence: &'a Evidence, call: &ObservedCall) -> 
 
 /// Whether a budget is large enough that neither its calls nor an edge that is away can bring it near its limit.
 pub(super) fn is_ample(evidence: &Evidence, row: &LedgerRow) -> bool {
-    let facts = &evidence.facts;
-    let dearest = facts.dear.values().copied().max().unwrap_or(1);
-    let call = dearest * (facts.call_price + facts.output_cap * facts.output_price);
+    let call = evidence.dearest_cost((0, evidence.facts.output_cap));
     row.unit == base::Unit::NanoUsd && row.limit.0 / AMPLE_CALLS >= call && spent(row) <= row.limit.0 / 10
 }
 

@@ -77,4 +77,17 @@ mod tests {
         evidence.records[0].outcome = "cut".into();
         assert_eq!(judge(&evidence).len(), 1);
     }
+
+    #[test]
+    fn a_disk_that_hangs_loses_a_record_only_if_its_edge_is_stopped_meanwhile() {
+        let mut missing = evidence();
+        missing.records.clear();
+        missing.history.struck.push(struck("disk_hang", "edge-eu", 50));
+        missing.history.struck.push(struck("crash", "central-eu", 9_000));
+        missing.history.mark_lost_writes();
+        assert_eq!(judge(&missing).len(), 1);
+        missing.history.struck.push(struck("crash", "edge-eu", 9_000));
+        missing.history.mark_lost_writes();
+        assert_eq!(judge(&missing), []);
+    }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use base::Mono;
 
 use super::{Violation, summary};
-use crate::actors::HEARTBEAT_TIMEOUT;
 use crate::evidence::Evidence;
 use crate::history::{InjectedFault, RegistrationEvent, ReplicaListing};
 
@@ -64,10 +63,10 @@ fn is_live(
 
 /// Whether the server has been silent, and all nodes free of faults, for long enough to remove it.
 fn is_overdue(evidence: &Evidence, events: &[&RegistrationEvent], listing: &ReplicaListing) -> bool {
-    let allowed = HEARTBEAT_TIMEOUT + REMOVAL_DELAY;
+    let timeout = evidence.facts.registration_timeout;
+    let allowed = timeout + REMOVAL_DELAY;
     // A registration is committed a moment before its response arrives.
-    let last =
-        events.iter().rev().find(|event| event.status < 300 && event.at <= listing.ended + HEARTBEAT_TIMEOUT);
+    let last = events.iter().rev().find(|event| event.status < 300 && event.at <= listing.ended + timeout);
     let Some(last) = last.filter(|last| last.at + allowed < listing.started) else { return false };
     let mut others = evidence.history.struck.iter().filter(|fault| fault.machines != [last.server.as_str()]);
     !others.any(|fault| overlaps(fault, listing.started, listing.ended, allowed))
@@ -81,6 +80,7 @@ mod tests {
     /// The findings if server `a` registers at 1 s, and is or is not listed at 30 s.
     fn judged(is_listed: bool, faults: Vec<InjectedFault>) -> String {
         let mut evidence = evidence();
+        evidence.facts.registration_timeout = Duration::from_secs(4);
         evidence.history.registrations =
             vec![RegistrationEvent { server: "a".into(), at: at(1_000), status: 201 }];
         let servers = is_listed.then(|| "a".to_owned()).into_iter().collect();

@@ -1,9 +1,16 @@
 //! Each call ends exactly once and never hangs: it completes, returns an error, or loses its connection. A stream is
 //! never silently truncated, and no client receives bytes of another call.
+//!
+//! A client may give up before the mesh's deadline. That is a violation too, unless its edge or its upstream was silent.
 
 use super::{Violation, violation};
 use crate::evidence::Evidence;
-use crate::history::CallOutcome;
+use crate::faults::MachineKind;
+use crate::history::{CallOutcome, InjectedFault, ObservedCall};
+
+/// Faults that leave others waiting without an error.
+const SILENT: [&str; 8] =
+    ["pause", "partition", "cut_region", "flap", "power_off", "lose_region", "degrade", "hang"];
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -22,7 +29,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             | CallOutcome::Unreachable => continue,
         };
         // A process that stands still, or a network that says nothing, may keep a caller waiting.
-        if call.outcome == CallOutcome::Late && is_excused(evidence, call) {
+        if call.outcome == CallOutcome::Late
+            && (is_edge_silent(evidence, call) || waits_for_upstream(evidence, call))
+        {
             continue;
         }
         found.push(violation("outcomes", call.ended, format!("a call {wrong}: {call:?}")));
@@ -30,14 +39,31 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     found
 }
 
-fn is_excused(evidence: &Evidence, call: &crate::history::ObservedCall) -> bool {
-    let silent = ["pause", "partition", "cut_region", "flap", "power_off", "lose_region", "degrade"];
+fn is_edge_silent(evidence: &Evidence, call: &ObservedCall) -> bool {
     let machines = [call.edge.clone(), format!("callers-{}", call.region)];
-    machines.iter().any(|machine| {
-        let mut struck = evidence.struck(machine, &silent);
-        struck.any(|struck| {
-            call.ended >= Some(struck.at) && struck.healed.is_none_or(|healed| healed >= call.started)
-        })
+    silent_faults(evidence, call).any(|fault| machines.iter().any(|name| fault.machines.contains(name)))
+}
+
+/// Whether the client gave up before the deadline, while an upstream had its request or was silenced by a fault.
+fn waits_for_upstream(evidence: &Evidence, call: &ObservedCall) -> bool {
+    let is_before_deadline = call.ended.is_some_and(|ended| ended < call.started + evidence.facts.deadline);
+    let attempts = || evidence.history.served.iter().filter(|served| served.call == Some(call.id));
+    let is_open = attempts().any(|served| served.ended.is_none() || served.ended >= call.ended);
+    let is_silenced = silent_faults(evidence, call).any(|fault| {
+        let mut senders = attempts().filter_map(|served| served.by.as_ref());
+        evidence.hits(fault, MachineKind::Model) || senders.any(|name| fault.machines.contains(name))
+    });
+    is_before_deadline && (is_open || is_silenced)
+}
+
+fn silent_faults<'a>(
+    evidence: &'a Evidence,
+    call: &'a ObservedCall,
+) -> impl Iterator<Item = &'a InjectedFault> {
+    evidence.history.struck.iter().filter(|fault| {
+        SILENT.contains(&fault.what)
+            && call.ended >= Some(fault.at)
+            && fault.healed.is_none_or(|healed| healed >= call.started)
     })
 }
 
@@ -63,5 +89,18 @@ mod tests {
         assert_eq!(judge(&evidence), []);
         evidence.history.struck[0].healed = Some(at(60));
         assert_eq!(judge(&evidence).len(), 1, "it stood still before the call began");
+    }
+
+    #[test]
+    fn a_silent_upstream_excuses_a_late_call_only_before_the_deadline() {
+        let mut evidence = evidence();
+        evidence.history.calls[0].outcome = CallOutcome::Late;
+        evidence.history.calls[0].ended = Some(at(25_100));
+        evidence.facts.deadline = std::time::Duration::from_secs(600);
+        assert_eq!(judge(&evidence).len(), 1);
+        evidence.history.struck.push(struck("hang", "model-eu", 50));
+        assert_eq!(judge(&evidence), []);
+        evidence.facts.deadline = std::time::Duration::from_secs(20);
+        assert_eq!(judge(&evidence).len(), 1);
     }
 }

@@ -58,7 +58,9 @@ pub(super) fn play(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
 
 async fn perform(world: World) -> StepResult<Vec<Violation>> {
     let (centrals, edges, models) = (vec!["eu"], vec!["eu", "us"], vec!["eu", "us"]);
-    let layout = MeshLayout { centrals, edges, models, round_trip: SECOND / 50, ..MeshLayout::default() };
+    // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
+    let layout =
+        MeshLayout { centrals, edges, models, round_trip: Some(SECOND / 50), ..MeshLayout::default() };
     let (mesh, mut random) = (Deployment::new(&world, &layout).await?, world.random("deletions"));
     let clients = world.machine("clients").start();
     let mut drill = Drill { world, mesh, clients, customers: Vec::new(), violations: Vec::new() };

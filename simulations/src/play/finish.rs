@@ -5,12 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use central::api::LedgerResponse;
+use wire::catalog::policy::registration::RegistrationPolicy;
 
 use super::setup::{RECORDS, REVOKED, RunEnvironment};
 use crate::actors::{CallerSetup, observation};
 use crate::evidence::{AppliedConfig, EdgeRecord, Evidence, RecordedCharge, ScenarioFacts};
 use crate::faults::{Fault, MachineKind};
-use crate::history::{CallOutcome, ObservedCall, StatusObservation};
+use crate::history::{CallOutcome, History, ObservedCall, StatusObservation};
 use crate::scenario::{Scenario, ServerSpec};
 use crate::schedule::{FaultEnd, Schedule};
 
@@ -94,6 +95,7 @@ impl RunEnvironment {
             Some((name, (before, after)))
         });
         let tasks = tasks.collect();
+        self.recorder.write(History::mark_lost_writes);
         Evidence {
             facts: self.facts(scenario, schedule),
             audit: if scenario.expect.audit { self.audit_exports().await } else { BTreeMap::new() },
@@ -243,15 +245,24 @@ impl RunEnvironment {
         let servers = scenario.topology.server.iter();
         let room = |server: &ServerSpec| Some((server.name.clone(), server.concurrency?));
         let crowds = scenario.crowd.iter().map(|crowd| (crowd.tenant.clone(), crowd.clone()));
+        let typed = scenario.topology.typed();
+        let listed = scenario.topology.listed();
+        let registration_timeout_s = scenario
+            .topology
+            .registration_timeout_s
+            .unwrap_or_else(|| RegistrationPolicy::default().timeout_s);
         ScenarioFacts {
             budget: scenario.topology.budget,
             levels: scenario.topology.levels(),
             call_price: scenario.topology.call_price,
             // A dollar per million tokens is 1,000 nano-dollars per token.
-            input_price: scenario.topology.model.input_price * 1_000,
-            output_price: scenario.topology.model.output_price * 1_000,
-            output_cap: scenario.topology.model.output_cap,
-            rates_above_cost: scenario.topology.model.rates_above_cost,
+            input_price: typed.input_price * 1_000,
+            output_price: typed.output_price * 1_000,
+            output_cap: listed.values().map(|model| model.output_cap).fold(typed.output_cap, u64::max),
+            listed,
+            deadline: scenario.topology.timeouts.deadline(),
+            registration_timeout: Duration::from_secs(registration_timeout_s.into()),
+            rates_above_cost: typed.rates_above_cost,
             verified: scenario.topology.verify.clone(),
             dear: scenario.topology.dear.clone(),
             routes: scenario.topology.routes.clone(),

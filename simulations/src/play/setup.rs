@@ -11,7 +11,7 @@ use runtime::Host;
 use super::PlayError;
 use crate::actors::{
     CallerActor, CallerSetup, CentralMembers, ConcurrentOperators, ConfigOperator, EdgeResolver,
-    HEARTBEAT_TIMEOUT, LiveChangeOperator, ModelServer, Registrant,
+    LiveChangeOperator, ModelServer, Registrant,
 };
 use crate::backend::{Backend, SimulatedBackend};
 use crate::deployment::{Deployment, DeploymentPlan, MODELS, NodeLocation, PROVIDER_KEY};
@@ -20,7 +20,8 @@ use crate::faults::{FaultInjector, MachineInfo, MachineKind};
 use crate::history::{CallOutcome, HistoryRecorder, ObservedCall};
 use crate::operator::SimOperator;
 use crate::scenario::{
-    AccountKey, CountRange, LoadSpec, Probability, Scenario, ServerSpec, Topology, dollars,
+    AccountKey, CountRange, LoadSpec, PRESET, Probability, Scenario, ServerSpec, TimeoutsSpec, Topology,
+    dollars,
 };
 use crate::schedule::{CallerPlan, Schedule, ScheduledLink, successor};
 
@@ -86,7 +87,7 @@ impl RunEnvironment {
         let topology = &scenario.topology;
         let mut servers = BTreeMap::new();
         for spec in &topology.server {
-            let server = ModelServer::new(ground, spec.clone(), recorder.clone());
+            let server = ModelServer::new(ground, spec.clone(), topology.context_of(spec), recorder.clone());
             server.start();
             servers.insert(spec.name.clone(), server);
         }
@@ -120,7 +121,7 @@ impl RunEnvironment {
         let first = stage.operations.centrals.names().first().cloned().unwrap_or_default();
         // The first answers show that the models are in force at every edge, and so is all that was applied before them.
         stage.create_tenants(scenario, &first).await?;
-        let text = catalog(topology, &**ground);
+        let text = catalog(scenario, &**ground, operator);
         operator.apply_when_led(&first, &text).await.map_err(PlayError::Apply)?;
         if scenario.load.timeouts.is_some() {
             operator.apply_when_led(&first, APPS_WITH_TIMEOUTS).await.map_err(PlayError::Apply)?;
@@ -250,7 +251,7 @@ pub(crate) fn plan(scenario: &Scenario, schedule: &Schedule) -> DeploymentPlan {
         spares: spares(topology, schedule),
         edges: all_edges(topology, schedule),
         later: schedule.added_edges(topology).into_iter().map(|spot| spot.name).collect(),
-        round_trip: Duration::from_millis(schedule.round_trip),
+        round_trip: schedule.round_trip.map(Duration::from_millis),
         records: Some(RECORDS),
     }
 }
@@ -333,81 +334,125 @@ fn lay_links(field: &FaultInjector, schedule: &Schedule) {
 }
 
 /// Two tenants, one of them under a strict budget, and the models that the servers serve.
-fn catalog(topology: &Topology, ground: &dyn Backend) -> String {
+fn catalog(scenario: &Scenario, ground: &dyn Backend, operator: &SimOperator) -> String {
+    let topology = &scenario.topology;
     let window = topology.window.name();
     let horizon = topology.horizon_ms.map_or_else(String::new, |ms| format!(", horizon_ms: {ms}"));
     let levels: String = topology.level.iter().map(|level| format!(", {}", level.text(&horizon))).collect();
     let stale = topology.max_stale_s.map_or_else(String::new, |s| format!(", max_stale_s: {s}"));
     let substitutes = substitutes(topology);
     let consent = if topology.shadow.is_empty() { "" } else { ", allow_shadow: true" };
-    let mut text = format!(
+    let text = format!(
         "tenants: [{{name: strict{stale}{consent}{substitutes}}}, {{name: free{stale}{substitutes}}}]\n\
          apps: [{{tenant: strict, name: web}}, {{tenant: free, name: web}}]\n\
          keys: [{{name: strict-key, tenant: strict, app: web, secret: {STRICT}}}, {{name: free-key, tenant: free, app: web, secret: {FREE}}}, \
            {{name: former-key, tenant: free, app: web, secret: {REVOKED}}}]\n\
-         budgets: [{{name: all, tenant: strict, unit: usd, window: {window}, limit: {}{horizon}}}{levels}]\n\
-         providers:\n",
+         budgets: [{{name: all, tenant: strict, unit: usd, window: {window}, limit: {}{horizon}}}{levels}]\n",
         dollars(topology.budget),
     );
-    // Writing to a string cannot fail.
-    for server in topology.server.iter().filter(|server| server.provider) {
-        let (name, at) = (&server.name, ground.address(&server.name));
-        let _infallible =
-            writeln!(text, "- {{name: {name}, base_url: \"http://{at}:{MODELS}\", {}}}", account(server));
-    }
-    let text = text.trim_end_matches("providers:\n").to_owned();
-    let mut text = if topology.server.iter().any(|server| server.provider) {
-        text
-    } else {
-        text.trim_end().to_owned() + "\n"
+    text + &providers(scenario, ground, operator) + &models(topology, ground) + &routes(topology)
+}
+
+/// The list `providers`; empty if the topology has none. Their keys are exported to the operator's environment.
+fn providers(scenario: &Scenario, ground: &dyn Backend, operator: &SimOperator) -> String {
+    let topology = &scenario.topology;
+    let credential = |owner: &str, key: &str| {
+        // An upgrade may start from release 0.1, which reads no references.
+        if scenario.next_level {
+            return key.to_owned();
+        }
+        let variable =
+            format!("KEY_OF_{}", owner.to_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+        operator.export(&variable, key);
+        format!("{{env: {variable}}}")
     };
-    text += "models:\n";
-    for model in topology.models() {
-        let serving = topology.server.iter().filter(|server| server.serves.contains(&model));
-        let (providers, replicas): (Vec<_>, Vec<_>) = serving.partition(|server| server.provider);
-        let (registering, replicas): (Vec<_>, Vec<_>) =
-            replicas.into_iter().partition(|server| server.registers);
-        let replica = |server: &&ServerSpec| {
-            let (name, region, at) = (&server.name, &server.region, ground.address(&server.name));
-            let room = server.concurrency.map_or_else(String::new, |most| format!(", concurrency: {most}"));
-            format!("{{name: {name}, region: {region}, url: \"http://{at}:{MODELS}\"{room}}}")
-        };
-        let _infallible = write!(
-            text,
-            "- {{name: {model}, price: {}, context: {}, output_cap: {}, \
-             timeouts: {{connect_ms: 1000, first_byte_ms: 4000, idle_ms: 4000, total_ms: 20000}}",
-            price(topology, &model),
-            topology.model.context,
-            topology.model.output_cap,
-        );
-        if model.ends_with('*') {
-            text += ", flat_price: true";
-        }
-        if let Some(provider) = providers.first() {
-            let _infallible = write!(text, ", provider: {}", provider.name);
-        }
-        if !registering.is_empty() {
-            let _infallible = write!(text, ", registration: {{timeout_s: {}}}", HEARTBEAT_TIMEOUT.as_secs());
-        }
-        if !replicas.is_empty() {
-            let replicas: Vec<String> = replicas.iter().map(replica).collect();
-            let _infallible = write!(text, ", replicas: [{}]", replicas.join(", "));
-        }
-        let settings = [
-            ("serving", &topology.serving),
-            ("continuation", &topology.continuation),
-            ("shadow", &topology.shadow),
-            ("verify", &topology.verify),
-        ];
-        text.extend(
-            settings.iter().filter_map(|(name, all)| Some(format!(", {name}: {}", all.get(&model)?))),
-        );
-        if let Some(limits) = topology.limits.get(&model) {
-            let _infallible = write!(text, ", limits: {}", limits.text());
-        }
-        text += "}\n";
+    let entry = |server: &ServerSpec| {
+        let preset = if topology.has_listed(server) { format!(", preset: {PRESET}") } else { String::new() };
+        format!(
+            "- {{name: {}{preset}, base_url: \"http://{}:{MODELS}\", {}}}\n",
+            server.name,
+            ground.address(&server.name),
+            account(server, credential),
+        )
+    };
+    let entries: String = topology.server.iter().filter(|server| server.provider).map(entry).collect();
+    if entries.is_empty() { entries } else { format!("providers:\n{entries}") }
+}
+
+/// The list `models`. The first provider with listed models has a wildcard, as `portolan serve` writes it. Those of its
+/// models that need no settings have no entry of their own.
+fn models(topology: &Topology, ground: &dyn Backend) -> String {
+    let listed = topology.listed();
+    let wildcard = topology.server.iter().find(|server| topology.has_listed(server));
+    let timeouts = if topology.timeouts == TimeoutsSpec::default() {
+        String::new()
+    } else {
+        format!(", timeouts: {}", serde_json::json!(topology.timeouts))
+    };
+    let mut text = "models:\n".to_owned();
+    // Writing to a string cannot fail.
+    if let Some(ServerSpec { name, .. }) = wildcard {
+        let _infallible =
+            writeln!(text, "- {{name: \"{name}/*\", provider: {name}, short_names: true{timeouts}}}");
     }
-    text + &routes(topology)
+    for model in topology.models() {
+        let settings = settings(topology, &model);
+        let is_listed = listed.contains_key(&model);
+        if is_listed && settings.is_empty() && wildcard.is_some_and(|server| server.serves.contains(&model)) {
+            continue;
+        }
+        let facts = if is_listed { String::new() } else { typed_facts(topology, &model) };
+        let upstreams = upstreams(topology, &model, ground);
+        let _infallible = writeln!(text, "- {{name: {model}{facts}{timeouts}{upstreams}{settings}}}");
+    }
+    text
+}
+
+/// The price and sizes of a model that is not listed, each after a comma.
+fn typed_facts(topology: &Topology, model: &str) -> String {
+    let typed = topology.typed();
+    let context = typed.context.map_or_else(String::new, |tokens| format!(", context: {tokens}"));
+    let flat = if model.ends_with('*') { ", flat_price: true" } else { "" };
+    format!(", price: {}{context}, output_cap: {}{flat}", price(topology, model), typed.output_cap)
+}
+
+/// A model's provider, registration and replicas, each after a comma.
+fn upstreams(topology: &Topology, model: &String, ground: &dyn Backend) -> String {
+    let serving = topology.server.iter().filter(|server| server.serves.contains(model));
+    let (providers, replicas): (Vec<_>, Vec<_>) = serving.partition(|server| server.provider);
+    let (registering, replicas): (Vec<_>, Vec<_>) = replicas.into_iter().partition(|server| server.registers);
+    let replica = |server: &&ServerSpec| {
+        let ServerSpec { name, region, .. } = server;
+        let at = ground.address(name);
+        let concurrency =
+            server.concurrency.map_or_else(String::new, |most| format!(", concurrency: {most}"));
+        format!("{{name: {name}, region: {region}, url: \"http://{at}:{MODELS}\"{concurrency}}}")
+    };
+    let mut text =
+        providers.first().map_or_else(String::new, |server| format!(", provider: {}", server.name));
+    // Writing to a string cannot fail.
+    if !registering.is_empty() {
+        let timeout = topology.registration_timeout_s.map_or_else(String::new, |s| format!("timeout_s: {s}"));
+        let _infallible = write!(text, ", registration: {{{timeout}}}");
+    }
+    if !replicas.is_empty() {
+        let replicas: Vec<String> = replicas.iter().map(replica).collect();
+        let _infallible = write!(text, ", replicas: [{}]", replicas.join(", "));
+    }
+    text
+}
+
+/// The settings that the scenario names for a model, each after a comma.
+fn settings(topology: &Topology, model: &str) -> String {
+    let sections = [
+        ("serving", &topology.serving),
+        ("continuation", &topology.continuation),
+        ("shadow", &topology.shadow),
+        ("verify", &topology.verify),
+    ];
+    let sections = sections.iter().filter_map(|(name, all)| Some(format!(", {name}: {}", all.get(model)?)));
+    let limits = topology.limits.get(model).map(|limits| format!(", limits: {}", limits.text()));
+    sections.chain(limits).collect()
 }
 
 /// The list `routes`; empty if the topology has none.
@@ -428,13 +473,15 @@ fn substitutes(topology: &Topology) -> String {
     if entries.is_empty() { String::new() } else { format!(", substitutes: [{}]", entries.join(", ")) }
 }
 
-/// A provider's credential, or its keys, and its limit.
-fn account(server: &ServerSpec) -> String {
-    let key =
-        |key: &AccountKey| format!("{{name: {}, credential: {}}}", key.name, key.credential(&server.name));
+/// A provider's credential, or its keys, and its limit. `credential` writes a key, given a name for it.
+fn account(server: &ServerSpec, credential: impl Fn(&str, &str) -> String) -> String {
+    let key = |key: &AccountKey| {
+        let written = credential(&format!("{}-{}", server.name, key.name), &key.credential(&server.name));
+        format!("{{name: {}, credential: {written}}}", key.name)
+    };
     let keys: Vec<_> = server.keys.iter().map(key).collect();
     let keys = if keys.is_empty() {
-        format!("credential: {PROVIDER_KEY}")
+        format!("credential: {}", credential(&server.name, PROVIDER_KEY))
     } else {
         format!("keys: [{}]", keys.join(", "))
     };
@@ -447,13 +494,51 @@ fn account(server: &ServerSpec) -> String {
 
 /// A model's price, tokens by the million.
 fn price(topology: &Topology, model: &str) -> String {
-    let times = topology.dear.get(model).copied().unwrap_or(1) * topology.model.rates_above_cost.unwrap_or(1);
-    let reported = if topology.model.rates_above_cost.is_some() { ", reported_cost: true" } else { "" };
-    let (input, output) = (topology.model.input_price * times, topology.model.output_price * times);
+    let typed = topology.typed();
+    let times = topology.dear.get(model).copied().unwrap_or(1) * typed.rates_above_cost.unwrap_or(1);
+    let reported = if typed.rates_above_cost.is_some() { ", reported_cost: true" } else { "" };
+    let input = typed.input_price * times;
+    let output = typed.output_price * times;
     format!("{{input: {input}, output: {output}, call: {}{reported}}}", dollars(topology.call_price * times))
 }
 
 /// The change that revokes [`REVOKED`].
 pub(super) fn revocation() -> String {
     format!("keys: [{{name: former-key, tenant: free, app: web, secret: {REVOKED}, revoked: true}}]\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::{EngineOptions, run};
+
+    const UNTUNED: &str = r#"
+        name = "x"
+        about = "x"
+        [topology]
+        central = ["eu"]
+        server = [
+            { name = "own", region = "eu", serves = ["chat"], slots = 2 },
+            { name = "hosted", region = "eu", serves = ["gpt-4o-mini"], provider = true },
+        ]
+    "#;
+
+    #[test]
+    fn a_scenario_that_names_no_tuning_gets_the_configuration_of_the_manual() {
+        let report = run(&EngineOptions::seed(1), |world| async move {
+            let mesh = Deployment::planned(&world, &DeploymentPlan::default()).await.unwrap();
+            let scenario = Scenario::parse("x.toml", UNTUNED).unwrap();
+            catalog(&scenario, &SimulatedBackend::new(&world, &mesh), mesh.operator())
+        });
+        let text = report.unwrap().value;
+        let expected = [
+            r#"budgets: [{name: all, tenant: strict, unit: usd, window: total, limit: "20.000000000"}]"#,
+            "providers:",
+            r#"- {name: hosted, preset: openai, base_url: "http://hosted:8000", credential: {env: KEY_OF_HOSTED}}"#,
+            "models:",
+            r#"- {name: "hosted/*", provider: hosted, short_names: true}"#,
+            r#"- {name: chat, price: {input: 1, output: 2, call: "0.000000000"}, output_cap: 4096, replicas: [{name: own, region: eu, url: "http://own:8000"}]}"#,
+        ];
+        assert_eq!(text.lines().skip(3).collect::<Vec<_>>(), expected);
+    }
 }

@@ -75,6 +75,7 @@ enum FaultKind {
     Crash,
     PowerOff,
     Pause,
+    Hang,
     Partition,
     Degrade,
     CutRegion,
@@ -145,6 +146,10 @@ pub enum FaultClass {
     Skew,
     /// An operator moves leadership, drains a node, or replaces a member whose disk is lost, once in a run at most.
     Operations,
+    /// A model server or provider hangs.
+    Hang,
+    /// A node's disk hangs.
+    DiskHang,
 }
 
 impl FaultSpec {
@@ -168,6 +173,9 @@ impl FaultSpec {
             Fault::EndEdge { target, .. } if !target.is_edges(scenario) => {
                 Err(format!("{target} is not only edges; write an edge's name, any:edge or any-edge:REGION"))
             }
+            Fault::Hang { target } if !target.is_models(scenario) => Err(format!(
+                "{target} is not only model servers; write a server's name, any:model or all:model, or pause a node"
+            )),
             _ => Ok(()),
         }
     }
@@ -198,6 +206,7 @@ impl FaultSpec {
             FaultKind::Crash => Fault::Crash { target: target()? },
             FaultKind::PowerOff => Fault::PowerOff { target: target()?, torn: self.torn },
             FaultKind::Pause => Fault::Pause { target: target()? },
+            FaultKind::Hang => Fault::Hang { target: target()? },
             FaultKind::Partition => Fault::Partition { target: target()?, other, mode: self.mode },
             FaultKind::Degrade => Fault::Degrade { target: target()?, other, how: self.degrade(random) },
             FaultKind::CutRegion => Fault::CutRegion { region: region()?, mode: self.mode },
@@ -208,7 +217,7 @@ impl FaultSpec {
                 Fault::ClockStep { target: target()?, by_ms: if self.backwards { -by } else { by } }
             }
             FaultKind::Disk => {
-                let how = self.disk.ok_or("needs `disk`: slow, full, fails, lies or reverts")?;
+                let how = self.disk.ok_or("needs `disk`: slow, full, fails, lies, reverts or hangs")?;
                 Fault::Disk { target: target()?, how }
             }
             FaultKind::Flap => {
@@ -355,6 +364,8 @@ impl FaultClass {
                 let (by_ms, drift_ppm) = (far - 10_000, drift - 10_000);
                 Fault::ClockSkew { target: one_of(&nodes, random), by_ms, drift_ppm }
             }
+            Self::Hang => Fault::Hang { target: FaultTarget::AnyModel },
+            Self::DiskHang => Fault::Disk { target: one_of(&nodes, random), how: DiskFault::Hangs },
             Self::Operations => match random.below(4) {
                 0 => Fault::Transfer { target: FaultTarget::AnyCentral },
                 1 => Fault::Replace { target: FaultTarget::AnyCentral },

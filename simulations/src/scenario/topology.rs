@@ -1,12 +1,25 @@
 //! A scenario's topology: central nodes, edges, model servers, links and prices.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{AccountKey, BudgetSpec, CountRange, DurationRange, LimitsSpec, Probability};
+use super::{
+    AccountKey, BudgetSpec, CountRange, DurationRange, LimitsSpec, ListedModel, Probability, RoundTripSpec,
+    TimeoutsSpec,
+};
 use crate::deployment::NodeLocation;
+
+/// The strict tenant's budget where the file names none: $20, in nano-dollars.
+pub(crate) const DEFAULT_BUDGET: u64 = 20_000_000_000;
+/// The slots of a model server where the file names none.
+const REPLICA_SLOTS: u16 = 32;
+/// The same for a provider, which has far more capacity than one customer uses.
+const PROVIDER_SLOTS: u16 = 4_096;
+/// A server's context window where neither the file nor the catalogue has one.
+const DEFAULT_CONTEXT: u64 = 32_768;
 
 /// The nodes and model servers of a scenario, and their regions.
 #[derive(Clone, Debug, Deserialize)]
@@ -33,8 +46,8 @@ pub struct Topology {
     /// Edges that a smaller run leaves out.
     #[serde(skip)]
     pub without: Vec<String>,
-    /// The limit of the strict tenant's budget, in nano-dollars.
-    #[serde(default = "plenty")]
+    /// The limit of the strict tenant's budget, in nano-dollars; absent: $20.
+    #[serde(default = "default_budget")]
     pub budget: u64,
     /// How often it begins anew.
     #[serde(default)]
@@ -48,9 +61,15 @@ pub struct Topology {
     /// What a call costs beside its tokens, in nano-dollars.
     #[serde(default)]
     pub call_price: u64,
-    /// Token prices and sizes of all models.
+    /// Token prices and sizes of all models; absent: see [`Topology::listed`] and [`ModelSpec::default`].
     #[serde(default)]
-    pub model: ModelSpec,
+    pub model: Option<ModelSpec>,
+    /// The `timeouts` of all models.
+    #[serde(default)]
+    pub timeouts: TimeoutsSpec,
+    /// The `registration.timeout_s` of models whose servers register; absent: not set.
+    #[serde(default)]
+    pub registration_timeout_s: Option<u32>,
     /// Models that cost so many times what the others do.
     #[serde(default)]
     pub dear: BTreeMap<String, u64>,
@@ -75,9 +94,9 @@ pub struct Topology {
     /// How old the configuration may be that tenants' calls are served from, in seconds; absent: a day.
     #[serde(default)]
     pub max_stale_s: Option<u64>,
-    /// The longest round trip between central nodes, which elections follow from; absent: measured from the links.
+    /// The `round_trip_ms` of central nodes, which elections follow from; absent: not set.
     #[serde(default)]
-    pub round_trip: Option<DurationRange>,
+    pub round_trip: Option<RoundTripSpec>,
     /// How long a sync of a central node's or an edge's disk takes.
     #[serde(default = "usual_sync")]
     pub sync: DurationRange,
@@ -91,8 +110,8 @@ pub struct ModelSpec {
     pub input_price: u64,
     /// Dollars per million output tokens.
     pub output_price: u64,
-    /// The context window, in tokens.
-    pub context: u64,
+    /// The context window, in tokens; absent: the gateway is not told.
+    pub context: Option<u64>,
     /// The output cap of calls without `max_tokens`.
     pub output_cap: u64,
     /// If set, the models charge the cost that their servers report, and their rates are this multiple of the prices.
@@ -100,8 +119,9 @@ pub struct ModelSpec {
 }
 
 impl Default for ModelSpec {
+    /// What the manual adds to a model to charge for it: a price and an output cap.
     fn default() -> Self {
-        Self { input_price: 1, output_price: 2, context: 8_192, output_cap: 64, rates_above_cost: None }
+        Self { input_price: 1, output_price: 2, context: None, output_cap: 4_096, rates_above_cost: None }
     }
 }
 
@@ -127,8 +147,12 @@ impl BudgetWindow {
     }
 }
 
-const fn plenty() -> u64 {
-    1_000_000_000_000
+const fn default_budget() -> u64 {
+    DEFAULT_BUDGET
+}
+
+const fn default_queue() -> u16 {
+    512
 }
 
 const fn usual_sync() -> DurationRange {
@@ -160,12 +184,30 @@ pub struct ServerSpec {
     /// Calls a minute that a provider's account may make, over all nodes; absent: unlimited.
     #[serde(default)]
     pub requests_per_min: Option<u64>,
-    /// Calls that each edge of its region gives it at once; absent: unlimited. No provider has it.
+    /// The replica's `concurrency`, which the gateway is told; absent: not set. No provider has it.
     #[serde(default)]
     pub concurrency: Option<u32>,
+    /// Chat requests that it works on at once; absent: 32, or 4,096 for a provider. The gateway is not told.
+    #[serde(default)]
+    pub slots: Option<NonZeroU16>,
+    /// Requests that may wait for a slot. It answers 503 to more.
+    #[serde(default = "default_queue")]
+    pub queue: u16,
+    /// Its context window. It answers 400 if a prompt and its `max_tokens` exceed that. Absent: see
+    /// [`Topology::context_of`].
+    #[serde(default)]
+    pub context: Option<u64>,
     /// What it does.
     #[serde(default)]
     pub does: ServerBehaviour,
+}
+
+impl ServerSpec {
+    /// Chat requests that it works on at once.
+    #[must_use]
+    pub fn slots(&self) -> u16 {
+        self.slots.map_or(if self.provider { PROVIDER_SLOTS } else { REPLICA_SLOTS }, NonZeroU16::get)
+    }
 }
 
 /// A model server's behaviour, sampled per request. Probabilities are fractions of one.
@@ -291,6 +333,44 @@ impl Topology {
         models.sort();
         models.dedup();
         models
+    }
+
+    /// The prices and sizes of the models that are not [listed](Self::listed).
+    #[must_use]
+    pub fn typed(&self) -> ModelSpec {
+        self.model.unwrap_or_default()
+    }
+
+    /// The models that take their prices and sizes from the built-in catalogue: those that it knows, that only providers
+    /// serve, and for which the file names no price.
+    #[must_use]
+    pub fn listed(&self) -> BTreeMap<String, ListedModel> {
+        if self.model.is_some() || self.call_price > 0 {
+            return BTreeMap::new();
+        }
+        let is_hosted = |model: &String| {
+            self.server.iter().all(|server| server.provider || !server.serves.contains(model))
+        };
+        let hosted =
+            self.models().into_iter().filter(|model| is_hosted(model) && !self.dear.contains_key(model));
+        hosted.filter_map(|model| ListedModel::find(&model).map(|entry| (model, entry))).collect()
+    }
+
+    /// Whether a server has a [listed](Self::listed) model.
+    #[must_use]
+    pub fn has_listed(&self, server: &ServerSpec) -> bool {
+        self.listed().keys().any(|model| server.serves.contains(model))
+    }
+
+    /// A server's context window: its own, or else that of `model` or of the catalogue, or else 32,768 tokens or twice
+    /// the output cap, whichever is more.
+    #[must_use]
+    pub fn context_of(&self, server: &ServerSpec) -> u64 {
+        let typed = self.typed();
+        let listed = self.listed();
+        let largest = server.serves.iter().filter_map(|model| Some(listed.get(model)?.context)).max();
+        let unstated = DEFAULT_CONTEXT.max(typed.output_cap.saturating_mul(2));
+        server.context.or(typed.context).or(largest).unwrap_or(unstated)
     }
 
     /// All budgets beside the strict tenant's own, limits of accounts with them.

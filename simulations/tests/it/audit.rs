@@ -27,7 +27,6 @@ async fn away(world: World) {
         centrals: vec!["eu", "us", "ap"],
         edges: vec!["eu"],
         models: vec!["eu"],
-        round_trip: Duration::from_millis(20),
         ..MeshLayout::default()
     };
     let mesh = Deployment::new(&world, &layout).await.unwrap();

@@ -22,8 +22,7 @@ type ChangeResult = Arc<Lock<Option<Result<ChangeResponse, ExchangeError>>>>;
 fn a_change_that_others_overwrote_while_its_fate_was_unknown_never_comes_back() {
     let run = run(&EngineOptions::seed(1), |world| async move {
         world.default_link(Link { delay: 20 * MS, ..Link::default() });
-        let layout =
-            MeshLayout { centrals: vec!["eu", "us", "ap"], round_trip: 40 * MS, ..MeshLayout::default() };
+        let layout = MeshLayout { centrals: vec!["eu", "us", "ap"], ..MeshLayout::default() };
         let mesh = Deployment::new(&world, &layout).await.unwrap();
         mesh.apply(CENTRALS[0], "tenants: [{name: a}]").await.unwrap();
         let mut overwritten = 0;

@@ -1,5 +1,5 @@
-//! Tests the disk model: the data that survives a killed process, a power loss, and a disk that ignores syncs, fails or
-//! is full.
+//! Tests the disk model: the data that survives a killed process, a power loss, and a disk that ignores syncs, fails,
+//! hangs or is full.
 
 #![cfg(test)]
 
@@ -113,6 +113,25 @@ fn a_lock_ends_with_its_process() {
         assert_eq!(next.disk().lock(&path("lock")).await.unwrap_err().kind(), ErrorKind::WouldBlock);
         drop(taken);
         drop(next.disk().lock(&path("lock")).await.unwrap());
+    });
+}
+
+#[test]
+fn a_disk_that_hangs_blocks_reads_and_writes_until_it_resumes() {
+    with_disk(1, |machine| async move {
+        let host = machine.start();
+        machine.disk_faults(|faults| faults.hangs = true);
+        let writing = host.clone();
+        let write = host.spawn("write", async move {
+            write_atomic(&**writing.disk(), &path("state"), Bytes::from_static(b"new")).await
+        });
+        let minute = std::time::Duration::from_secs(60);
+        assert!(host.timeout(minute, host.disk().list(Path::new(DIR))).await.is_err());
+        assert!(!write.is_finished());
+
+        machine.disk_faults(|faults| faults.hangs = false);
+        write.await.unwrap().unwrap();
+        assert_eq!(machine.disk().read(&path("state")).await.unwrap(), "new");
     });
 }
 

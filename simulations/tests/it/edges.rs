@@ -386,7 +386,6 @@ impl EdgeFixture {
             centrals: vec!["eu", "us", "ap"],
             edges: or(layout.edges, &["eu"]),
             models: or(layout.models, &["us", "provider"]),
-            round_trip: 40 * MS,
             ..layout
         };
         let deployment = Deployment::new(world, &layout).await.unwrap();

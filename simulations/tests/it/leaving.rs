@@ -94,7 +94,6 @@ impl DisconnectFixture {
             centrals: vec!["eu", "us", "ap"],
             edges: vec!["eu", "us"],
             models: Vec::new(),
-            round_trip: 40 * MS,
             ..MeshLayout::default()
         };
         let seen = Arc::<Lock<UpstreamObservations>>::default();

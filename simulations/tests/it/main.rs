@@ -10,6 +10,7 @@ mod consensus;
 mod disk;
 mod edges;
 mod engine;
+mod faults;
 mod large_change;
 mod leaving;
 mod mesh;

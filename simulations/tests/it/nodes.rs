@@ -325,7 +325,7 @@ impl Cluster {
     fn start_central(&self, id: u64, members: impl Fn(IpAddr) -> String) {
         self.start(&format!("c{id}"), |ip, host, stop| {
             let text = format!(
-                "data = \"/data\"\nid = {id}\nseal_keys = \"/credentials/seal.keys\"\nround_trip_ms = 20\n\
+                "data = \"/data\"\nid = {id}\nseal_keys = \"/credentials/seal.keys\"\n\
                  [mesh]\nlisten = \"0.0.0.0:{MESH_PORT}\"\ncredentials = \"/credentials\"\n[admin]\nlisten = \"0.0.0.0:7443\"\n{}",
                 members(ip)
             );

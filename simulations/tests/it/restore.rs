@@ -313,7 +313,7 @@ impl Drill {
     async fn start(world: &World, centrals: Vec<&'static str>) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
         let (edges, models) = (vec!["eu", "us"], vec!["eu", "us"]);
-        let layout = MeshLayout { centrals, edges, models, round_trip: 40 * MS, ..MeshLayout::default() };
+        let layout = MeshLayout { centrals, edges, models, ..MeshLayout::default() };
         let mesh = Deployment::new(world, &layout).await.unwrap();
         mesh.apply("central-eu", &catalog()).await.unwrap();
         mesh.apply("central-eu", &keys(&[key("before", "before", true)])).await.unwrap();

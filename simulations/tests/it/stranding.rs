@@ -151,7 +151,6 @@ impl CreditFixture {
             centrals: vec!["eu", "us", "ap"],
             edges: vec!["eu", "us"],
             models: vec!["us"],
-            round_trip: 40 * MS,
             ..MeshLayout::default()
         };
         let deployment = Deployment::new(world, &layout).await.unwrap();

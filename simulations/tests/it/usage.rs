@@ -29,7 +29,6 @@ async fn lost(world: World) {
         centrals: vec!["eu", "us", "ap"],
         edges: vec!["eu", "us"],
         models: vec!["eu"],
-        round_trip: Duration::from_millis(20),
         ..MeshLayout::default()
     };
     let mesh = Deployment::new(&world, &layout).await.unwrap();

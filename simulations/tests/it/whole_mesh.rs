@@ -91,7 +91,6 @@ async fn start(world: &World) -> (Deployment, SimClient) {
         centrals: vec!["eu", "us", "ap"],
         edges: vec!["eu", "us"],
         models: vec!["eu", "us", "provider"],
-        round_trip: 40 * MS,
         ..MeshLayout::default()
     };
     let mesh = Deployment::new(world, &layout).await.unwrap();

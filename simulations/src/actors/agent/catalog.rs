@@ -5,14 +5,12 @@ use serde_json::{Value, json};
 use crate::backend::Backend;
 use crate::deployment::{MODELS, PROVIDER_KEY};
 use crate::history::{BLOCKED_ANSWER, BLOCKED_WORD, TOOL_PRICE, TOOL_TENANTS};
-use crate::scenario::{LoadSpec, ServerSpec, Topology, dollars};
+use crate::scenario::{DEFAULT_BUDGET, LoadSpec, ServerSpec, Topology, dollars};
 
 pub(super) const CACHE_TENANTS: [&str; 3] = ["cache-a", "cache-b", "cache-c"];
 pub(super) const CACHED_ROUTE: &str = "cached";
 /// `hosted` is at the first provider. The others have a replica at every server that is not a provider.
 pub(super) const MCP_SERVERS: [&str; 3] = ["stateless", "sessions", "hosted"];
-/// More nano-dollars than any run spends.
-const AMPLE_BUDGET: u64 = 1_000_000_000_000;
 
 /// The requests that an agent makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +34,7 @@ impl AgentKind {
     pub fn tenants(self) -> Vec<(&'static str, u64)> {
         match self {
             Self::Tools => TOOL_TENANTS.map(|(name, calls)| (name, calls * TOOL_PRICE)).into(),
-            Self::Cache => CACHE_TENANTS.map(|name| (name, AMPLE_BUDGET)).into(),
+            Self::Cache => CACHE_TENANTS.map(|name| (name, DEFAULT_BUDGET)).into(),
         }
     }
 
@@ -84,7 +82,7 @@ fn mcp_servers(topology: &Topology, ground: &dyn Backend) -> String {
             "dialect": "mcp",
             field: upstream,
             "mcp": {"default_price": dollars(TOOL_PRICE).trim_matches('"'), "approval": "any"},
-            "timeouts": {"connect_ms": 1_000, "first_byte_ms": 4_000, "idle_ms": 4_000, "total_ms": 20_000},
+            "timeouts": topology.timeouts,
         })
     });
     format!("providers: {}\nmodels: {}\n", json!(provider.as_slice()), json!(models))

@@ -16,7 +16,7 @@ use crate::scenario::SCENARIO;
 
 /// An edge that takes longer to accept is not there.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(1);
-/// Longer than any deadline of the mesh in scenarios: a call that is not over then hangs.
+/// A client gives up after this long, and its call counts as late.
 const PATIENCE: Duration = Duration::from_secs(25);
 /// The last event of a stream.
 const DONE: &str = "data: [DONE]\n\n";

@@ -66,6 +66,7 @@ impl ModelServer {
     ) -> io::Result<Response<Body>> {
         let call = message.pointer("/params/arguments/call").and_then(Value::as_u64).unwrap_or_default();
         self.0.recorder.write(|history| history.tool_runs.push(ToolRun { call, by }));
+        self.0.capacity.resumed().await;
         let mut random = self.random(Some(call));
         let takes = Duration::from_millis(random.below(400));
         let text = format!("call-{call} by {}", self.0.spec.name);

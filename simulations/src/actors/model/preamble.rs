@@ -8,10 +8,10 @@ use http::Response;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Frame;
-use runtime::Host;
 use serde_json::json;
 use simulation_hooks::Random;
 
+use super::capacity::GenerationSlot;
 use super::entry::RequestLogEntry;
 use super::reply::ChatReply;
 use super::{Body, FOR_EVER, ResponsePlan, reset, streamed};
@@ -52,7 +52,7 @@ impl Preamble {
     /// Sends the role chunk, and then the failure or the response.
     pub(super) fn respond(
         self,
-        host: Host,
+        mut slot: GenerationSlot,
         reply: ChatReply,
         plan: ResponsePlan,
         entry: RequestLogEntry,
@@ -61,9 +61,9 @@ impl Preamble {
         entry.told(usage);
         let first = Ok(Frame::data(Bytes::from(reply.role(usage))));
         let rest = async move {
-            host.sleep(self.lasts).await;
+            slot.work(self.lasts).await;
             let (end, last) = match self.failure {
-                None => return BodyStream::new(streamed(host, reply, plan, entry).into_body()).left_stream(),
+                None => return BodyStream::new(streamed(slot, reply, plan, entry).into_body()).left_stream(),
                 Some(FalseStart::Error(status)) => {
                     let event =
                         format!("data: {}\n\n", json!({"error": {"message": "not now", "code": status}}));
@@ -71,7 +71,7 @@ impl Preamble {
                 }
                 Some(FalseStart::Reset) => (ServedEnd::Reset, Err(reset())),
                 Some(FalseStart::Silence) => {
-                    host.sleep(FOR_EVER).await;
+                    slot.work(FOR_EVER).await;
                     (ServedEnd::Reset, Err(reset()))
                 }
             };

@@ -65,6 +65,12 @@ impl ParsedChatRequest {
         })
     }
 
+    /// Whether the prompt and the requested output fit a window of `context` tokens. Without a cap, one token must fit.
+    pub(super) const fn fits(&self, context: u64) -> bool {
+        let output = if self.most == u64::MAX { 1 } else { self.most };
+        self.input.saturating_add(output) <= context
+    }
+
     /// The tokens of the prefill, if there is one.
     pub(super) fn resent(&self) -> Option<u64> {
         self.prefill.as_deref().map(tokens_in)

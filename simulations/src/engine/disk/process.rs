@@ -28,7 +28,7 @@ pub(in crate::engine) struct ProcessDisk {
 }
 
 impl ProcessDisk {
-    /// Does `work` after `time`, if the process still runs then.
+    /// Does `work` after `time` and any hang, if the process still runs then.
     #[expect(clippy::disallowed_methods, reason = "the disk's own delays")]
     async fn after<T>(
         &self,
@@ -38,8 +38,9 @@ impl ProcessDisk {
         if !time.is_zero() {
             tokio::time::sleep(time).await;
         }
+        self.disk.ready().await;
         if self.machine.is_current(self.generation) {
-            return work(&mut self.disk.0.lock());
+            return work(&mut self.disk.state.lock());
         }
         pending().await
     }
@@ -160,7 +161,7 @@ impl DiskLock for HeldFileLock {}
 
 impl Drop for HeldFileLock {
     fn drop(&mut self) {
-        let mut state = self.disk.0.lock();
+        let mut state = self.disk.state.lock();
         if state.locks.get(&self.path) == Some(&self.ticket) {
             state.locks.remove(&self.path);
         }
@@ -182,7 +183,7 @@ impl ProcessFile {
 
 impl Drop for ProcessFile {
     fn drop(&mut self) {
-        self.disk.disk.0.lock().closed(self.id);
+        self.disk.disk.state.lock().closed(self.id);
     }
 }
 
@@ -201,7 +202,7 @@ impl DiskFile for ProcessFile {
         if !self.disk.machine.is_current(self.disk.generation) {
             return Ok(());
         }
-        self.disk.disk.0.lock().write(self.id, offset, bytes)
+        self.disk.disk.state.lock().write(self.id, offset, bytes)
     }
 
     fn read_at(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
