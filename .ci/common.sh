@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Sourced by .ci/run and .ci/full: the build environment, and the tools that both install.
-cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
+# shellcheck source=tests/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../tests/lib.sh"
+cd "$repository" || exit
 # An exported RUSTFLAGS would replace the flags of .cargo/config.toml.
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS RUSTDOCFLAGS CARGO_BUILD_RUSTFLAGS
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1

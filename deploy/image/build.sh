@@ -15,7 +15,7 @@ while [ $# -gt 0 ]; do
     --executable) executable=${2:?$usage} ;;
     --tag) tag=${2:?$usage} ;;
     --engine) engine=${2:?$usage} ;;
-    *) fail "unknown argument $1"$'\n'"$usage" 2 ;;
+    *) die "unknown argument $1"$'\n'"$usage" 2 ;;
     esac
     shift 2
 done
@@ -24,7 +24,7 @@ for authorities in /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bund
     [ ! -s "$authorities" ] || break
 done
 authorities=${CA_BUNDLE:-$authorities}
-[ -s "$authorities" ] || fail "no CA certificates were found; install ca-certificates, or name a PEM file in CA_BUNDLE"
+[ -s "$authorities" ] || die "no CA certificates were found; install ca-certificates, or name a PEM file in CA_BUNDLE"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root

@@ -15,11 +15,11 @@ while [ $# -gt 0 ]; do
     --executable) executable=${2:?$usage} ;;
     --out) out=${2:?$usage} ;;
     --revision) revision=${2:?$usage} ;;
-    *) fail "unknown argument $1"$'\n'"$usage" 2 ;;
+    *) die "unknown argument $1"$'\n'"$usage" 2 ;;
     esac
     shift 2
 done
-[[ $revision =~ ^[0-9][0-9A-Za-z.+~]*$ ]] || fail "--revision must begin with a digit, and hold only letters, digits and .+~" 2
+[[ $revision =~ ^[0-9][0-9A-Za-z.+~]*$ ]] || die "--revision must begin with a digit, and hold only letters, digits and .+~" 2
 require cargo python3 strip objdump tar gzip sha256sum
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -1,15 +1,11 @@
 # shellcheck shell=bash
 # Sourced by the scripts that build the packages and the image.
-repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# shellcheck source=tests/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../tests/lib.sh"
 umask 022
 
-fail() {
-    echo "error: $1" >&2
-    exit "${2:-1}"
-}
-
 require() {
-    for program; do command -v "$program" >/dev/null || fail "$program is not installed"; done
+    for program; do command -v "$program" >/dev/null || die "$program is not installed"; done
 }
 
 # Writes a stripped copy of the executable $1 to $2. If $1 is empty, builds one with the profile `dist` and PGO first.
@@ -22,11 +18,11 @@ stage_executable() {
         executable=$(cd "$repository" && cargo build --profile dist --locked -p portolan --message-format json-render-diagnostics |
             sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     fi
-    [[ -f $executable && -x $executable ]] || fail "$executable is not an executable file"
+    [[ -f $executable && -x $executable ]] || die "$executable is not an executable file"
     mkdir -p "$(dirname "$2")"
     strip -o "$2" -- "$executable"
     chmod 755 "$2"
-    [[ $("$2" --version) == "portolan "* ]] || fail "$executable is not portolan, or is for another machine"
+    [[ $("$2" --version) == "portolan "* ]] || die "$executable is not portolan, or is for another machine"
 }
 
 version_of() { "$1" --version | cut -d' ' -f2; }

@@ -10,18 +10,18 @@ LLVM_PROFDATA names an llvm-profdata of rustc's LLVM version [default: that of r
 case ${1:-} in
 '' | --check) ;;
 -h | --help) echo "$usage" && exit ;;
-*) fail "unknown argument $1"$'\n'"$usage" 2 ;;
+*) die "unknown argument $1"$'\n'"$usage" 2 ;;
 esac
 require cargo rustc python3 h2load
-[ -z "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ] || fail "unset RUSTFLAGS and CARGO_ENCODED_RUSTFLAGS: they would replace this build's flags"
+[ -z "${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set}" ] || die "unset RUSTFLAGS and CARGO_ENCODED_RUSTFLAGS: they would replace this build's flags"
 
 work=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}/pgo")
-[[ $work != *\'* ]] || fail "the path $work has an apostrophe; set CARGO_TARGET_DIR to one without"
+[[ $work != *\'* ]] || die "the path $work has an apostrophe; set CARGO_TARGET_DIR to one without"
 host=$(rustc -vV | sed -n 's/^host: //p')
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 profdata=${LLVM_PROFDATA:-$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:$PATH command -v "llvm-profdata-$llvm" llvm-profdata | head -1 || true)}
 [[ $("$profdata" merge --version 2>/dev/null) == *"LLVM version $llvm."* ]] ||
-    fail "${profdata:-llvm-profdata} is missing, or is not of LLVM $llvm: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA to such a program"
+    die "${profdata:-llvm-profdata} is missing, or is not of LLVM $llvm: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA to such a program"
 profdata=$(realpath -s "$(command -v "$profdata")")
 [ "${1:-}" != --check ] || exit 0
 cd "$repository"
@@ -35,7 +35,7 @@ build() {
 # Counters are inserted before link-time optimization, so the instrumented build can skip it.
 build "'-Cprofile-generate=$work/profiles','-Clto=off','-Clinker-plugin-lto=no'"
 rm -rf "$work/profiles" "$work"/*.profdata
-env -u LLVM_PROFILE_FILE python3 -B tests/bench/training.py "$work/$host/dist/portolan" >&2 || fail "the training load failed"
+env -u LLVM_PROFILE_FILE python3 -B tests/bench/training.py "$work/$host/dist/portolan" >&2 || die "the training load failed"
 "$profdata" merge --output "$work/merged" "$work/profiles"
 # Cargo notices a new profile only by its name.
 profile=$work/$(sha256sum <"$work/merged" | cut -c1-16).profdata

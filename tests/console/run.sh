@@ -9,7 +9,6 @@
 #   pictures                 the pictures of the README and the docs
 #   vendor                   rebuilds the committed libraries
 # PORTOLAN names the executable, and CHROMIUM the browser. With PORTOLAN_CONSOLE_DIR, the mesh serves that directory.
-set -euo pipefail
 # shellcheck source=.ci/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../.ci/common.sh"
 console=central/console
@@ -25,8 +24,7 @@ if [ ! -e "$CONSOLE_TOOLS/installed" ]; then
     touch "$CONSOLE_TOOLS/installed"
 fi
 # A copy of the sources beside the packages, so that no node_modules enters the repository.
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+create_work_directory
 ln -s "$CONSOLE_TOOLS/node_modules" "$work/node_modules"
 
 build_vendor() {
@@ -39,7 +37,7 @@ check_static() {
     mkdir "$work/built"
     build_vendor "$work/built"
     for file in "$work"/built/*; do
-        cmp "$file" "$console/app/${file##*/}" || { echo "run: tests/console/run.sh vendor" >&2 && exit 1; }
+        cmp "$file" "$console/app/${file##*/}" || die "run: tests/console/run.sh vendor"
     done
     "$node_tools/node_modules/.bin/eslint" --max-warnings 0 --no-warn-ignored --config "$node_tools/eslint.config.mjs" $console tests/console
     cp -r $console/{app,types.d.ts,tsconfig.json} "$work"

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Builds the manual's site into target/site, and checks every link and anchor. It installs mdBook on first use.
-set -euo pipefail
 # shellcheck source=.ci/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../.ci/common.sh"
 

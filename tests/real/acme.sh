@@ -1,49 +1,17 @@
 #!/usr/bin/env bash
 # Listener certificates from Pebble, the test CA of Let's Encrypt, which validates them at our own name server: DNS-01 with a
 # wildcard, HTTP-01, an external account, a leader killed in mid-order, a renewal, a failed one, and a restart without central.
-# shellcheck disable=SC2329 # `trap` and `await` call functions by name.
+# shellcheck disable=SC2329 # `await` calls functions by name.
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/pebble.sh
 source "$PEERS/pebble.sh"
-cd "$PEERS/../../.."
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-portolan=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
+find_portolan
 
 # Central nodes c1 to c3 use ports 1816N (mesh), 1817N (admin) and 1818N (metrics).
 ca=18140 ca_admin=18141 http=18142 dns=18143 api=18144 web=18145 metrics=18146
-data=$(mktemp -d)
-declare -A pids
-failed=0
-stop() {
-    local code=$?
-    for node in "${!pids[@]}"; do end "$node"; done
-    stop_server pebble
-    if [ "$code" = 0 ]; then rm -rf "$data"; else echo "logs are kept in $data and $LOG/pebble.log"; fi
-}
-trap stop EXIT
 
-same() { # label, actual, expected
-    if [ -n "$2" ] && [ "$2" = "$3" ]; then echo "PASS $1"; else
-        echo "FAIL $1: '$2' and not '$3'"
-        failed=1
-    fi
-}
-await() {
-    local end=$((SECONDS + 90))
-    until "$@" &>/dev/null; do
-        [ "$SECONDS" -lt "$end" ] || { echo "FAIL never came: $*" && exit 1; }
-        sleep 0.3
-    done
-}
-start() { # role, node
-    env -i "$portolan" "$1" --config "$2.toml" >>"$2.log" 2>&1 &
-    pids[$2]=$!
-}
-end() {
-    { kill -KILL "${pids[$1]}" && wait "${pids[$1]}"; } 2>/dev/null || true
-    unset "pids[$1]"
-}
+start() { spawn "$2" portolan "$1" --config "$2.toml"; } # role, node
 get() { isolated curl -fsS --max-time 5 --cacert root.pem --resolve "$1:$2:127.0.0.1" "https://$1:$2/healthz"; }
 serial() { isolated openssl s_client -connect "127.0.0.1:$1" </dev/null 2>/dev/null | isolated openssl x509 -noout -serial | sed 's/.*=0*//'; }
 serial_is_not() { local now && now=$(serial "$1") && [ "$now" != "$2" ]; }
@@ -63,7 +31,7 @@ PYTHON
 }
 challenges() { isolated dig @127.0.0.1 -p "$dns" +short _acme-challenge.mesh.test TXT | wc -l; }
 challenges_are() { [ "$(challenges)" = "$1" ]; }
-status() { "$portolan" status --admin "127.0.0.1:1817$survivor" --credentials operator "$@"; }
+status() { portolan status --admin "127.0.0.1:1817$survivor" --credentials operator "$@"; }
 has_failed() { status --json | jq -e ".certificates[] | select(.name == \"$1\") | .failures > 0"; }
 metric() { isolated curl -fsS "http://127.0.0.1:$1/metrics" | awk -v name="$2" '$1 == name { print $2 }'; }
 
@@ -71,14 +39,15 @@ from_apt dig dnsutils
 CONSTRAINTS=clients venv quic aioquic
 install_pebble
 
-cd "$data"
+enter_work_directory
+at_exit stop_server pebble
 {
-    "$portolan" pki init --mesh test
-    "$portolan" pki seal-key --out seal.keys
-    "$portolan" pki listener --name 127.0.0.1 --out pebble
-    "$portolan" pki issue --role operator --region eu --node operator --out operator
-    for node in c1 c2 c3; do "$portolan" pki issue --role central --region eu --node $node --out $node; done
-    for node in api web plain; do "$portolan" pki issue --role edge --region eu --node $node --out $node; done
+    portolan pki init --mesh test
+    portolan pki seal-key --out seal.keys
+    portolan pki listener --name 127.0.0.1 --out pebble
+    portolan pki issue --role operator --region eu --node operator --out operator
+    for node in c1 c2 c3; do portolan pki issue --role central --region eu --node $node --out $node; done
+    for node in api web plain; do portolan pki issue --role edge --region eu --node $node --out $node; done
 } >pki.log
 openssl rand 48 | basenc --base64url >external.key
 write_places
@@ -86,7 +55,7 @@ write_places
 cat >pebble.json <<JSON
 {"pebble": {
     "listenAddress": "127.0.0.1:$ca", "managementListenAddress": "127.0.0.1:$ca_admin", "httpPort": $http, "tlsPort": $web,
-    "certificate": "$data/pebble/listener.pem", "privateKey": "$data/pebble/listener.key", "certificateValidityPeriod": 60,
+    "certificate": "$work/pebble/listener.pem", "privateKey": "$work/pebble/listener.key", "certificateValidityPeriod": 60,
     "externalAccountBindingRequired": true, "externalAccountMACKeys": {"ours": "$(cat external.key)"}
 }}
 JSON
@@ -149,50 +118,48 @@ for node in api web; do start edge $node; done
 
 echo "-- a leader that is killed in mid-order"
 await challenges_are 2
-await grep -q "published the ACME challenges" c?.log
+await grep -q "published the ACME challenges" c{1,2,3}.log
 leader=$(grep -l "published the ACME challenges" c?.log | head -1)
-end "${leader%.log}"
+crash "${leader%.log}"
 survivor=$([ "$leader" = c1.log ] && echo 2 || echo 1)
 await get api.mesh.test "$api"
 await get web.mesh.test "$web"
 first=$(serial "$api")
-same "DNS-01: the wildcard and the apex" "$(get any.mesh.test "$api") $(get mesh.test "$api")" "alive alive"
-same "HTTP-01" "$(get web.mesh.test "$web")" alive
-same "the new leader continued the order" "$(grep -q "continuing the order" c?.log && echo yes)" yes
-same "one order for each certificate" "$(grep -c "Added order" "$LOG/pebble.log")" 2
-same "the challenges are withdrawn" "$(challenges)" 0
-same "port 80 serves no API" "$(isolated curl -s -o /dev/null -w '%{http_code}' "http://127.0.0.1:$http/v1/models")" 404
-same "HTTP/3" "$(serial_over_quic "$api")" "$first"
+check "DNS-01: the wildcard and the apex" equals "$(get any.mesh.test "$api") $(get mesh.test "$api")" "alive alive"
+check "HTTP-01" equals "$(get web.mesh.test "$web")" alive
+check "the new leader continued the order" equals "$(grep -q "continuing the order" c?.log && echo yes)" yes
+check "one order for each certificate" equals "$(grep -c "Added order" "$LOG/pebble.log")" 2
+check "the challenges are withdrawn" equals "$(challenges)" 0
+check "port 80 serves no API" equals "$(isolated curl -s -o /dev/null -w '%{http_code}' "http://127.0.0.1:$http/v1/models")" 404
+check "HTTP/3" equals "$(serial_over_quic "$api")" "$first"
 expiry=$(metric "$metrics" 'portolan_acme_expiry_timestamp_seconds{certificate="api"}')
-same "the edge and the status agree on the expiry" "${expiry}000" "$(status --json | jq '.certificates[0].expires')"
+check "the edge and the status agree on the expiry" equals "${expiry}000" "$(status --json | jq '.certificates[0].expires')"
 
 echo "-- a renewal, then one that fails"
 await serial_is_not "$api" "$first"
 stop_server pebble
 kept=$(serial "$web")
-same "renewed before the expiry" "$((EPOCHSECONDS < expiry))" 1
-same "the renewed certificate is trusted" "$(get api.mesh.test "$api")" alive
-same "HTTP/3 has it too" "$(serial_over_quic "$api")" "$(serial "$api")"
+check "renewed before the expiry" equals "$((EPOCHSECONDS < expiry))" 1
+check "the renewed certificate is trusted" equals "$(get api.mesh.test "$api")" alive
+check "HTTP/3 has it too" equals "$(serial_over_quic "$api")" "$(serial "$api")"
 await has_failed web
-same "the old certificate stays" "$(serial "$web")" "$kept"
-same "the failure is in the metrics" "$(metric "1818$survivor" 'portolan_acme_failing{certificate="web"}')" 1
+check "the old certificate stays" equals "$(serial "$web")" "$kept"
+check "the failure is in the metrics" equals "$(metric "1818$survivor" 'portolan_acme_failing{certificate="web"}')" 1
 status | sed -n '/^listener certificates/,/^$/p'
 
 echo "-- a restart without central"
 renewed=$(serial "$api")
-for node in "${!pids[@]}"; do end "$node"; done
+crash "${!pids[@]}"
 start edge api
 await serial_is_not "$api" ""
-same "the edge serves its stored certificate" "$(serial "$api")" "$renewed"
-same "no key is stored or logged in the clear" "$(grep -rlaE "PRIVATE KEY|key_pkcs8" data ./*.log | wc -l)" 0
+check "the edge serves its stored certificate" equals "$(serial "$api")" "$renewed"
+check "no key is stored or logged in the clear" equals "$(grep -rlaE "PRIVATE KEY|key_pkcs8" data ./*.log | wc -l)" 0
 
 echo "-- portolan serve"
 sed -i 's/Required": true/Required": false/' pebble.json
 # The edge that is still running answers the CA's query for the address.
 start_pebble
-env -i SSL_CERT_FILE=pki/listeners-ca.pem "$portolan" serve --data served --listen "127.0.0.1:$web" --acme-listen "127.0.0.1:$http" \
-    --acme-domain ns.mesh.test --acme-directory "https://127.0.0.1:$ca/dir" --acme-accept-terms >serve.log 2>&1 &
-pids[serve]=$!
+spawn gateway SSL_CERT_FILE=pki/listeners-ca.pem portolan serve --data served --listen "127.0.0.1:$web" --acme-listen "127.0.0.1:$http" \
+    --acme-domain ns.mesh.test --acme-directory "https://127.0.0.1:$ca/dir" --acme-accept-terms
 await get ns.mesh.test "$web"
-same "serve has its certificate" "$("$portolan" status --mesh served --json | jq -r '.certificates[0].state')" valid
-exit "$failed"
+check "serve has its certificate" equals "$(portolan status --mesh served --json | jq -r '.certificates[0].state')" valid

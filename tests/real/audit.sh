@@ -3,55 +3,20 @@
 # log through a restart. Everything runs in a network namespace that has only loopback.
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/peers/lib.sh"
-root=$(realpath "$PEERS/../../..")
-if [ "${1:-}" != inside ]; then
-    cd "$root"
-    [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-    venv ocsf ocsf-json-schema==1.2.0 jsonschema==4.26.0
-    from_apt ip iproute2
-    PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}") \
-        exec unshare --map-root-user --net "$root/tests/real/audit.sh" inside
-fi
-[ -z "$(ip -o address show)" ] || die "this is not a new network namespace; run the script without \`inside\`"
-ip link set lo up
+find_portolan
+venv ocsf ocsf-json-schema==1.2.0 jsonschema==4.26.0
+enter_namespaces "$@"
+enter_work_directory
+export PORTOLAN_MESH=$work/data
 
-work=$(mktemp -d)
-gateway=''
-stop() { [ -z "$gateway" ] || { kill -TERM "$gateway" && wait "$gateway"; } || true; }
-cleanup() {
-    local status=$?
-    stop
-    if [ "$status" = 0 ]; then rm -rf "$work"; else echo "FAIL; logs are kept in $work"; fi
-}
-trap cleanup EXIT
-cd "$work"
-mkdir bin
-ln -s "$PORTOLAN" bin/portolan
-unset "${!PORTOLAN_@}"
-export XDG_CONFIG_HOME=$work/config PATH=$work/bin:$PATH PORTOLAN_MESH=$work/data
-
-check() { # a description, then a command
-    "${@:2}" >/dev/null || die "FAIL $1"
-    echo "PASS $1"
-}
-await() {
-    for _ in $(seq 100); do
-        if "$@" >/dev/null 2>&1; then return 0; fi
-        sleep 0.2
-    done
-    return 1
-}
 start() {
-    portolan serve -f portolan.yaml --data data --admin-listen 127.0.0.1:7500 >>serve.log 2>&1 &
-    gateway=$!
+    start_gateway -f portolan.yaml --admin-listen 127.0.0.1:7500
     await portolan audit list --object 'tenant acme'
 }
 has_records() { portolan audit list "$@" --json | jq -e 'length > 0'; }
 is_caught() { # a sed script, and a text of the error
-    local status=0
     sed "$1" audit.jsonl >tampered.jsonl
-    portolan audit verify tampered.jsonl --checkpoint kept.json 2>error.log || status=$?
-    [ "$status" = 6 ] && grep -q "$2" error.log
+    exits_with 6 "$2" portolan audit verify tampered.jsonl --checkpoint kept.json
 }
 as_token() { env -u PORTOLAN_MESH PORTOLAN_TOKEN="$token" portolan "$@" --admin 127.0.0.1:7500 --ca ca.pem; }
 
@@ -62,21 +27,21 @@ models: [{name: m, registration: {}}]
 EOF
 check "the mesh starts" start
 check "the file is applied" await has_records --object 'model m'
-cp "$(jq -r .operator data/mesh.json)/ca.pem" .
+cp "$(mesh_info .operator)/ca.pem" .
 secret=$(portolan keys create ci --tenant acme --app web --json | jq -er .secret)
 portolan keys rotate ci >/dev/null
 portolan delete key ci --yes >/dev/null
 portolan replica-tokens create m >/dev/null
 token=$(portolan admin-tokens create reader --role viewer)
 as_token whoami >/dev/null
-if as_token audit list 2>/dev/null; then die "FAIL a viewer reads the audit log"; fi
+if as_token audit list 2>/dev/null; then die "a viewer reads the audit log"; fi
 portolan backup mesh.backup >/dev/null
 for action in keys.change replica_token.create admin_token.create sign_in request backup.download; do
     check "$action is recorded" await has_records --action "$action"
 done
 
-check "the page's commands work" bash -euc "$(awk '/^## Audit log/ { found = 1 } found && /^```sh/ { inside = 1; next } inside && /^```/ { exit } inside' "$root/docs/operate/sso-roles-audit.md")"
-if grep -qF -e "$secret" -e "$token" audit.jsonl; then die "FAIL a secret is in the log"; fi
+check "the page's commands work" bash -euc "$(awk '/^## Audit log/ { found = 1 } found && /^```sh/ { inside = 1; next } inside && /^```/ { exit } inside' "$repository/docs/operate/sso-roles-audit.md")"
+if grep -qF -e "$secret" -e "$token" audit.jsonl; then die "a secret is in the log"; fi
 check "a changed record is found" is_caught '3s/"done"/"failed"/' 'record 2 was changed'
 check "a dropped record is found" is_caught 3d 'dropped or reordered'
 check "reordered records are found" is_caught '3{h;d};4G' 'dropped or reordered'
@@ -86,6 +51,5 @@ portolan audit export events.jsonl --format ocsf >/dev/null
 types=$(isolated "$REAL_HOME/venv-ocsf/bin/python" "$PEERS/ocsf/validate.py" events.jsonl)
 check "events of every type fit OCSF's schema" test "$types" = '300201 600300 600301 600302 600303 600304'
 
-stop
 check "the mesh starts again" start
 check "its log extends the kept checkpoint" portolan audit verify --checkpoint kept.json

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Installs the checkout's HEAD with `cargo install --git` from a copy outside it, and serves a request.
 # Arguments go to `cargo install`: `--debug` is much quicker. Set CARGO_TARGET_DIR to keep the dependencies for the next run.
-set -euo pipefail
 # shellcheck source=tests/real/install/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/install/common.sh"
 
@@ -13,7 +12,7 @@ if [ "${1:-}" = --inside ]; then
     exit
 fi
 
-create_work_directory
+prepare_work_directory
 git init -q --bare -b main "$work/portolan.git"
 git -C "$work/portolan.git" fetch -q --update-shallow "$repository" HEAD:main
 [ -z "${CARGO_TARGET_DIR:-}" ] || CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")

@@ -4,12 +4,11 @@
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/llama.sh
 source "$PEERS/llama.sh"
-cd "$PEERS/../../.."
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-portolan=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
+find_portolan
+cd "$repository"
 
 "$PEERS/llm.sh" install
 install_llama
 venv clients anthropic google-genai litellm langchain-openai aioquic curl_cffi 'tritonclient[http,grpc]' websockets 'httpx[http2]'
-isolated PORTOLAN="$portolan" MODEL="$MODELS/smollm2-135m.gguf" OMP_NUM_THREADS=1 \
+isolated PORTOLAN="$PORTOLAN" MODEL="$MODELS/smollm2-135m.gguf" OMP_NUM_THREADS=1 \
     "$REAL_HOME/venv-clients/bin/python" tests/real/continuation.py tests/real/examples/continuation.md

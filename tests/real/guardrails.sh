@@ -2,10 +2,9 @@
 # Guardrails and system prompts in a mesh, with the vendors' Python SDKs, Presidio and LiteLLM's message types. All servers
 # listen on free loopback ports.
 # shellcheck source=tests/real/peers/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/peers/lib.sh"
-cd "$PEERS/../../.."
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-portolan=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
+source "$(dirname "$0")/peers/lib.sh"
+find_portolan
+cd "$repository"
 
 CONSTRAINTS=clients venv guardrails presidio-analyzer==2.2.366 openai anthropic google-genai litellm faker==37.12.0
 # PyPI does not have spaCy's models.
@@ -16,4 +15,4 @@ if [ ! -d "$model/en_core_web_sm" ]; then
 fi
 # `guardrails.sh accuracy` measures the built-in detectors instead.
 offline PYTHONPATH="$model:tests/real/events" OMP_NUM_THREADS=1 \
-    "$REAL_HOME/venv-guardrails/bin/python" "tests/real/guardrails/${1:-acceptance}.py" "$portolan"
+    "$REAL_HOME/venv-guardrails/bin/python" "tests/real/guardrails/${1:-acceptance}.py" "$PORTOLAN"

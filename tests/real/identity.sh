@@ -7,7 +7,8 @@
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/oidc.sh
 source "$PEERS/oidc.sh"
-variables=("PORTOLAN=$(realpath "${PORTOLAN:?name the executable}")")
+find_portolan
+variables=("PORTOLAN=$PORTOLAN")
 from_apt ip iproute2
 from_conda node nodejs=22
 
@@ -18,7 +19,7 @@ providers)
     command -v glewlwyd >/dev/null || debconf-set-selections <<<'glewlwyd glewlwyd/config_type select No configuration'
     from_apt glewlwyd glewlwyd dbconfig-no-thanks
     from_apt sqlite3 sqlite3
-    tools=$("$PEERS/../../console/run.sh" tools | tail -n 1)
+    tools=$("$repository/tests/console/run.sh" tools | tail -n 1)
     variables+=("OIDC_DIR=$OIDC_DIR" "CONSOLE_TOOLS=$tools" "CHROMIUM=${CHROMIUM:-/usr/bin/chromium}")
     ;;
 proxy) from_apt squid squid ;;

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Builds the packages and the image from $PORTOLAN, and serves a request from each, outside the checkout.
 # Arguments choose parts: tarball deb image compose. Nothing is installed into this machine but the tools.
-set -euo pipefail
 # shellcheck source=tests/real/install/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/install/common.sh"
 compose_prefix=${REAL_HOME:-$HOME/.cache/portolan/peers}/compose
@@ -159,7 +158,7 @@ CONTAINERS_CONF='$work/containers.conf' exec podman --root '$work/storage' --run
 EOF
     chmod +x "$work/podman"
     cat /etc/ssl/certs/ca-certificates.crt "$work/provider.pem" >"$work/authorities.pem"
-    CA_BUNDLE=$work/authorities.pem BUILDAH_LAYERS=false "$repository/deploy/image/build.sh" --executable "$portolan" \
+    CA_BUNDLE=$work/authorities.pem BUILDAH_LAYERS=false "$repository/deploy/image/build.sh" --executable "$PORTOLAN" \
         --engine "$work/podman" --tag localhost/portolan:test >"$work/image.log" 2>&1
 }
 
@@ -170,17 +169,17 @@ if [ "${1:-}" = --inside ]; then
     exit
 fi
 
-portolan=${PORTOLAN:?name the executable in PORTOLAN}
+find_portolan
 [ $# -gt 0 ] || set -- tarball deb image compose
 for program in podman runc systemd-analyze ip jq openssl; do
     command -v "$program" >/dev/null || apt-get install -y -qq --no-install-recommends podman runc systemd iproute2 jq openssl
 done
-create_work_directory
+prepare_work_directory
 for part; do
     case $part in
-    tarball | deb) [ -d "$work/dist" ] || "$repository/deploy/package/build.sh" --executable "$portolan" --out "$work/dist" >/dev/null ;;
+    tarball | deb) [ -d "$work/dist" ] || "$repository/deploy/package/build.sh" --executable "$PORTOLAN" --out "$work/dist" >/dev/null ;;
     image | compose) [ -e "$work/podman" ] || build_image ;;
-    *) echo "unknown part $part; the parts are tarball, deb, image and compose" && exit 2 ;;
+    *) die "unknown part $part; the parts are tarball, deb, image and compose" 2 ;;
     esac
     if [ "$part" = compose ] && [ ! -x "$compose_prefix/bin/docker-compose" ]; then
         command -v micromamba >/dev/null || { echo "SKIPPED compose: micromamba is needed to install it" && continue; }

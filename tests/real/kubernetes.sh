@@ -5,17 +5,17 @@
 # Usage: kubernetes.sh [templates] [upgrades] [chart] [access] [placement]     (default: all)
 # ONLY limits `upgrades` to the changes whose labels match it.
 # shellcheck disable=SC2329 # `await` and `check` call functions by name.
-cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 # shellcheck source=tests/real/peers/lib.sh
-. tests/real/peers/lib.sh
+source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/pebble.sh
-. tests/real/peers/pebble.sh
+source "$PEERS/pebble.sh"
 tools=$REAL_HOME/conda-kubernetes
-chart=$PWD/deploy/helm/portolan
+chart=$repository/deploy/helm/portolan
 
 if [ $$ != 1 ]; then
     [ "$(id -u)" = 0 ] || die "run this as root: it creates network namespaces and changes users"
-    [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
+    find_portolan
+    cd "$repository"
     from_apt ip iproute2
     if [ ! -e "$tools/installed" ]; then
         micromamba create --yes --quiet --prefix "$tools" --override-channels -c conda-forge \
@@ -27,35 +27,25 @@ if [ $$ != 1 ]; then
     from_apt socat socat
     install_pebble
     [ $# != 0 ] || set -- templates upgrades chart access placement
+    create_work_directory
+    chmod 755 "$work"
     for part in "$@"; do
-        data=$(mktemp -d)
+        data=$(mktemp -d "$work/$part-XXX")
         [ "$part" != upgrades ] || git archive --prefix=released/ 3a46406f:deploy/helm/portolan | tar -x -C "$data"
         # All processes end with the PID namespace.
         unshare --net --mount --pid --fork --kill-child --mount-proc env -i "PATH=$tools/bin:$PATH" "HOME=$data" \
-            "REAL_HOME=$REAL_HOME" "REAL_WAIT=$REAL_WAIT" "ONLY=${ONLY:-}" \
-            "PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")" \
-            tests/real/kubernetes.sh "$part" || die "logs are kept in $data/log"
-        rm -rf "$data"
+            "REAL_HOME=$REAL_HOME" "REAL_WAIT=$REAL_WAIT" "ONLY=${ONLY:-}" "PORTOLAN=$PORTOLAN" tests/real/kubernetes.sh "$part"
     done
     exit
 fi
 
-kubelet=$PWD/tests/real/kubelet.py
-upgrades=$PWD/tests/real/chart/upgrades.py
-cd "$HOME"
+kubelet=$repository/tests/real/kubelet.py
+upgrades=$repository/tests/real/chart/upgrades.py
+work=$HOME
+cd "$work"
 key=a-client-key-for-this-test-only
 export PORTOLAN_ADMIN=portolan-admin.eu.svc.cluster.local:7500 PORTOLAN_CREDENTIALS=$HOME/operator
 
-await() { # label, command
-    local end=$((SECONDS + REAL_WAIT))
-    until "${@:2}" >log/last 2>&1; do
-        [ "$SECONDS" -lt "$end" ] || { cat log/last && echo "FAIL $1" && exit 1; }
-        sleep 0.5
-    done
-    echo "PASS $1 ($SECONDS s)"
-}
-check() { REAL_WAIT=0 await "$@"; }
-fails_with() { ! "${@:2}" >log/refusal 2>&1 && grep -F -- "$1" log/refusal; }
 lan() { nsenter --net=/run/netns/lan "$@"; }
 portolan() { lan "$PORTOLAN" "$@"; }
 shows() { portolan "${@:2}" --json | tee log/shown | jq -e "$1" || { cat log/shown && false; }; }
@@ -95,7 +85,7 @@ start_api_server() {
         --endpoint-reconciler-type=none --secure-port=6443 --cert-dir=certs --token-auth-file=tokens.csv --authorization-mode=RBAC \
         --service-cluster-ip-range=10.96.0.0/24 --service-account-key-file=sa.key --service-account-signing-key-file=sa.key \
         --service-account-issuer=https://127.0.0.1:6443 &>log/apiserver.log &
-    await "the API server is ready" get readyz
+    check "the API server is ready" await get readyz
     export KUBECONFIG=$HOME/kubeconfig
     install -m 600 /dev/stdin "$KUBECONFIG" <<YAML
 clusters: [{name: c, cluster: {server: "https://127.0.0.1:6443", certificate-authority: $HOME/certs/apiserver.crt}}]
@@ -113,7 +103,7 @@ start_cluster() {
         kubectl create namespace "$namespace"
         kubectl label namespace "$namespace" pod-security.kubernetes.io/enforce=restricted
     done >/dev/null
-    await "the controllers run" get api/v1/namespaces/eu/configmaps/kube-root-ca.crt
+    check "the controllers run" await get api/v1/namespaces/eu/configmaps/kube-root-ca.crt
     python3 "$kubelet" "$HOME" "$PORTOLAN" &
     portolan pki init --mesh test >/dev/null
     portolan pki issue --role operator --region eu --node alice --out operator >/dev/null
@@ -131,12 +121,12 @@ create_secrets() { # region, members
 create_token() { portolan tokens create --role edge --region "$1" --ttl 365d >token; }
 
 admit_edges() { # regions
-    await "central has a leader, and signs certificates" portolan pki delegate --dir pki
+    check "central has a leader, and signs certificates" await portolan pki delegate --dir pki
     for region in "$@"; do
-        await "a token for $region" create_token "$region"
+        check "a token for $region" await create_token "$region"
         kubectl -n "$region" create secret generic portolan-join-token --from-file token >/dev/null
     done
-    await "all pods are ready" is_rolled_out
+    check "all pods are ready" await is_rolled_out
 }
 
 apply() { # the model, further fields of the key
@@ -197,10 +187,10 @@ YAML
     release us --set edge.replicas=1
     admit_edges eu us
     lan "$PORTOLAN" demo --listen 10.244.0.1:8000 --tokens-per-s 20 &>log/demo.log &
-    await "central accepts a model" apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
-    await "an edge serves" serves eu edge-1
-    await "another region's edge serves through it" serves us edge-0
-    await "the disruption budgets allow one pod each" has '[.items[].status.disruptionsAllowed] == [1, 1, 1, 1]' \
+    check "central accepts a model" await apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    check "an edge serves" await serves eu edge-1
+    check "another region's edge serves through it" await serves us edge-0
+    check "the disruption budgets allow one pod each" await has '[.items[].status.disruptionsAllowed] == [1, 1, 1, 1]' \
         apis/policy/v1/poddisruptionbudgets
     test_scale_down
     test_upgrade
@@ -213,20 +203,20 @@ test_scale_down() {
     edge=$(address eu edge-1)
     metric=$(helm template p "$chart" --set edge.autoscaling.enabled=true | awk '$1 == "metric:" { getline; print $2 }')
     is_counted() { lan curl -fsS "http://$edge:9100/metrics" | grep -x "$metric 1"; }
-    await "the edge holds credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] | length > 0' leases
+    check "the edge holds credit" await shows '[.. | objects | select(.edge? == "edge-eu-1")] | length > 0' leases
     request "http://$edge:8080" '"model": "m", "stream": true, "max_tokens": 100' >stream &
     stream=$!
-    await "the autoscaler's metric counts a request in flight" is_counted
+    check "the autoscaler's metric counts a request in flight" await is_counted
     kubectl -n eu scale statefulset portolan-edge --replicas 1 >/dev/null
     wait "$stream"
     check "a stream outlasts the scale-down" grep -F '[DONE]' stream
-    await "the edge is scaled away" is_rolled_out
-    await "it has left the mesh" shows '[.. | strings | select(. == "edge-eu-1")] == []' status
-    await "it has returned its credit" shows '[.. | objects | select(.edge? == "edge-eu-1")] == []' leases
-    await "the ledger balances" portolan ledger check
+    check "the edge is scaled away" await is_rolled_out
+    check "it has left the mesh" await shows '[.. | strings | select(. == "edge-eu-1")] == []' status
+    check "it has returned its credit" await shows '[.. | objects | select(.edge? == "edge-eu-1")] == []' leases
+    check "the ledger balances" await portolan ledger check
     rm -r claims/eu/data-portolan-edge-1
     kubectl -n eu scale statefulset portolan-edge --replicas 2 >/dev/null
-    await "it joins again with an empty volume, and serves" serves eu edge-1
+    check "it joins again with an empty volume, and serves" await serves eu edge-1
 }
 
 test_upgrade() {
@@ -241,15 +231,15 @@ test_upgrade() {
     echo 'bootstrap: false' >>mesh.yaml
     release eu
     release us --set edge.replicas=1
-    await "an upgrade ends the bootstrap" is_rolled_out
+    check "an upgrade ends the bootstrap" await is_rolled_out
     release eu --set edge.tls.secretName=api --set-string 'edge.extraConfig=debug = false'
-    await "an upgrade to TLS rolls out" is_rolled_out
-    await "the edges serve TLS and offer HTTP/3" serves_tls
+    check "an upgrade to TLS rolls out" await is_rolled_out
+    check "the edges serve TLS and offer HTTP/3" await serves_tls
     check "the Service has TCP and UDP" has '[.spec.ports[] | "\(.port)/\(.protocol)"] == ["443/TCP", "444/UDP"]' \
         api/v1/namespaces/eu/services/portolan-api
     helm -n eu rollback portolan >>log/helm.log
-    await "a rollback rolls out" is_rolled_out
-    await "the edges serve cleartext again" serves eu edge-0
+    check "a rollback rolls out" await is_rolled_out
+    check "the edges serve cleartext again" await serves eu edge-0
 }
 
 test_new_addresses() {
@@ -261,15 +251,15 @@ test_new_addresses() {
     for component in edge central; do
         # kubectl's own wait may never end if the StatefulSet reuses a pod's name at once.
         kubectl delete pods -A -l "app.kubernetes.io/component=$component" --wait=false >/dev/null
-        await "all $component pods stop" has 'all(.items[]; .spec.nodeName == null)' \
+        check "all $component pods stop" await has 'all(.items[]; .spec.nodeName == null)' \
             "api/v1/pods?labelSelector=app.kubernetes.io/component%3D$component"
     done
     rm paused
-    await "all pods restart on new addresses" have_moved
-    await "central accepts a change" apply 'output_cap: 512, replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
-    await "an edge serves again" serves eu edge-0
-    await "another region's edge serves again" serves us edge-0
-    await "the ledger balances" portolan ledger check
+    check "all pods restart on new addresses" await have_moved
+    check "central accepts a change" await apply 'output_cap: 512, replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
+    check "an edge serves again" await serves eu edge-0
+    check "another region's edge serves again" await serves us edge-0
+    check "the ledger balances" await portolan ledger check
 }
 
 # The console, a trusted proxy and edges without volumes.
@@ -289,12 +279,12 @@ YAML
     admit_edges eu
     lan "$PORTOLAN" demo --listen 10.244.0.1:8000 &>log/demo.log &
     apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]' 'allowed_ips: [192.0.2.7]'
-    await "an edge without a volume serves the client behind a trusted proxy" serves_client 192.0.2.7
+    check "an edge without a volume serves the client behind a trusted proxy" await serves_client 192.0.2.7
     check "it refuses another client of that proxy" fails_with 'error: 40' serves_client 192.0.2.8
     check "only central has a volume" has '.items | length == 1' api/v1/persistentvolumeclaims
     kubectl -n eu delete pods -l app.kubernetes.io/component=edge >/dev/null
-    await "its replacement serves" serves_client 192.0.2.7
-    await "the ledger balances" portolan ledger check
+    check "its replacement serves" await serves_client 192.0.2.7
+    check "the ledger balances" await portolan ledger check
     token=$(portolan admin-tokens create browser --role admin 2>/dev/null)
     check "the console needs a sign-in" fails_with 401 lan curl -fsS "$console/v1/status"
     check "an admin token signs in to it" lan curl -fsS "$console/v1/console/session" -H "x-portolan-console: 1" \
@@ -326,17 +316,17 @@ test_acme() {
     names: [{name: api.mesh.test}]
 YAML
     release eu
-    await "edges with volumes replace the others, and are ready without a certificate" is_rolled_out
+    check "edges with volumes replace the others, and are ready without a certificate" await is_rolled_out
     balance UDP4 dns 53
     balance TCP4 dns 53
     balance TCP4 api 80
     balance TCP4 api 443
-    await "GeoDNS answers" resolves
+    check "GeoDNS answers" await resolves
     check "GeoDNS answers over TCP" resolves +tcp
     jq -n '{pebble: {listenAddress: "10.244.0.1:14000", managementListenAddress: "10.244.0.1:15000", httpPort: 80, tlsPort: 443,
         certificate: "pebble/listener.pem", privateKey: "pebble/listener.key"}}' >pebble.json
     lan env PEBBLE_VA_NOSLEEP=1 "$pebble" -config pebble.json -dnsserver "$(address eu edge-0):8053" &>log/pebble.log &
-    await "Pebble runs" lan curl -fsS --cacert pki/listeners-ca.pem -o root.pem https://10.244.0.1:15000/roots/0
+    check "Pebble runs" await lan curl -fsS --cacert pki/listeners-ca.pem -o root.pem https://10.244.0.1:15000/roots/0
     cat >>mesh.yaml <<'YAML'
 console:
   ingress: {enabled: true, host: console.mesh.test, tlsSecret: console}
@@ -349,9 +339,9 @@ central:
     certificates: [{name: api, domains: [api.mesh.test], challenge: http-01}, {name: all, domains: ["*.mesh.test"], generation: 1}]
 YAML
     release eu
-    await "the edges serve a certificate from HTTP-01" request https://api.mesh.test '"model": "m", "max_tokens": 1' \
+    check "the edges serve a certificate from HTTP-01" await request https://api.mesh.test '"model": "m", "max_tokens": 1' \
         --cacert root.pem --resolve api.mesh.test:443:10.244.0.1 -H 'x-forwarded-for: 192.0.2.7'
-    await "DNS-01 gives a wildcard" shows '[.certificates[].state] == ["valid", "valid"]' status
+    check "DNS-01 gives a wildcard" await shows '[.certificates[].state] == ["valid", "valid"]' status
 }
 
 test_placement() {
@@ -391,37 +381,37 @@ YAML
     admit_edges eu
     check "the driver cannot delete pods" fails_with no kubectl auth can-i delete pods -n models --as "$account"
     check "the driver cannot change the mesh's pods" fails_with no kubectl auth can-i patch pods -n eu --as "$account"
-    await "the driver reports" are_stages '[]'
+    check "the driver reports" await are_stages '[]'
     apply "$placed"
     portolan placement apply --no-wait >/dev/null
-    await "the driver starts a pod" are_stages '["ready"]'
+    check "the driver starts a pod" await are_stages '["ready"]'
     answers() { request "http://$(address eu edge-0):8080" '"model": "m", "max_tokens": 1'; }
-    await "the pod serves" answers
+    check "the pod serves" await answers
     first=$(pods .metadata.name)
 
     # The stream keeps the replica draining until a second pod waits for its GPU.
     request "http://$(address eu edge-0):8080" '"model": "m", "stream": true, "max_tokens": 90' -N 2>/dev/null |
         { until [ -e enough ] || ! read -r; do echo "$REPLY"; done >stream; } &
-    await "a stream has begun" test -s stream
+    check "a stream has begun" await test -s stream
     apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
-    await "the replica drains" are_stages '["draining"]'
+    check "the replica drains" await are_stages '["draining"]'
     apply "$placed"
     portolan placement apply --no-wait >/dev/null
-    await "a second pod is pending" has '.items | length == 2' api/v1/namespaces/models/pods
-    await "the status names the pending pod" shows '.fleets.eu.troubles[0] | test("m-v1-.*Pending")' placement status
+    check "a second pod is pending" await has '.items | length == 2' api/v1/namespaces/models/pods
+    check "the status names the pending pod" await shows '.fleets.eu.troubles[0] | test("m-v1-.*Pending")' placement status
     touch enough
-    await "the new replica is ready" are_stages '["ready"]'
+    check "the new replica is ready" await are_stages '["ready"]'
     check "Kubernetes removed the pending pod, and kept the drained one" are_pods .metadata.name "$first"
     check "the kept pod is not marked" are_pods '.metadata.annotations // {}' '[{}]'
-    await "the kept pod serves" answers
+    check "the kept pod serves" await answers
 
     kubectl -n models delete pods --all >/dev/null
     # Sooner than the replacement of a replica that merely fails.
-    REAL_WAIT=50 await "a deleted pod is replaced" answers
-    await "one replica remains" are_stages '["ready"]'
+    REAL_WAIT=50 check "a deleted pod is replaced" await answers
+    check "one replica remains" await are_stages '["ready"]'
     check "one pod remains" has '.items | length == 1' api/v1/namespaces/models/pods
     apply 'replicas: [{name: r, region: eu, url: "http://10.244.0.1:8000"}]'
-    await "the driver stops the last pod" are_pods . '[]'
+    check "the driver stops the last pod" await are_pods . '[]'
 }
 
 case $1 in

@@ -2,10 +2,9 @@
 # The MCP gateway of a real mesh with the official Python client, the reference server and the conformance suite.
 # Usage: mcp.sh [install | PART...], where a part is clients, conformance, budget or identity.
 #        mcp.sh differential [CLIENT | SERVER]...
-set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=tests/real/peers/lib.sh
-. tests/real/peers/lib.sh
+source "$(dirname "$0")/peers/lib.sh"
+cd "$repository"
 
 CONSTRAINTS=agents venv mcp mcp==2.4.1
 venv mcp-old mcp==1.20.0 pydantic==2.12.3
@@ -17,21 +16,14 @@ if ! node -e 'process.exit(parseInt(process.versions.node) < 22 ? 1 : 0)' 2>/dev
     PATH=${PATH##*:}:$PATH
 fi
 packages=$REAL_HOME/node-mcp
-mkdir -p "$packages"
-if ! cmp -s tests/real/mcp/package.json "$packages/installed"; then
-    say "installing with npm: the reference server and the conformance suite"
-    cp tests/real/mcp/package.json "$packages"
-    (cd "$packages" && nice -n "$REAL_NICE" npm install --silent --ignore-scripts --no-audit --no-fund >&2)
-    cp tests/real/mcp/package.json "$packages/installed"
-fi
+from_npm "$packages" tests/real/mcp/package.json
 cp tests/real/mcp/*.mjs "$packages"
 [ "${1:-}" != install ] || exit 0
 
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-portolan=${PORTOLAN:-$PWD/${CARGO_TARGET_DIR:-target}/debug/portolan}
+find_portolan
 script=acceptance.py
 if [ "${1:-}" = differential ]; then script=differential.py && shift; fi
 ulimit -n "$(ulimit -Hn)"
 # The reference server listens on every address, so everything runs in a network namespace that has only loopback.
 isolated PYTHONPATH=tests/real/events unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh \
-    "$REAL_HOME/venv-mcp/bin/python" "tests/real/mcp/$script" "$portolan" "$packages/node_modules" "$@"
+    "$REAL_HOME/venv-mcp/bin/python" "tests/real/mcp/$script" "$PORTOLAN" "$packages/node_modules" "$@"

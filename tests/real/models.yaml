@@ -13,7 +13,7 @@ models:
     output_cap: 512
     tokenizer: smollm2
     replicas:
-      - {name: llm-eu, region: eu, url: "http://127.0.0.1:18101", concurrency: 4}
+      - {name: llm-eu, region: eu, url: "http://127.0.0.1:18101"}
   - name: all-minilm-l6-v2
     operations: [embeddings]
     price: {input: 0.01}

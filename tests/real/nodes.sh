@@ -2,72 +2,21 @@
 # A drill of docs/operate/multi-region.md and docs/operate/certificates.md with real processes: joins by token, certificates of 20 s, nodes that move
 # to new IP addresses, edges that stop under load, revocation and a CA rotation. The provider counts the calls that it serves.
 # It runs in a network and mount namespace of its own, in which /etc/hosts stands for DNS.
-# shellcheck disable=SC2329 # `trap` and `await` call functions by name.
+# shellcheck disable=SC2329 # `await` calls functions by name.
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/peers/lib.sh"
-root=$(realpath "$PEERS/../../..")
-if [ "${1:-}" != inside ]; then
-    cd "$root"
-    [ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-    from_apt promtool prometheus
-    from_apt ip iproute2
-    PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}") \
-        exec unshare --map-root-user --net --mount "$root/tests/real/nodes.sh" inside
-fi
-
-data=$(mktemp -d)
-declare -A pids addresses
-failed=0
-stop() {
-    local code=$?
-    touch "$data/quiet"
-    end "${!pids[@]}"
-    umount -q "$data/e2" || true
-    if [ "$code" = 0 ]; then rm -rf "$data"; else echo "logs are kept in $data"; fi
-}
-trap stop EXIT
-
-same() { # label, actual, expected
-    if [ -n "$2" ] && [ "$2" = "$3" ]; then echo "PASS $1"; else
-        echo "FAIL $1: '$2' and not '$3'"
-        failed=1
-    fi
-}
-refused() { # label, part of the error, command...
-    local output
-    if output=$("${@:3}" 2>&1); then output="it succeeded"; elif [[ $output = *"$2"* ]]; then output=$2; fi
-    same "$1" "$output" "$2"
-}
-await() {
-    local end=$((SECONDS + 40))
-    until "$@" >await.log 2>&1; do
-        [ "$SECONDS" -lt "$end" ] || { echo "FAIL never came: $*" && cat await.log && exit 1; }
-        sleep 0.3
-    done
-}
-end() {
-    for node in "$@"; do
-        { kill -KILL "${pids[$node]}" && wait "${pids[$node]}"; } 2>/dev/null || true
-        unset "pids[$node]"
-    done
-}
-exited() { # node; waits for it and sets `code`
-    await has_exited "$1"
-    code=0
-    wait "${pids[$1]}" || code=$?
-    unset "pids[$1]"
-}
-has_exited() { ! kill -0 "${pids[$1]}"; }
+find_portolan
+from_apt promtool prometheus
+enter_namespaces "$@"
+enter_work_directory
+at_exit umount -q "$work/e2"
+declare -A addresses
 
 address() { echo "${addresses[$1]}"; }
 move() { # subnet, nodes...; c1 is host 11 and e1 is host 21
     subnet=$1
     for node in "${@:2}"; do addresses[$node]=127.0.$subnet.$(tr ce 12 <<<"$node"); done
     for node in "${!addresses[@]}"; do echo "${addresses[$node]} $node.test"; done >hosts
-}
-launch_node() { # role, node
-    env -i "$PORTOLAN" "$1" --config "$2.toml" >>"$2.log" 2>&1 &
-    pids[$2]=$!
 }
 central() {
     cat >"$1.toml" <<TOML
@@ -79,7 +28,7 @@ admin = { listen = "$(address "$1"):7443" }
 metrics = { listen = "$(address "$1"):8080" }
 $([ "$1" != c1 ] || echo 'members = [{ id = 1, name = "c1", region = "eu", mesh = "c1.test:7400" }]')
 TOML
-    launch_node central "$1"
+    spawn "$1" portolan central --config "$1.toml"
 }
 edge() {
     cat >"$1.toml" <<TOML
@@ -89,10 +38,10 @@ deregister = true
 mesh = { listen = "$(address "$1"):7400", advertise = "$1.test:7400", credentials = "$1" }
 ingress = [{ listen = "$(address "$1"):8080" }]
 TOML
-    launch_node edge "$1"
+    spawn "$1" portolan edge --config "$1.toml"
 }
-operate() { env -i "$PORTOLAN" "$@" --admin c1.test:7443 --credentials alice; }
-join() { env -i "$PORTOLAN" join --central c1.test:7400 --token-file "$1" --name "$2" --out "${3:-$2}"; } # token, name, directory
+operate() { portolan "$@" --admin c1.test:7443 --credentials alice; }
+join() { portolan join --central c1.test:7400 --token-file "$1" --name "$2" --out "${3:-$2}"; } # token, name, directory
 call() {
     curl -fsS --noproxy '*' --max-time 10 -o /dev/null "http://$1.test:8080/v1/chat/completions" -H "authorization: Bearer $key" \
         -H 'content-type: application/json' -d '{"model":"cent","messages":[{"role":"user","content":"hi"}]}'
@@ -111,7 +60,7 @@ has_all_receipts() { [ "$(ledger '.receipts / 10000000')" = "$(served)" ]; }
 alerts() { # expiry; prints 1 if the shipped warning fires for it after two hours, else 0
     for count in 0 1; do
         cat >rules-test.yml <<YAML
-rule_files: ["$root/deploy/monitoring/alerts.rules.yml"]
+rule_files: ["$repository/deploy/monitoring/alerts.rules.yml"]
 tests:
   - interval: 1m
     input_series: [{series: portolan_node_certificate_expiry_timestamp_seconds, values: "$(($1 - EPOCHSECONDS))+0x120"}]
@@ -124,11 +73,9 @@ YAML
     done
 }
 
-cd "$data"
-ip link set lo up
 touch hosts served
 mount --bind hosts /etc/hosts
-python3 -c '
+spawn provider python3 -c '
 import http.server, json, time
 class Provider(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
@@ -145,8 +92,7 @@ class Provider(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body.encode())
 http.server.ThreadingHTTPServer(("127.0.0.1", 8000), Provider).serve_forever()
-' 2>provider.log &
-pids[provider]=$!
+'
 key=a-client-key-for-this-drill-only
 cat >mesh.yaml <<YAML
 tenants: [{name: acme}]
@@ -157,36 +103,36 @@ providers: [{name: vendor, base_url: "http://127.0.0.1:8000", credential: sk-fir
 models: [{name: cent, provider: vendor, price: {input: 0, output: 0, call: 0.01}, context: 8192, output_cap: 64}]
 YAML
 {
-    "$PORTOLAN" pki init --mesh test
-    "$PORTOLAN" pki seal-key --out seal.keys
-    "$PORTOLAN" pki issue --role operator --region eu --node alice --out alice
-    "$PORTOLAN" pki issue --role operator --region eu --node bob --out bob --days 1
-    "$PORTOLAN" pki issue --role central --region eu --node c1 --out c1
+    portolan pki init --mesh test
+    portolan pki seal-key --out seal.keys
+    portolan pki issue --role operator --region eu --node alice --out alice
+    portolan pki issue --role operator --region eu --node bob --out bob --days 1
+    portolan pki issue --role central --region eu --node c1 --out c1
 } &>pki.log
 
 echo "-- edges join with one token"
 move 1 c{1,2,3} e{1,2,3}
 central c1
 await operate apply -f mesh.yaml
-refused "no token without a delegated CA" "pki delegate" operate tokens create --region eu
+check "no token without a delegated CA" fails_with "pki delegate" operate tokens create --region eu
 await operate pki delegate --validity 20s
 operate tokens create --region eu --uses 2 >token 2>>pki.log
 join token e1 >>pki.log
 # A join retries a name that is taken, so e1 must renew its certificate meanwhile.
 edge e1
-refused "a joined node keeps its name" "belongs to another node" join token e1 other
-refused "a member keeps its name" "belongs to another node" join token c1 other
+check "a joined node keeps its name" fails_with "belongs to another node" join token e1 other
+check "a member keeps its name" fails_with "belongs to another node" join token c1 other
 join token e2 >>pki.log
 first=$((EPOCHSECONDS + 20))
-refused "a token is used up" "used up" join token e3
+check "a token is used up" fails_with "used up" join token e3
 mount --bind e2 e2 && mount -o remount,ro,bind e2
 edge e2
 await call e1
 await call e2
-same "both edges are registered" "$(state e1) $(state e2)" "registered registered"
+check "both edges are registered" equals "$(state e1) $(state e2)" "registered registered"
 
 echo "-- the only central node moves"
-end c1
+crash c1
 move 2 c1
 central c1
 await members_moved
@@ -203,16 +149,16 @@ for node in c2 c3; do
 done
 await expires_after $((EPOCHSECONDS + 21)) c2 c3 e1 e2
 await has_passed "$first"
-same "a read-only directory has its renewal in the data directory" "$(ls data/e2/renewed.pem)" data/e2/renewed.pem
-same "the alert fires for a short validity" "$(alerts "$(expiry e1)")" 1
+check "a read-only directory has its renewal in the data directory" equals "$(ls data/e2/renewed.pem)" data/e2/renewed.pem
+check "the alert fires for a short validity" equals "$(alerts "$(expiry e1)")" 1
 operate pki delegate --validity 365d >>pki.log
 await expires_after $((EPOCHSECONDS + 364 * 86400)) c1 c2 c3 e1 e2
-same "the alert ends after a renewal, also of an offline certificate" "$(alerts "$(expiry c1)")" 0
-same "an operator is warned" "$("$PORTOLAN" epochs --admin c1.test:7443 --credentials bob 2>&1 | grep -c 'pki rotate')" 1
+check "the alert ends after a renewal, also of an offline certificate" equals "$(alerts "$(expiry c1)")" 0
+check "an operator is warned" equals "$(portolan epochs --admin c1.test:7443 --credentials bob 2>&1 | grep -c 'pki rotate')" 1
 
 echo "-- all nodes are killed, and start on new addresses"
 await has_all_receipts
-end c1 c2 c3 e1 e2
+crash c1 c2 c3 e1 e2
 move 3 c{1,2,3} e{1,2,3}
 for node in c1 c2 c3; do central $node; done
 edge e1 && edge e2
@@ -222,15 +168,16 @@ await members_moved
 echo "PASS the mesh serves, and lists the new addresses"
 sed -i 's/sk-first/sk-second/' mesh.yaml
 operate apply -f mesh.yaml >>pki.log
-same "a new credential has an epoch" "$(operate epochs --json | jq -r '.[0].note')" "replace the credential of provider vendor"
+check "a new credential has an epoch" equals "$(operate epochs --json | jq -r '.[0].note')" "replace the credential of provider vendor"
 await call e1
-same "the provider gets it" "$(tail -1 served)" "Bearer sk-second"
+check "the provider gets it" equals "$(tail -1 served)" "Bearer sk-second"
 
 echo "-- an edge is scaled away under load, and another takes its name"
 await has_all_receipts
 crashed=$(ledger .crash)
 operate tokens create --region eu >token 2>>pki.log
 clients=()
+at_exit touch "$work/quiet"
 for node in e1 e3 e3 e3 e3; do
     while [ ! -e quiet ]; do call $node 2>/dev/null || sleep 0.2; done &
     clients+=($!)
@@ -241,47 +188,47 @@ for round in 1 2; do
     await call e3
     await has_served $(($(served) + 25))
     kill -TERM "${pids[e3]}"
-    exited e3
-    same "round $round: the edge exits with 0 and is deregistered" "$code $(state e3)" "0 deregistered"
+    await_exit e3
+    check "round $round: the edge exits with 0 and is deregistered" equals "$exit_status $(state e3)" "0 deregistered"
     rm -r data/e3 && mv e3 "e3-$round"
 done
 touch quiet
 wait "${clients[@]}"
 await has_all_receipts
-same "the ledger has each of the provider's $(served) calls, and no further charge" "$(ledger '"\(.balanced) \(.crash) \(.orphaned)"')" "true $crashed 0"
-same "e3 holds no credit" "$(operate leases --json | jq '[.rows[] | select(.edge == "e3")] | length')" 0
-mv e3-1 e3 && edge e3 && exited e3
-same "the name's first holder is refused" "$code $(grep -c 'certificate is revoked' e3.log)" "1 1"
+check "the ledger has each of the provider's $(served) calls, and no further charge" equals "$(ledger '"\(.balanced) \(.crash) \(.orphaned)"')" "true $crashed 0"
+check "e3 holds no credit" equals "$(operate leases --json | jq '[.rows[] | select(.edge == "e3")] | length')" 0
+mv e3-1 e3 && edge e3 && await_exit e3
+check "the name's first holder is refused" equals "$exit_status $(grep -c 'certificate is revoked' e3.log)" "1 1"
 join token unused >>pki.log
 operate nodes remove unused --yes >>pki.log
-same "a name that never registered is freed" "$(join token unused second | grep -c 'now holds')" 1
+check "a name that never registered is freed" equals "$(join token unused second | grep -c 'now holds')" 1
 
 echo "-- revocation"
 operate nodes revoke e1 --yes &>>pki.log
-exited e1
-same "a revoked edge exits" "$code $(state e1)" "1 revoked"
-refused "an earlier token does not bring it back" "revoked after this token" join token e1 other
-refused "its credit blocks its removal" "leases lost" operate nodes remove e1 --yes
+await_exit e1
+check "a revoked edge exits" equals "$exit_status $(state e1)" "1 revoked"
+check "an earlier token does not bring it back" fails_with "revoked after this token" join token e1 other
+check "its credit blocks its removal" fails_with "leases lost" operate nodes remove e1 --yes
 {
     operate leases lost e1 --reason revoked --yes
     operate nodes remove e1 --yes
     operate nodes revoke bob --role operator --yes
 } >>pki.log
 await grep -q bob data/c1/directory
-end c1 c2 c3
+crash c1 c2 c3
 central c1
-is_bob_refused() { { "$PORTOLAN" status --admin c1.test:7443 --credentials bob 2>&1 || true; } | grep 'revoked certificate'; }
+is_bob_refused() { { portolan status --admin c1.test:7443 --credentials bob 2>&1 || true; } | grep 'revoked certificate'; }
 await is_bob_refused
-edge e1 && exited e1
-same "a restarted node without a majority refuses both" "$code" 1
+edge e1 && await_exit e1
+check "a restarted node without a majority refuses both" equals "$exit_status" 1
 central c2 && central c3
 await call e2
 
 echo "-- the CA is rotated"
 umount e2
 {
-    "$PORTOLAN" pki rotate --authority
-    "$PORTOLAN" pki rotate --trust-only --credentials c1 c2 c3 alice
+    portolan pki rotate --authority
+    portolan pki rotate --trust-only --credentials c1 c2 c3 alice
 } >>pki.log 2>&1 || die "pki rotate failed: $(tail -2 pki.log)"
 cp pki/ca.pem e2
 await operate pki delegate
@@ -289,5 +236,4 @@ has_new_ca() { isolated openssl x509 -in pki/ca.pem -out new-ca.pem && isolated 
 await has_new_ca
 await call e2
 echo "PASS every running node has a certificate from the new CA"
-same "no token is logged" "$(cat {c,e}?.log | grep -c "$(cut -c15-62 token)")" 0
-exit "$failed"
+check "no token is logged" equals "$(cat {c,e}?.log | grep -c "$(cut -c15-62 token)")" 0

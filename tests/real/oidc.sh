@@ -5,88 +5,54 @@
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/oidc.sh
 source "$PEERS/oidc.sh"
-root=$(cd "$PEERS/../../.." && pwd)
-[ -n "${PORTOLAN:-}" ] || (cd "$root" && cargo build -p portolan --locked --quiet)
-portolan=$(realpath "${PORTOLAN:-$root/${CARGO_TARGET_DIR:-target}/debug/portolan}")
+find_portolan
 install_oidc
+enter_work_directory
+gateway_port='' model_port='' oidc_port=''
+free_ports gateway_port model_port oidc_port
 
-data=$(mktemp -d)
-gateway='' model=''
-end() { [ -z "$1" ] || { kill -TERM "$1" 2>/dev/null && wait "$1"; } || true; }
-cleanup() {
-    local status=$?
-    end "$gateway"
-    end "$model"
-    stop_oidc
-    if [ "$status" = 0 ]; then rm -rf "$data"; else echo "FAIL: logs are kept in $data"; fi
-}
-trap cleanup EXIT
-cd "$data"
-mkdir bin home
-ln -s "$portolan" bin/portolan
-clean=(env -i "HOME=$data/home" "PATH=$data/bin:$PATH" LANG=C.UTF-8 DO_NOT_TRACK=1)
-
-read -r gateway_port model_port oidc_port < <(python3 -c '
-import socket
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
-print(*(one.getsockname()[1] for one in held))')
-
-# block TEXT: the page's first code block that begins with TEXT.
 block() {
-    awk -v start="$1" '
-        /^ *```/ { if (found) exit; inside = !inside; first = 1; indent = index($0, "`"); next }
-        inside { line = substr($0, indent); if (first && index(line, start) == 1) found = 1; first = 0; if (found) print line }
-        END { exit !found }' "$root/tests/real/examples/oidc.md" |
+    code_block "$repository/tests/real/examples/oidc.md" "$1" |
         sed -E "s/\\b8080\\b/$gateway_port/g; s/\\b8000\\b/$model_port/g; s/\\b9400\\b/$oidc_port/g"
 }
 run() {
     local commands
-    commands=$(block "$1") || die "the page has no block that begins with $1"
-    "${clean[@]}" bash -ec "$commands"
-}
-await() {
-    local deadline=$((SECONDS + 45))
-    until "$@" &>/dev/null; do
-        [ "$SECONDS" -lt "$deadline" ] || die "timed out waiting for $1"
-        sleep 0.1
-    done
+    commands=$(block "$1") && isolated bash -ec "$commands"
 }
 # token [AUDIENCE [SCOPE]]
 token() {
-    "${clean[@]}" curl -fsS "http://127.0.0.1:$oidc_port/token" -u search:search-secret -d grant_type=client_credentials \
+    isolated curl -fsS "http://127.0.0.1:$oidc_port/token" -u search:search-secret -d grant_type=client_credentials \
         -d "resource=${1:-https://llm.example.com}" -d "scope=${2:-chat}" | jq -er .access_token
 }
 # answers STATUS TOKEN; the body is left in response.json.
 answers() {
-    [ "$("${clean[@]}" curl -sS -o response.json -w '%{http_code}' "http://127.0.0.1:$gateway_port/v1/models" \
+    [ "$(isolated curl -sS -o response.json -w '%{http_code}' "http://127.0.0.1:$gateway_port/v1/models" \
         -H "authorization: Bearer $2")" = "$1" ]
 }
 # with_header JSON TOKEN: the token with another header.
 with_header() { echo "$(printf %s "$1" | basenc --base64url -w0 | tr -d =).${2#*.}"; }
-epoch() { "$portolan" status --mesh data --json | jq -e .epoch; }
+epoch() { portolan status --mesh data --json | jq -e .epoch; }
 fetches() { grep -c '^GET /jwks' oidc.log; }
 is_billed() { run "portolan usage" | grep search >/dev/null; }
 # apply LINE...: applies the page's file with further fields of the issuer.
 apply() {
     { block tenants: && printf '    %s\n' "$@"; } >changed.yaml
-    "$portolan" apply -f changed.yaml --mesh data --yes >/dev/null
+    portolan apply -f changed.yaml --mesh data --yes >/dev/null
 }
 
 start_oidc "$oidc_port"
-"${clean[@]}" node "$PEERS/oidc/model.mjs" "$model_port" &>model.log &
-model=$!
+spawn model node "$PEERS/oidc/model.mjs" "$model_port"
 block tenants: >portolan.yaml
-"${clean[@]}" bash -c "exec $(block "portolan serve")" &>gateway.log &
-gateway=$!
-await http_ok "http://127.0.0.1:$model_port/health"
-await http_ok "http://127.0.0.1:$gateway_port/readyz"
+spawn gateway bash -c "exec $(block "portolan serve")"
+await_start model http_ok "http://127.0.0.1:$model_port/health"
+await_start gateway http_ok "http://127.0.0.1:$gateway_port/readyz"
 run "curl -fsS http://127.0.0.1:9400/token"
 first=$(cat token)
 run "curl -fsS http://127.0.0.1:8080/v1/chat" | jq -e '.usage.completion_tokens == 1' >/dev/null
 await is_billed
-"${clean[@]}" curl -fsS "http://127.0.0.1:$gateway_port/v1/key" -H "authorization: Bearer $first" |
+isolated curl -fsS "http://127.0.0.1:$gateway_port/v1/key" -H "authorization: Bearer $first" |
     jq -e '.name == "jwt.corp" and .app == "search" and (.expires_at - now | . > 500 and . <= 600)' >/dev/null
-echo "PASS: a token of the provider is served, billed to its app, and told its expiry"
+echo "PASS a token of the provider is served, billed to its app, and told its expiry"
 
 brief=$(token https://llm.example.com brief)
 answers 200 "$brief" || die "a token was refused before its expiry"
@@ -99,10 +65,10 @@ for bad in "$unsigned" "$symmetric" "$(token https://other.example.com)" "${firs
     answers 401 "$bad" || die "a bad token did not get 401"
     [ "$(jq -r .error.message response.json)" = "$message" ] || die "the refusals differ"
 done
-echo "PASS: expired, unsigned, wrong-algorithm, wrong-audience, wrongly signed and oversized tokens get the same 401"
+echo "PASS expired, unsigned, wrong-algorithm, wrong-audience, wrongly signed and oversized tokens get the same 401"
 
 before=$(epoch)
-stop_oidc
+stop oidc
 rotate_oidc_key
 start_oidc "$oidc_port"
 # The first request may have asked for the keys, and an edge asks once in five seconds.
@@ -110,7 +76,7 @@ sleep 5
 answers 200 "$(token)" || die "the first token of the new key was refused"
 answers 200 "$first" || die "a token of the previous key was refused"
 [ "$(epoch)" = "$before" ] || die "the rotation made an epoch"
-echo "PASS: a new signing key works on its first request, without an epoch"
+echo "PASS a new signing key works on its first request, without an epoch"
 
 sleep 5
 before=$(fetches)
@@ -119,30 +85,31 @@ for number in $(seq 20); do
 done
 caused=$(($(fetches) - before))
 [[ $caused = [12] ]] || die "20 unknown keys caused $caused fetches"
-echo "PASS: 20 unknown keys caused $caused fetch(es)"
+echo "PASS 20 unknown keys caused $caused fetch(es)"
 
 apply "$(block deny:)"
 await answers 401 "$first"
 apply "refresh_s: 10" "max_stale_s: 20"
-"$portolan" get issuer corp --mesh data | grep -q subjects || die "a file without the deny-list lifted it"
+portolan get issuer corp --mesh data | grep -q subjects || die "a file without the deny-list lifted it"
 apply "refresh_s: 10" "max_stale_s: 20" "deny: {subjects: [], token_ids: []}"
 await answers 200 "$first"
-echo "PASS: the deny-list ends a remembered token"
+echo "PASS the deny-list ends a remembered token"
 
-stop_oidc
+stop oidc
 jq '.[:1]' oidc-keys.json >newest.json
 mv newest.json oidc-keys.json
 start_oidc "$oidc_port"
 await answers 401 "$first"
-echo "PASS: a key that the provider withdrew stops working"
+echo "PASS a key that the provider withdrew stops working"
 
 unseen=$(token)
-stop_oidc
+stop oidc
 began=$SECONDS
 answers 200 "$unseen" || die "a token was refused while the provider was down"
 await answers 401 "$unseen"
 took=$((SECONDS - began))
-[[ $took -ge 9 && $took -le 22 ]] || die "the keys lasted $took s, with max_stale_s: 20"
+[ "$took" -ge 9 ] || die "the keys lasted $took s, with max_stale_s: 20"
+figure "keys of a provider that is down, with max_stale_s: 20" "$took" s '<=' 22
 start_oidc "$oidc_port"
 await answers 200 "$unseen"
-echo "PASS: with the provider down its keys worked for $took s, and work again when it is back"
+echo "PASS with the provider down its keys worked for $took s, and work again when it is back"

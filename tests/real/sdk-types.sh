@@ -3,14 +3,13 @@
 # gateway. With --write, it rewrites the page's tables. SDKS names a directory in which the SDKs are installed already.
 # shellcheck source=tests/real/peers/lib.sh
 source "$(dirname "$0")/peers/lib.sh"
-cd "$PEERS/../../.."
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
+find_portolan
+cd "$repository"
 if [ -z "${SDKS:-}" ]; then
-    SDKS=$(mktemp -d)
-    trap 'rm -rf "$SDKS"' EXIT
+    create_work_directory
+    SDKS=$work
     venv sdk-types pip
     "$REAL_HOME/venv-sdk-types/bin/pip" install --quiet --disable-pip-version-check --no-compile --no-deps --only-binary :all: \
         --target "$SDKS" openai anthropic google-genai
 fi
-PORTOLAN=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}") PYTHONPATH=tests/real/servers \
-    python3 -B tests/real/sdk_types/table.py "$SDKS" "$@"
+PYTHONPATH=tests/real/servers python3 -B tests/real/sdk_types/table.py "$SDKS" "$@"

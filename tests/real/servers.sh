@@ -7,9 +7,8 @@
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/llama.sh
 source "$PEERS/llama.sh"
-cd "$PEERS/../../.."
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-portolan=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
+find_portolan
+cd "$repository"
 
 [ "$#" -gt 0 ] || set -- dns on-demand prefix-cache
 for check; do
@@ -25,5 +24,5 @@ for check; do
         ;;
     *) die "usage: $0 [dns] [on-demand] [prefix-cache]" ;;
     esac
-    offline PORTOLAN="$portolan" MODEL="$MODELS/smollm2-135m.gguf" OMP_NUM_THREADS=1 python3 "tests/real/servers/${check/-/_}.py"
+    offline PORTOLAN="$PORTOLAN" MODEL="$MODELS/smollm2-135m.gguf" OMP_NUM_THREADS=1 python3 "tests/real/servers/${check/-/_}.py"
 done

@@ -5,57 +5,26 @@
 source "$(dirname "$0")/peers/lib.sh"
 # shellcheck source=tests/real/peers/llama.sh
 source "$PEERS/llama.sh"
-cd "$PEERS/../../.."
-[ -n "${PORTOLAN:-}" ] || cargo build -p portolan --locked --quiet
-executable=$(realpath "${PORTOLAN:-${CARGO_TARGET_DIR:-target}/debug/portolan}")
-page=$PWD/tests/real/examples/verify.md
+find_portolan
+page=$repository/tests/real/examples/verify.md
 "$PEERS/llm.sh" install
 "$PEERS/embed.sh" install
 install_llama
 
-work=$(mktemp -d)
-gateway=''
-cleanup() {
-    local status=$?
-    if [ -n "$gateway" ]; then kill -TERM "$gateway" 2>/dev/null && wait "$gateway"; fi || true
-    stop_server "verify-chat-$$"
-    stop_server "verify-embed-$$"
-    if [ "$status" = 0 ]; then rm -rf "$work" "$LOG"/verify-{chat,embed}-$$.log; else echo "FAIL; logs are kept in $work"; fi
-}
-trap cleanup EXIT
-cd "$work"
-read -r chat_port embed_port gateway_port < <(python3 -c '
-import socket
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
-print(*(one.getsockname()[1] for one in held))')
+enter_work_directory
+chat_port='' embed_port=''
+free_ports chat_port embed_port
 export CHAT_KEY=the-key-of-the-chat-server APP_KEY=a-client-key-for-this-test-only
 
-portolan() { "$executable" "$@"; }
-check() { # a description, then a command
-    "${@:2}" >/dev/null || die "FAIL $1"
-    echo "PASS $1"
-}
-await() {
-    for _ in $(seq 900); do
-        if "$@" >/dev/null 2>&1; then return 0; fi
-        sleep 0.2
-    done
-    return 1
-}
-is_ready() { http_ok "http://127.0.0.1:$port/health"; }
-start_llama() { # chat or embed, the port, the key, then arguments
-    local port=$2
-    launch_llama "verify-$1-$$" "$2" "$3" --parallel 1 --ctx-size 512 "${@:4}"
-}
 block() { awk -v fence="\`\`\`$1" '$0 == fence { inside = 1; next } inside && /^```/ { exit } inside' "$page"; }
 is_served() {
     curl -fsS --noproxy '*' --max-time 60 -H "authorization: Bearer $APP_KEY" -H 'content-type: application/json' \
         -d '{"model": "small-chat", "max_tokens": 1, "messages": [{"role": "user", "content": "Hi"}]}' \
-        "http://127.0.0.1:$gateway_port/v1/chat/completions" 2>/dev/null
+        "$gateway_url/v1/chat/completions" 2>/dev/null
 }
 is_refused() { ! is_served; }
 verification() { portolan status --mesh data --json | jq -e ".verifications[] | select(.model == \"small-chat\") | $1"; }
-exits_with() { # an exit code, a model, and a condition on its report
+verifies_with() { # an exit code, a model, and a condition on its report
     local status=0
     portolan models verify "$2" --mesh data --json >report.json 2>/dev/null || status=$?
     if [ "$status" = "$1" ] && jq -e "$3" report.json; then return 0; fi
@@ -65,19 +34,19 @@ exits_with() { # an exit code, a model, and a condition on its report
 named() { echo "([.checks[] | select(.status == \"$1\") | .check] | join(\" \")) == \"$2\""; }
 
 block yaml | sed "s/:8001/:$chat_port/; s/:8002/:$embed_port/" >portolan.yaml
-"$executable" serve -f portolan.yaml --data data --listen "127.0.0.1:$gateway_port" >serve.log 2>&1 &
-gateway=$!
+start_gateway CHAT_KEY="$CHAT_KEY" APP_KEY="$APP_KEY" -f portolan.yaml
 check "without its server, the model is inconclusive" await verification '.status == "inconclusive" and .blocked'
-check "the command then exits with 7" exits_with 7 small-chat "$(named inconclusive response)"
+check "the command then exits with 7" verifies_with 7 small-chat "$(named inconclusive response)"
 
-start_llama embed "$embed_port" '' --model "$MODELS/all-minilm-l6-v2.gguf" --embeddings --batch-size 512 --ubatch-size 512
+spawn_llama embed "$embed_port" --ctx-size 512 --model "$MODELS/all-minilm-l6-v2.gguf" --embeddings --batch-size 512 --ubatch-size 512
 check "a model that has not passed is closed to clients" is_refused
-start_llama chat "$chat_port" "$CHAT_KEY" --model "$MODELS/smollm2-135m.gguf" --temp 0 \
+spawn_llama chat "$chat_port" --ctx-size 512 --api-key "$CHAT_KEY" --model "$MODELS/smollm2-135m.gguf" --temp 0 \
     --jinja --chat-template-file "$PEERS/conf/chatml-tools.jinja"
-check "the model goes live by itself" await is_served
+# The model must first pass every check, on one thread.
+REAL_WAIT=300 check "the model goes live by itself" await is_served
 
 while read -ra words; do
-    portolan "${words[@]:1}" | tee -a page.out || die "FAIL ${words[*]}"
+    portolan "${words[@]:1}" | tee -a page.out || die "${words[*]} failed"
     echo "PASS ${words[*]}"
 done < <(block sh)
 for name in price caps authentication response streaming tools output_cap context rate_limits errors billing; do
@@ -99,9 +68,9 @@ models:
   - {name: wrong-tokenizer, tokenizer: cl100k_base, $embed}
 YAML
 portolan apply -f wrong.yaml --yes --mesh data >/dev/null
-check "a wrong key fails authentication" exits_with 6 wrong-key "$(named fail authentication)"
-check "too large a context fails" exits_with 6 wrong-context "$(named fail context)"
-check "another model's tokenizer fails" exits_with 6 wrong-tokenizer 'any(.checks[]; .check == "tokenizer" and .status == "fail")'
+check "a wrong key fails authentication" verifies_with 6 wrong-key "$(named fail authentication)"
+check "too large a context fails" verifies_with 6 wrong-context "$(named fail context)"
+check "another model's tokenizer fails" verifies_with 6 wrong-tokenizer 'any(.checks[]; .check == "tokenizer" and .status == "fail")'
 
-stop_server "verify-chat-$$"
-check "an outage is inconclusive, and the model stays live" exits_with 7 small-chat '.not_live == null'
+stop chat
+check "an outage is inconclusive, and the model stays live" verifies_with 7 small-chat '.not_live == null'

@@ -14,12 +14,8 @@ python=$REAL_HOME/venv-agents/bin/python
 install() {
     venv agents openai-agents langchain langchain-openai openai anthropic google-genai botocore pyyaml pyjwt cryptography
     from_conda node nodejs=20
-    mkdir -p "$node_agents"
+    from_npm "$node_agents" "$here/node/package.json"
     cp "$here"/node/* "$node_agents"
-    if cmp -s "$node_agents/package.json" "$node_agents/installed"; then return 0; fi
-    say "installing with npm: the packages of $here/node/package.json"
-    nice -n "$REAL_NICE" npm install --prefix "$node_agents" --ignore-scripts --no-audit --no-fund --no-package-lock --loglevel error >&2
-    cp "$node_agents/package.json" "$node_agents/installed"
 }
 
 install

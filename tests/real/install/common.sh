@@ -1,13 +1,14 @@
 # shellcheck shell=bash
 # Sourced by the installation tests. Each builds something in $work, and tries it in namespaces that have only loopback.
-repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd)
+# shellcheck source=tests/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../lib.sh"
 export OPENAI_API_KEY=a-provider-key-for-this-test PORTOLAN_KEY=a-client-key-for-this-test-only
 [ "$(id -u)" = 0 ] || { echo "SKIPPED: the namespaces of this test need root" && exit 0; }
 
-create_work_directory() {
-    work=$(mktemp -d)
+# Creates a work directory that other users can read, with the provider's certificate.
+prepare_work_directory() {
+    create_work_directory
     chmod 755 "$work"
-    trap 'if [ $? = 0 ]; then rm -rf "$work"; else echo "FAIL; logs are kept in $work"; fi' EXIT
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=provider.test \
         -addext subjectAltName=DNS:provider.test -addext basicConstraints=CA:FALSE \
         -keyout "$work/provider.key" -out "$work/provider.pem" 2>/dev/null
@@ -25,14 +26,6 @@ start_provider() {
     ip link set lo up
     python3 "$repository/tests/real/install/provider.py" "$OPENAI_API_KEY" provider.{pem,key} 2>>provider.log &
     await curl -fsS http://127.0.0.1:8000/
-}
-
-await() {
-    local deadline=$((SECONDS + 60))
-    until "$@" >"$work/await.log" 2>&1; do
-        [ "$SECONDS" -lt "$deadline" ] || { echo "timed out: $*" && cat "$work/await.log" && return 1; }
-        sleep 0.2
-    done
 }
 
 # Points the provider of the configuration file $1 at the base URL $2.
@@ -58,9 +51,8 @@ has_spent() { "$@" budgets | tee /dev/stderr | grep "monthly.*$(printf '0\\.%06d
 serves_once() {
     cp "$repository/deploy/config.yaml" config.yaml
     redirect_provider config.yaml http://127.0.0.1:8000
-    "$1" serve -f config.yaml --data data 2>>serve.log &
-    local gateway=$!
+    PORTOLAN=$1 gateway_port=8080 start_gateway OPENAI_API_KEY="$OPENAI_API_KEY" PORTOLAN_KEY="$PORTOLAN_KEY" -f config.yaml
     serves env PORTOLAN_MESH=data "$1"
-    kill "$gateway"
-    wait "$gateway"
+    stop gateway
+    [ "$exit_status" = 0 ]
 }

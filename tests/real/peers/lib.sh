@@ -1,26 +1,19 @@
 # shellcheck shell=bash
-# Sourced by every script in this folder: installs third-party programs, and starts and stops them.
+# Sourced by the scripts that use third-party programs: installs them, and starts and stops them. It includes tests/lib.sh.
 #
 # REAL_HOME  where packages, models, logs and pid files go
 # REAL_NICE  niceness of everything that is installed or started (default 10)
-# REAL_WAIT  seconds that a server may take to become ready (default 120)
-set -euo pipefail
+# shellcheck source=tests/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../lib.sh"
 
-PEERS=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+PEERS=$repository/tests/real/peers
 REAL_HOME=${REAL_HOME:-$HOME/.cache/portolan/peers}
 REAL_NICE=${REAL_NICE:-10}
-REAL_WAIT=${REAL_WAIT:-120}
 RUN=$REAL_HOME/run
 LOG=$REAL_HOME/log
 MODELS=$REAL_HOME/models
 PATH=$PATH:/usr/sbin
 mkdir -p "$RUN" "$LOG" "$MODELS" "$REAL_HOME/home"
-
-say() { printf '%s\n' "$*" >&2; }
-die() {
-    say "error: $*"
-    exit 1
-}
 
 # isolated [NAME=VALUE...] COMMAND...: runs a third-party program without the user's home directory and environment, so that
 # it finds no API keys or proxy settings. Telemetry and downloads from the model hub are off.
@@ -39,6 +32,15 @@ offline() {
         say "SKIPPED network isolation: it needs unshare, ip and the right to create a network namespace"
         isolated "$@"
     fi
+}
+
+# enter_namespaces ARGUMENT...: runs the script again with these arguments, in new network and mount namespaces with only loopback.
+# In that run, it returns.
+enter_namespaces() {
+    from_apt ip iproute2
+    [ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=yes exec unshare --map-root-user --net --mount "$0" "$@"
+    [ -z "$(ip -o address show)" ] || die "this is not a new network namespace; unset IN_NAMESPACES"
+    ip link set lo up
 }
 
 # venv NAME PIP_ARGUMENT...: creates a virtual environment, with the versions in constraints/NAME.txt if that file exists.
@@ -91,6 +93,16 @@ from_apt() {
     ) &>"$LOG/apt.log" || die "apt-get install $* failed; see $LOG/apt.log"
 }
 
+# from_npm DIRECTORY FILE: installs the packages of FILE, a package.json, into the directory, again whenever that file changes.
+from_npm() {
+    mkdir -p "$1"
+    if cmp -s "$2" "$1/installed"; then return 0; fi
+    say "installing with npm: the packages of $2"
+    cp "$2" "$1/package.json"
+    nice -n "$REAL_NICE" npm install --prefix "$1" --ignore-scripts --no-audit --no-fund --no-package-lock --loglevel error >&2
+    cp "$2" "$1/installed"
+}
+
 # from_hub NAME REPOSITORY COMMIT: downloads a model from the Hugging Face hub and converts it to $MODELS/NAME.gguf.
 from_hub() {
     local model=$MODELS/$1.gguf wanted
@@ -109,11 +121,10 @@ is_running() { # name
     local pid started
     [ -f "$RUN/$1.pid" ] && read -r pid started <"$RUN/$1.pid" && [ -n "$started" ] && [ "$(start_time "$pid")" = "$started" ]
 }
+has_stopped() { ! is_running "$1"; }
+has_stopped_or_is_ready() { has_stopped "$1" || is_ready; }
 
-is_listening() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
-http_ok() { curl -fsS --noproxy '*' -o /dev/null --max-time 3 "$@"; }
-
-# launch NAME PORT [NAME=VALUE...] COMMAND...: starts a server in its own session, and waits until `is_ready` succeeds.
+# launch NAME PORT [NAME=VALUE...] COMMAND...: starts a server that outlives the script, and waits until `is_ready` succeeds.
 launch() {
     local name=$1 port=$2 began=$SECONDS pid
     shift 2
@@ -126,17 +137,14 @@ launch() {
     # `setsid -f` detaches the server from this script, because Envoy exits when its parent does.
     # shellcheck disable=SC2016 # The inner shell expands these.
     isolated setsid -f bash -c 'echo "$$" >"$0"; exec env "$@"' "$RUN/$name.pid" "$@" </dev/null &>"$LOG/$name.log" 3>&-
-    for _ in $(seq 100); do [ -s "$RUN/$name.pid" ] || sleep 0.05; done
+    await test -s "$RUN/$name.pid"
     read -r pid <"$RUN/$name.pid"
     echo "$pid $(start_time "$pid")" >"$RUN/$name.pid"
-    until is_ready &>/dev/null; do
-        if ! is_running "$name" || [ $((SECONDS - began)) -ge "$REAL_WAIT" ]; then
-            tail -n 25 "$LOG/$name.log" >&2
-            stop_server "$name"
-            die "$name did not become ready; see $LOG/$name.log"
-        fi
-        sleep 0.2
-    done
+    if ! await has_stopped_or_is_ready "$name" || has_stopped "$name"; then
+        tail -n 25 "$LOG/$name.log" >&2
+        stop_server "$name"
+        die "$name did not become ready; see $LOG/$name.log"
+    fi
     say "$name is ready on port $port after $((SECONDS - began)) s"
 }
 
@@ -146,11 +154,7 @@ stop_server() {
     if is_running "$1"; then
         read -r pid _ <"$RUN/$1.pid"
         kill -TERM -- "-$pid" 2>/dev/null || true
-        for _ in $(seq 50); do
-            is_running "$1" || break
-            sleep 0.2
-        done
-        if is_running "$1"; then kill -KILL -- "-$pid" 2>/dev/null || true; fi
+        REAL_WAIT=10 await has_stopped "$1" || kill -KILL -- "-$pid" 2>/dev/null || true
     fi
     rm -f "$RUN/$1.pid"
 }

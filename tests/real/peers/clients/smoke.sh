@@ -28,12 +28,8 @@ install_clients() {
 }
 install_node() {
     from_conda node nodejs=20
-    mkdir -p "$node_clients"
+    from_npm "$node_clients" "$clients/node/package.json"
     cp "$clients"/node/* "$node_clients"
-    if cmp -s "$node_clients/package.json" "$node_clients/installed"; then return 0; fi
-    say "installing with npm: the packages of $clients/node/package.json"
-    nice -n "$REAL_NICE" npm install --prefix "$node_clients" --ignore-scripts --no-audit --no-fund --no-package-lock --loglevel error >&2
-    cp "$node_clients/package.json" "$node_clients/installed"
 }
 install_dns() {
     from_apt dig dnsutils
