@@ -4,6 +4,7 @@ import { once } from "node:events";
 import http from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { Tab, launchBrowser } from "./browser.mjs";
+import { figure } from "./figures.mjs";
 import { Mesh, until } from "./mesh.mjs";
 
 const [KEYS = 100_000, RECEIPTS = 1_000_000] = process.argv.slice(2).map(Number);
@@ -86,7 +87,7 @@ async function fill(mesh, edge, upstream) {
   await until(stored, { timeout: 300_000, what: "the receipts" });
 }
 
-/** Loads a page three times with an empty cache, and judges the medians. */
+/** Loads a page three times with an empty cache, and reports the medians. */
 async function measurePage(mesh, tab, hash) {
   const [paints, slowest] = [[], []];
   for (let round = 0; round < 3; round++) {
@@ -99,8 +100,8 @@ async function measurePage(mesh, tab, hash) {
     slowest.push(entries.filter(({ name }) => name.includes("/v1/")).reduce((a, b) => (a.duration > b.duration ? a : b)));
   }
   const [paint, list] = [quantile(paints, 0.5), slowest.toSorted((a, b) => a.duration - b.duration)[1]];
-  check(`${hash}: first paint ≤ ${FIRST_PAINT_MS} ms`, paint <= FIRST_PAINT_MS, `${paint.toFixed(0)} ms`);
-  check(`${hash}: every response ≤ ${LIST_MS} ms`, list.duration <= LIST_MS, `${list.duration.toFixed(0)} ms, ${new URL(list.name).pathname}`);
+  figure(`${hash}: first paint`, paint, "ms", "<=", FIRST_PAINT_MS);
+  figure(`${hash}: slowest response`, list.duration, "ms", "<=", LIST_MS, new URL(list.name).pathname);
 }
 
 /** The p99 latency in milliseconds of 2,000 requests at about 200 a second. */
@@ -135,7 +136,7 @@ async function measureInterference(mesh, edge, cookie) {
     await Promise.all(consoles);
   }
   const [before, after] = [quantile(quiet, 0.5), quantile(watched, 0.5)];
-  check(`${CONSOLES} open consoles leave requests' p99 within ${P99_FACTOR} times plus 1 ms`, after <= before * P99_FACTOR + 1, `${before.toFixed(1)} ms without, ${after.toFixed(1)} ms with`);
+  figure(`p99 of requests with ${CONSOLES} open consoles`, after, "ms", "<=", before * P99_FACTOR + 1, `${before.toFixed(1)} ms without`);
 }
 
 const [mesh, upstream] = [new Mesh(), await startUpstream()];

@@ -1,6 +1,7 @@
 // The map while regions fail, with its filters and its replay.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { figure } from "./figures.mjs";
 import { byMouseAndKeyboard, until, useMesh } from "./harness.mjs";
 
 const mesh = useMesh(["--traffic", "--wan"]);
@@ -34,7 +35,7 @@ byMouseAndKeyboard("a tenant's filter marks the regions outside its residency, a
   await ui.checkAccessibility();
 });
 
-byMouseAndKeyboard("a frozen region shows within 3 s, its flows move, and the replay has the outage", async (t, input) => {
+byMouseAndKeyboard("a frozen region shows, its flows move, and the replay has the outage", async (t, input) => {
   const ui = await openHealthyMap(t, { input });
   await flow(ui, "ap", "us").waitFor({ state: "attached", timeout: 90_000 });
   let loads = 0;
@@ -49,8 +50,7 @@ byMouseAndKeyboard("a frozen region shows within 3 s, its flows move, and the re
   const resume = freeze(t, "us");
   await shows(ui, "us", /Unreachable|Down/);
   const delay = (await ui.page.evaluate(() => window.lostAt)) - frozenAt;
-  t.diagnostic(`on the map after ${delay} ms`);
-  assert.ok(delay <= 3000, `${delay} ms`);
+  figure(`a frozen region shows on the map, by ${input}`, delay, "ms", "<=", 3000);
 
   await ui.page.locator(".attention").getByRole("link", { name: "Open us" }).first().waitFor();
   await flow(ui, "ap", "eu").waitFor({ state: "attached" });

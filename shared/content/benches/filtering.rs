@@ -1,5 +1,5 @@
-//! Benchmarks the five built-in detectors, all masking, on an agent's request and on streams in each client API. It
-//! fails if a request is scanned at less than 200 MB/s, or if a stream event takes more than 3 µs on average.
+//! Benchmarks the five built-in detectors, all masking, on an agent's request and on streams in each client API.
+//! `.ci/full` judges the targets: 200 MB/s for a request, and 3 µs on average for a stream event.
 //!
 //! The cases take turns for many rounds, timed in CPU time of the thread. The median is judged. Other work on the
 //! same physical core can slow every case for seconds at a time, so the fastest round is printed beside it.
@@ -84,11 +84,7 @@ fn main() {
             case.times.push(cpu_time() - started);
         }
     }
-    let missed = cases.into_iter().map(report).filter(|meets_target| !meets_target).count();
-    assert!(
-        missed == 0 || cfg!(debug_assertions),
-        "{missed} cases miss the targets of {MIN_MEGABYTES_PER_S} MB/s and {MAX_EVENT_US} µs"
-    );
+    cases.into_iter().for_each(report);
 }
 
 fn request(api: ClientApi, label: &str, value: &str) -> Case {
@@ -126,20 +122,19 @@ fn stream(format: ClientFormat, label: &str, part: Part) -> Case {
     Case { name, work, run: Box::new(run), times: Vec::new() }
 }
 
-/// Prints the figures of a case, and returns whether it meets its target.
-fn report(Case { name, work, mut times, .. }: Case) -> bool {
+/// Prints the figure of a case with its target.
+fn report(Case { name, work, mut times, .. }: Case) {
     times.sort_unstable();
     let micros = [0, ROUNDS / 2].map(|rank| times.get(rank).unwrap().as_secs_f64() * 1e6);
     match work {
         Work::Bytes(bytes) => {
             let [fastest, median] = micros.map(|micros| bytes as f64 / micros);
-            println!("{name} ({} kB): {median:.0} MB/s, at best {fastest:.0}", bytes / 1_000);
-            median >= MIN_MEGABYTES_PER_S
+            let note = format!("at best {fastest:.0}; {} kB", bytes / 1_000);
+            println!("FIGURE {name}: {median:.2} MB/s, target >= {MIN_MEGABYTES_PER_S} ({note})");
         }
         Work::Events(events) => {
             let [fastest, median] = micros.map(|micros| micros / events as f64);
-            println!("{name}: {median:.2} µs per event, at best {fastest:.2}");
-            median <= MAX_EVENT_US
+            println!("FIGURE {name}: {median:.3} µs, target <= {MAX_EVENT_US} (at best {fastest:.2})");
         }
     }
 }

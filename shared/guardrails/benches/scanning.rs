@@ -1,5 +1,5 @@
-//! Benchmarks the five built-in detectors, all masking, on files of this repository. It fails if prose or code is
-//! scanned at less than 200 MB/s, or if a stream event takes more than 3 µs on average. The other figures have no target.
+//! Benchmarks the five built-in detectors, all masking, on files of this repository. `.ci/full` judges the
+//! targets: 200 MB/s for prose and code, and 3 µs on average for a stream event. The other figures have no target.
 //!
 //! Each figure is the median of several rounds, in CPU time of the thread.
 
@@ -65,12 +65,12 @@ fn main() {
     }
     custom_rules(&builtins);
 
-    let meets_targets = rates.iter().all(|rate| *rate >= MIN_MEGABYTES_PER_S)
-        && event_times.iter().all(|ns| *ns <= MAX_EVENT_NS);
-    assert!(
-        meets_targets || cfg!(debug_assertions),
-        "the targets are {MIN_MEGABYTES_PER_S} MB/s and {MAX_EVENT_NS} ns"
-    );
+    for (label, rate) in ["prose", "code"].into_iter().zip(rates) {
+        println!("FIGURE scan of {label}: {rate:.2} MB/s, target >= {MIN_MEGABYTES_PER_S}");
+    }
+    for (label, ns) in ["prose", "code", "tool arguments"].into_iter().zip(event_times) {
+        println!("FIGURE stream event of {label}: {ns:.1} ns, target <= {MAX_EVENT_NS}");
+    }
 }
 
 fn custom_rules(builtins: &[RuleSpec]) {

@@ -1,5 +1,5 @@
 //! Benchmarks a route of 50 rules of ten kinds, none of which matches, so that every condition is evaluated. The 99th
-//! percentile is printed first, and the benchmark fails if it exceeds 20 µs. Criterion then reports the mean.
+//! percentile is printed first, and `.ci/full` judges its target of 20 µs. Criterion then reports the mean.
 
 #![expect(
     clippy::unwrap_used,
@@ -9,7 +9,7 @@
 )]
 
 use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::WallMs;
 use criterion::{Criterion, criterion_group, criterion_main};
@@ -19,7 +19,7 @@ use wire::catalog::policy::rule::{RouteRules, Rule};
 
 const RULES: usize = 50;
 const CALLS: usize = 100_000;
-const TARGET: Duration = Duration::from_micros(20);
+const MAX_P99_US: f64 = 20.0;
 
 /// `#` becomes the rule's number.
 const CONDITIONS: [&str; 10] = [
@@ -79,8 +79,8 @@ fn evaluation(criterion: &mut Criterion) {
     let mut times: Vec<_> = (0..CALLS).map(time).collect();
     times.sort_unstable();
     let [median, p99] = [50, 99].map(|percent| *times.get(CALLS * percent / 100).unwrap());
-    println!("{RULES} rules: median {median:?}, p99 {p99:?}");
-    assert!(p99 <= TARGET || cfg!(debug_assertions), "the target is {TARGET:?}");
+    let p99_us = p99.as_secs_f64() * 1e6;
+    println!("FIGURE p99 of {RULES} rules: {p99_us:.3} µs, target <= {MAX_P99_US} (median {median:?})");
     criterion.bench_function("50 rules", |bencher| bencher.iter(evaluate));
 }
 

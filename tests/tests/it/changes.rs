@@ -1,7 +1,7 @@
-//! Tests that configuration changes take effect at every connected edge within a second: a new key, a route to another
-//! model, a model on another server, and a revoked key.
+//! Tests that configuration changes take effect at every connected edge: a new key, a route to another model,
+//! a model on another server, and a revoked key.
 //!
-//! With `--nocapture` it prints how long each took.
+//! With `--nocapture` it prints how long each took, and `.ci/full` judges the target of a second.
 
 #![expect(clippy::unwrap_used, reason = "a helper's failure is the test's failure")]
 #![expect(clippy::indexing_slicing, reason = "a missing field is the test's failure")]
@@ -24,7 +24,7 @@ const ROUNDS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; `.ci/full slow` runs it"]
-async fn every_change_is_in_force_at_every_edge_within_a_second() {
+async fn every_change_is_in_force_at_every_edge() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let server = FaultyUpstream::start().await;
     for round in 0..ROUNDS {
@@ -41,7 +41,7 @@ async fn every_change_is_in_force_at_every_edge_within_a_second() {
     }
 }
 
-/// Makes a change while callers look for its sign at every edge, and holds it to the promise.
+/// Makes a change while callers look for its sign at every edge, and prints how long it took.
 async fn seen(callers: &[RouteClient; 3], what: &str, sign: &'static str, apply: impl FnOnce()) {
     let host = Host::real();
     for caller in callers {
@@ -58,10 +58,9 @@ async fn seen(callers: &[RouteClient; 3], what: &str, sign: &'static str, apply:
         last = last.max(caller.await.unwrap());
     }
     let (after, in_all) = (last.since(returned), last.since(begun));
-    println!(
-        "{what}: in force at every edge {after:?} after the command returned, {in_all:?} after it began"
-    );
-    assert!(after < PROMISED, "{what} took {after:?}");
+    let after_s = after.as_secs_f64();
+    let promised_s = PROMISED.as_secs_f64();
+    println!("FIGURE {what} at every edge: {after_s:.4} s, target < {promised_s} ({in_all:?} in all)");
 }
 
 /// A client that calls one route at one edge.
