@@ -117,7 +117,7 @@ at_exit() { exit_commands=("${*@Q}" "${exit_commands[@]}"); }
 clean_up() {
     local status=$? command
     for command in "${exit_commands[@]}"; do eval "$command" || true; done
-    if [ "$status" = 0 ]; then rm -rf "$work"; else say "failed; logs are kept in $work"; fi
+    if [ "$status" = 0 ]; then rm -rf "$work"; else say "logs are kept in $work"; fi
 }
 
 # The ids of the background processes, by name.
@@ -142,12 +142,11 @@ has_exited() { ! kill -0 "${pids[$1]}" 2>/dev/null; }
 await_exit() {
     await has_exited "$1" || return
     exit_status=0
-    # shellcheck disable=SC2034 # Callers read it.
     wait "${pids[$1]}" || exit_status=$?
     unset "pids[$1]"
 }
 
-# stop NAME...: sends SIGTERM to each of the processes that still runs, and waits for it. One that hangs is killed.
+# stop NAME...: sends SIGTERM to each of the processes that still runs, and waits as `await_exit` does. One that hangs is killed.
 stop() {
     local name
     for name; do
@@ -161,7 +160,8 @@ stop() {
 crash() {
     local name
     for name; do
-        { kill -KILL "${pids[$name]}" && wait "${pids[$name]}"; } 2>/dev/null || true
+        # shellcheck disable=SC2034 # Callers read it.
+        { kill -KILL "${pids[$name]}" && wait "${pids[$name]}"; } 2>/dev/null || exit_status=$?
         unset "pids[$name]"
     done
 }

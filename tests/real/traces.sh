@@ -33,6 +33,7 @@ spawn caddy caddy run --config Caddyfile --adapter caddyfile
 await_start caddy is_listening "$port"
 
 start() { # the collector's token, further variables
+    [ -z "${edge:-}" ] || { stop mesh && check "the mesh stops cleanly" equals "$exit_status" 0; }
     start_mesh SSL_CERT_FILE="$work/cert.pem" OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$1" "${@:2}" --traces "https://127.0.0.1:$port"
     edge=$(mesh_info '.nodes[] | select(.name == "edge-eu") | .plain')
 }
