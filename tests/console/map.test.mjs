@@ -41,7 +41,8 @@ byMouseAndKeyboard("a frozen region shows, its flows move, and the replay has th
   let loads = 0;
   ui.page.on("load", () => loads++);
 
-  // The page notes the time itself, because Playwright's polling would add to it.
+  // The page notes the time itself, because Playwright's polling would add to it. If it misses the change, the time of the poll counts.
+  await shows(ui, "us", /^Up$/);
   await label(ui, "us").evaluate((element) => {
     const observer = new MutationObserver(() => element.matches(".bad") && (window.lostAt ??= Date.now()));
     observer.observe(element, { attributes: true });
@@ -49,7 +50,7 @@ byMouseAndKeyboard("a frozen region shows, its flows move, and the replay has th
   const frozenAt = Date.now();
   const resume = freeze(t, "us");
   await shows(ui, "us", /Unreachable|Down/);
-  const delay = (await ui.page.evaluate(() => window.lostAt)) - frozenAt;
+  const delay = (await ui.page.evaluate(() => window.lostAt ?? Date.now())) - frozenAt;
   figure(`a frozen region shows on the map, by ${input}`, delay, "ms", "<=", 3000);
 
   await ui.page.locator(".attention").getByRole("link", { name: "Open us" }).first().waitFor();
