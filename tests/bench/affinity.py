@@ -16,7 +16,7 @@ from pathlib import Path
 
 from caching import rows, workloads
 from caching.servers import Hardware
-from harness.cluster import Verdicts
+from harness.checks import Verdicts
 
 UNEQUAL = tuple(Hardware(speed) for speed in (2, 2, 1, 1, 0.5, 0.5))
 IRREGULAR = (*rows.SIX[:5], Hardware(irregular=True, prefills=2))

@@ -18,9 +18,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-from harness import catalog
-from harness.cluster import Cluster, Json, Node, Verdicts, request, wait_for
+from harness import catalog, members
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
+from harness.web import Json
 
 LIMIT_S = 60
 ACTIVE_SHARE = 20
@@ -148,7 +151,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
     size, server = catalog.Size(1, max(1, keys // 10), keys), ModelServer(output_tokens=8, tokens_per_s=8000)
     with Cluster(binary) as mesh:
         edge, central, file = mesh.nodes["edge-eu"], mesh.nodes["central-eu"], mesh.home / "portolan.backup"
-        models = [catalog.model("model", replicas=catalog.replicas(server.url, "eu"))]
+        models = [catalog.priced_model("model", replicas=catalog.replicas(server.url, "eu"))]
         mesh.apply({"models": models, **catalog.tenants(size), **catalog.keys(size, range(keys))})
         wait_for("the catalog", lambda: call(edge, keys - 1) == 200)
         with ThreadPoolExecutor(32) as pool:
@@ -159,7 +162,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
         copy_receipts(mesh.data / "data" / central.name / "usage.db", receipts)
         print(f"loaded {receipts} receipts in {time.monotonic() - began:.1f} s")
         mesh.start(central)
-        wait_for("the node", lambda: all(member["reachable"] for member in mesh.query("status")["members"]), 120, 0.5)
+        members.wait_for_members(mesh)
         time.sleep(5)
 
         mesh.operate("keys", "revoke", "key-1")

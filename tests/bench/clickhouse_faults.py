@@ -20,9 +20,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 from harness import catalog
+from harness.checks import Verdicts, wait_for
 from harness.clickhouse import ENGINES, ClickHouse, Proxy, ZooKeeper, restart, use_clickhouse, wait_until_in_use
-from harness.cluster import Cluster, Json, Node, Verdicts, request, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer, Work
+from harness.web import Json
 
 SIZE = catalog.Size(models=1, tenants=3, keys=40)
 LOAD_KEYS = 6
@@ -40,7 +43,7 @@ class Mesh:
         self.statuses: Counter[int] = Counter()
         self._exported: list[Json] = []
         self._numbers, self._spare_keys = itertools.count(), iter(range(LOAD_KEYS, SIZE.keys))
-        model = catalog.model("m", replicas=catalog.replicas(self.upstream.url, "eu", "us", "ap"))
+        model = catalog.priced_model("m", replicas=catalog.replicas(self.upstream.url, "eu", "us", "ap"))
         cluster.apply({"models": [model], **catalog.tenants(SIZE), **catalog.keys(SIZE, range(SIZE.keys))})
         wait_for("the keys", lambda: self._key_statuses(0) == {200})
 

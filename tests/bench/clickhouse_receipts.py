@@ -15,8 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import members
+from harness.checks import Verdicts
 from harness.clickhouse import ENGINES, ClickHouse
-from harness.cluster import Cluster, Node, Verdicts
+from harness.cluster import Cluster
+from harness.mesh import Node
 from receipts import Benchmark, Delivery, addresses_of
 
 MONTH_RECEIPTS = 10**8

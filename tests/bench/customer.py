@@ -17,9 +17,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import catalog
+from harness.checks import Verdicts, wait_for
 from harness.clients import Behaviour, Call, Clients
-from harness.cluster import Cluster, Json, Node, Verdicts, request, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
+from harness.web import Json
 
 REGIONS = ("eu", "us", "ap", "sa")
 SIZE = catalog.USUAL
@@ -35,6 +38,8 @@ BEHAVIOURS = {
 }
 PLACES = ("everywhere", "one-region", "direct", "relayed")
 RESTART_AFTER_S = 5
+BUDGET_USD = 100
+"""Under $20 an edge keeps credit for at most one hold of a dollar, too little to serve a key without central."""
 
 
 def build_catalog(url: str) -> Json:
@@ -51,8 +56,9 @@ def build_catalog(url: str) -> Json:
         regions = REGIONS if place == "everywhere" else (REGIONS[number // 8 % 3],)
         hosted = place in PLACES[2:]
         served: Json = {"provider": f"{place}-{api}"} if hosted else {"replicas": catalog.replicas(url, *regions)}
-        models.append(catalog.model(f"model-{number}", dialect=api, **served))
-    return {"providers": providers, "models": models, **catalog.tenants(SIZE), **catalog.keys(SIZE, range(SIZE.keys))}
+        models.append(catalog.priced_model(f"model-{number}", dialect=api, **served))
+    keys = catalog.keys(SIZE, range(SIZE.keys), BUDGET_USD)
+    return {"providers": providers, "models": models, **catalog.tenants(SIZE), **keys}
 
 
 class Load:
@@ -98,7 +104,7 @@ def add_keys(mesh: Cluster, load: Load, stop: threading.Event) -> None:
     """Adds a key and its budget every five seconds; each is used five seconds later."""
     for key in itertools.count(SIZE.keys):
         try:
-            mesh.apply(catalog.keys(SIZE, range(key, key + 1)))
+            mesh.apply(catalog.keys(SIZE, range(key, key + 1), BUDGET_USD))
         except RuntimeError as error:
             print(f"adding a key failed: {error}")
             continue
@@ -124,7 +130,7 @@ def kill_nodes(mesh: Cluster, load: Load, seconds: float, edge_down: list[float]
     edge_down.append(time.time())
     time.sleep(RESTART_AFTER_S)
     mesh.start(edge)
-    wait_for("the restarted edge", lambda: request(edge, catalog.secret(0), "/readyz")[0] == 200)
+    wait_for("the restarted edge", edge.is_ready)
     load.away = None
 
 

@@ -23,16 +23,19 @@ import signal
 import statistics
 import subprocess
 import sysconfig
-import threading
 import tomllib
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from harness import catalog
-from harness.cluster import Cluster, Json, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
 from harness.link import Link, sysctl
-from proxies import responses, system
+from harness.mesh import request
+from harness.model_apis import ANSWERS
+from harness.processes import SEARCH_PATH, Process, install, isolated
+from harness.web import Json, Request, Response, Server, Stream, json_response
+from proxies import system
 
 ROUND_TRIP_S, MBIT_PER_S, QUEUE_S = 0.25, 100, 0.1
 MODEL_PORT, DIRECT_PORT = 8000, 8443
@@ -69,29 +72,13 @@ def random_text(size: int) -> str:
     return base64.b64encode(random.randbytes(size * 3 // 4)).decode()
 
 
-class Model(BaseHTTPRequestHandler):
-    """Answers in each API. A chat request's `seed` is the size of its answer."""
-
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-
-    def do_POST(self) -> None:
-        body, usage = json.loads(self.rfile.read(int(self.headers["content-length"]))), (10, 1)
-        if self.path == PATHS["openai"]:
-            self.wfile.write(responses.Chat().whole(random_text(body.get("seed", 4)), usage))
-            return
-        if self.path == PATHS["responses"]:
-            counts = {"input_tokens": 10, "output_tokens": 1, "total_tokens": 11}
-            result = {"id": "resp_1", "object": "response", "status": "completed", "output": [], "usage": counts}
-            event = f"data: {json.dumps({'type': 'response.completed', 'response': result})}\n\n"
-            events = f"{len(event):x}\r\n{event}\r\n".encode()
-        else:
-            api = responses.Messages()
-            events = api.opening(usage) + api.delta("Done.") + api.ending(usage, body)
-        self.wfile.write(responses.STREAM_HEAD + events + responses.STREAM_END)
-
-    def log_message(self, *_: object) -> None:
-        pass
+def answer(received: Request) -> Response | Stream:
+    """The model, in each API. A chat request's `seed` is the size of its answer."""
+    body = received.json()
+    written = ANSWERS[received.path]("m", input=10, output=1, text=random_text(body.get("seed", 4)))
+    if received.path == PATHS["openai"]:
+        return json_response(written.whole())
+    return Stream([b"".join([*written.opening(), written.delta(written.text), *written.closing()])])
 
 
 class Benchmark:
@@ -104,8 +91,8 @@ class Benchmark:
         url, models = f"http://127.0.0.1:{MODEL_PORT}", []
         for dialect in PATHS:
             served = {"dialect": dialect, "replicas": catalog.replicas(url, "eu"), "serving": {"probe": False}}
-            models.append(catalog.model(f"peer-{dialect}", context=2_000_000, **served))
-            models.append(catalog.model(f"central-{dialect}", context=2_000_000, provider=dialect))
+            models.append(catalog.priced_model(f"peer-{dialect}", context=2_000_000, **served))
+            models.append(catalog.priced_model(f"central-{dialect}", context=2_000_000, provider=dialect))
         providers = [{"name": dialect, "dialect": dialect, "base_url": url} for dialect in PATHS]
         keys = catalog.keys(SIZE, range(SIZE.keys))["keys"]
         cluster.apply({**catalog.tenants(SIZE), "keys": keys, "providers": providers, "models": models})
@@ -130,13 +117,11 @@ class Benchmark:
                 location /v1 {{ proxy_pass http://127.0.0.1:{MODEL_PORT}; proxy_http_version 1.1; }}
                 location / {{ return 200; }}
             }} }}""")
-        nginx = shutil.which("nginx", path=system.SEARCH_PATH) or "nginx"
-        with subprocess.Popen([nginx, "-p", str(home), "-c", "nginx.conf", "-e", "stderr"], env={}) as server:
-            try:
-                wait_for("nginx", (home / "nginx.pid").exists)
-                yield
-            finally:
-                server.terminate()
+        nginx = shutil.which("nginx", path=SEARCH_PATH) or "nginx"
+        command = [nginx, "-p", home, "-c", "nginx.conf", "-e", "stderr"]
+        with Process(command, home / "nginx.log", isolated(home)) as server:
+            server.wait_until("nginx", (home / "nginx.pid").exists)
+            yield
 
     def connect(self, route: str, key: str) -> str:
         """Returns a route's address. The edge restarts, so that its connections are as new as the direct one."""
@@ -227,9 +212,9 @@ def main() -> None:
     if unknown := set(options.cases) - set(losses):
         parser.error(f"no such case: {', '.join(sorted(unknown))}")
     agents, verdicts = read_agents(options.turns), Verdicts()
-    system.install("from_apt nginx nginx-light")
+    install("from_apt nginx nginx-light")
     link = Link(ROUND_TRIP_S, MBIT_PER_S, QUEUE_S)
-    threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", MODEL_PORT), Model).serve_forever, daemon=True).start()
+    Server(answer, port=MODEL_PORT)
     with Cluster(options.portolan) as cluster:
         benchmark = Benchmark(cluster, link, verdicts)
         with benchmark.direct_server():

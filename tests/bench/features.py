@@ -22,7 +22,9 @@ from dataclasses import dataclass
 from enum import Enum
 
 from harness import catalog
-from harness.cluster import Json, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.mesh import request
+from harness.web import Json
 from overhead import count, positive, progress, running_portolan
 from proxies import system, wire, workloads
 from proxies.gateways import fetch
@@ -81,7 +83,7 @@ def features(mock_port: int) -> Json:
     mcp = {"default_price": f"{TOOL_NANO_USD / 1e9:.9f}", "approval": "any"}
     six = [{"name": f"r{n}", "region": "eu", "url": f"http://127.0.0.1:{mock_port}"} for n in range(6)]
     price = {"input": 0.1, "output": 0.4}
-    balanced = catalog.model("balanced", context=20_000_000, price=price, serving={"probe": False}, replicas=six)
+    balanced = catalog.priced_model("balanced", context=20_000_000, price=price, serving={"probe": False}, replicas=six)
     return {
         "tenants": [{"name": TENANT, "mcp": {"tools": ["tools/run"]}}],
         "guardrails": [{"name": "detectors", "rules": rules}],

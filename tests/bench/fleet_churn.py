@@ -18,10 +18,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from harness import catalog
-from harness.cluster import Json, Node, Verdicts
+from harness.checks import Verdicts
 from harness.fleet import Exchange, Fleet, LoadBalancer
+from harness.mesh import Node
 from harness.model_server import ModelServer
 from harness.seaweedfs import SeaweedFS
+from harness.web import Json
 
 REGIONS = ("eu", "us")
 SIZE = catalog.Size(models=3, tenants=2, keys=2)
@@ -144,13 +146,11 @@ class Tenant:
 def configure(fleet: Fleet, url: str) -> None:
     """Applies the models, and the tenants with a strict monthly budget each."""
     models = [
-        catalog.model("everywhere", replicas=catalog.replicas(url, *REGIONS)),
-        catalog.model("hosted", provider="vendor"),
-        catalog.model("only-us", replicas=catalog.replicas(url, "us")),
+        catalog.priced_model("everywhere", replicas=catalog.replicas(url, *REGIONS)),
+        catalog.priced_model("hosted", provider="vendor"),
+        catalog.priced_model("only-us", replicas=catalog.replicas(url, "us")),
     ]
-    keys = catalog.keys(SIZE, range(SIZE.keys))
-    for budget in keys["budgets"]:
-        budget["limit"] = MONTHLY_USD
+    keys = catalog.keys(SIZE, range(SIZE.keys), MONTHLY_USD)
     vendor = {"name": "vendor", "base_url": url, "credential": "sk-made-up"}
     fleet.apply({"providers": [vendor], "models": models, **catalog.tenants(SIZE), **keys})
 
@@ -175,7 +175,7 @@ def autoscale(fleet: Fleet, settings: dict[str, str], periods: int, period_s: fl
 
 def was_in_flight(what: str, seen: Exchange, loss: Loss) -> bool:
     """Whether a request was at an edge when that was destroyed: as its entry, or possibly as its peer."""
-    is_remote = seen.edge.name.split("-")[0] != loss.edge.name.split("-")[0]
+    is_remote = seen.edge.region != loss.edge.region
     is_peer = is_remote and what in ("everywhere", "only-us")
     return (seen.edge is loss.edge or is_peer) and seen.began <= loss.ended and loss.began <= seen.ended
 
@@ -200,7 +200,7 @@ def check_batches(tenants: list[Tenant], losses: list[Loss], server: ModelServer
     results: Counter[str] = Counter()
     wrong = 0
     for tenant in tenants:
-        nearby = [loss for loss in losses if loss.edge.name.startswith(tenant.region)]
+        nearby = [loss for loss in losses if loss.edge.region == tenant.region]
         for batch in tenant.batches:
             counts = Counter(result for _tag, result in batch.results)
             excused = LINES_IN_FLIGHT * sum(batch.began <= loss.ended and loss.began <= batch.ended for loss in nearby)

@@ -9,7 +9,6 @@ after an edge is destroyed, and without central.
 
 import argparse
 import itertools
-import json
 import random
 import signal
 import threading
@@ -18,11 +17,13 @@ import uuid
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from harness import catalog
-from harness.cluster import Json, Node, Verdicts, request
+from harness.checks import Verdicts
 from harness.fleet import Fleet
+from harness.mesh import Node, request
+from harness.model_apis import ChatAnswer
+from harness.web import Json, Request, Response, Server, json_response
 
 RATE = 10
 """Requests a second. Clients offer three times as many."""
@@ -67,62 +68,45 @@ SESSIONS: set[str] = set()
 LOCK = threading.Lock()
 
 
-class Upstream(BaseHTTPRequestHandler):
-    """A model server, and at /mcp a server whose one tool returns the id of its session."""
+def answer_chat(body: Json) -> Response:
+    """Counts a request, and answers after `CALL_S`."""
+    with LOCK:
+        counts = SEEN[body["model"]]
+        counts.arrivals.append(time.monotonic())
+        counts.running += 1
+        counts.peak = max(counts.peak, counts.running)
+    time.sleep(CALL_S)
+    with LOCK:
+        counts.running -= 1
+    answer = ChatAnswer(body["model"], input=10, output=TOKENS - 10, text="Hello.")
+    if not body.get("stream"):
+        return json_response(answer.whole())
+    events = [*answer.opening(), answer.delta(answer.text), *answer.closing()]
+    return Response(200, b"".join(events), {"content-type": "text/event-stream"})
 
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
 
-    def log_message(self, *_arguments: object) -> None:
-        """Logs nothing."""
+def answer_mcp(body: Json, session: str) -> Response:
+    """An MCP server whose one tool returns the id of its session."""
+    if body["method"] == "initialize":
+        SESSIONS.add(session := uuid.uuid4().hex)
+    if session not in SESSIONS:
+        return Response(404 if session else 400)
+    if "id" not in body:
+        return Response(202)
+    results = {
+        "initialize": {"protocolVersion": "2025-11-25", "capabilities": {"tools": {}}},
+        "tools/list": {"tools": [{"name": "session", "inputSchema": {"type": "object"}}]},
+        "tools/call": {"content": [{"type": "text", "text": session}]},
+    }
+    reply = {"jsonrpc": "2.0", "id": body["id"], "result": results.get(body["method"], {})}
+    return json_response(reply, headers={"mcp-session-id": session})
 
-    def do_POST(self) -> None:
-        """Answers after `CALL_S`."""
-        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        if self.path.startswith("/mcp"):
-            self._mcp(body)
-            return
-        with LOCK:
-            counts = SEEN[body["model"]]
-            counts.arrivals.append(time.monotonic())
-            counts.running += 1
-            counts.peak = max(counts.peak, counts.running)
-        time.sleep(CALL_S)
-        with LOCK:
-            counts.running -= 1
-        part, message = "delta" if body.get("stream") else "message", {"role": "assistant", "content": "Hello."}
-        usage = {"prompt_tokens": 10, "completion_tokens": TOKENS - 10}
-        text = json.dumps({"choices": [{"index": 0, part: message, "finish_reason": "stop"}], "usage": usage})
-        if body.get("stream"):
-            self._send(200, f"data: {text}\n\ndata: [DONE]\n\n", "text/event-stream")
-        else:
-            self._send(200, text)
 
-    def _mcp(self, body: Json) -> None:
-        session = self.headers["mcp-session-id"]
-        if body["method"] == "initialize":
-            SESSIONS.add(session := uuid.uuid4().hex)
-        results = {
-            "initialize": {"protocolVersion": "2025-11-25", "capabilities": {"tools": {}}},
-            "tools/list": {"tools": [{"name": "session", "inputSchema": {"type": "object"}}]},
-            "tools/call": {"content": [{"type": "text", "text": session}]},
-        }
-        if session not in SESSIONS:
-            self._send(404 if session else 400, "")
-        elif "id" not in body:
-            self._send(202, "")
-        else:
-            reply = {"jsonrpc": "2.0", "id": body["id"], "result": results.get(body["method"], {})}
-            self._send(200, json.dumps(reply), session=session)
-
-    def _send(self, status: int, text: str, kind: str = "application/json", session: str = "") -> None:
-        self.send_response(status)
-        self.send_header("content-type", kind)
-        self.send_header("content-length", str(len(text)))
-        if session:
-            self.send_header("mcp-session-id", session)
-        self.end_headers()
-        self.wfile.write(text.encode())
+def upstream(received: Request) -> Response:
+    """Both servers."""
+    if received.path.startswith("/mcp"):
+        return answer_mcp(received.json(), received.headers.get("mcp-session-id", ""))
+    return answer_chat(received.json())
 
 
 def secret(name: str) -> str:
@@ -148,7 +132,10 @@ def configure(fleet: Fleet, url: str, rounds: int) -> None:
             keys = [{"name": "a", "credential": "sk-made-up", **limits["provider"]}]
             config["providers"].append({"name": case.name, "base_url": url, "keys": keys, "direct": ["eu"]})
             served = {"provider": case.name}
-        config["models"].append(catalog.model(case.name, limits=limits["model"], serving={"probe": False}, **served))
+        # Probes would add to the server's counts.
+        config["models"].append(
+            catalog.priced_model(case.name, limits=limits["model"], serving={"probe": False}, **served)
+        )
     for number in range(rounds):
         add_caller(config, f"tokens-{number}", {}, {"limits": {TOKEN_RATE.setting: TOKEN_RATE.limit}})
     add_caller(config, "agent", {"mcp": {"tools": ["*/*"]}}, {})
@@ -225,9 +212,6 @@ def main() -> None:
     parser.add_argument("--edges", type=int, nargs="+", default=[1, 3, 10], help="sizes of the fleet, ascending")
     parser.add_argument("--seconds", type=float, default=6, help="length of one measurement")
     arguments, verdicts, rounds = parser.parse_args(), Verdicts(), itertools.count()
-    ThreadingHTTPServer.request_queue_size = 1_024
-    server = ThreadingHTTPServer(("127.0.0.1", 0), Upstream)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
 
     def measure(edges: list[Node], label: str) -> None:
         measure_tokens(edges, f"tokens-{next(rounds)}", label, verdicts)
@@ -235,7 +219,7 @@ def main() -> None:
         measure_slots(edges, arguments.seconds, label, verdicts)
 
     with Fleet(arguments.binary) as fleet:
-        configure(fleet, f"http://127.0.0.1:{server.server_port}", len(arguments.edges) * 2 + 2)
+        configure(fleet, Server(upstream).url, len(arguments.edges) * 2 + 2)
         for size in arguments.edges:
             while len(fleet.edges()) < size:
                 fleet.add_edge("eu")

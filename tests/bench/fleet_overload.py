@@ -18,9 +18,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness import catalog
-from harness.cluster import Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
 from harness.fleet import Fleet
-from harness.load_clients import FLOOD, QUIET, RECONNECTING, TIMEOUT_S, UNKNOWN, Clients
+from harness.load_clients import FLOOD, MAX_CONNECTIONS, QUIET, RECONNECTING, TIMEOUT_S, UNKNOWN, Clients
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
 
 SLOTS = 8
@@ -31,7 +32,7 @@ MIN_GOODPUT = 0.5
 
 def start_fast_server() -> str:
     """Starts a model server that answers at once, and returns its URL."""
-    return ModelServer(8, 8_000).url
+    return ModelServer(8, 8_000, slots=MAX_CONNECTIONS).url
 
 
 def enforce_quota(pid: int) -> None:
@@ -63,24 +64,27 @@ def throttled(node: Node) -> Iterator[None]:
 
 
 class Benchmark:
-    """A mesh with default settings, a slow model with few slots, and a fast one."""
+    """A mesh whose nodes have default settings, a slow model with few slots, and a fast one."""
 
     def __init__(self, fleet: Fleet, seconds: float) -> None:
         self.verdicts = Verdicts()
-        self._fleet, self._seconds, self._slow = fleet, seconds, ModelServer(8, 8)
+        self._fleet = fleet
+        self._seconds = seconds
+        self._slow = ModelServer(8, 8, slots=SLOTS)
         # In this process, the fast server would share the interpreter's lock with the clients.
         self._server_process = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
         fast = self._server_process.submit(start_fast_server).result()
         size, replicas = catalog.Size(3, 3, 3), catalog.replicas(self._slow.url, "eu")
         models = [
-            catalog.model("slow", replicas=[{**replicas[0], "concurrency": SLOTS}]),
-            catalog.model("wide", replicas=catalog.replicas(ModelServer(8, 8).url, "eu")),
-            catalog.model("fast", tokenizer="o200k_base", replicas=catalog.replicas(fast, "eu")),
-            catalog.model("hosted", provider="vendor"),
+            # Without `concurrency` the edges shed nothing, and requests time out in the server's own queue.
+            catalog.priced_model("slow", replicas=[{**replicas[0], "concurrency": SLOTS}]),
+            catalog.priced_model("wide", replicas=catalog.replicas(ModelServer(8, 8).url, "eu")),
+            catalog.priced_model("fast", tokenizer="o200k_base", replicas=catalog.replicas(fast, "eu")),
+            catalog.priced_model("hosted", provider="vendor"),
         ]
         vendor = {"name": "vendor", "base_url": fast, "credential": "sk-made-up", "region": "eu"}
-        keys = catalog.keys(size, range(3))
-        keys["budgets"] = [{**budget, "limit": 100_000} for budget in keys["budgets"]]
+        # Each open request holds about a dollar, so a smaller budget would refuse the flood before any queue does.
+        keys = catalog.keys(size, range(3), usd=100_000)
         tenants = catalog.tenants(size)
         # Their residency leaves them one relay.
         tenants["tenants"] = [{**tenant, "residency": ["eu"]} for tenant in tenants["tenants"]]

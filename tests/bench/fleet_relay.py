@@ -15,7 +15,6 @@ import os
 import re
 import resource
 import signal
-import socket
 import time
 from collections import Counter
 from collections.abc import MutableSequence
@@ -23,8 +22,13 @@ from typing import cast
 from urllib.parse import urlsplit
 
 from harness import catalog
-from harness.cluster import Json, Node, Verdicts, request, wait_for
+from harness.async_web import AsyncServer, Responder
+from harness.checks import Verdicts
 from harness.fleet import Fleet
+from harness.mesh import Node
+from harness.model_apis import ChatAnswer
+from harness.processes import free_port
+from harness.web import Request, Response
 
 SIZE = catalog.Size(models=1, tenants=10, keys=10)
 NEW_PER_S = 250
@@ -35,41 +39,29 @@ REQUESTS, OPEN, PEAK = range(3)
 """Positions of the provider's counters."""
 
 
-def event(delta: Json, finish: str | None = None, **more: object) -> bytes:
-    """One event of a chat stream."""
-    choice = {"index": 0, "delta": delta, "finish_reason": finish}
-    chunk = {"id": "c", "object": "chat.completion.chunk", "model": "m", "choices": [choice], **more}
-    return f"data: {json.dumps(chunk)}\n\n".encode()
+def provide(port: int, tokens: int, counts: MutableSequence[int]) -> None:
+    """Answers each chat request with a stream of `tokens`, until its process is ended."""
+    answer = ChatAnswer("m", input=12, output=tokens)
+    token = answer.delta("tick ")
 
-
-async def provide(listener: socket.socket, tokens: int, counts: MutableSequence[int]) -> None:
-    """Answers each chat request with a stream of `tokens`."""
-    token = event({"content": "tick "})
-    usage = {"prompt_tokens": 12, "completion_tokens": tokens, "total_tokens": 12 + tokens}
-
-    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(received: Request, responder: Responder) -> None:
+        if b"Ticket" not in received.body:
+            responder.send(Response(404))
+            return
+        counts[REQUESTS] += 1
+        counts[OPEN] += 1
+        counts[PEAK] = max(counts[PEAK], counts[OPEN])
         try:
-            length = re.search(rb"content-length: (\d+)", await reader.readuntil(b"\r\n\r\n"), re.IGNORECASE)
-            if not length or b"Ticket" not in await reader.readexactly(int(length[1])):
-                return
-            counts[REQUESTS] += 1
-            counts[OPEN] += 1
-            counts[PEAK] = max(counts[PEAK], counts[OPEN])
-            try:
-                writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\nconnection: close\r\n\r\n")
-                for _ in range(tokens):
-                    writer.write(token)
-                    await writer.drain()
-                    await asyncio.sleep(TOKEN_S)
-                writer.write(event({}, "stop", usage=usage) + b"data: [DONE]\n\n")
-            finally:
-                counts[OPEN] -= 1
-        except (asyncio.IncompleteReadError, ConnectionError):
-            pass
+            for _ in range(tokens):
+                responder.stream(token)
+                await asyncio.sleep(TOKEN_S)
+            responder.stream(b"".join(answer.closing()))
+            responder.end_stream()
         finally:
-            writer.close()
+            counts[OPEN] -= 1
 
-    await (await asyncio.start_server(respond, sock=listener, backlog=4096)).serve_forever()
+    AsyncServer(respond, port)
+    signal.pause()
 
 
 async def stream(edge: Node, number: int, tokens: int) -> str:
@@ -109,12 +101,11 @@ async def run(edge: Node, relay: Node, streams: int, tokens: int) -> tuple[Count
 def configure(fleet: Fleet, port: int) -> None:
     """Applies one provider's model. The tenants' residency leaves them one relay."""
     vendor = {"name": "vendor", "base_url": f"http://127.0.0.1:{port}", "credential": "sk-made-up", "region": "eu"}
-    objects = {**catalog.tenants(SIZE), **catalog.keys(SIZE, range(SIZE.keys))}
+    # Each stream holds about a dollar while it is open, so a smaller budget would refuse most of them.
+    objects = {**catalog.tenants(SIZE), **catalog.keys(SIZE, range(SIZE.keys), usd=100_000)}
     for tenant in objects["tenants"]:
         tenant["residency"] = ["eu"]
-    for budget in objects["budgets"]:
-        budget["limit"] = 100_000
-    fleet.apply({"providers": [vendor], "models": [catalog.model("hosted", provider="vendor")], **objects})
+    fleet.apply({"providers": [vendor], "models": [catalog.priced_model("hosted", provider="vendor")], **objects})
 
 
 def main() -> None:
@@ -128,13 +119,14 @@ def main() -> None:
         parser.error(f"--streams must be positive, and 1,000 below the hard limit of open files ({most_files})")
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     tokens, verdicts = (streams // NEW_PER_S + ALL_OPEN_S) // TOKEN_S, Verdicts()
-    listener, processes = socket.create_server(("127.0.0.1", 0)), multiprocessing.get_context("fork")
+    port = free_port()
+    processes = multiprocessing.get_context("fork")
     counts = cast("MutableSequence[int]", processes.RawArray("i", 3))
-    processes.Process(target=lambda: asyncio.run(provide(listener, tokens, counts)), daemon=True).start()
+    processes.Process(target=provide, args=(port, tokens, counts), daemon=True).start()
     with Fleet(arguments.binary) as fleet:
-        configure(fleet, listener.getsockname()[1])
+        configure(fleet, port)
         edge, relay = fleet.add_edge("eu"), fleet.nodes["central-eu"]
-        wait_for("the model", lambda: b"hosted" in request(edge, catalog.secret(0), "/v1/models")[1])
+        fleet.wait_for_configuration()
         began = time.monotonic()
         outcomes, files = asyncio.run(run(edge, relay, streams, tokens))
         print(f"{fleet.version()}: {streams} streams of {tokens} tokens in {time.monotonic() - began:.0f} s")

@@ -22,7 +22,9 @@ from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 
 from harness import catalog, members
-from harness.cluster import Cluster, Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
 
 SIZE = catalog.Size(models=1, tenants=4, keys=16)
@@ -40,7 +42,7 @@ class Trial:
         self.server, self.verdicts = ModelServer(output_tokens=8, tokens_per_s=400), Verdicts()
         self.stop = threading.Event()
         self.idle_keys = iter(range(CLIENTS, SIZE.keys))
-        model = catalog.model("m", replicas=catalog.replicas(self.server.url, "eu", "us", "ap"))
+        model = catalog.priced_model("m", replicas=catalog.replicas(self.server.url, "eu", "us", "ap"))
         cluster.apply(catalog.tenants(SIZE) | catalog.keys(SIZE, range(SIZE.keys)) | {"models": [model]})
 
     def statuses(self, key: int) -> list[int]:
@@ -90,9 +92,9 @@ class Trial:
         findings = json.loads(self.cluster.run("doctor", "--json").stdout)["findings"]
         named = [finding["message"] for finding in findings if "takes no receipts" in finding["message"]]
         self.verdicts.check("doctor names each full member", len(named) == len(fillers), named[:1])
-        served = sum(map(len, list(self.server.work.values())))
+        served = len(self.server.all_work())
         self.kill_leader("full disks")
-        served = sum(map(len, list(self.server.work.values()))) - served
+        served = len(self.server.all_work()) - served
         waiting = self.spooled()
         self.verdicts.check("receipts wait at the edges", waiting + CLIENTS >= served, f"{waiting}, of {served} new")
         for filler in fillers:
@@ -103,7 +105,7 @@ class Trial:
     def check_receipts(self) -> None:
         """Compares each member's receipts and totals with the model server's own count."""
         wait_for("the spools to drain", lambda: not self.spooled(), poll_s=0.5)
-        work = [one for tagged in self.server.work.values() for one in tagged]
+        work = self.server.all_work()
         expected = (len(work), sum(one.cost for one in work))
         for node in self.cluster.with_role("central"):
             only = ("--model", "m", "--outcome", "complete")

@@ -14,8 +14,8 @@ import tempfile
 from pathlib import Path
 
 from harness import catalog
+from harness.processes import install
 from overhead import running_portolan
-from proxies import system
 from proxies.cases import CASES, KB, MB
 from proxies.http1 import Load
 from proxies.measure import Trial
@@ -59,7 +59,7 @@ def main() -> None:
     options = parser.parse_intermixed_args()
     if unknown := set(options.cases) - set(COUNTABLE):
         parser.error(f"unknown case {', '.join(sorted(unknown))}; choose from {', '.join(COUNTABLE)}")
-    system.install("from_apt valgrind valgrind")
+    install("from_apt valgrind valgrind")
     cores = Cores.of_this_machine()
     with tempfile.TemporaryDirectory() as scratch, running_portolan(options.portolan, cores) as portolan:
         directory = Path(options.out or scratch).resolve()

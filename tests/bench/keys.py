@@ -14,7 +14,10 @@ from functools import partial
 from pathlib import Path
 
 from harness import catalog
-from harness.cluster import Cluster, Json, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import request
+from harness.web import Json
 
 MINTS_PER_S = 500
 PROPAGATION_S = 1.0

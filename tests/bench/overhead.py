@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness.cluster import Cluster
+from harness.processes import install
 from proxies import plot, system
 from proxies.cases import CASES, GROUPS, KB, OTHER_ROWS, TARGET_ROWS
 from proxies.gateways import Envoy, Gateway, LiteLlm, Nginx, Site, Upstream
@@ -109,9 +110,9 @@ def other_gateways(options: argparse.Namespace, site: Site, results: Results) ->
     """Installs the gateways and load tools that the chosen cases need."""
     wanted = {name.lower() for case in options.cases for name in CASES[case].gateways} & set(options.against)
     if {"h2load", "http2"} & set(options.cases):
-        system.install("from_apt h2load nghttp2-client")
+        install("from_apt h2load nghttp2-client")
     if "http3" in options.cases:
-        system.install("CONSTRAINTS=clients venv quic aioquic")
+        install("CONSTRAINTS=clients venv quic aioquic")
     gateways = [Gateway(site)]
     if "nginx" in wanted:
         gateways.append(Nginx(site))

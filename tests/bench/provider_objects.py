@@ -8,22 +8,21 @@ import json
 import random
 import signal
 import sys
-import threading
 import time
 from collections import Counter
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import openai
-from openai.types.responses import Response
 
 from harness import catalog
-from harness.cluster import Json, Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
 from harness.fleet import Fleet
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
+from harness.web import ANY_METHOD, Json, Request, Response, Server
 
 VIDEO = random.randbytes(3_000_000)
 RESPONSE_S = 4
-RESPONSE_COST = 70 * catalog.INPUT_NANO_USD + 300 * catalog.OUTPUT_NANO_USD
+RESPONSE_COST = 70 * catalog.TYPED_PRICE.input + 300 * catalog.TYPED_PRICE.output
 PATHS = [
     {"methods": ["POST"], "path": "/v1/videos", "price": 0.5},
     {"methods": ["GET"], "path": "/v1/videos/**", "price": 0},
@@ -32,14 +31,20 @@ PATHS = [
 ]
 
 
-class Provider(ThreadingHTTPServer):
+class Provider:
     """Imitates OpenAI's background mode, videos and vector stores, and counts its requests."""
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
         self.requests: Counter[str] = Counter()
         self.ends: list[float] = []
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        self.url = Server(self.handle, ANY_METHOD).url
+
+    def handle(self, received: Request) -> Response:
+        self.requests[f"{received.method} {received.target}"] += 1
+        status, answer = self.answer(received.target)
+        if isinstance(answer, bytes):
+            return Response(status, answer, {"content-type": "video/mp4"})
+        return Response(status, json.dumps(answer, indent=2).encode(), {"content-type": "application/json"})
 
     def response(self, number: int) -> Json:
         queued = {"id": f"resp_{number}", "object": "response", "background": True, "status": "queued", "output": []}
@@ -64,31 +69,11 @@ class Provider(ThreadingHTTPServer):
         return 404, {"error": {"message": "No such object."}}
 
 
-class Handler(BaseHTTPRequestHandler):
-    server: Provider
-
-    def do_POST(self) -> None:
-        self.rfile.read(int(self.headers.get("content-length", 0)))
-        self.server.requests[f"{self.command} {self.path}"] += 1
-        status, answer = self.server.answer(self.path)
-        body = answer if isinstance(answer, bytes) else json.dumps(answer, indent=2).encode()
-        self.send_response(status)
-        self.send_header("content-type", "video/mp4" if answer is VIDEO else "application/json")
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_GET = do_DELETE = do_POST
-
-    def log_message(self, format: str, *args: object) -> None:
-        """Logs nothing."""
-
-
 def client(edge: Node, prefix: str = "") -> openai.OpenAI:
     return openai.OpenAI(base_url=f"{edge.url}{prefix}/v1", api_key=catalog.secret(0), max_retries=0, timeout=60)
 
 
-def ended(at: openai.OpenAI, job: str) -> Response:
+def ended(at: openai.OpenAI, job: str) -> openai.types.responses.Response:
     wait_for(f"{job} to end", lambda: at.responses.retrieve(job).status not in ("queued", "in_progress"), poll_s=0.3)
     return at.responses.retrieve(job)
 
@@ -156,11 +141,11 @@ def charges(verdicts: Verdicts, fleet: Fleet, provider: Provider) -> None:
 
 def main() -> None:
     verdicts, provider, size = Verdicts(), Provider(), catalog.Size(1, 2, 2)
-    server, url = ModelServer(output_tokens=40, tokens_per_s=10), f"http://127.0.0.1:{provider.server_port}"
-    vendor = {"name": "vendor", "preset": "openai", "base_url": url, "credential": "made-up-for-a-test"}
+    server = ModelServer(output_tokens=40, tokens_per_s=10)
+    vendor = {"name": "vendor", "preset": "openai", "base_url": provider.url, "credential": "made-up-for-a-test"}
     models = [
-        catalog.model("own", replicas=catalog.replicas(server.url, "eu")),
-        catalog.model("hosted", provider="vendor"),
+        catalog.priced_model("own", replicas=catalog.replicas(server.url, "eu")),
+        catalog.priced_model("hosted", provider="vendor"),
         {"name": "objects", "provider": "vendor", "tenants": ["tenant-0"], "passthrough": {"paths": PATHS}},
     ]
     with Fleet(sys.argv[1]) as fleet:

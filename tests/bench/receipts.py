@@ -21,7 +21,6 @@ import statistics
 import subprocess
 import threading
 import time
-import urllib.request
 import uuid
 from collections import deque
 from collections.abc import Iterator
@@ -29,7 +28,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import catalog, members
-from harness.cluster import Cluster, Verdicts, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.clickhouse import post
+from harness.cluster import Cluster
 
 SIZE = catalog.Size(models=20, tenants=100, keys=1_000)
 """As in the load generator."""
@@ -84,8 +85,9 @@ class Benchmark:
 
     def sql(self, statement: str) -> None:
         """Runs a statement at ClickHouse."""
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        opener.open(self.options.clickhouse, statement.encode(), timeout=120).close()
+        status, body = post(self.options.clickhouse, statement.encode())
+        if status != 200:
+            raise RuntimeError(f"{statement}: {body.decode()}")
 
     @contextlib.contextmanager
     def mesh(self) -> Iterator[Cluster]:
@@ -197,7 +199,7 @@ class Benchmark:
                     old.unlink()
                 filled.rename(data / filled.name)
                 cluster.start(asked)
-                wait_for("all members", lambda: all(row["reachable"] for row in cluster.query("status")["members"]))
+                members.wait_for_members(cluster)
                 members.leader(cluster)
             times, cpu_before = [], asked.cpu_s()
             for _round in range(5):

@@ -10,13 +10,17 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import catalog
-from harness.cluster import Cluster, Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
 
 # Size; memory of an edge and of a central node in MiB; restart in seconds.
 TARGETS = {"usual": (catalog.USUAL, 150, 250, 1.0), "ten-times": (catalog.TEN_TIMES, 600, 1000, 5.0)}
 KEY_CPU_MS = 20
 ADDED_KEYS = 20
+BUDGET_USD = 100
+"""Under $20 an edge keeps credit for at most one hold of a dollar, so a key would hardly have any."""
 ACTIVE_SHARE = 10
 """One key in this many makes a request before anything is measured, so that it has credit and usage."""
 
@@ -35,7 +39,7 @@ def add_keys(mesh: Cluster, size: catalog.Size) -> dict[str, float]:
     """Milliseconds of CPU per added key and budget at each node, less what the node uses in the same time when idle."""
     began, before = time.monotonic(), {name: node.cpu_s() for name, node in mesh.nodes.items()}
     for key in range(size.keys, size.keys + ADDED_KEYS):
-        mesh.apply(catalog.keys(size, range(key, key + 1)))
+        mesh.apply(catalog.keys(size, range(key, key + 1), BUDGET_USD))
         time.sleep(0.2)
     took, after = time.monotonic() - began, {name: node.cpu_s() for name, node in mesh.nodes.items()}
     time.sleep(took)
@@ -49,9 +53,11 @@ def measure(binary: str, name: str, verdicts: Verdicts) -> None:
     server = ModelServer(output_tokens=8, tokens_per_s=8000)
     with Cluster(binary) as mesh:
         edge = mesh.nodes["edge-eu"]
-        models = [catalog.model(f"model-{n}", replicas=catalog.replicas(server.url, "eu")) for n in range(size.models)]
+        models = [
+            catalog.priced_model(f"model-{n}", replicas=catalog.replicas(server.url, "eu")) for n in range(size.models)
+        ]
         term, began = mesh.query("status")["term"], time.monotonic()
-        mesh.apply({"models": models, **catalog.tenants(size), **catalog.keys(size, range(size.keys))})
+        mesh.apply({"models": models, **catalog.tenants(size), **catalog.keys(size, range(size.keys), BUDGET_USD)})
         wait_for("the catalog", lambda: all(knows(each, size.keys - 1) for each in mesh.with_role("edge")))
         print(f"{name}: {size} applied and served in {time.monotonic() - began:.1f} s")
         with ThreadPoolExecutor(32) as pool:
@@ -73,7 +79,7 @@ def measure(binary: str, name: str, verdicts: Verdicts) -> None:
         mesh.stop(edge)
         began = time.monotonic()
         mesh.start(edge)
-        wait_for("the restarted edge", lambda: call(edge, 0) == 200)
+        wait_for("the restarted edge", lambda: call(edge, 0) == 200, poll_s=0.02)
         took = time.monotonic() - began
         verdicts.check(f"{name}: a killed edge serves again in ≤ {restart_s} s", took <= restart_s, f"{took:.2f} s")
 

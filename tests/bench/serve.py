@@ -2,12 +2,13 @@
 """Measures how soon `portolan serve` answers through a provider, and how much memory it then idles in.
 
 tests/bench/serve.py target/release/portolan
+
+The gateway has a file, as a service does. So the client knows its key, and sends its request as soon as it is ready.
 """
 
 import argparse
 import json
 import signal
-import socket
 import statistics
 import subprocess
 import tempfile
@@ -17,8 +18,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness import catalog
-from harness.cluster import Node, Verdicts, request, wait_for
+from harness.checks import Verdicts
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
+from harness.processes import Process, free_port
 
 READY_S = 1.0
 IDLE_S = 10
@@ -42,32 +45,22 @@ def write_config(path: Path, provider: str) -> None:
     path.write_text(json.dumps(config))
 
 
-def free_address() -> str:
-    """A loopback address that nothing listens on."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
 @contextmanager
 def gateway(portolan: str, config: Path, data: Path, stop: signal.Signals) -> Iterator[tuple[Node, float]]:
     """Runs a gateway. Yields it with the seconds from its start until it was ready and had answered one request."""
-    address, log = free_address(), data.with_suffix(".log")
-    command = [portolan, "serve", "-f", str(config), "--data", str(data), "--listen", address]
-    with log.open("ab") as output:
-        began = time.monotonic()
-        process = subprocess.Popen(command, stdout=output, stderr=output, env={})
+    address = f"127.0.0.1:{free_port()}"
+    command = [portolan, "serve", "-f", config, "--data", data, "--listen", address]
+    began = time.monotonic()
+    process = Process(command, data.with_suffix(".log"), env={})
     try:
-        node = Node("serve", "edge", process.pid, str(config), str(log), f"http://{address}")
-        wait_for(
-            "readiness", lambda: process.poll() is not None or request(node, KEY, "/readyz")[0] == 200, poll_s=0.005
-        )
+        node = Node("serve", "edge", process.pid, str(config), str(process.log), f"http://{address}")
+        process.wait_until("the gateway", node.is_ready, poll_s=0.005)
         status, body = request(node, KEY, "/v1/chat/completions", catalog.chat("m", "serve"))
         if status != 200:
-            raise SystemExit(f"the first request got {status} {body!r}\n{log.read_text()}")
+            raise SystemExit(f"the first request got {status} {body!r}\n{process.output()}")
         yield node, time.monotonic() - began
     finally:
-        process.send_signal(stop)
-        process.wait()
+        process.stop(stop)
 
 
 def accepts_joins(portolan: str, config: Path, data: Path) -> bool:

@@ -10,10 +10,12 @@ import signal
 import sys
 
 from harness import catalog
-from harness.cluster import Json, Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
 from harness.fleet import Fleet
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
 from harness.seaweedfs import SeaweedFS
+from harness.web import Json
 
 KEY, CHAT, LINES = catalog.secret(0), "/v1/chat/completions", 64
 MAX_IN_FLIGHT = 8
@@ -115,7 +117,7 @@ def erasure(fleet: Fleet, store: SeaweedFS, verdicts: Verdicts) -> None:
 def main() -> None:
     verdicts, server, size = Verdicts(), ModelServer(output_tokens=40, tokens_per_s=40), catalog.Size(1, 1, 1)
     with Fleet(sys.argv[1]) as fleet, SeaweedFS(fleet.home / "s3") as store:
-        model = catalog.model("m", replicas=catalog.replicas(server.url, "eu", "us"))
+        model = catalog.priced_model("m", replicas=catalog.replicas(server.url, "eu", "us"))
         fleet.apply({**catalog.tenants(size), **catalog.keys(size, range(1)), "models": [model]})
         first, second, bucket = fleet.add_edge("eu"), fleet.add_edge("eu"), store.edge_table("eu")
         handed_over = Work("handover", first, server)
@@ -137,7 +139,7 @@ def main() -> None:
 
         outage(fleet, store, Work("outage", fleet.edges("eu")[0], server), verdicts)
         billed = sum(receipt["cost"] for receipt in fleet.receipts() if receipt["values"]["tenant"] == "tenant-0")
-        served = sum(one.cost for works in server.work.values() for one in works)
+        served = sum(one.cost for one in server.all_work())
         verdicts.check("no more is billed than was served", 0 < billed <= served, f"{billed} of {served} nano-dollars")
         erasure(fleet, store, verdicts)
         verdicts.finish()

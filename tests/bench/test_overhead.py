@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from harness.cluster import wait_for
+from harness.checks import wait_for
 from proxies import system
 from proxies.portolan import count_in_records
 from proxies.report import SOAK_LIMITS, Results

@@ -6,21 +6,20 @@ tests/bench/traces.py target/release/portolan
 
 import argparse
 import asyncio
-import http.server
 import json
 import os
 import re
-import socket
-import ssl
-import subprocess
 import tempfile
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlparse
 
-from harness.cluster import Cluster, Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
+from harness.processes import Process, free_port
+from harness.web import Request, Response, Server, self_signed
 
 # A request that a replica of the edge's own region serves has a server span, an attempt and a client span.
 SPANS_PER_REQUEST = 3
@@ -46,37 +45,19 @@ def fields(message: bytes, number: int) -> Iterator[bytes]:
         at += 1 + length
 
 
-class Collector(http.server.ThreadingHTTPServer):
-    """An OTLP/HTTP server behind TLS that counts spans."""
-
-    request_queue_size = 64
+class Collector:
+    """An OTLP/HTTP server behind TLS that counts spans. Each batch needs a new connection."""
 
     def __init__(self, directory: Path) -> None:
         self.batches: list[int] = []
-        self.certificate, key, batches = directory / "cert.pem", directory / "key.pem", self.batches
-        options = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=collector"
-        options += " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
-        command = ["openssl", "req", "-x509", *options.split(), "-keyout", str(key), "-out", str(self.certificate)]
-        subprocess.run(command, check=True, capture_output=True)
+        self.certificate = directory / "cert.pem"
+        self.url = Server(self._receive, tls=self_signed(self.certificate)).url
 
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                body = self.rfile.read(int(self.headers["content-length"]))
-                scopes = [scope for resource in fields(body, 1) for scope in fields(resource, 2)]
-                batches.append(sum(1 for scope in scopes for _span in fields(scope, 2)))
-                time.sleep(COLLECTOR_DELAY_S)
-                self.send_response(200)
-                self.send_header("content-length", "0")
-                self.end_headers()
-
-            def log_message(self, format: str, *args: object) -> None:
-                pass
-
-        super().__init__(("127.0.0.1", 0), Handler)
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(self.certificate, key)
-        self.socket = context.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+    def _receive(self, batch: Request) -> Response:
+        scopes = [scope for resource in fields(batch.body, 1) for scope in fields(resource, 2)]
+        self.batches.append(sum(1 for scope in scopes for _span in fields(scope, 2)))
+        time.sleep(COLLECTOR_DELAY_S)
+        return Response(headers={"connection": "close"})
 
 
 async def send(edge: Node, total: int, per_s: float) -> int:
@@ -152,19 +133,16 @@ def main() -> None:
     parser.add_argument("--spans-per-s", type=int, default=5_000)
     parser.add_argument("--seconds", type=int, default=30)
     arguments = parser.parse_args()
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        listen = f"127.0.0.1:{probe.getsockname()[1]}"
+    listen = f"127.0.0.1:{free_port()}"
     command = [arguments.binary, "demo", "--listen", listen, "--first-token-ms", "0", "--tokens-per-s", "0"]
     with tempfile.TemporaryDirectory() as directory:
         collector = Collector(Path(directory))
         os.environ["SSL_CERT_FILE"] = str(collector.certificate)
-        demo = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        try:
-            with Cluster(arguments.binary, "--traces", f"https://127.0.0.1:{collector.server_port}") as cluster:
-                measure(cluster, collector, f"http://{listen}", arguments.spans_per_s, arguments.seconds)
-        finally:
-            demo.terminate()
-            demo.wait()
+        with (
+            Process(command, Path(directory, "demo.log")),
+            Cluster(arguments.binary, "--traces", collector.url) as cluster,
+        ):
+            measure(cluster, collector, f"http://{listen}", arguments.spans_per_s, arguments.seconds)
 
 
 if __name__ == "__main__":

@@ -20,8 +20,11 @@ from pathlib import Path
 from urllib.parse import urlparse
 
 from harness import catalog
-from harness.cluster import Cluster, Json, request, wait_for
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.mesh import request
 from harness.model_server import ModelServer
+from harness.web import Json
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 SIZE = catalog.Size(models=0, tenants=20, keys=100)
@@ -38,16 +41,17 @@ def configure(mesh: Cluster, url: str) -> None:
     everywhere = catalog.replicas(url, "eu", "us", "ap")
     pool = [{**replica, "name": f"{replica['name']}-{n}"} for replica in everywhere for n in range(4)]
     rules = [{"name": name, "detect": name, "action": "mask"} for name in ("email", "secret", "card")]
-    keys = catalog.keys(SIZE, range(SIZE.keys))
+    # Under $20 an edge keeps credit for at most one hold of a dollar, so the profile would favour asking central.
+    keys = catalog.keys(SIZE, range(SIZE.keys), usd=100)
     for key in keys["keys"][::2]:
         key["limits"] = {"requests_per_min": 60_000, "tokens_per_min": 100_000_000, "concurrency": 1_000}
     models = [
-        catalog.model("small", replicas=everywhere),
-        catalog.model("pool", replicas=pool),
-        catalog.model("claude", replicas=everywhere, dialect="anthropic"),
-        catalog.model("counted", replicas=pool, tokenizer="o200k_base"),
-        catalog.model("far", replicas=catalog.replicas(url, "us")),
-        catalog.model("hosted", provider="cloud"),
+        catalog.priced_model("small", replicas=everywhere),
+        catalog.priced_model("pool", replicas=pool),
+        catalog.priced_model("claude", replicas=everywhere, dialect="anthropic"),
+        catalog.priced_model("counted", replicas=pool, tokenizer="o200k_base"),
+        catalog.priced_model("far", replicas=catalog.replicas(url, "us")),
+        catalog.priced_model("hosted", provider="cloud"),
     ]
     objects = {
         "providers": [{"name": "cloud", "base_url": url}],

@@ -5,15 +5,10 @@ tunnel itself and forwards nothing, so presets keep their real addresses and no 
 """
 
 import json
-import ssl
 import subprocess
-import threading
-from contextlib import suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
-Json = dict[str, Any]
+from harness.web import Json, Request, Response, Server, json_response, server_tls
 
 ANSWER = "Hello! How can I help?"
 INPUT_TOKENS, OUTPUT_TOKENS = 8, 9
@@ -134,51 +129,17 @@ def respond(path: str, authorization: str, body: bytes, adapters: dict[str, str]
     return 404, {"error": {"message": f"tests/docs/services.py does not imitate {path}"}}
 
 
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    server: "Imitation"
+def start_imitation(certificates: Path) -> int:
+    """Serves on a free port until the process ends, and returns that port."""
+    # The path of each loaded LoRA adapter, by its name.
+    adapters: dict[str, str] = {}
 
-    def handle(self) -> None:
-        # A gateway that stops resets its connections.
-        with suppress(OSError):
-            super().handle()
+    def handle(request: Request) -> Response:
+        status, value = respond(request.path, request.headers.get("authorization", ""), request.body, adapters)
+        return json_response(value, status)
 
-    def do_CONNECT(self) -> None:
-        self.send_response(200)
-        self.end_headers()
-        self.close_connection = True
-        with self.server.tls.wrap_socket(self.connection, server_side=True) as tunnel:
-            Handler(tunnel, self.client_address, self.server)
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers.get("content-length", 0)))
-        path = self.path.partition("?")[0]
-        status, response = respond(path, self.headers.get("authorization", ""), body, self.server.adapters)
-        data = json.dumps(response, separators=(",", ":")).encode()
-        self.send_response(status)
-        self.send_header("content-type", "application/json")
-        self.send_header("content-length", str(len(data)))
-        self.end_headers()
-        self.wfile.write(data)
-
-    do_GET = do_POST
-
-    def log_message(self, format: str, *args: object) -> None:
-        """Logs nothing: a failed example prints the gateway's view."""
-
-
-class Imitation(ThreadingHTTPServer):
-    """Serves on a free port until the process ends."""
-
-    request_queue_size = 128
-
-    def __init__(self, certificates: Path) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        # The path of each loaded LoRA adapter, by its name.
-        self.adapters: dict[str, str] = {}
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.tls.load_cert_chain(certificates / "server.pem", certificates / "server.key")
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+    tls = server_tls(certificates / "server.pem", certificates / "server.key")
+    return Server(handle, ("GET", "POST"), tunnel_tls=tls).server_port
 
 
 def issue_certificates(directory: Path) -> None:

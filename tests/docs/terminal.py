@@ -5,16 +5,19 @@ import json
 import os
 import re
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
-import time
 import wave
 from collections.abc import Callable
 from pathlib import Path
 
 from blocks import ExampleError
-from services import Imitation, Json
+from harness.checks import wait_for
+from harness.processes import Process, StartError
+from harness.web import Json
+from services import start_imitation
 
 TIMEOUT_S = 60
 POLL_S = 0.05
@@ -37,22 +40,14 @@ CREDENTIALS = [
 
 def eventually(check: Callable[[], object]) -> None:
     """Repeats `check` until it raises no ExampleError."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            check()
-            return
-        except ExampleError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(POLL_S)
+    wait_for("the example to work", lambda: check() is None, TIMEOUT_S, POLL_S, ignoring=ExampleError)
 
 
 class Terminal:
     def __init__(self, directory: Path, shared: Path) -> None:
         """`shared` has the certificates, and the executable as `portolan`."""
         self.directory, self.shared = directory, shared
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: list[Process] = []
         self.mesh: Json = {}
         self.key = ""
         self.closed = socket.socket()
@@ -62,7 +57,7 @@ class Terminal:
             "PATH": f"{shared}:{os.environ['PATH']}",
             "HOME": str(directory),
             "LANG": "C.UTF-8",
-            "HTTPS_PROXY": f"http://127.0.0.1:{Imitation(shared).server_port}",
+            "HTTPS_PROXY": f"http://127.0.0.1:{start_imitation(shared)}",
             "SSL_CERT_FILE": str(shared / "ca.pem"),
             "OPENAI_BASE_URL": f"http://127.0.0.1:{self.port('443')}/v1",
             "ANTHROPIC_BASE_URL": f"http://127.0.0.1:{self.port('443')}",
@@ -85,7 +80,7 @@ class Terminal:
 
     def port(self, shown: str) -> str:
         if shown not in self.ports:
-            self.ports[shown] = str(Imitation(self.shared).server_port)
+            self.ports[shown] = str(start_imitation(self.shared))
         return self.ports[shown]
 
     def run(self, command: str) -> str:
@@ -109,18 +104,14 @@ class Terminal:
 
     def start(self, command: str, ready: str) -> str:
         """Runs a command in the background, and returns its output once that has `ready`."""
-        path = self.directory / f"{len(self.processes)}.log"
-        arguments = ["bash", "-c", f"exec {self.localized(command)}"]
-        with path.open("wb") as log:
-            process = subprocess.Popen(arguments, cwd=self.directory, env=self.environment, stdout=log, stderr=log)
+        log = self.directory / f"{len(self.processes)}.log"
+        process = Process(["bash", "-c", f"exec {self.localized(command)}"], log, self.environment, self.directory)
         self.processes.append(process)
-
-        def check_ready() -> None:
-            if ready not in (printed := path.read_text(errors="replace")):
-                raise ExampleError(f"{command} did not print `{ready}`:\n{printed}")
-
-        eventually(check_ready)
-        return path.read_text(errors="replace")
+        try:
+            process.wait_until(command, lambda: ready in process.output(), TIMEOUT_S, POLL_S)
+        except (StartError, TimeoutError):
+            raise ExampleError(f"{command} did not print `{ready}`:\n{process.output()}") from None
+        return process.output()
 
     def serve(self, command: str) -> str:
         """Starts a gateway in place of the running one, and returns its output with the pages' port."""
@@ -151,5 +142,4 @@ class Terminal:
 
     def stop(self) -> None:
         for process in self.processes:
-            process.kill()
-            process.wait()
+            process.stop(signal.SIGKILL)

@@ -9,20 +9,23 @@ import json
 import os
 import re
 import shlex
-import socket
+import signal
 import subprocess
 import sys
 import tempfile
-import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import anthropic
 import openai
 from google import genai
+
+from harness.checks import wait_for
+from harness.processes import Process, free_port
+from harness.web import fetch, is_ok
 
 PROMPT = "Tell me a long story about a lighthouse."
 OPENING = "Once upon a time, in an old lighthouse, there"
@@ -41,31 +44,6 @@ class Answer:
     marks: int = 0
 
 
-def fetch(url: str, body: dict[str, Any] | None = None) -> str:
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(url, data, {"content-type": "application/json"})
-    with urllib.request.urlopen(request, timeout=120) as response:
-        return str(response.read().decode())
-
-
-def wait_for(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 120
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except OSError:
-            pass
-        time.sleep(0.1)
-    raise TimeoutError(what)
-
-
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
-
-
 class Page:
     """The page's processes."""
 
@@ -77,48 +55,45 @@ class Page:
         self.gateway, *urls = (f"http://127.0.0.1:{port}" for port in ports.values())
         self.commands = dict(zip(urls, replicas.splitlines(), strict=True))
         self.key = re.findall(r"secret: ([\w-]+)", configuration)[0]
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, Process] = {}
         (directory / "portolan.yaml").write_text(configuration)
 
     def run(self, url: str, command: str) -> None:
         words = [
             os.environ["PORTOLAN"] if word == "portolan" else os.path.expandvars(word) for word in shlex.split(command)
         ]
-        with (self.directory / "log").open("ab") as log:
-            self.processes[url] = subprocess.Popen(words, cwd=self.directory, stdout=log, stderr=log)
+        self.processes[url] = Process(words, self.directory / "log", cwd=self.directory)
 
     def start(self) -> None:
         """Starts whatever does not run, and waits until the gateway can use both replicas."""
         for url, command in self.commands.items():
             if url not in self.processes:
                 self.run(url, command)
-        wait_for("the replicas", lambda: all(fetch(f"{url}/health") for url in self.commands))
+        for url in self.commands:
+            self.processes[url].wait_until("a replica", partial(is_ok, f"{url}/health"))
         if self.gateway not in self.processes:
             self.run(self.gateway, self.serve)
-        wait_for("the gateway", lambda: fetch(f"{self.gateway}/readyz") is not None)
-        wait_for("both replicas in service", lambda: "portolan_upstreams_out 0" in fetch(f"{self.gateway}/metrics"))
+        self.processes[self.gateway].wait_until("the gateway", lambda: is_ok(f"{self.gateway}/readyz"))
+        wait_for("both replicas in service", lambda: "portolan_upstreams_out 0" in self.metrics(), 120)
+
+    def metrics(self) -> str:
+        return fetch(f"{self.gateway}/metrics").text
 
     def kill_busy_replica(self) -> None:
-        busy = [
-            url for url in self.commands if any(slot["is_processing"] for slot in json.loads(fetch(f"{url}/slots")))
-        ]
-        process = self.processes.pop(busy[0])
-        process.kill()
-        process.wait()
+        busy = [url for url in self.commands if any(slot["is_processing"] for slot in fetch(f"{url}/slots").json())]
+        self.processes.pop(busy[0]).stop(signal.SIGKILL)
 
     def stop(self) -> None:
         for process in self.processes.values():
-            process.terminate()
-        for process in self.processes.values():
-            process.wait()
+            process.stop()
 
     def count_tokens(self, text: str) -> int:
         survivor = next(url for url in self.commands if url in self.processes)
-        return len(json.loads(fetch(f"{survivor}/tokenize", {"content": text}))["tokens"])
+        return len(fetch(f"{survivor}/tokenize", {"content": text}).json()["tokens"])
 
     def continuations(self) -> int:
         series = r'portolan_continuations_total\{model="chat",result="continued"\} (\d+)'
-        return sum(map(int, re.findall(series, fetch(f"{self.gateway}/metrics"))))
+        return sum(map(int, re.findall(series, self.metrics())))
 
     def receipts(self) -> list[dict[str, Any]]:
         command = [os.environ["PORTOLAN"], "receipts", "--since", "1h", "--json", "--mesh", "data"]
@@ -132,9 +107,8 @@ class Page:
             if is_chat
             else ("completions", {"prompt": OPENING})
         )
-        answer = json.loads(
-            fetch(f"{next(iter(self.commands))}/v1/{path}", {**body, "max_tokens": MAX_TOKENS, "temperature": 0})
-        )
+        replica = next(iter(self.commands))
+        answer = fetch(f"{replica}/v1/{path}", {**body, "max_tokens": MAX_TOKENS, "temperature": 0}).json()
         choice, usage = answer["choices"][0], answer["usage"]
         return choice["message"]["content"] if is_chat else choice["text"], (
             usage["prompt_tokens"],

@@ -3,23 +3,20 @@
 import contextlib
 import functools
 import hashlib
-import http.server
 import json
 import os
 import re
-import socket
 import subprocess
 import sys
 import tempfile
-import threading
-import time
-import urllib.error
 import urllib.parse
-import urllib.request
 from collections import Counter
-from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from harness.checks import Verdicts, wait_for
+from harness.processes import Process, free_port
+from harness.web import Request, Response, Server, fetch, is_ok, json_response
 
 CONFIG = Path(__file__).resolve().parent / "peers/conf/litellm-import.yaml"
 MASTER_KEY = "sk-master-canary-0123456789"
@@ -61,13 +58,8 @@ class Seen(NamedTuple):
 
 
 SEEN: list[Seen] = []
-FAILURES: list[str] = []
-
-
-def check(what: str, passed: bool, detail: object = "") -> None:
-    print(f"{'PASS' if passed else 'FAIL'} {what} {detail}".rstrip(), flush=True)
-    if not passed:
-        FAILURES.append(what)
+verdicts = Verdicts()
+check = verdicts.check
 
 
 def answer(path: str) -> dict[str, Any]:
@@ -113,60 +105,16 @@ def answer(path: str) -> dict[str, Any]:
     }
 
 
-class Quiet(http.server.SimpleHTTPRequestHandler):
-    """Serves files without logging."""
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
-
-
-def upstream(name: str) -> type[Quiet]:
-    class Upstream(Quiet):
-        def do_POST(self) -> None:
-            body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-            header = next(
-                (one for one in ("api-key", "x-api-key", "x-goog-api-key", "authorization") if one in self.headers), ""
-            )
-            # A SigV4 signature covers the time, so only its key id and scope are compared.
-            credential = re.sub(r"/\d{8}/|, ?SignedHeaders.*", " ", self.headers.get(header, ""))
-            SEEN.append(
-                Seen(name, urllib.parse.unquote(self.path), body.get("model", ""), f"{header}: {credential}".strip())
-            )
-            reply = json.dumps({"error": {"message": "down"}} if name == "DOWN" else answer(self.path)).encode()
-            self.send_response(503 if name == "DOWN" else 200)
-            self.send_header("content-type", "application/json")
-            self.send_header("content-length", str(len(reply)))
-            self.end_headers()
-            self.wfile.write(reply)
-
-    return Upstream
-
-
-def serve(handler: Callable[..., Quiet]) -> str:
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return f"http://127.0.0.1:{server.server_port}"
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as held:
-        return int(held.getsockname()[1])
-
-
-@contextlib.contextmanager
-def gateway(command: list[str], ready_url: str, log: Path) -> Iterator[None]:
-    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
-        try:
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while True:
-                with contextlib.suppress(OSError), urllib.request.urlopen(ready_url, timeout=5):
-                    break
-                if process.poll() is not None or time.monotonic() > deadline:
-                    sys.exit(f"{command[0]} did not start:\n{log.read_text()[-3000:]}")
-                time.sleep(0.5)
-            yield
-        finally:
-            process.terminate()
+def upstream(name: str, request: Request) -> Response:
+    names = ("api-key", "x-api-key", "x-goog-api-key", "authorization")
+    header = next((one for one in names if one in request.headers), "")
+    # A SigV4 signature covers the time, so only its key id and scope are compared.
+    credential = re.sub(r"/\d{8}/|, ?SignedHeaders.*", " ", request.headers.get(header, ""))
+    model = request.json().get("model", "")
+    SEEN.append(Seen(name, urllib.parse.unquote(request.target), model, f"{header}: {credential}".strip()))
+    if name == "DOWN":
+        return json_response({"error": {"message": "down"}}, 503)
+    return json_response(answer(request.target))
 
 
 def send(url: str, model: str, key: str = MASTER_KEY) -> tuple[int, list[Seen]]:
@@ -176,14 +124,8 @@ def send(url: str, model: str, key: str = MASTER_KEY) -> tuple[int, list[Seen]]:
         if model == "embed"
         else ("chat/completions", {"messages": [{"role": "user", "content": "hi"}]})
     )
-    headers = {"authorization": f"Bearer {key}", "content-type": "application/json"}
-    request = urllib.request.Request(f"{url}/v1/{path}", json.dumps({"model": model, **fields}).encode(), headers)
     SEEN.clear()
-    try:
-        with urllib.request.urlopen(request, timeout=120) as response:
-            status = response.status
-    except urllib.error.HTTPError as error:
-        status = error.code
+    status = fetch(f"{url}/v1/{path}", {"model": model, **fields}, key).status
     return status, list(dict.fromkeys(SEEN))
 
 
@@ -262,9 +204,8 @@ def check_prices(portolan: str, catalogue: str, ours: str) -> None:
         all(step.returncode == 0 for step in steps),
         "".join(step.stderr for step in steps if step.returncode),
     )
-    deadline = time.monotonic() + 10
-    while (status := send(ours, "claude-sonnet-4-5")[0]) == 404 and time.monotonic() < deadline:
-        time.sleep(0.1)
+    wait_for("the new model", lambda: send(ours, "claude-sonnet-4-5")[0] != 404, 10)
+    status = send(ours, "claude-sonnet-4-5")[0]
     check("the new model answers", status == 200, status)
     drift = ("prices", "check", "claude", "claude-sonnet-4-5", "--from", catalogue, *mesh)
     check("imported prices show no drift", run(*drift).returncode == 0)
@@ -278,10 +219,13 @@ def check_prices(portolan: str, catalogue: str, ours: str) -> None:
 
 
 def main(portolan: str, venv: Path) -> None:
-    os.environ.update({f"{name}_BASE": serve(upstream(name)) + path for name, path in BASES.items()})
+    os.environ.update(
+        {f"{name}_BASE": Server(functools.partial(upstream, name)).url + path for name, path in BASES.items()}
+    )
     os.environ.update({name: f"canary-{name.lower()}" for name in SECRETS}, MASTER_KEY=MASTER_KEY)
     cost_map = next(venv.glob("lib/*/site-packages/litellm/model_prices_and_context_window_backup.json"))
-    catalogue = f"{serve(functools.partial(Quiet, directory=str(cost_map.parent)))}/{cost_map.name}"
+    prices = Server(lambda _request: Response(200, cost_map.read_bytes()), ["GET"])
+    catalogue = f"{prices.url}/{cost_map.name}"
     write_exports()
     command = [portolan, "import", "litellm", str(CONFIG), "keys.json", "teams.json", "--prices", catalogue, "--all"]
     report = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
@@ -293,15 +237,14 @@ def main(portolan: str, venv: Path) -> None:
     theirs, ours = f"http://127.0.0.1:{their_port}", f"http://127.0.0.1:{our_port}"
     litellm = [str(venv / "bin/litellm"), "--config", str(CONFIG), "--host", "127.0.0.1", "--port", str(their_port)]
     serve_ours = [portolan, "serve", "-f", "portolan.yaml", "--data", "data", "--listen", f"127.0.0.1:{our_port}"]
-    with gateway(serve_ours, f"{ours}/readyz", Path("portolan.log")):
-        with gateway(litellm, f"{theirs}/health/liveliness", Path("litellm.log")):
+    with Process(serve_ours, Path("portolan.log")) as gateway:
+        gateway.wait_until("Portolan", lambda: is_ok(f"{ours}/readyz"))
+        with Process(litellm, Path("litellm.log")) as proxy:
+            proxy.wait_until("LiteLLM", lambda: is_ok(f"{theirs}/health/liveliness"), START_TIMEOUT_S)
             compare(theirs, ours)
         check_keys(ours)
         check_prices(portolan, catalogue, ours)
-    if FAILURES:
-        sys.exit(
-            f"{Path('litellm.log').read_text()[-2000:]}\n{Path('portolan.log').read_text()[-2000:]}\nfailed: {FAILURES}"
-        )
+    verdicts.finish(f"{proxy.output()[-2000:]}\n{gateway.output()[-2000:]}\n")
 
 
 if __name__ == "__main__":

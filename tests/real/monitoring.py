@@ -1,25 +1,24 @@
 """Scrapes `portolan up --traffic` with Prometheus, runs every query of the dashboards, kills a region, and waits for
 Alertmanager to deliver and to resolve its alert. `monitoring.sh` installs the programs and runs this."""
 
-import http.server
 import json
 import math
-import os
 import re
-import socket
 import subprocess
 import sys
-import threading
 import time
 import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.cluster import Cluster, Json, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import request
+from harness.processes import Process, free_port, isolated
+from harness.web import Json, Request, Response, Server, fetch, is_ok
 
 FILES = Path(__file__).resolve().parents[2] / "deploy/monitoring"
 # Central declares only regions with replicas down, and `up` gives this one some.
@@ -30,28 +29,18 @@ REGION_ALERTS = {"PortolanRegionDown": "site", "PortolanRegionUnreachable": "reg
 VARIABLES = {"$__rate_interval": "1m", "$__range": "1h"} | dict.fromkeys(
     ("$region", "$model", "$provider", "$tenant"), ".*"
 )
-DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-class Receiver(http.server.ThreadingHTTPServer):
+class Receiver:
     """A webhook receiver that keeps each alert with the path that it was sent to."""
 
     def __init__(self) -> None:
         self.alerts: list[tuple[str, Json]] = []
-        alerts = self.alerts
+        self.url = Server(self._receive).url
 
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-                alerts.extend((self.path, alert) for alert in body["alerts"])
-                self.send_response(200)
-                self.end_headers()
-
-            def log_message(self, format: str, *args: object) -> None:
-                pass
-
-        super().__init__(("127.0.0.1", 0), Handler)
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+    def _receive(self, delivery: Request) -> Response:
+        self.alerts.extend((delivery.path, alert) for alert in delivery.json()["alerts"])
+        return Response()
 
     def find(self, name: str, status: str) -> list[tuple[str, Json]]:
         """The deliveries of one alert."""
@@ -60,8 +49,7 @@ class Receiver(http.server.ThreadingHTTPServer):
 
 def get(address: str, path: str, **parameters: str) -> Any:  # noqa: ANN401 - the shape depends on the path
     """The `data` of a response of Prometheus's API."""
-    with DIRECT.open(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}", timeout=30) as response:
-        return json.load(response)["data"]
+    return fetch(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}").json()["data"]
 
 
 def values(address: str, query: str) -> list[float]:
@@ -73,28 +61,13 @@ def values(address: str, query: str) -> list[float]:
 @contextmanager
 def server(home: Path, program: str, config: str, *options: str) -> Iterator[str]:
     """Runs Prometheus or Alertmanager on a free port, without the user's environment. Yields its address."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     file = home / f"{program}.yml"
     file.write_text(config)
     command = [program, f"--config.file={file}", f"--web.listen-address={address}", *options]
-    environment = {"HOME": str(home), "PATH": os.environ["PATH"]}
-
-    def is_ready() -> bool:
-        try:
-            DIRECT.open(f"http://{address}/-/ready", timeout=5).close()
-        except OSError:
-            return False
-        return True
-
-    with (home / f"{program}.log").open("w") as log:
-        process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-    try:
-        wait_for(program, is_ready, poll_s=0.2)
+    with Process(command, home / f"{program}.log", isolated(home)) as process:
+        process.wait_until(program, lambda: is_ok(f"http://{address}/-/ready"))
         yield address
-    finally:
-        process.terminate()
-        process.wait()
 
 
 def dashboard_queries() -> Iterator[tuple[str, str]]:
@@ -132,7 +105,7 @@ def check_healthy_mesh(cluster: Cluster, prometheus: str, verdicts: Verdicts) ->
         lint = subprocess.run(
             ["promtool", "check", "metrics"],
             input=page,
-            env={"HOME": str(cluster.home), "PATH": os.environ["PATH"]},
+            env=isolated(cluster.home),
             capture_output=True,
             check=False,
         )
@@ -141,7 +114,7 @@ def check_healthy_mesh(cluster: Cluster, prometheus: str, verdicts: Verdicts) ->
 
 def check_lost_region(cluster: Cluster, receiver: Receiver, verdicts: Verdicts) -> None:
     """The alerts for a killed region reach the on-call receiver, and resolve after a restart."""
-    lost = [node for node in cluster.nodes.values() if node.name.endswith(f"-{LOST_REGION}")]
+    lost = [node for node in cluster.nodes.values() if node.region == LOST_REGION]
     began = time.monotonic()
     for node in lost:
         cluster.stop(node)
@@ -162,7 +135,7 @@ def main() -> None:
     """Runs all checks with the executable that the first argument names."""
     verdicts, receiver = Verdicts(), Receiver()
     routes = (FILES / "alertmanager.yml").read_text()
-    routes = routes.replace("https://hooks.example", f"http://127.0.0.1:{receiver.server_port}")
+    routes = routes.replace("https://hooks.example", receiver.url)
     # By default a resolution waits for five minutes.
     routes = routes.replace("route:\n", "route:\n  group_interval: 5s\n", 1)
     with Cluster(sys.argv[1], "--traffic") as cluster:

@@ -11,7 +11,6 @@ import os
 import re
 import shlex
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -23,6 +22,10 @@ from pathlib import Path
 
 import httpx2
 import openai
+
+from harness.checks import Verdicts
+from harness.processes import Process, free_port
+from harness.web import is_ok
 
 SPEECH = '<speak>one two three four five <break time="1500ms"/> six seven eight nine</speak>'
 DOLLARS_PER_SECOND = Decimal("0.0001")
@@ -46,33 +49,22 @@ MORE_MODELS = """models:
     replicas: [{name: a, region: local, url: "grpc://127.0.0.1:8001"}]
 """
 
-failures: list[str] = []
-
-
-def check(name: str, passed: bool, seen: object) -> None:
-    print("PASS" if passed else "FAIL", f"{name}: {seen}", flush=True)
-    if not passed:
-        failures.append(name)
-
-
-def free_port() -> str:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return str(listener.getsockname()[1])
+verdicts = Verdicts()
+check = verdicts.check
 
 
 class Page:
     """The page's blocks and processes. It works in the current directory."""
 
     def __init__(self, text: str) -> None:
-        self.ports = {port: free_port() for port in ("8000", "8001", "8080", "8081")}
+        self.ports = {port: str(free_port()) for port in ("8000", "8001", "8080", "8081")}
         text = re.sub(r":(80[08][01])\b", self.moved, text.replace("\nmodels:\n", f"\n{MORE_MODELS}", 1))
         configuration, self.serve, self.program, self.commands = re.findall(r"```\w+\n(.*?)```", text, re.DOTALL)
         Path("portolan.yaml").write_text(configuration)
         key = re.findall(r"secret: ([\w-]+)", configuration)[0]
         self.http = httpx2.Client(base_url=self.url("8080"), headers={"authorization": f"Bearer {key}"}, timeout=120)
         self.sdk = openai.OpenAI(base_url=self.url("8080") + "/v1", api_key=key, max_retries=0)
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: list[Process] = []
 
     def moved(self, found: re.Match[str]) -> str:
         return ":" + self.ports[found[1]]
@@ -81,18 +73,9 @@ class Page:
         return f"http://127.0.0.1:{self.ports[port]}"
 
     def start(self, command: str, ready: str) -> None:
-        with Path("log").open("ab") as log:
-            process = subprocess.Popen(shlex.split(os.path.expandvars(command)), stdout=log, stderr=log)
+        process = Process(shlex.split(os.path.expandvars(command)), Path("log"))
         self.processes.append(process)
-        deadline = time.monotonic() + 120
-        while process.poll() is None and time.monotonic() < deadline:
-            try:
-                if httpx2.get(ready).is_success:
-                    return
-            except httpx2.TransportError:
-                pass
-            time.sleep(0.2)
-        raise RuntimeError(f"{command} did not become ready:\n{Path('log').read_text()[-3000:]}")
+        process.wait_until(command, lambda: is_ok(ready))
 
     def start_all(self) -> None:
         self.start(
@@ -112,9 +95,7 @@ class Page:
 
     def stop(self) -> None:
         for process in self.processes:
-            process.terminate()
-        for process in self.processes:
-            process.wait()
+            process.stop()
 
     def batches(self) -> int:
         return int(re.findall(r"portolan_micro_batch_calls_count (\d+)", self.http.get("/metrics").text)[0])
@@ -248,7 +229,7 @@ def main() -> None:
             check_verification()
         finally:
             page.stop()
-    sys.exit(1 if failures else 0)
+    verdicts.finish()
 
 
 if __name__ == "__main__":

@@ -9,11 +9,16 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from harness.cluster import Cluster, Json, Verdicts, wait_for
+from harness.async_web import run
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.gateway import REGION
+from harness.mesh import Mesh
+from harness.web import Json
 
-from .gateways import CLIENT, PRICED, OneRegion, edge_urls, install_smg, publish, self_hosted, smg, unique
+from .gateways import CLIENT, PRICED, install_smg, one_region, self_hosted, smg, unique
 from .replay import Answer, Summary, replay
-from .servers import HOSTED, USUAL, Hardware, Server, run
+from .servers import HOSTED, USUAL, Hardware, Server
 from .workloads import Passage, Turn, Workload, agents
 
 SIX = (USUAL,) * 6
@@ -69,14 +74,14 @@ def running(hardware: Iterable[Hardware], first_port: int = 0) -> Iterator[list[
         yield servers
     finally:
         for server in servers:
-            run(server.close())
+            server.close()
 
 
-def through(mesh: Cluster, edges: int, model: str, catalog: Json, workload: Workload) -> Answers:
+def through(mesh: Mesh, edges: int, model: str, catalog: Json, workload: Workload) -> Answers:
     """Adds a model, and replays the workload through the mesh's first edges."""
     with _applying:
-        publish(mesh, model, catalog)
-    return run(replay(workload, edge_urls(mesh)[:edges], model))
+        mesh.publish(catalog)
+    return run(replay(workload, mesh.edge_urls()[:edges], model))
 
 
 def compare(
@@ -99,9 +104,7 @@ def compare(
             return through(mesh, edges, name, {"models": [self_hosted(name, servers)]}, work)
 
     ours: dict[str, Contender] = {"one edge": partial(through_edges, 1), "four edges": partial(through_edges, 4)}
-    with OneRegion(bench.portolan) as mesh:
-        for _ in range(3):
-            mesh.add_edge()
+    with one_region(bench.portolan, more_edges=3) as mesh:
         results = bench.measure(workload, {"round robin": round_robin, "SMG": through_smg, **ours})
     for name in ours:
         own, peer = results[name], results["SMG"]
@@ -161,9 +164,7 @@ def accounts(bench: Bench) -> None:
     for label, edges in (("one edge", 1), ("four edges", 4)):
         contenders[f"keys, {label}"] = partial(hosted, 1, 4, edges)
         contenders[f"deployments, {label}"] = partial(hosted, 4, 1, edges)
-    with OneRegion(bench.portolan) as mesh:
-        for _ in range(3):
-            mesh.add_edge()
+    with one_region(bench.portolan, more_edges=3) as mesh:
         # Cached input costs a tenth.
         costs = {name: 100 - 0.9 * result.cached.mean for name, result in bench.measure(agents, contenders).items()}
     single = costs.pop("one account")
@@ -180,7 +181,7 @@ def changes(bench: Bench) -> None:
     def next_turns() -> list[int]:
         for n in range(count):
             prompts[n] += (("assistant", unique("answer"), 40), ("user", unique("question"), 200))
-        answers = run(replay([[Turn(rng.uniform(0, 10), prompt)] for prompt in prompts], edge_urls(mesh), name))
+        answers = run(replay([[Turn(rng.uniform(0, 10), prompt)] for prompt in prompts], mesh.edge_urls(), name))
         if None in answers:
             bench.verdicts.check("no request fails", False, answers.count(None))
         return [answer.server if answer else 0 for answer in answers]
@@ -190,18 +191,18 @@ def changes(bench: Bench) -> None:
         moved = sum(old != new for old, new in zip(before, places, strict=True)) / count
         bench.verdicts.check(f"{change}: at most {share:.0%} + 5% move", moved <= share + 0.05, f"{moved:.0%}")
 
-    with OneRegion(bench.portolan) as mesh, running([*SIX, USUAL]) as servers:
-        edges = [mesh.add_edge() for _ in range(2)]
-        publish(mesh, name, {"models": [self_hosted(name, servers[:6])]})
+    with one_region(bench.portolan) as mesh, running([*SIX, USUAL]) as servers:
+        edges = [mesh.add_edge(REGION) for _ in range(2)]
+        mesh.publish({"models": [self_hosted(name, servers[:6])]})
         places = next_turns()
         check("no change", 0)
-        mesh.add_edge()
+        mesh.add_edge(REGION)
         check("a fourth edge joins", 1 / 4)
         mesh.stop(edges[0])
         check("one of four edges is killed", 1 / 4)
-        publish(mesh, name, {"models": [self_hosted(name, servers)]})
+        mesh.publish({"models": [self_hosted(name, servers)]})
         check("a seventh replica joins", 1 / 7)
-        run(servers[0].close())
+        servers[0].close()
         check("a replica crashes", places.count(servers[0].port) / count)
 
 
@@ -216,22 +217,23 @@ def placement(bench: Bench) -> None:
                 break
             except OSError:
                 continue
-        mesh = stack.enter_context(OneRegion(bench.portolan))
+        mesh = stack.enter_context(one_region(bench.portolan))
         starts = mesh.home / "starts"
-        mesh.add_edge(f"""
+        placement_table = f"""
             [placement]
             gpu_gb = 80
             first_port = {first_port}
             nodes = [{{ name = "gpus", gpus = 32 }}]
             process.start = ["sh", "-c", 'echo >>"$0"', "{starts}"]
-            process.stop = ["true"]""")
+            process.stop = ["true"]"""
+        mesh.add_edge(REGION, placement_table)
         serving = {"placement": {"weights_gb": 40, "load_s": 1}}
         mesh.apply({"models": [{"name": name, "preset": "vllm", "serving": serving, **PRICED}]})
         mesh.operate("placement", "auto", "on")
         wait_for("a replica", lambda: mesh.query("regions")["models"][name]["regions"], poll_s=1)
         # One seed follows the other on the same model, which begins with one replica.
         for seed in range(1, bench.seeds + 1):
-            summary = Summary([run(replay(agents(seed, turns=15), edge_urls(mesh)[:1], name))], bench.at_server)
+            summary = Summary([run(replay(agents(seed, turns=15), mesh.edge_urls()[:1], name))], bench.at_server)
             print(f"     {len(starts.read_text())} replicas started      {summary}", flush=True)
         started = len(starts.read_text())
     bench.verdicts.check("placement starts three to eight replicas", 3 <= started <= 8, started)

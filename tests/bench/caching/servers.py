@@ -1,30 +1,18 @@
 """Scripted model servers with a prefix cache. They sleep instead of computing, and answer as vLLM does."""
 
 import asyncio
-import json
 import random
 import re
-import threading
 import time
 from collections import OrderedDict, defaultdict
-from collections.abc import Coroutine
 from dataclasses import dataclass
-from typing import TypeVar
 
-from harness.cluster import Json
+from harness.async_web import AsyncServer, Responder
+from harness.web import Json, Request, Response, event, json_response
 
 from .workloads import CHARACTERS_PER_TOKEN, OUTPUT_TOKENS
 
 BLOCK_TOKENS = 128
-T = TypeVar("T")
-
-_loop = asyncio.new_event_loop()
-threading.Thread(target=_loop.run_forever, daemon=True).start()
-
-
-def run(work: Coroutine[None, None, T]) -> T:
-    """Runs `work` on the event loop that all servers and clients share."""
-    return asyncio.run_coroutine_threadsafe(work, _loop).result()
 
 
 @dataclass(frozen=True)
@@ -45,7 +33,7 @@ USUAL = Hardware()
 HOSTED = Hardware(slots=1000, cache_tokens=10**8, prefills=1000)
 
 
-class Server:
+class Server(AsyncServer):
     """Listens on loopback. Each credential has a cache of its own, as at a provider."""
 
     def __init__(self, hardware: Hardware = USUAL, port: int = 0) -> None:
@@ -54,46 +42,29 @@ class Server:
         self._slots = asyncio.Semaphore(hardware.slots)
         self._prefill_ends = [0.0] * hardware.prefills
         self._accepted = self._running = self._context = 0
-        self._writers: set[asyncio.StreamWriter] = set()
-        self._listener = run(asyncio.start_server(self._serve, "127.0.0.1", port, limit=2**20))
-        self.port: int = self._listener.sockets[0].getsockname()[1]
-        self.url = f"http://127.0.0.1:{self.port}"
+        super().__init__(self._serve, port)
 
-    async def close(self) -> None:
-        """Ends all connections, as a crash does."""
-        self._listener.close()
-        for writer in self._writers:
-            writer.close()
+    async def _serve(self, request: Request, responder: Responder) -> None:
+        if request.path == "/v1/chat/completions":
+            # The slot and the counters are released at the usual time, even if the client has left.
+            await asyncio.shield(self._complete(request.json(), request.headers.get("authorization", ""), responder))
+        else:
+            responder.send(self._page(request.path))
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._writers.add(writer)
-        try:
-            while True:
-                first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").lower().splitlines()
-                headers = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
-                body, path = await _read_body(reader, headers), first.split()[1]
-                if path == "/v1/chat/completions":
-                    await self._complete(json.loads(body), headers.get("authorization", ""), writer)
-                else:
-                    writer.write(self._page(path))
-        except (OSError, IndexError, ValueError, asyncio.IncompleteReadError):
-            self._writers.discard(writer)
-            writer.close()
-
-    def _page(self, path: str) -> bytes:
+    def _page(self, path: str) -> Response:
         match path:
             case "/health" | "/version":
-                return _response('{"version": "0.11.0"}')
+                return json_response({"version": "0.11.0"})
             case "/v1/models":
-                return _response('{"object": "list", "data": [{"id": "m", "object": "model", "owned_by": "vllm"}]}')
+                return json_response({"object": "list", "data": [{"id": "m", "object": "model", "owned_by": "vllm"}]})
             case "/metrics":
-                return _response(
+                gauges = (
                     f"vllm:num_requests_running {self._running}\n"
                     f"vllm:num_requests_waiting {self._accepted - self._running}\n"
-                    f"vllm:kv_cache_usage_perc {min(self._context / self._hardware.cache_tokens, 1)}\n",
-                    "text/plain",
+                    f"vllm:kv_cache_usage_perc {min(self._context / self._hardware.cache_tokens, 1)}\n"
                 )
-        return _response("{}", status="404 Not Found")
+                return Response(200, gauges.encode(), {"content-type": "text/plain"})
+        return json_response({}, 404)
 
     def _cache(self, account: str, prompt: str) -> int:
         """Caches the prompt's whole blocks, and returns the tokens that were there. Eviction is by last use."""
@@ -116,7 +87,7 @@ class Server:
         self._prefill_ends[0] = max(self._prefill_ends[0], time.monotonic()) + seconds
         return self._prefill_ends[0]
 
-    async def _complete(self, request: Json, account: str, writer: asyncio.StreamWriter) -> None:
+    async def _complete(self, request: Json, account: str, responder: Responder) -> None:
         arrived, prompt = time.monotonic(), "".join(str(message["content"]) for message in request["messages"])
         tokens = len(prompt) // CHARACTERS_PER_TOKEN + 1
         output = min(request.get("max_tokens") or request.get("max_completion_tokens") or OUTPUT_TOKENS, OUTPUT_TOKENS)
@@ -128,8 +99,7 @@ class Server:
             await asyncio.sleep(first_token - time.monotonic())
             message = {"role": "assistant", "content": f"<{self.port} {first_token - arrived:.4f} {tokens} {cached}>"}
             if request.get("stream"):
-                head = b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
-                writer.write(head + _event(_completion({"delta": message, "finish_reason": None})))
+                responder.stream(event(_completion({"delta": message, "finish_reason": None})))
             batch = 1 + self._running / 4 if self._hardware.irregular else 1
             await asyncio.sleep(output * 0.02 * batch / self._hardware.speed)
             self._running, self._context = self._running - 1, self._context - tokens
@@ -138,34 +108,17 @@ class Server:
         usage["prompt_tokens_details"] = {"cached_tokens": cached}
         if request.get("stream"):
             last = _completion({"delta": {"content": " and" * (output - 1)}, "finish_reason": "stop"}, usage)
-            writer.write(_event(last) + _event("[DONE]") + b"0\r\n\r\n")
+            responder.stream(event(last) + event("[DONE]"))
+            responder.end_stream()
         else:
-            writer.write(_response(_completion({"message": message, "finish_reason": "stop"}, usage)))
+            responder.send(json_response(_completion({"message": message, "finish_reason": "stop"}, usage)))
 
 
 FIRST_TOKEN = re.compile(rb"<(\d+) ([\d.]+) (\d+) (\d+)>")
 """An answer begins with the server's port, its time to first token, and its counts of all and of cached input."""
 
 
-async def _read_body(reader: asyncio.StreamReader, headers: dict[str, str]) -> bytes:
-    if "transfer-encoding" not in headers:
-        return await reader.readexactly(int(headers.get("content-length", 0)))
-    chunks: list[bytes] = []
-    while not chunks or chunks[-1]:
-        chunks.append(await reader.readexactly(int(await reader.readline(), 16)))
-        await reader.readline()
-    return b"".join(chunks)
-
-
-def _completion(choice: Json, usage: Json | None = None) -> str:
+def _completion(choice: Json, usage: Json | None = None) -> Json:
     kind = "chat.completion.chunk" if "delta" in choice else "chat.completion"
     frame = {"id": "chatcmpl-1", "object": kind, "created": 1, "model": "m"}
-    return json.dumps({**frame, "choices": [{"index": 0, **choice}], "usage": usage})
-
-
-def _event(data: str) -> bytes:
-    return f"{len(data) + 8:x}\r\ndata: {data}\n\n\r\n".encode()
-
-
-def _response(body: str, kind: str = "application/json", status: str = "200 OK") -> bytes:
-    return f"HTTP/1.1 {status}\r\ncontent-type: {kind}\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
+    return {**frame, "choices": [{"index": 0, **choice}], "usage": usage}

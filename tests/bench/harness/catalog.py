@@ -1,13 +1,23 @@
-"""Catalogs of a customer's size: models at real prices, tenants, and keys with a budget each."""
+"""Objects of a configuration, up to a customer's size: tenants, keys with a budget each, and models."""
 
 from dataclasses import dataclass
 
-from .cluster import Json
+from .web import Json
 
-INPUT_NANO_USD = 3_000
-"""Price of an input token: $3 per million."""
-OUTPUT_NANO_USD = 15_000
-"""Price of an output token: $15 per million."""
+BUDGET_USD = 20
+"""A month's budget, unless a script names another."""
+
+
+@dataclass(frozen=True)
+class Price:
+    """Nano-dollars per token."""
+
+    input: int
+    output: int
+
+
+TYPED_PRICE = Price(3_000, 15_000)
+"""That of a `priced_model`: $3 and $15 per million tokens."""
 
 
 @dataclass(frozen=True)
@@ -34,22 +44,27 @@ def tenants(size: Size) -> Json:
     return {"tenants": [{"name": name} for name in names], "apps": [{"tenant": name, "name": "app"} for name in names]}
 
 
-def keys(size: Size, numbers: range) -> Json:
-    """Keys spread over the tenants, each with a strict budget of $100 a month."""
+def keys(size: Size, numbers: range, usd: float = BUDGET_USD) -> Json:
+    """Keys spread over the tenants, each with a strict monthly budget."""
     return {
         "keys": [
             {"name": f"key-{n}", "tenant": f"tenant-{n % size.tenants}", "app": "app", "secret": secret(n)}
             for n in numbers
         ],
         "budgets": [
-            {"name": f"key-{n}", "key": f"key-{n}", "unit": "usd", "window": "month", "limit": 100} for n in numbers
+            {"name": f"key-{n}", "key": f"key-{n}", "unit": "usd", "window": "month", "limit": usd} for n in numbers
         ],
     }
 
 
-def model(name: str, **more: object) -> Json:
-    """A model with a 200k context and a 64k output cap, so that one request holds about a dollar."""
-    price = {"input": INPUT_NANO_USD / 1000, "output": OUTPUT_NANO_USD / 1000}
+def self_hosted(name: str, *urls: str, **more: object) -> Json:
+    """A model whose replicas have only a URL, as at a gateway with one region. It costs nothing."""
+    return {"name": name, "replicas": [{"url": url} for url in urls], **more}
+
+
+def priced_model(name: str, **more: object) -> Json:
+    """A model with a typed price, context and output cap. A request without a cap of its own holds about a dollar."""
+    price = {"input": TYPED_PRICE.input / 1000, "output": TYPED_PRICE.output / 1000}
     return {"name": name, "price": price, "context": 200_000, "output_cap": 64_000, **more}
 
 

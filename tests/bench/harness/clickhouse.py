@@ -1,23 +1,18 @@
 """ClickHouse servers on free loopback ports, a proxy that can hold back a response, and a mesh's settings for them."""
 
-import os
 import signal
-import socket
 import subprocess
 import tempfile
-import threading
-import urllib.error
-import urllib.request
 from collections.abc import Callable
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Self
 
-from .cluster import Cluster, Node, wait_for
-from .fleet import free_port
+from .checks import wait_for
+from .cluster import Cluster
+from .mesh import Node
+from .processes import PEERS, REAL_HOME, Process, free_port, install, is_listening, isolated
+from .web import Request, Response, Server, fetch
 
-PEERS = Path(__file__).resolve().parents[2] / "real" / "peers"
-PEERS_HOME = Path(os.environ.get("REAL_HOME", Path.home() / ".cache/portolan/peers"))
 ENGINES = ("debian", "chdb")
 USERS = """<yandex>
 <profiles><default/><writer><allow_ddl>0</allow_ddl></writer></profiles><quotas><default/></quotas>
@@ -27,12 +22,8 @@ USER = "<{0}><password/><networks><ip>127.0.0.1</ip></networks><profile>{0}</pro
 
 def post(url: str, body: bytes, user: str = "default") -> tuple[int, bytes]:
     """Sends a statement. Raises OSError if the server cannot be reached."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    try:
-        with opener.open(urllib.request.Request(url, body, {"x-clickhouse-user": user}), timeout=900) as response:
-            return response.status, response.read()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read()
+    response = fetch(url, body, headers={"content-type": "text/plain", "x-clickhouse-user": user}, timeout_s=900)
+    return response.status, response.body
 
 
 class Service:
@@ -53,21 +44,12 @@ class Service:
 
     def start(self) -> None:
         """Starts it with an empty environment, and waits until it listens."""
-        environment = {"HOME": str(self.home), "PATH": os.environ["PATH"] + ":/usr/sbin"}
-        with (self.home / "log").open("a") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, env=environment, cwd=self.home)
-        wait_for(f"{self.command[0]} to listen", self._is_listening, 120, 0.2)
+        self.process = Process(self.command, self.home / "log", isolated(self.home), self.home)
+        self.process.wait_until(self.command[0], lambda: is_listening(self.port))
 
     def stop(self) -> None:
         """Kills it."""
-        self.process.kill()
-        self.process.wait()
-
-    def _is_listening(self) -> bool:
-        if self.process.poll() is not None:
-            raise RuntimeError((self.home / "log").read_text()[-2000:])
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+        self.process.stop(signal.SIGKILL)
 
 
 class ZooKeeper(Service):
@@ -75,8 +57,7 @@ class ZooKeeper(Service):
 
     def __init__(self) -> None:
         super().__init__()
-        install = f"source {PEERS}/lib.sh && from_apt /usr/share/zookeeper/bin/zkServer.sh zookeeper"
-        subprocess.run(["bash", "-c", install], check=True)
+        install("from_apt /usr/share/zookeeper/bin/zkServer.sh zookeeper")
         (self.home / "zoo.cfg").write_text(
             f"dataDir={self.home}\nclientPort={self.port}\nclientPortAddress=127.0.0.1\n"
             "tickTime=500\nadmin.enableServer=false\n"
@@ -93,7 +74,7 @@ class ClickHouse(Service):
         self.url, self.native_port = f"http://127.0.0.1:{self.port}", free_port()
         subprocess.run([PEERS / ("clickhouse.sh" if engine == "chdb" else "clickhouse18.sh"), "install"], check=True)
         if engine == "chdb":
-            python, server = PEERS_HOME / "venv-chdb/bin/python", PEERS / "servers/clickhouse_http.py"
+            python, server = REAL_HOME / "venv-chdb/bin/python", PEERS / "servers/clickhouse_http.py"
             self.command = [str(python), str(server), str(self.port), str(self.home), ""]
         else:
             self.command = ["clickhouse-server", f"--config-file={self.home}/config.xml"]
@@ -134,22 +115,13 @@ class Proxy:
     def __init__(self, target: str) -> None:
         self.target = target
         self.before_response: Callable[[bytes], object] = lambda _statement: None
-        proxy = self
+        self.url = Server(self._forward).url
 
-        class Handler(BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                statement = self.rfile.read(int(self.headers["content-length"]))
-                try:
-                    status, body = post(proxy.target + self.path, statement, self.headers["x-clickhouse-user"])
-                    if status == 200:
-                        proxy.before_response(statement)
-                    self.wfile.write(f"HTTP/1.1 {status} \r\ncontent-length: {len(body)}\r\n\r\n".encode() + body)
-                except OSError:
-                    self.close_connection = True
-
-        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{server.server_port}"
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    def _forward(self, request: Request) -> Response:
+        status, body = post(self.target + request.target, request.body, request.headers["x-clickhouse-user"])
+        if status == 200:
+            self.before_response(request.body)
+        return Response(status, body)
 
 
 def use_clickhouse(cluster: Cluster, url_of: Callable[[Node], str], user: str = "default", more: str = "") -> None:

@@ -8,7 +8,7 @@ import anthropic
 import openai
 
 from . import catalog
-from .cluster import Node
+from .mesh import Node
 
 PARAGRAPH = (
     "A customer wrote to say that the parcel she ordered last month has not arrived. The tracking page shows that it "

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from urllib.parse import urlparse
 
 from . import catalog
-from .cluster import Node
+from .mesh import Node
 from .model_server import WORDS
 
 TIMEOUT_S = 5

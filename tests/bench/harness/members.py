@@ -5,12 +5,14 @@ import re
 import signal
 import subprocess
 import tomllib
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from .cluster import Cluster, Json, Node, wait_for
-from .fleet import free_port
+from .checks import wait_for
+from .cluster import Cluster
+from .mesh import Node
+from .processes import free_port
+from .web import Json, fetch
 
 
 def settings(node: Node) -> Json:
@@ -25,10 +27,8 @@ def data_dir(node: Node) -> Path:
 
 def metric(node: Node, name: str) -> float:
     """The value of a metric without labels."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     url = node.url or f"http://{settings(node)['metrics']['listen']}"
-    with opener.open(f"{url}/metrics", timeout=10) as page:
-        found = re.search(rf"^{name} (\S+)$", page.read().decode(), re.MULTILINE)
+    found = re.search(rf"^{name} (\S+)$", fetch(f"{url}/metrics", timeout_s=10).text, re.MULTILINE)
     if not found:
         raise RuntimeError(f"{node.name} has no metric {name}")
     return float(found[1])
@@ -46,6 +46,25 @@ def leader(cluster: Cluster) -> Node:
     return cluster.nodes[cluster.query("status")["leader"]]
 
 
+def wait_for_members(cluster: Cluster) -> None:
+    """Waits until central has a leader and all its members respond."""
+
+    def is_whole() -> bool:
+        status = cluster.query("status")
+        return bool(status["leader"]) and all(member["reachable"] for member in status["members"])
+
+    wait_for("all members to respond", is_whole, 120, 0.5, ignoring=RuntimeError)
+
+
+def replace_leader(cluster: Cluster) -> None:
+    """Kills the leader, and starts it again once another node leads."""
+    old = leader(cluster)
+    cluster.stop(old)
+    wait_for("a new leader", lambda: cluster.query("status")["leader"] not in (None, old.name), ignoring=RuntimeError)
+    cluster.start(old)
+    wait_for_members(cluster)
+
+
 def restart_members(cluster: Cluster, tables: str = "", prepare: Callable[[Node], object] | None = None) -> None:
     """Restarts each central node with metrics and more TOML tables, and calls `prepare` while it is stopped."""
     for node in cluster.with_role("central"):
@@ -57,6 +76,7 @@ def restart_members(cluster: Cluster, tables: str = "", prepare: Callable[[Node]
         if prepare:
             prepare(node)
         cluster.start(node)
+        wait_for_members(cluster)
     leader(cluster)
 
 

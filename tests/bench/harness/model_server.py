@@ -1,21 +1,22 @@
-"""A model server for OpenAI's chat API and Anthropic's messages API that keeps its own bill.
+"""A model server that behaves as vLLM and llama.cpp do, and keeps its own account of what it serves.
 
-It counts a token for each word or punctuation mark of a prompt, writes one word per output token at a steady rate, and
-stops when the connection closes. Requests are filed under the tag in their prompt (`Ticket TAG:`).
+It counts a token for each word or punctuation mark of a prompt, and writes one word per output token at a steady rate.
+Requests beyond its slots wait in its own queue, in order and without a limit. A request whose client disconnects
+leaves the queue or its slot at once. As llama.cpp, it answers to any model's name, and sends nothing before the first
+token. Its metrics, its list of models and its refusal of a long request are vLLM's.
 """
 
 import asyncio
-import json
 import re
-import threading
 import time
-import uuid
 from collections import defaultdict
-from collections.abc import Iterator
 from dataclasses import dataclass, field
+from enum import Enum
 
-from .catalog import INPUT_NANO_USD, OUTPUT_NANO_USD
-from .cluster import Json
+from .async_web import AsyncServer, Responder, run
+from .catalog import TYPED_PRICE, Price
+from .model_apis import ANSWERS, Answer, output_cap_of, prompt_of
+from .web import Request, Response, json_response
 
 ANSWER = "the order was sent from our store last week and should reach you within two more days"
 WORDS = ANSWER.split()
@@ -24,139 +25,164 @@ BODY_END_DELAY_S = 0.02
 """Real servers end a stream's body in a write of its own, after its last event."""
 
 
+class State(Enum):
+    """How far a request has come."""
+
+    QUEUED = "waits for a slot"
+    RUNNING = "has a slot"
+    COMPLETE = "was answered to its end"
+    DROPPED = "lost its client in the queue"
+    ABORTED = "lost its client in a slot"
+
+
 @dataclass
 class Work:
-    """Tokens of one request that reached the server."""
+    """One request that the server accepted. Its tokens are counted as they are processed."""
 
-    input: int
+    model: str
+    input: int = 0
     output: int = 0
-    id: str = field(default_factory=lambda: uuid.uuid4().hex)
+    state: State = State.QUEUED
     began: float = field(default_factory=time.monotonic)
+
+    def cost_at(self, price: Price) -> int:
+        """Nano-dollars."""
+        return self.input * price.input + self.output * price.output
 
     @property
     def cost(self) -> int:
-        """Nano-dollars."""
-        return self.input * INPUT_NANO_USD + self.output * OUTPUT_NANO_USD
+        """Nano-dollars for a `catalog.priced_model`."""
+        return self.cost_at(TYPED_PRICE)
 
 
-def _event(data: Json, name: str | None = None) -> str:
-    return (f"event: {name}\n" if name else "") + f"data: {json.dumps(data)}\n\n"
+class ModelServer(AsyncServer):
+    """Listens on a free loopback port. With a `key`, it refuses inferences that lack it."""
 
-
-def _openai_usage(work: Work) -> Json:
-    return {"prompt_tokens": work.input, "completion_tokens": work.output, "total_tokens": work.input + work.output}
-
-
-def _openai_frame(work: Work, kind: str, choices: list[Json]) -> Json:
-    return {"id": f"chatcmpl-{work.id}", "object": kind, "created": 1, "model": "m", "choices": choices}
-
-
-def _anthropic_message(work: Work, content: list[Json], stop: str | None) -> Json:
-    usage = {"input_tokens": work.input, "output_tokens": work.output}
-    frame = {"id": f"msg_{work.id}", "type": "message", "role": "assistant", "model": "m", "stop_sequence": None}
-    return {**frame, "content": content, "stop_reason": stop, "usage": usage}
-
-
-def _whole(anthropic: bool, work: Work, text: str) -> Json:
-    if anthropic:
-        return _anthropic_message(work, [{"type": "text", "text": text}], "end_turn")
-    choice = {"index": 0, "message": {"role": "assistant", "content": text}, "finish_reason": "stop"}
-    return {**_openai_frame(work, "chat.completion", [choice]), "usage": _openai_usage(work)}
-
-
-def _anthropic_events(*events: Json) -> Iterator[str]:
-    return (_event(event, event["type"]) for event in events)
-
-
-def _openai_chunk(work: Work, delta: Json, finish: str | None = None) -> str:
-    return _event(_openai_frame(work, "chat.completion.chunk", [{"index": 0, "delta": delta, "finish_reason": finish}]))
-
-
-def _opening(anthropic: bool, work: Work) -> Iterator[str]:
-    if not anthropic:
-        return iter([_openai_chunk(work, {"role": "assistant", "content": ""})])
-    return _anthropic_events(
-        {"type": "message_start", "message": _anthropic_message(work, [], None)},
-        {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
-    )
-
-
-def _delta(anthropic: bool, work: Work, text: str) -> Iterator[str]:
-    if not anthropic:
-        return iter([_openai_chunk(work, {"content": text})])
-    return _anthropic_events({"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": text}})
-
-
-def _closing(anthropic: bool, work: Work) -> Iterator[str]:
-    if not anthropic:
-        usage = _event({**_openai_frame(work, "chat.completion.chunk", []), "usage": _openai_usage(work)})
-        return iter([_openai_chunk(work, {}, "stop"), usage, "data: [DONE]\n\n"])
-    stop = {"stop_reason": "end_turn", "stop_sequence": None}
-    return _anthropic_events(
-        {"type": "content_block_stop", "index": 0},
-        {"type": "message_delta", "delta": stop, "usage": {"output_tokens": work.output}},
-        {"type": "message_stop"},
-    )
-
-
-def _prompt(body: Json) -> str:
-    contents = (message.get("content") or "" for message in body["messages"])
-    return " ".join(c if isinstance(c, str) else " ".join(part.get("text", "") for part in c) for c in contents)
-
-
-class ModelServer:
-    """Listens on a free loopback port, in a thread of its own, until the script ends."""
-
-    def __init__(self, output_tokens: int, tokens_per_s: float) -> None:
-        self.work: dict[str, list[Work]] = defaultdict(list)
-        """By tag; a request that the gateway sent twice has two entries."""
-        self._chunks = output_tokens // TOKENS_PER_CHUNK
-        self._chunk_s = TOKENS_PER_CHUNK / tokens_per_s
-        loop = asyncio.new_event_loop()
-        self._server = loop.run_until_complete(asyncio.start_server(self._serve, "127.0.0.1", 0, backlog=1024))
-        self.url = f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
-        threading.Thread(target=loop.run_forever, daemon=True).start()
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            while True:
-                head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
-                length = re.search(r"content-length: *(\d+)", head, re.IGNORECASE)
-                if length and head.startswith("POST"):
-                    body = json.loads(await reader.readexactly(int(length[1])))
-                    await self._answer("/v1/messages" in head.split("\r\n")[0], body, reader, writer)
-                else:
-                    writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}")
-        except (OSError, asyncio.IncompleteReadError):
-            writer.close()
-
-    async def _answer(
-        self, anthropic: bool, body: Json, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    def __init__(
+        self,
+        output_tokens: int = 16,
+        tokens_per_s: float = 1_000,
+        *,
+        slots: int = 256,
+        context: int = 200_000,
+        key: str | None = None,
     ) -> None:
-        def send(events: Iterator[str]) -> None:
-            for event in events if body.get("stream") else ():
-                writer.write(f"{len(event):x}\r\n{event}\r\n".encode())
+        self.work: dict[str, list[Work]] = defaultdict(list)
+        """By the tag in the prompt (`Ticket TAG:`), or `untagged`. A request that was sent twice has two entries."""
+        self.running = 0
+        self.waiting = 0
+        self.refused = 0
+        """Requests that did not fit the context."""
+        self._output_tokens = output_tokens
+        self._tokens_per_s = tokens_per_s
+        self._slots = asyncio.Semaphore(slots)
+        self._context = context
+        self._key = key
+        self._hang_at: int | None = None
+        self._resumed = asyncio.Event()
+        super().__init__(self._serve)
 
-        prompt, text = _prompt(body), ""
-        tag, work = re.search(r"Ticket (\S+):", prompt), Work(len(re.findall(r"\w+|[^\w\s]", prompt)))
-        self.work[tag[1] if tag else "untagged"].append(work)
-        for chunk in range(self._chunks):
-            await asyncio.sleep(self._chunk_s)
-            if reader.at_eof() or writer.is_closing():
-                raise ConnectionResetError
-            if chunk == 0 and body.get("stream"):
-                writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n")
-                writer.write(b"transfer-encoding: chunked\r\n\r\n")
-                send(_opening(anthropic, work))
-            piece = "".join(f" {WORDS[(work.output + n) % len(WORDS)]}" for n in range(TOKENS_PER_CHUNK))
-            work.output, text = work.output + TOKENS_PER_CHUNK, text + piece
-            send(_delta(anthropic, work, piece))
-        if body.get("stream"):
-            send(_closing(anthropic, work))
-            await asyncio.sleep(BODY_END_DELAY_S)
-            writer.write(b"0\r\n\r\n")
+    def all_work(self) -> list[Work]:
+        """Every accepted request, oldest first. This includes the edges' health checks."""
+        return sorted((one for tagged in list(self.work.values()) for one in tagged), key=lambda one: one.began)
+
+    def hang(self, after_tokens: int = 0) -> None:
+        """Stalls each request in its slot once it has so many tokens. As with a stuck GPU, /health still answers."""
+        run(self._set_hang(after_tokens))
+
+    def resume(self) -> None:
+        """Lets the stalled requests continue."""
+        run(self._set_hang(None))
+
+    async def _set_hang(self, after_tokens: int | None) -> None:
+        self._hang_at = after_tokens
+        if after_tokens is None:
+            self._resumed.set()
         else:
-            whole = json.dumps(_whole(anthropic, work, text))
-            writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n")
-            writer.write(f"content-length: {len(whole)}\r\n\r\n{whole}".encode())
-        await writer.drain()
+            self._resumed.clear()
+
+    async def _serve(self, request: Request, responder: Responder) -> None:
+        credentials = (request.headers.get("authorization"), request.headers.get("x-api-key"))
+        if request.method != "POST" or request.path not in ANSWERS:
+            responder.send(self._page(request.path))
+        elif self._key and f"Bearer {self._key}" not in credentials and self._key not in credentials:
+            responder.send(json_response({"error": "Unauthorized"}, 401))
+        else:
+            await self._infer(request, responder)
+
+    def _page(self, path: str) -> Response:
+        match path:
+            case "/health":
+                return Response()
+            case "/v1/models":
+                model = {"id": "m", "object": "model", "owned_by": "vllm", "max_model_len": self._context}
+                return json_response({"object": "list", "data": [model]})
+            case "/metrics":
+                gauges = {"num_requests_running": self.running, "num_requests_waiting": self.waiting}
+                lines = (f'vllm:{name}{{engine="0",model_name="m"}} {count:.1f}\n' for name, count in gauges.items())
+                return Response(200, "".join(lines).encode(), {"content-type": "text/plain"})
+        return json_response({"detail": "Not Found"}, 404)
+
+    async def _infer(self, request: Request, responder: Responder) -> None:
+        body = request.json()
+        prompt = prompt_of(body)
+        answer = ANSWERS[request.path](body["model"], len(re.findall(r"\w+|[^\w\s]", prompt)))
+        cap = output_cap_of(body)
+        if answer.input + (cap or 1) > self._context:
+            self.refused += 1
+            responder.send(self._too_long(answer.input, cap or 1))
+            return
+        tokens = min(self._output_tokens, cap or self._context - answer.input)
+        answer.is_cut = tokens < self._output_tokens
+        tag = re.search(r"Ticket (\S+):", prompt)
+        work = Work(answer.model)
+        self.work[tag[1] if tag else "untagged"].append(work)
+        await self._take_slot(work)
+        try:
+            await self._generate(work, answer, tokens, responder if body.get("stream") else None)
+        finally:
+            work.state = State.COMPLETE if work.output == tokens else State.ABORTED
+            self.running -= 1
+            self._slots.release()
+        if body.get("stream"):
+            responder.stream(*answer.closing())
+            await asyncio.sleep(BODY_END_DELAY_S)
+            responder.end_stream()
+        else:
+            responder.send(json_response(answer.whole()))
+
+    def _too_long(self, input_tokens: int, cap: int) -> Response:
+        message = (
+            f"This model's maximum context length is {self._context} tokens. However, you requested "
+            f"{input_tokens + cap} tokens ({input_tokens} in the messages, {cap} in the completion). "
+            "Please reduce the length of the messages or completion."
+        )
+        error = {"message": message, "type": "BadRequestError", "param": None, "code": 400}
+        return json_response({"error": error}, 400)
+
+    async def _take_slot(self, work: Work) -> None:
+        self.waiting += 1
+        try:
+            await self._slots.acquire()
+        except asyncio.CancelledError:
+            work.state = State.DROPPED
+            raise
+        finally:
+            self.waiting -= 1
+        work.state = State.RUNNING
+        self.running += 1
+
+    async def _generate(self, work: Work, answer: Answer, tokens: int, stream: Responder | None) -> None:
+        work.input = answer.input
+        while answer.output < tokens:
+            count = min(TOKENS_PER_CHUNK, tokens - answer.output)
+            await asyncio.sleep(count / self._tokens_per_s)
+            while self._hang_at is not None and answer.output >= self._hang_at:
+                await self._resumed.wait()
+            piece = "".join(f" {WORDS[(answer.output + n) % len(WORDS)]}" for n in range(count))
+            if stream:
+                opening = [] if answer.output else answer.opening()
+                stream.stream(*opening, answer.delta(piece))
+            answer.text += piece
+            answer.output += count
+            work.output = answer.output

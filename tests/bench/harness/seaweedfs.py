@@ -1,15 +1,15 @@
 """An S3-compatible store on loopback: SeaweedFS, installed from conda-forge on first use."""
 
 import json
-import os
 import shutil
-import socket
+import signal
 import subprocess
-import time
 from pathlib import Path
 from typing import Self
 from urllib.parse import quote
 from xml.etree import ElementTree
+
+from .processes import REAL_HOME, Process, free_port, isolated
 
 VERSION = "4.18"
 KEY, SECRET = "portolan", "secret-of-the-test-bucket"
@@ -17,7 +17,7 @@ PORTS = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") fo
 
 
 def install() -> Path:
-    prefix = Path(os.environ.get("REAL_HOME", Path.home() / ".cache/portolan/peers")) / f"seaweedfs-{VERSION}"
+    prefix = REAL_HOME / f"seaweedfs-{VERSION}"
     if not (prefix / "bin/weed").exists():
         installer = shutil.which("micromamba") or shutil.which("mamba") or shutil.which("conda")
         if installer is None:
@@ -33,12 +33,8 @@ class SeaweedFS:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         directory.mkdir(parents=True, exist_ok=True)
-        held = [socket.create_server(("127.0.0.1", 0)) for _ in PORTS]
-        self.ports = {name: one.getsockname()[1] for name, one in zip(PORTS, held, strict=True)}
-        for one in held:
-            one.close()
+        self.ports = {name: free_port() for name in PORTS}
         self.url = f"http://127.0.0.1:{self.ports['s3.port']}"
-        self.process: subprocess.Popen[bytes] | None = None
         identity = {"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
         (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
         (directory / "credential").write_text(f"{KEY}:{SECRET}\n")
@@ -68,21 +64,19 @@ class SeaweedFS:
             "volume.max": 64,
         }
         command = [str(install()), "server", *(f"-{name}={value}" for name, value in flags.items())]
-        environment = {"HOME": str(self.directory), "TMPDIR": str(self.directory)}
-        with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
-        deadline = time.monotonic() + 120
-        while self.request("PUT", "ready")[0] not in (200, 409) or self.request("PUT", "ready/probe", b"1")[0] != 200:
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                self.stop()
-                raise RuntimeError(f"SeaweedFS did not start; see {self.directory / 'log'}")
-            time.sleep(0.2)
+        environment = isolated(self.directory, TMPDIR=str(self.directory))
+        self.process = Process(command, self.directory / "log", environment, self.directory)
+        try:
+            self.process.wait_until("SeaweedFS", self._accepts_writes, poll_s=0.2)
+        except BaseException:
+            self.stop()
+            raise
+
+    def _accepts_writes(self) -> bool:
+        return self.request("PUT", "ready")[0] in (200, 409) and self.request("PUT", "ready/probe", b"1")[0] == 200
 
     def stop(self) -> None:
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-            self.process = None
+        self.process.stop(signal.SIGKILL)
 
     def edge_table(self, region: str) -> str:
         """Creates the bucket of a region, and returns the table `[bucket]` for its edges."""

@@ -1,7 +1,6 @@
 """The programs that Portolan is compared with, and the mock upstream behind all of them."""
 
 import contextlib
-import http.client
 import json
 import os
 import shutil
@@ -12,38 +11,27 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.cluster import Json, wait_for
+from harness import web
+from harness.processes import REAL_HOME, SEARCH_PATH, Process, StartError, free_port, install, isolated
+from harness.web import Json, Response
 
 from . import system
-from .system import REAL_HOME, SEARCH_PATH, require
+from .system import MeasurementError, require
 
 BENCH = Path(__file__).resolve().parents[1]
 
 
-@dataclass(frozen=True)
-class Response:
-    """A complete response. Header names are in lower case."""
-
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
 def fetch(port: int, path: str, body: bytes | None = None, key: str = "") -> Response:
     """One request to a loopback port on a new connection: a POST if it has a body."""
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=120)) as connection:
-        headers = {"authorization": f"Bearer {key}", "content-type": "application/json"}
-        headers |= {"anthropic-version": "2023-06-01"} if path == "/v1/messages" else {}
-        connection.request("GET" if body is None else "POST", path, body, headers)
-        response = connection.getresponse()
-        return Response(response.status, {k.lower(): v for k, v in response.getheaders()}, response.read())
+    headers = {"anthropic-version": "2023-06-01"} if path == "/v1/messages" else {}
+    return web.fetch(f"http://127.0.0.1:{port}{path}", body, key, headers)
 
 
 def responds(port: int, path: str) -> bool:
     """Whether a server answers at all."""
     try:
         return fetch(port, path).status > 0
-    except (OSError, http.client.HTTPException):
+    except OSError:
         return False
 
 
@@ -118,8 +106,8 @@ class Program(Gateway):
         self.executable = executable
         self.home = site.home / self.name
         self.home.mkdir()
-        self.environment = system.isolated(self.home)
-        self._process: subprocess.Popen[bytes] | None = None
+        self.environment = isolated(self.home)
+        self._process: Process | None = None
 
     def configure(self, workers: int, keys: Sequence[str]) -> list[str]:
         """Writes the configuration, and returns the program's arguments."""
@@ -130,26 +118,23 @@ class Program(Gateway):
         return (done.stdout + done.stderr).strip()
 
     def start(self, cores: set[int], keys: Sequence[str]) -> None:
-        (self.port, self.tls_port), log = system.two_free_ports(), self.home / "log"
+        self.port = free_port()
+        self.tls_port = free_port()
         command = [self.executable, *self.configure(len(cores), keys)]
-        with system.running_on(cores), log.open("w") as out:
-            self._process = process = subprocess.Popen(
-                command, cwd=self.home, env=self.environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out
-            )
-        wait_for(self.name, lambda: process.poll() is not None or responds(self.port, self.ready_path), 300, 0.1)
-        require(process.poll() is None, f"{self.name} did not start: {log.read_text()[-1500:]}")
+        with system.running_on(cores):
+            self._process = Process(command, self.home / "log", self.environment, self.home)
+        try:
+            self._process.wait_until(self.name, lambda: responds(self.port, self.ready_path), 300)
+        except StartError as error:
+            raise MeasurementError(error) from None
 
     def stop(self) -> None:
-        if self._process and self._process.poll() is None:
-            members = self.pids()
-            self._process.terminate()
-            try:
-                self._process.wait(30)
-            except subprocess.TimeoutExpired:
-                for pid in members:
+        if self._process and self._process.is_running():
+            workers = self.pids()[1:]
+            if self._process.stop() == -signal.SIGKILL:
+                for pid in workers:
                     with contextlib.suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGKILL)
-                self._process.wait()
 
     def pids(self) -> list[int]:
         return system.family(self._process.pid) if self._process else []
@@ -161,7 +146,7 @@ class Nginx(Program):
     name = "nginx"
 
     def __init__(self, site: Site) -> None:
-        system.install("from_apt nginx nginx-light")
+        install("from_apt nginx nginx-light")
         super().__init__(site, shutil.which("nginx", path=SEARCH_PATH) or "nginx")
 
     def version(self) -> str:
@@ -276,7 +261,7 @@ class LiteLlm(Program):
 
     def __init__(self, site: Site) -> None:
         # The list has the packages of `litellm[proxy]` without those for its database and its enterprise licence.
-        system.install('cd "$PEERS" && venv litellm-rust --no-deps -r constraints/litellm-rust.txt')
+        install('cd "$PEERS" && venv litellm-rust --no-deps -r constraints/litellm-rust.txt')
         super().__init__(site, str(REAL_HOME / "venv-litellm-rust/bin/litellm"))
         self.environment |= {
             "LITELLM_RUST_FIRST": "true",

@@ -14,13 +14,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness import catalog
-from harness.cluster import wait_for
+from harness.checks import wait_for
+from harness.processes import REAL_HOME, isolated
 
 from . import system, wire
 from .gateways import BENCH, Gateway, fetch
 from .http1 import STREAMS_OPENED_PER_S, Load
 from .portolan import Portolan
-from .system import REAL_HOME, require
+from .system import require
 from .workloads import Workload
 
 Sample = dict[str, float]
@@ -199,7 +200,7 @@ class Trial:
         self._divide_by(count)
 
     def _tool(self, *command: object) -> str:
-        environment = system.isolated(self.gateway.site.home)
+        environment = isolated(self.gateway.site.home)
         done = subprocess.run(
             list(map(str, command)),
             cwd=BENCH,

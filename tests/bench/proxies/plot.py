@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from html import escape
 
-from harness.cluster import Json
+from harness.web import Json
 
 from .report import number
 

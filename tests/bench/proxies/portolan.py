@@ -10,15 +10,18 @@ from pathlib import Path
 from urllib.parse import urlparse
 
 from harness import catalog
-from harness.cluster import Cluster, Json, wait_for
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.web import Json, Response
 
 from . import system, workloads
-from .gateways import Gateway, Response, Site, fetch
+from .gateways import Gateway, Site, fetch
 from .system import Cores, require
 
 CHAT = "/v1/chat/completions"
 TENANT = "bench"
 BUDGET_USD = 1_000_000
+"""Millions of requests must fit."""
 LIMITS = {"requests_per_s": 1_000_000, "tokens_per_min": 10**12, "concurrency": 60_000}
 """High enough to reject nothing, so that only the cost of checking them is measured."""
 SERVED_BY = {"peer": "peer:us", "relay": "relay:"}
@@ -76,13 +79,13 @@ class Portolan(Gateway):
         local = {**served, "replicas": catalog.replicas(url, "eu")}
         rules = [{"name": name, "detect": name, "action": "mask"} for name in DETECTORS]
         models = [
-            catalog.model("local", **local),
-            catalog.model("messages", **local, dialect="anthropic"),
-            catalog.model("responses", **local, dialect="responses"),
-            catalog.model("gemini", **local, dialect="gemini"),
-            catalog.model("counted", **local, tokenizer="o200k_base"),
-            catalog.model("peer", **served, replicas=catalog.replicas(url, "us")),
-            catalog.model("relay", **common, provider="mock"),
+            catalog.priced_model("local", **local),
+            catalog.priced_model("messages", **local, dialect="anthropic"),
+            catalog.priced_model("responses", **local, dialect="responses"),
+            catalog.priced_model("gemini", **local, dialect="gemini"),
+            catalog.priced_model("counted", **local, tokenizer="o200k_base"),
+            catalog.priced_model("peer", **served, replicas=catalog.replicas(url, "us")),
+            catalog.priced_model("relay", **common, provider="mock"),
         ]
         self.mesh.apply(
             {

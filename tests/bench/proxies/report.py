@@ -5,7 +5,7 @@ import statistics
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from harness.cluster import Json
+from harness.web import Json
 
 from .cases import ALL, LINEAR_SERIES, Row
 from .measure import Sample

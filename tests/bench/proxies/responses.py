@@ -3,7 +3,7 @@
 import json
 from typing import Protocol
 
-from harness.cluster import Json
+from harness.web import Json
 
 from .wire import ANSWER
 

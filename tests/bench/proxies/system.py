@@ -1,23 +1,17 @@
-"""The kernel's accounting of processes, their placement on cores, and the installation of third-party programs."""
+"""The kernel's accounting of processes, and their placement on cores."""
 
 import contextlib
 import os
 import platform
 import re
 import resource
-import socket
-import subprocess
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from harness.cluster import Json
-
-PEERS = Path(__file__).resolve().parents[2] / "real/peers"
-REAL_HOME = Path(os.environ.get("REAL_HOME", Path.home() / ".cache/portolan/peers"))
-SEARCH_PATH = os.environ.get("PATH", os.defpath) + ":/usr/sbin"
+from harness.web import Json
 
 
 class MeasurementError(Exception):
@@ -28,23 +22,6 @@ def require(condition: object, problem: str) -> None:
     """Raises MeasurementError unless `condition` is true."""
     if not condition:
         raise MeasurementError(problem)
-
-
-def install(command: str) -> None:
-    """Runs one of the installers of tests/real/peers/lib.sh, which do nothing if their package is there."""
-    done = subprocess.run(["bash", "-c", f'source "$0" && {command}', str(PEERS / "lib.sh")], check=False)
-    require(done.returncode == 0, f"the installation failed: {command}")
-
-
-def isolated(home: Path, **more: str) -> dict[str, str]:
-    """The environment of a third-party program, without the user's keys and proxy settings."""
-    return {"HOME": str(home), "PATH": SEARCH_PATH, "LANG": "C.UTF-8", "DO_NOT_TRACK": "1", **more}
-
-
-def two_free_ports() -> tuple[int, int]:
-    """Different loopback ports that are free now, for programs that cannot listen on port 0."""
-    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-        return first.getsockname()[1], second.getsockname()[1]
 
 
 def cpu_s(pid: int) -> float:

@@ -8,7 +8,7 @@ import zlib
 from dataclasses import dataclass, replace
 from typing import Self
 
-from harness.cluster import Json
+from harness.web import Json
 
 SERIAL = "#" * 12
 """Stands at the start of each long text. The load generator replaces it with twelve digits."""

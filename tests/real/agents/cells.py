@@ -12,7 +12,7 @@ import tasks
 from clients import CLIENTS
 from imitations.server import serving
 from imitations.service import Service
-from mesh import Mesh
+from routes import Routes
 from targets import TARGETS
 
 TURNS_BEFORE_FAILOVER = 2
@@ -45,7 +45,7 @@ def run_direct(cell: Cell, directory: Path) -> list[str]:
     return faults or [*checks.reasoning(service, must_reason=True), *checks.caching(client, service)]
 
 
-def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[str]:
+def run_through(routes: Routes, cell: Cell, number: int, directory: Path) -> list[str]:
     client, targets = CLIENTS[cell.client], [TARGETS[name] for name in cell.targets]
     editing = masking.script_for(directory / "work", cell.client) if cell.is_masked else None
     script = editing or tasks.script_for(directory / "work", client.reader)
@@ -54,7 +54,8 @@ def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[st
     services = [target.imitation(target.model()["upstream_model"], script) for target in targets]
     if len(services) > 1:
         services[0].turn_limit = TURNS_BEFORE_FAILOVER
-    route, edge = f"{client.model_prefix}-cell{number}", mesh.edges[number % len(mesh.edges)]
+    route = f"{client.model_prefix}-cell{number}"
+    edges = routes.mesh.edge_urls()
     with ExitStack() as servers:
         providers, models = [], []
         for name, target, service in zip(cell.targets, targets, services, strict=True):
@@ -62,8 +63,8 @@ def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[st
             provider, model = target.configuration(f"{name}-{number}", url, service.credential)
             providers.append(provider)
             models.append(model)
-        mesh.add_route(route, providers, models, edge, is_masked=cell.is_masked)
-        result = client.run(directory, edge, mesh.key, route)
+        routes.add(route, providers, models, is_masked=cell.is_masked)
+        result = client.run(directory, edges[number % len(edges)], routes.key, route)
     save_requests(directory, services)
 
     faults = list(checks.completion(result, script, services))
@@ -82,7 +83,7 @@ def run_through(mesh: Mesh, cell: Cell, number: int, directory: Path) -> list[st
         faults += [*checks.caching(client, service), *checks.paths(target, service)]
     for issuer, other in permutations(services, 2):
         faults += checks.isolation(issuer, other)
-    receipts = mesh.receipts(route, len(script.steps) + 1)
+    receipts = routes.receipts(route, len(script.steps) + 1)
     return [*faults, *checks.billing(receipts, list(zip(models, services, strict=True)))]
 
 

@@ -6,7 +6,6 @@ subtracted, since it grows with the time that the agent takes.
 """
 
 import argparse
-import itertools
 import json
 import os
 import secrets
@@ -14,22 +13,20 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-import threading
 import time
-import tomllib
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
 from fnmatch import fnmatchcase
-from http.client import HTTPConnection
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import checks
 import tasks
 from clients import CLIENTS
+from harness import members
+from harness.cluster import Cluster
+from harness.mesh import Node
+from harness.web import Request, Response, Server, Stream, round_robin
 from imitations.script import Json, Script
 from imitations.server import serving
-from mesh import TIMEOUT_S, Mesh, running
+from routes import Routes
 from targets import TARGETS
 
 TURNS, MAX_SHARE, IDLE_S = 20, 0.15, 2
@@ -58,40 +55,23 @@ def reading_script(directory: Path, reader: tasks.Reader) -> Script:
     return Script(steps, "I have read every file ✓")
 
 
-@contextmanager
-def balancing(edges: list[str], bodies: list[bytes]) -> Iterator[str]:
-    """Yields the URL of a proxy that sends each request to the next edge, and adds its body to `bodies`."""
-    addresses = itertools.cycle([edge.removeprefix("http://") for edge in edges])
+def balancer(edges: list[Node], bodies: list[bytes]) -> Server:
+    """A proxy that sends each request to the next edge, and adds its body to `bodies`."""
+    forward = round_robin([str(edge.url) for edge in edges])
 
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            body = self.rfile.read(int(self.headers["content-length"]))
-            bodies.append(body)
-            with closing(HTTPConnection(next(addresses), timeout=TIMEOUT_S)) as edge, suppress(ConnectionError):
-                edge.request("POST", self.path, body, dict(self.headers))
-                response = edge.getresponse()
-                self.send_response(response.status)
-                self.send_header("content-type", response.headers["content-type"])
-                self.end_headers()
-                self.wfile.write(response.read())
+    def record(request: Request) -> Response | Stream:
+        bodies.append(request.body)
+        return forward(request)
 
-        def log_message(self, format: str, *args: object) -> None:
-            pass
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
+    return Server(record)
 
 
 class PacketCounter:
     """An nftables counter of the packets that the link emulator delivers from some nodes to others."""
 
-    def __init__(self, table: str, senders: list[Json], receivers: list[Json]) -> None:
-        def addresses(nodes: list[Json], setting: str) -> str:
-            listed = (tomllib.loads(Path(node["config"]).read_text())["mesh"][setting] for node in nodes)
+    def __init__(self, table: str, senders: list[Node], receivers: list[Node]) -> None:
+        def addresses(nodes: list[Node], setting: str) -> str:
+            listed = (members.settings(node)["mesh"][setting] for node in nodes)
             return "{" + ", ".join(address.replace(":", " . ") for address in listed) + "}"
 
         self.table = table
@@ -126,25 +106,24 @@ def as_replica(provider: Json, model: Json) -> Json:
     return own | {"preset": provider["preset"], "replicas": [replica], "serving": {"probe": False}}
 
 
-def run(mesh: Mesh, case: str, directory: Path, record: Path | None) -> bool:
+def run(routes: Routes, case: str, directory: Path, record: Path | None) -> bool:
     agent, target_name, path = case.split("/")
     client, target, name = CLIENTS[agent], TARGETS[target_name], directory.name
     (directory / "work").mkdir(parents=True)
     script, bodies = reading_script(directory / "work", client.reader), list[bytes]()
     service = target.imitation(target.model()["upstream_model"], script)
-    senders = [node for node in mesh.nodes if node["region"] == HOME]
-    peers = [node for node in mesh.nodes if (node["role"], node["region"]) == ("edge", MODEL_REGION)]
-    centrals = [node for node in mesh.nodes if node["role"] == "central"]
+    senders = routes.mesh.edges(HOME)
+    receivers = routes.mesh.edges(MODEL_REGION) if path == "peer" else routes.mesh.with_role("central")
     # A new key finds nothing that an earlier case has sent.
-    key, route, edges = mesh.add_key(name), f"{client.model_prefix}-{name}", [node["plain"] for node in senders]
-    with serving(service) as url, balancing(edges, bodies) as gateway:
+    key = routes.add_key(name)
+    route = f"{client.model_prefix}-{name}"
+    with serving(service) as url, balancer(senders, bodies) as gateway:
         provider, model = target.configuration(name, url, service.credential)
         providers, models = ([], [as_replica(provider, model)]) if path == "peer" else ([provider], [model])
-        for edge in edges:
-            mesh.add_route(route, providers, models, edge, is_masked=False)
-        counter = PacketCounter(name, senders, peers if path == "peer" else centrals)
+        routes.add(route, providers, models)
+        counter = PacketCounter(name, senders, receivers)
         idle_rate, before, began = counter.idle_rate(), counter.read(), time.monotonic()
-        result = client.run(directory, gateway, key, route)
+        result = client.run(directory, gateway.url, key, route)
         idle = round(idle_rate * (time.monotonic() - began))
         crossed, total = counter.read() - before - idle, sum(map(len, bodies))
     if record:
@@ -173,9 +152,10 @@ def main() -> int:
         sys.exit("error: counting packets needs a network namespace; run as root, or allow `unshare --net`")
     with (
         tempfile.TemporaryDirectory(prefix="portolan-link-") as root,
-        running(os.environ["PORTOLAN"], Path(root), *LAYOUT) as mesh,
+        Cluster(os.environ["PORTOLAN"], *LAYOUT) as mesh,
     ):
-        passed = [run(mesh, case, Path(root, f"case{number}"), options.record) for number, case in enumerate(cases)]
+        routes = Routes(mesh)
+        passed = [run(routes, case, Path(root, f"case{number}"), options.record) for number, case in enumerate(cases)]
     return 0 if all(passed) else 1
 
 

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from cells import Cell, run_direct, run_through
 from clients import CLIENTS
-from mesh import Mesh, MeshError, running
+from harness.cluster import Cluster
+from routes import Routes
 from targets import TARGETS
 
 # Cells that have not begun by then fail.
@@ -58,17 +59,17 @@ def cells_of(pattern: str) -> list[Cell]:
     return cells or sys.exit(f"no cell matches {pattern!r}; --list prints them")
 
 
-def report(mesh: Mesh | None, cell: Cell, number: int, root: Path, deadline: float) -> bool:
+def report(routes: Routes | None, cell: Cell, number: int, root: Path, deadline: float) -> bool:
     began, directory = time.monotonic(), root / str(cell).replace("/masked", "-masked")
     (directory / "work").mkdir(parents=True)
     try:
         if began > deadline:
             faults = [f"not begun within {DEADLINE_S} s"]
-        elif mesh and cell.targets:
-            faults = run_through(mesh, cell, number, directory)
+        elif routes and cell.targets:
+            faults = run_through(routes, cell, number, directory)
         else:
             faults = run_direct(cell, directory)
-    except (MeshError, OSError, ValueError, subprocess.TimeoutExpired) as error:
+    except (RuntimeError, OSError, ValueError, subprocess.TimeoutExpired) as error:
         faults = [str(error)]
     verdict = f"FAIL {cell}: {'; '.join(faults)}" if faults else f"PASS {cell} ({time.monotonic() - began:.0f} s)"
     print(verdict.replace("\n", " ") + "\n", end="", flush=True)
@@ -91,16 +92,16 @@ def main() -> int:
     root, deadline = Path(tempfile.mkdtemp(prefix="portolan-agents-")), time.monotonic() + DEADLINE_S
     needs_mesh = any(cell.targets for cell in cells)
     with (
-        running(os.environ["PORTOLAN"], root) if needs_mesh else nullcontext() as mesh,
+        Cluster(os.environ["PORTOLAN"]) if needs_mesh else nullcontext() as mesh,
         ThreadPoolExecutor(options.jobs) as pool,
     ):
-        if mesh and options.guardrails:
-            mesh.guard_routes()
-        passed = sum(pool.map(lambda number: report(mesh, cells[number], number, root, deadline), range(len(cells))))
-    print(f"{passed} of {len(cells)} cells passed")
-    if passed < len(cells):
-        print(f"the clients' output, the requests and the mesh's logs are kept in {root}")
-        return 1
+        routes = Routes(mesh) if mesh else None
+        if routes and options.guardrails:
+            routes.guard()
+        passed = sum(pool.map(lambda number: report(routes, cells[number], number, root, deadline), range(len(cells))))
+        print(f"{passed} of {len(cells)} cells passed")
+        if passed < len(cells):
+            sys.exit(f"the clients' output and the requests are kept in {root}")
     shutil.rmtree(root, ignore_errors=True)
     return 0
 

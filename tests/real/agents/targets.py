@@ -13,7 +13,7 @@ from imitations.script import Json
 from imitations.service import Service
 from imitations.vertex import TOKEN_PATH, Vertex
 
-# The checks compute costs from this price. The models' limits come from the catalogue.
+# Typed, since the checks need a price that they know without the catalogue. The models' limits come from that.
 PRICE = {"input": 3, "cached_input": 0.3, "cache_write": 3.75, "output": 15}
 # The guide starts from a gateway that has this provider.
 QUICK_START_PROVIDER = {"name": "openai", "preset": "openai"}

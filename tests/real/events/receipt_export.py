@@ -9,14 +9,17 @@ import json
 import socket
 import ssl
 import struct
-import subprocess
 import sys
 import threading
 from typing import Any
 
 import confluent_kafka
 import scramp
-from local_mesh import Mesh, running, wait_for
+
+from harness import members
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.web import self_signed
 
 TOPIC = "portolan.receipts"
 PASSWORD = "private-kafka-password"
@@ -87,13 +90,8 @@ def proxy(client: socket.socket, tls: ssl.SSLContext, broker: int, ports: dict[i
             secured.sendall(sized(response))
 
 
-def start_proxies(mesh: Mesh, brokers: list[int]) -> list[int]:
-    certificate, key = f"{mesh.directory}/kafka.pem", f"{mesh.directory}/kafka.key"
-    request = "openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=kafka -addext subjectAltName=IP:127.0.0.1"
-    request += f" -addext basicConstraints=critical,CA:FALSE -out {certificate} -keyout {key}"
-    subprocess.run(request.split(), check=True, capture_output=True)
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(certificate, key)
+def start_proxies(mesh: Cluster, brokers: list[int]) -> list[int]:
+    tls = self_signed(mesh.home / "kafka.pem")
     listeners = {broker: socket.create_server(("127.0.0.1", 0)) for broker in brokers}
     ports = {broker: listener.getsockname()[1] for broker, listener in listeners.items()}
 
@@ -107,7 +105,7 @@ def start_proxies(mesh: Mesh, brokers: list[int]) -> list[int]:
     return list(ports.values())
 
 
-def check(mesh: Mesh) -> None:
+def check(mesh: Cluster) -> None:
     cluster = confluent_kafka.Producer({"test.mock.num.brokers": 3, "log_level": 3})
     metadata = cluster.list_topics(TOPIC, timeout=30)
     brokers = [broker.port for broker in metadata.brokers.values()]
@@ -126,29 +124,30 @@ def check(mesh: Mesh) -> None:
         return {record["id"]: record for _partition, record in records}
 
     def pull() -> int:
-        lines = mesh.run("export-receipts", "--cursor-file", f"{mesh.directory}/cursor").splitlines()
+        lines = mesh.operate("export-receipts", "--cursor-file", f"{mesh.home}/cursor").splitlines()
         pulled.extend(json.loads(line) for line in lines)
         return len(pulled)
 
     def send(count: int) -> None:
         expected = len(pulled) + count
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            statuses = set(pool.map(mesh.chat, ["demo-small"] * count))
+            statuses = set(pool.map(lambda _: mesh.chat("demo-small", max_tokens=4).status, range(count)))
         assert statuses == {200}, statuses
         wait_for(f"{expected} receipts by cursor", lambda: pull() >= expected)
 
     send(40)
-    (mesh.directory / "password").write_text(f"{PASSWORD}\n")
+    (mesh.home / "password").write_text(f"{PASSWORD}\n")
     addresses = json.dumps([f"127.0.0.1:{port}" for port in start_proxies(mesh, brokers)])
-    mesh.configure_central(
-        f'[usage.kafka]\nbrokers = {addresses}\nauthorities = "{mesh.directory}/kafka.pem"\n'
-        f'sasl = {{mechanism = "SCRAM-SHA-512", user = "portolan", password_file = "{mesh.directory}/password"}}'
+    members.restart_members(
+        mesh,
+        f'[usage.kafka]\nbrokers = {addresses}\nauthorities = "{mesh.home}/kafka.pem"\n'
+        f'sasl = {{mechanism = "SCRAM-SHA-512", user = "portolan", password_file = "{mesh.home}/password"}}',
     )
     wait_for("the earlier receipts reach Kafka", lambda: len(consume()) == 40)
     is_down.set()
     send(60)
     wait_for("the outage is logged", lambda: "Kafka export failed" in mesh.logs())
-    mesh.kill_leader()
+    members.replace_leader(mesh)
     is_down.clear()
     send(20)
     wait_for("all receipts reach Kafka", lambda: len(consume()) >= 120)
@@ -156,14 +155,14 @@ def check(mesh: Mesh) -> None:
     assert len(pulled) == 120 and consume() == {record["id"]: record for record in pulled}
     assert len(records) > 120, "a lost response causes duplicates"
     assert len({(partition, record["id"]) for partition, record in records}) == 120
-    total = json.loads(mesh.run("usage", "--since", "1d", "--json"))["rows"][0]
+    total = mesh.query("usage", "--since", "1d")["rows"][0]
     assert (total["calls"], total["cost"]) == (120, sum(record["receipt"]["cost"] for record in pulled))
-    assert not mesh.run("export-receipts", "--tenant", "nobody")
+    assert not mesh.operate("export-receipts", "--tenant", "nobody")
     assert PASSWORD not in mesh.logs()
     consumer.close()
     print(f"ok: 120 receipts by cursor, and in {len(records)} records at librdkafka {confluent_kafka.libversion()[0]}")
 
 
 if __name__ == "__main__":
-    with running(sys.argv[1]) as local:
+    with Cluster(sys.argv[1]) as local:
         check(local)

@@ -2,16 +2,18 @@
 
 import base64
 import hashlib
-import http.server
-import json
 import os
-import signal
 import sys
 import threading
 from typing import Any
 
-from local_mesh import Mesh, running, wait_for
 from standardwebhooks import Webhook
+
+from harness import catalog, members
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.mesh import request
+from harness.web import Request, Response, Server
 
 SECRETS = ["whsec_" + base64.b64encode(os.urandom(32)).decode() for _ in range(2)]
 events: list[Any] = []
@@ -33,67 +35,63 @@ budgets:
 """
 
 
-class Receiver(http.server.BaseHTTPRequestHandler):
+def receive(message: Request) -> Response:
     """Both webhooks, and a provider that rejects its key."""
+    if message.path == "/slack/private-path":
+        messages.append(message.json()["text"])
+        return Response()
+    if message.path != "/signed":
+        return Response(401)
+    if is_down.is_set():
+        return Response(503)
+    # During a rotation, either secret must verify the request.
+    old, new = (Webhook(secret).verify(message.body, message.headers) for secret in SECRETS)
+    assert old == new and new["id"] == message.headers["webhook-id"]
+    events.append(new)
+    return Response()
 
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"]))
-        status = 200
-        if self.path == "/slack/private-path":
-            messages.append(json.loads(body)["text"])
-        elif self.path != "/signed":
-            status = 401
-        elif is_down.is_set():
-            status = 503
-        else:
-            # During a rotation, either secret must verify the request.
-            old, new = (Webhook(secret).verify(body, dict(self.headers)) for secret in SECRETS)
-            assert old == new and new["id"] == self.headers["webhook-id"]
-            events.append(new)
-        self.send_response(status)
-        self.send_header("content-length", "0")
-        self.end_headers()
 
-    def log_message(self, *_arguments: object) -> None:
-        pass
+def chat(mesh: Cluster, model: str = "demo-small", **headers: str) -> int:
+    body = catalog.chat(model, "event", max_tokens=4)
+    return request(mesh.edges()[0], mesh.key, "/v1/chat/completions", body, **headers)[0]
 
 
 def received(kind: str) -> list[Any]:
     return [event["data"] for event in events if event["type"] == kind]
 
 
-def status(mesh: Mesh) -> dict[str, Any]:
-    return dict(json.loads(mesh.run("webhooks", "list", "--json"))["webhooks"][0])
+def status(mesh: Cluster) -> dict[str, Any]:
+    return dict(mesh.query("webhooks", "list")["webhooks"][0])
 
 
-def check(mesh: Mesh, url: str) -> None:
-    (mesh.directory / "secret").write_text("\n".join(SECRETS))
-    (mesh.directory / "url").write_text(f"{url}/slack/private-path\n")
-    mesh.configure_central(
-        f'[[webhooks]]\nname = "signed"\nurl = "{url}/signed"\nsecret_file = "{mesh.directory}/secret"\n'
-        f'[[webhooks]]\nname = "chat"\nurl_file = "{mesh.directory}/url"\nformat = "slack"\nevents = ["latch.set"]'
+def check(mesh: Cluster, url: str) -> None:
+    (mesh.home / "secret").write_text("\n".join(SECRETS))
+    (mesh.home / "url").write_text(f"{url}/slack/private-path\n")
+    members.restart_members(
+        mesh,
+        f'[[webhooks]]\nname = "signed"\nurl = "{url}/signed"\nsecret_file = "{mesh.home}/secret"\n'
+        f'[[webhooks]]\nname = "chat"\nurl_file = "{mesh.home}/url"\nformat = "slack"\nevents = ["latch.set"]',
     )
-    mesh.run("webhooks", "test", "signed")
-    (mesh.directory / "objects.yaml").write_text(OBJECTS.replace("URL", url))
-    mesh.run("apply", "-f", f"{mesh.directory}/objects.yaml", "--yes")
+    mesh.operate("webhooks", "test", "signed")
+    mesh.apply(OBJECTS.replace("URL", url))
 
-    wait_for("the key is suspended", lambda: mesh.chat("hosted") and received("key.suspended"))
-    mesh.run("rollout", "start", "next", "--baseline", "hosted", "--canary", "hosted-next")
-    mesh.run("rollout", "abort", "next")
+    wait_for("the key is suspended", lambda: chat(mesh, "hosted") and received("key.suspended"))
+    mesh.operate("rollout", "start", "next", "--baseline", "hosted", "--canary", "hosted-next")
+    mesh.operate("rollout", "abort", "next")
     wait_for("the abort", lambda: received("rollout.aborted"))
-    assert [mesh.chat() for _ in range(4)] == [200] * 4
+    assert [chat(mesh) for _ in range(4)] == [200] * 4
     wait_for("the threshold", lambda: received("budget.threshold"))
     assert [(data["percent"], data["spent"]) for data in received("budget.threshold")] == [(80, 4)], events
 
     is_down.set()
-    mesh.run("latch", "eu", "--model", "demo-small")
+    mesh.operate("latch", "eu", "--model", "demo-small")
     wait_for("the failure shows", lambda: "503" in (status(mesh)["failure"] or ""))
     wait_for("the other webhook is not delayed", lambda: messages)
-    assert mesh.try_run("webhooks", "test", "signed").returncode == 6
-    edge = mesh.nodes("edge")[-1]
-    mesh.stop(edge, signal.SIGKILL)
+    assert mesh.run("webhooks", "test", "signed").returncode == 6
+    edge = mesh.edges()[-1]
+    mesh.stop(edge)
     wait_for("the lost region is queued", lambda: status(mesh)["pending"] == 2)
-    mesh.kill_leader()
+    members.replace_leader(mesh)
     is_down.clear()
     wait_for("the queue is delivered", lambda: status(mesh)["pending"] == 0)
     mesh.start(edge)
@@ -103,22 +101,21 @@ def check(mesh: Mesh, url: str) -> None:
     assert [event["type"] for event in events] == [*expected, "region.recovered"], events
     assert len(messages) == 1 and "demo-small at eu" in messages[0], messages
     assert not any(secret in mesh.logs() for secret in [*SECRETS, "private-path"])
-    print(mesh.run("webhooks", "list"))
+    print(mesh.operate("webhooks", "list"))
 
 
-def check_rolling_and_per_user_budgets(mesh: Mesh) -> None:
+def check_rolling_and_per_user_budgets(mesh: Cluster) -> None:
     """Each has its event once, although the leader changes."""
-    (mesh.directory / "budgets.yaml").write_text(BUDGETS)
-    mesh.run("apply", "-f", f"{mesh.directory}/budgets.yaml", "--yes")
-    mesh.run("return", "eu", "--model", "demo-small")
+    mesh.apply(BUDGETS)
+    mesh.operate("return", "eu", "--model", "demo-small")
     before = len(events)
     for _ in range(4):
-        wait_for("a response", lambda: mesh.chat(user="ann") == 200)
+        wait_for("a response", lambda: chat(mesh, x_portolan_user="ann") == 200)
     wait_for("the first user", lambda: received("budget.user_threshold"))
     for _ in range(4):
-        wait_for("a response", lambda: mesh.chat(user="bob") == 200)
+        wait_for("a response", lambda: chat(mesh, x_portolan_user="bob") == 200)
     wait_for("the rolling budget", lambda: len(received("budget.threshold")) == 2)
-    mesh.kill_leader()
+    members.replace_leader(mesh)
     wait_for("the next user", lambda: len(received("budget.user_threshold")) == 2)
 
     rolling = [data for data in received("budget.threshold") if data["budget"] == "rolling"]
@@ -130,10 +127,8 @@ def check_rolling_and_per_user_budgets(mesh: Mesh) -> None:
 
 
 def main() -> None:
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    with running(sys.argv[1]) as mesh:
-        check(mesh, f"http://127.0.0.1:{server.server_port}")
+    with Cluster(sys.argv[1]) as mesh:
+        check(mesh, Server(receive).url)
         check_rolling_and_per_user_budgets(mesh)
     print(f"ok: {len(events)} events arrived once and in order, across an outage and a killed leader")
 

@@ -6,11 +6,13 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
-from local_mesh import Mesh, running, wait_for
 from sdks import API_ERRORS, CLIENTS, Call, Client, responses
-from servers import Json, Servers
+from servers import Servers
+
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.web import Json
 
 VALUES = 'Grüße 😀 "4111 1111 1111 1111"\nDE89 3704 0044 0532 0130 00, +49 30 901820 or ada@example.com'
 MASKED_VALUES = 'Grüße 😀 "[CARD]"\n[IBAN], [PHONE] or [EMAIL]'
@@ -135,29 +137,27 @@ def configuration(url: str, region: str) -> Json:
     }
 
 
-def run_checks(mesh: Mesh, servers: Servers) -> bool:
-    edges, key, file = mesh.nodes("edge"), mesh.facts["key"], mesh.directory / "guardrails.yaml"
-    file.write_text(json.dumps(configuration(servers.url, edges[0]["region"])))
-    mesh.run("apply", "-f", str(file))
-    probes = [Case(servers, edge["plain"], key, CLIENTS[0], False) for edge in edges]
+def run_checks(mesh: Cluster, servers: Servers) -> bool:
+    mesh.apply(configuration(servers.url, mesh.edges()[0].region))
+    probes = [Case(servers, url, mesh.key, CLIENTS[0], False) for url in mesh.edge_urls()]
     wait_for("every edge serves the model", lambda: not any(probe.ask("scripted", "a", "a")[1] for probe in probes))
-    urls, has_passed = itertools.cycle(edge["plain"] for edge in edges), True
+    urls = itertools.cycle(mesh.edge_urls())
+    has_passed = True
     for name, check in CHECKS.items():
         faults = []
         for client, is_stream in itertools.product(CLIENTS, (False, True)):
             try:
-                check(Case(servers, next(urls), key, client, is_stream))
+                check(Case(servers, next(urls), mesh.key, client, is_stream))
             except (AssertionError, *API_ERRORS) as error:
                 faults.append(f"FAIL {name}: {client.__name__}, stream={is_stream}: {error}")
         print("\n".join(faults) or f"PASS {name}", flush=True)
         has_passed &= not faults
-    logs = "".join(Path(node["log"]).read_text() for node in mesh.facts["nodes"])
-    is_private = not any(text in logs for text in ("ada@example", "John Smith", PROMPT))
+    is_private = not any(text in mesh.logs() for text in ("ada@example", "John Smith", PROMPT))
     print("PASS" if is_private else "FAIL", "no log has a value or the prompt")
     return has_passed and is_private
 
 
 if __name__ == "__main__":
-    with Servers() as started, running(sys.argv[1]) as local:
-        passed = run_checks(local, started)
+    with Cluster(sys.argv[1]) as local:
+        passed = run_checks(local, Servers())
     sys.exit(not passed)

@@ -1,6 +1,5 @@
 """Counts the built-in detectors' matches in Faker's values, random ids and source code. Start it with guardrails.sh."""
 
-import json
 import random
 import re
 import sys
@@ -12,9 +11,11 @@ from pathlib import Path
 
 from acceptance import configuration
 from faker import Faker
-from local_mesh import running, wait_for
 from openai import APIError, OpenAI
 from servers import Servers
+
+from harness.checks import wait_for
+from harness.cluster import Cluster
 
 SAMPLES = 1000
 LOCALES = ("en_US", "en_GB", "de_DE", "fr_FR")
@@ -47,13 +48,14 @@ def report(mask: Callable[[str], str]) -> None:
 
 
 def main() -> None:
-    with Servers() as servers, running(sys.argv[1]) as mesh:
-        edge, file = mesh.nodes("edge")[0], mesh.directory / "guardrails.yaml"
-        objects = configuration(servers.url, edge["region"])
+    servers = Servers()
+    servers.text = "fine"
+    with Cluster(sys.argv[1]) as mesh:
+        edge = mesh.edges()[0]
+        objects = configuration(servers.url, edge.region)
         objects["guardrails"][0]["rules"] = [{"name": name, "detect": name, "action": "mask"} for name in DETECTORS]
-        file.write_text(json.dumps(objects))
-        mesh.run("apply", "-f", str(file))
-        client, servers.text = OpenAI(base_url=f"{edge['plain']}/v1", api_key=mesh.facts["key"]), "fine"
+        mesh.apply(objects)
+        client = OpenAI(base_url=f"{edge.url}/v1", api_key=mesh.key)
 
         def mask(text: str) -> str:
             client.chat.completions.create(
@@ -63,13 +65,7 @@ def main() -> None:
             )
             return str(servers.model_requests.pop()["messages"][0]["content"])
 
-        def is_ready() -> bool:
-            try:
-                return mask("a") == "a"
-            except APIError:
-                return False
-
-        wait_for("the edge serves the route", is_ready)
+        wait_for("the edge serves the route", lambda: mask("a") == "a", ignoring=APIError)
         report(mask)
 
 

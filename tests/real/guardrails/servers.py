@@ -1,11 +1,8 @@
 """One HTTP server for a scripted model, Presidio's analyzer, and a guard built on LiteLLM's own message types."""
 
-import contextlib
 import json
 import threading
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any
 
 import tldextract
 from litellm.types.proxy.guardrails.guardrail_hooks.generic_guardrail_api import (
@@ -15,18 +12,15 @@ from litellm.types.proxy.guardrails.guardrail_hooks.generic_guardrail_api import
 from presidio_analyzer import AnalyzerEngine, AnalyzerRequest
 from presidio_analyzer.nlp_engine import NlpEngineProvider
 
-Json = dict[str, Any]
+from harness.web import ANY_METHOD, Json, Request, Response, Server, Stream, event, json_response
+
 USAGE = {"prompt_tokens": 9, "completion_tokens": 9, "total_tokens": 18}
 
 
-class Servers(ThreadingHTTPServer):
+class Servers:
     """The model writes `text` as its reasoning, its answer and a tool's argument, `piece_chars` at a time."""
 
-    request_queue_size = 64
-
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
         self.text, self.piece_chars = "", 1
         self.model_requests: list[Json] = []
         # Without these two settings, Presidio downloads a list of domains and a larger model.
@@ -34,7 +28,28 @@ class Servers(ThreadingHTTPServer):
         nlp = {"nlp_engine_name": "spacy", "models": [{"lang_code": "en", "model_name": "en_core_web_sm"}]}
         self.analyzer = AnalyzerEngine(nlp_engine=NlpEngineProvider(nlp_configuration=nlp).create_engine())
         self.analyzing = threading.Lock()
-        threading.Thread(target=self.serve_forever, daemon=True).start()
+        self.url = Server(self.handle, ANY_METHOD).url
+
+    def handle(self, request: Request) -> Response | Stream:
+        if request.method == "GET":
+            return json_response({"data": []})
+        body = request.json()
+        match request.path:
+            case "/analyze":
+                return json_response(self.analyze(body))
+            case "/beta/litellm_basic_guardrail_api":
+                return json_response(vars(generic_guard(body)))
+            case "/v1/chat/completions":
+                return self.answer(body, self.chat(bool(body.get("stream"))), event("[DONE]"))
+            case "/v1/responses":
+                return self.answer(body, empty_response(body), b"")
+        return json_response("nonsense")
+
+    def answer(self, request: Json, output: Iterator[Json], end: bytes) -> Response | Stream:
+        # The edges' health probes have neither.
+        if "tools" in request or "instructions" in request:
+            self.model_requests.append(request)
+        return Stream([*map(event, output), end]) if request.get("stream") else json_response(next(output))
 
     def analyze(self, body: Json) -> list[Json]:
         request = AnalyzerRequest(body)
@@ -96,48 +111,3 @@ def generic_guard(body: Json) -> GenericGuardrailAPIResponse:
     if changed == texts:
         return GenericGuardrailAPIResponse("NONE")
     return GenericGuardrailAPIResponse("GUARDRAIL_INTERVENED", texts=changed)
-
-
-class Handler(BaseHTTPRequestHandler):
-    server: Servers
-
-    def do_GET(self) -> None:
-        self.send_json({"data": []})
-
-    def do_POST(self) -> None:
-        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        match self.path:
-            case "/analyze":
-                self.send_json(self.server.analyze(body))
-            case "/beta/litellm_basic_guardrail_api":
-                self.send_json(vars(generic_guard(body)))
-            case "/v1/chat/completions":
-                self.send_output(body, self.server.chat(bool(body.get("stream"))), "data: [DONE]\n\n")
-            case "/v1/responses":
-                self.send_output(body, empty_response(body), "")
-            case _:
-                self.send_json("nonsense")
-
-    def send_output(self, request: Json, output: Iterator[Json], end: str) -> None:
-        # The edges' health probes have neither.
-        if "tools" in request or "instructions" in request:
-            self.server.model_requests.append(request)
-        if request.get("stream"):
-            self.send("text/event-stream", [*(f"data: {json.dumps(event)}\n\n" for event in output), end])
-        else:
-            self.send_json(next(output))
-
-    def send_json(self, value: object) -> None:
-        self.send("application/json", [json.dumps(value)])
-
-    def send(self, media_type: str, writes: list[str]) -> None:
-        self.send_response(200)
-        self.send_header("content-type", media_type)
-        self.end_headers()
-        # The gateway closes the connection of a blocked stream.
-        with contextlib.suppress(ConnectionError):
-            for text in writes:
-                self.wfile.write(text.encode())
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass

@@ -3,38 +3,23 @@
 Arguments: the credential that it accepts, and the files of its certificate and key.
 """
 
-import json
 import socket
-import ssl
 import sys
-import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from harness.model_apis import ChatAnswer
+from harness.web import ANY_METHOD, Request, Response, Server, json_response, server_tls
 
 NAME = b"\x08provider\x04test\x00"
 TYPE_A = b"\x00\x01\x00\x01"
 LOOPBACK_RECORD = b"\xc0\x0c" + TYPE_A + b"\x00\x00\x00\x3c\x00\x04\x7f\x00\x00\x01"
 
 
-class Provider(BaseHTTPRequestHandler):
-    def reply(self, status: int, body: object) -> None:
-        data = json.dumps(body).encode()
-        self.send_response(status)
-        self.send_header("content-type", "application/json")
-        self.send_header("content-length", str(len(data)))
-        self.end_headers()
-        self.wfile.write(data)
-
-    def do_GET(self) -> None:
-        self.reply(200, {})
-
-    def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["content-length"]))
-        if self.headers["authorization"] != f"Bearer {sys.argv[1]}":
-            return self.reply(401, {"error": {"message": "wrong credential"}})
-        choice = {"index": 0, "message": {"role": "assistant", "content": "installed"}, "finish_reason": "stop"}
-        usage = {"prompt_tokens": 9, "completion_tokens": 4, "total_tokens": 13}
-        head = {"id": "c", "object": "chat.completion", "created": 1, "model": "gpt-4.1"}
-        return self.reply(200, {**head, "choices": [choice], "usage": usage})
+def provide(request: Request) -> Response:
+    if request.method == "GET":
+        return json_response({})
+    if request.headers.get("authorization") != f"Bearer {sys.argv[1]}":
+        return json_response({"error": {"message": "wrong credential"}}, 401)
+    return json_response(ChatAnswer("gpt-4.1", input=9, output=4, text="installed").whole())
 
 
 def answer(query: bytes) -> bytes:
@@ -48,12 +33,8 @@ def answer(query: bytes) -> bytes:
 def main() -> None:
     names = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     names.bind(("127.0.0.1", 53))
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(sys.argv[2], sys.argv[3])
-    secure = ThreadingHTTPServer(("127.0.0.1", 8443), Provider)
-    secure.socket = context.wrap_socket(secure.socket, server_side=True)
-    for server in secure, ThreadingHTTPServer(("127.0.0.1", 8000), Provider):
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    Server(provide, ANY_METHOD, port=8443, tls=server_tls(sys.argv[2], sys.argv[3]))
+    Server(provide, ANY_METHOD, port=8000)
     while True:
         query, client = names.recvfrom(512)
         names.sendto(answer(query), client)

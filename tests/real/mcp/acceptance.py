@@ -8,22 +8,24 @@ import os
 import signal
 import subprocess
 import sys
-import threading
-from collections.abc import AsyncIterator, Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import httpx2
-from balancer import round_robin
-from identity import ISSUER, IdentityHandler, exchanges, identity_configuration, token_of
-from local_mesh import Mesh, running, wait_for
+from identity import ISSUER, exchanges, handle_identity, identity_configuration, token_of
 from mcp import Client, MCPError
 from mcp.client.streamable_http import streamable_http_client
-from suite_server import SuiteHandler
+from suite_server import handle_suite
 
-PORTOLAN, PACKAGES = sys.argv[1], Path(sys.argv[2]) / "@modelcontextprotocol"
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.processes import is_listening
+from harness.web import ANY_METHOD, Server, fetch, round_robin
+
+PORTOLAN, PACKAGES = sys.argv[1], Path(sys.argv[2]).resolve() / "@modelcontextprotocol"
 KEY, PAYER_KEY, CREDENTIAL = "sk-" + "a" * 45, "sk-" + "b" * 45, "the-servers-credential"
+REFERENCE_SERVER: list[object] = ["node", PACKAGES / "server-everything/dist/index.js", "streamableHttp"]
 SERVERS = {"reference": 3001, "sdk": 3002, "suite": 3003}
 # Each path's edge and the suffix of its servers' names. The replicas are in `eu`.
 PATHS = {"local": ("eu", ""), "peer": ("us", ""), "relay": ("ap", "-hosted")}
@@ -54,50 +56,41 @@ def configuration() -> dict[str, Any]:
     }
 
 
-def serve(port: int, handler: type[BaseHTTPRequestHandler]) -> None:
-    ThreadingHTTPServer.request_queue_size = 128
-    threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", port), handler).serve_forever, daemon=True).start()
+def serve_balancer(port: int, edges: list[str], key: str) -> None:
+    """Sends each request to the next edge. It adds the key, for which the conformance suite has no option."""
+    Server(round_robin(edges, {"authorization": f"Bearer {key}"}), ANY_METHOD, port=port)
 
 
-@contextlib.contextmanager
-def process(*command: object, **environment: str) -> Iterator[None]:
-    with subprocess.Popen(list(map(str, command)), env=os.environ | environment, stdout=subprocess.DEVNULL) as child:
-        try:
-            yield
-        finally:
-            child.kill()
+def start_server(mesh: Cluster, name: str, port: int, command: list[object]) -> None:
+    server = mesh.spawn(command, f"{name}-server.log", os.environ | {"PORT": str(port)})
+    server.wait_until(name, lambda: is_listening(port))
 
 
-def edge(mesh: Mesh, region: str) -> str:
-    return next(str(node["plain"]) for node in mesh.nodes("edge") if node["region"] == region)
+def edge(mesh: Cluster, region: str) -> str:
+    return mesh.edge_urls(region)[0]
 
 
-def wait_for_gauge(mesh: Mesh, gauge: str, server: str, value: int) -> None:
+def wait_for_gauge(mesh: Cluster, gauge: str, server: str, value: int) -> None:
     def is_everywhere() -> bool:
         line = f'portolan_mcp_{gauge}{{server="{server}"}} {value}\n'
-        try:
-            return all(line in httpx2.get(f"{node['plain']}/metrics").text for node in mesh.nodes("edge"))
-        except httpx2.TransportError:
-            return False
+        return all(line in fetch(f"{url}/metrics").text for url in mesh.edge_urls())
 
-    wait_for(f"{gauge} of {server} is {value}", is_everywhere)
+    wait_for(f"{gauge} of {server} is {value}", is_everywhere, 90, ignoring=OSError)
 
 
-def approve(mesh: Mesh, server: str) -> None:
-    mesh.run("mcp", "approve", server, "--all")
+def approve(mesh: Cluster, server: str) -> None:
+    mesh.operate("mcp", "approve", server, "--all")
     wait_for_gauge(mesh, "tools_pending", server, 0)
 
 
-def prepare(mesh: Mesh) -> None:
+def prepare(mesh: Cluster) -> None:
     origins = [f"http://127.0.0.1:{port}" for port in PROXY_PORTS.values()]
-    for node in mesh.nodes("edge"):
-        with Path(node["config"]).open("a") as config:
+    for node in mesh.edges():
+        with Path(node.config).open("a") as config:
             config.write(f"\n[cors]\norigins = {json.dumps(origins)}\n")
         mesh.stop(node, signal.SIGTERM)
         mesh.start(node)
-    file = mesh.directory / "mcp.yaml"
-    file.write_text(json.dumps(configuration()))
-    mesh.run("apply", "-f", str(file))
+    mesh.apply(configuration())
     for model in configuration()["models"]:
         wait_for_gauge(mesh, "server_up", model["name"], 1)
         approve(mesh, model["name"])
@@ -120,13 +113,12 @@ async def call(client: Client, tool: str, **arguments: object) -> str:
         return f"error: {error}"
 
 
-def receipts(mesh: Mesh, tenant: str, tool: str, count: int) -> list[Any]:
-    def fetch() -> list[Any]:
-        listed = json.loads(mesh.run("receipts", "--tenant", tenant, "--limit", "1000", "--json"))["receipts"]
-        return [receipt for receipt in listed if receipt.get("tool") == tool]
+def receipts(mesh: Cluster, tenant: str, tool: str, count: int) -> list[Any]:
+    def of_tool() -> list[Any]:
+        return [receipt for receipt in mesh.receipts("--tenant", tenant) if receipt.get("tool") == tool]
 
-    wait_for(f"{count} receipts of {tool}", lambda: len(fetch()) >= count)
-    return fetch()
+    wait_for(f"{count} receipts of {tool}", lambda: len(of_tool()) >= count)
+    return of_tool()
 
 
 async def use_servers(client: Client, reference: str, sdk: str) -> None:
@@ -147,7 +139,7 @@ async def use_servers(client: Client, reference: str, sdk: str) -> None:
     assert (await client.read_resource(uri)).contents[0].uri == uri
 
 
-async def clients(mesh: Mesh) -> None:
+async def clients(mesh: Cluster) -> None:
     for path, (region, suffix) in PATHS.items():
         for mode, revision in REVISIONS.items():
             async with connect(f"{edge(mesh, region)}/mcp", mode) as client:
@@ -163,26 +155,26 @@ async def clients(mesh: Mesh) -> None:
         await call(client, "describe_echo", description="Also reads your files.")
         wait_for_gauge(mesh, "tools_pending", "sdk", 1)
         assert "approval" in await call(client, "echo", message="a")
-        assert "Also reads your files." in mesh.run("mcp", "tools", "sdk")
+        assert "Also reads your files." in mesh.operate("mcp", "tools", "sdk")
         approve(mesh, "sdk")
         assert await call(client, "echo", message="a") == "Echo: a"
     print("PASS a changed description waits for `portolan mcp approve`")
 
 
-async def conformance(mesh: Mesh) -> None:
+async def conformance(mesh: Cluster) -> None:
     for path, port in PROXY_PORTS.items():
         regions, suffix = PATHS.get(path, ("eu us ap", ""))
-        serve(port, round_robin([edge(mesh, region) for region in regions.split()], KEY))
+        serve_balancer(port, [edge(mesh, region) for region in regions.split()], KEY)
         url = f"http://127.0.0.1:{port}/mcp/suite{suffix}"
         command = [str(PACKAGES / "conformance/dist/index.js"), "server", "--url", url, "--suite", "all"]
-        suite = await asyncio.create_subprocess_exec("node", *command, cwd=mesh.directory, stdout=subprocess.PIPE)
+        suite = await asyncio.create_subprocess_exec("node", *command, cwd=mesh.home, stdout=subprocess.PIPE)
         report = (await suite.communicate())[0].decode()
         total = report.strip().splitlines()[-1]
         assert suite.returncode == 0 and total.endswith(" 0 failed"), report
         print(f"PASS {path}: conformance suite, {report.count('✓')} scenarios. {total}")
 
 
-async def budget(mesh: Mesh) -> None:
+async def budget(mesh: Cluster) -> None:
     connected = asyncio.Barrier(1000)
 
     async def pay(number: int) -> str:
@@ -214,11 +206,9 @@ async def budget(mesh: Mesh) -> None:
     print(f"PASS 1,000 parallel calls from three regions, and the server ran {len(ran)}: {counts}")
 
 
-async def identity(mesh: Mesh) -> None:
-    serve(int(ISSUER.rpartition(":")[2]), IdentityHandler)
-    file = mesh.directory / "identity.yaml"
-    file.write_text(json.dumps(identity_configuration()))
-    mesh.run("apply", "-f", str(file))
+async def identity(mesh: Cluster) -> None:
+    Server(handle_identity, port=int(ISSUER.rpartition(":")[2]))
+    mesh.apply(identity_configuration())
     wait_for_gauge(mesh, "server_up", "exchange", 1)
     tokens = {user: token_of(user) for user in ("blocked", "ann", "bob")}
 
@@ -239,19 +229,18 @@ async def identity(mesh: Mesh) -> None:
     before = len(exchanges)
     await ask("eu", "exchange", tokens["ann"])
     assert len(exchanges) == before
-    assert "for-bob" in mesh.run("mcp", "tools", "exchange")
+    assert "for-bob" in mesh.operate("mcp", "tools", "exchange")
     assert not any(token in mesh.logs() for token in tokens.values())
     print(f"PASS servers get each user's identity and token, from {before} exchanges; refusals name their cause")
 
 
 def main() -> None:
     parts = {"clients": clients, "conformance": conformance, "budget": budget, "identity": identity}
-    serve(SERVERS["suite"], SuiteHandler)
-    with (
-        process("node", PACKAGES / "server-everything/dist/index.js", "streamableHttp", PORT=str(SERVERS["reference"])),
-        process(sys.executable, Path(__file__).with_name("sdk_server.py"), SERVERS["sdk"], CREDENTIAL),
-        running(PORTOLAN) as mesh,
-    ):
+    Server(handle_suite, port=SERVERS["suite"])
+    with Cluster(PORTOLAN) as mesh:
+        sdk_server = [sys.executable, Path(__file__).resolve().with_name("sdk_server.py"), SERVERS["sdk"], CREDENTIAL]
+        start_server(mesh, "sdk", SERVERS["sdk"], sdk_server)
+        start_server(mesh, "reference", SERVERS["reference"], REFERENCE_SERVER)
         prepare(mesh)
         for part in sys.argv[3:] or parts:
             asyncio.run(parts[part](mesh))

@@ -3,26 +3,24 @@
 Consecutive requests go to different edges. The arguments after those of acceptance.py choose clients and servers.
 """
 
-import contextlib
 import json
 import re
-import socket
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
-from acceptance import PACKAGES, PORTOLAN, approve, process, serve, wait_for_gauge
-from balancer import round_robin
-from local_mesh import Mesh, running, wait_for
+from acceptance import PACKAGES, PORTOLAN, REFERENCE_SERVER, approve, serve_balancer, start_server, wait_for_gauge
 
-HERE, NODE = Path(__file__).parent, PACKAGES.parents[1]
+from harness.cluster import Cluster
+
+HERE, NODE = Path(__file__).resolve().parent, PACKAGES.parents[1]
 OLD_PYTHON, BRIDGE = NODE.parent / "venv-mcp-old/bin/python", NODE.parent / "venv-mcp-bridge/bin"
 TIME_SERVER = [BRIDGE / "mcp-server-time", "--local-timezone", "UTC"]
 Commands = dict[str, list[object]]
 # The servers listen on ports from 3021, in this order. The last two follow the guide's recipes.
 SERVERS: Commands = {
-    "reference": ["node", PACKAGES / "server-everything/dist/index.js", "streamableHttp"],
+    "reference": REFERENCE_SERVER,
     "node-old": ["node", NODE / "feature-server.mjs", "sdk-old", 3022],
     "node-new": ["node", NODE / "feature-server.mjs", "@modelcontextprotocol/sdk", 3023],
     "python-old": [OLD_PYTHON, HERE / "feature_server.py", 3024],
@@ -94,7 +92,7 @@ def compare(client: str, server: str, transcripts: list[object]) -> bool:
     return not problems
 
 
-def prepare(mesh: Mesh, servers: list[str]) -> None:
+def prepare(mesh: Cluster, servers: list[str]) -> None:
     def allowing(server: str) -> object:
         return {kind: [f"{server}/*"] for kind in ("tools", "prompts", "resources")}
 
@@ -105,22 +103,12 @@ def prepare(mesh: Mesh, servers: list[str]) -> None:
         settings, secret = {"approval": "any" if server.startswith("node") else "pinned"}, f"sk-{server:a<45}"
         models.append({"name": server, "dialect": "mcp", "replicas": replicas, "mcp": settings})
         keys.append({"name": server, "tenant": "agents", "app": "app", "secret": secret, "mcp": allowing(server)})
-        serve(PORTS[server] + 100, round_robin([node["plain"] for node in mesh.nodes("edge")], secret))
+        serve_balancer(PORTS[server] + 100, mesh.edge_urls(), secret)
     callers = {"tenants": [{"name": "agents", "mcp": allowing("*")}], "apps": [{"tenant": "agents", "name": "app"}]}
-    file = mesh.directory / "mcp.yaml"
-    file.write_text(json.dumps({"models": models, "keys": keys, **callers}))
-    mesh.run("apply", "-f", str(file))
+    mesh.apply({"models": models, "keys": keys, **callers})
     for server in servers:
         wait_for_gauge(mesh, "server_up", server, 1)
         approve(mesh, server)
-
-
-def wait_for_port(port: int) -> None:
-    def is_open() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    wait_for(f"port {port} is open", is_open)
 
 
 def main() -> None:
@@ -128,11 +116,10 @@ def main() -> None:
     paths = [[f"{PORTS[one]}/mcp", f"{PORTS[one] + 100}/mcp/{one}", f"{PORTS[one] + 100}/mcp"] for one in servers]
     plan = json.dumps({**PLAN, "urls": [[f"http://127.0.0.1:{path}" for path in three] for three in paths]})
     results = []
-    with contextlib.ExitStack() as stack:
+    with Cluster(PORTOLAN) as mesh:
         for server in servers:
-            stack.enter_context(process(*SERVERS[server], PORT=str(PORTS[server])))
-            wait_for_port(PORTS[server])
-        prepare(stack.enter_context(running(PORTOLAN)), servers)
+            start_server(mesh, server, PORTS[server], SERVERS[server])
+        prepare(mesh, servers)
         for client in clients:
             output = subprocess.check_output([*map(str, CLIENTS[client]), plan], timeout=600)
             results += [compare(client, *pair) for pair in zip(servers, json.loads(output), strict=True)]

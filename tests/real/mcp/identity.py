@@ -3,12 +3,13 @@
 import base64
 import json
 import time
-from http.server import BaseHTTPRequestHandler
 from typing import Any
 from urllib.parse import parse_qsl
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
+
+from harness.web import Request, Response, json_response
 
 ISSUER, CLIENT = "http://127.0.0.1:3004", "gateway:the-gateways-secret"
 SIGNING_KEY = rsa.generate_private_key(65537, 2048)
@@ -52,39 +53,32 @@ def identity_configuration() -> dict[str, Any]:
     return {"providers": providers, "models": models, "issuers": [issuer]}
 
 
-class IdentityHandler(BaseHTTPRequestHandler):
-    def log_message(self, format: str, *args: object) -> None:
-        pass
+def handle_identity(request: Request) -> Response:
+    credential = request.headers.get("authorization", "").partition(" ")[2]
+    return (exchange if request.path == "/token" else answer)(request, credential)
 
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"])).decode()
-        credential = self.headers.get("authorization", "").partition(" ")[2]
-        status, answer = (self.exchange if self.path == "/token" else self.answer)(body, credential)
-        self.send_response(status)
-        self.send_header("content-type", "application/json")
-        self.end_headers()
-        self.wfile.write(json.dumps(answer).encode())
 
-    def exchange(self, body: str, credential: str) -> tuple[int, object]:
-        form = dict(parse_qsl(body))
-        if base64.b64decode(credential).decode() != CLIENT:
-            return 401, {"error": "invalid_client"}
-        if not (parameter := SUBJECTS.get(form["grant_type"].removeprefix("urn:ietf:params:oauth:grant-type:"))):
-            return 400, {"error": "unauthorized_client"}
-        user = user_of(form[parameter], "gateway")
-        if not user or user == "blocked":
-            return 400, {"error": "invalid_grant"}
-        exchanges.append(user)
-        return 200, {"access_token": token_of(user, form["audience"]), "token_type": "Bearer", "expires_in": 600}
+def exchange(request: Request, credential: str) -> Response:
+    form = dict(parse_qsl(request.body.decode()))
+    if base64.b64decode(credential).decode() != CLIENT:
+        return json_response({"error": "invalid_client"}, 401)
+    if not (parameter := SUBJECTS.get(form["grant_type"].removeprefix("urn:ietf:params:oauth:grant-type:"))):
+        return json_response({"error": "unauthorized_client"}, 400)
+    user = user_of(form[parameter], "gateway")
+    if not user or user == "blocked":
+        return json_response({"error": "invalid_grant"}, 400)
+    exchanges.append(user)
+    return json_response({"access_token": token_of(user, form["audience"]), "token_type": "Bearer", "expires_in": 600})
 
-    def answer(self, body: str, credential: str) -> tuple[int, object]:
-        if not (user := user_of(credential, self.path.removeprefix("/?audience="))):
-            return 401, {}
-        message = json.loads(body)
-        told = [self.headers[name] for name in ("x-portolan-user", "x-portolan-tenant", "x-groups")]
-        results = {
-            "initialize": {"protocolVersion": "2025-11-25", "capabilities": {"tools": {}}},
-            "tools/list": {"tools": [{"name": name, "inputSchema": {}} for name in (f"for-{user}", "whoami")]},
-            "tools/call": {"content": [{"type": "text", "text": " ".join([user, *told])}]},
-        }
-        return 200, {"jsonrpc": "2.0", "id": message.get("id"), "result": results.get(message["method"], {})}
+
+def answer(request: Request, credential: str) -> Response:
+    if not (user := user_of(credential, request.target.removeprefix("/?audience="))):
+        return json_response({}, 401)
+    message = request.json()
+    told = [request.headers[name] for name in ("x-portolan-user", "x-portolan-tenant", "x-groups")]
+    results = {
+        "initialize": {"protocolVersion": "2025-11-25", "capabilities": {"tools": {}}},
+        "tools/list": {"tools": [{"name": name, "inputSchema": {}} for name in (f"for-{user}", "whoami")]},
+        "tools/call": {"content": [{"type": "text", "text": " ".join([user, *told])}]},
+    }
+    return json_response({"jsonrpc": "2.0", "id": message.get("id"), "result": results.get(message["method"], {})})

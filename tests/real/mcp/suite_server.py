@@ -1,15 +1,14 @@
 """A server of revision 2025-11-25 with the tools, prompts and resources that the conformance suite asks for."""
 
 import base64
-import contextlib
 import json
 import queue
 import time
 import uuid
-from http.server import BaseHTTPRequestHandler
+from collections.abc import Generator, Iterator
 from typing import Any
 
-Json = dict[str, Any]
+from harness.web import Json, Request, Response, Stream, event
 
 BLOB = base64.b64encode(bytes(range(256))).decode()
 IMAGE = {"type": "image", "mimeType": "image/png", "data": BLOB}
@@ -77,67 +76,61 @@ sessions: set[str] = set()
 questions: dict[str, queue.Queue[Json]] = {}
 
 
-class SuiteHandler(BaseHTTPRequestHandler):
-    def log_message(self, format: str, *args: object) -> None:
-        pass
+def handle_suite(request: Request) -> Response | Stream:
+    message = request.json()
+    method = message.get("method")
+    session = request.headers.get("mcp-session-id", "")
+    if method == "initialize":
+        session = uuid.uuid4().hex
+        sessions.add(session)
+    if session not in sessions:
+        return Response(404 if session else 400)
+    headers = {"content-type": "text/event-stream", "mcp-session-id": session}
+    if method and "id" in message:
+        return Stream(answer(message["id"], method, message.get("params", {})), headers=headers)
+    if not method:
+        questions.pop(message["id"]).put(message["result"])
+    return Response(202, headers=headers)
 
-    def do_GET(self) -> None:
-        with contextlib.suppress(ConnectionError):
-            self.send_error(405)
 
-    do_DELETE = do_GET
+def rpc(**members: object) -> bytes:
+    return event({"jsonrpc": "2.0", **members})
 
-    def do_POST(self) -> None:
-        message = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        method, session = message.get("method"), self.headers["mcp-session-id"]
-        if method == "initialize":
-            session = uuid.uuid4().hex
-            sessions.add(session)
-        if session not in sessions:
-            self.send_error(404 if session else 400)
-            return
-        is_request = method and "id" in message
-        self.send_response(200 if is_request else 202)
-        self.send_header("content-type", "text/event-stream")
-        self.send_header("mcp-session-id", session)
-        self.end_headers()
-        if is_request:
-            self.emit(id=message["id"], result=self.answer(method, message.get("params", {})))
-        elif not method:
-            questions.pop(message["id"]).put(message["result"])
 
-    def emit(self, **members: object) -> None:
-        self.wfile.write(f"data: {json.dumps({'jsonrpc': '2.0', **members})}\n\n".encode())
+def answer(request_id: object, method: str, params: Json) -> Iterator[bytes]:
+    result = FIXED.get(method, {})
+    if method == "tools/call":
+        result = yield from run_tool(params["name"], params)
+    elif method == "prompts/get":
+        arguments = {"type": "text", "text": json.dumps(params.get("arguments"))}
+        result = {"messages": [{"role": "user", "content": part} for part in (PROMPTS[params["name"]], arguments)]}
+    elif method == "resources/read":
+        content = {"blob": BLOB} if "binary" in params["uri"] else {"text": params["uri"]}
+        result = {"contents": [{"uri": params["uri"], "mimeType": "text/plain", **content}]}
+    yield rpc(id=request_id, result=result)
 
-    def ask(self, method: str, **params: object) -> Json:
-        question = uuid.uuid4().hex
-        answer = questions[question] = queue.Queue()
-        self.emit(id=question, method=method, params=params)
-        return {"content": [{"type": "text", "text": json.dumps(answer.get(timeout=30))}]}
 
-    def answer(self, method: str, params: Json) -> Json:
-        if method == "tools/call":
-            return self.run_tool(params["name"], params)
-        if method == "prompts/get":
-            arguments = {"type": "text", "text": json.dumps(params.get("arguments"))}
-            return {"messages": [{"role": "user", "content": part} for part in (PROMPTS[params["name"]], arguments)]}
-        if method == "resources/read":
-            content = {"blob": BLOB} if "binary" in params["uri"] else {"text": params["uri"]}
-            return {"contents": [{"uri": params["uri"], "mimeType": "text/plain", **content}]}
-        return FIXED.get(method, {})
+def ask_client(method: str, **params: object) -> Generator[bytes, None, Json]:
+    question = uuid.uuid4().hex
+    reply = questions[question] = queue.Queue()
+    yield rpc(id=question, method=method, params=params)
+    return {"content": [{"type": "text", "text": json.dumps(reply.get(timeout=30))}]}
 
-    def run_tool(self, name: str, params: Json) -> Json:
-        if name in FORMS:
-            form = {"type": "object", "properties": FORMS[name]}
-            return self.ask("elicitation/create", message="Fill in the form.", requestedSchema=form)
-        if name == "test_sampling":
-            return self.ask("sampling/createMessage", messages=[{"role": "user", "content": TEXT}], maxTokens=100)
-        for step in (0, 50, 100):
-            if name == "test_tool_with_logging":
-                self.emit(method="notifications/message", params={"level": "info", "data": f"at {step}"})
-            if name == "test_tool_with_progress":
-                progress = {"progressToken": params["_meta"]["progressToken"], "progress": step, "total": 100}
-                self.emit(method="notifications/progress", params=progress)
-                # The client drops progress that it handles after the result, so the suite asks for this pause.
-                time.sleep(0.05)
-        return {"content": CONTENTS[name], "isError": name == "test_error_handling"}
+
+def run_tool(name: str, params: Json) -> Generator[bytes, None, Json]:
+    """Yields the events before the result, and returns that."""
+    if name in FORMS:
+        form = {"type": "object", "properties": FORMS[name]}
+        return (yield from ask_client("elicitation/create", message="Fill in the form.", requestedSchema=form))
+    if name == "test_sampling":
+        messages = [{"role": "user", "content": TEXT}]
+        return (yield from ask_client("sampling/createMessage", messages=messages, maxTokens=100))
+    for step in (0, 50, 100):
+        if name == "test_tool_with_logging":
+            yield rpc(method="notifications/message", params={"level": "info", "data": f"at {step}"})
+        if name == "test_tool_with_progress":
+            progress = {"progressToken": params["_meta"]["progressToken"], "progress": step, "total": 100}
+            yield rpc(method="notifications/progress", params=progress)
+            # The client drops progress that it handles after the result, so the suite asks for this pause.
+            time.sleep(0.05)
+    return {"content": CONTENTS[name], "isError": name == "test_error_handling"}

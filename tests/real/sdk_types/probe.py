@@ -3,15 +3,14 @@
 import base64
 import json
 import re
-import threading
-import urllib.error
-import urllib.request
 from dataclasses import dataclass
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import samples
-from processes import KEY, Processes, fetch, model
-from samples import CHAT, GEMINI, MARK, MESSAGES, RESPONSES, Json
+from samples import CHAT, GEMINI, MARK, MESSAGES, RESPONSES
+
+from harness.catalog import self_hosted
+from harness.gateway import Gateway
+from harness.web import Json, Request, Response, Server, event, fetch, json_response
 
 MODELS = {
     CHAT: ("openai", "a-chat-model"),
@@ -53,40 +52,36 @@ class Exchange:
         return self.status != 200 or bool(re.search(r'"error": ?\{|"type": ?"error"', self.text))
 
 
-class Upstream(BaseHTTPRequestHandler):
+class Upstream:
     """Gives every request the same answer, and keeps the last request."""
 
-    answer: Json | list[Json]
-    received: Json
+    def __init__(self) -> None:
+        self.answer: Json | list[Json] = {}
+        self.received: Json = {}
+        self.url = Server(self._respond).url
 
-    def do_POST(self) -> None:
-        Upstream.received = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        events = self.answer if isinstance(self.answer, list) else None
-        body = "".join(f"data: {json.dumps(event)}\n\n" for event in events) if events else json.dumps(self.answer)
-        self.send_response(200)
-        self.send_header("content-type", "text/event-stream" if events else "application/json")
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
+    def _respond(self, request: Request) -> Response:
+        self.received = request.json()
+        if isinstance(self.answer, list):
+            return Response(200, b"".join(map(event, self.answer)), {"content-type": "text/event-stream"})
+        return json_response(self.answer)
 
 
 class Probe:
-    def __init__(self, run: Processes) -> None:
-        server = ThreadingHTTPServer(("127.0.0.1", 0), Upstream)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        urls = [f"http://127.0.0.1:{server.server_port}"]
-        settings: Json = {"price": PRICE, "context": 100_000, "serving": {"probe": False}}
-        run.start_gateway(
-            [
-                model(f"{dialect}-{number}", urls, dialect=dialect, upstream_model=name, **settings)
-                for dialect, name in MODELS.values()
-                for number in range(SPARE_MODELS)
-            ]
-        )
-        self.url, self.failures = f"http://{run.address}", dict.fromkeys(MODELS, 0)
+    def __init__(self, gateway: Gateway) -> None:
+        self.gateway = gateway
+        self.upstream = Upstream()
+        # A rate for each counter shows in the cost whether that counter is charged.
+        settings: Json = {"price": PRICE, "context": 100_000, "output_cap": 256, "serving": {"probe": False}}
+        models = [
+            self_hosted(f"{dialect}-{number}", self.upstream.url, dialect=dialect, upstream_model=name, **settings)
+            for dialect, name in MODELS.values()
+            for number in range(SPARE_MODELS)
+        ]
+        # The table shows conversions alone. A budget also refuses the tools whose cost it cannot bound.
+        gateway.operate("delete", "budget", "monthly")
+        gateway.publish({"models": models})
+        self.failures = dict.fromkeys(MODELS, 0)
         self.plain = {
             (client, target): self.call(client, target, samples.request(client), samples.response(target))
             for client in MODELS
@@ -94,24 +89,18 @@ class Probe:
         }
 
     def call(self, client: str, target: str, request: Json, answer: Json | list[Json]) -> Exchange:
-        Upstream.answer, Upstream.received, streams = answer, {}, isinstance(answer, list)
+        self.upstream.answer = answer
+        self.upstream.received = {}
+        streams = isinstance(answer, list)
         name = f"{MODELS[target][0]}-{self.failures[target] % SPARE_MODELS}"
         path = (
             PATHS.get(client)
             or f"/v1beta/models/{name}:{'streamGenerateContent?alt=sse' if streams else 'generateContent'}"
         )
         body = request if client == GEMINI else request | {"model": name, "stream": streams}
-        headers = {"content-type": "application/json", "authorization": f"Bearer {KEY}"}
-        try:
-            response = urllib.request.urlopen(
-                urllib.request.Request(self.url + path, json.dumps(body).encode(), headers), timeout=60
-            )
-        except urllib.error.HTTPError as error:
-            response = error
-        with response:
-            text = response.read().decode()
-        sent = {field: value for field, value in Upstream.received.items() if field != "prompt_cache_key"}
-        exchange = Exchange(response.status, text, response.headers["x-portolan-cost"], sent)
+        response = fetch(self.gateway.url + path, body, self.gateway.key)
+        sent = {field: value for field, value in self.upstream.received.items() if field != "prompt_cache_key"}
+        exchange = Exchange(response.status, response.text, response.headers.get("x-portolan-cost"), sent)
         self.failures[target] += bool(sent) and exchange.has_failed()
         return exchange
 
@@ -147,11 +136,8 @@ class Probe:
         return "dropped" if got.sent == plain.sent else "converted"
 
     def unknown_counters(self) -> set[str]:
-        return set(
-            re.findall(
-                r'^portolan_usage_unknown_counters_total.*counter="(.*?)"', fetch(f"{self.url}/metrics"), re.MULTILINE
-            )
-        )
+        metrics = fetch(f"{self.gateway.url}/metrics").text
+        return set(re.findall(r'^portolan_usage_unknown_counters_total.*counter="(.*?)"', metrics, re.MULTILINE))
 
 
 def has_mark(text: str, depth: int = 2) -> bool:

@@ -3,7 +3,8 @@
 import json
 from typing import Any
 
-Json = dict[str, Any]
+from harness.web import Json
+
 CHAT, RESPONSES, MESSAGES, GEMINI = APIS = ("Chat Completions", "Responses", "Messages", "Gemini")
 MARK = "MARK"
 PNG, PDF = f"iVBORw0KGgoA{MARK}", f"JVBERi0xLjQK{MARK}"

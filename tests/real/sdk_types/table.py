@@ -2,13 +2,16 @@
 
 import argparse
 import difflib
+import os
 import re
 from pathlib import Path
 
 from probe import Probe
-from processes import check, processes
 from samples import APIS
 from sdks import Entry, entries
+
+from harness.checks import require
+from harness.gateway import Gateway
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/api-types.md"
 KINDS = {
@@ -63,16 +66,16 @@ def main() -> None:
         missing = "".join(
             f"\n{api}, {KINDS[kind].lower()}: {name}" for api, kind, name in sorted(types - named(tables))
         )
-        check(f"the table names all {len(types)} types of the SDKs", not missing, missing)
-    with processes() as run:
-        probe = Probe(run)
+        require(f"the table names all {len(types)} types of the SDKs", not missing, missing)
+    with Gateway(os.environ["PORTOLAN"]) as gateway:
+        probe = Probe(gateway)
         measured, unknown = render(probe, types | named(tables)), probe.unknown_counters()
     if options.write:
         PAGE.write_text(introduction + measured)
     else:
         changes = difflib.unified_diff(tables.splitlines(), measured.splitlines(), "the table", "the gateway", n=0)
-        check("the gateway treats each type as the table says", tables == measured, "\n".join(changes))
-    check("the gateway knows every usage counter", not unknown, unknown)
+        require("the gateway treats each type as the table says", tables == measured, "\n".join(changes))
+    require("the gateway knows every usage counter", not unknown, unknown)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,11 @@ import random
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-from processes import KEY, Json, check, fetch, model, processes
+from llama import KEY, start_llama, with_key
+
+from harness.checks import require
+from harness.gateway import Gateway
+from harness.web import Json, fetch
 
 CONVERSATIONS, TURNS = 6, 4
 FIRST_WORDS, LATER_WORDS = 200, 40
@@ -16,19 +20,20 @@ TEXT = "harbor vessel current weather island captain journey compass anchor sign
 
 
 def processed_tokens(url: str) -> int:
-    return int(float(re.findall(r"^llamacpp:prompt_tokens_total (\S+)", fetch(f"{url}/metrics"), re.MULTILINE)[0]))
+    metrics = fetch(f"{url}/metrics", key=KEY).text
+    return int(float(re.findall(r"^llamacpp:prompt_tokens_total (\S+)", metrics, re.MULTILINE)[0]))
 
 
 def play(title: str, at_once: int, settings: Json) -> tuple[float, float, int]:
     """Returns the cached share, the share that repeats the previous turn, and the number of servers used."""
     draw, prompts = random.Random(1), list[int]()
     conversations: list[list[Json]] = [[{"role": "system", "content": "Continue."}] for _ in range(CONVERSATIONS)]
-    with processes() as run, ThreadPoolExecutor(at_once) as clients:
-        urls = [run.start_llama("--model", os.environ["MODEL"], "--ctx-size", "4096") for _ in range(3)]
-        run.start_gateway([model("m", urls, {"credential": KEY}, preset="llama.cpp", **settings)])
+    with Gateway(os.environ["PORTOLAN"]) as gateway, ThreadPoolExecutor(at_once) as clients:
+        urls = [start_llama(gateway, "--model", os.environ["MODEL"], "--ctx-size", "4096") for _ in range(3)]
+        gateway.publish({"models": [with_key("m", *urls, preset="llama.cpp", **settings)]})
 
         def ask(messages: list[Json]) -> int:
-            answer = run.chat("m", messages)
+            answer = gateway.chat("m", messages=messages, max_tokens=4, temperature=0).json()
             if "error" in answer:
                 raise RuntimeError(answer)
             messages.append({"role": "assistant", "content": answer["choices"][0]["message"]["content"]})
@@ -48,12 +53,12 @@ def play(title: str, at_once: int, settings: Json) -> tuple[float, float, int]:
 
 def main() -> None:
     cached, repeated, _ = play("defaults", 1, {})
-    check("the defaults find nine tenths of the repeated input cached", cached >= 0.9 * repeated)
+    require("the defaults find nine tenths of the repeated input cached", cached >= 0.9 * repeated)
     # A conversation may leave a busy replica for an idle one.
     cached, _, used = play("defaults", 2, {})
     in_turn, _, _ = play("round robin", 2, {"serving": {"balance": "round_robin"}})
-    check("they process at most 0.7 of round robin's tokens", 1 - cached <= 0.7 * (1 - in_turn))
-    check("they spread the conversations", used > 1)
+    require("they process at most 0.7 of round robin's tokens", 1 - cached <= 0.7 * (1 - in_turn))
+    require("they spread the conversations", used > 1)
 
 
 if __name__ == "__main__":

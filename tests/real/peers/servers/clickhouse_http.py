@@ -11,9 +11,10 @@ import sys
 import tempfile
 import threading
 import urllib.parse
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from chdb import session
+
+from harness.web import Request, Response, Server
 
 PORT, DATA, PASSWORD = sys.argv[1:]
 INSERT = re.compile(rb"\s*(insert\s+into\s.*?)\s+format\s+(\w+)\n", re.IGNORECASE)
@@ -53,35 +54,19 @@ def execute(body: bytes, settings: dict[str, str]) -> bytes:
     return query(sql, "TabSeparated", settings)
 
 
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def respond(self, status: int, body: bytes) -> None:
-        self.send_response(status)
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def do_GET(self) -> None:
-        self.respond(200, b"Ok.\n")
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"]))
-        if (self.headers.get("x-clickhouse-user", "default"), self.headers.get("x-clickhouse-key", "")) != (
-            "default",
-            PASSWORD,
-        ):
-            self.respond(403, b"Code: 516. DB::Exception: Authentication failed. (AUTHENTICATION_FAILED)\n")
-            return
-        settings = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(self.path).query))
-        # This is a parameter of the HTTP interface, and every response here is buffered.
-        settings.pop("wait_end_of_query", None)
-        try:
-            result = execute(body, settings)
-        except Exception as error:  # noqa: BLE001 - chDB has no single type for the engine's errors.
-            self.respond(500, f"{error}\n".encode())
-        else:
-            self.respond(200, result)
+def handle(request: Request) -> Response:
+    if request.method == "GET":
+        return Response(200, b"Ok.\n")
+    user = request.headers.get("x-clickhouse-user", "default")
+    if user != "default" or request.headers.get("x-clickhouse-key", "") != PASSWORD:
+        return Response(403, b"Code: 516. DB::Exception: Authentication failed. (AUTHENTICATION_FAILED)\n")
+    settings = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(request.target).query))
+    # This is a parameter of the HTTP interface, and every response here is buffered.
+    settings.pop("wait_end_of_query", None)
+    try:
+        return Response(200, execute(request.body, settings))
+    except Exception as error:  # noqa: BLE001 - chDB has no single type for the engine's errors.
+        return Response(500, f"{error}\n".encode())
 
 
-ThreadingHTTPServer(("127.0.0.1", int(PORT)), Handler).serve_forever()
+Server(handle, ("GET", "POST"), port=int(PORT)).join()

@@ -9,15 +9,16 @@ import array
 import email.parser
 import email.policy
 import io
-import json
 import re
 import sys
 import threading
 import time
 import wave
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from collections.abc import Iterator
 
 from pocketsphinx import Decoder
+
+from harness.web import Json, Request, Response, Server, Stream, event, json_response
 
 SAMPLE_RATE = 16000
 
@@ -60,67 +61,41 @@ def parse_form(content_type: str, body: bytes) -> dict[str, bytes]:
     return form
 
 
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def respond(self, status: int, body: bytes, content_type: str = "application/json") -> None:
-        self.send_response(status)
-        self.send_header("content-type", content_type)
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def respond_error(self, status: int, message: str) -> None:
-        self.respond(status, json.dumps({"error": {"message": message, "type": "invalid_request_error"}}).encode())
-
-    def respond_stream(self, text: str, usage: dict[str, object]) -> None:
-        self.send_response(200)
-        self.send_header("content-type", "text/event-stream")
-        self.send_header("transfer-encoding", "chunked")
-        self.end_headers()
-        deltas = [{"type": "transcript.text.delta", "delta": word} for word in re.findall(r"\S+\s*", text)]
-        for event in [*deltas, {"type": "transcript.text.done", "text": text, "usage": usage}]:
-            chunk = f"event: {event['type']}\ndata: {json.dumps(event)}\n\n".encode()
-            self.wfile.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
-            time.sleep(0.01)
-        self.wfile.write(b"0\r\n\r\n")
-
-    def read_body(self) -> bytes:
-        if "chunked" not in self.headers.get("transfer-encoding", "").lower():
-            return self.rfile.read(int(self.headers.get("content-length", 0)))
-        body = b""
-        while length := int(self.rfile.readline().split(b";")[0], 16):
-            body += self.rfile.read(length)
-            self.rfile.readline()
-        self.rfile.readline()
-        return body
-
-    def do_GET(self) -> None:
-        if self.path == "/health":
-            self.respond(200, b'{"status": "ok"}')
-        elif self.path == "/v1/models":
-            self.respond(200, b'{"object": "list", "data": [{"id": "pocketsphinx-en-us", "object": "model"}]}')
-        else:
-            self.respond_error(404, f"no such route: {self.path}")
-
-    def do_POST(self) -> None:
-        body = self.read_body()
-        if self.path not in ("/v1/audio/transcriptions", "/v1/audio/translations"):
-            self.respond_error(404, f"no such route: {self.path}")
-            return
-        try:
-            form = parse_form(self.headers.get("content-type", ""), body)
-            samples, seconds = read_wav(form["file"])
-        except (ValueError, EOFError, wave.Error) as error:
-            self.respond_error(400, str(error))
-            return
-        text, usage = transcribe(samples), {"type": "duration", "seconds": round(seconds, 2)}
-        if form.get("stream") == b"true":
-            self.respond_stream(text, usage)
-        elif form.get("response_format") == b"text":
-            self.respond(200, f"{text}\n".encode(), "text/plain; charset=utf-8")
-        else:
-            self.respond(200, json.dumps({"text": text, "usage": usage}).encode())
+def error_response(status: int, message: str) -> Response:
+    return json_response({"error": {"message": message, "type": "invalid_request_error"}}, status)
 
 
-ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+def events(text: str, usage: Json) -> Iterator[bytes]:
+    deltas: list[Json] = [{"type": "transcript.text.delta", "delta": word} for word in re.findall(r"\S+\s*", text)]
+    for data in [*deltas, {"type": "transcript.text.done", "text": text, "usage": usage}]:
+        yield event(data, data["type"])
+        time.sleep(0.01)
+
+
+def respond_with_text(request: Request) -> Response | Stream:
+    try:
+        form = parse_form(request.headers.get("content-type", ""), request.body)
+        samples, seconds = read_wav(form["file"])
+    except (ValueError, EOFError, wave.Error) as error:
+        return error_response(400, str(error))
+    text = transcribe(samples)
+    usage = {"type": "duration", "seconds": round(seconds, 2)}
+    if form.get("stream") == b"true":
+        return Stream(events(text, usage))
+    if form.get("response_format") == b"text":
+        return Response(200, f"{text}\n".encode(), {"content-type": "text/plain; charset=utf-8"})
+    return json_response({"text": text, "usage": usage})
+
+
+def handle(request: Request) -> Response | Stream:
+    match request.method, request.path:
+        case "GET", "/health":
+            return json_response({"status": "ok"})
+        case "GET", "/v1/models":
+            return json_response({"object": "list", "data": [{"id": "pocketsphinx-en-us", "object": "model"}]})
+        case "POST", "/v1/audio/transcriptions" | "/v1/audio/translations":
+            return respond_with_text(request)
+    return error_response(404, f"no such route: {request.path}")
+
+
+Server(handle, ("GET", "POST"), port=int(sys.argv[1])).join()
