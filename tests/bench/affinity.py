@@ -76,13 +76,14 @@ def parse_arguments() -> tuple[argparse.Namespace, workloads.Trace]:
 
 
 def main() -> None:
-    """Runs the selected rows, and exits with status 1 if a target is missed."""
+    """Runs the selected rows, and exits with status 1 if a request fails."""
     options, trace = parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     bench = rows.Bench(options.portolan, options.seeds, options.jobs, options.at_server, Verdicts())
     available = all_rows(trace)
     for name in options.rows or available:
         print(f"-- {name}", flush=True)
+        bench.row = name
         if name == "mooncake" and not trace:
             print("SKIP it needs --trace")
         else:

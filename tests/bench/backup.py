@@ -21,6 +21,7 @@ from pathlib import Path
 from harness import catalog, members
 from harness.checks import Verdicts, wait_for
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.mesh import Node, request
 from harness.model_server import ModelServer
 from harness.web import Json
@@ -92,7 +93,7 @@ def back_up(mesh: Cluster, file: Path, verdicts: Verdicts) -> Json:
         summary: Json = running.result()
     results = [result for done in loads for result in done.result()]
     statuses, slowest = Counter(status for status, _ in results), max((took for _, took in results), default=0)
-    verdicts.check(f"backup ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s, {summary['bytes'] / 2**20:.0f} MiB")
+    figure("backup", took, "s", "<=", LIMIT_S, f"{summary['bytes'] / 2**20:.0f} MiB")
     served = f"{dict(statuses)}, the slowest in {slowest:.2f} s"
     verdicts.check("every request is served meanwhile", set(statuses) == {200}, served)
     interruptions = (mesh.query("status")["term"] - term, lost_sessions() - sessions)
@@ -101,7 +102,7 @@ def back_up(mesh: Cluster, file: Path, verdicts: Verdicts) -> Json:
     return summary
 
 
-def restore(mesh: Cluster, file: Path, verdicts: Verdicts) -> None:
+def restore(mesh: Cluster, file: Path) -> None:
     """Destroys all of central, restores one node and waits for the edges."""
     for node in mesh.with_role("central"):
         mesh.stop(node)
@@ -110,7 +111,7 @@ def restore(mesh: Cluster, file: Path, verdicts: Verdicts) -> None:
     command = [mesh.binary, "restore", str(file), "--config", central.config, "--json"]
     era = json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=600, check=True).stdout)["era"]
     took = time.monotonic() - began
-    verdicts.check(f"restore ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s")
+    figure("restore", took, "s", "<=", LIMIT_S)
 
     def is_recovered() -> bool:
         done = mesh.run("status", "--json")
@@ -170,7 +171,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
         found = (summary["keys"], summary["receipts"])
         verdicts.check("the backup has every key and receipt", found[0] >= keys and found[1] >= receipts, found)
         end_keys(mesh, size)
-        restore(mesh, file, verdicts)
+        restore(mesh, file)
         check_restored(mesh, summary, verdicts)
 
 

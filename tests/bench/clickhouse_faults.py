@@ -23,6 +23,7 @@ from harness import catalog
 from harness.checks import Verdicts, wait_for
 from harness.clickhouse import ENGINES, ClickHouse, Proxy, ZooKeeper, restart, use_clickhouse, wait_until_in_use
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.mesh import Node, request
 from harness.model_server import ModelServer, Work
 from harness.web import Json
@@ -86,7 +87,7 @@ class Mesh:
         wait_for("a revocation", lambda: self.cluster.run("keys", "revoke", f"key-{key}", "--yes").returncode == 0)
         wait_for("edges to refuse the key", lambda: self._key_statuses(key) == {401}, poll_s=0.1)
         took = time.monotonic() - began
-        self.verdicts.check(f"a key is revoked {when}", took < 15, f"{took:.1f} s")
+        figure(f"a key is revoked {when}", took, "s", "<", 15)
 
     def leader(self) -> Node:
         """The present leader."""

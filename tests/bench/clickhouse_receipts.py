@@ -18,6 +18,7 @@ from harness import members
 from harness.checks import Verdicts
 from harness.clickhouse import ENGINES, ClickHouse
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.mesh import Node
 from receipts import Benchmark, Delivery, addresses_of
 
@@ -56,7 +57,7 @@ class ClickHouseBenchmark(Benchmark):
                 self.deliver(cluster, addresses_of(cluster), rate // 3 * self.options.seconds, rate // 3)
                 added.append(members.metric(node, name) - before)
         ratio = added[1] / added[0]
-        self.verdicts.check("ten times the requests add at most twice the bytes", ratio <= 2, f"{ratio:.2f} times")
+        figure("bytes of log for ten times the requests", ratio, "times", "<=", 2)
 
     def month(self) -> None:
         """Every key and model has usage in every hour."""
@@ -70,8 +71,9 @@ class ClickHouseBenchmark(Benchmark):
                     times.append(time.monotonic() - began)
                 calls, median = sum(row["calls"] for row in rows), statistics.median(times)
                 measured = f"{len(rows)} rows of {calls} requests in {median:.2f} s; the first time {times[0]:.2f} s"
-                is_met = calls == MONTH_RECEIPTS and (median <= 1 or by == "key")
-                self.verdicts.check(f"a month by {by}", is_met, measured)
+                self.verdicts.check(f"a month by {by} has every request", calls == MONTH_RECEIPTS, measured)
+                if by != "key":
+                    figure(f"a month by {by}", median, "s", "<=", 1)
 
     def _generate_totals(self, database: str) -> None:
         table, rows = f"{database}.portolan_receipts_totals", 720 * COMBINATIONS

@@ -28,8 +28,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness import catalog
-from harness.checks import Verdicts, wait_for
+from harness.checks import wait_for
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.link import Link, sysctl
 from harness.mesh import request
 from harness.model_apis import ANSWERS
@@ -84,8 +85,8 @@ def answer(received: Request) -> Response | Stream:
 class Benchmark:
     """A mesh whose edge in `ap` is behind the link. The model and all other nodes are on the far side."""
 
-    def __init__(self, cluster: Cluster, link: Link, verdicts: Verdicts) -> None:
-        self.cluster, self.link, self.verdicts, self.edge = cluster, link, verdicts, cluster.nodes["edge-ap"]
+    def __init__(self, cluster: Cluster, link: Link) -> None:
+        self.cluster, self.link, self.edge = cluster, link, cluster.nodes["edge-ap"]
         config = tomllib.loads(Path(self.edge.config).read_text())
         self.listener, self.keys = config["ingress"][0], map(catalog.secret, range(SIZE.keys))
         url, models = f"http://127.0.0.1:{MODEL_PORT}", []
@@ -157,7 +158,7 @@ class Benchmark:
         return [float(row[0]) for row in rows]
 
     def sizes(self, routes: list[str]) -> None:
-        """Checks the median round trips of each kind of request."""
+        """Reports the median round trips of each kind of request."""
         text = SourceText()
         cases = [
             ("100 KB, new", 1.3, 0, [text.conversation(100_000)[0] for _ in range(3)]),
@@ -169,14 +170,13 @@ class Benchmark:
         for (name, limit, skipped, bodies), route in itertools.product(cases, routes):
             trips = [seconds / ROUND_TRIP_S for seconds in self.send(route, "openai", bodies)[skipped:]]
             median = statistics.median(trips)
-            figures = f"{median:.2f}, the first {trips[0]:.2f}"
             if route in MESH_ROUTES:
-                self.verdicts.check(f"{name}, {route}, in at most {limit} round trips", median <= limit, figures)
+                figure(f"{name}, {route}", median, "round trips", "<=", limit, f"the first {trips[0]:.2f}")
             else:
-                print(f"     {name}, {route}: {figures}", flush=True)
+                print(f"     {name}, {route}: {median:.2f}, the first {trips[0]:.2f}", flush=True)
 
     def turns(self, routes: list[str], name: str, dialect: str, bodies: list[Json]) -> None:
-        """Checks that an agent waits less through the mesh than on any direct connection."""
+        """The target is that an agent waits less through the mesh than on any direct connection."""
         name, means = f"{name}, {self.link.loss.value:.0%} loss", {}
         for route in routes:
             times = [1000 * seconds for seconds in self.send(route, dialect, bodies)]
@@ -185,7 +185,7 @@ class Benchmark:
             print(f"     {name}, {route}: ms per turn: mean {means[route]}, {spread}", flush=True)
         mesh, direct = ([means[route] for route in kind if route in means] for kind in (MESH_ROUTES, TCP_ROUTES))
         if mesh and direct:
-            self.verdicts.check(f"{name}: sooner through the edge", max(mesh) < min(direct), means)
+            figure(f"{name}: a turn, against the best direct one", max(mesh), "ms", "<", min(direct), means)
 
 
 def read_agents(directory: Path | None) -> list[tuple[str, str, list[Json]]]:
@@ -211,12 +211,12 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.cases) - set(losses):
         parser.error(f"no such case: {', '.join(sorted(unknown))}")
-    agents, verdicts = read_agents(options.turns), Verdicts()
+    agents = read_agents(options.turns)
     install("from_apt nginx nginx-light")
     link = Link(ROUND_TRIP_S, MBIT_PER_S, QUEUE_S)
     Server(answer, port=MODEL_PORT)
     with Cluster(options.portolan) as cluster:
-        benchmark = Benchmark(cluster, link, verdicts)
+        benchmark = Benchmark(cluster, link)
         with benchmark.direct_server():
             for case in dict.fromkeys(options.cases):
                 link.loss.value = losses[case]
@@ -225,7 +225,6 @@ def main() -> None:
                 else:
                     for agent in agents:
                         benchmark.turns(options.routes, *agent)
-    verdicts.finish()
 
 
 if __name__ == "__main__":

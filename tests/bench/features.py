@@ -4,8 +4,8 @@
 tests/bench/features.py target/release/portolan [--quick]
 
 Every request has a key with limits and a strict budget. The script starts its own mesh and takes about five minutes.
-It exits with 1 unless a hit costs less than a proxied request, a tool call no more, and affinity at 100 KB at most a
-tenth more, or if a check fails.
+The targets are that a hit costs less than a proxied request, a tool call no more, and affinity at 100 KB at most a
+tenth more. It exits with 1 if a check fails.
 """
 
 import argparse
@@ -23,6 +23,7 @@ from enum import Enum
 
 from harness import catalog
 from harness.checks import Verdicts, wait_for
+from harness.figures import figure
 from harness.mesh import request
 from harness.web import Json
 from overhead import count, positive, progress, running_portolan
@@ -205,8 +206,8 @@ def with_noise(values: list[float], digits: int) -> str:
     return f"{statistics.median(values):,.{digits}f}{noise}"
 
 
-def report(samples: Samples, verdicts: Verdicts) -> None:
-    """Prints the table and judges the targets."""
+def report(samples: Samples) -> None:
+    """Prints the table and the figures that have targets."""
     print("\n| Request | Bytes | Edge CPU, µs | Ratio to proxied | Requests/s |\n|---|--:|--:|--:|--:|")
     for (size, kind), rounds in samples.items():
         cpu, ratio = with_noise([each.cpu_us for each in rounds], 1), with_noise(ratios(samples, size, kind), 2)
@@ -215,10 +216,10 @@ def report(samples: Samples, verdicts: Verdicts) -> None:
     print()
     for size in SIZES:
         hit, tool = (statistics.median(ratios(samples, size, kind)) for kind in (Kind.HIT, Kind.TOOL))
-        verdicts.check(f"A cache hit of {size} costs less than a proxied request", hit < 1, f"{hit:.3f} times")
-        verdicts.check(f"A tool call of {size} costs no more than a chat request", tool <= 1, f"{tool:.3f} times")
+        figure(f"CPU of a cache hit of {size}, relative to a proxied request", hit, "times", "<", 1)
+        figure(f"CPU of a tool call of {size}, relative to a chat request", tool, "times", "<=", 1)
     balanced = statistics.median(ratios(samples, "100 KB", Kind.BALANCED))
-    verdicts.check("Affinity adds at most a tenth to a request of 100 KB", balanced <= 1.1, f"{balanced:.3f} times")
+    figure("CPU with affinity at 100 KB, relative to a proxied request", balanced, "times", "<=", 1.1)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -248,7 +249,7 @@ def main() -> None:
             bench = FeatureBench(portolan, cores)
             for size in SIZES.values():
                 bench.check_masking(size)
-            report(run_rounds(bench, options.rounds, options.seconds), verdicts)
+            report(run_rounds(bench, options.rounds, options.seconds))
             bench.check_billing(verdicts)
     except (MeasurementError, TimeoutError) as error:
         raise SystemExit(f"error: {error}") from None

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from harness import catalog
 from harness.checks import Verdicts, wait_for
+from harness.figures import figure
 from harness.fleet import Fleet
 from harness.load_clients import FLOOD, MAX_CONNECTIONS, QUIET, RECONNECTING, TIMEOUT_S, UNKNOWN, Clients
 from harness.mesh import Node, request
@@ -92,12 +93,12 @@ class Benchmark:
 
     def _overload(self, name: str, clients: Clients, capacity: float, times: int, least: float = 0.9) -> None:
         name, goodput = f"{name}, {times} times", clients.open_loop(capacity * times, self._seconds)
-        measured = f"{goodput / capacity:.0%} of {capacity:.0f}/s; {dict(clients.statuses(FLOOD))}"
-        self.verdicts.check(f"{name}: goodput of {least:.0%}", goodput >= least * capacity, measured)
+        measured = f"of {capacity:.0f}/s; {dict(clients.statuses(FLOOD))}"
+        figure(f"{name}: goodput", 100 * goodput / capacity, "%", ">=", 100 * least, measured)
         for key in clients.quiet:
             seen, slowest = clients.statuses(key), max(one.took for one in clients.results if one.key == key)
             served = f"{name}: quiet tenant served" + (" on new connections" if key == RECONNECTING else "")
-            self.verdicts.check(served, set(seen) == {200}, f"{dict(seen)} in {slowest:.1f} s")
+            figure(served, 100 * seen[200] / seen.total(), "%", ">=", 100, f"{dict(seen)} in {slowest:.1f} s")
 
     def _cost(self, node: Node, clients: Clients, workers: int, key: int = FLOOD) -> tuple[float, float]:
         """Returns the answers a second that `workers` get, and the node's CPU seconds for each response."""

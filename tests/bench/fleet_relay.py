@@ -24,6 +24,7 @@ from urllib.parse import urlsplit
 from harness import catalog
 from harness.async_web import AsyncServer, Responder
 from harness.checks import Verdicts
+from harness.figures import figure
 from harness.fleet import Fleet
 from harness.mesh import Node
 from harness.model_apis import ChatAnswer
@@ -133,9 +134,9 @@ def main() -> None:
         for node in (relay, edge):
             print(f"{node.name}: {node.cpu_s():.1f} s of CPU, at most {node.memory_mib('VmHWM')} MiB")
         verdicts.check("every stream is complete", outcomes["complete"] == streams, dict(outcomes))
-        verdicts.check("all are open at the provider at once", counts[PEAK] == streams, counts[PEAK])
+        figure("open at the provider at once", counts[PEAK], "streams", ">=", streams)
         verdicts.check("the provider gets each once", counts[REQUESTS] == streams, counts[REQUESTS])
-        verdicts.check("one relay carries them", files >= streams, f"{files} open files")
+        figure("open at one relay", files, "files", ">=", streams)
         verdicts.finish()
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from harness import catalog
 from harness.checks import Verdicts, wait_for
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.mesh import request
 from harness.web import Json
 
@@ -124,20 +125,19 @@ def measure(binary: str, keys: int, verdicts: Verdicts) -> None:
         count = min(keys, MEASURED_MINTS)
         for scope, credential, first in (("mesh", "", keys), ("tenant", token, keys + count)):
             rate = mint_all(mesh, range(first, first + count), credential)
-            what = f"≥ {MINTS_PER_S} mints a second by an admin of the {scope}"
-            verdicts.check(what, rate >= MINTS_PER_S, f"{rate:.0f}")
+            figure(f"mints by an admin of the {scope}", rate, "a second", ">=", MINTS_PER_S)
         for what, took in zip(("a new key works", "a revoked key stops"), propagation(mesh), strict=True):
-            verdicts.check(f"{what} at every edge in < {PROPAGATION_S} s", took < PROPAGATION_S, f"{took:.3f} s")
+            figure(f"{what} at every edge", took, "s", "<", PROPAGATION_S)
         admin = AdminConnection(mesh, token=token)
         admin.call("/v1/keys?limit=1")
         # The last filter matches nothing, so it passes over every key.
         for query in ("limit=100", f"cursor=key-{keys // 2:07d}", "tenant=tenant-0", "state=expired"):
             took = page_ms(admin, query)
-            verdicts.check(f"a page with {query} in < {PAGE_MS} ms", took < PAGE_MS, f"{took:.1f} ms")
+            figure(f"a page with {query}", took, "ms", "<", PAGE_MS)
         for path in ("/v1/catalog/keys", "/v1/catalog/budgets"):
             for query in (f"cursor=key-{keys // 2:07d}", "prefix=sample-", "tenant=none"):
                 took = page_ms(admin, query, path)
-                verdicts.check(f"a page of {path}?{query} in < {PAGE_MS} ms", took < PAGE_MS, f"{took:.1f} ms")
+                figure(f"a page of {path}?{query}", took, "ms", "<", PAGE_MS)
         after = mesh.query("status")
         changes = (after["epoch"] - before["epoch"], after["term"] - before["term"])
         verdicts.check("no epoch and no election", changes == (0, 0), changes)

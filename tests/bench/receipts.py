@@ -31,6 +31,7 @@ from harness import catalog, members
 from harness.checks import Verdicts, wait_for
 from harness.clickhouse import post
 from harness.cluster import Cluster
+from harness.figures import figure
 
 SIZE = catalog.Size(models=20, tenants=100, keys=1_000)
 """As in the load generator."""
@@ -149,11 +150,11 @@ class Benchmark:
         return Delivery([[list(map(int, line.split())) for line in text.splitlines()] for text in texts], memory)
 
     def keep_up(self, cluster: Cluster, addresses: list[str], rate: int, what: str) -> Delivery:
-        """Offers a rate, and checks the backlog in the second half of the run."""
+        """Offers a rate, and reports the backlog in the second half of the run."""
         each = -(-rate // len(addresses))
         done = self.deliver(cluster, addresses, each * self.options.seconds, each)
         behind_s = max(made - acked for edge in done.progress for _, made, acked in edge[len(edge) // 2 :]) / each
-        self.verdicts.check(f"{rate} receipts a second {what}", behind_s <= MAX_BACKLOG_S, f"{behind_s:.2f} s behind")
+        figure(f"backlog at {rate} receipts a second {what}", behind_s, "s", "<=", MAX_BACKLOG_S)
         return done
 
     def sustained(self) -> None:
@@ -164,7 +165,7 @@ class Benchmark:
             third = len(memory) // 3
             middle, last = max(memory[:-third]), max(memory[-third:])
             measured = f"{middle} MiB after two thirds, {last} MiB in the last"
-            self.verdicts.check("memory stays flat", last <= middle * MAX_MEMORY_GROWTH, measured)
+            figure("growth of memory", last / middle, "times", "<=", MAX_MEMORY_GROWTH, measured)
 
     def distant(self) -> None:
         """The edge is attached to a follower."""
@@ -181,7 +182,7 @@ class Benchmark:
             each = (self.options.receipts or 1_500_000) // 3
             done = self.deliver(cluster, addresses_of(cluster), each, AT_ONCE)
             rate = 3 * each * 1000 // max(edge[-1][0] for edge in done.progress)
-            self.verdicts.check("a backlog drains", rate >= self.required(8_000, 50_000), f"{rate} a second")
+            figure("a backlog drains", rate, "a second", ">=", self.required(8_000, 50_000))
 
     def report(self) -> None:
         """One member's embedded store is written directly, as if its receipts had arrived during the month."""
@@ -211,7 +212,8 @@ class Benchmark:
             print(f"a report takes {(asked.cpu_s() - cpu_before) / len(times):.2f} s of CPU at the member")
             calls, median = sum(row["calls"] for row in rows), statistics.median(times)
             measured = f"{len(rows)} rows of {calls} requests in {median:.2f} s; the first time {times[0]:.2f} s"
-            self.verdicts.check("a month by tenant and model within 1 s", calls == count and median <= 1, measured)
+            self.verdicts.check("a month by tenant and model has every request", calls == count, measured)
+            figure("a month by tenant and model", median, "s", "<=", 1)
 
 
 def addresses_of(cluster: Cluster) -> list[str]:

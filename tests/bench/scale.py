@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from harness import catalog
 from harness.checks import Verdicts, wait_for
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.mesh import Node, request
 from harness.model_server import ModelServer
 
@@ -70,9 +71,9 @@ def measure(binary: str, name: str, verdicts: Verdicts) -> None:
         for role, limit in (("edge", edge_mib), ("central", central_mib)):
             nodes = mesh.with_role(role)
             most = max(cpu[node.name] for node in nodes)
-            verdicts.check(f"{name}: one more key, {role} CPU ≤ {KEY_CPU_MS} ms", most <= KEY_CPU_MS, f"{most:.1f} ms")
+            figure(f"{name}: {role} CPU for one more key", most, "ms", "<=", KEY_CPU_MS)
             now, peak = (max(node.memory_mib(field) for node in nodes) for field in ("VmRSS", "VmHWM"))
-            verdicts.check(f"{name}: {role} memory ≤ {limit} MiB", now <= limit, f"{now} MiB, peak {peak} MiB")
+            figure(f"{name}: {role} memory", now, "MiB", "<=", limit, f"peak {peak} MiB")
         elections = mesh.query("status")["term"] - term
         verdicts.check(f"{name}: no election", elections == 0, elections)
 
@@ -81,7 +82,7 @@ def measure(binary: str, name: str, verdicts: Verdicts) -> None:
         mesh.start(edge)
         wait_for("the restarted edge", lambda: call(edge, 0) == 200, poll_s=0.02)
         took = time.monotonic() - began
-        verdicts.check(f"{name}: a killed edge serves again in ≤ {restart_s} s", took <= restart_s, f"{took:.2f} s")
+        figure(f"{name}: a killed edge serves again", took, "s", "<=", restart_s)
 
 
 def main() -> None:

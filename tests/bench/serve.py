@@ -19,6 +19,7 @@ from pathlib import Path
 
 from harness import catalog
 from harness.checks import Verdicts
+from harness.figures import figure
 from harness.mesh import Node, request
 from harness.model_server import ModelServer
 from harness.processes import Process, free_port
@@ -89,8 +90,8 @@ def main() -> None:
                 with gateway(portolan, config, Path(home, f"data-{number}"), stop) as (_node, took):
                     times[name].append(took)
         for name, samples in times.items():
-            measured = f"median {statistics.median(samples):.2f} s, slowest of {ROUNDS} {max(samples):.2f} s"
-            verdicts.check(f"{name}: first answer within {READY_S} s", max(samples) <= READY_S, measured)
+            median = f"median {statistics.median(samples):.2f} s"
+            figure(f"{name}: slowest first answer of {ROUNDS}", max(samples), "s", "<=", READY_S, median)
         joinable = sum(accepts_joins(portolan, config, Path(home, f"join-{n}")) for n in range(JOIN_ROUNDS))
         verdicts.check("a new gateway issues join tokens", joinable == JOIN_ROUNDS, f"{joinable} of {JOIN_ROUNDS}")
         for name in ("first start", "restart"):

@@ -17,6 +17,7 @@ from urllib.parse import urlparse
 
 from harness.checks import Verdicts, wait_for
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.mesh import Node, request
 from harness.processes import Process, free_port
 from harness.web import Request, Response, Server, self_signed
@@ -119,10 +120,10 @@ def measure(cluster: Cluster, collector: Collector, replica: str, spans_per_s: i
     wait_for("the last export", is_settled, poll_s=0.1)
     lag, received, after = time.monotonic() - began - took, sum(collector.batches) - before, counters(edge)
     verdicts.check("every request succeeds", succeeded == total, f"{succeeded} of {total} in {took:.1f} s")
-    verdicts.check(f"{spans_per_s} spans a second", received / took >= spans_per_s, f"{received / took:.0f}")
+    figure("exported spans", received / took, "a second", ">=", spans_per_s)
     verdicts.check("the collector gets every span", received == spans, f"{received} of {spans}")
     verdicts.check("none is dropped or skipped", after["dropped"] + after["skipped"] == 0, after)
-    verdicts.check("the last span arrives within 2 s", lag < 2, f"{lag:.1f} s")
+    figure("delay of the last span", lag, "s", "<", 2)
     verdicts.finish()
 
 

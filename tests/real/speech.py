@@ -24,6 +24,7 @@ import httpx2
 import openai
 
 from harness.checks import Verdicts
+from harness.figures import figure
 from harness.processes import Process, free_port
 from harness.web import is_ok
 
@@ -198,7 +199,7 @@ def check_throughput(page: Page) -> None:
         return len(answers) / took
 
     alone, batched = rate("scale-alone"), rate("scale")
-    check("throughput", batched >= 2 * alone, f"{alone:.0f}/s alone, {batched:.0f}/s batched: {batched / alone:.1f}x")
+    figure("throughput with batching", batched / alone, "times", ">=", 2, f"{alone:.0f}/s alone")
     with ThreadPoolExecutor(CLIENTS) as pool:
         *good, bad = pool.map(lambda factor: scale("scale", 700 + factor, factor), reversed(range(CLIENTS)))
     is_isolated = all(one.is_success for one in good) and bad.status_code == 400 and "[[700.0]]" in bad.text

@@ -1,4 +1,4 @@
-"""The rows of the benchmark. Each starts its own mesh, prints its figures and checks its targets."""
+"""The rows of the benchmark. Each starts its own mesh, and prints its figures with their targets."""
 
 import itertools
 import random
@@ -12,6 +12,7 @@ from functools import partial
 from harness.async_web import run
 from harness.checks import Verdicts, wait_for
 from harness.cluster import Cluster
+from harness.figures import figure
 from harness.gateway import REGION
 from harness.mesh import Mesh
 from harness.web import Json
@@ -41,6 +42,8 @@ class Bench:
     jobs: int
     at_server: bool
     verdicts: Verdicts
+    row: str = ""
+    """The name of the running row, which begins the names of its figures."""
 
     def measure(self, workload: Callable[[int], Workload], contenders: dict[str, Contender]) -> dict[str, Summary]:
         """Replays the workload of each seed through all contenders, side by side."""
@@ -59,10 +62,10 @@ class Bench:
         self.verdicts.check("no request fails", failed == 0, failed)
         return summaries
 
-    def check_cached(self, name: str, ours: Summary, reference: str, theirs: Summary) -> None:
+    def compare_cached(self, name: str, ours: Summary, reference: str, theirs: Summary) -> None:
         """Compares two cached shares."""
         ratio = ours.cached.mean / max(theirs.cached.mean, 1e-9)
-        self.verdicts.check(f"{name}: at least 0.95 of the cached share of {reference}", ratio >= 0.95, f"{ratio:.3f}")
+        figure(f"{self.row}, {name}: cached share, relative to {reference}", ratio, "times", ">=", 0.95)
 
 
 @contextmanager
@@ -108,13 +111,13 @@ def compare(
         results = bench.measure(workload, {"round robin": round_robin, "SMG": through_smg, **ours})
     for name in ours:
         own, peer = results[name], results["SMG"]
-        bench.check_cached(name, own, "SMG", peer)
+        bench.compare_cached(name, own, "SMG", peer)
         for label, excess in (("p50", own.p50 - peer.p50), ("p95", own.p95 - peer.p95)):
-            is_met = excess.mean <= max(excess.noise, RESOLUTION_S)
-            bench.verdicts.check(f"{name}: {label} no worse than SMG's", is_met, f"{excess:+.3f} s")
+            tolerance = max(excess.noise, RESOLUTION_S)
+            figure(f"{bench.row}, {name}: {label} above SMG's", excess.mean, "s", "<=", tolerance)
         if p95_ratio < 1:
             ratio = own.p95.mean / peer.p95.mean
-            bench.verdicts.check(f"{name}: at most {p95_ratio} of SMG's p95", ratio <= p95_ratio, f"{ratio:.2f}")
+            figure(f"{bench.row}, {name}: p95, relative to SMG", ratio, "times", "<=", p95_ratio)
 
 
 def regions(bench: Bench) -> None:
@@ -138,9 +141,9 @@ def regions(bench: Bench) -> None:
         results = bench.measure(agents, contenders)
     near, limit = results.pop("one region"), 2 * max(ROUND_TRIP_S.values())
     for name, result in results.items():
-        bench.check_cached(name, result, "one region", near)
+        bench.compare_cached(name, result, "one region", near)
         excess = result.p95 - near.p95
-        bench.verdicts.check(f"{name}: p95 within two round trips ({limit} s)", excess.mean <= limit, f"{excess:+.3f}")
+        figure(f"{bench.row}, {name}: p95 above one region's", excess.mean, "s", "<=", limit, f"{excess:+.3f}")
 
 
 def accounts(bench: Bench) -> None:
@@ -170,7 +173,7 @@ def accounts(bench: Bench) -> None:
     single = costs.pop("one account")
     for name, cost in costs.items():
         ratio = cost / single
-        bench.verdicts.check(f"{name}: input costs at most 1.05 times one account's", ratio <= 1.05, f"{ratio:.3f}")
+        figure(f"{bench.row}, {name}: cost of input, relative to one account", ratio, "times", "<=", 1.05)
 
 
 def changes(bench: Bench) -> None:
@@ -189,7 +192,7 @@ def changes(bench: Bench) -> None:
     def check(change: str, share: float) -> None:
         before, places[:] = places[:], next_turns()
         moved = sum(old != new for old, new in zip(before, places, strict=True)) / count
-        bench.verdicts.check(f"{change}: at most {share:.0%} + 5% move", moved <= share + 0.05, f"{moved:.0%}")
+        figure(f"{change}: conversations that move", 100 * moved, "%", "<=", 100 * share + 5)
 
     with one_region(bench.portolan) as mesh, running([*SIX, USUAL]) as servers:
         edges = [mesh.add_edge(REGION) for _ in range(2)]
@@ -236,4 +239,5 @@ def placement(bench: Bench) -> None:
             summary = Summary([run(replay(agents(seed, turns=15), mesh.edge_urls()[:1], name))], bench.at_server)
             print(f"     {len(starts.read_text())} replicas started      {summary}", flush=True)
         started = len(starts.read_text())
-    bench.verdicts.check("placement starts three to eight replicas", 3 <= started <= 8, started)
+    figure("placement starts enough", started, "replicas", ">=", 3)
+    figure("placement starts no more than needed", started, "replicas", "<=", 8)
