@@ -14,5 +14,5 @@ if [ ! -d "$model/en_core_web_sm" ]; then
     micromamba create --yes --quiet --prefix "$model" --no-deps --override-channels -c conda-forge spacy-model-en_core_web_sm=3.8.0
 fi
 # `guardrails.sh accuracy` measures the built-in detectors instead.
-offline PYTHONPATH="$model:tests/real/events" OMP_NUM_THREADS=1 \
+offline PYTHONPATH="$model" OMP_NUM_THREADS=1 \
     "$REAL_HOME/venv-guardrails/bin/python" "tests/real/guardrails/${1:-acceptance}.py" "$PORTOLAN"

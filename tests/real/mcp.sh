@@ -25,5 +25,5 @@ script=acceptance.py
 if [ "${1:-}" = differential ]; then script=differential.py && shift; fi
 ulimit -n "$(ulimit -Hn)"
 # The reference server listens on every address, so everything runs in a network namespace that has only loopback.
-isolated PYTHONPATH=tests/real/events unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh \
+isolated unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh \
     "$REAL_HOME/venv-mcp/bin/python" "tests/real/mcp/$script" "$PORTOLAN" "$packages/node_modules" "$@"

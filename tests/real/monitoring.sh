@@ -14,4 +14,4 @@ isolated amtool check-config deploy/monitoring/alertmanager.yml
 [ "${1:-}" != rules ] || exit 0
 
 find_portolan
-PYTHONPATH=tests/bench PYTHONDONTWRITEBYTECODE=1 python3 tests/real/monitoring.py "$PORTOLAN"
+PYTHONDONTWRITEBYTECODE=1 python3 tests/real/monitoring.py "$PORTOLAN"

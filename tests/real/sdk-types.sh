@@ -12,4 +12,4 @@ if [ -z "${SDKS:-}" ]; then
     "$REAL_HOME/venv-sdk-types/bin/pip" install --quiet --disable-pip-version-check --no-compile --no-deps --only-binary :all: \
         --target "$SDKS" openai anthropic google-genai
 fi
-PYTHONPATH=tests/real/servers python3 -B tests/real/sdk_types/table.py "$SDKS" "$@"
+python3 -B tests/real/sdk_types/table.py "$SDKS" "$@"
