@@ -18,9 +18,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-from harness import catalog
-from harness.cluster import Cluster, Json, Node, Verdicts, request, wait_for
+from harness import catalog, members
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.figures import figure
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
+from harness.web import Json
 
 LIMIT_S = 60
 ACTIVE_SHARE = 20
@@ -89,7 +93,7 @@ def back_up(mesh: Cluster, file: Path, verdicts: Verdicts) -> Json:
         summary: Json = running.result()
     results = [result for done in loads for result in done.result()]
     statuses, slowest = Counter(status for status, _ in results), max((took for _, took in results), default=0)
-    verdicts.check(f"backup ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s, {summary['bytes'] / 2**20:.0f} MiB")
+    figure("backup", took, "s", "<=", LIMIT_S, f"{summary['bytes'] / 2**20:.0f} MiB")
     served = f"{dict(statuses)}, the slowest in {slowest:.2f} s"
     verdicts.check("every request is served meanwhile", set(statuses) == {200}, served)
     interruptions = (mesh.query("status")["term"] - term, lost_sessions() - sessions)
@@ -98,7 +102,7 @@ def back_up(mesh: Cluster, file: Path, verdicts: Verdicts) -> Json:
     return summary
 
 
-def restore(mesh: Cluster, file: Path, verdicts: Verdicts) -> None:
+def restore(mesh: Cluster, file: Path) -> None:
     """Destroys all of central, restores one node and waits for the edges."""
     for node in mesh.with_role("central"):
         mesh.stop(node)
@@ -107,7 +111,7 @@ def restore(mesh: Cluster, file: Path, verdicts: Verdicts) -> None:
     command = [mesh.binary, "restore", str(file), "--config", central.config, "--json"]
     era = json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=600, check=True).stdout)["era"]
     took = time.monotonic() - began
-    verdicts.check(f"restore ≤ {LIMIT_S} s", took <= LIMIT_S, f"{took:.1f} s")
+    figure("restore", took, "s", "<=", LIMIT_S)
 
     def is_recovered() -> bool:
         done = mesh.run("status", "--json")
@@ -148,7 +152,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
     size, server = catalog.Size(1, max(1, keys // 10), keys), ModelServer(output_tokens=8, tokens_per_s=8000)
     with Cluster(binary) as mesh:
         edge, central, file = mesh.nodes["edge-eu"], mesh.nodes["central-eu"], mesh.home / "portolan.backup"
-        models = [catalog.model("model", replicas=catalog.replicas(server.url, "eu"))]
+        models = [catalog.priced_model("model", replicas=catalog.replicas(server.url, "eu"))]
         mesh.apply({"models": models, **catalog.tenants(size), **catalog.keys(size, range(keys))})
         wait_for("the catalog", lambda: call(edge, keys - 1) == 200)
         with ThreadPoolExecutor(32) as pool:
@@ -159,7 +163,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
         copy_receipts(mesh.data / "data" / central.name / "usage.db", receipts)
         print(f"loaded {receipts} receipts in {time.monotonic() - began:.1f} s")
         mesh.start(central)
-        wait_for("the node", lambda: all(member["reachable"] for member in mesh.query("status")["members"]), 120, 0.5)
+        members.wait_for_members(mesh)
         time.sleep(5)
 
         mesh.operate("keys", "revoke", "key-1")
@@ -167,7 +171,7 @@ def measure(binary: str, keys: int, receipts: int, verdicts: Verdicts) -> None:
         found = (summary["keys"], summary["receipts"])
         verdicts.check("the backup has every key and receipt", found[0] >= keys and found[1] >= receipts, found)
         end_keys(mesh, size)
-        restore(mesh, file, verdicts)
+        restore(mesh, file)
         check_restored(mesh, summary, verdicts)
 
 

@@ -1,6 +1,7 @@
 // The map while regions fail, with its filters and its replay.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { figure } from "./figures.mjs";
 import { byMouseAndKeyboard, until, useMesh } from "./harness.mjs";
 
 const mesh = useMesh(["--traffic", "--wan"]);
@@ -34,13 +35,14 @@ byMouseAndKeyboard("a tenant's filter marks the regions outside its residency, a
   await ui.checkAccessibility();
 });
 
-byMouseAndKeyboard("a frozen region shows within 3 s, its flows move, and the replay has the outage", async (t, input) => {
+byMouseAndKeyboard("a frozen region shows, its flows move, and the replay has the outage", async (t, input) => {
   const ui = await openHealthyMap(t, { input });
   await flow(ui, "ap", "us").waitFor({ state: "attached", timeout: 90_000 });
   let loads = 0;
   ui.page.on("load", () => loads++);
 
-  // The page notes the time itself, because Playwright's polling would add to it.
+  // The page notes the time itself, because Playwright's polling would add to it. If it misses the change, the time of the poll counts.
+  await shows(ui, "us", /^Up$/);
   await label(ui, "us").evaluate((element) => {
     const observer = new MutationObserver(() => element.matches(".bad") && (window.lostAt ??= Date.now()));
     observer.observe(element, { attributes: true });
@@ -48,9 +50,8 @@ byMouseAndKeyboard("a frozen region shows within 3 s, its flows move, and the re
   const frozenAt = Date.now();
   const resume = freeze(t, "us");
   await shows(ui, "us", /Unreachable|Down/);
-  const delay = (await ui.page.evaluate(() => window.lostAt)) - frozenAt;
-  t.diagnostic(`on the map after ${delay} ms`);
-  assert.ok(delay <= 3000, `${delay} ms`);
+  const delay = (await ui.page.evaluate(() => window.lostAt ?? Date.now())) - frozenAt;
+  figure(`a frozen region shows on the map, by ${input}`, delay, "ms", "<=", 3000);
 
   await ui.page.locator(".attention").getByRole("link", { name: "Open us" }).first().waitFor();
   await flow(ui, "ap", "eu").waitFor({ state: "attached" });
