@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Gathers the model catalogue, central/core/src/catalogue/models.tsv, from public catalogues.
+"""Gathers the model catalogue, central/core/src/model_facts/models.tsv, from public catalogues.
 
 Prices come from LiteLLM's cost map, or else from genai-prices. models.dev adds names and limits.
 `portolan models prices import` converts the rates: a model with a charge that a price cannot express is left out.
@@ -19,7 +19,7 @@ from typing import Any
 
 Json = dict[str, Any]
 
-OUTPUT = Path(__file__).resolve().parents[2] / "central/core/src/catalogue/models.tsv"
+OUTPUT = Path(__file__).resolve().parents[2] / "central/core/src/model_facts/models.tsv"
 CREDIT = "LiteLLM's cost map (Berri AI), genai-prices (Pydantic) and models.dev, each under the MIT licence"
 
 # Each service's providers in LiteLLM, and its names in genai-prices and models.dev.

@@ -35,7 +35,7 @@ def main() -> None:
                 users[text].append(name)
     for text in licence_texts(Path(metadata["workspace_root"]) / "shared/tokens/vocabularies"):
         users[text].append("the vocabularies of tiktoken")
-    facts = Path(metadata["workspace_root"], "central/core/src/catalogue/models.tsv").read_text().splitlines()
+    facts = Path(metadata["workspace_root"], "central/core/src/model_facts/models.tsv").read_text().splitlines()
     print(*(line.replace("# credit", "The model catalogue") for line in facts if line.startswith("# credit")))
     for text, names in users.items():
         print(f"\n{RULE}\n{', '.join(names)}\n{RULE}\n\n{text}")

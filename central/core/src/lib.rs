@@ -11,7 +11,7 @@ mod applied;
 pub mod audit;
 pub mod cache_purge;
 pub mod catalog;
-pub mod catalogue;
+pub mod model_facts;
 mod claims;
 mod collect;
 mod command;

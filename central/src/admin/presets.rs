@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use central_core::access::Permission;
-use central_core::catalogue::{self, Service};
+use central_core::model_facts::{self, Service};
 use central_core::yaml;
 use serde_json::Value;
 use wire::catalog::network::ProxyChoice;
@@ -47,11 +47,11 @@ fn all_presets() -> Result<BTreeMap<String, Value>, AdminError> {
 async fn presets() -> ApiResult<api::PresetsResponse> {
     let mut presets = all_presets()?;
     for (name, preset) in &mut presets {
-        if let Some((fields, service)) = preset.as_object_mut().zip(catalogue::name_for_preset(name)) {
+        if let Some((fields, service)) = preset.as_object_mut().zip(model_facts::name_for_preset(name)) {
             fields.insert("catalogue".to_owned(), service.into());
         }
     }
-    let (services, catalogue_date) = (catalogue::services().to_vec(), catalogue::date().to_owned());
+    let (services, catalogue_date) = (model_facts::services().to_vec(), model_facts::date().to_owned());
     Ok(Json(api::PresetsResponse { presets, services, catalogue_date }))
 }
 
@@ -59,13 +59,13 @@ async fn known_models(
     State(admin): SharedState,
     PathParams(name): PathParams<String>,
 ) -> ApiResult<api::KnownModelsResponse> {
-    let service = catalogue::of_preset(&name).or_else(|| catalogue::service(&name));
-    let is_empty = name == catalogue::SELF_HOSTED || name == catalogue::NONE;
+    let service = model_facts::of_preset(&name).or_else(|| model_facts::service(&name));
+    let is_empty = name == model_facts::SELF_HOSTED || name == model_facts::NONE;
     if service.is_none() && !is_empty && !all_presets()?.contains_key(&name) {
         return Err(AdminError::not_found("no preset has this name; `portolan models presets` lists them"));
     }
     let models = admin.compute(move || service.map(Service::models).unwrap_or_default()).await?;
-    let (date, credit) = (catalogue::date().to_owned(), catalogue::credit().to_owned());
+    let (date, credit) = (model_facts::date().to_owned(), model_facts::credit().to_owned());
     Ok(Json(api::KnownModelsResponse { date, credit, models }))
 }
 
@@ -84,7 +84,7 @@ async fn server_models(
     let http = admin.overview.relay.egress().http();
     let mut call = http.get(&format!("{url}/v1/models")).timeout(LIST_TIMEOUT).max_bytes(MAX_LIST_BYTES);
     // Edges call replicas without a proxy.
-    if request.preset.as_deref().and_then(catalogue::name_for_preset) == Some(catalogue::SELF_HOSTED) {
+    if request.preset.as_deref().and_then(model_facts::name_for_preset) == Some(model_facts::SELF_HOSTED) {
         call = call.proxy(ProxyChoice::Direct);
     }
     if let Some(key) = request.credential.as_deref().filter(|key| !key.is_empty()) {
@@ -110,7 +110,7 @@ fn read_list(body: &[u8]) -> Option<Vec<api::ServerModel>> {
     let model = |entry: &Value| {
         let name = entry.get("id")?.as_str().filter(|name| !name.contains(char::is_control))?;
         let context = CONTEXT_POINTERS.iter().find_map(|pointer| entry.pointer(pointer)?.as_u64());
-        let operations = vec![catalogue::likely_operation(name).as_str().to_owned()];
+        let operations = vec![model_facts::likely_operation(name).as_str().to_owned()];
         Some(api::ServerModel {
             name: name.to_owned(),
             context: context.filter(|tokens| *tokens > 0),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use central_core::catalogue::{KnownModel, Service};
+use central_core::model_facts::{KnownModel, Service};
 use serde::{Deserialize, Serialize};
 
 /// Response to `GET /v1/presets`.

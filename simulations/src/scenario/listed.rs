@@ -21,7 +21,7 @@ pub struct ListedModel {
 impl ListedModel {
     /// The entry of the model `name`; `None` if it has no limits, or no prices in whole nano-dollars per token.
     pub(super) fn find(name: &str) -> Option<Self> {
-        let known = central_core::catalogue::service(PRESET)?.find(name)?;
+        let known = central_core::model_facts::service(PRESET)?.find(name)?;
         Some(Self {
             input_price: per_token(known.price.get("input")?)?,
             output_price: per_token(known.price.get("output")?)?,

@@ -17,7 +17,7 @@ use wire::catalog::policy::listing::{ANY_NAME, INHERITED, StoredFacts};
 use wire::catalog::{Catalog, CatalogObject, Change, Dialect, Model, ObjectId, Operation, Owner};
 
 use super::PlanContext;
-use crate::catalogue::{self, LATEST};
+use crate::model_facts::{self, LATEST};
 use crate::yaml::{ParsedConfig, UNSTATED_REGION};
 pub(super) use report::{add_known_models, kept_rates_warning, newer_note, problems};
 use source::FactSource;
@@ -129,7 +129,7 @@ fn stays_without(model: &Model, old: &Model) -> bool {
 /// The stored facts with this release's, if those are newer. An entry that the catalogue has dropped stays.
 fn updated(kept: &StoredFacts, source: &FactSource) -> StoredFacts {
     let mut facts = kept.clone();
-    if kept.date.as_str() < catalogue::date()
+    if kept.date.as_str() < model_facts::date()
         && let Some(newer) = source.look_up()
     {
         facts.date = newer.date;

@@ -11,7 +11,7 @@ use super::overrides::{set_value, unprotected_field};
 use super::scalar::FLAG;
 use super::shape::TEXT;
 use super::values::template_json;
-use crate::catalogue::{self, LATEST, NONE, SELF_HOSTED};
+use crate::model_facts::{self, LATEST, NONE, SELF_HOSTED};
 
 /// Request fields that add input or fees which no hold would cover.
 const UNBOUNDED_FIELDS: [&str; 7] =
@@ -45,7 +45,7 @@ fn stated_date(value: &SettingValue) -> Result<StoredFacts, String> {
 /// Parses a provider's `catalogue`.
 pub(super) fn service_name(value: &SettingValue) -> Result<String, String> {
     let name = text(value)?;
-    let hosted = catalogue::services().iter().map(|one| one.name.as_str());
+    let hosted = model_facts::services().iter().map(|one| one.name.as_str());
     let known: Vec<_> = hosted.chain([SELF_HOSTED, NONE]).collect();
     if known.iter().any(|one| *one == name) {
         return Ok(name);
@@ -56,7 +56,7 @@ pub(super) fn service_name(value: &SettingValue) -> Result<String, String> {
 fn entry_name(value: &SettingValue) -> Result<String, String> {
     let name = text(value)?;
     let is_entry =
-        name.split_once('/').is_some_and(|(service, _model)| catalogue::service(service).is_some());
+        name.split_once('/').is_some_and(|(service, _model)| model_facts::service(service).is_some());
     if is_entry { Ok(name) } else { service_name(value) }
 }
 

@@ -78,9 +78,9 @@ pub(super) fn expand<'a>(
     preset.retain(|(key, _value)| {
         inherited.contains(&key.name.as_str()) && !(other_scheme && key.name == "auth")
     });
-    let service = text(named).ok().and_then(|name| crate::catalogue::name_for_preset(&name));
+    let service = text(named).ok().and_then(|name| crate::model_facts::name_for_preset(&name));
     // Replicas with a hosted service's preset are proxies of that service.
-    let is_proxy = service != Some(crate::catalogue::SELF_HOSTED)
+    let is_proxy = service != Some(crate::model_facts::SELF_HOSTED)
         && ["provider", "price", "lora"].into_iter().all(|name| field(&own, name).is_none());
     if let Some((service, (key, _value))) = service
         .zip(own.first())

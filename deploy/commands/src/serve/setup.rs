@@ -80,7 +80,7 @@ pub(super) async fn run(
     }
     let providers = names_of(admin, ObjectKind::Provider).await?;
     let models = names_of(admin, ObjectKind::Model).await?;
-    let mut services = central_core::catalogue::services().iter();
+    let mut services = central_core::model_facts::services().iter();
     let model = services
         .find_map(|one| one.example.clone().filter(|_model| models.contains(&format!("{}/*", one.preset))));
     let model = model.or_else(|| models.into_iter().find(|name| !name.ends_with('*')));

@@ -8,7 +8,7 @@ use wire::catalog::{Catalog, Model, ObjectId};
 
 use super::{FactSource, updated};
 use crate::catalog::CatalogProblem;
-use crate::catalogue;
+use crate::model_facts;
 use crate::yaml::{UNSTATED_REGION, prices};
 
 /// Maximum number of models that the note on newer prices names.
@@ -55,7 +55,7 @@ pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> 
     if let Some(last) = newer.get_mut(MAX_NOTED) {
         "others".clone_into(last);
     }
-    let (date, listed) = (catalogue::date(), newer.join(", "));
+    let (date, listed) = (model_facts::date(), newer.join(", "));
     (!newer.is_empty()).then(|| {
         format!(
             "the catalogue of {date} has newer prices for {listed}; `portolan models prices update` applies them"
@@ -67,7 +67,7 @@ fn newer_prices(model: &Model, next: &Catalog) -> Option<String> {
     let stored = model.stored_facts();
     let is_typed =
         model.price.is_some() && stored.is_none_or(|of| of.filled.iter().all(|one| one != "price"));
-    if is_typed || stored.is_some_and(|stored| stored.date.as_str() >= catalogue::date()) {
+    if is_typed || stored.is_some_and(|stored| stored.date.as_str() >= model_facts::date()) {
         return None;
     }
     let source = Some(FactSource::of(model, next)).filter(FactSource::is_hosted)?;

@@ -6,7 +6,7 @@ use base::{Price, Rates};
 use wire::catalog::policy::listing::{ANY_NAME, ModelFacts, StoredFacts, has_cloud_tag};
 use wire::catalog::{Catalog, Dialect, Model, Operation};
 
-use crate::catalogue::{self, NONE, SELF_HOSTED, Service};
+use crate::model_facts::{self, NONE, SELF_HOSTED, Service};
 use crate::collect::CollectOrdered as _;
 
 /// The place of a model's facts in the catalogue.
@@ -28,19 +28,19 @@ impl FactSource {
         let urls =
             provider.map(|of| &of.base_url).into_iter().chain(model.replicas.iter().map(|one| &one.url));
         let hosts: Vec<_> = urls.map(|url| host(url)).collect();
-        let hosted = hosts.iter().find_map(|host| catalogue::of_host(host));
+        let hosted = hosts.iter().find_map(|host| model_facts::of_host(host));
         // An adapter must not be a free way to a base that has a price.
         let base = model.policy.lora.as_ref().and_then(|lora| catalog.models.get(&lora.base));
         let has_paid_base = base.and_then(|base| base.price.as_ref()).is_some_and(|price| *price != free());
-        let is_local = hosts.iter().all(|host| catalogue::is_private_host(host))
-            && !catalogue::is_hosted_only(model.upstream_name());
+        let is_local = hosts.iter().all(|host| model_facts::is_private_host(host))
+            && !model_facts::is_hosted_only(model.upstream_name());
         let is_ollama_cloud =
             has_cloud_tag(model.upstream_name()) || hosts.iter().any(|host| host.ends_with("ollama.com"));
         let (service, is_self_hosted) = match stated {
             _no_model if model.dialect == Dialect::Mcp || !model.policy.is_inference() => (None, false),
             Some(NONE) => (None, false),
             Some(SELF_HOSTED) => (hosted, !is_ollama_cloud),
-            Some(entry) => (entry.split('/').next().and_then(catalogue::service), false),
+            Some(entry) => (entry.split('/').next().and_then(model_facts::service), false),
             None => (hosted, model.provider.is_none() && is_local && !has_paid_base),
         };
         let host = hosts.into_iter().next().unwrap_or_default();
@@ -62,10 +62,10 @@ impl FactSource {
             }
             None => return None,
         };
-        let rank = catalogue::services().iter().position(|one| Some(one) == self.service);
+        let rank = model_facts::services().iter().position(|one| Some(one) == self.service);
         (!models.is_empty()).then(|| StoredFacts {
             selector: self.selector.clone(),
-            date: catalogue::date().to_owned(),
+            date: model_facts::date().to_owned(),
             rank: rank.and_then(|rank| u16::try_from(rank).ok()).unwrap_or(u16::MAX),
             filled: Vec::new(),
             models,

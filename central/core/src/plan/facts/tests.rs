@@ -136,8 +136,8 @@ fn models_follow_their_provider_to_another_service_or_region() {
 
 #[test]
 fn every_entry_of_the_catalogue_is_a_valid_model_with_a_bounded_cost() {
-    assert!(catalogue::services().len() > 20);
-    for service in catalogue::services() {
+    assert!(model_facts::services().len() > 20);
+    for service in model_facts::services() {
         let preset = &service.preset;
         let text = format!(
             "providers: [{{name: p, preset: {preset}, base_url: 'https://h', auth: {{scheme: bearer}}, credential: x}}]\n\

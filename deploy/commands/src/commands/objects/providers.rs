@@ -1,6 +1,6 @@
 //! New providers: their keys and addresses in the environment, and the models that come with them.
 
-use central_core::catalogue::{self, Service};
+use central_core::model_facts::{self, Service};
 use serde_json::{Value, json};
 use wire::catalog::ObjectKind;
 
@@ -21,7 +21,7 @@ impl DetectedProvider {
     /// All of them. A variable that several services read selects the first.
     pub(crate) fn all() -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
-        for provider in catalogue::services().iter().filter_map(Self::of) {
+        for provider in model_facts::services().iter().filter_map(Self::of) {
             if found.iter().all(|earlier| earlier.key_variable != provider.key_variable) {
                 found.push(provider);
             }
@@ -67,7 +67,7 @@ pub(crate) fn all_models(provider: &str, is_in_catalogue: bool) -> ObjectChange 
 pub(super) fn defaults(options: &WriteArgs) -> (Value, Vec<ObjectChange>) {
     let name = options.name.as_str();
     let preset = options.value("preset").or_else(|| preset(name).map(|_known| name));
-    let service = preset.and_then(catalogue::of_preset);
+    let service = preset.and_then(model_facts::of_preset);
     // A key that the user did not name goes only to the address at which the provider's SDK would use it.
     let is_explicit = ["base-url", "key-env", "key-file"].iter().any(|flag| options.values(flag).is_some())
         || !options.fields.is_empty();
@@ -98,7 +98,7 @@ pub(super) fn check_known(options: &WriteArgs) -> CliResult {
     if is_described || !options.fields.is_empty() || preset(&options.name).is_some() {
         return Ok(());
     }
-    let known: Vec<_> = catalogue::services().iter().map(|service| service.preset.as_str()).collect();
+    let known: Vec<_> = model_facts::services().iter().map(|service| service.preset.as_str()).collect();
     let near = settings::nearest(&options.name, &known).map(|near| format!("; did you mean {near}?"));
     Err(super::usage_error(format!("no known provider has this name{}", near.unwrap_or_default()))
         .hint("add --base-url, or --preset with a name from `portolan models presets`"))

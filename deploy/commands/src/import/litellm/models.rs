@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::{ModelName, spelling};
-use central_core::catalogue;
+use central_core::model_facts;
 use serde_json::{Map, Value, json};
 
 use super::Conversion;
@@ -285,7 +285,7 @@ impl ModelReader<'_> {
                 None => {
                     let names =
                         format!("{} {}", upstream.model, text(self.entry, "model_name").unwrap_or_default());
-                    catalogue::likely_operation(&names).as_str()
+                    model_facts::likely_operation(&names).as_str()
                 }
             };
         let row = MODES.iter().find(|(theirs, ours)| *theirs == mode || *ours == mode);

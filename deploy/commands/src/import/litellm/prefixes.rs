@@ -1,6 +1,6 @@
 //! The providers that `LiteLLM` names by a prefix, and the recognition of one's own servers.
 
-use central_core::catalogue;
+use central_core::model_facts;
 
 /// Hosted services with `OpenAI`'s API: the prefixes, the default `api_base`, and the variables of the key where they are
 /// not `PREFIX_API_KEY`.
@@ -96,7 +96,7 @@ pub(super) fn defaults(prefix: &str) -> (&'static str, Vec<String>) {
 
 /// The prefix that `LiteLLM` assumes for a model without one.
 pub(super) fn implied(model: &str) -> Option<&'static str> {
-    let lists = |name: &&str| catalogue::service(name).is_some_and(|service| service.find(model).is_some());
+    let lists = |name: &&str| model_facts::service(name).is_some_and(|service| service.find(model).is_some());
     match model {
         _openai if OPENAI_MODELS.split(' ').any(|start| model.starts_with(start)) => Some("openai"),
         _claude if model.starts_with("claude-") => Some("anthropic"),
@@ -107,15 +107,15 @@ pub(super) fn implied(model: &str) -> Option<&'static str> {
 
 /// Whether a deployment is a server of one's own. A model without open weights at a private address is behind a proxy.
 pub(super) fn is_own_server(prefix: &str, host: &str, model: &str) -> bool {
-    if catalogue::is_hosted_only(model) {
+    if model_facts::is_hosted_only(model) {
         return false;
     }
     if is_among(prefix, OWN) {
-        return !host.ends_with("ollama.com") && catalogue::of_host(host).is_none();
+        return !host.ends_with("ollama.com") && model_facts::of_host(host).is_none();
     }
     let name = model.rsplit('/').next().unwrap_or(model);
-    let mut makers = ["deepseek", "moonshot", "zai", "minimax"].into_iter().filter_map(catalogue::service);
+    let mut makers = ["deepseek", "moonshot", "zai", "minimax"].into_iter().filter_map(model_facts::service);
     let is_api_name = makers.any(|maker| maker.find(model).is_some());
     let is_closed = name == "*" || is_api_name || (implied(name).is_some() && !name.contains("oss"));
-    is_among(prefix, GENERIC) && catalogue::is_private_host(host) && !is_closed
+    is_among(prefix, GENERIC) && model_facts::is_private_host(host) && !is_closed
 }

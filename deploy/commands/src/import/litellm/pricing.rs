@@ -1,7 +1,7 @@
 //! Gives a deployment its price and token limits. The first source counts: the deployment, zero at an own server,
 //! `--prices`, the model catalogue, and an estimate.
 
-use central_core::catalogue::{self, KnownModel, SELF_HOSTED, Service};
+use central_core::model_facts::{self, KnownModel, SELF_HOSTED, Service};
 use serde_json::{Map, Value, json};
 
 use super::input::given;
@@ -45,8 +45,8 @@ impl ModelReader<'_> {
         }
         let preset = upstream.provider.get("preset").and_then(Value::as_str);
         let implied =
-            preset.and_then(catalogue::of_preset).or_else(|| catalogue::of_host(&host(&upstream.base_url)));
-        let service = implied.or_else(|| catalogue::service(upstream.service.trim_end_matches("_ai")));
+            preset.and_then(model_facts::of_preset).or_else(|| model_facts::of_host(&host(&upstream.base_url)));
+        let service = implied.or_else(|| model_facts::service(upstream.service.trim_end_matches("_ai")));
         if let Some((start, _end)) = upstream.model.split_once('*') {
             let known = service.and_then(|of| of.find(of.names().find(|name| name.starts_with(start))?));
             let selector = service.filter(|_of| implied.is_none()).map(|of| of.name.clone());
@@ -108,7 +108,7 @@ impl ModelReader<'_> {
         }
         // Transcription without an output rate is priced per second.
         let tokens_per_s = if has_output_rate { AUDIO_TOKENS_PER_S } else { 1 };
-        let audio = json!({"tokens_per_s": tokens_per_s, "least_kbps": catalogue::LEAST_KBPS});
+        let audio = json!({"tokens_per_s": tokens_per_s, "least_kbps": model_facts::LEAST_KBPS});
         json!({
             "catalogue": found.selector,
             "context": context.filter(|_tokens| operation != "transcriptions"),
@@ -186,7 +186,7 @@ fn similar(model: &str, operation: &str) -> Option<KnownModel> {
     };
     let rates =
         |of: &KnownModel| ["output", "input"].map(|rate| of.price.get(rate).and_then(|rate| nano(rate, 0)));
-    let same = catalogue::services()
+    let same = model_facts::services()
         .iter()
         .filter_map(at)
         .filter(|of| of.operations.iter().any(|one| one == operation));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use central_core::catalogue;
+use central_core::model_facts;
 use serde_json::{Map, Value, json};
 
 use super::input::given;
@@ -237,7 +237,7 @@ impl<'a> DeploymentParams<'a> {
         let (default, keys) = prefixes::defaults(&upstream.service);
         let base = self.compatible_base(&upstream.service, default)?;
         // The prefix `openai/` also stands for any compatible server, which has none of OpenAI's peculiarities.
-        let service = catalogue::of_host(&host(default));
+        let service = model_facts::of_host(&host(default));
         let service = service.filter(|of| of.name != "openai" || host(&base).ends_with("api.openai.com"));
         upstream.provider.extend(service.map(|of| ("preset".to_owned(), json!(of.preset))));
         if !base.ends_with("/v1") {

@@ -1,7 +1,7 @@
 //! `portolan models prices update`: gives models the facts of central's model catalogue in place of their stored ones.
 
 use central::api::{ApplyRequest, CatalogResponse, ChangeResponse, PlanResponse};
-use central_core::catalogue::LATEST;
+use central_core::model_facts::LATEST;
 use central_core::yaml::{ResolvedSecrets, SourceFile};
 use serde_json::{Value, json};
 

@@ -1,16 +1,16 @@
 //! Checks that the alert rules, their tests, the runbook and the dashboards agree with each other and with the metrics.
 //! `tests/real/monitoring.sh` runs them in Prometheus.
 
-const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.rules.yml");
-const RECORDS: &str = include_str!("../../../deploy/monitoring/recording.rules.yml");
-const RULE_TESTS: &str = include_str!("../../../deploy/monitoring/rules.test.yml");
-const RUNBOOK: &str = include_str!("../../../docs/operate/monitoring.md");
+const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts.rules.yml");
+const RECORDS: &str = include_str!("../../../../deploy/monitoring/recording.rules.yml");
+const RULE_TESTS: &str = include_str!("../../../../deploy/monitoring/rules.test.yml");
+const RUNBOOK: &str = include_str!("../../../../docs/operate/monitoring.md");
 const DASHBOARDS: [&str; 5] = [
-    include_str!("../../../deploy/monitoring/dashboards/overview.json"),
-    include_str!("../../../deploy/monitoring/dashboards/models.json"),
-    include_str!("../../../deploy/monitoring/dashboards/providers.json"),
-    include_str!("../../../deploy/monitoring/dashboards/tenants.json"),
-    include_str!("../../../deploy/monitoring/dashboards/mesh.json"),
+    include_str!("../../../../deploy/monitoring/dashboards/overview.json"),
+    include_str!("../../../../deploy/monitoring/dashboards/models.json"),
+    include_str!("../../../../deploy/monitoring/dashboards/providers.json"),
+    include_str!("../../../../deploy/monitoring/dashboards/tenants.json"),
+    include_str!("../../../../deploy/monitoring/dashboards/mesh.json"),
 ];
 
 #[test]

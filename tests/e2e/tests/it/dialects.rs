@@ -77,7 +77,7 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
     let (mesh, server) = (Mesh::start(env!("CARGO_BIN_EXE_node")), tests::private::start().await);
     let url = server.url();
     let example =
-        include_str!("../../../deploy/examples/private-api.yaml").replace("http://127.0.0.1:18301", &url);
+        include_str!("../../../../deploy/examples/private-api.yaml").replace("http://127.0.0.1:18301", &url);
     let replicas = format!("replicas: [{{name: a, region: eu, url: '{url}/open'}}]");
     let near = example
         .split_once("models:")
@@ -126,7 +126,7 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
 #[test]
 fn fixtures_pass_with_their_mapping_and_fail_with_another() {
     let (examples, dir) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples"), tempfile::tempdir().unwrap());
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/examples"), tempfile::tempdir().unwrap());
     let (file, fixtures) = (dir.path().join("models.yaml"), format!("{examples}/private-api.fixtures.yaml"));
     let example = tests::mesh::text(format!("{examples}/private-api.yaml").as_ref());
     for (meaning, code, told) in [

@@ -121,11 +121,11 @@ fn an_agents_turns_are_masked_alike_however_many_follow() {
 #[test]
 fn the_requests_of_the_dialects_fixtures_pass_unchanged() {
     let fixtures = [
-        include_str!("../../../dialect/tests/fixtures/anthropic/call-agent.json"),
-        include_str!("../../../dialect/tests/fixtures/anthropic/call-media.json"),
-        include_str!("../../../dialect/tests/fixtures/anthropic/call-tools.json"),
-        include_str!("../../../dialect/tests/fixtures/gemini/call-media.json"),
-        include_str!("../../../dialect/tests/fixtures/gemini/call-tools.json"),
+        include_str!("../../../../shared/dialect/tests/fixtures/anthropic/call-agent.json"),
+        include_str!("../../../../shared/dialect/tests/fixtures/anthropic/call-media.json"),
+        include_str!("../../../../shared/dialect/tests/fixtures/anthropic/call-tools.json"),
+        include_str!("../../../../shared/dialect/tests/fixtures/gemini/call-media.json"),
+        include_str!("../../../../shared/dialect/tests/fixtures/gemini/call-tools.json"),
     ];
     for fixture in fixtures.map(json) {
         assert_eq!(mask(REQUEST, &fixture.get("asked").unwrap_or(&fixture).to_string()), Ok(None));

@@ -1,6 +1,6 @@
 //! The nodes parse the examples of their configuration reference.
 
-const PAGE: &str = include_str!("../../../docs/reference/node-config.md");
+const PAGE: &str = include_str!("../../../../docs/reference/node-config.md");
 
 #[test]
 fn the_example_of_an_edge_is_one() {

@@ -16,10 +16,10 @@ use crate::{Filtered, MAIL, assemble, bytes, filter, gate, match_count, part_tex
 #[test]
 fn the_streams_of_the_dialects_fixtures_keep_their_meaning() {
     let fixtures = [
-        (Anthropic, include_str!("../../../dialect/tests/fixtures/anthropic/stream-tools.sse")),
-        (Anthropic, include_str!("../../../dialect/tests/fixtures/anthropic/stream-sequence.sse")),
-        (Gemini, include_str!("../../../dialect/tests/fixtures/gemini/stream-thoughts-and-calls.sse")),
-        (Gemini, include_str!("../../../dialect/tests/fixtures/gemini/stream-two-candidates.sse")),
+        (Anthropic, include_str!("../../../../shared/dialect/tests/fixtures/anthropic/stream-tools.sse")),
+        (Anthropic, include_str!("../../../../shared/dialect/tests/fixtures/anthropic/stream-sequence.sse")),
+        (Gemini, include_str!("../../../../shared/dialect/tests/fixtures/gemini/stream-thoughts-and-calls.sse")),
+        (Gemini, include_str!("../../../../shared/dialect/tests/fixtures/gemini/stream-two-candidates.sse")),
     ];
     for (api, stream) in fixtures {
         let output = mask(api, &stream.as_bytes().chunks(1).map(bytes).collect::<Vec<_>>()).output;

@@ -13,7 +13,7 @@ use toml::{Table, Value};
 /// Packages that decide and never act (their manifests name no I/O, clock or randomness).
 const PURE: [&str; 23] = [
     "shared/canary",
-    "shared/content",
+    "edge/content",
     "shared/delta",
     "shared/guardrails",
     "shared/audio",
@@ -29,7 +29,7 @@ const PURE: [&str; 23] = [
     "shared/jwt",
     "shared/tokens",
     "shared/upstream",
-    "shared/geo",
+    "edge/geo",
     "edge/core",
     "edge/zone",
     "edge/steering",
@@ -84,16 +84,16 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "simulations/tests/it/whole_mesh.rs",
     "tests/generated/src/lib.rs",
     "tests/kit/src/golden.rs",
-    "tests/src/lib.rs",
-    "tests/tests/it/backup.rs",
-    "tests/tests/it/direct.rs",
-    "tests/tests/it/joining.rs",
-    "tests/tests/it/layers.rs",
-    "tests/tests/it/operating.rs",
-    "tests/tests/it/rotation.rs",
-    "tests/tests/it/tidy.rs",
-    "tests/tests/it/upstream.rs",
-    "tests/tests/it/usage.rs",
+    "tests/e2e/src/lib.rs",
+    "tests/e2e/tests/it/backup.rs",
+    "tests/e2e/tests/it/direct.rs",
+    "tests/e2e/tests/it/joining.rs",
+    "tests/e2e/tests/it/layers.rs",
+    "tests/e2e/tests/it/operating.rs",
+    "tests/e2e/tests/it/rotation.rs",
+    "tests/e2e/tests/it/tidy.rs",
+    "tests/e2e/tests/it/upstream.rs",
+    "tests/e2e/tests/it/usage.rs",
 ];
 
 /// Longest a file may be above its tests, in lines.
@@ -263,7 +263,7 @@ fn documents_hold_no_conflict_markers() {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
 fn manifest(package: &str) -> Value {

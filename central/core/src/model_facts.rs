@@ -31,10 +31,10 @@ pub const LEAST_KBPS: u32 = 16;
 
 const SELF_HOSTED_PRESETS: [&str; 5] = ["vllm", "sglang", "llama.cpp", "ollama", "tgi"];
 
-const MODELS: &str = include_str!("catalogue/models.tsv");
+const MODELS: &str = include_str!("model_facts/models.tsv");
 
 static SERVICES: LazyLock<Vec<Service>> = LazyLock::new(|| {
-    let tree = settings::yaml(include_str!("catalogue/services.yaml")).ok();
+    let tree = settings::yaml(include_str!("model_facts/services.yaml")).ok();
     tree.and_then(|tree| serde_json::from_value(yaml::json(&tree).ok()?).ok()).unwrap_or_default()
 });
 

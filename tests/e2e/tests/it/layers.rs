@@ -170,7 +170,7 @@ fn assert_layered(dir: &str, layers: Layers) {
 
 /// Reads files relative to `dir` of the workspace.
 fn reader(dir: &str) -> impl Fn(&str) -> Option<String> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(dir);
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(dir);
     move |file| fs::read_to_string(dir.join(file)).ok()
 }
 

@@ -124,7 +124,7 @@ fn assert_spent(mesh: &Mesh, expected: &Value) {
 }
 
 fn compat() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat")
 }
 
 fn frozen(level: u16, file: &str) -> PathBuf {
