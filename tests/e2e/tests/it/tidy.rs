@@ -10,33 +10,6 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-/// Packages that decide and never act (their manifests name no I/O, clock or randomness).
-const PURE: [&str; 23] = [
-    "shared/canary",
-    "edge/content",
-    "shared/delta",
-    "shared/guardrails",
-    "shared/audio",
-    "shared/rules",
-    "shared/schema",
-    "shared/base",
-    "shared/wire",
-    "shared/json",
-    "shared/mcp",
-    "shared/tensors",
-    "shared/dialect",
-    "shared/signing",
-    "shared/jwt",
-    "shared/tokens",
-    "shared/upstream",
-    "edge/geo",
-    "edge/core",
-    "edge/zone",
-    "edge/steering",
-    "central/core",
-    "central/scheduler",
-];
-
 /// The files that may use what `.clippy.toml` bans, in whole or in one place: the runtime itself, code that runs outside
 /// any node, and tests that use real I/O.
 const BAN_EXEMPT_FILES: &[&str] = &[
@@ -82,8 +55,6 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "simulations/tests/it/edges.rs",
     "simulations/tests/it/engine.rs",
     "simulations/tests/it/whole_mesh.rs",
-    "tests/generated/src/lib.rs",
-    "tests/kit/src/golden.rs",
     "tests/e2e/src/lib.rs",
     "tests/e2e/tests/it/backup.rs",
     "tests/e2e/tests/it/direct.rs",
@@ -94,6 +65,8 @@ const BAN_EXEMPT_FILES: &[&str] = &[
     "tests/e2e/tests/it/tidy.rs",
     "tests/e2e/tests/it/upstream.rs",
     "tests/e2e/tests/it/usage.rs",
+    "tests/generated/src/lib.rs",
+    "tests/kit/src/golden.rs",
 ];
 
 /// Longest a file may be above its tests, in lines.
@@ -115,7 +88,9 @@ fn pure_packages_name_no_io_clock_or_randomness() {
         "std::env",
     ];
     let mut faults = Vec::new();
-    for package in PURE {
+    let workspace = manifest(".");
+    let pure = workspace["workspace"]["metadata"]["pure"].as_array().unwrap();
+    for package in pure.iter().map(|package| package.as_str().unwrap()) {
         let manifest = fs::read_to_string(root().join(package).join("Cargo.toml")).unwrap();
         let runtime = manifest.split("[dev-dependencies]").next().unwrap_or_default();
         for name in impure_crates {
@@ -170,6 +145,28 @@ fn the_executable_depends_on_no_simulation_or_test_code() {
         }
     }
     assert!(visited.contains("shared/runtime"), "dependencies were not followed: {visited:?}");
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn every_package_is_described_and_the_shared_ones_are_listed() {
+    let workspace = manifest(".");
+    let list = fs::read_to_string(root().join("shared/README.md")).unwrap();
+    let mut faults = Vec::new();
+    for member in workspace["workspace"]["members"].as_array().unwrap() {
+        let package = member.as_str().unwrap();
+        let manifest = manifest(package);
+        let Some(description) = manifest["package"].get("description").and_then(Value::as_str) else {
+            faults.push(format!("{package}/Cargo.toml has no description"));
+            continue;
+        };
+        if let Some(name) = package.strip_prefix("shared/") {
+            let row = format!("| `{name}` | {} |", description.trim_end_matches('.'));
+            if !list.contains(&row) {
+                faults.push(format!("shared/README.md lacks the row {row}"));
+            }
+        }
+    }
     assert!(faults.is_empty(), "{faults:#?}");
 }
 
