@@ -37,7 +37,7 @@ async fn the_level_is_not_raised_while_an_older_edge_is_attached_and_then_reache
     assert_eq!(status, StatusCode::CONFLICT);
     assert!(format!("{problem:?}").contains("old knows only level 1"), "{problem:?}");
 
-    old.say(&ToCentral::Bye).await;
+    old.write(&ToCentral::Bye).await;
     new.until(|message| matches!(message, ToEdge::Nodes { nodes, .. } if nodes.len() == 3)).await;
     new.until(|message| matches!(message, ToEdge::Nodes { nodes, .. } if nodes.len() == 2)).await;
     drop(old);

@@ -167,7 +167,7 @@ async fn the_newest_process_of_an_edge_wins_and_credit_comes_by_grant() {
         evicted: false,
     };
     let report = CreditReport { era: welcome.era, incarnation: welcome.incarnation, rows: vec![row] };
-    new.say(&ToCentral::Report(report)).await;
+    new.write(&ToCentral::Report(report)).await;
     let ToEdge::Grants(grants) = new.until(|message| matches!(message, ToEdge::Grants(_))).await else {
         panic!()
     };

@@ -315,7 +315,7 @@ impl EdgeSession {
         matches!(self.host.timeout(TEST_TIMEOUT, self.receiver.recv()).await, Ok(Ok(None)))
     }
 
-    pub(crate) async fn say(&mut self, message: &ToCentral) {
+    pub(crate) async fn write(&mut self, message: &ToCentral) {
         self.sender.send(FrameKind::TO_CENTRAL, message).await.unwrap();
     }
 }

@@ -44,7 +44,7 @@ async fn questions_in_every_api_follow_their_document_also_from_another_region()
 async fn another_edge_of_the_region_learns_where_a_document_went() {
     let (edges, servers) = start(&["here", "here/2"], "").await;
     let tenant = edges[0].edge.snapshots.load().catalog().tenants.get("other").unwrap().id();
-    let ask = async |edge: usize, document, question| {
+    let send = async |edge: usize, document, question| {
         let response =
             edges[edge].caller().with_key("sk-other").chat(body(APIS[0].1, document, question)).await;
         assert_eq!(response.status, 200);
@@ -58,14 +58,14 @@ async fn another_edge_of_the_region_learns_where_a_document_went() {
     };
     // Updates are lost until the link is up.
     until(async || {
-        ask(0, 0, 0).await;
+        send(0, 0, 0).await;
         is_known(0).then_some(())
     })
     .await;
     for document in 1..7 {
-        ask(0, document, 0).await;
+        send(0, document, 0).await;
         until(async || is_known(document).then_some(())).await;
-        ask(1, document, 1).await;
+        send(1, document, 1).await;
         assert_eq!(counts(&servers, &format!("text {document} ")), [0, 0, 2]);
     }
 }
@@ -92,7 +92,7 @@ fn body(template: &str, document: usize, question: usize) -> String {
 /// The servers' numbers of requests that contain `text`, in ascending order.
 fn counts(servers: &[MockServer], text: &str) -> Vec<usize> {
     let count =
-        |server: &MockServer| server.asked().iter().filter(|body| body.to_string().contains(text)).count();
+        |server: &MockServer| server.requests().iter().filter(|body| body.to_string().contains(text)).count();
     let mut counts: Vec<_> = servers.iter().map(count).collect();
     counts.sort_unstable();
     counts

@@ -23,7 +23,7 @@ async fn at_level_2(model: &str) -> TwoEdgeSetup {
     stage
 }
 
-fn ask(more: &Value) -> String {
+fn request_body(more: &Value) -> String {
     let mut body = json!({"model": "m", "max_tokens": 50, "messages": [{"role": "user", "content": "hi"}]});
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     body.to_string()
@@ -63,18 +63,18 @@ async fn the_usage_of_an_abandoned_preamble_is_not_charged_to_the_client() {
     ];
     let input = json!({"model": "m", "max_output_tokens": 50, "input": "hi", "stream": true}).to_string();
     for (dialect, path, body, stream) in [
-        ("anthropic", MESSAGES, ask(&json!({"stream": true})), events(&anthropic)),
+        ("anthropic", MESSAGES, request_body(&json!({"stream": true})), events(&anthropic)),
         ("responses", "/v1/responses", input, events(&responses)),
     ] {
         let stage = at_level_2(&format!("{PRICE}, {QUIET}, output_cap: 50, dialect: {dialect}")).await;
         let serving = async {
             loop {
-                stage.asked().await.answer(EVENTS).1.say(stream.clone());
+                stage.next_request().await.answer(EVENTS).1.write(stream.clone());
             }
         };
         let told = tokio::select! {
             biased;
-            told = stage.ask(stage.post(path, body)) => told,
+            told = stage.send(stage.post(path, body)) => told,
             never = serving => never,
         };
         assert_eq!(told.status, 502, "{dialect} {}", told.text());
@@ -93,13 +93,13 @@ async fn keep_alives_after_an_event_with_an_id_have_no_blank_line() {
     .await;
     for (resumable, upstream_id) in [("true", ""), ("true", "id: 7\n"), ("false", "id: 7\n")] {
         let request =
-            with(stage.post(CHAT, ask(&json!({"stream": true}))), "x-portolan-resumable", resumable);
+            with(stage.post(CHAT, request_body(&json!({"stream": true}))), "x-portolan-resumable", resumable);
         let serving = async {
-            let (_sent, saying) = stage.asked().await.answer(EVENTS);
-            saying.say(upstream_id.to_owned() + &events(&[chunk(&json!({"content": "one"}), None)]));
-            saying
+            let (_sent, writer) = stage.next_request().await.answer(EVENTS);
+            writer.write(upstream_id.to_owned() + &events(&[chunk(&json!({"content": "one"}), None)]));
+            writer
         };
-        let (mut told, _saying) = tokio::join!(stage.open(request), serving);
+        let (mut told, _writer) = tokio::join!(stage.open(request), serving);
         let read = told.until("}\n\n: keep-alive\n: keep-alive\n").await;
         assert_eq!(read.matches("id: ").count(), 1, "{read}");
         assert_eq!(read.contains("id: 7\n"), resumable == "false", "{read}");
@@ -118,11 +118,11 @@ async fn request_ids_cross_in_both_directions_and_other_headers_only_if_allowed(
                 ("x-internal-host", "a"),
                 ("x-acme-zone", "b"),
             ];
-            let (sent, saying) = stage.asked().await.head(status, &headers);
-            saying.say(body);
+            let (sent, writer) = stage.next_request().await.head(status, &headers);
+            writer.write(body);
             sent
         };
-        let (told, sent) = tokio::join!(stage.ask(stage.post(CHAT, ask(&json!({})))), serving);
+        let (told, sent) = tokio::join!(stage.send(stage.post(CHAT, request_body(&json!({})))), serving);
         assert_eq!(sent.headers()["x-request-id"], told.headers["x-request-id"]);
         assert!(!told.headers.contains_key("x-internal-host") && !told.headers.contains_key("request-id"));
         assert_eq!(told.headers.contains_key("x-acme-zone"), status == 200);
@@ -140,22 +140,23 @@ async fn the_gateway_stops_a_response_that_its_target_cannot_and_bills_the_repor
     let stream =
         events(&[delta("a E"), delta("ND b"), json!({"type": "response.completed", "response": response})]);
 
-    let request = stage.post(MESSAGES, ask(&json!({"stream": true, "stop_sequences": ["END"]})));
+    let request = stage.post(MESSAGES, request_body(&json!({"stream": true, "stop_sequences": ["END"]})));
     let told = stage.exchange(request, EVENTS, stream.clone()).await.0.text();
     let read = ["/delta/text", "/delta/stop_reason", "/delta/stop_sequence"].map(|at| joined(&told, at));
     assert_eq!(read, ["a ", "stop_sequence", "END"], "{told}");
     let receipt = stage.receipt(1).await;
     assert_eq!((receipt.outcome, receipt.usage.output.0, receipt.estimated), (Outcome::Complete, 30, false));
 
-    let request = stage.post(CHAT, ask(&json!({"stream": true, "stop": "END"})));
+    let request = stage.post(CHAT, request_body(&json!({"stream": true, "stop": "END"})));
     let told = stage.exchange(request, EVENTS, stream).await.0.text();
     assert_eq!(joined(&told, "/choices/0/delta/content"), "a ", "{told}");
 
-    let request = stage.post(CHAT, ask(&json!({"stop": ["END"]})));
+    let request = stage.post(CHAT, request_body(&json!({"stop": ["END"]})));
     let told = stage.exchange(request, JSON, response.to_string()).await.0.json();
     assert_eq!(told["choices"][0]["message"]["content"], "a ", "{told}");
 
-    let refused = stage.ask(stage.post(MESSAGES, ask(&json!({"stop_sequences": ["a".repeat(2_000)]})))).await;
+    let refused =
+        stage.send(stage.post(MESSAGES, request_body(&json!({"stop_sequences": ["a".repeat(2_000)]})))).await;
     assert!(refused.status == 400 && refused.text().contains("stop_sequences"), "{}", refused.text());
 }
 
@@ -166,7 +167,7 @@ async fn a_stop_sequence_that_the_target_matched_is_reported_as_one() {
         json!({"choices": [{"message": {"content": "a"}, "finish_reason": "stop", "stop_reason": "END"}]});
     for (dialect, answer) in [("bedrock", bedrock), ("openai", vllm)] {
         let stage = TwoEdgeSetup::start(&format!("{PRICE}, {QUIET}, dialect: {dialect}")).await;
-        let request = stage.post(MESSAGES, ask(&json!({"stop_sequences": ["END"]})));
+        let request = stage.post(MESSAGES, request_body(&json!({"stop_sequences": ["END"]})));
         let told = stage.exchange(request, JSON, answer.to_string()).await.0.json();
         assert_eq!((&told["stop_reason"], &told["stop_sequence"]), (&json!("stop_sequence"), &json!("END")));
     }
@@ -179,8 +180,11 @@ async fn a_translated_stream_has_the_first_real_id_and_model() {
         json!({"id": "", "model": "", "choices": []}),
         chunk(&json!({"content": "a"}), Some("stop")),
     ]);
-    let told =
-        stage.exchange(stage.post(MESSAGES, ask(&json!({"stream": true}))), EVENTS, stream).await.0.text();
+    let told = stage
+        .exchange(stage.post(MESSAGES, request_body(&json!({"stream": true}))), EVENTS, stream)
+        .await
+        .0
+        .text();
     assert!(joined(&told, "/message/id").ends_with("real"), "{told}");
     assert_eq!(joined(&told, "/message/model"), "real-1");
 }
@@ -194,7 +198,7 @@ async fn a_stream_that_was_not_requested_is_gathered() {
     ];
     let stream = lines.map(|line| format!("{line}\n")).concat();
     let (told, _sent) =
-        stage.exchange(stage.post(CHAT, ask(&json!({}))), "application/x-ndjson", stream).await;
+        stage.exchange(stage.post(CHAT, request_body(&json!({}))), "application/x-ndjson", stream).await;
     assert_eq!(told.json()["choices"][0]["message"]["content"], "ab", "{}", told.text());
     assert_eq!(stage.receipt(1).await.usage.output.0, 2);
 }

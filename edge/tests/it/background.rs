@@ -18,7 +18,7 @@ async fn a_polled_response_keeps_its_hold_until_it_ends_and_is_charged_its_usage
     let stage = start().await;
     let created = create(&stage).await;
     assert_eq!(elsewhere(&stage, Method::GET, OWN).await.json()["status"], "in_progress");
-    assert_eq!(stage.ask(stage.here.caller().with_key("sk-other").get(OWN)).await.status, 404);
+    assert_eq!(stage.send(stage.here.caller().with_key("sk-other").get(OWN)).await.status, 404);
     assert_eq!(stage.here.edge.budgets.open_calls(), 1);
 
     answer(&stage, 503, "{}".into()).await;
@@ -58,7 +58,7 @@ async fn a_cancellation_at_another_edge_reaches_the_provider_and_a_deletion_leav
     let receipt = stage.receipt(1).await;
     assert_eq!((receipt.outcome, receipt.cost.0), (Outcome::CallerGone, 37));
     assert_eq!(elsewhere(&stage, Method::DELETE, OWN).await.status, 200);
-    assert_eq!(stage.ask(stage.here.caller().get(OWN)).await.status, 404);
+    assert_eq!(stage.send(stage.here.caller().get(OWN)).await.status, 404);
 }
 
 #[tokio::test]
@@ -66,8 +66,8 @@ async fn a_stream_outlasts_the_connections_to_its_client_and_to_its_provider() {
     let stage = start().await;
     let request = stage.post("/v1/responses", CREATE.replace("true", r#"true, "stream": true"#));
     let begin = async {
-        let (_request, events) = stage.asked().await.answer(EVENTS);
-        events.say(event(CREATED, 0, &response("queued"))).say("data: {\"half");
+        let (_request, events) = stage.next_request().await.answer(EVENTS);
+        events.write(event(CREATED, 0, &response("queued"))).write("data: {\"half");
         events
     };
     let (mut told, events) = tokio::join!(stage.open(request), begin);
@@ -75,12 +75,12 @@ async fn a_stream_outlasts_the_connections_to_its_client_and_to_its_provider() {
     drop(told);
     events.break_off();
 
-    let (resumed, events) = stage.asked().await.answer(EVENTS);
+    let (resumed, events) = stage.next_request().await.answer(EVENTS);
     assert_eq!(resumed.uri().query(), Some("stream=true&starting_after=0"));
     let rest =
         [event("response.in_progress", 1, &response("in_progress")), final_event(2, &response("completed"))]
             .concat();
-    events.say(rest.clone());
+    events.write(rest.clone());
     let told = elsewhere(&stage, Method::GET, &format!("{OWN}?stream=true&starting_after=0")).await;
     assert_eq!(told.text(), String::from_utf8(rest).unwrap());
     assert_eq!(stage.receipt(1).await.cost.0, 37);
@@ -93,7 +93,7 @@ async fn a_provider_without_background_mode_gets_a_plain_stream() {
         answer(&stage, 400, r#"{"error": {"message": "Unknown field: background"}}"#.into()).await;
         answer(&stage, 200, response("completed")).await
     };
-    let (told, plain) = tokio::join!(stage.ask(stage.post("/v1/responses", CREATE)), serve);
+    let (told, plain) = tokio::join!(stage.send(stage.post("/v1/responses", CREATE)), serve);
     let plain: Value = serde_json::from_slice(plain.body()).unwrap();
     assert_eq!(
         json!([plain["background"], plain["stream"], told.json()["background"]]),
@@ -129,8 +129,8 @@ async fn create(stage: &TwoEdgeSetup) -> Request<Bytes> {
 }
 
 async fn answer(stage: &TwoEdgeSetup, status: u16, body: Bytes) -> Request<Bytes> {
-    let (request, saying) = stage.asked().await.head(status, &[("content-type", JSON)]);
-    saying.say(body);
+    let (request, writer) = stage.next_request().await.head(status, &[("content-type", JSON)]);
+    writer.write(body);
     request
 }
 

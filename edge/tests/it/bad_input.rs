@@ -33,7 +33,7 @@ async fn bodies_that_are_no_calls_are_told_what_is_wrong() {
         let start = body.get(..60).unwrap_or(body);
         assert_eq!((status, code.as_str()), expected, "{start}");
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     assert_eq!(caller.chat(CHAT).await.status, 200);
 }
 
@@ -52,7 +52,7 @@ async fn keys_that_are_missing_wrong_or_revoked_are_refused_over_every_version()
         }
         assert_eq!(caller.over(Transport::Plain1, caller.get("/v1/models")).await.status, 401);
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn a_strict_budget_that_cannot_be_asked_or_bounded_refuses_and_spends_noth
     assert!(!said.contains("Send "), "nothing that the caller sends would help: {said}");
     let unasked = caller.chat(CHAT.replace("tiny", "priced")).await;
     assert_eq!(unasked.error(), (503, "budget_unavailable".to_owned()));
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     world.quiet().await;
 }
 

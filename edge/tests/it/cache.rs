@@ -30,7 +30,7 @@ async fn a_hit_reaches_no_model_and_has_a_receipt_with_its_saving() {
     let hit = world.caller().chat(reordered).await;
     assert_eq!((status(&first), status(&hit), hit.text().as_str()), ("fwd=miss", "hit", COMPLETION));
     assert_eq!(hit.headers["x-portolan-original-request"], first.headers["x-request-id"]);
-    assert_eq!((server.asked().len(), hit.headers["x-portolan-cost"].as_bytes()), (1, b"0".as_slice()));
+    assert_eq!((server.requests().len(), hit.headers["x-portolan-cost"].as_bytes()), (1, b"0".as_slice()));
     let receipts = world.receipts(2).await;
     let amounts: Vec<_> = receipts.iter().map(|one| (one.cost, one.routing.saved)).collect();
     assert_eq!(amounts, [(NanoUsd(37), None), (NanoUsd(0), Some(NanoUsd(37)))]);
@@ -59,7 +59,7 @@ async fn cache_control_decides_what_is_served_and_stored() {
         send("only-if-cached").await.headers["x-portolan-original-request"],
         refreshed.headers["x-request-id"]
     );
-    assert_eq!(server.asked().len(), 4);
+    assert_eq!(server.requests().len(), 4);
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn every_api_replays_a_stream_as_a_whole_response_and_the_reverse() {
             assert!(!first_streams || response.usage.unwrap().to_billable().input.0 == 7, "{path}");
         }
     }
-    assert_eq!(server.asked().len(), 8);
+    assert_eq!(server.requests().len(), 8);
     let stored =
         caller.over(Transport::Plain1, caller.post("/v1/responses", r#"{"model":"r","input":"hi"}"#)).await;
     assert_eq!(stored.headers["cache-status"], "portolan; fwd=bypass; detail=stored-state");

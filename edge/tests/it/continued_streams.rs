@@ -77,7 +77,7 @@ async fn a_cut_stream_goes_on_in_each_api_and_each_token_is_billed_once() {
         let receipt = world.receipts(1).await.remove(0);
         let billed = (receipt.usage.input.0, receipt.usage.output.0, receipt.cost, receipt.charges[0].amount);
         assert_eq!((billed, receipt.outcome), ((5, 4, NanoUsd(45), Amount(45)), Outcome::Complete), "{path}");
-        let [first, resent] = &server.asked()[..] else { panic!("{:?}", server.asked()) };
+        let [first, resent] = &server.requests()[..] else { panic!("{:?}", server.requests()) };
         assert_eq!(resent["messages"][1], json!({"role": "assistant", "content": "One two"}));
         let cap = |request: &Value| {
             request["max_tokens"].as_u64().or_else(|| request["max_completion_tokens"].as_u64()).unwrap()
@@ -117,7 +117,7 @@ async fn a_stalled_anthropic_stream_is_billed_by_its_two_reports() {
         text.contains("\"three.\"") && text.contains(r#""prompt_tokens":10,"completion_tokens":5"#),
         "{text}"
     );
-    assert_eq!(server.asked()[1]["messages"][1]["content"], "One, two");
+    assert_eq!(server.requests()[1]["messages"][1]["content"], "One, two");
     let receipt = world.receipts(1).await.remove(0);
     let usage = receipt.usage;
     assert_eq!((usage.input.0, usage.cached_input.0, usage.output.0, receipt.estimated), (10, 4, 5, false));
@@ -140,7 +140,7 @@ async fn a_stream_that_cannot_be_continued_ends_with_the_error_and_pays_for_its_
         let text = world.caller().chat(body.to_owned()).await.text();
         assert!(text.contains("upstream_cut") && !text.contains("[DONE]"), "{text}");
         let record = world.records(1).await.remove(0);
-        assert_eq!((&record["not_continued"], server.asked().len()), (&json!(reason), requests));
+        assert_eq!((&record["not_continued"], server.requests().len()), (&json!(reason), requests));
         // The estimate of "hi" with OpenAI's template, and a token from each upstream.
         assert_eq!(
             (&record["usage"]["input"], &record["usage"]["output"]),
@@ -158,7 +158,7 @@ async fn a_client_that_leaves_between_segments_pays_for_the_first_and_cancels_th
     let mut body =
         caller.open(Transport::Secure2, caller.post("/v1/chat/completions", CHAT)).await.into_body();
     body.frame().await.unwrap().unwrap();
-    until(async || (server.asked().len() == 2).then_some(())).await;
+    until(async || (server.requests().len() == 2).then_some(())).await;
     drop(body);
     server.open(0).await;
     let receipt = world.receipts(1).await.remove(0);

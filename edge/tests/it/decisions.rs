@@ -24,10 +24,10 @@ async fn the_header_and_a_query_give_the_same_reasons_and_the_query_uses_nothing
 
     let explained = explained(&world, query()).await;
     assert_eq!(explained, self::explained(&world, query()).await);
-    assert_eq!((server.asked().len(), world.in_progress()), (0, 0));
+    assert_eq!((server.requests().len(), world.in_progress()), (0, 0));
     assert_eq!((&explained["model"], &explained["served_by"]), (&json!("good"), &json!("local")));
 
-    let told = debug(&ask(&world, CHAT).await);
+    let told = debug(&send(&world, CHAT).await);
     assert_eq!(
         (&told["route"], &told["group"], &told["model"]),
         (&json!("chat"), &json!("any"), &json!("good"))
@@ -67,7 +67,7 @@ async fn a_refusal_names_its_budget_and_a_query_learns_of_it_from_centrals_balan
         let answer = explained(&world, RouteQuery { balances: vec![balance(spent)], ..query() }).await;
         assert_eq!(answer["error"]["code"], code, "{answer}");
     }
-    let refused = ask(&world, CHAT).await;
+    let refused = send(&world, CHAT).await;
     assert_eq!((refused.status.as_u16(), &debug(&refused)["budgets"][0]["lease"]), (402, &json!("refused")));
 }
 
@@ -77,7 +77,7 @@ async fn a_client_does_not_see_the_credit_of_a_budget_that_tenants_share() {
     let scope = BudgetScope::Model(None, "any".parse().unwrap());
     let (world, _central) =
         start(&server, Budget { scope, ..fixtures::budget("all", Unit::OutputTokens) }).await;
-    let told = debug(&ask(&world, CHAT).await);
+    let told = debug(&send(&world, CHAT).await);
     assert_eq!((&told["budgets"][0]["hold"], told["budgets"][0].get("free")), (&json!(64), None));
     assert!(explained(&world, query()).await["budgets"][0]["free"].is_u64());
 }
@@ -96,7 +96,7 @@ async fn two_hundred_candidates_fit_the_header_and_the_cut_ones_are_counted() {
         names.join(", ")
     );
     let world = TestEdge::start(&server.url, |_, catalog| *catalog = stage::catalog(&yaml)).await;
-    let stream = ask(&world, &CHAT.replace("}]}", "}],\"stream\":true}")).await;
+    let stream = send(&world, &CHAT.replace("}]}", "}],\"stream\":true}")).await;
     assert!(stream.headers["x-portolan-debug"].len() <= 2_816);
     let told = debug(&stream);
     let listed = told["candidates"].as_array().unwrap();
@@ -148,7 +148,7 @@ async fn start(server: &MockServer, budget: Budget) -> (TestEdge, AbortOnDrop<()
 }
 
 /// Asks with debug output, again if the disk was too slow to record credit.
-async fn ask(world: &TestEdge, body: &str) -> TestResponse {
+async fn send(world: &TestEdge, body: &str) -> TestResponse {
     let caller = world.caller();
     until(async || {
         let request = caller.post("/v1/chat/completions?debug=true", body.to_owned());

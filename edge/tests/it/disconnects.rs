@@ -57,7 +57,7 @@ async fn leave_the_line(here: &TestEdge, there: &TestEdge, server: &MockServer, 
     let ended = here.host.timeout(Duration::from_secs(1), here.edge.settled()).await;
     ended.expect("nobody waits for word of a call any more");
     assert_eq!(here.edge.budgets.open_calls(), 0, "every hold is back");
-    assert_eq!((here.receipts(3).await.len(), server.asked().len()), (3, 2));
+    assert_eq!((here.receipts(3).await.len(), server.requests().len()), (3, 2));
 }
 
 #[tokio::test]

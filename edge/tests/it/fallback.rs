@@ -35,7 +35,7 @@ async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_fa
     let old = caller.chat(CHAT).await;
     assert_eq!((mark(&old), old.text().as_str()), ((200, Some("cached")), COMPLETION));
     assert_eq!(old.headers["x-portolan-original-request"], first.headers["x-request-id"]);
-    assert!(old.headers.contains_key("age") && small.asked().is_empty());
+    assert!(old.headers.contains_key("age") && small.requests().is_empty());
 
     let other = CHAT.replace("hi", "ho");
     assert_eq!(mark(&caller.chat(other.clone()).await), (200, Some("last-resort")));
@@ -137,7 +137,7 @@ async fn a_budget_that_refuses_the_targets_is_not_passed_by_the_last_resort() {
     let FallbackSetup { world, small, .. } = FallbackSetup::start(BOTH, |_| {}).await;
     let _central = limit(&world, BudgetScope::Model(None, "big".parse().unwrap()), 1).await;
     assert_eq!(world.caller().chat(CHAT).await.error(), (402, "budget_exceeded".into()));
-    assert!(small.asked().is_empty());
+    assert!(small.requests().is_empty());
 }
 
 #[tokio::test]
@@ -152,7 +152,7 @@ async fn a_last_resort_is_held_for_only_when_it_is_needed_and_never_beyond_a_bud
         assert_eq!(mark(&world.caller().chat(CHAT).await), then);
         let receipt = world.receipts(2).await.remove(1);
         let charged: u64 = receipt.charges.iter().map(|charge| charge.amount.0).sum();
-        assert_eq!((charged, receipt.cost.0), (37 * small.asked().len() as u64, charged));
+        assert_eq!((charged, receipt.cost.0), (37 * small.requests().len() as u64, charged));
     }
 }
 

@@ -41,12 +41,12 @@ async fn a_long_tool_name_is_shortened_and_comes_back_whole() {
         let body =
             json!({"model": "m", "max_tokens": 9, "stream": stream, "tools": [tool], "messages": messages});
         let serving = async {
-            let (request, answer) = stage.asked().await.answer(if stream { EVENTS } else { JSON });
+            let (request, answer) = stage.next_request().await.answer(if stream { EVENTS } else { JSON });
             let name = parsed(request.body())["tools"][0]["function"]["name"].clone();
-            answer.say(tool_call(&name, stream));
+            answer.write(tool_call(&name, stream));
             name
         };
-        let (response, short) = tokio::join!(stage.ask(stage.post(path, body.to_string())), serving);
+        let (response, short) = tokio::join!(stage.send(stage.post(path, body.to_string())), serving);
         let text = response.text();
         assert_eq!(short.as_str().unwrap().len(), 64);
         assert!(text.contains(&format!("\"{}\"", long_name())), "{path} {stream}: {text}");
@@ -77,9 +77,9 @@ async fn a_named_family_fits_a_call_in_the_models_own_api() {
 
     (body["tools"], body["tool_choice"]) =
         (json!([{"name": "f", "input_schema": {}}]), json!({"type": "any"}));
-    let response = stage.ask(stage.post(MESSAGES, body.to_string())).await;
+    let response = stage.send(stage.post(MESSAGES, body.to_string())).await;
     assert!(response.status == 400 && response.text().contains("`tool_choice`"), "{response:?}");
-    assert!(stage.is_unasked().await);
+    assert!(stage.has_no_request().await);
 }
 
 fn asking(fields: &str) -> String {
@@ -105,7 +105,7 @@ async fn claude_answers_in_json_mode_and_searches_for_a_chat_client() {
 #[tokio::test]
 async fn an_unpriced_search_is_not_sent_and_a_failed_generation_is_an_error() {
     let stage = TwoEdgeSetup::start(&format!("dialect: gemini, context: 9000, {PRICE}")).await;
-    let response = stage.ask(stage.post(CHAT, asking(r#""web_search_options":{}"#))).await;
+    let response = stage.send(stage.post(CHAT, asking(r#""web_search_options":{}"#))).await;
     assert!(response.status == 400 && response.text().contains("no price"), "{response:?}");
 
     let usage = json!({"promptTokenCount": 2, "totalTokenCount": 2});
@@ -113,13 +113,14 @@ async fn an_unpriced_search_is_not_sent_and_a_failed_generation_is_an_error() {
     for (path, stream) in [(CHAT, false), (MESSAGES, true)] {
         let serving = async {
             loop {
-                let (_request, answer) = stage.asked().await.answer(if stream { EVENTS } else { JSON });
-                answer.say(if stream { format!("data: {failed}\n\n") } else { failed.to_string() });
+                let (_request, answer) =
+                    stage.next_request().await.answer(if stream { EVENTS } else { JSON });
+                answer.write(if stream { format!("data: {failed}\n\n") } else { failed.to_string() });
             }
         };
         let response = tokio::select! {
             biased;
-            response = stage.ask(stage.post(path, asking(&format!(r#""stream":{stream}"#)))) => response,
+            response = stage.send(stage.post(path, asking(&format!(r#""stream":{stream}"#)))) => response,
             never = serving => never,
         };
         assert!(
@@ -138,14 +139,14 @@ async fn a_call_is_repeated_without_the_summary_that_its_account_may_not_have() 
     let serving = async {
         let mut settings = Vec::new();
         for (status, body) in [(400, refusal), (200, answer)] {
-            let (request, reply) = stage.asked().await.head(status, &[("content-type", JSON)]);
-            reply.say(body);
+            let (request, reply) = stage.next_request().await.head(status, &[("content-type", JSON)]);
+            reply.write(body);
             settings.push(parsed(request.body())["reasoning"].take());
         }
         settings
     };
     let body = asking(r#""output_config":{"effort":"low"}"#);
-    let (response, settings) = tokio::join!(stage.ask(stage.post(MESSAGES, body)), serving);
+    let (response, settings) = tokio::join!(stage.send(stage.post(MESSAGES, body)), serving);
     assert_eq!(settings, [json!({"effort": "low", "summary": "auto"}), json!({"effort": "low"})]);
     assert_eq!(response.status, 200, "{response:?}");
 }

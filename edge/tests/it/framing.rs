@@ -30,13 +30,13 @@ async fn a_request_of_two_lengths_is_read_by_its_chunks_and_nothing_is_smuggled_
     for (calls, length) in [(1, chunks.len() + smuggled.len()), (2, 3)] {
         let (length, chunked) = (format!("content-length: {length}\r\n"), "transfer-encoding: chunked\r\n");
         for both in [format!("{length}{chunked}"), format!("{chunked}{length}connection: keep-alive\r\n")] {
-            let before = server.asked().len();
+            let before = server.requests().len();
             let bytes = format!("{HEAD}{both}\r\n{chunks}{smuggled}");
             let answer = world.caller().raw(bytes.as_bytes(), 5 * SECOND).await;
             assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{calls}, {both}: {answer}");
             assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with(COMPLETION), "{answer}");
             assert!(answer.contains("\r\nconnection: close\r\n"), "{answer}");
-            assert_eq!(server.asked().len(), before + 1, "{both}");
+            assert_eq!(server.requests().len(), before + 1, "{both}");
         }
     }
 }
@@ -60,7 +60,7 @@ async fn a_request_whose_length_is_doubtful_is_refused_and_its_connection_closed
         assert!(answer.starts_with("HTTP/1.1 400 "), "{doubtful}: {answer}");
         assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{doubtful}: {answer}");
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     assert_eq!(world.caller().chat(CHAT).await.status, 200, "the next caller is served");
 }
 
@@ -95,7 +95,7 @@ async fn requests_that_crawl_are_closed_in_time() {
     let body = format!("{HEAD}content-length: {}\r\n\r\n{{", CHAT.len());
     let slow = caller.raw(body.as_bytes(), 5 * SECOND).await;
     assert!(slow.starts_with("HTTP/1.1 408 ") && slow.contains("request_timeout"), "{slow}");
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     assert_eq!(caller.chat(CHAT).await.status, 200, "the next caller is served");
 }
 
@@ -127,7 +127,7 @@ async fn headers_beyond_the_limit_are_refused_with_a_code_over_every_version() {
     let swollen = format!("GET /healthz HTTP/1.1\r\nhost: x\r\nx: {}\r\n\r\n", "a".repeat(64 * 1024));
     let swollen = caller.raw(swollen.as_bytes(), 5 * SECOND).await;
     assert!(swollen.starts_with("HTTP/1.1 431 "), "{swollen}");
-    assert_eq!(server.asked().len(), ALL.len());
+    assert_eq!(server.requests().len(), ALL.len());
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ async fn a_body_that_breaks_off_is_no_call_and_costs_nothing_over_every_version(
         assert_eq!((&record["cost"], &record["hops"]), (&0.into(), &serde_json::json!([])), "{record}");
     }
     world.quiet().await;
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     assert_eq!(world.edge.budgets.open_calls(), 0);
 }
 
@@ -220,14 +220,14 @@ async fn a_connection_carries_as_many_calls_at_once_as_it_may_and_the_next_waits
 /// Checks that two calls reach the server, and the third only after one of them has ended.
 async fn two_and_then_the_third(world: &TestEdge, server: &MockServer, end_one: impl FnOnce()) {
     server.open(2).await;
-    let before = server.asked().len();
+    let before = server.requests().len();
     // A complete call on another connection takes long enough for the third call to arrive, were it not blocked.
     server.does(Behaviour::Complete);
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
-    assert_eq!(server.asked().len(), before + 1);
+    assert_eq!(server.requests().len(), before + 1);
     end_one();
     let third = async {
-        while server.asked().len() < before + 2 {
+        while server.requests().len() < before + 2 {
             world.host.sleep(Duration::from_millis(2)).await;
         }
     };

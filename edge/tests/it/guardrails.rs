@@ -100,7 +100,7 @@ impl GuardedEdge {
 
     /// The last request that the model received.
     fn sent(&self) -> Value {
-        self.model.asked().pop().unwrap()
+        self.model.requests().pop().unwrap()
     }
 
     async fn record(&self, response: &TestResponse) -> Value {

@@ -32,7 +32,7 @@ async fn other_tenants_responses_do_not_evict_a_replay() {
     }
 
     assert!(complete(&own, keyed(&own, 0, false)).await.body == paid.body);
-    assert_eq!(server.asked().len(), 51);
+    assert_eq!(server.requests().len(), 51);
     let neighbour = own.with_key(NEIGHBOURS[0]);
     let evicted = neighbour.over(Transport::Plain1, keyed(&neighbour, 0, false)).await;
     assert_eq!(evicted.error(), (409, "idempotency_key_used".to_owned()), "the memory stays bounded");
@@ -55,7 +55,7 @@ async fn other_tenants_open_streams_do_not_prevent_a_replay() {
     let paid = complete(&own, keyed(&own, 0, true)).await;
 
     assert!(complete(&own, keyed(&own, 0, true)).await.body == paid.body);
-    assert_eq!(server.asked().len(), 37);
+    assert_eq!(server.requests().len(), 37);
 }
 
 /// An edge without central, whose tenants all let it decide their keys.

@@ -66,8 +66,11 @@ async fn json_a_form_and_a_raw_body_give_the_same_tensors_and_bad_input_gives_no
         (stage.post("/v1/infer", r#"{"model":"m","data":"?"}"#), "`data` must be a string of padded base64"),
         (stage.post("/v1/infer", r#"{"model":"m","top_k":3}"#), "line 1, column 20"),
     ] {
-        let told = stage.ask(request).await;
-        assert!(told.status == 400 && told.text().contains(words) && stage.is_unasked().await, "{told:?}");
+        let told = stage.send(request).await;
+        assert!(
+            told.status == 400 && told.text().contains(words) && stage.has_no_request().await,
+            "{told:?}"
+        );
     }
 }
 
@@ -103,8 +106,11 @@ async fn mp3_is_transcribed_from_samples_and_billed_by_its_duration() {
         (form(MP3, ("response_format", "xml")), "must be json, text, verbose_json, srt or vtt"),
         (stage.post("/v2/models/m/infer", tensors.to_string()), "is billed by the duration of audio"),
     ] {
-        let told = stage.ask(request).await;
-        assert!(told.status == 400 && told.text().contains(words) && stage.is_unasked().await, "{told:?}");
+        let told = stage.send(request).await;
+        assert!(
+            told.status == 400 && told.text().contains(words) && stage.has_no_request().await,
+            "{told:?}"
+        );
     }
 }
 

@@ -88,7 +88,7 @@ async fn a_server_over_its_rate_is_passed_over() {
     for _call in 0..5 {
         assert_eq!(world.caller().chat(CHAT).await.status, 200);
     }
-    assert_eq!((slow.asked().len(), other.asked().len()), (1, 4));
+    assert_eq!((slow.requests().len(), other.requests().len()), (1, 4));
 }
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn batch_work_yields_to_whoever_waits_for_an_answer_and_a_key_may_be_for_b
     for call in [lowered, nightly, pressing] {
         assert_eq!(call.await.unwrap(), 200);
     }
-    let asked = server.asked();
+    let asked = server.requests();
     let order: Vec<_> = asked.iter().map(|body| body["messages"][0]["content"].as_str().unwrap()).collect();
     assert_eq!(order, ["held", "pressing", "lowered", "nightly"]);
     let caller = world.caller();
@@ -210,21 +210,21 @@ impl Pair {
     /// Makes successful calls until the failing server has received `times` requests in total.
     async fn until_asked(&self, times: usize) {
         let asking = async {
-            while self.sick.asked().len() < times {
+            while self.sick.requests().len() < times {
                 self.clock.step();
                 self.call().await;
             }
         };
         self.world.host.timeout(Duration::from_secs(10), asking).await.expect("it is asked");
-        assert_eq!(self.sick.asked().len(), times);
+        assert_eq!(self.sick.requests().len(), times);
     }
 
     async fn others_go_elsewhere(&self, calls: usize) {
-        let (sick, well) = (self.sick.asked().len(), self.well.asked().len());
+        let (sick, well) = (self.sick.requests().len(), self.well.requests().len());
         for _call in 0..calls {
             self.call().await;
         }
-        assert_eq!((self.sick.asked().len(), self.well.asked().len()), (sick, well + calls));
+        assert_eq!((self.sick.requests().len(), self.well.requests().len()), (sick, well + calls));
     }
 
     /// Makes calls until one reaches the failing server, and returns that one.

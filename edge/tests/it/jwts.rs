@@ -54,25 +54,25 @@ async fn a_token_is_billed_to_its_user_and_told_its_terms_and_all_bad_ones_get_t
         ("jwt.corp", "web", Some(user_hash("ann")))
     );
 
-    let expired = setup.ask(call(json!({ "exp": 1 }))).await;
+    let expired = setup.send(call(json!({ "exp": 1 }))).await;
     assert_eq!(expired.error(), (401, "invalid_api_key".to_owned()));
     for changes in [json!({ "aud": "x" }), json!({ "iss": "x" }), json!({ "padding": "x".repeat(13_000) })] {
-        let refused = setup.ask(call(changes)).await;
+        let refused = setup.send(call(changes)).await;
         assert_eq!(refused.json()["error"]["message"], expired.json()["error"]["message"]);
     }
     let opaque = |size| {
         with(setup.post(CHAT, chat().to_string()), "authorization", &format!("Bearer {}", "x".repeat(size)))
     };
     for oversized in [opaque(600), opaque(60_000), call(json!({ "padding": "x".repeat(40_000) }))] {
-        let refused = setup.ask(oversized).await;
+        let refused = setup.send(oversized).await;
         assert_eq!(refused.error(), expired.error());
         assert_eq!(refused.json()["error"]["message"], expired.json()["error"]["message"]);
     }
     let with_filler = with(call(json!({})), "x-filler", &"x".repeat(40_000));
-    assert_eq!(setup.ask(with_filler).await.error(), (431, "headers_too_large".to_owned()));
+    assert_eq!(setup.send(with_filler).await.error(), (431, "headers_too_large".to_owned()));
 
     let info =
-        setup.ask(signed(setup.here.caller().get("/v1/key"), &json!({ "exp": 4_000_000_000_u64 }))).await;
+        setup.send(signed(setup.here.caller().get("/v1/key"), &json!({ "exp": 4_000_000_000_u64 }))).await;
     let info = info.json();
     assert_eq!(
         [&info["name"], &info["tenant"], &info["app"], &info["models"], &info["expires_at"]],
@@ -85,7 +85,7 @@ async fn a_users_file_and_batch_are_its_own_at_any_edge_and_with_any_of_its_toke
     let setup = start().await;
     let line = json!({ "custom_id": "a", "method": "POST", "url": CHAT, "body": chat() }).to_string();
     let form = setup.form("/v1/files", &[("file; filename=a", line.as_bytes()), ("purpose", b"batch")]);
-    let file = setup.ask(signed(form, &json!({}))).await.json();
+    let file = setup.send(signed(form, &json!({}))).await.json();
     let there = async |method: Method, path: &str, body: String, changes: Value| {
         let mut request = signed(setup.post(path, body), &changes);
         *request.method_mut() = method;
@@ -97,7 +97,7 @@ async fn a_users_file_and_batch_are_its_own_at_any_edge_and_with_any_of_its_toke
 
     let order = json!({ "input_file_id": file["id"], "endpoint": CHAT, "completion_window": "24h" });
     assert_eq!(there(Method::POST, "/v1/batches", order.to_string(), json!({})).await, 200);
-    setup.asked().await.answer(JSON).1.say(COMPLETION);
+    setup.next_request().await.answer(JSON).1.write(COMPLETION);
     assert_eq!(setup.receipt(1).await.user, Some(user_hash("ann")));
 }
 
@@ -109,9 +109,9 @@ async fn a_users_stored_response_is_its_own_like_its_files() {
     }
     let request = setup.post("/v1/responses", json!({ "model": "m", "input": "hi" }).to_string());
     let answering = async {
-        setup.asked().await.answer(JSON).1.say(COMPLETION);
+        setup.next_request().await.answer(JSON).1.write(COMPLETION);
     };
-    let stored = tokio::join!(setup.ask(signed(request, &json!({}))), answering).0.json();
+    let stored = tokio::join!(setup.send(signed(request, &json!({}))), answering).0.json();
     let path = format!("/v1/responses/{}", stored["id"].as_str().unwrap());
 
     for (method, user, status) in
@@ -119,6 +119,6 @@ async fn a_users_stored_response_is_its_own_like_its_files() {
     {
         let mut request = signed(setup.post(&path, String::new()), &json!({ "sub": user }));
         *request.method_mut() = method;
-        assert_eq!(setup.ask(request).await.status, status, "{user}");
+        assert_eq!(setup.send(request).await.status, status, "{user}");
     }
 }

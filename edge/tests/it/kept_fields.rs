@@ -131,14 +131,14 @@ async fn forwarded(
     body: Vec<u8>,
     answer: &'static str,
 ) -> Result<Bytes, String> {
-    let mut asking = Box::pin(stage.ask(stage.post(path, body)));
+    let mut asking = Box::pin(stage.send(stage.post(path, body)));
     let asked = tokio::select! {
         biased;
         response = &mut asking => return Err(format!("{response:?}")),
-        asked = stage.asked() => asked,
+        asked = stage.next_request() => asked,
     };
     let (sent, reply) = asked.answer(JSON);
-    reply.say(answer);
+    reply.write(answer);
     drop(reply);
     let response = asking.await;
     if response.status == 200 { Ok(sent.into_body()) } else { Err(format!("{response:?}")) }

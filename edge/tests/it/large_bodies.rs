@@ -134,14 +134,14 @@ routes:
         self.answer_with("hello");
         let plain = self.post(CHAT, chat("m", text)).await.1;
         let rules = self.post(CHAT, chat("ruled", text)).await.1 - plain;
-        assert_eq!(self.model.asked().pop().unwrap()["model"], "chosen");
+        assert_eq!(self.model.requests().pop().unwrap()["model"], "chosen");
         let guard = self.post(CHAT, chat("guarded", text)).await.1 - plain;
         let unstored =
             self.post("/v1/responses", json!({"model": "m", "input": text, "store": false})).await.1;
         let (first, stored) = self.post("/v1/responses", json!({"model": "m", "input": text})).await;
         let next = json!({"model": "m", "input": "More.", "previous_response_id": first["id"]});
         let history = self.post("/v1/responses", next).await.1 - unstored;
-        assert!(self.model.asked().pop().unwrap().to_string().contains(text), "the history is missing");
+        assert!(self.model.requests().pop().unwrap().to_string().contains(text), "the history is missing");
         self.answer_with(text);
         let checked = self.post(CHAT, chat("m", "hi")).await.1;
         let (message, translated) = self.post("/v1/messages", chat("m", "hi")).await;
@@ -224,7 +224,7 @@ async fn a_paid_response_is_replayed_to_a_client_that_left_while_it_was_stored()
     (job.work)();
     let retry = until(async || Some(send().await).filter(|retry| retry.status == 200)).await;
     assert!(retry.text().contains(&large_text()));
-    assert_eq!(setup.model.asked().len(), 2);
+    assert_eq!(setup.model.requests().len(), 2);
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ async fn ratings_sent_to_another_edge_move_calls_to_the_model_that_clients_prefe
     let (mut remote_calls, mut id) = (Vec::new(), String::new());
     for _ in 0..40 {
         let answer = pair.here.caller().chat(CHAT).await;
-        let is_remote = pair.server.asked().len() > remote_calls.iter().filter(|was| **was).count();
+        let is_remote = pair.server.requests().len() > remote_calls.iter().filter(|was| **was).count();
         remote_calls.push(is_remote);
         answer.headers["x-request-id"].to_str().unwrap().clone_into(&mut id);
         assert_eq!(rate(&pair.there, "sk-test", &id, if is_remote { 0.0 } else { 1.0 }).await, 200);

@@ -94,7 +94,7 @@ async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
     assert_eq!(caller.chat(CHAT).await.error(), (503, "budget_unavailable".to_owned()));
     let codes: Vec<_> = world.records(3).await.into_iter().map(|record| record["code"].clone()).collect();
     assert_eq!(codes, ["caller_gone", "caller_gone", "budget_unavailable"]);
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
 }
 
 #[tokio::test]

@@ -37,9 +37,9 @@ async fn a_rate_refuses_at_every_level_says_when_and_then_lets_pass() {
         refused(&caller.chat(CHAT).await, level, "rate_limited");
         let other = world.caller().with_key("sk-other").chat(CHAT).await;
         assert_eq!(other.status == 200, level == LimitLevel::Key, "{level:?}: another key of the tenant");
-        let served = server.asked().len();
+        let served = server.requests().len();
         comes_back(&world, || async { caller.chat(CHAT).await.status == 200 }).await;
-        assert_eq!(server.asked().len(), served + 1, "what is refused reaches no model");
+        assert_eq!(server.requests().len(), served + 1, "what is refused reaches no model");
     }
 }
 
@@ -125,7 +125,7 @@ async fn streams_beyond_the_limit_wait_for_one_to_end_and_what_protects_the_node
                 waiting(&world, 0).await;
                 let next = streams(&world);
                 waiting(&world, 1).await;
-                assert_eq!(server.asked().len(), 1, "{level:?}: nobody else is served meanwhile");
+                assert_eq!(server.requests().len(), 1, "{level:?}: nobody else is served meanwhile");
                 // The slot is released when the stream ends, although its client stays connected.
                 server.go_on();
                 while held.frame().await.is_some() {}
@@ -181,7 +181,7 @@ async fn a_rate_of_none_refuses_without_a_time_to_come_back() {
     let answer = world.caller().chat(CHAT).await;
     assert_eq!(answer.error(), (429, "rate_limited".to_owned()));
     assert!(!answer.headers.contains_key("retry-after"));
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     let caller = world.caller();
     let page = caller.over(Transport::Plain1, caller.get("/metrics")).await.text();
     let counted = r#"portolan_refusals_total{level="key",what="requests_per_s"} 1"#;
@@ -290,7 +290,7 @@ async fn a_model_over_its_limit_is_passed_over_while_its_route_has_others() {
     let mut asked = Vec::new();
     for _call in 0..3 {
         assert_eq!(caller.chat(both.clone()).await.status, 200);
-        asked = server.asked();
+        asked = server.requests();
     }
     let models: Vec<_> = asked.iter().map(|body| body["model"].as_str().unwrap()).collect();
     assert_eq!(models, ["tiny", "other", "other"]);

@@ -86,7 +86,7 @@ async fn a_connection_that_resets_its_streams_at_once_is_closed() {
     let received = world.caller().raw(&bytes, Duration::from_secs(5)).await;
     assert!(received.contains("too_many_resets"), "{received:?}");
     world.quiet().await;
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     assert_eq!(world.caller().chat(CHAT).await.status, 200, "the next caller is served");
 }
 
@@ -130,5 +130,5 @@ async fn no_path_leads_out_of_its_resource() {
         let status = caller.over(Transport::Plain1, caller.get(path)).await.status;
         assert!(status.is_client_error(), "{path}: {status}");
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
 }

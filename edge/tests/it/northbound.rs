@@ -55,7 +55,7 @@ async fn paid(act: Behaviour) -> (MockServer, TestEdge, TestClient, AbortOnDrop<
     (server, world, caller, central)
 }
 
-async fn ask(caller: &TestClient, path: &str, body: impl Into<bytes::Bytes>) -> TestResponse {
+async fn send(caller: &TestClient, path: &str, body: impl Into<bytes::Bytes>) -> TestResponse {
     caller.over(Transport::Plain1, caller.post(path, body)).await
 }
 
@@ -106,11 +106,11 @@ async fn the_model_is_asked_in_its_own_api_and_tools_and_losses_are_told() {
     let (server, world, caller) = world(Behaviour::Complete).await;
     let tool = json!({"name": "f", "description": "d", "input_schema": {"type": "object"}});
     let asked = json!({"tools": [tool], "top_k": 5, "system": "be brief", "x_é": 1});
-    let told = ask(&caller, MESSAGES, message(&asked)).await;
+    let told = send(&caller, MESSAGES, message(&asked)).await;
     assert_eq!(told.status, 200, "{told:?}");
     let lost = told.headers["x-portolan-lost"].to_str().unwrap();
     assert!(lost.contains("x_?"), "{lost}");
-    let sent = server.asked().remove(0);
+    let sent = server.requests().remove(0);
     assert_eq!(sent["messages"][0], json!({"role": "system", "content": "be brief"}), "{sent}");
     assert_eq!((&sent["tools"][0]["function"]["name"], &sent["max_tokens"]), (&"f".into(), &16.into()));
     let record = world.records(1).await.remove(0);
@@ -118,11 +118,11 @@ async fn the_model_is_asked_in_its_own_api_and_tools_and_losses_are_told() {
 
     let said = r#"{"id":"c","object":"chat.completion","created":1,"model":"tiny","choices":[{"index":0,"message":{"role":"assistant","content":null,"tool_calls":[{"id":"call_1","type":"function","function":{"name":"f","arguments":"{\"a\":1}"}}]},"finish_reason":"tool_calls"}],"usage":{"prompt_tokens":7,"completion_tokens":3,"total_tokens":10}}"#;
     server.does(Behaviour::Fail(200, said));
-    let told = ask(&caller, MESSAGES, message(&json!({"tools": [tool]}))).await.json();
+    let told = send(&caller, MESSAGES, message(&json!({"tools": [tool]}))).await.json();
     let expected = json!({"type": "tool_use", "id": "call_1", "name": "f", "input": {"a": 1}});
     assert_eq!((&told["content"][0], &told["stop_reason"]), (&expected, &"tool_use".into()), "{told}");
     let functions = json!({"tools": [{"functionDeclarations": [{"name": "f", "description": "d"}]}]});
-    let told = ask(&caller, GENERATE, contents(&functions)).await.json();
+    let told = send(&caller, GENERATE, contents(&functions)).await.json();
     assert_eq!(
         told["candidates"][0]["content"]["parts"][0]["functionCall"]["args"],
         json!({"a": 1}),
@@ -134,11 +134,11 @@ async fn the_model_is_asked_in_its_own_api_and_tools_and_losses_are_told() {
 async fn gemini_embeds_one_and_many() {
     let (server, _world, caller) = world(Behaviour::Complete).await;
     let one = json!({"content": {"parts": [{"text": "hi"}]}});
-    let told = ask(&caller, "/v1beta/models/tiny:embedContent", one.to_string()).await;
+    let told = send(&caller, "/v1beta/models/tiny:embedContent", one.to_string()).await;
     assert_eq!(told.json()["embedding"]["values"], json!([0.5]), "{told:?}");
-    assert_eq!(server.asked()[0]["input"], json!(["hi"]));
+    assert_eq!(server.requests()[0]["input"], json!(["hi"]));
     let many = json!({"requests": [one]}).to_string();
-    let told = ask(&caller, "/v1/models/tiny:batchEmbedContents", many).await;
+    let told = send(&caller, "/v1/models/tiny:batchEmbedContents", many).await;
     assert_eq!(told.json()["embeddings"][0]["values"], json!([0.5]), "{told:?}");
 }
 
@@ -150,25 +150,25 @@ async fn every_refusal_is_told_in_the_callers_shape() {
         assert!(body["error"]["message"].as_str().is_some_and(|words| !words.is_empty()), "{body}");
         (answer.status.as_u16(), body)
     };
-    let missing = ask(&caller, MESSAGES, r#"{"model":"tiny","messages":[]}"#).await;
+    let missing = send(&caller, MESSAGES, r#"{"model":"tiny","messages":[]}"#).await;
     let (status, body) = told(&missing);
     assert_eq!((status, &body["error"]["param"]), (400, &"max_tokens".into()), "{body}");
-    let (status, body) = told(&ask(&caller, GENERATE, r#"{"cachedContent":"c"}"#).await);
+    let (status, body) = told(&send(&caller, GENERATE, r#"{"cachedContent":"c"}"#).await);
     assert_eq!((status, &body["error"]["status"]), (400, &"INVALID_ARGUMENT".into()));
     assert_eq!(body["error"]["details"][1]["fieldViolations"][0]["field"], "cachedContent");
     let nobody = caller.with_key("sk-wrong");
     assert_eq!(
-        told(&ask(&nobody, MESSAGES, message(&json!({}))).await).1["error"]["type"],
+        told(&send(&nobody, MESSAGES, message(&json!({}))).await).1["error"]["type"],
         "authentication_error"
     );
     assert_eq!(
-        told(&ask(&nobody, GENERATE, contents(&json!({}))).await).1["error"]["status"],
+        told(&send(&nobody, GENERATE, contents(&json!({}))).await).1["error"]["status"],
         "UNAUTHENTICATED"
     );
     let (status, body) =
-        told(&ask(&caller, "/v1beta/models/none:generateContent", contents(&json!({}))).await);
+        told(&send(&caller, "/v1beta/models/none:generateContent", contents(&json!({}))).await);
     assert_eq!((status, &body["error"]["status"]), (404, &"NOT_FOUND".into()));
-    let (status, body) = told(&ask(&caller, "/v1/messages/batches", "{}").await);
+    let (status, body) = told(&send(&caller, "/v1/messages/batches", "{}").await);
     assert_eq!((status, &body["error"]["type"]), (404, &"not_found_error".into()));
     let wrong = caller.over(Transport::Plain1, caller.get(GENERATE)).await;
     assert_eq!((told(&wrong).0, &wrong.headers["allow"]), (405, &"POST".parse().unwrap()));
@@ -177,12 +177,12 @@ async fn every_refusal_is_told_in_the_callers_shape() {
         400,
         r#"{"error":{"message":"no such thing","type":"invalid_request_error"}}"#,
     ));
-    let (status, body) = told(&ask(&caller, MESSAGES, message(&json!({}))).await);
+    let (status, body) = told(&send(&caller, MESSAGES, message(&json!({}))).await);
     assert_eq!(
         (status, &body["type"], &body["error"]["message"]),
         (400, &"error".into(), &"no such thing".into())
     );
-    let (status, body) = told(&ask(&caller, GENERATE, contents(&json!({}))).await);
+    let (status, body) = told(&send(&caller, GENERATE, contents(&json!({}))).await);
     assert_eq!((status, &body["error"]["message"]), (400, &"no such thing".into()));
     world.quiet().await;
 }
@@ -196,21 +196,21 @@ async fn limits_are_told_as_each_api_tells_them() {
     })
     .await;
     let caller = world.caller();
-    let told = ask(&caller, MESSAGES, message(&json!({}))).await;
+    let told = send(&caller, MESSAGES, message(&json!({}))).await;
     assert_eq!(told.headers["anthropic-ratelimit-requests-limit"], "2", "{told:?}");
     assert!(told.headers["anthropic-ratelimit-requests-reset"].to_str().unwrap().ends_with('Z'));
-    let counted = ask(&caller, "/v1/messages/count_tokens", message(&json!({}))).await;
+    let counted = send(&caller, "/v1/messages/count_tokens", message(&json!({}))).await;
     assert_eq!(counted.headers["anthropic-ratelimit-requests-remaining"], "0", "a count is a request");
-    let refused = ask(&caller, MESSAGES, message(&json!({}))).await;
+    let refused = send(&caller, MESSAGES, message(&json!({}))).await;
     assert_eq!(
         (refused.status.as_u16(), &refused.json()["error"]["type"]),
         (429, &"rate_limit_error".into())
     );
     assert!(refused.headers.contains_key("retry-after"));
-    let refused = ask(&caller, GENERATE, contents(&json!({}))).await.json();
+    let refused = send(&caller, GENERATE, contents(&json!({}))).await.json();
     let retry = &refused["error"]["details"][1];
     assert_eq!(retry["@type"], "type.googleapis.com/google.rpc.RetryInfo", "{refused}");
-    let refused = ask(&caller, "/v1beta/models/tiny:countTokens", contents(&json!({}))).await;
+    let refused = send(&caller, "/v1beta/models/tiny:countTokens", contents(&json!({}))).await;
     assert_eq!(
         (refused.status.as_u16(), &refused.json()["error"]["status"]),
         (429, &"RESOURCE_EXHAUSTED".into())
@@ -220,10 +220,10 @@ async fn limits_are_told_as_each_api_tells_them() {
 #[tokio::test]
 async fn streams_that_fail_end_in_their_own_shape_and_never_as_finished() {
     let (_server, world, caller, _central) = paid(Behaviour::Events(&[BEGUN])).await;
-    let text = ask(&caller, MESSAGES, message(&json!({"stream": true}))).await.text();
+    let text = send(&caller, MESSAGES, message(&json!({"stream": true}))).await.text();
     assert!(text.contains("event: error\n") && text.contains("upstream_cut"), "{text}");
     assert!(!text.contains("message_stop"), "{text}");
-    let array = ask(&caller, STREAM, contents(&json!({}))).await.json();
+    let array = send(&caller, STREAM, contents(&json!({}))).await.json();
     let last = array.as_array().unwrap().last().unwrap();
     assert_eq!(last["error"]["details"][0]["reason"], "UPSTREAM_CUT", "{array}");
     assert!(!array.to_string().contains("finishReason"), "{array}");
@@ -257,12 +257,12 @@ async fn silence_before_the_first_event_is_filled_as_the_framing_allows_and_a_fa
     })
     .await;
     let caller = world.caller();
-    let array = ask(&caller, STREAM, contents(&json!({}))).await;
+    let array = send(&caller, STREAM, contents(&json!({}))).await;
     assert!(array.text().starts_with('\n'), "{array:?}");
     assert_eq!(array.json()[0]["error"]["code"], 504, "{array:?}");
-    let sse = ask(&caller, &format!("{STREAM}?alt=sse"), contents(&json!({}))).await.text();
+    let sse = send(&caller, &format!("{STREAM}?alt=sse"), contents(&json!({}))).await.text();
     assert!(sse.trim_start().starts_with("data: {\"error\""), "{sse}");
-    let events = ask(&caller, MESSAGES, message(&json!({"stream": true}))).await.text();
+    let events = send(&caller, MESSAGES, message(&json!({"stream": true}))).await.text();
     assert!(
         events.starts_with("event: ping\ndata: {\"type\": \"ping\"}\n\n")
             && events.contains("event: error\n"),
@@ -275,19 +275,19 @@ async fn tokens_are_counted_without_a_call_and_without_a_charge() {
     let (server, world, caller, _central) = paid(Behaviour::Complete).await;
     let body =
         json!({"model": "tiny", "messages": [{"role": "user", "content": "hi there, you"}]}).to_string();
-    let told = ask(&caller, "/v1/messages/count_tokens", body).await;
+    let told = send(&caller, "/v1/messages/count_tokens", body).await;
     assert_eq!(
         (told.status.as_u16(), &told.headers["x-portolan-count"]),
         (200, &"estimated".parse().unwrap())
     );
     let counted = told.json()["input_tokens"].as_u64().unwrap();
     assert!((4..30).contains(&counted), "{counted}");
-    let told = ask(&caller, "/v1beta/models/tiny:countTokens", contents(&json!({}))).await;
+    let told = send(&caller, "/v1beta/models/tiny:countTokens", contents(&json!({}))).await;
     assert!(told.json()["totalTokens"].as_u64().unwrap() > 0, "{told:?}");
-    let absent = ask(&caller, "/v1beta/models/none:countTokens", contents(&json!({}))).await;
+    let absent = send(&caller, "/v1beta/models/none:countTokens", contents(&json!({}))).await;
     assert_eq!(absent.json()["error"]["status"], "NOT_FOUND", "{absent:?}");
-    assert!(server.asked().is_empty(), "no model is asked");
-    ask(&caller, MESSAGES, message(&json!({}))).await;
+    assert!(server.requests().is_empty(), "no model is asked");
+    send(&caller, MESSAGES, message(&json!({}))).await;
     assert_eq!(world.receipts(1).await.len(), 1, "a count leaves none");
 }
 
@@ -339,6 +339,6 @@ async fn no_credential_of_a_caller_reaches_a_model_or_a_record() {
     // A key in the URL is ignored in APIs that do not support it.
     let no_key = request(&format!("{MESSAGES}?key=sk-test"), message(&json!({})), "");
     assert_eq!(caller.over(Transport::Plain1, no_key).await.status, 401);
-    let seen = format!("{:?}{:?}{:?}", server.headers(), server.asked(), world.records(5).await);
+    let seen = format!("{:?}{:?}{:?}", server.headers(), server.requests(), world.records(5).await);
     assert!(!seen.contains("sk-test") && !seen.contains("hidden-of-ours"), "{seen}");
 }

@@ -48,7 +48,7 @@ async fn unknown_fields_survive_and_each_operation_is_charged_by_its_own_usage()
         assert_eq!(stage.receipt(nth).await.cost.0, cost, "{path}");
     }
     assert_eq!(
-        stage.ask(stage.post("/v1/chat/completions", CHAT)).await.error(),
+        stage.send(stage.post("/v1/chat/completions", CHAT)).await.error(),
         (400, "unsupported".into())
     );
 }
@@ -67,7 +67,7 @@ async fn what_multiplies_a_call_multiplies_its_hold() {
         ("/v1/rerank", json!({"model": "m", "query": "q".repeat(500), "documents": vec!["d"; 4]})),
         ("/v1/embeddings", json!({"model": "m", "input": vec!["t".repeat(90); 30]})),
     ] {
-        assert_eq!(stage.ask(stage.post(path, body.to_string())).await.status, 402, "{path}");
+        assert_eq!(stage.send(stage.post(path, body.to_string())).await.status, 402, "{path}");
     }
 }
 
@@ -75,14 +75,14 @@ async fn what_multiplies_a_call_multiplies_its_hold() {
 async fn speech_flows_as_it_comes_is_charged_by_its_characters_and_shows_a_cut() {
     let stage = TwoEdgeSetup::start("operations: [speech], price: {input: 0.001}").await;
     let serving = async {
-        let (_sent, saying) = stage.asked().await.answer("audio/mpeg");
-        saying.say("ID3");
-        saying
+        let (_sent, writer) = stage.next_request().await.answer("audio/mpeg");
+        writer.write("ID3");
+        writer
     };
-    let (mut told, saying) =
+    let (mut told, writer) =
         tokio::join!(stage.open(stage.post("/v1/audio/speech", r#"{"model":"m","input":"Köln"}"#)), serving);
     told.until("ID3").await;
-    saying.break_off();
+    writer.break_off();
     assert!(http_body_util::BodyExt::collect(told.0).await.is_err());
     let receipt = stage.receipt(1).await;
     assert_eq!((receipt.outcome, receipt.cost.0), (Outcome::Cut, 4));
@@ -165,7 +165,7 @@ async fn what_only_anthropics_api_can_say_passes_byte_for_byte_both_ways() {
         (answer, &body("up", 9).into(), 23)
     );
     let elsewhere =
-        stage.ask(stage.post("/v1/messages", body("tiny", 50).replace("web_search", "web_fetch"))).await;
+        stage.send(stage.post("/v1/messages", body("tiny", 50).replace("web_search", "web_fetch"))).await;
     assert!(elsewhere.status == 400 && elsewhere.text().contains("tools[0].type"), "{elsewhere:?}");
 }
 
@@ -190,9 +190,9 @@ async fn geminis_responses_pass_as_they_came_in_either_framing() {
 #[tokio::test]
 async fn nothing_passes_that_breaks_a_models_schema() {
     let stage = TwoEdgeSetup::start(&format!("{PRICE}, schema: {{request: {{properties: {{max_tokens: {{maximum: 5}}}}}}, response: {{required: [score]}}}}")).await;
-    let refused = stage.ask(stage.post("/v1/chat/completions", CHAT.replace('5', "6"))).await;
+    let refused = stage.send(stage.post("/v1/chat/completions", CHAT.replace('5', "6"))).await;
     assert!(
-        refused.status == 400 && refused.text().contains("/max_tokens") && stage.is_unasked().await,
+        refused.status == 400 && refused.text().contains("/max_tokens") && stage.has_no_request().await,
         "{refused:?}"
     );
     let (told, _sent) = stage.exchange(stage.post("/v1/chat/completions", CHAT), JSON, COMPLETION).await;
@@ -204,12 +204,12 @@ async fn no_address_in_a_call_is_fetched() {
     let stage = TwoEdgeSetup::start(&format!("{PRICE}, dialect: bedrock, context: 99")).await;
     let body =
         CHAT.replace("\"hi\"", r#"[{"type":"image_url","image_url":{"url":"http://169.254.169.254/"}}]"#);
-    let told = stage.ask(stage.post("/v1/chat/completions", body)).await;
+    let told = stage.send(stage.post("/v1/chat/completions", body)).await;
     assert_eq!(
         (told.status.as_u16(), &told.json()["error"]["param"]),
         (400, &json!("messages[].content[].image_url.url"))
     );
-    assert!(stage.receipt(1).await.cost.0 == 0 && stage.is_unasked().await);
+    assert!(stage.receipt(1).await.cost.0 == 0 && stage.has_no_request().await);
 }
 
 #[tokio::test]
@@ -220,9 +220,9 @@ async fn a_filtered_prompt_is_no_fault_of_the_server() {
     let by_words = json!({"message": "filtered by Azure OpenAI’s content management policy"});
     for (nth, error) in (1..).zip([&by_code, &by_inner, &by_words, &by_code]) {
         let serving = async {
-            stage.asked().await.head(400, &[]).1.say(json!({"error": error}).to_string());
+            stage.next_request().await.head(400, &[]).1.write(json!({"error": error}).to_string());
         };
-        assert_eq!(tokio::join!(stage.ask(stage.post("/v1/chat/completions", CHAT)), serving).0.status, 400);
+        assert_eq!(tokio::join!(stage.send(stage.post("/v1/chat/completions", CHAT)), serving).0.status, 400);
         assert_eq!(stage.receipt(nth).await.code, Some(Code::ContentFiltered));
     }
 }
@@ -242,13 +242,15 @@ async fn bodies_are_uncompressed_and_have_their_own_lengths() {
     let stage = TwoEdgeSetup::start(PRICE).await;
     for (coding, status) in [("identity", 200), ("br", 502)] {
         let serving = async {
-            let (sent, saying) =
-                stage.asked().await.head(200, &[("content-encoding", coding), ("etag", "\"1\"")]);
-            saying.say(COMPLETION);
+            let (sent, writer) =
+                stage.next_request().await.head(200, &[("content-encoding", coding), ("etag", "\"1\"")]);
+            writer.write(COMPLETION);
             sent
         };
-        let (told, sent) =
-            tokio::join!(stage.ask(with(stage.post("/v1/messages", CHAT), "accept-encoding", "br")), serving);
+        let (told, sent) = tokio::join!(
+            stage.send(with(stage.post("/v1/messages", CHAT), "accept-encoding", "br")),
+            serving
+        );
         let length = |body: &Bytes| body.len().to_string();
         assert!(
             sent.headers()["accept-encoding"] == "identity"
@@ -292,7 +294,7 @@ async fn nothing_passes_that_a_server_might_read_in_place_of_what_was_held() {
         ("/v1/chat/completions", chat("n_predict"), "send `max_tokens`"),
         ("/v1/completions", chat("max_completion_tokens"), "send `max_tokens`"),
     ] {
-        let refused = stage.ask(stage.post(path, body)).await;
+        let refused = stage.send(stage.post(path, body)).await;
         assert!(refused.status.is_client_error() && refused.text().contains(told), "{refused:?}");
     }
 }
@@ -304,6 +306,6 @@ async fn who_asks_for_nothing_does_not_take_a_server_out() {
         r#"{"model":"m","query":"a","documents":["b"],"top_n":0,"prompt":[],"input":[ ],"max_tokens":1}"#;
     assert_eq!(stage.exchange(stage.post("/v1/rerank", body), JSON, r#"{"results":[]}"#).await.0.status, 200);
     for path in ["/v1/completions", "/v1/embeddings"] {
-        assert_eq!(stage.ask(stage.post(path, body)).await.status, 400);
+        assert_eq!(stage.send(stage.post(path, body)).await.status, 400);
     }
 }

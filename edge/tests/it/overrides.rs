@@ -32,7 +32,7 @@ async fn a_forbidden_or_malformed_override_is_refused_before_the_model_is_called
     let malformed =
         [(TOTAL, "0"), (IDLE, "1.5"), (CONNECT, "86400001"), (FIRST_BYTE, ""), (STRATEGY, "best")];
     for (name, value) in malformed.into_iter().chain([(REGION, "a b"), (REGION, "mars")]) {
-        let refused = ask(&world, CHAT, (name, value)).await;
+        let refused = send(&world, CHAT, (name, value)).await;
         assert_eq!(refused.error(), (400, "invalid_request".into()), "{name}: {value}");
         assert!(refused.text().contains(name), "{}", refused.text());
     }
@@ -47,10 +47,10 @@ async fn a_forbidden_or_malformed_override_is_refused_before_the_model_is_called
     catalog.tenants.get_mut("acme").unwrap().steering =
         Arc::new(TenantSteering { residency, ..TenantSteering::default() });
     world.install(2, catalog).await;
-    assert_eq!(ask(&world, CHAT, (TOTAL, "5000")).await.error(), (403, "forbidden".into()));
-    assert_eq!(ask(&world, CHAT, (REGION, "there")).await.error(), (403, "residency_denied".into()));
-    assert!(server.asked().is_empty());
-    assert_eq!(ask(&world, CHAT, (REGION, "here")).await.status, 200);
+    assert_eq!(send(&world, CHAT, (TOTAL, "5000")).await.error(), (403, "forbidden".into()));
+    assert_eq!(send(&world, CHAT, (REGION, "there")).await.error(), (403, "residency_denied".into()));
+    assert!(server.requests().is_empty());
+    assert_eq!(send(&world, CHAT, (REGION, "here")).await.status, 200);
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_clients_short_timeout_is_billed_and_ejects_no_server() {
     server.does(Behaviour::Silent);
     for name in [FIRST_BYTE, TOTAL].repeat(4) {
         assert_eq!(
-            ask(&world, CHAT, (name, "20")).await.error(),
+            send(&world, CHAT, (name, "20")).await.error(),
             (504, "deadline_exceeded".into()),
             "{name}"
         );
@@ -76,7 +76,7 @@ async fn a_clients_short_timeout_is_billed_and_ejects_no_server() {
 
     server.does(Behaviour::Hang(&["a"]));
     for _ in 0..4 {
-        let cut = ask(&world, STREAM, (IDLE, "10")).await.text();
+        let cut = send(&world, STREAM, (IDLE, "10")).await.text();
         assert!(cut.contains("deadline_exceeded"), "{cut}");
     }
     assert!(world.receipts(13).await[12].cost > NanoUsd(0));
@@ -91,7 +91,7 @@ async fn a_connection_that_the_client_does_not_wait_for_is_free_and_ejects_no_se
     let _central = attach(&world);
     for name in [CONNECT, TOTAL].repeat(4) {
         assert_eq!(
-            ask(&world, CHAT, (name, "10")).await.error(),
+            send(&world, CHAT, (name, "10")).await.error(),
             (504, "deadline_exceeded".into()),
             "{name}"
         );
@@ -104,7 +104,7 @@ async fn a_connection_that_the_client_does_not_wait_for_is_free_and_ejects_no_se
 async fn a_longer_timeout_outlasts_the_models() {
     let server = MockServer::start(&Host::real(), Behaviour::Slow).await;
     let world = start(&server.url, "timeouts: {first_byte_ms: 1},").await;
-    assert_eq!(ask(&world, CHAT, (FIRST_BYTE, "30000")).await.status, 200);
+    assert_eq!(send(&world, CHAT, (FIRST_BYTE, "30000")).await.status, 200);
     assert_eq!(world.caller().chat(CHAT).await.error(), (504, "upstream_timeout".into()));
 }
 
@@ -114,9 +114,9 @@ async fn a_strategy_reorders_a_group_for_one_request() {
     let models = [model("dear", 9, "", &server.url), model("cheap", 1, "", &server.url)].join(", ");
     let yaml = format!("models: [{models}]\ngroups: [{{name: m, models: [dear, cheap]}}]");
     let world = TestEdge::start(&server.url, |_, catalog| *catalog = allowing(stage::catalog(&yaml))).await;
-    ask(&world, CHAT, (STRATEGY, "cheapest")).await;
+    send(&world, CHAT, (STRATEGY, "cheapest")).await;
     world.caller().chat(CHAT).await;
-    let asked = server.asked();
+    let asked = server.requests();
     assert_eq!([&asked[0]["model"], &asked[1]["model"]], ["cheap", "dear"]);
 }
 
@@ -133,9 +133,9 @@ async fn a_pin_passes_over_the_local_replica_and_a_timeout_holds_in_the_other_re
     catalog.models.remove("tiny");
     setup.here.install(2, catalog).await;
     let pinned = with(with(setup.post("/v1/chat/completions", CHAT), REGION, "there"), FIRST_BYTE, "20");
-    let response = setup.ask(pinned).await;
+    let response = setup.send(pinned).await;
     assert_eq!(response.error(), (504, "deadline_exceeded".into()));
-    assert!(local.asked().is_empty());
+    assert!(local.requests().is_empty());
     let receipt = setup.receipt(1).await;
     assert_eq!((receipt.served_by.as_deref(), receipt.outcome), (Some("peer:there"), Outcome::CallerGone));
 }
@@ -149,9 +149,9 @@ async fn errors_of_pinned_requests_stay_out_of_the_score() {
         model("one", 1, "", &server.url)
     );
     let world = TestEdge::start(&server.url, |_, catalog| *catalog = allowing(stage::catalog(&yaml))).await;
-    assert_eq!(ask(&world, CHAT, (REGION, "here")).await.status, 502);
+    assert_eq!(send(&world, CHAT, (REGION, "here")).await.status, 502);
     let score = async || {
-        let response = ask(&world, CHAT, ("x-portolan-debug", "true")).await;
+        let response = send(&world, CHAT, ("x-portolan-debug", "true")).await;
         let told: serde_json::Value =
             serde_json::from_slice(response.headers["x-portolan-debug"].as_bytes()).unwrap();
         told["candidates"][0]["score"].as_f64().unwrap()
@@ -190,7 +190,7 @@ fn attach(world: &TestEdge) -> AbortOnDrop<()> {
     world.fund(&test_kit::fixtures::budget("unused", Unit::Tokens))
 }
 
-async fn ask(world: &TestEdge, body: &'static str, (name, value): (&'static str, &str)) -> TestResponse {
+async fn send(world: &TestEdge, body: &'static str, (name, value): (&'static str, &str)) -> TestResponse {
     let caller = world.caller();
     caller.over(Transport::Plain1, with(caller.post("/v1/chat/completions", body), name, value)).await
 }

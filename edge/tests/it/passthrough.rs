@@ -32,7 +32,7 @@ async fn a_listed_request_passes_unchanged_with_one_key_and_pays_the_price_of_it
         assert_eq!(sent.headers()["authorization"], "Bearer secret-of-b");
     }
     assert_eq!(stage.receipt(3).await.cost.0, 0);
-    assert_eq!(ask(&stage, Method::POST, VIDEOS, "{}").await.status, 402);
+    assert_eq!(send(&stage, Method::POST, VIDEOS, "{}").await.status, 402);
 }
 
 #[tokio::test]
@@ -40,9 +40,9 @@ async fn an_error_costs_nothing_and_nothing_unlisted_or_repeated_reaches_the_pro
     let stage = TwoEdgeSetup::at_provider("openai", ROUTE, u64::MAX / 4).await;
     for (status, expected) in [(404, 404), (500, 502)] {
         let refuse = async {
-            stage.asked().await.head(status, &[]).1.say("not for secret-of-b");
+            stage.next_request().await.head(status, &[]).1.write("not for secret-of-b");
         };
-        let (told, ()) = tokio::join!(stage.ask(stage.post(VIDEOS, "{}")), refuse);
+        let (told, ()) = tokio::join!(stage.send(stage.post(VIDEOS, "{}")), refuse);
         assert!(
             told.status == expected && !told.text().contains("secret-of-b"),
             "{} {}",
@@ -52,11 +52,11 @@ async fn an_error_costs_nothing_and_nothing_unlisted_or_repeated_reaches_the_pro
     }
     assert_eq!([stage.receipt(1).await.cost.0, stage.receipt(2).await.cost.0], [0; 2]);
     for (method, rest) in [(Method::GET, ""), (Method::DELETE, "/v1"), (Method::GET, "/%2e%2e/files")] {
-        assert_eq!(ask(&stage, method, &format!("{VIDEOS}{rest}"), "").await.status, 403, "{rest}");
+        assert_eq!(send(&stage, method, &format!("{VIDEOS}{rest}"), "").await.status, 403, "{rest}");
     }
-    assert_eq!(stage.ask(stage.here.caller().with_key("sk-other").post(VIDEOS, "{}")).await.status, 404);
-    assert_eq!(ask(&stage, Method::GET, "/v1/models/m", "").await.status, 404);
-    assert!(stage.is_unasked().await);
+    assert_eq!(stage.send(stage.here.caller().with_key("sk-other").post(VIDEOS, "{}")).await.status, 404);
+    assert_eq!(send(&stage, Method::GET, "/v1/models/m", "").await.status, 404);
+    assert!(stage.has_no_request().await);
 }
 
 #[test]
@@ -73,8 +73,8 @@ fn a_route_belongs_to_one_tenant_unless_it_is_shared() {
     }
 }
 
-async fn ask(stage: &TwoEdgeSetup, method: Method, path: &str, body: &'static str) -> TestResponse {
+async fn send(stage: &TwoEdgeSetup, method: Method, path: &str, body: &'static str) -> TestResponse {
     let mut request = stage.post(path, body);
     *request.method_mut() = method;
-    stage.ask(request).await
+    stage.send(request).await
 }

@@ -86,7 +86,7 @@ async fn run(path: Path) {
             for entry in entries.iter().copied() {
                 let (cell, expected) = (format!("<{policy:?} at {entry:?}>"), policy.outcome(entry, path));
                 let response =
-                    edge.send(entry, policy, &format!("{cell} {MAIL}"), sockets.remove(&entry)).await;
+                    edge.send_text(entry, policy, &format!("{cell} {MAIL}"), sockets.remove(&entry)).await;
                 if path == Path::Shadow && expected != Outcome::Withheld {
                     let copied = until(async || edge.other.received(&cell).pop());
                     edge.world

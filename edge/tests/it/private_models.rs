@@ -33,7 +33,7 @@ routes:
     (server, world)
 }
 
-async fn ask(client: &TestClient, path: &str, model: &str) -> TestResponse {
+async fn send(client: &TestClient, path: &str, model: &str) -> TestResponse {
     let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]});
     client.over(Transport::Plain1, client.post(path, body.to_string())).await
 }
@@ -57,21 +57,21 @@ async fn to_another_tenant_a_private_name_does_not_exist() {
     );
     let error =
         |response: TestResponse| (response.status.as_u16(), response.json()["error"]["message"].clone());
-    let unknown = error(ask(&stranger, CHAT, "nothing").await);
+    let unknown = error(send(&stranger, CHAT, "nothing").await);
     assert_eq!(unknown.0, 404);
     for name in ["secret", "secret-20260101", "only-secret", "own-group", "own-route", "own-alias"] {
-        assert_eq!(error(ask(&stranger, CHAT, name).await), unknown, "{name}");
-        assert_eq!(error(ask(&stranger, "/v1/messages/count_tokens", name).await), unknown, "{name}");
+        assert_eq!(error(send(&stranger, CHAT, name).await), unknown, "{name}");
+        assert_eq!(error(send(&stranger, "/v1/messages/count_tokens", name).await), unknown, "{name}");
         let entry = stranger.over(Transport::Plain1, stranger.get(&format!("/v1/models/{name}"))).await;
         assert_eq!(error(entry), unknown, "{name}");
     }
     for name in ["any/secret", "any/SECRET", "any/secret:latest", "any/tiny:secret"] {
-        assert_eq!(ask(&stranger, CHAT, name).await.status, 404, "{name}");
+        assert_eq!(send(&stranger, CHAT, name).await.status, 404, "{name}");
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     for name in ["secret", "mixed", "ruled", "any/secret"] {
-        assert_eq!(ask(&owner, CHAT, name).await.status, 200, "{name}");
-        assert_eq!(server.asked().last().unwrap()["model"], "secret", "{name}");
+        assert_eq!(send(&owner, CHAT, name).await.status, 200, "{name}");
+        assert_eq!(server.requests().last().unwrap()["model"], "secret", "{name}");
     }
 }
 
@@ -86,20 +86,20 @@ async fn no_group_rule_or_last_resort_reaches_or_mentions_a_private_model() {
         let debug = response.headers["x-portolan-debug"].to_str().unwrap();
         assert!(debug.contains("tiny") && !debug.contains("secret"), "{debug}");
     }
-    assert!(server.asked().iter().all(|body| body["model"] == "tiny"));
+    assert!(server.requests().iter().all(|body| body["model"] == "tiny"));
 }
 
 #[tokio::test]
 async fn a_tenants_list_hides_other_names_and_no_rule_leads_beyond_it() {
     let (server, world) = start().await;
     let owner = world.caller().with_key("sk-other");
-    assert_eq!(ask(&owner, CHAT, "tiny").await.status, 200);
+    assert_eq!(send(&owner, CHAT, "tiny").await.status, 200);
     let mut catalog = world.edge.snapshots.load().catalog().clone();
     Arc::make_mut(&mut catalog.tenants.get_mut("other").unwrap().policy.0).models =
         vec!["ruled".parse().unwrap()];
     world.install(2, catalog).await;
     assert_eq!(names(&owner).await, "ruled");
-    assert_eq!(ask(&owner, CHAT, "tiny").await.error(), (404, "model_not_found".to_owned()));
-    assert_eq!(ask(&owner, CHAT, "ruled").await.status, 200);
-    assert_eq!(server.asked().last().unwrap()["model"], "tiny");
+    assert_eq!(send(&owner, CHAT, "tiny").await.error(), (404, "model_not_found".to_owned()));
+    assert_eq!(send(&owner, CHAT, "ruled").await.status, 200);
+    assert_eq!(server.requests().last().unwrap()["model"], "tiny");
 }

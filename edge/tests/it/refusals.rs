@@ -79,7 +79,7 @@ async fn a_part_that_nothing_bounds_is_named_with_what_would_bound_it() {
         let said = refused.text();
         assert!(said.contains("acme-tokens") && said.contains(hint), "{said}");
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
 }
 
 #[tokio::test]

@@ -77,7 +77,7 @@ async fn a_bad_announcement_is_refused_with_its_reason_before_the_server_is_call
         let response = post(&world, token, "register", &body).await;
         assert!(response.error().1 == code && response.text().contains(told), "{body}: {}", response.text());
     }
-    assert!(server.asked_bytes().is_empty());
+    assert!(server.request_bytes().is_empty());
 }
 
 #[tokio::test]
@@ -89,7 +89,7 @@ async fn a_server_that_fails_its_probe_is_told_why() {
     let response = post(&world, "loopback", "register", &json!({"name": "new", "url": server.url})).await;
     assert_eq!(response.error(), (422, "probe_failed".to_owned()));
     assert!(response.text().contains("still loading"), "{}", response.text());
-    assert_eq!(server.asked()[0]["messages"][0]["content"], "Hi");
+    assert_eq!(server.requests()[0]["messages"][0]["content"], "Hi");
 }
 
 #[tokio::test]

@@ -49,7 +49,7 @@ async fn start(yaml: &str, adjust: impl FnOnce(&mut Catalog)) -> (TestEdge, [Moc
 }
 
 fn counts(servers: &[MockServer; 2]) -> [usize; 2] {
-    servers.each_ref().map(|server| server.asked().len())
+    servers.each_ref().map(|server| server.requests().len())
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn made_up_names_under_a_wildcard_affect_no_other_call_and_no_table() {
 
     servers[0].does(Behaviour::Complete);
     assert_eq!(header(&caller.chat(chat("own/org/m:8b")).await, "x-portolan-model"), Some("own/org/m:8b"));
-    assert_eq!(servers[0].asked()[12]["model"], "org/m:8b");
+    assert_eq!(servers[0].requests()[12]["model"], "org/m:8b");
     assert_eq!(other.chat(chat("own/large")).await.error(), (403, "forbidden".into()));
     assert_eq!(caller.chat(chat("own/../x")).await.error(), (404, "model_not_found".into()));
     assert_eq!(counts(&servers), [13, 0]);
@@ -183,7 +183,7 @@ async fn another_region_puts_the_matched_part_in_the_path_and_an_unpriced_wildca
         setup.exchange(setup.post(PATH, chat("m/a:b")), JSON, super::server::COMPLETION).await;
     assert_eq!((response.status.as_u16(), request.uri().path()), (200, "/m/v-a%3Ab/chat"));
     assert_eq!(setup.receipt(1).await.cost, NanoUsd(37));
-    let refused = setup.ask(setup.post(PATH, chat("free/x"))).await;
+    let refused = setup.send(setup.post(PATH, chat("free/x"))).await;
     assert_eq!(refused.error(), (400, "unbounded_cost".into()));
     assert!(refused.text().contains("under its own name"), "{}", refused.text());
 }
@@ -264,12 +264,12 @@ async fn a_substitute_serves_only_under_its_conditions_and_only_its_tenant() {
         let (world, servers) = start(&substituted(fields, when), |_| {}).await;
         servers[0].does_in_turn(&[Behaviour::Complete, second]);
         assert_eq!([outcome(&world).await, outcome(&world).await], wanted, "{when} {fields}");
-        let before = servers[1].asked().len();
+        let before = servers[1].requests().len();
         assert_eq!(
             header(&world.caller().with_key("sk-other").chat(chat("a")).await, "x-portolan-model"),
             None
         );
-        assert_eq!(servers[1].asked().len(), before);
+        assert_eq!(servers[1].requests().len(), before);
     }
 }
 
@@ -290,7 +290,7 @@ async fn a_budget_that_cannot_pay_the_model_pays_its_substitute_and_never_for_a_
         let _central = world.fund(budget);
         let settled =
             stage::until(async || Some(outcome(&world).await).filter(|outcome| outcome != "503 -")).await;
-        assert_eq!((settled.as_str(), servers[0].asked().len()), (wanted, 0), "{yaml}");
+        assert_eq!((settled.as_str(), servers[0].requests().len()), (wanted, 0), "{yaml}");
     }
 }
 

@@ -48,10 +48,10 @@ impl Setup {
 
     /// Makes a call whose attempts get `replies` in turn. Returns the response and the requests at the server.
     async fn call(&self, path: &str, body: &Value, replies: &[Behaviour]) -> (TestResponse, Vec<Value>) {
-        let (caller, before) = (self.edge.caller(), self.server.asked().len());
+        let (caller, before) = (self.edge.caller(), self.server.requests().len());
         self.server.does_in_turn(replies);
         let response = caller.over(Transport::Plain1, caller.post(path, body.to_string())).await;
-        (response, self.server.asked().split_off(before))
+        (response, self.server.requests().split_off(before))
     }
 
     /// Returns the second request of a call that succeeds after the server has answered with `error`.
@@ -154,13 +154,13 @@ async fn at_a_peer_claude_continues_without_thinking_and_the_client_pays_once() 
     let serving = async {
         let mut sent = Vec::new();
         for (status, reply) in [(400, BAD_SIGNATURE), (200, MESSAGE)] {
-            let (request, saying) = stage.asked().await.head(status, &[("content-type", stage::JSON)]);
-            saying.say(reply);
+            let (request, writer) = stage.next_request().await.head(status, &[("content-type", stage::JSON)]);
+            writer.write(reply);
             sent.push(serde_json::from_slice::<Value>(request.body()).unwrap());
         }
         sent
     };
-    let (response, sent) = tokio::join!(stage.ask(stage.post(MESSAGES, body.to_string())), serving);
+    let (response, sent) = tokio::join!(stage.send(stage.post(MESSAGES, body.to_string())), serving);
     assert_eq!((response.text(), &sent[0]["messages"]), (MESSAGE.to_owned(), &body["messages"]));
     assert_eq!(sent[1]["messages"][1]["content"], json!([body["messages"][1]["content"][2]]));
     assert_eq!(sent[1].get("thinking"), None);
@@ -184,7 +184,7 @@ async fn a_converted_call_to_bedrock_loses_its_reasoning() {
         Setup::start("dialect: bedrock, upstream_model: 'anthropic.claude-sonnet-4-5-20250929-v1:0'").await;
     let error = r#"{"message":"messages.1.content.0: Invalid `signature` in `thinking` block"}"#;
     let sent = setup.repaired(MESSAGES, &messages_loop(), refused(error), ok(CONVERSE)).await;
-    let first = &setup.server.asked()[0];
+    let first = &setup.server.requests()[0];
     assert_eq!(sent["messages"][1]["content"], json!([first["messages"][1]["content"][2]]));
     let has_thinking = |sent: &Value| sent.pointer("/additionalModelRequestFields/thinking").is_some();
     assert_eq!((has_thinking(first), has_thinking(&sent)), (true, false));

@@ -32,7 +32,7 @@ routes:
     let chat =
         |model: &str| format!(r#"{{"model":"{model}","messages":[{{"role":"user","content":"tagged"}}]}}"#);
     let received = |server: &MockServer| {
-        server.asked().iter().filter(|body| body["messages"][0]["content"] == "tagged").count()
+        server.requests().iter().filter(|body| body["messages"][0]["content"] == "tagged").count()
     };
     assert_eq!(caller.chat(chat("r")).await.status, 200);
     assert_eq!(received(&tagged), 1);

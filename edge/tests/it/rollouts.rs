@@ -69,7 +69,7 @@ impl Setup {
 
     /// The status of a call, and the number of requests that it caused at `old` and at `new`.
     async fn call(&self, model: &str, more: &str) -> (u16, [usize; 2]) {
-        let asked = || [&self.old, &self.new].map(|server| server.asked().len());
+        let asked = || [&self.old, &self.new].map(|server| server.requests().len());
         let body = format!(r#"{{"model":"{model}","messages":[{{"role":"user","content":"hi"}}]{more}}}"#);
         let (before, response) = (asked(), self.world.caller().chat(body).await);
         (response.status.as_u16(), [asked()[0] - before[0], asked()[1] - before[1]])
@@ -152,7 +152,7 @@ async fn an_edge_stops_a_canary_that_its_breaker_has_ejected_and_no_call_fails()
     for _ in 0..20 {
         assert_eq!(setup.call("old", "").await.0, 200);
     }
-    assert!(setup.new.asked().len() < 20, "the breaker is open");
+    assert!(setup.new.requests().len() < 20, "the breaker is open");
     assert_eq!(setup.report().unwrap().fault, Some(CanaryFault::Unavailable));
     assert_eq!(setup.call("old", "").await, (200, [1, 0]));
     assert_eq!(setup.world.records(21).await[20]["arm"], serde_json::Value::Null);
@@ -224,7 +224,7 @@ async fn a_clients_own_timeouts_neither_abort_a_rollout_nor_eject_its_canary() {
     })
     .await;
     let caller = setup.world.caller();
-    let ask = async |user: usize, header: &'static str, value: &str| {
+    let send = async |user: usize, header: &'static str, value: &str| {
         let body = format!(
             r#"{{"model":"old","messages":[{{"role":"user","content":"hi"}}],"stream":true,"user":"u{user}"}}"#
         );
@@ -239,20 +239,20 @@ async fn a_clients_own_timeouts_neither_abort_a_rollout_nor_eject_its_canary() {
     ] {
         setup.new.does(behaviour);
         for user in 0..7 {
-            let response = ask(user, header, "5").await;
+            let response = send(user, header, "5").await;
             assert!(response.contains("deadline_exceeded"), "{header}: {response}");
         }
     }
     setup.new.does(Behaviour::Words(&["whole"]));
-    assert!(ask(0, "x-portolan-total-timeout-ms", "30000").await.contains("whole"));
-    assert!(ask(0, "x-portolan-region", "here").await.contains("whole"));
+    assert!(send(0, "x-portolan-total-timeout-ms", "30000").await.contains("whole"));
+    assert!(send(0, "x-portolan-region", "here").await.contains("whole"));
     setup.world.records(23).await;
     assert_eq!((setup.report(), setup.world.edge.ejected_instances()), (None, 0));
 
     assert_eq!(setup.call("old", r#","stream":true"#).await.0, 200);
     setup.world.records(24).await;
     let failures = setup.canary_counts(RolloutCheck::Failures);
-    assert_eq!((failures.attempts, failures.events, setup.old.asked().len()), (1, 0, 0));
+    assert_eq!((failures.attempts, failures.events, setup.old.requests().len()), (1, 0, 0));
 }
 
 fn substituted(when: &str) -> String {
@@ -348,12 +348,12 @@ impl Setup {
             .zip(roles)
             .map(|(text, role)| serde_json::json!({"role": role, "content": text}))
             .collect();
-        let before = self.new.asked().len();
+        let before = self.new.requests().len();
         let response =
             self.world.caller().chat(format!(r#"{{"model":"old","messages":{turns}{more}}}"#)).await;
         assert_eq!(response.status, 200);
         // The server also gets health checks.
-        self.new.asked()[before..].iter().any(|asked| asked["messages"] == turns)
+        self.new.requests()[before..].iter().any(|asked| asked["messages"] == turns)
     }
 }
 
@@ -395,5 +395,5 @@ async fn one_keys_requests_without_a_conversation_are_assigned_one_by_one() {
             caller.post("/v1/rerank", r#"{"model":"old","query":"q","documents":["a"]}"#.to_owned());
         assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
     }
-    assert!((10..=50).contains(&setup.new.asked().len()));
+    assert!((10..=50).contains(&setup.new.requests().len()));
 }

@@ -85,7 +85,7 @@ impl Setup {
     }
 
     fn last(&self) -> Value {
-        self.server.asked().pop().unwrap()
+        self.server.requests().pop().unwrap()
     }
 
     async fn metrics(&self) -> String {
@@ -118,7 +118,7 @@ async fn the_documented_rules_do_what_the_page_says() {
         json!({"model": "chat", "messages": messages, "max_tokens": cap, "metadata": {"task": "analysis"}})
             .to_string()
     };
-    let counts = || servers.iter().map(|server| server.asked().len()).collect::<Vec<_>>();
+    let counts = || servers.iter().map(|server| server.requests().len()).collect::<Vec<_>>();
 
     for _ in 0..6 {
         let request = with(paid.post(PATH, body(json!("hi"), 9)), "x-data-class", "confidential");
@@ -128,7 +128,7 @@ async fn the_documented_rules_do_what_the_page_says() {
 
     assert_eq!(free.chat(body(json!("free"), 4_000)).await.status, 200);
     let is_capped = |asked: &Value| asked["messages"][0]["content"] == "free" && asked["max_tokens"] == 256;
-    assert!(servers.iter().flat_map(MockServer::asked).any(|asked| is_capped(&asked)));
+    assert!(servers.iter().flat_map(MockServer::requests).any(|asked| is_capped(&asked)));
     let denied =
         free.chat(body(json!([{"type": "image_url", "image_url": {"url": "https://a.example/b"}}]), 9)).await;
     assert_eq!(denied.error(), (403, "rule_denied".into()));
@@ -212,7 +212,7 @@ async fn a_denial_has_the_shape_of_the_clients_api_and_reaches_no_upstream() {
         );
         assert_eq!(denied.json()["type"] == "error", path.starts_with("/v1/messages"));
     }
-    assert!(setup.server.asked().is_empty());
+    assert!(setup.server.requests().is_empty());
 }
 
 #[tokio::test]
@@ -268,7 +268,7 @@ async fn constraints_exclude_targets_and_the_last_resort() {
     for (name, reaches_spare) in [("quality", false), ("cost", true)] {
         assert!(setup.post(PATH, REQUESTS[0].1, &[("x", name)]).await.status.is_server_error());
         // A health probe of a model that failed may be the last request.
-        assert_eq!(setup.server.asked().iter().any(|asked| asked["model"] == "spare"), reaches_spare);
+        assert_eq!(setup.server.requests().iter().any(|asked| asked["model"] == "spare"), reaches_spare);
     }
 }
 
@@ -286,7 +286,7 @@ tenants: [{{name: acme, substitutes: [{{model: cheap, with: [{substitute}], when
         let setup = Setup::start(rules, |catalog| catalog.tenants = stage::catalog(&tenants).tenants).await;
         let response = setup.post(PATH, REQUESTS[0].1, &[(refused, "1")]).await;
         assert_eq!(response.error(), (403, "rule_denied".into()), "{substitute}");
-        assert!(setup.server.asked().is_empty());
+        assert!(setup.server.requests().is_empty());
         assert_eq!(setup.served(&[(allowed, "1")]).await, substitute);
     }
 }
@@ -372,7 +372,7 @@ async fn a_rule_follows_the_remaining_budget() {
         (is_served && setup.last()["model"] == "spare").then_some(())
     })
     .await;
-    assert_eq!(setup.server.asked()[0]["model"], "cheap");
+    assert_eq!(setup.server.requests()[0]["model"], "cheap");
 }
 
 #[tokio::test]
@@ -406,7 +406,7 @@ async fn each_target_gets_its_own_parameters_in_every_api_and_after_a_failover()
         let setup = Setup::start(rules, |_| {}).await;
         setup.server.does_in_turn(&[Behaviour::Fail(403, "{}"), Behaviour::Complete]);
         assert_eq!(setup.post(path, body, &[]).await.status, 200);
-        let sent = setup.server.asked().into_iter().map(|asked| {
+        let sent = setup.server.requests().into_iter().map(|asked| {
             let cap = asked.get("max_completion_tokens").unwrap_or_else(|| &asked["max_tokens"]);
             json!([asked["model"], asked["temperature"], asked["top_p"], cap])
         });
@@ -445,7 +445,7 @@ async fn stored_turns_stay_where_a_rule_confined_them() {
         assert_eq!(setup.post(path, &later, &[]).await.error(), (403, "rule_denied".into()), "{later}");
     }
     assert_eq!(setup.post(path, &next("r", &second), &[("s", "1")]).await.status, 200);
-    assert!(setup.server.asked().iter().all(|asked| asked["model"] == "good"));
+    assert!(setup.server.requests().iter().all(|asked| asked["model"] == "good"));
 
     for (header, model) in [("l", "good"), ("other", "spare")] {
         let earlier = setup.post(path, body, &[(header, "1")]).await;

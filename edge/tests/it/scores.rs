@@ -23,9 +23,9 @@ async fn a_group_wants_quality_a_tenant_the_lowest_cost_and_the_other_model_stan
     for key in ["sk-test", "sk-test", "sk-other"].repeat(4) {
         world.caller().with_key(key).chat(CHAT).await;
     }
-    assert_eq!([&cheap, &good].map(|server| server.asked().len()), [4, 8]);
+    assert_eq!([&cheap, &good].map(|server| server.requests().len()), [4, 8]);
     good.does(Behaviour::Fail(500, "{}"));
-    assert_eq!((world.caller().chat(CHAT).await.status.as_u16(), cheap.asked().len()), (200, 5));
+    assert_eq!((world.caller().chat(CHAT).await.status.as_u16(), cheap.requests().len()), (200, 5));
 }
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn calls_leave_a_model_that_fails_before_its_breaker_opens() {
     good.does(Behaviour::Fail(500, "{}"));
     until(async || {
         assert_eq!(world.caller().chat(CHAT).await.status, 200);
-        good.asked().pop()
+        good.requests().pop()
     })
     .await;
     for _ in 0..12 {
@@ -53,7 +53,7 @@ async fn calls_leave_a_model_whose_streams_break_off() {
     for _ in 0..40 {
         world.caller().chat(CHAT.replace("}]}", "}],\"stream\":true}")).await;
     }
-    assert!((1..8).contains(&good.asked().len()), "{}", good.asked().len());
+    assert!((1..8).contains(&good.requests().len()), "{}", good.requests().len());
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn one_tenants_errors_do_not_turn_others_from_a_model() {
         good.does(Behaviour::Complete);
         world.caller().chat(CHAT).await;
     }
-    assert!(cheap.asked().is_empty());
+    assert!(cheap.requests().is_empty());
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn calls_leave_a_model_at_which_one_waits_and_come_back_when_its_caller_ha
     world.quiet().await;
     good.does(Behaviour::Complete);
     world.caller().chat(CHAT).await;
-    assert_eq!([&cheap, &good].map(|server| server.asked().len()), [5, 2]);
+    assert_eq!([&cheap, &good].map(|server| server.requests().len()), [5, 2]);
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn a_conversation_keeps_its_model() {
         let request = with(caller.post("/v1/chat/completions", CHAT), "x-portolan-session", "one");
         caller.over(Transport::Plain1, request).await;
     }
-    assert_eq!(servers[0].asked().len().abs_diff(servers[1].asked().len()), 20);
+    assert_eq!(servers[0].requests().len().abs_diff(servers[1].requests().len()), 20);
 }
 
 /// The group `any` of a cheap model and a good one.

@@ -97,7 +97,7 @@ impl MockServer {
     }
 
     /// The request bodies received. A health check may have none.
-    pub(super) fn asked(&self) -> Vec<serde_json::Value> {
+    pub(super) fn requests(&self) -> Vec<serde_json::Value> {
         self.state
             .asked
             .lock()
@@ -108,7 +108,7 @@ impl MockServer {
     }
 
     /// The request bodies received, unparsed.
-    pub(super) fn asked_bytes(&self) -> Vec<Bytes> {
+    pub(super) fn request_bytes(&self) -> Vec<Bytes> {
         self.state.asked.lock().clone()
     }
 

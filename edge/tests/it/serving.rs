@@ -83,7 +83,7 @@ async fn what_is_unknown_passes_byte_for_byte_and_credentials_stay() {
     request.headers_mut().insert("x-api-key", "sk-test".parse().unwrap());
     request.headers_mut().insert("traceparent", TRACE.parse().unwrap());
     world.caller().over(Transport::Plain1, request).await;
-    let sent = server.asked_bytes().remove(0);
+    let sent = server.request_bytes().remove(0);
     let sent = std::str::from_utf8(&sent).unwrap();
     assert!(sent.contains(r#""x_mine":[1, 2]"#) && sent.contains(r#""model":"real-tiny""#), "{sent}");
     assert!(sent.contains(r#""max_tokens":64"#), "the model's cap goes on the wire: {sent}");
@@ -150,7 +150,7 @@ async fn a_stream_that_breaks_off_ends_with_an_error_event_and_no_finish() {
     let text = String::from_utf8([first, rest].concat()).unwrap();
     assert!(text.contains("\"half\"") && text.contains("\"code\":\"upstream_cut\""), "{text}");
     assert!(!text.contains("[DONE]") && !text.contains("\"stop\""), "{text}");
-    assert_eq!(server.asked().len(), 1, "nothing is tried again after the first byte");
+    assert_eq!(server.requests().len(), 1, "nothing is tried again after the first byte");
     let record = world.records(1).await.remove(0);
     assert_eq!((&record["outcome"], &record["code"]), (&"cut".into(), &"upstream_cut".into()));
 }

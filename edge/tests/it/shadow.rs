@@ -68,7 +68,7 @@ async fn a_copy_is_paid_by_its_budget_and_compared_and_nothing_waits_for_it() {
         (ReceiptKind::Shadow, "_mesh", Amount(37))
     );
     assert_eq!(copy.requested_model.0, "m".parse().ok());
-    assert_eq!(shadow.asked()[0]["model"], "new");
+    assert_eq!(shadow.requests()[0]["model"], "new");
     assert_eq!(world.records(3).await[2]["shadow_of"], receipts[0].request.to_string());
     shows(&world, r#"portolan_shadow_tokens_total{primary="m",shadow="new",side="shadow",kind="output"} 3"#)
         .await;
@@ -79,7 +79,7 @@ async fn a_failed_copy_is_not_retried_and_its_receipt_is_spooled_before_the_leve
     let (world, shadow, _central) = start("here", 1_000_000, Behaviour::Fail(500, "{}")).await;
     assert_eq!(world.caller().chat(CHAT).await.status, 200);
     let copy = world.receipts(2).await.into_iter().find(|one| one.kind == ReceiptKind::Shadow).unwrap();
-    assert_eq!((copy.outcome, copy.cost.0, shadow.asked().len()), (Outcome::Failed, 0, 1));
+    assert_eq!((copy.outcome, copy.cost.0, shadow.requests().len()), (Outcome::Failed, 0, 1));
 }
 
 #[tokio::test]
@@ -99,12 +99,12 @@ async fn requests_that_must_not_be_copied_reach_no_shadow() {
         assert_eq!(caller.over(Transport::Plain1, caller.post(path, body)).await.status, 200);
     }
     shows(&world, r#"portolan_shadow_samples_total{shadow="new",result="ineligible"} 4"#).await;
-    assert!(shadow.asked().is_empty());
+    assert!(shadow.requests().is_empty());
     for (region, limit, reason) in [("there", 1_000_000, "residency"), ("here", 10, "budget")] {
         let (world, shadow, _central) = start(region, limit, Behaviour::Complete).await;
         assert_eq!(world.caller().chat(CHAT).await.status, 200);
         shows(&world, &format!(r#"portolan_shadow_samples_total{{shadow="new",result="{reason}"}} 1"#)).await;
-        assert!(shadow.asked().is_empty());
+        assert!(shadow.requests().is_empty());
     }
 }
 
@@ -123,7 +123,7 @@ async fn a_call_that_a_rule_confines_to_tagged_replicas_is_not_copied() {
     let body = CHAT.replace(r#""m""#, r#""r""#);
     until(async || (world.caller().chat(body.clone()).await.status == 200).then_some(())).await;
     shows(&world, r#"portolan_shadow_samples_total{shadow="new",result="ineligible"}"#).await;
-    assert!(shadow.asked().is_empty());
+    assert!(shadow.requests().is_empty());
 }
 
 #[tokio::test]
@@ -137,5 +137,5 @@ async fn another_tenants_private_model_gets_no_copy() {
     world.install(2, private).await;
     assert_eq!(world.caller().chat(CHAT).await.text(), COMPLETION);
     shows(&world, r#"portolan_shadow_samples_total{shadow="new",result="ineligible"} 1"#).await;
-    assert!(shadow.asked().is_empty());
+    assert!(shadow.requests().is_empty());
 }

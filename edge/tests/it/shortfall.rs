@@ -42,7 +42,7 @@ async fn a_lowered_cap_fits_beside_the_holds_in_flight() {
     let caller = world.caller();
     // No call ends before all three have started, so the third cannot wait for the others' holds.
     let release = async {
-        while server.asked().len() < 3 {
+        while server.requests().len() < 3 {
             world.host.sleep(Duration::from_millis(5)).await;
         }
         server.go_on();
@@ -64,7 +64,7 @@ async fn a_budget_smaller_than_one_hold_lowers_the_cap_and_says_so() {
         (answer.status.as_u16(), notice(&answer)),
         (200, Some("all; did=lower_cap; output_cap=16666"))
     );
-    assert_eq!(server.asked()[0]["max_tokens"], 16_666);
+    assert_eq!(server.requests()[0]["max_tokens"], 16_666);
     let record = world.records(1).await.remove(0);
     assert_eq!(record["lowered_output_cap"], 16_666);
     assert_eq!(record["downgrade"], serde_json::json!(["output_cap"]));
@@ -103,7 +103,7 @@ async fn burst(
     let caller = world.caller();
     let release = async {
         let waiting = || world.edge.budgets.capacity(base::BudgetId(1), world.host.now()).waiting;
-        while server.asked().len() < started || !is_wanted(waiting()) {
+        while server.requests().len() < started || !is_wanted(waiting()) {
             world.host.sleep(Duration::from_millis(5)).await;
         }
         server.go_on();
@@ -131,7 +131,7 @@ async fn world(server: &MockServer, limit: u64, when_short: WhenShort) -> (TestE
 }
 
 fn caps(server: &MockServer) -> Vec<u64> {
-    server.asked().iter().map(|asked| asked["max_tokens"].as_u64().unwrap()).collect()
+    server.requests().iter().map(|asked| asked["max_tokens"].as_u64().unwrap()).collect()
 }
 
 fn notice(answer: &TestResponse) -> Option<&str> {

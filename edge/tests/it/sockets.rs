@@ -16,22 +16,22 @@ async fn each_call_of_a_socket_has_one_last_message_and_a_drain_waits_for_it() {
     let stage = TwoEdgeSetup::start("price: {input: 0, output: 0}").await;
     let mut caller = connect(&stage, "/v1/chat/completions").await;
     for model in ["nobody", "m", "m", "m"] {
-        say(&mut caller, json!({"model": model, "messages": [{"role": "user", "content": "hi"}]})).await;
+        write(&mut caller, json!({"model": model, "messages": [{"role": "user", "content": "hi"}]})).await;
     }
     assert_eq!(hear(&mut caller).await["error"]["code"], "model_not_found");
     for ending in ["error", "cancelled", "done"] {
-        let (_sent, saying) = stage.asked().await.answer(EVENTS);
-        saying.say(WORD);
+        let (_sent, writer) = stage.next_request().await.answer(EVENTS);
+        writer.write(WORD);
         assert_eq!(hear(&mut caller).await["choices"][0]["delta"]["content"], "a");
         match ending {
-            "error" => saying.break_off(),
+            "error" => writer.break_off(),
             "cancelled" => {
-                say(&mut caller, json!({"type": "cancel"})).await;
-                saying.cancelled().await;
+                write(&mut caller, json!({"type": "cancel"})).await;
+                writer.cancelled().await;
             }
             _done => {
                 stage.here.draining.stop();
-                saying.say("data: [DONE]\n\n");
+                writer.write("data: [DONE]\n\n");
             }
         }
         assert_eq!(hear(&mut caller).await["type"], ending);
@@ -45,12 +45,12 @@ async fn a_session_pays_response_by_response_until_its_budget_holds_no_other() {
     let stage = TwoEdgeSetup::with(&format!("{PRICE}, {LIVE}"), "http", 450, |_config| {}).await;
     let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
     for _eager in 0..5 {
-        say(&mut caller, json!({"type": "response.create"})).await;
+        write(&mut caller, json!({"type": "response.create"})).await;
     }
     for nth in 1..=2 {
         assert_eq!(hear(&mut server).await["type"], "response.create");
         for event in [created(), done(50, 10)] {
-            say(&mut server, event.clone()).await;
+            write(&mut server, event.clone()).await;
             assert_eq!(hear(&mut caller).await, event);
         }
         assert_eq!(stage.receipt(nth).await.charges[0].amount.0, 150);
@@ -65,12 +65,12 @@ async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_an_estimate() {
     for is_told in [true, false] {
         let stage = TwoEdgeSetup::start(&format!("{PRICE}, {LIVE}")).await;
         let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
-        say(&mut server, created()).await;
+        write(&mut server, created()).await;
         hear(&mut caller).await;
         drop(caller);
         assert_eq!(hear(&mut server).await, json!({"type": "response.cancel", "response_id": "r"}));
         if is_told {
-            say(&mut server, done(5, 2)).await;
+            write(&mut server, done(5, 2)).await;
         }
         drop(server);
         let receipt = stage.receipt(1).await;
@@ -86,9 +86,9 @@ async fn who_hangs_up_on_a_response_pays_what_it_used_or_else_an_estimate() {
 async fn a_session_keeps_its_model_and_pays_for_a_transcript_that_it_leaves() {
     let stage = TwoEdgeSetup::start(&format!("{PRICE}, {LIVE}")).await;
     let (mut caller, mut server) = tokio::join!(connect(&stage, "/v1/realtime?model=m"), accept(&stage));
-    say(&mut caller, json!({"type": "session.update", "session": {"model": "dear", "x": 1}})).await;
+    write(&mut caller, json!({"type": "session.update", "session": {"model": "dear", "x": 1}})).await;
     assert_eq!(hear(&mut server).await["session"], json!({"x": 1}));
-    say(&mut server, json!({"type": "conversation.item.input_audio_transcription.delta", "item_id": "i"}))
+    write(&mut server, json!({"type": "conversation.item.input_audio_transcription.delta", "item_id": "i"}))
         .await;
     hear(&mut caller).await;
     drop((caller, server));
@@ -114,14 +114,14 @@ async fn a_model_behind_a_socket_is_whole_only_where_it_says_so() {
         let serving = async {
             let mut server = accept(&stage).await;
             assert_eq!(hear(&mut server).await, json!(["user: hi\n", 5]));
-            say(&mut server, json!({"t": "a", "f": finish})).await;
+            write(&mut server, json!({"t": "a", "f": finish})).await;
             finish.map(|_stays_open| server)
         };
         let request = stage.post(
             "/v1/chat/completions",
             r#"{"model":"m","max_tokens":5,"stream":true,"messages":[{"role":"user","content":"hi"}]}"#,
         );
-        let (told, _server) = tokio::join!(stage.ask(request), serving);
+        let (told, _server) = tokio::join!(stage.send(request), serving);
         assert!(told.text().contains(last), "{told:?}");
     }
 }
@@ -148,7 +148,7 @@ pub(super) async fn connect(stage: &TwoEdgeSetup, path: &str) -> UpgradedSocket 
 }
 
 pub(super) async fn accept(stage: &TwoEdgeSetup) -> UpgradedSocket {
-    let asked = stage.asked().await;
+    let asked = stage.next_request().await;
     assert!(!format!("{:?}", asked.request).contains("sk-test"));
     let accept = websocket::accept_key(asked.request.headers()["sec-websocket-key"].as_bytes());
     let (request, _no_body) = asked
@@ -156,7 +156,7 @@ pub(super) async fn accept(stage: &TwoEdgeSetup) -> UpgradedSocket {
     websocket::socket(hyper::upgrade::on(request).await.unwrap(), Role::Server, 1 << 20).await
 }
 
-pub(super) async fn say(socket: &mut UpgradedSocket, event: Value) {
+pub(super) async fn write(socket: &mut UpgradedSocket, event: Value) {
     socket.send(format!("{event:#}").into()).await.unwrap();
 }
 

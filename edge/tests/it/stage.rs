@@ -123,7 +123,7 @@ impl TwoEdgeSetup {
         with(self.post(path, body), "content-type", "multipart/form-data; boundary=B0")
     }
 
-    pub(super) async fn ask(&self, request: Request<Full<Bytes>>) -> TestResponse {
+    pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> TestResponse {
         soon(self.open(request)).await.read().await
     }
 
@@ -142,11 +142,11 @@ impl TwoEdgeSetup {
     }
 
     /// The next request at the server.
-    pub(super) async fn asked(&self) -> UpstreamRequest {
+    pub(super) async fn next_request(&self) -> UpstreamRequest {
         soon(self.asked.lock().await.recv()).await.unwrap()
     }
 
-    pub(super) async fn is_unasked(&self) -> bool {
+    pub(super) async fn has_no_request(&self) -> bool {
         self.asked.lock().await.is_empty()
     }
 
@@ -158,11 +158,11 @@ impl TwoEdgeSetup {
         answer: impl Into<Bytes>,
     ) -> (TestResponse, Request<Bytes>) {
         let serving = async {
-            let (request, saying) = self.asked().await.answer(kind);
-            saying.say(answer);
+            let (request, writer) = self.next_request().await.answer(kind);
+            writer.write(answer);
             request
         };
-        tokio::join!(self.ask(request), serving)
+        tokio::join!(self.send(request), serving)
     }
 
     /// The `nth` receipt, counted from 1.
@@ -199,19 +199,19 @@ impl UpstreamRequest {
     }
 
     pub(super) fn head(self, status: u16, headers: &[(&str, &str)]) -> (Request<Bytes>, UpstreamBody) {
-        let (saying, mut said) = mpsc::unbounded_channel();
+        let (writer, mut said) = mpsc::unbounded_channel();
         let head = headers
             .iter()
             .fold(Response::builder().status(status), |head, (name, value)| head.header(*name, *value));
         drop(self.reply.send(
             head.body(StreamBody::new(stream::poll_fn(move |cx| said.poll_recv(cx))).boxed_unsync()).unwrap(),
         ));
-        (self.request, UpstreamBody(saying))
+        (self.request, UpstreamBody(writer))
     }
 }
 
 impl UpstreamBody {
-    pub(super) fn say(&self, bytes: impl Into<Bytes>) -> &Self {
+    pub(super) fn write(&self, bytes: impl Into<Bytes>) -> &Self {
         drop(self.0.send(Ok(Frame::data(bytes.into()))));
         self
     }

@@ -20,26 +20,26 @@ const CHAT: &str = "/v1/chat/completions";
 #[tokio::test]
 async fn a_stream_goes_on_at_another_edge_without_gap_or_repeat_and_is_charged_once() {
     let stage = TwoEdgeSetup::start(PRICE).await;
-    let (mut first, saying, id) = begin(&stage).await;
-    saying.say(word("two"));
+    let (mut first, writer, id) = begin(&stage).await;
+    writer.write(word("two"));
     first.until("two").await;
     assert_eq!(resume(&stage, "sk-other", &id).await.0.status(), 404);
     let second = resume(&stage, "sk-test", &id).await;
     assert!(http_body_util::BodyExt::collect(first.0).await.is_err(), "the newest reader has the stream");
-    saying.say(word("three") + "data: [DONE]\n\n");
+    writer.write(word("three") + "data: [DONE]\n\n");
     let name = id.strip_suffix('1').unwrap();
     let rest =
         format!("id: {name}2\n{}id: {name}3\n{}id: {name}4\ndata: [DONE]\n\n", word("two"), word("three"));
     assert_eq!(second.read().await.text(), rest);
     assert_eq!(resume(&stage, "sk-test", &id).await.read().await.text(), rest, "also after its end");
-    assert!(stage.receipt(1).await.outcome == Outcome::Complete && stage.is_unasked().await);
+    assert!(stage.receipt(1).await.outcome == Outcome::Complete && stage.has_no_request().await);
 }
 
 #[tokio::test]
 async fn only_the_last_1024_events_are_kept() {
     let stage = TwoEdgeSetup::start("price: {input: 0, output: 0}").await;
-    let (mut first, saying, id) = begin(&stage).await;
-    saying.say(word("a").repeat(1_024) + &word("last"));
+    let (mut first, writer, id) = begin(&stage).await;
+    writer.write(word("a").repeat(1_024) + &word("last"));
     first.until("last").await;
     let name = id.strip_suffix('1').unwrap();
     for (seen, status) in [(1, 404), (2, 200), (1_026, 200), (1_027, 404)] {
@@ -53,9 +53,9 @@ async fn a_stream_that_nobody_resumes_is_cancelled() {
         config.node_limits.resume_timeout = Duration::from_millis(8);
     })
     .await;
-    let (first, saying, id) = begin(&stage).await;
+    let (first, writer, id) = begin(&stage).await;
     drop(first);
-    saying.cancelled().await;
+    writer.cancelled().await;
     assert_eq!(
         (stage.receipt(1).await.outcome, resume(&stage, "sk-test", &id).await.0.status().as_u16()),
         (Outcome::CallerGone, 404)
@@ -68,14 +68,14 @@ async fn a_file_is_its_applications_alone_and_takes_room_until_it_is_deleted() {
     let content = "0123456".repeat(100_000);
     let file = upload(&stage, &content).await.json();
     let path = format!("/v1/files/{}", file["id"].as_str().unwrap());
-    assert!(ask(&stage, Method::GET, &format!("{path}/content"), "").await.body == content);
-    assert_eq!(ask(&stage, Method::GET, "/v1/files", "").await.json()["data"], json!([file]));
+    assert!(send(&stage, Method::GET, &format!("{path}/content"), "").await.body == content);
+    assert_eq!(send(&stage, Method::GET, "/v1/files", "").await.json()["data"], json!([file]));
     let other = stage.there.caller().with_key("sk-other");
     assert_eq!(other.over(Transport::Plain1, other.get(&path)).await.status, 404);
     assert_eq!(other.over(Transport::Plain1, other.get("/v1/files")).await.json()["data"], json!([]));
     assert_eq!(upload(&stage, &content).await.status, 413);
     for status in [200, 404] {
-        assert_eq!(ask(&stage, Method::DELETE, &path, "").await.status, status);
+        assert_eq!(send(&stage, Method::DELETE, &path, "").await.status, status);
     }
     assert_eq!(upload(&stage, &content).await.status, 200);
 }
@@ -86,27 +86,32 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
         TwoEdgeSetup::with("price: {input: 0, output: 0, call: 0.000001}", "http", 1_000, |_config| {}).await;
     let batch =
         submit(&stage, &[line("a", "nobody"), line("b", "m"), "\r".into(), line("c", "m")].join("\n")).await;
-    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    stage.next_request().await.answer(JSON).1.write(COMPLETION);
     let counts = json!({"total": 3, "completed": 1, "failed": 1});
     let waiting = comes_to(&stage, &batch, "request_counts", counts).await;
     assert!(stage.receipt(1).await.user.is_some());
     assert_eq!(
-        ask(&stage, Method::DELETE, &format!("/v1/files/{}", waiting["input_file_id"].as_str().unwrap()), "")
-            .await
-            .status,
+        send(
+            &stage,
+            Method::DELETE,
+            &format!("/v1/files/{}", waiting["input_file_id"].as_str().unwrap()),
+            ""
+        )
+        .await
+        .status,
         400
     );
     assert_eq!(
-        ask(&stage, Method::POST, &format!("{batch}/cancel"), "").await.json()["status"],
+        send(&stage, Method::POST, &format!("{batch}/cancel"), "").await.json()["status"],
         "cancelling"
     );
     let over = comes_to(&stage, &batch, "status", json!("cancelled")).await;
     let content = async |name| {
-        ask(&stage, Method::GET, &format!("/v1/files/{}/content", over[name].as_str().unwrap()), "")
+        send(&stage, Method::GET, &format!("/v1/files/{}/content", over[name].as_str().unwrap()), "")
             .await
             .text()
     };
-    assert!(content("output_file_id").await.contains(COMPLETION) && stage.is_unasked().await);
+    assert!(content("output_file_id").await.contains(COMPLETION) && stage.has_no_request().await);
     let failures: Vec<Value> =
         content("error_file_id").await.lines().map(|line| line.parse().unwrap()).collect();
     assert_eq!(
@@ -136,12 +141,12 @@ async fn a_batch_whose_input_leaves_the_bucket_fails_and_keeps_its_results() {
     // The input has three parts, and only the first is in memory during the first call.
     let long = ["b", "c", "d", "e"].map(|id| line(id, &"m".repeat(600_000))).join("\n");
     let batch = submit(&stage, &[line("a", "m"), long].join("\n")).await;
-    let first = stage.asked().await;
+    let first = stage.next_request().await;
     bucket.lock().objects.retain(|_key, object| object.0.len() < 100_000);
-    first.answer(JSON).1.say(COMPLETION);
+    first.answer(JSON).1.write(COMPLETION);
     let over = comes_to(&stage, &batch, "status", json!("failed")).await;
     let output = format!("/v1/files/{}/content", over["output_file_id"].as_str().unwrap());
-    assert!(ask(&stage, Method::GET, &output, "").await.text().contains(COMPLETION), "{over}");
+    assert!(send(&stage, Method::GET, &output, "").await.text().contains(COMPLETION), "{over}");
 }
 
 #[tokio::test]
@@ -154,7 +159,7 @@ async fn a_batch_runs_under_an_allow_list_although_no_client_is_connected() {
         world.install(2, catalog).await;
     }
     let batch = submit(&stage, &line("a", "m")).await;
-    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    stage.next_request().await.answer(JSON).1.write(COMPLETION);
     comes_to(&stage, &batch, "request_counts", json!({"total": 1, "completed": 1, "failed": 0})).await;
 }
 
@@ -167,7 +172,7 @@ async fn outside_its_hours_a_batch_makes_no_call() {
     comes_to(&stage, &batch, "status", json!("in_progress")).await;
     // Another batch is submitted and ends in the meantime.
     comes_to(&stage, &submit(&stage, "?").await, "status", json!("failed")).await;
-    assert_eq!(ask(&stage, Method::GET, &batch, "").await.json()["request_counts"]["failed"], 0);
+    assert_eq!(send(&stage, Method::GET, &batch, "").await.json()["request_counts"]["failed"], 0);
 }
 
 #[tokio::test]
@@ -187,7 +192,7 @@ async fn a_bad_file_fails_its_batch_whole_and_names_its_lines() {
         .map(|error| json!([error["line"], error["code"]]))
         .collect();
     assert_eq!(errors, json!([[3, "duplicate_custom_id"], [4, "invalid_json_line"], [5, "invalid_url"]]));
-    assert!(stage.is_unasked().await);
+    assert!(stage.has_no_request().await);
 }
 
 /// Returns a resumable stream after its first event, and that event's id.
@@ -197,13 +202,13 @@ async fn begin(stage: &TwoEdgeSetup) -> (OpenResponse, UpstreamBody, String) {
         r#"{"model":"m","max_tokens":50,"stream":true,"messages":[{"role":"user","content":"hi"}]}"#,
     );
     let serving = async {
-        let (_sent, saying) = stage.asked().await.answer(EVENTS);
-        saying.say(word("one"));
-        saying
+        let (_sent, writer) = stage.next_request().await.answer(EVENTS);
+        writer.write(word("one"));
+        writer
     };
-    let (mut told, saying) = tokio::join!(stage.open(with(request, "x-portolan-resumable", "true")), serving);
+    let (mut told, writer) = tokio::join!(stage.open(with(request, "x-portolan-resumable", "true")), serving);
     let id = told.until("one").await.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
-    (told, saying, id)
+    (told, writer, id)
 }
 
 async fn resume(stage: &TwoEdgeSetup, key: &'static str, id: &str) -> OpenResponse {
@@ -221,7 +226,7 @@ pub(super) fn line(id: &str, model: &str) -> String {
 
 async fn upload(stage: &TwoEdgeSetup, content: &str) -> TestResponse {
     stage
-        .ask(stage.form("/v1/files", &[("file; filename=a", content.as_bytes()), ("purpose", b"batch")]))
+        .send(stage.form("/v1/files", &[("file; filename=a", content.as_bytes()), ("purpose", b"batch")]))
         .await
 }
 
@@ -232,7 +237,7 @@ async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
     let mut dear: Value = line("a", "m").parse().unwrap();
     dear["body"]["n"] = json!(100_000);
     let batch = submit(&stage, &format!("\u{feff}{dear}\n\u{feff}{}", line("b", "m"))).await;
-    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    stage.next_request().await.answer(JSON).1.write(COMPLETION);
     comes_to(&stage, &batch, "request_counts", json!({"total": 2, "completed": 1, "failed": 0})).await;
 }
 
@@ -247,7 +252,7 @@ async fn old_batches_make_room_for_new_ones() {
         comes_to(&stage, &batches[nth], "status", json!("failed")).await;
     }
     for (batch, status) in batches.iter().zip([404, 200, 200]) {
-        assert_eq!(ask(&stage, Method::GET, batch, "").await.status, status);
+        assert_eq!(send(&stage, Method::GET, batch, "").await.status, status);
     }
 }
 
@@ -255,16 +260,16 @@ pub(super) async fn submit(stage: &TwoEdgeSetup, content: &str) -> String {
     let order = json!({"input_file_id": upload(stage, content).await.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
     format!(
         "/v1/batches/{}",
-        ask(stage, Method::POST, "/v1/batches", &order.to_string()).await.json()["id"].as_str().unwrap()
+        send(stage, Method::POST, "/v1/batches", &order.to_string()).await.json()["id"].as_str().unwrap()
     )
 }
 
 pub(super) async fn comes_to(stage: &TwoEdgeSetup, batch: &str, field: &str, value: Value) -> Value {
-    until(async || Some(ask(stage, Method::GET, batch, "").await.json()).filter(|told| told[field] == value))
+    until(async || Some(send(stage, Method::GET, batch, "").await.json()).filter(|told| told[field] == value))
         .await
 }
 
-pub(super) async fn ask(stage: &TwoEdgeSetup, method: Method, path: &str, body: &str) -> TestResponse {
+pub(super) async fn send(stage: &TwoEdgeSetup, method: Method, path: &str, body: &str) -> TestResponse {
     let mut request = with(stage.post(path, body.to_owned()), "x-portolan-user", "ann");
     *request.method_mut() = method;
     stage.there.caller().over(Transport::Plain1, request).await

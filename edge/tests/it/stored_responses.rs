@@ -79,7 +79,7 @@ async fn unknown_foreign_unstored_and_deleted_responses_get_the_same_error() {
     }
     assert_eq!(send(&own, Method::DELETE, &path(&stored)).await.json()["deleted"], true);
     assert_eq!(follow(&own, &stored, "hi").await.body, unknown.body);
-    assert_eq!(mesh.server.asked().len(), 2);
+    assert_eq!(mesh.server.requests().len(), 2);
 }
 
 #[tokio::test]
@@ -297,7 +297,7 @@ async fn an_id_from_a_response_is_its_tenants_at_every_edge_and_no_grant_overrid
         assert_eq!(edge.caller().with_key(OTHER).chat(again("audio_1")).await.status, 200);
         assert_eq!(edge.caller().with_key(OTHER).chat(again("audio_2")).await.status, 400);
     }
-    assert_eq!(mesh.server.asked().len(), 3);
+    assert_eq!(mesh.server.requests().len(), 3);
 }
 
 #[tokio::test]
@@ -317,9 +317,9 @@ async fn an_id_from_outside_the_gateway_needs_a_grant_for_the_model() {
             "{key} {model} {id}"
         );
     }
-    assert_eq!(mesh.server.asked().len(), 2);
+    assert_eq!(mesh.server.requests().len(), 2);
     assert_eq!(with_file(&edge.caller(), "both", "file-1").await.status, 200);
-    assert_eq!((mesh.server.asked().len(), &mesh.server.asked()[2]["model"]), (3, &json!("m")));
+    assert_eq!((mesh.server.requests().len(), &mesh.server.requests()[2]["model"]), (3, &json!("m")));
 }
 
 #[tokio::test]
@@ -331,7 +331,7 @@ async fn a_url_in_a_bucket_needs_a_grant() {
         let body = json!({"model": "m", "messages": [{"role": "user", "content": [image]}]});
         assert_eq!(edge.caller().chat(body.to_string()).await.status, status, "{url}");
     }
-    assert_eq!(mesh.server.asked().len(), 1);
+    assert_eq!(mesh.server.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -344,7 +344,7 @@ async fn the_upstream_that_has_a_response_is_sent_its_id_and_any_other_the_histo
     let next =
         |model| json!({"model": model, "input": "two", "previous_response_id": "resp_1", "store": false});
     assert_eq!(respond(&edge.caller(), next("native")).await.json()["previous_response_id"], "resp_1");
-    let sent = mesh.server.asked().pop().unwrap();
+    let sent = mesh.server.requests().pop().unwrap();
     assert_eq!((&sent["previous_response_id"], &sent["input"]), (&json!("resp_1"), &json!("two")));
 
     let other = edge.caller().with_key(OTHER);
@@ -353,7 +353,7 @@ async fn the_upstream_that_has_a_response_is_sent_its_id_and_any_other_the_histo
     let items = json!([{"role": "user", "content": "hi"}, {"id": "msg_1"}, {"type": "reasoning", "id": "rs_1", "summary": summary}]);
     respond(&other, json!({"model": "native", "input": items, "store": false})).await;
     assert_eq!(
-        mesh.server.asked().pop().unwrap()["input"],
+        mesh.server.requests().pop().unwrap()["input"],
         json!([items[0], {"type": "reasoning", "summary": summary}])
     );
     let conversation =
@@ -375,7 +375,7 @@ async fn a_tenant_that_has_opted_out_still_uses_what_the_upstream_stores() {
     let next = json!({"model": "native", "input": input, "previous_response_id": "resp_1"});
     assert_eq!(respond(&edge.caller().with_key(OTHER), next.clone()).await.status, 400);
     assert_eq!(respond(&edge.caller(), next.clone()).await.status, 200);
-    let sent = mesh.server.asked().pop().unwrap();
+    let sent = mesh.server.requests().pop().unwrap();
     assert_eq!((&sent["previous_response_id"], &sent["input"]), (&json!("resp_1"), &input));
     assert_eq!(send(&edge.caller(), Method::GET, "/v1/responses/resp_1").await.status, 404);
     for (key, status) in [(OTHER, 404), ("sk-test", 200), ("sk-test", 404)] {
@@ -394,7 +394,7 @@ async fn the_items_of_an_unstored_response_keep_their_ids_for_its_tenant() {
         respond(&edge.caller(), json!({"model": "native", "input": "one", "store": false})).await.json();
     let next = json!({"model": "native", "input": first["output"], "store": false});
     respond(&edge.caller(), next).await;
-    assert_eq!(mesh.server.asked()[1]["input"], first["output"]);
+    assert_eq!(mesh.server.requests()[1]["input"], first["output"]);
     assert_eq!(follow(&edge.caller(), &first, "two").await.error().1, "previous_response_not_found");
 }
 
@@ -573,7 +573,7 @@ impl Mesh {
             let content = &message["content"];
             content.as_str().map_or_else(|| content.to_string(), str::to_owned)
         };
-        self.server.asked().pop().unwrap()["messages"].as_array().unwrap().iter().map(text).collect()
+        self.server.requests().pop().unwrap()["messages"].as_array().unwrap().iter().map(text).collect()
     }
 }
 

@@ -40,9 +40,9 @@ async fn binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none() {
         request(BINARY, "101"),
         request(&BINARY[..99], "92"),
     ] {
-        let told = stage.ask(bad).await;
+        let told = stage.send(bad).await;
         assert!(
-            told.status == 400 && told.json()["error"].is_string() && stage.is_unasked().await,
+            told.status == 400 && told.json()["error"].is_string() && stage.has_no_request().await,
             "{told:?}"
         );
     }
@@ -52,11 +52,11 @@ async fn binary_tensors_reach_a_server_of_json_and_wrong_lengths_reach_none() {
 async fn declared_tensors_are_told_and_held_to_both_ways() {
     let stage = TwoEdgeSetup::start("dialect: triton, price: {input: 0}, schema: {inputs: [{name: x, datatype: INT32, shape: [-1]}], outputs: [{name: y, datatype: BOOL, shape: []}]}").await;
     assert_eq!(
-        stage.ask(stage.here.caller().get("/v2/models/m")).await.json()["inputs"],
+        stage.send(stage.here.caller().get("/v2/models/m")).await.json()["inputs"],
         json!([{"name": "x", "datatype": "INT32", "shape": [-1]}])
     );
     let refused = stage
-        .ask(stage.post(INFER, r#"{"inputs":[{"name":"x","shape":[1],"datatype":"FP32","data":[1]}]}"#))
+        .send(stage.post(INFER, r#"{"inputs":[{"name":"x","shape":[1],"datatype":"FP32","data":[1]}]}"#))
         .await;
     assert_eq!(refused.json()["error"], "`inputs[0]` is FP32 [1], and the model's x is INT32 [-1]");
     let (told, sent) = stage
@@ -71,7 +71,7 @@ async fn declared_tensors_are_told_and_held_to_both_ways() {
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     bomb.write_all(&vec![b' '; 1 << 20]).unwrap();
     assert_eq!(
-        stage.ask(with(stage.post(INFER, bomb.finish().unwrap()), "content-encoding", "gzip")).await.status,
+        stage.send(with(stage.post(INFER, bomb.finish().unwrap()), "content-encoding", "gzip")).await.status,
         413
     );
 }
@@ -83,10 +83,10 @@ async fn a_response_without_a_grpc_status_is_mapped_as_grpc_specifies() {
             TwoEdgeSetup::with("dialect: kserve-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
         let serving = async {
             loop {
-                let (_sent, saying) =
-                    stage.asked().await.head(http, &[("content-type", grpc::FRAMED_MEDIA_TYPE)]);
-                saying.say(LengthPrefix::Grpc.frame(&encoded(InferDirection::Response, &words("a"))));
-                drop(saying.0.send(Ok(Frame::trailers(http::HeaderMap::new()))));
+                let (_sent, writer) =
+                    stage.next_request().await.head(http, &[("content-type", grpc::FRAMED_MEDIA_TYPE)]);
+                writer.write(LengthPrefix::Grpc.frame(&encoded(InferDirection::Response, &words("a"))));
+                drop(writer.0.send(Ok(Frame::trailers(http::HeaderMap::new()))));
             }
         };
         let told = tokio::select! {
@@ -109,17 +109,20 @@ async fn the_trailers_decide_whatever_came_before_them() {
             loop {
                 end(
                     stage
-                        .asked()
+                        .next_request()
                         .await
                         .answer(grpc::FRAMED_MEDIA_TYPE)
                         .1
-                        .say(LengthPrefix::Grpc.frame(&encoded(InferDirection::Response, &words("a")))),
+                        .write(LengthPrefix::Grpc.frame(&encoded(InferDirection::Response, &words("a")))),
                     theirs,
                 );
             }
         };
         let calling = async {
-            (stage.ask(stage.post(INFER, r#"{"inputs":[]}"#)).await, call(&stage, "ModelInfer", &["1"]).await)
+            (
+                stage.send(stage.post(INFER, r#"{"inputs":[]}"#)).await,
+                call(&stage, "ModelInfer", &["1"]).await,
+            )
         };
         let (by_rest, by_grpc) = tokio::select! {
             biased;
@@ -139,13 +142,13 @@ async fn each_request_of_a_stream_ends_by_itself() {
     let stage = TwoEdgeSetup::with("dialect: triton-grpc, price: {input: 0}", "grpc", 1, |_config| {}).await;
     let serving = async {
         for _request in 0..3 {
-            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED_MEDIA_TYPE);
+            let (sent, writer) = stage.next_request().await.answer(grpc::FRAMED_MEDIA_TYPE);
             let sent: InferHeader = grpc::decode(&sent.body().slice(5..)).unwrap();
             assert!(sent.flag(grpc::EMPTY_FINAL_RESPONSE_PARAM));
             match sent.id() {
-                "good" => end(saying.say(response("a")).say(last("")), "0"),
-                "cut" => end(saying.say(response("a")), "10"),
-                _bad => end(saying.say(last("it is empty\nAt: model.py")), "0"),
+                "good" => end(writer.write(response("a")).write(last("")), "0"),
+                "cut" => end(writer.write(response("a")), "10"),
+                _bad => end(writer.write(last("it is empty\nAt: model.py")), "0"),
             }
         }
     };
@@ -175,27 +178,27 @@ async fn a_conversation_ends_with_the_final_response_with_an_error_or_with_its_c
             .await;
     let begin = async || {
         let serving = async {
-            let (sent, saying) = stage.asked().await.answer(grpc::FRAMED_MEDIA_TYPE);
+            let (sent, writer) = stage.next_request().await.answer(grpc::FRAMED_MEDIA_TYPE);
             assert!(sent.headers().contains_key("grpc-timeout"));
-            saying.say(response("one")).say(response("two"));
-            saying
+            writer.write(response("one")).write(response("two"));
+            writer
         };
-        let (mut told, saying) = tokio::join!(stage.open(stage.post("/v1/chat/completions", CHAT)), serving);
+        let (mut told, writer) = tokio::join!(stage.open(stage.post("/v1/chat/completions", CHAT)), serving);
         told.until("two").await;
-        (told, saying)
+        (told, writer)
     };
-    let (told, saying) = begin().await;
-    saying.say(last(""));
+    let (told, writer) = begin().await;
+    writer.write(last(""));
     let rest = told.read().await.text();
     assert!(rest.ends_with("data: [DONE]\n\n") && !rest.contains("content"), "{rest}");
 
-    let (told, saying) = begin().await;
-    end(&saying, "10");
+    let (told, writer) = begin().await;
+    end(&writer, "10");
     assert!(told.read().await.text().starts_with("data: {\"error\""));
 
-    let (told, saying) = begin().await;
+    let (told, writer) = begin().await;
     drop(told);
-    saying.cancelled().await;
+    writer.cancelled().await;
 }
 
 /// Calls the gRPC `method` with one request for each of `ids`.
@@ -240,8 +243,8 @@ fn last(error: &str) -> Bytes {
     LengthPrefix::Grpc.frame(&grpc::final_message("", &[], error.to_owned()))
 }
 
-fn end(saying: &UpstreamBody, status: &str) {
-    drop(saying.0.send(Ok(Frame::trailers(
+fn end(writer: &UpstreamBody, status: &str) {
+    drop(writer.0.send(Ok(Frame::trailers(
         [("grpc-status".parse().unwrap(), status.parse().unwrap())].into_iter().collect(),
     ))));
 }

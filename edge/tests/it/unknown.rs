@@ -94,13 +94,13 @@ async fn check(dialect: &str, paths: [&str; 2], request: &Value, answers: [Value
                 text.push_str("data: [DONE]\n\n");
             }
         }
-        let mut asking = Box::pin(stage.ask(stage.post(paths[case % 2], request.to_string())));
+        let mut asking = Box::pin(stage.send(stage.post(paths[case % 2], request.to_string())));
         let (sent, body) = tokio::select! {
             biased;
-            asked = stage.asked() => asked.answer(kind),
+            asked = stage.next_request() => asked.answer(kind),
             refused = &mut asking => panic!("{request} was refused: {refused:?}"),
         };
-        body.say(text.clone());
+        body.write(text.clone());
         drop(body);
         assert_eq!(serde_json::from_slice::<Value>(sent.body()).unwrap(), request);
         assert_eq!(asking.await.text(), text);

@@ -14,9 +14,9 @@ const HEARS: &str = "operations: [transcriptions], upstream_model: up, price: {i
 async fn the_model_may_follow_a_large_file_which_is_sent_again_where_an_attempt_fails() {
     let (stage, file) = (TwoEdgeSetup::start(HEARS).await, wav(&[7, 8, 9].repeat(1_760_000)));
     let serving = async {
-        drop(stage.asked().await.head(503, &[]));
-        let (sent, saying) = stage.asked().await.answer(JSON);
-        saying.say(r#"{"text":"hi","usage":{"type":"duration","seconds":1.25}}"#);
+        drop(stage.next_request().await.head(503, &[]));
+        let (sent, writer) = stage.next_request().await.answer(JSON);
+        writer.write(r#"{"text":"hi","usage":{"type":"duration","seconds":1.25}}"#);
         sent.into_body()
     };
     let request = stage.form(PATH, &[(FILE, &file), ("model", b"m"), ("x[]", b"kept")]);
@@ -41,7 +41,7 @@ async fn the_fields_of_a_form_must_match_the_models_schema() {
         let file = wav(&vec![7; samples]);
         let form =
             |language: &[u8]| stage.form(PATH, &[("model", b"m"), (FILE, &file), ("language", language)]);
-        let refused = stage.ask(form(b"xx")).await;
+        let refused = stage.send(form(b"xx")).await;
         assert!(refused.status == 400 && refused.text().contains("/language"), "{refused:?}");
         let (told, sent) = stage.exchange(form(b"en"), "text/plain", "hi").await;
         assert!(told.status == 200 && find(sent.body(), &file).is_some(), "{told:?}");
@@ -72,7 +72,7 @@ async fn samples_beyond_the_data_size_are_refused_and_chunks_after_it_are_not() 
         stage.form(PATH, &[("model", b"m"), (FILE, &[&wav(&vec![7; samples]), trailer].concat())])
     };
     for (samples, trailer) in [(32, &[0; 32][..]), (300_000, &[7; 4]), (32, b"LIST\xff\0\0\0ab")] {
-        let refused = stage.ask(form(samples, trailer)).await;
+        let refused = stage.send(form(samples, trailer)).await;
         assert_eq!(refused.error().1, "invalid_audio_format", "{trailer:?}");
         assert!(refused.text().contains("ffmpeg"));
     }
@@ -125,11 +125,11 @@ async fn bad_forms_are_refused_with_their_mend_before_anything_is_sent() {
         (&[(FILE, &good)], "invalid_request", "`model` is missing"),
         (&[(FILE, &[0; 2_048]), model], "body_too_large", "2048 bytes"),
     ] {
-        let told = stage.ask(stage.form(PATH, parts)).await;
+        let told = stage.send(stage.form(PATH, parts)).await;
         assert!(told.error().1 == code && told.text().contains(words), "{told:?}");
     }
-    assert_eq!(stage.ask(stage.post(PATH, "{}")).await.status, 415);
-    assert!(stage.is_unasked().await);
+    assert_eq!(stage.send(stage.post(PATH, "{}")).await.status, 415);
+    assert!(stage.has_no_request().await);
 }
 
 /// 8,000 samples a second, of 8 bits.

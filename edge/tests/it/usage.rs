@@ -39,7 +39,7 @@ async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
             (r#","stream_options":{"include_usage":true}"#, true),
         ] {
             let answer = caller.chat(format!("{STREAM}{options}}}")).await.text();
-            let sent = server.asked().pop().unwrap();
+            let sent = server.requests().pop().unwrap();
             assert_eq!(sent["stream_options"]["include_usage"], true, "{options}: {sent}");
             assert_eq!(answer, if asked { events.concat() } else { hidden.clone() }, "{options}");
             calls += 1;
@@ -56,7 +56,7 @@ async fn usage_is_asked_for_counted_and_kept_from_callers_who_did_not_ask() {
         )
         .await;
     assert!(
-        server.asked().pop().unwrap().get("stream_options").is_none(),
+        server.requests().pop().unwrap().get("stream_options").is_none(),
         "nothing is asked of what is no stream"
     );
 }
@@ -146,6 +146,6 @@ async fn a_cap_beyond_the_models_is_lowered_on_the_wire_and_a_smaller_one_passes
             format!(r#"{{"model":"tiny",{caps},"messages":[{{"role":"user","content":"hi"}}]}}"#)
         };
         assert_eq!(world.caller().chat(body(given)).await.status, 200);
-        assert_eq!(server.asked_bytes().pop().unwrap(), body(sent).as_bytes(), "{given}");
+        assert_eq!(server.request_bytes().pop().unwrap(), body(sent).as_bytes(), "{given}");
     }
 }

@@ -65,10 +65,10 @@ async fn a_compressed_body_reaches_the_model_as_the_plain_one_does() {
         for (coding, body) in in_every_coding(&[chat("hello"), vec![b' '; padding]].concat()) {
             let request = with(caller.post(PATH, body), "content-encoding", coding);
             assert_eq!(caller.over(Transport::Plain1, request).await.status, 200, "{coding}");
-            assert_eq!(server.asked().last().unwrap()["messages"][0]["content"], "hello");
+            assert_eq!(server.requests().last().unwrap()["messages"][0]["content"], "hello");
         }
     }
-    assert_eq!(server.asked().len(), 14);
+    assert_eq!(server.requests().len(), 14);
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn a_byte_order_mark_and_a_whole_number_with_a_point_are_read_in_every_api
     ] {
         let request = caller.post(path, format!("\u{feff}{body}").into_bytes());
         assert_eq!(caller.over(Transport::Plain1, request).await.status, 200, "{path}");
-        assert_eq!(server.asked().last().unwrap()["max_tokens"].as_u64(), Some(20), "{path}");
+        assert_eq!(server.requests().last().unwrap()["max_tokens"].as_u64(), Some(20), "{path}");
     }
 }
 
@@ -120,7 +120,7 @@ async fn a_compressed_body_that_is_too_large_damaged_or_unknown_is_refused() {
     for coding in ["compress", "gzip, gzip, gzip"] {
         assert_eq!(send(coding, chat("hello")).await, (415, "unsupported_media_type".to_owned()));
     }
-    assert!(server.asked().is_empty());
+    assert!(server.requests().is_empty());
     assert_eq!(world.edge.body_memory.used(), 0);
 }
 

@@ -63,7 +63,7 @@ impl TestClient {
     ///
     /// # Errors
     /// What the connection said.
-    pub async fn ask(&self, url: &str, request: Request<Full<Bytes>>) -> Result<TestResponse, ClientError> {
+    pub async fn send(&self, url: &str, request: Request<Full<Bytes>>) -> Result<TestResponse, ClientError> {
         let response = self.open(url, request).await?;
         Ok(TestResponse::read(response).await?)
     }
@@ -79,7 +79,7 @@ impl TestClient {
         key: &str,
         body: impl Into<Bytes>,
     ) -> Result<TestResponse, ClientError> {
-        self.ask(url, post(path, key, body)).await
+        self.send(url, post(path, key, body)).await
     }
 }
 

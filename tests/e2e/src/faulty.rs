@@ -165,7 +165,7 @@ impl FaultyUpstream {
 
     /// The body of the last call.
     #[must_use]
-    pub fn asked(&self) -> serde_json::Value {
+    pub fn last_request(&self) -> serde_json::Value {
         self.state.asked.lock().last().cloned().unwrap_or_default()
     }
 
@@ -375,7 +375,7 @@ mod tests {
     use super::*;
     use crate::client::{TestClient, post};
 
-    async fn ask(
+    async fn send(
         faulty: &FaultyUpstream,
         fault: UpstreamFault,
         streamed: bool,
@@ -383,22 +383,22 @@ mod tests {
         let ca = tempfile::NamedTempFile::new()?;
         let client = TestClient::trusting(ca.path(), &[]);
         let body = serde_json::json!({"model": fault.model(), "stream": streamed, "messages": []});
-        let answer = client.ask(&faulty.url(), post("/v1/chat/completions", "", body.to_string())).await?;
+        let answer = client.send(&faulty.url(), post("/v1/chat/completions", "", body.to_string())).await?;
         Ok((answer.status.as_u16(), String::from_utf8(answer.body.to_vec())?))
     }
 
     #[tokio::test]
     async fn each_fault_shows_as_it_says() {
         let faulty = FaultyUpstream::start().await;
-        assert!(ask(&faulty, UpstreamFault::None, false).await.unwrap().1.contains("all is well"));
-        let stream = ask(&faulty, UpstreamFault::None, true).await.unwrap().1;
+        assert!(send(&faulty, UpstreamFault::None, false).await.unwrap().1.contains("all is well"));
+        let stream = send(&faulty, UpstreamFault::None, true).await.unwrap().1;
         assert_eq!(stream.matches("data: ").count(), 6);
-        assert_eq!(ask(&faulty, UpstreamFault::RetryAfter, true).await.unwrap().0, 429);
-        let half = ask(&faulty, UpstreamFault::HalfJson, false).await.unwrap().1;
+        assert_eq!(send(&faulty, UpstreamFault::RetryAfter, true).await.unwrap().0, 429);
+        let half = send(&faulty, UpstreamFault::HalfJson, false).await.unwrap().1;
         assert!(serde_json::from_str::<serde_json::Value>(&half).is_err());
         for fault in [UpstreamFault::Drop, UpstreamFault::DropAtOnce, UpstreamFault::EndlessHeaders] {
             for streamed in [false, true] {
-                assert!(ask(&faulty, fault, streamed).await.is_err(), "{fault:?}");
+                assert!(send(&faulty, fault, streamed).await.is_err(), "{fault:?}");
             }
         }
         assert_eq!(faulty.calls(), 10);

@@ -55,7 +55,7 @@ impl DialectServer {
 
     /// The last call.
     #[must_use]
-    pub fn asked(&self) -> DialectRequest {
+    pub fn last_request(&self) -> DialectRequest {
         self.asked.lock().last().cloned().unwrap()
     }
 }

@@ -150,7 +150,7 @@ impl Mesh {
         let mut pages = Vec::new();
         for (node, admin) in nodes.zip(&self.facts.admin) {
             let client = TestClient::operator(&self.facts.operator, &node.name);
-            let answer = client.ask(&format!("https://{admin}"), get("/metrics", "")).await.unwrap();
+            let answer = client.send(&format!("https://{admin}"), get("/metrics", "")).await.unwrap();
             assert_eq!(answer.status, 200, "{answer:?}");
             pages.push(String::from_utf8(answer.body.to_vec()).unwrap());
         }

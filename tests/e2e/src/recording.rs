@@ -35,7 +35,7 @@ impl RecordingServer {
 
     /// What it was asked, in order.
     #[must_use]
-    pub fn asked(&self) -> Vec<RecordedRequest> {
+    pub fn requests(&self) -> Vec<RecordedRequest> {
         self.asked.lock().clone()
     }
 }

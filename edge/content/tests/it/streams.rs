@@ -18,7 +18,10 @@ fn the_streams_of_the_dialects_fixtures_keep_their_meaning() {
     let fixtures = [
         (Anthropic, include_str!("../../../../shared/dialect/tests/fixtures/anthropic/stream-tools.sse")),
         (Anthropic, include_str!("../../../../shared/dialect/tests/fixtures/anthropic/stream-sequence.sse")),
-        (Gemini, include_str!("../../../../shared/dialect/tests/fixtures/gemini/stream-thoughts-and-calls.sse")),
+        (
+            Gemini,
+            include_str!("../../../../shared/dialect/tests/fixtures/gemini/stream-thoughts-and-calls.sse"),
+        ),
         (Gemini, include_str!("../../../../shared/dialect/tests/fixtures/gemini/stream-two-candidates.sse")),
     ];
     for (api, stream) in fixtures {

@@ -48,7 +48,7 @@ async fn no_response_crosses_tenants_scopes_models_guardrails_prompts_or_purges(
                 origins.entry(identity).or_insert_with(|| response.headers["x-request-id"].clone());
             }
         }
-        assert!(hits > 50 && server.asked().len() == origins.len(), "{hits} hits");
+        assert!(hits > 50 && server.requests().len() == origins.len(), "{hits} hits");
     }
 }
 

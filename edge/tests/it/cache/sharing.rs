@@ -17,7 +17,7 @@ async fn fifty_identical_requests_make_one_upstream_call() {
     let (responses, ()) = tokio::join!(join_all((0..50).map(|_| caller.chat(CHAT))), release);
     assert!(responses.iter().all(|response| response.text() == COMPLETION));
     let paid = world.receipts(50).await.iter().map(|receipt| receipt.cost.0).sum::<u64>();
-    assert_eq!((server.asked().len(), paid), (1, 37));
+    assert_eq!((server.requests().len(), paid), (1, 37));
 }
 
 #[tokio::test]
@@ -47,7 +47,7 @@ async fn a_stream_is_shared_from_its_start_and_outlives_its_first_client() {
     assert_eq!(status(&world.caller().chat(STREAM).await), "hit");
     let amounts: Vec<_> = world.receipts(3).await.iter().map(|one| (one.cost.0, one.routing.saved)).collect();
     assert_eq!(amounts, [(27, None), (0, Some(NanoUsd(27))), (0, Some(NanoUsd(27)))]);
-    assert_eq!(server.asked().len(), 1);
+    assert_eq!(server.requests().len(), 1);
 }
 
 #[tokio::test]

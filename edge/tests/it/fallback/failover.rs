@@ -39,7 +39,7 @@ fn chat(model: &str, words: usize, more: &str) -> String {
 }
 
 fn asked(servers: &[MockServer]) -> Vec<usize> {
-    servers.iter().map(|server| server.asked().len()).collect()
+    servers.iter().map(|server| server.requests().len()).collect()
 }
 
 fn code(answer: &TestResponse) -> (u16, &str) {
@@ -139,7 +139,7 @@ async fn signatures_of_the_clients_api_are_tagged_only_on_a_route_with_several_f
         let body = chat(model, 1, r#","max_tokens":8"#).replace(r#""messages":["#, earlier);
         let answer = caller.over(Transport::Plain1, caller.post("/v1/messages", body)).await;
         assert_eq!(answer.text(), ANSWER.replace("R0xN", signature));
-        assert_eq!(servers[0].asked().pop().unwrap().to_string().contains("CLAUDE"), is_kept);
+        assert_eq!(servers[0].requests().pop().unwrap().to_string().contains("CLAUDE"), is_kept);
     }
 }
 
@@ -160,7 +160,8 @@ async fn a_chat_signature_returns_only_to_its_family_and_errors_still_pass() {
     assert_eq!(caller.chat(next()).await.text(), REFUSAL);
     servers[0].does(Behaviour::Fail(503, "{}"));
     assert_eq!(caller.chat(next()).await.status, 200);
-    let details = |nth: usize| servers[nth].asked().pop().unwrap()["messages"][0]["reasoning_details"].take();
+    let details =
+        |nth: usize| servers[nth].requests().pop().unwrap()["messages"][0]["reasoning_details"].take();
     assert!(details(0)[0]["data"] == "R0xN" && details(1).is_null());
 }
 

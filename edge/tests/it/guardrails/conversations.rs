@@ -31,7 +31,7 @@ async fn a_guard_is_asked_only_about_new_texts_unless_it_rechecks() {
         setup.guard.does(reply(&two_results));
         let asked = async |texts: &[&str]| {
             assert_eq!(setup.post(CHAT, &conversation(texts)).await.status, 200);
-            setup.guard.asked().pop().unwrap()[field].clone()
+            setup.guard.requests().pop().unwrap()[field].clone()
         };
         asked(&["a", "b"]).await;
         assert_eq!(asked(&["a", "b", "c", "d"]).await, json!(["c", "d"]));
@@ -51,7 +51,7 @@ async fn the_text_that_a_guard_blocks_is_found_once_and_replaced_in_later_turns(
     for (newest, calls) in [("b", 5), ("c", 6)] {
         assert_eq!(setup.post(CHAT, &conversation(&["zebra", newest])).await.status, 200);
         assert_eq!(setup.sent()["messages"], conversation(&[BLOCKED_NOTICE, newest])["messages"]);
-        assert_eq!(setup.guard.asked().len(), calls);
+        assert_eq!(setup.guard.requests().len(), calls);
     }
 }
 
@@ -66,7 +66,7 @@ async fn a_guard_gets_tools_calls_images_and_roles() {
     ]);
     let tools = json!([{"type": "function", "function": {"name": "drop_table"}}]);
     let response = setup.post(CHAT, &json!({"model": "m", "messages": messages, "tools": tools})).await;
-    let asked = setup.guard.asked().pop().unwrap();
+    let asked = setup.guard.requests().pop().unwrap();
     assert_eq!(
         [&asked["structured_messages"], &asked["tools"], &asked["tool_calls"][0]],
         [&messages, &tools, &call]
@@ -94,7 +94,7 @@ async fn an_image_is_moderated_or_recorded_as_unread_or_refused() {
     let setup = GuardedEdge::guarding(MODERATION).await;
     setup.guard.does(reply(&json!({"results": [{"flagged": true}]})));
     assert_blocked(&setup.post(CHAT, &body).await);
-    assert_eq!(setup.guard.asked()[0]["input"], json!([picture()]));
+    assert_eq!(setup.guard.requests()[0]["input"], json!([picture()]));
 }
 
 #[tokio::test]

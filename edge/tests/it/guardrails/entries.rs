@@ -65,7 +65,7 @@ async fn replayed_and_resumed_responses_are_the_masked_ones() {
     for again in [with(caller.get("/v1/streams"), "last-event-id", id), request] {
         assert_masked(&caller.over(Transport::Plain1, again).await.text());
     }
-    assert_eq!(setup.model.asked().len(), 1);
+    assert_eq!(setup.model.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ routes: [{{name: r, targets: [m], guardrails: [g], shadow: {{model: new, share: 
         BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap().into());
     setup.world.install(9, all).await;
     setup.post(CHAT, &chat("r", MAIL, false)).await;
-    assert_masked(&until(async || setup.guard.asked().pop()).await.to_string());
+    assert_masked(&until(async || setup.guard.requests().pop()).await.to_string());
 }
 
 #[tokio::test]
@@ -118,9 +118,9 @@ async fn a_value_that_two_upstreams_of_a_continued_stream_share_is_masked() {
 async fn a_stream_from_a_peer_that_starts_after_keep_alives_is_guarded() {
     let stage = two_edges(FREE, |config| config.node_limits.keep_alive = Duration::from_millis(10)).await;
     let open = stage.open(stage.post(CHAT, chat("m", MAIL, true).to_string())).await;
-    let (sent, saying) = stage.asked().await.answer(EVENTS);
-    saying.say(word("ann@exam") + &word("ple.com") + &LAST.concat());
-    drop(saying);
+    let (sent, writer) = stage.next_request().await.answer(EVENTS);
+    writer.write(word("ann@exam") + &word("ple.com") + &LAST.concat());
+    drop(writer);
     assert_masked(&String::from_utf8_lossy(sent.body()));
     assert_masked(&open.read().await.text());
 }
@@ -129,17 +129,17 @@ async fn a_stream_from_a_peer_that_starts_after_keep_alives_is_guarded() {
 async fn each_call_of_a_chat_socket_is_guarded() {
     let stage = two_edges(FREE, |_config| {}).await;
     let mut socket = sockets::connect(&stage, CHAT).await;
-    sockets::say(&mut socket, chat("m", "zebra", true)).await;
+    sockets::write(&mut socket, chat("m", "zebra", true)).await;
     assert_eq!(sockets::hear(&mut socket).await["error"]["code"], "guardrail_blocked");
-    sockets::say(&mut socket, chat("m", "hi", true)).await;
-    let (_sent, saying) = stage.asked().await.answer(EVENTS);
-    saying.say(word("ann@example.com, "));
+    sockets::write(&mut socket, chat("m", "hi", true)).await;
+    let (_sent, writer) = stage.next_request().await.answer(EVENTS);
+    writer.write(word("ann@example.com, "));
     assert_masked(&sockets::hear(&mut socket).await.to_string());
-    saying.say(word("zebra, "));
+    writer.write(word("zebra, "));
     let last =
         until(async || Some(sockets::hear(&mut socket).await).filter(|event| event["type"] == "error")).await;
     assert_eq!(last["error"]["code"], "guardrail_blocked");
-    saying.cancelled().await;
+    writer.cancelled().await;
 }
 
 #[tokio::test]
@@ -147,11 +147,11 @@ async fn each_line_of_a_batch_is_guarded() {
     let stage = two_edges(FREE, |_config| {}).await;
     let lines = [stored::line("a", "m").replace("hi", "zebra"), stored::line("b", "m")];
     let batch = stored::submit(&stage, &lines.join("\n")).await;
-    stage.asked().await.answer(JSON).1.say(COMPLETION.replace("hello", MAIL));
+    stage.next_request().await.answer(JSON).1.write(COMPLETION.replace("hello", MAIL));
     let ended = stored::comes_to(&stage, &batch, "status", json!("completed")).await;
     assert_eq!(ended["request_counts"], json!({"total": 2, "completed": 1, "failed": 1}));
     let path = format!("/v1/files/{}/content", ended["output_file_id"].as_str().unwrap());
-    assert_masked(&stored::ask(&stage, Method::GET, &path, "").await.text());
+    assert_masked(&stored::send(&stage, Method::GET, &path, "").await.text());
 }
 
 #[tokio::test]
@@ -169,10 +169,10 @@ async fn a_batch_does_not_pay_again_for_a_response_that_a_guard_failed_to_check(
         .await;
     }
     let batch = stored::submit(&stage, &stored::line("a", "m")).await;
-    stage.asked().await.answer(JSON).1.say(COMPLETION);
+    stage.next_request().await.answer(JSON).1.write(COMPLETION);
     tokio::select! {
         biased;
-        _again = stage.asked() => panic!("the line was repeated"),
+        _again = stage.next_request() => panic!("the line was repeated"),
         ended = stored::comes_to(&stage, &batch, "status", json!("completed")) => assert_eq!(ended["request_counts"]["failed"], 1),
     }
 }
@@ -208,8 +208,8 @@ tenants: [{{name: acme, guardrails: [g, h]}}]",
         apply(world, &yaml).await;
     }
     stored::submit(&stage, &stored::line("a", "m")).await;
-    until(async || (down.asked().len() >= 2).then_some(())).await;
-    assert_eq!(judge.asked().len(), 1);
+    until(async || (down.requests().len() >= 2).then_some(())).await;
+    assert_eq!(judge.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -239,7 +239,7 @@ async fn a_new_guardrail_ends_an_open_session() {
     let (mut client, _server) =
         tokio::join!(sockets::connect(&stage, "/v1/realtime?model=m"), sockets::accept(&stage));
     apply(&stage.here, &tenant_guardrail(RULES)).await;
-    sockets::say(&mut client, json!({"type": "response.create"})).await;
+    sockets::write(&mut client, json!({"type": "response.create"})).await;
     assert_eq!(sockets::hear(&mut client).await["error"]["code"], "guardrail_blocked");
 }
 

@@ -26,7 +26,7 @@ async fn a_guard_rewrites_both_stages_and_never_sees_what_the_rules_mask() {
         json!([call["input_type"], call["texts"], call["additional_provider_specific_params"]["level"]])
     };
     assert_eq!(
-        setup.guard.asked().iter().map(seen).collect::<Value>(),
+        setup.guard.requests().iter().map(seen).collect::<Value>(),
         json!([["request", ["[EMAIL]"], 2], ["response", ["hello"], 2]])
     );
 }
@@ -54,9 +54,9 @@ async fn a_guard_that_fails_follows_on_error_and_the_record_says_why() {
                     "mode: {mode}, stages: [request], external: {{{guard}{on_error}}}"
                 )))
                 .await;
-            let (before, response) = (setup.model.asked().len(), setup.chat("hi").await);
+            let (before, response) = (setup.model.requests().len(), setup.chat("hi").await);
             assert_eq!(
-                (response.status.as_u16(), setup.model.asked().len() > before),
+                (response.status.as_u16(), setup.model.requests().len() > before),
                 (status, status == 200)
             );
             assert!(!response.text().contains("zebra"));
@@ -73,7 +73,7 @@ async fn blocked_requests_use_up_the_rate_limit_and_refused_ones_reach_no_guard(
     setup.guard.does(reply(&json!({"action": "BLOCKED", "blocked_reason": "it says zebra"})));
     assert_eq!(setup.post(CHAT, &chat("nobody", "zebra", false)).await.status, 404);
     assert_blocked(&setup.chat("zebra").await);
-    assert_eq!((setup.chat("zebra").await.status.as_u16(), setup.guard.asked().len()), (429, 1));
+    assert_eq!((setup.chat("zebra").await.status.as_u16(), setup.guard.requests().len()), (429, 1));
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn a_whole_stream_waits_for_its_verdict_in_each_api_and_is_billed_whatever
                 response.text()
             );
             assert!(!path.ends_with("Content") || response.json().is_array());
-            assert_eq!(setup.guard.asked().pop().unwrap()["texts"], json!(["a zebra"]));
+            assert_eq!(setup.guard.requests().pop().unwrap()["texts"], json!(["a zebra"]));
         }
     }
     assert!(setup.world.receipts(15).await.iter().all(|receipt| receipt.cost.0 == 27));
@@ -113,7 +113,7 @@ async fn a_windowed_stream_flows_and_a_value_within_the_overlap_is_seen_whole() 
     setup.model.go_on();
     let all = start + &open.read().await.text();
     assert!(all.contains("guardrail_blocked") && !all.contains("zeb"), "{all}");
-    assert!(setup.guard.asked().pop().unwrap()["texts"].to_string().contains("zebra"));
+    assert!(setup.guard.requests().pop().unwrap()["texts"].to_string().contains("zebra"));
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn a_client_that_leaves_during_the_check_pays_for_the_response_and_frees_t
     tokio::select! {
         biased;
         response = setup.chat("hi") => panic!("{response:?}"),
-        _asked = until(async || setup.guard.asked().pop()) => {}
+        _asked = until(async || setup.guard.requests().pop()) => {}
     }
     let receipt = &setup.world.receipts(1).await[0];
     assert_eq!((receipt.outcome, receipt.cost.0, receipt.estimated), (Outcome::CallerGone, 37, false));
@@ -154,7 +154,7 @@ async fn presidio_masks_by_code_points_and_analyzes_a_repeated_text_once_for_eac
             setup.world.caller().with_key(key).chat(chat("m", "Grüße Zoë!", false).to_string()).await;
         assert_eq!(setup.sent()["messages"][0]["content"], "Grüße [PERSON]!");
         assert_eq!(setup.record(&response).await["guardrails"][0]["rules"], json!({"PERSON": 1}));
-        assert_eq!(setup.guard.asked().len(), calls);
+        assert_eq!(setup.guard.requests().len(), calls);
     }
     assert_eq!(setup.chat("short").await.error(), (503, "guardrail_unavailable".to_owned()));
 }
@@ -170,7 +170,7 @@ async fn a_moderation_model_is_billed_to_the_client_outside_its_limits_lists_and
     assert_blocked(&response);
     assert!(response.headers["x-portolan-cost"].to_str().unwrap().parse::<f64>().unwrap() > 0.0);
     assert_eq!(
-        setup.guard.asked().iter().map(|call| call["input"][0].clone()).collect::<Vec<_>>(),
+        setup.guard.requests().iter().map(|call| call["input"][0].clone()).collect::<Vec<_>>(),
         ["hi", "hello"]
     );
     let receipts = setup.world.receipts(3).await;
@@ -195,7 +195,7 @@ async fn a_budget_that_refuses_the_moderation_call_fails_closed_whatever_on_erro
     let response = setup.chat("hi").await;
     assert_eq!(response.status, 400);
     assert_eq!(response.error().1, "unbounded_cost");
-    assert!(setup.model.asked().is_empty());
+    assert!(setup.model.requests().is_empty());
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn a_guard_in_another_region_is_the_second_choice_and_only_within_residenc
     assert_eq!(setup.record(&setup.chat("hi").await).await["guardrails"][0]["error"], "status");
     setup.apply(&format!("guardrails: [{{name: g, external: {{{LITELLM}}}}}]")).await;
     assert_eq!(setup.record(&setup.chat("hi").await).await["guardrails"][0]["error"], "residency");
-    assert_eq!(setup.guard.asked().len(), 1);
+    assert_eq!(setup.guard.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -226,7 +226,7 @@ async fn calls_have_the_providers_key_and_a_signature_and_share_a_connection() {
     let upstreams = [(UpstreamId::Provider("p".parse().unwrap()), issued)].into();
     setup.world.install_credentials(upstreams).await;
     assert_eq!(setup.chat("hi").await.status, 200);
-    let (headers, body) = (&setup.guard.headers()[1], &setup.guard.asked_bytes()[1]);
+    let (headers, body) = (&setup.guard.headers()[1], &setup.guard.request_bytes()[1]);
     let signed =
         [headers["webhook-id"].as_bytes(), headers["webhook-timestamp"].as_bytes(), body].join(&b'.');
     let signature = BASE64_STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), &signed));
@@ -236,7 +236,7 @@ async fn calls_have_the_providers_key_and_a_signature_and_share_a_connection() {
     );
     let connections = setup.guard.connections();
     assert_eq!(setup.chat("again").await.status, 200);
-    assert_eq!((setup.guard.asked().len(), setup.guard.connections()), (4, connections));
+    assert_eq!((setup.guard.requests().len(), setup.guard.connections()), (4, connections));
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn an_explained_route_names_its_guardrails_and_calls_no_guard() {
         balances: Vec::new(),
     };
     let explained = setup.world.queries.explain(query).await.unwrap().json;
-    assert!(explained.contains("guardrails") && setup.guard.asked().is_empty(), "{explained}");
+    assert!(explained.contains("guardrails") && setup.guard.requests().is_empty(), "{explained}");
 }
 
 #[tokio::test]
@@ -290,7 +290,7 @@ async fn a_request_that_a_slow_guard_refuses_uses_up_the_rate_limit() {
     setup.apply("apps: [{tenant: acme, name: web, limits: {requests_per_min: 1}}]").await;
     setup.guard.does(Behaviour::Silent);
     assert_eq!(setup.chat("hi").await.status, 503);
-    assert_eq!((setup.chat("hi").await.status.as_u16(), setup.guard.asked().len()), (429, 1));
+    assert_eq!((setup.chat("hi").await.status.as_u16(), setup.guard.requests().len()), (429, 1));
 }
 
 #[tokio::test]
@@ -302,7 +302,7 @@ async fn an_idempotent_retry_is_replayed_without_another_check() {
     let request = with(caller.post(CHAT, chat("m", "hi", false).to_string()), "idempotency-key", "one");
     assert_eq!(caller.over(Transport::Plain1, request.clone()).await.status, 200);
     assert_eq!(caller.over(Transport::Plain1, request).await.headers["idempotent-replayed"], "true");
-    assert_eq!(setup.guard.asked().len(), 1);
+    assert_eq!(setup.guard.requests().len(), 1);
 }
 
 async fn guarding(stages: &str, external: &str) -> GuardedEdge {

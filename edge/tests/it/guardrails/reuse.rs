@@ -77,10 +77,10 @@ async fn the_moderation_verdicts_of_a_request_with_no_store_are_not_kept() {
     let mut request = caller.post(CHAT, chat("m", "hi", false).to_string());
     request.headers_mut().insert("cache-control", "no-store".parse().unwrap());
     assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);
-    assert_eq!(setup.guard.asked().len(), 1);
+    assert_eq!(setup.guard.requests().len(), 1);
     for expectation in ["the text is moderated again", "the second verdict is reused"] {
         assert_eq!(setup.chat("hi").await.status, 200);
-        assert_eq!(setup.guard.asked().len(), 2, "{expectation}");
+        assert_eq!(setup.guard.requests().len(), 2, "{expectation}");
     }
 }
 

@@ -53,7 +53,7 @@ async fn a_cache_hit_and_a_replay_have_the_values_of_their_own_request() {
         assert_eq!(content(&caller.over(Transport::Plain1, keyed.clone()).await), MAIL);
     }
     assert_eq!(streamed_text(&setup.post(CHAT, &chat("r", MAIL, true)).await.text()), MAIL);
-    assert_eq!(setup.model.asked().len(), 3);
+    assert_eq!(setup.model.requests().len(), 3);
     assert_eq!(content(&setup.post(CHAT, &chat("r", placeholder, false)).await), placeholder);
 }
 
@@ -86,7 +86,7 @@ async fn an_edge_without_the_secret_sends_nothing() {
     let setup = GuardedEdge::guarding(&format!("reversible: true, {RULES}")).await;
     let response = setup.chat(MAIL).await;
     assert!(
-        response.status == 503 && response.text().contains("seal_keys") && setup.model.asked().is_empty()
+        response.status == 503 && response.text().contains("seal_keys") && setup.model.requests().is_empty()
     );
 }
 

@@ -39,7 +39,10 @@ async fn a_blocked_request_reaches_no_model_and_costs_nothing() {
         assert_eq!(setup.record(&response).await["guardrails"][0]["result"], "blocked");
     }
     assert_eq!(setup.chat("a horse").await.text(), COMPLETION);
-    assert_eq!((setup.model.asked().len(), setup.world.receipts(1).await[0].outcome), (1, Outcome::Complete));
+    assert_eq!(
+        (setup.model.requests().len(), setup.world.receipts(1).await[0].outcome),
+        (1, Outcome::Complete)
+    );
 }
 
 #[tokio::test]
@@ -57,7 +60,7 @@ async fn a_blocked_response_is_billed_and_not_retried() {
             (Outcome::Cut, Some(Code::GuardrailBlocked), 37)
         );
     }
-    assert_eq!(setup.model.asked().len(), 4);
+    assert_eq!(setup.model.requests().len(), 4);
 }
 
 #[tokio::test]

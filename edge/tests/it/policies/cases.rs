@@ -28,7 +28,8 @@ async fn each_exception_of_a_rule_opens_only_its_own_path() {
         let edge = PolicyEdge::start(Family::Openai, path).await;
         for (opened, exception) in exceptions {
             edge.apply(Policy::ConfiningRule, exception).await;
-            edge.send(PLAIN, Policy::None, if opened == path { "allowed" } else { "confined" }, None).await;
+            edge.send_text(PLAIN, Policy::None, if opened == path { "allowed" } else { "confined" }, None)
+                .await;
         }
         until(async || edge.other.received("allowed").pop()).await;
         assert_eq!(edge.other.received("confined"), [""; 0], "{path:?}");
@@ -40,11 +41,11 @@ async fn a_rule_without_a_usable_target_refuses_unless_it_may_be_skipped() {
     let edge = PolicyEdge::start(Family::Openai, Path::Rule).await;
     for policy in [Policy::TenantModels, Policy::KeyModels, Policy::ModelResidency, Policy::PrivateModel] {
         edge.apply(policy, |_config| {}).await;
-        assert!(edge.send(PLAIN, policy, "confined", None).await.contains("rule_denied"), "{policy:?}");
-        let count = edge.send(Entry::CountTokens, policy, "confined", None).await;
+        assert!(edge.send_text(PLAIN, policy, "confined", None).await.contains("rule_denied"), "{policy:?}");
+        let count = edge.send_text(Entry::CountTokens, policy, "confined", None).await;
         assert!(count.contains("keeps this request to its own targets"), "{policy:?}");
         edge.apply(policy, |config| except(config, "next_rule")).await;
-        edge.send(PLAIN, policy, "skipped", None).await;
+        edge.send_text(PLAIN, policy, "skipped", None).await;
     }
     assert_eq!(["confined", "skipped"].map(|text| edge.own.received(text).len()), [0, 4]);
 }
@@ -54,10 +55,10 @@ async fn a_confined_request_is_moderated_in_house_or_refused() {
     let edge = PolicyEdge::start(Family::Openai, Path::Moderation).await;
     edge.apply(Policy::ConfiningRule, |config| config["guard"]["external"]["on_error"] = json!("allow"))
         .await;
-    let refusal = edge.send(PLAIN, Policy::None, "plans", None).await;
+    let refusal = edge.send_text(PLAIN, Policy::None, "plans", None).await;
     assert!(refusal.contains("rule_denied") && refusal.contains("exceptions: [moderation]"), "{refusal}");
     edge.apply(Policy::ConfiningRule, |config| config["wrapper"]["targets"] = json!(["other", "own"])).await;
-    assert!(edge.send(PLAIN, Policy::None, "plans", None).await.contains("hello"));
+    assert!(edge.send_text(PLAIN, Policy::None, "plans", None).await.contains("hello"));
     assert_eq!([&edge.own, &edge.other].map(|server| server.received("plans").len()), [2, 0]);
 }
 
@@ -70,9 +71,9 @@ async fn stored_turns_that_a_provider_may_moderate_are_still_answered_in_house()
     })
     .await;
     let first = json!({"model": "front", "input": "plans", "store": true});
-    let first = edge.ask(edge.post("/v1/responses", first.to_string())).await.json();
+    let first = edge.send(edge.post("/v1/responses", first.to_string())).await.json();
     let next = json!({"model": "front", "input": "go on", "previous_response_id": first["id"]});
-    let next = edge.ask(edge.world.caller().post("/v1/responses", next.to_string())).await;
+    let next = edge.send(edge.world.caller().post("/v1/responses", next.to_string())).await;
     assert_eq!(edge.own.received("plans").len(), 2, "{}", next.text());
     assert_eq!(edge.other.received("messages"), [""; 0]);
 }
@@ -116,7 +117,7 @@ async fn rules_read_content_that_no_other_api_can_express() {
     ] {
         for path in ["/v1/responses", "/v1/responses/compact"] {
             let body = json!({"model": "other", "input": input, "tools": tools});
-            assert_eq!(edge.ask(edge.post(path, body.to_string())).await.status, status, "{path} {body}");
+            assert_eq!(edge.send(edge.post(path, body.to_string())).await.status, status, "{path} {body}");
         }
     }
 }
@@ -138,9 +139,9 @@ async fn a_residency_keeps_providers_from_other_servers_unless_the_tenant_allows
         config["other"]["request"] = json!({"unpriced": "allow"});
     }
     let edge = PolicyEdge::start(Family::Responses, Path::Named).await;
-    let ask = async |kind: &str| {
+    let send = async |kind: &str| {
         let body = json!({"model": "other", "input": "hi", "tools": [{"type": kind}, {"type": "function", "name": "kept"}]});
-        edge.ask(edge.post("/v1/responses", body.to_string())).await
+        edge.send(edge.post("/v1/responses", body.to_string())).await
     };
     let counts = || ["mcp", "web_search", "kept"].map(|text| edge.other.received(text).len());
     edge.apply(Policy::None, |config| {
@@ -148,11 +149,11 @@ async fn a_residency_keeps_providers_from_other_servers_unless_the_tenant_allows
         resident(config);
     })
     .await;
-    assert_eq!(ask("mcp").await.error(), (403, "forbidden".into()));
-    assert!(ask("web_search").await.headers["x-portolan-lost"].to_str().unwrap().contains("tools"));
+    assert_eq!(send("mcp").await.error(), (403, "forbidden".into()));
+    assert!(send("web_search").await.headers["x-portolan-lost"].to_str().unwrap().contains("tools"));
     assert_eq!(counts(), [0, 0, 1]);
     edge.apply(Policy::None, resident).await;
-    assert_eq!([ask("mcp").await.status, ask("web_search").await.status], [200; 2]);
+    assert_eq!([send("mcp").await.status, send("web_search").await.status], [200; 2]);
     assert_eq!(counts(), [1, 1, 3]);
 }
 
@@ -163,7 +164,7 @@ async fn another_spelling_under_a_wildcard_has_the_models_guardrails() {
     for (name, is_masked) in
         [("OTHER", true), ("other-2026-01-01", true), ("other:latest", true), ("other-mini", false)]
     {
-        edge.ask(edge.post(CHAT, PLAIN.body(&format!("any-{name}"), MAIL).to_string())).await;
+        edge.send(edge.post(CHAT, PLAIN.body(&format!("any-{name}"), MAIL).to_string())).await;
         assert_eq!(edge.other.received(name)[0].contains("[EMAIL]"), is_masked, "{name}");
     }
 }
@@ -176,7 +177,7 @@ async fn a_completion_gets_the_prompt_before_each_text_or_is_refused() {
         [(json!(["a", "b"]), false, 200), (json!([1, 2]), false, 400), (json!("a"), true, 400)]
     {
         let body = json!({"model": "other", "prompt": prompt, "echo": echo});
-        assert_eq!(edge.ask(edge.post("/v1/completions", body.to_string())).await.status, status, "{body}");
+        assert_eq!(edge.send(edge.post("/v1/completions", body.to_string())).await.status, status, "{body}");
     }
     assert_eq!(edge.other.received(PROMPT).concat().matches(PROMPT).count(), 2);
 }
@@ -187,7 +188,7 @@ async fn a_later_policy_withholds_a_replay_and_a_resumed_stream() {
     let mut body = PLAIN.body("other", "once");
     body["stream"] = json!(true);
     let request = with(edge.post(CHAT, body.to_string()), "idempotency-key", "one");
-    let first = edge.ask(with(request.clone(), "x-portolan-resumable", "true")).await.text();
+    let first = edge.send(with(request.clone(), "x-portolan-resumable", "true")).await.text();
     let id = first.lines().find_map(|line| line.strip_prefix("id: ")).unwrap();
     let resume = with(edge.world.caller().get("/v1/streams"), "last-event-id", id);
     for (policy, expected) in [
@@ -200,7 +201,7 @@ async fn a_later_policy_withholds_a_replay_and_a_resumed_stream() {
     ] {
         edge.apply(policy, |_config| {}).await;
         for (again, expected) in [&request, &resume].into_iter().zip(expected) {
-            let text = edge.ask(again.clone()).await.text();
+            let text = edge.send(again.clone()).await.text();
             assert!(text.contains(expected), "{policy:?}: {text}");
         }
     }
@@ -259,7 +260,7 @@ async fn the_content_log_has_the_answers_of_sessions_tensors_and_tools() {
         let edge = PolicyEdge::start(entry.family(), Path::Named).await;
         edge.apply(Policy::ContentLog, |_config| {}).await;
         for question in ["question", "only deltas"] {
-            edge.send(entry, Policy::None, &format!("{question} {MAIL}"), None).await;
+            edge.send_text(entry, Policy::None, &format!("{question} {MAIL}"), None).await;
             let logged = super::wait_for_log(&edge, question).await;
             let output: Vec<_> = logged.output.iter().map(|one| one.text.as_str()).collect();
             assert_eq!(

@@ -208,7 +208,7 @@ impl PolicyEdge {
     }
 
     /// Sends `text` and waits for the result, which it describes.
-    pub(super) async fn send(
+    pub(super) async fn send_text(
         &self,
         entry: Entry,
         policy: Policy,
@@ -266,7 +266,7 @@ impl PolicyEdge {
             }
             _json => self.post(&path, body.to_string()),
         };
-        self.ask(request).await.text()
+        self.send(request).await.text()
     }
 
     /// A request with the headers that the policies' rules and scenarios read.
@@ -274,7 +274,7 @@ impl PolicyEdge {
         with(with(self.world.caller().post(path, body), "x-class", "secret"), "x-portolan-scenario", "work")
     }
 
-    pub(super) async fn ask(&self, request: Request<Full<Bytes>>) -> TestResponse {
+    pub(super) async fn send(&self, request: Request<Full<Bytes>>) -> TestResponse {
         soon(self.world.caller().over(Transport::Plain1, request)).await
     }
 
@@ -308,15 +308,17 @@ impl PolicyEdge {
     pub(super) async fn run_batch(&self, body: &Value, query: &str) -> String {
         let line = json!({"custom_id": "a", "method": "POST", "url": CHAT, "body": body}).to_string();
         let file =
-            self.ask(self.form("/v1/files", &[("file; filename=a", &line), ("purpose", "batch")])).await;
+            self.send(self.form("/v1/files", &[("file; filename=a", &line), ("purpose", "batch")])).await;
         if file.status != 200 {
             return file.text();
         }
         let order = json!({"input_file_id": file.json()["id"], "endpoint": CHAT, "completion_window": "24h"});
         let before = self.batch_calls().await;
-        let batch = self.ask(self.post(&format!("/v1/batches{query}"), order.to_string())).await.json();
+        let batch = self.send(self.post(&format!("/v1/batches{query}"), order.to_string())).await.json();
         until(async || (self.batch_calls().await > before).then_some(())).await;
-        self.ask(self.post(&format!("/v1/batches/{}/cancel", batch["id"].as_str().unwrap()), "")).await.text()
+        self.send(self.post(&format!("/v1/batches/{}/cancel", batch["id"].as_str().unwrap()), ""))
+            .await
+            .text()
     }
 
     /// The number of batches' lines that have a record.

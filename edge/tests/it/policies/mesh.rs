@@ -42,7 +42,7 @@ impl PolicyEdge {
         edge.world.install_provider_keys().await;
         let first = Entry::all().into_iter().find(|entry| entry.family() == family).unwrap();
         until(async || {
-            edge.send(first, Policy::None, "warm", None).await;
+            edge.send_text(first, Policy::None, "warm", None).await;
             edge.other.received("warm").pop()
         })
         .await;

@@ -34,7 +34,7 @@ async fn check((policy, expected): (Policy, Outcome), marker: &str, adjust: fn(&
     body["stream"] = json!(true);
     let at_both = until(async || edge.own.received(marker).pop().zip(edge.other.received(marker).pop()));
     let response =
-        match select(Box::pin(edge.ask(edge.post(CHAT, body.to_string()))), Box::pin(at_both)).await {
+        match select(Box::pin(edge.send(edge.post(CHAT, body.to_string()))), Box::pin(at_both)).await {
             Either::Left((response, _at_both)) => response.text(),
             Either::Right(_in_progress) => String::new(),
         };

@@ -87,10 +87,10 @@ async fn an_operator_can_refuse_unpriced_fields_and_allow_some() {
     assert_eq!((&seen.sent["models"], seen.lost.as_str()), (&json!(["dear"]), ""));
     for path in [CHAT, MESSAGES] {
         let body = request(path, &json!({"service_tier": "priority"})).to_string();
-        let refused = rig.stage.ask(rig.stage.post(path, body)).await;
+        let refused = rig.stage.send(rig.stage.post(path, body)).await;
         assert!(refused.status == 400 && refused.text().contains("`service_tier` can change"), "{refused:?}");
     }
-    assert!(rig.stage.is_unasked().await);
+    assert!(rig.stage.has_no_request().await);
 }
 
 #[test]
@@ -230,7 +230,7 @@ async fn each_extra_is_held_before_the_request_is_sent() {
         let body = request(MESSAGES, &merged(fields.clone(), &long)).to_string();
         let answer = match fits {
             true => stage.exchange(stage.post(MESSAGES, body), JSON, message(&json!({})).to_string()).await.0,
-            false => stage.ask(stage.post(MESSAGES, body)).await,
+            false => stage.send(stage.post(MESSAGES, body)).await,
         };
         assert_eq!(answer.status, if fits { 200 } else { 402 }, "{fields}");
     }

@@ -63,10 +63,10 @@ async fn a_compaction_passes_without_a_cap_and_is_charged() {
         (r#""stream":true"#, "`stream`"),
     ] {
         let refused =
-            stage.ask(stage.post(COMPACT, format!(r#"{{"model":"m","input":"hi",{field}}}"#))).await;
+            stage.send(stage.post(COMPACT, format!(r#"{{"model":"m","input":"hi",{field}}}"#))).await;
         assert!(refused.status == 400 && refused.text().contains(words), "{refused:?}");
     }
-    assert!(stage.is_unasked().await);
+    assert!(stage.has_no_request().await);
 }
 
 #[tokio::test]
@@ -75,8 +75,8 @@ async fn a_strict_budget_must_hold_the_context_as_the_output_of_a_compaction() {
         let model = format!("{PRICE}, dialect: responses, output_cap: 50{context}");
         let stage = Box::pin(TwoEdgeSetup::with(&model, "http", 5_000, |_config| {})).await;
         stage.here.host.formats().raise(2);
-        let refused = stage.ask(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
-        assert!(refused.text().contains(words) && stage.is_unasked().await, "{refused:?}");
+        let refused = stage.send(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
+        assert!(refused.text().contains(words) && stage.has_no_request().await, "{refused:?}");
     }
 }
 
@@ -84,9 +84,9 @@ async fn a_strict_budget_must_hold_the_context_as_the_output_of_a_compaction() {
 async fn a_compaction_is_refused_where_it_would_be_converted() {
     for (dialect, level) in [("openai", 2), ("responses", 1)] {
         let stage = start(&format!("{PRICE}, dialect: {dialect}"), level).await;
-        let refused = stage.ask(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
+        let refused = stage.send(stage.post(COMPACT, r#"{"model":"m","input":"hi"}"#)).await;
         assert_eq!((refused.status.as_u16(), &refused.json()["error"]["param"]), (400, &json!("model")));
-        assert!(refused.text().contains("cannot compact") && stage.is_unasked().await);
+        assert!(refused.text().contains("cannot compact") && stage.has_no_request().await);
     }
 }
 
@@ -104,8 +104,8 @@ async fn searches_are_limited_and_charged_and_other_fees_are_dropped() {
         "tools": [{"type": "web_search"}, {"type": "shell"}]});
     assert_eq!((sent, stage.receipt(1).await.cost), (expected, NanoUsd(2_030)));
     assert_eq!(lost(&told), "service_tier max_tool_calls tools[1] tools[2] input[0].tools[0]");
-    let refused = stage.ask(stage.post(PATH, r#"{"model":"m","input":"hi","background":true}"#)).await;
-    assert!(refused.status == 400 && refused.text().contains("`background`") && stage.is_unasked().await);
+    let refused = stage.send(stage.post(PATH, r#"{"model":"m","input":"hi","background":true}"#)).await;
+    assert!(refused.status == 400 && refused.text().contains("`background`") && stage.has_no_request().await);
 }
 
 #[tokio::test]
@@ -135,8 +135,8 @@ async fn input_that_the_provider_loads_by_id_has_no_bound_without_a_context() {
     exchange(&stage, PATH, &json!({"model": "m", "input": "hi"}), &reasoning).await;
     let input =
         json!([{"role": "user", "content": "hi"}, {"type": "reasoning", "id": "rs_1", "summary": []}]);
-    let refused = stage.ask(stage.post(PATH, json!({"model": "m", "input": input}).to_string())).await;
-    assert!(refused.text().contains("unbounded_cost") && stage.is_unasked().await, "{refused:?}");
+    let refused = stage.send(stage.post(PATH, json!({"model": "m", "input": input}).to_string())).await;
+    assert!(refused.text().contains("unbounded_cost") && stage.has_no_request().await, "{refused:?}");
 }
 
 #[tokio::test]
@@ -145,13 +145,13 @@ async fn a_stream_that_fails_or_is_left_is_charged_for_its_output() {
     let mut failed = response(&json!([]));
     (failed["status"], failed["error"]) = (json!("failed"), json!({"code": "server_error", "message": "no"}));
     let serving = async {
-        let (_sent, saying) = stage.asked().await.answer(EVENTS);
-        saying.say(format!("{CREATED}{DELTA}"));
-        saying
+        let (_sent, writer) = stage.next_request().await.answer(EVENTS);
+        writer.write(format!("{CREATED}{DELTA}"));
+        writer
     };
-    let (mut open, saying) = tokio::join!(stage.open(stage.post(PATH, STREAMED)), serving);
+    let (mut open, writer) = tokio::join!(stage.open(stage.post(PATH, STREAMED)), serving);
     open.until("three").await;
-    saying.say(format!("data: {}\n\n", json!({"type": "response.failed", "response": failed})));
+    writer.write(format!("data: {}\n\n", json!({"type": "response.failed", "response": failed})));
     assert!(open.until("response.failed").await.contains("upstream_error"));
     let receipt = stage.receipt(1).await;
     assert_eq!(
@@ -159,14 +159,14 @@ async fn a_stream_that_fails_or_is_left_is_charged_for_its_output() {
         (Outcome::Cut, Tokens(10), Tokens(2))
     );
     let serving = async {
-        let (_sent, saying) = stage.asked().await.answer(EVENTS);
-        saying.say(format!("{CREATED}{DELTA}"));
-        saying
+        let (_sent, writer) = stage.next_request().await.answer(EVENTS);
+        writer.write(format!("{CREATED}{DELTA}"));
+        writer
     };
-    let (mut open, saying) = tokio::join!(stage.open(stage.post(PATH, STREAMED)), serving);
+    let (mut open, writer) = tokio::join!(stage.open(stage.post(PATH, STREAMED)), serving);
     open.until("three").await;
     drop(open);
-    saying.cancelled().await;
+    writer.cancelled().await;
     let receipt = stage.receipt(2).await;
     assert!(
         receipt.outcome == Outcome::CallerGone && (2..=5).contains(&receipt.usage.output.0),

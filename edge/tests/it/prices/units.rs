@@ -74,7 +74,7 @@ async fn a_tool_that_a_message_defines_needs_a_price_too() {
         let messages = json!([{"role": "user", "content": "hi"}, {"role": "system", "content": [block]}]);
         stage.post("/v1/messages", json!({"model": "m", "max_tokens": 5, "messages": messages}).to_string())
     };
-    let refused = stage.ask(request("advisor_20260301")).await;
+    let refused = stage.send(request("advisor_20260301")).await;
     assert!(refused.status == 400 && refused.text().contains("messages[1]"), "{refused:?}");
     let answer = json!({"content": [{"type": "server_tool_use", "name": "bash_code_execution"}], "usage": {"input_tokens": 9}});
     let (told, _sent) = stage.exchange(request("code_execution_20260120"), JSON, answer.to_string()).await;
@@ -91,7 +91,7 @@ async fn a_stream_that_the_edge_stops_pays_for_the_usage_and_tools_that_its_peer
     let (mut response, body) = Box::pin(open_stream(&stage, CHAT, &request, &[first])).await;
     response.until("found").await;
     // No block has this index, so the event cannot be translated.
-    body.say(format!("data: {}\n\n", json!({"type": "content_block_stop", "index": 9})));
+    body.write(format!("data: {}\n\n", json!({"type": "content_block_stop", "index": 9})));
     response.until("upstream_invalid").await;
     let receipt = stage.receipt(1).await;
     assert_eq!((receipt.usage.input.0, receipt.cost.0), (900, 35), "{receipt:?}");
@@ -138,9 +138,9 @@ async fn open_stream(
     events: &[Value],
 ) -> (OpenResponse, UpstreamBody) {
     let serving = async {
-        let (_request, body) = stage.asked().await.answer(EVENTS);
+        let (_request, body) = stage.next_request().await.answer(EVENTS);
         for event in events {
-            body.say(format!("data: {event}\n\n"));
+            body.write(format!("data: {event}\n\n"));
         }
         body
     };

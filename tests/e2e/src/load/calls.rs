@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::connection::LoadConnection;
 use super::process;
-use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
+use super::report::{SummaryLine, histogram, micros, print_line, quantiles, record};
 use super::target::{CallerArgs, LoadTarget, RequestSpec};
 use crate::client::ClientError;
 
@@ -218,18 +218,18 @@ fn print(
     let cpu = after.cpu.saturating_sub(before.cpu);
     let cpu_us = cpu.as_secs_f64() * 1e6 / (served + failed).max(1) as f64;
     let busy = cpu.as_secs_f64() / wall.as_secs_f64() * 100.0;
-    say(&format!(
+    print_line(&format!(
         "{served} calls served, {failed} failed in {:.2} s: {per_s:.0} calls/s",
         wall.as_secs_f64()
     ));
     for (kind, count) in &total.failures {
-        say(&format!("  {count} × {kind}"));
+        print_line(&format!("  {count} × {kind}"));
     }
-    say(&format!("latency: {}", quantiles(&total.latency)));
+    print_line(&format!("latency: {}", quantiles(&total.latency)));
     if let Some(lag) = lag {
-        say(&format!("the load's own clock was late: {}", quantiles(lag)));
+        print_line(&format!("the load's own clock was late: {}", quantiles(lag)));
     }
-    say(&format!(
+    print_line(&format!(
         "gateway: {cpu_us:.1} µs CPU per call, {busy:.0} % of a core, {:.1} MiB resident",
         after.rss_kib as f64 / 1024.0
     ));
@@ -243,5 +243,5 @@ fn print(
         .with("busy", format_args!("{busy:.0}"))
         .with("rss_kib", after.rss_kib)
         .with("failed", failed)
-        .say();
+        .print();
 }

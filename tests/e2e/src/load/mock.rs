@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use super::report::say;
+use super::report::print_line;
 use super::target::loopback;
 use crate::client::ClientError;
 use crate::http1::{self, BodyFraming, BodyReader};
@@ -56,7 +56,7 @@ const STAMP_DIGITS: usize = 19;
 /// Serves until the process is ended.
 pub(super) async fn run(options: MockOptions) -> Result<(), ClientError> {
     let listener = TcpListener::bind(loopback(options.listen)?).await?;
-    say(&format!("mock upstream on http://{}", listener.local_addr()?));
+    print_line(&format!("mock upstream on http://{}", listener.local_addr()?));
     let mock = Rc::new(MockResponses::new(&options));
     LocalSet::new()
         .run_until(async move {

@@ -16,7 +16,7 @@ pub(super) fn record(histogram: &mut Histogram<u64>, latency: std::time::Duratio
 }
 
 /// Prints a line.
-pub(super) fn say(line: &str) {
+pub(super) fn print_line(line: &str) {
     // Nobody may be reading any more.
     drop(writeln!(std::io::stdout().lock(), "{line}"));
 }
@@ -57,7 +57,7 @@ impl SummaryLine {
         self
     }
 
-    pub(super) fn say(self) {
-        say(&self.0);
+    pub(super) fn print(self) {
+        print_line(&self.0);
     }
 }

@@ -14,7 +14,7 @@ use memchr::memmem;
 use tokio::sync::mpsc;
 
 use super::connection::LoadConnection;
-use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
+use super::report::{SummaryLine, histogram, micros, print_line, quantiles, record};
 use super::target::{CallerArgs, LoadTarget, RequestSpec};
 use crate::client::ClientError;
 
@@ -107,7 +107,12 @@ pub(super) async fn run(options: SteadyOptions) -> Result<(), ClientError> {
     let begin = tokio::time::Instant::from_std(start);
     let (rate, share, stormy) = (options.rate, options.streams_share, Arc::clone(&edges));
     let calls = u64::from(rate) * options.seconds;
-    say(&format!("{rate} calls/s for {} s to {} edges from {}", options.seconds, edges.len(), clock_time()));
+    print_line(&format!(
+        "{rate} calls/s for {} s to {} edges from {}",
+        options.seconds,
+        edges.len(),
+        clock_time()
+    ));
     tokio::spawn(async move {
         for number in 0..calls {
             tokio::time::sleep_until(begin + Duration::from_secs(1).mul_f64(number as f64 / f64::from(rate)))
@@ -126,7 +131,7 @@ pub(super) async fn run(options: SteadyOptions) -> Result<(), ClientError> {
         all.insert(end.number, end);
     }
     if options.storm_every > 0 {
-        say(&format!("{} streams left in storms", stormed.await?));
+        print_line(&format!("{} streams left in storms", stormed.await?));
     }
     print(&all.into_values().collect::<Vec<_>>());
     Ok(())
@@ -298,7 +303,7 @@ impl fmt::Display for CallFailure {
 
 fn tell(end: &CallResult, failure: &CallFailure) {
     let what = if end.is_stream { "stream" } else { "call" };
-    say(&format!(
+    print_line(&format!(
         "{} failed: {what} {} started at {:.3} s, lasted {:.3} s: {failure}",
         clock_time(),
         end.number,
@@ -352,12 +357,15 @@ fn print(ends: &[CallResult]) {
     let moved = ends.iter().filter(|end| end.moved).count();
     let streams = ends.iter().filter(|end| end.is_stream).count();
     let outage = longest_outage(ends);
-    say(&format!("calls {} (streams {streams}), moved to another edge {moved}, failed {failed}", ends.len()));
+    print_line(&format!(
+        "calls {} (streams {streams}), moved to another edge {moved}, failed {failed}",
+        ends.len()
+    ));
     for (kind, count) in &kinds {
-        say(&format!("  {count:>6} × {kind}"));
+        print_line(&format!("  {count:>6} × {kind}"));
     }
-    say(&format!("longest outage {:.3} s", outage.as_secs_f64()));
-    say(&format!("first byte: {}", quantiles(&first_byte)));
+    print_line(&format!("longest outage {:.3} s", outage.as_secs_f64()));
+    print_line(&format!("first byte: {}", quantiles(&first_byte)));
     SummaryLine::new()
         .with("calls", ends.len())
         .with("failed", failed)
@@ -365,7 +373,7 @@ fn print(ends: &[CallResult]) {
         .with("moved", moved)
         .with("longest_outage_ms", outage.as_millis())
         .with("first_byte_p99_us", format_args!("{:.0}", micros(&first_byte, 0.99)))
-        .say();
+        .print();
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::connection::{LoadConnection, PendingResponse};
 use super::mock::wall_ns;
 use super::process::{self, ResourceUsage};
-use super::report::{SummaryLine, histogram, micros, quantiles, record, say};
+use super::report::{SummaryLine, histogram, micros, print_line, quantiles, record};
 use super::target::{CallerArgs, LoadTarget, RequestSpec};
 use crate::client::ClientError;
 
@@ -233,18 +233,18 @@ fn print(
     let cpu_us = window.cpu.as_secs_f64() * 1e6 / window.chunks.max(1) as f64;
     let grown = window.rss_kib.saturating_sub(window.rss_kib_before) as f64 / f64::from(options.streams);
     let per_s = window.chunks as f64 / window.wall.as_secs_f64();
-    say(&format!(
+    print_line(&format!(
         "{} streams, {} broken, {received} chunks; all open for {:.1} s with {per_s:.0} chunks/s",
         options.streams,
         broken.len(),
         window.wall.as_secs_f64()
     ));
     for reason in broken.iter().take(5) {
-        say(&format!("  broken: {reason}"));
+        print_line(&format!("  broken: {reason}"));
     }
-    say(&format!("chunks kept: {}", quantiles(&timing.delay)));
-    say(&format!("gap of {} ms: {}", options.gap_ms, quantiles(&timing.gap)));
-    say(&format!(
+    print_line(&format!("chunks kept: {}", quantiles(&timing.delay)));
+    print_line(&format!("gap of {} ms: {}", options.gap_ms, quantiles(&timing.gap)));
+    print_line(&format!(
         "gateway: {cpu_us:.1} µs CPU per chunk, {:.0} % of a core, {grown:.1} KiB per stream, {:.1} MiB resident",
         window.cpu.as_secs_f64() / window.wall.as_secs_f64() * 100.0,
         window.rss_kib as f64 / 1024.0
@@ -258,5 +258,5 @@ fn print(
         .with("delay_p99_us", format_args!("{:.0}", micros(&timing.delay, 0.99)))
         .with("gap_p99_us", format_args!("{:.0}", micros(&timing.gap, 0.99)))
         .with("broken", broken.len())
-        .say();
+        .print();
 }

@@ -112,7 +112,7 @@ impl Setup {
     async fn try_call(&self, region: &str, model: &str, input: &[Value]) -> Option<TestResponse> {
         let body = json!({"model": model, "store": false, "input": input});
         let request = post("/v1/responses", &TenantConfig::new(TENANT).key(), body.to_string());
-        self.mesh.client().ask(&self.mesh.plain(region), request).await.ok()
+        self.mesh.client().send(&self.mesh.plain(region), request).await.ok()
     }
 
     /// The first item of a successful response, and the accounts that were asked.
@@ -161,7 +161,8 @@ async fn weights_divide_conversations_and_usage_shows_what_caches_save() {
         report.trim_end().ends_with(",0.8000,0.00216").then_some(())
     })
     .await;
-    let metrics = setup.mesh.client().ask(&setup.mesh.plain("us"), get("/metrics", "")).await.unwrap().text();
+    let metrics =
+        setup.mesh.client().send(&setup.mesh.plain("us"), get("/metrics", "")).await.unwrap().text();
     assert!(metrics.contains(r#"portolan_prompt_cache_nanousd_total{model="keys",effect="saved"} 720000"#));
 
     let first = setup.converse(&["us"], "keys", 0).await.pop_first();

@@ -108,7 +108,7 @@ async fn pay(client: TestClient, url: String, key: String, stop: StopToken) -> u
 async fn accepted(mesh: &Mesh, tenant: &TenantConfig) -> usize {
     let mut accepted = 0;
     for url in mesh.facts.nodes.iter().filter_map(|node| node.plain.as_ref()) {
-        let answer = mesh.client().ask(url, get("/v1/models", &tenant.key())).await.unwrap();
+        let answer = mesh.client().send(url, get("/v1/models", &tenant.key())).await.unwrap();
         accepted += usize::from(answer.status != 401);
     }
     accepted

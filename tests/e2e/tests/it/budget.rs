@@ -37,7 +37,7 @@ async fn exactly_a_hundred_of_a_thousand(mesh: &Mesh) {
     story.apply(mesh);
     known_everywhere(mesh, &story, "cent").await;
 
-    let answers = in_parallel(mesh, &story, 1_000, &ask("cent", 8)).await;
+    let answers = in_parallel(mesh, &story, 1_000, &request_body("cent", 8)).await;
     assert_eq!(answers.get(&200), Some(&100), "{answers:?}");
     assert_eq!(answers.get(&402), Some(&900), "{answers:?}");
 
@@ -46,7 +46,7 @@ async fn exactly_a_hundred_of_a_thousand(mesh: &Mesh) {
 
     let (client, url) = (mesh.client(), mesh.url("eu"));
     until("the whole spend in the key's own report", async || {
-        let answer = client.ask(&url, get("/v1/key", &story.key())).await.ok()?;
+        let answer = client.send(&url, get("/v1/key", &story.key())).await.ok()?;
         let info: Value = serde_json::from_slice(&answer.body).ok()?;
         let budget = &info["budgets"][0];
         (info["central_reachable"] == true
@@ -69,7 +69,7 @@ async fn charged_within_one_hold_of_the_limit(mesh: &Mesh) {
     let mut largest_hold = 0;
     for round in 0_u64..200 {
         let cap = 20 + round * 37 % 200;
-        let body = ask("tokens", cap);
+        let body = request_body("tokens", cap);
         largest_hold = largest_hold.max(body.len() as u64 + 64 + cap);
         let answers = in_parallel(mesh, &story, 60, &body).await;
         assert!(answers.keys().all(|status| [200, 402].contains(status)), "{answers:?}");
@@ -78,7 +78,7 @@ async fn charged_within_one_hold_of_the_limit(mesh: &Mesh) {
         }
     }
     // What is left pays for single calls, as long as a whole hold fits.
-    let (mut refused, body) = (0, ask("tokens", 20));
+    let (mut refused, body) = (0, request_body("tokens", 20));
     while refused < 5 {
         match in_parallel(mesh, &story, 1, &body).await.contains_key(&200) {
             true => refused = 0,
@@ -119,7 +119,7 @@ async fn credit_is_asked_back_and_metrics_tell(mesh: &Mesh) {
         line.and_then(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).unwrap_or(0)
     };
     let counted = async |name: &str| {
-        let answer = mesh.client().ask(&eu, get("/metrics", "")).await.unwrap();
+        let answer = mesh.client().send(&eu, get("/metrics", "")).await.unwrap();
         of(std::str::from_utf8(&answer.body).unwrap(), name)
     };
     let by_central =
@@ -217,7 +217,7 @@ async fn known_everywhere(mesh: &Mesh, story: &TenantConfig, model: &str) {
         let mut known = false;
         for _ in 0..2_000 {
             let answer =
-                mesh.client().ask(&mesh.plain(region), get("/v1/models", &story.key())).await.unwrap();
+                mesh.client().send(&mesh.plain(region), get("/v1/models", &story.key())).await.unwrap();
             known = answer.status == 200
                 && answer.json()["data"].as_array().unwrap().iter().any(|m| m["id"] == model);
             if known {
@@ -242,7 +242,7 @@ fn model(mesh: &Mesh, name: &str, price: &str) -> String {
     )
 }
 
-fn ask(model: &str, cap: u64) -> String {
+fn request_body(model: &str, cap: u64) -> String {
     json!({"model": model, "max_tokens": cap, "messages": [{"role": "user", "content": "One word, please."}]})
         .to_string()
 }

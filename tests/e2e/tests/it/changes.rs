@@ -83,7 +83,7 @@ impl RouteClient {
     async fn look(&self) -> String {
         let mut request = post("/v1/chat/completions", &self.key, self.ask.clone());
         request.headers_mut().insert("x-portolan-debug", "true".parse().unwrap());
-        let answer = self.client.ask(&self.url, request).await.unwrap();
+        let answer = self.client.send(&self.url, request).await.unwrap();
         let Some(told) = answer.headers.get("x-portolan-debug") else {
             return format!("{} {}", answer.status, answer.code());
         };

@@ -33,12 +33,12 @@ async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
 
     mesh.restart("edge-eu");
     let (client, url) = (mesh.client(), mesh.url("eu"));
-    let status = async |key| client.ask(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
+    let status = async |key| client.send(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
     // An edge without a configuration responds with 503 to every key.
     until("the saved configuration", async || status(REVOKED_KEY).await.filter(|status| *status == 401))
         .await;
     // The frozen data is older than any `max_stale_s`. An unknown key would get 401.
-    assert_eq!(client.ask(&url, get("/v1/models", KEY)).await.unwrap().code(), "config_stale");
+    assert_eq!(client.send(&url, get("/v1/models", KEY)).await.unwrap().code(), "config_stale");
 
     restart_central(&mut mesh);
     until("the refreshed configuration", async || status(KEY).await.filter(|status| *status == 200)).await;
@@ -148,7 +148,7 @@ fn assert_contains(found: &Value, expected: &Value) {
 async fn assert_objects(client: &TestClient, url: &str, objects: &Value) {
     for object in objects.as_array().unwrap() {
         let [key, path, body] = ["key", "path", "body"].map(|name| object[name].as_str().unwrap());
-        let found = client.ask(url, get(path, key)).await.unwrap();
+        let found = client.send(url, get(path, key)).await.unwrap();
         if path.ends_with("/content") {
             assert_eq!(found.text(), body, "{path}");
         } else {
@@ -168,7 +168,7 @@ async fn assert_usage(mesh: &Mesh, expected: &Value) {
     let operator = TestClient::operator(&mesh.facts.operator, "central-eu");
     let url = format!("https://{}", mesh.facts.admin[0]);
     for (path, report) in expected["spend"].as_object().unwrap() {
-        assert_contains(&operator.ask(&url, get(path, "")).await.unwrap().json(), report);
+        assert_contains(&operator.send(&url, get(path, "")).await.unwrap().json(), report);
     }
 }
 

@@ -26,7 +26,7 @@ async fn send(mesh: &Mesh, region: &str, cookie: &str, path: &str, body: &Value)
     ] {
         request.headers_mut().insert(name, value.parse().unwrap());
     }
-    mesh.client().ask(&url, request).await.unwrap()
+    mesh.client().send(&url, request).await.unwrap()
 }
 
 fn cookie(response: &TestResponse) -> String {

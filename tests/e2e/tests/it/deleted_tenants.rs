@@ -84,7 +84,7 @@ async fn answered(mesh: &Mesh, key: &str, model: &str, status: u16) -> String {
         let mut request = post("/v1/chat/completions", key, body.to_string());
         request.headers_mut().insert("idempotency-key", model.parse().unwrap());
         let answer =
-            mesh.client().ask(&mesh.plain("eu"), request).await.ok().filter(|one| one.status == status)?;
+            mesh.client().send(&mesh.plain("eu"), request).await.ok().filter(|one| one.status == status)?;
         Some(answer.headers.get("x-request-id")?.to_str().ok()?.to_owned())
     })
     .await
@@ -92,7 +92,7 @@ async fn answered(mesh: &Mesh, key: &str, model: &str, status: u16) -> String {
 
 async fn read(mesh: &Mesh, credentials: &std::path::Path, path: &str) -> Value {
     let url = format!("https://{}", mesh.facts.admin.first().unwrap());
-    let answer = TestClient::operator(credentials, "central-eu").ask(&url, get(path, "")).await.unwrap();
+    let answer = TestClient::operator(credentials, "central-eu").send(&url, get(path, "")).await.unwrap();
     assert_eq!(answer.status, 200, "{path}: {answer:?}");
     answer.json()
 }

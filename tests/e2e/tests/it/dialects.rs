@@ -56,7 +56,7 @@ async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
     let answered = asking.chat("either", json!({"n": 2})).await;
     assert_eq!((answered.status.as_u16(), plain.calls()), (200, 1), "{answered:?}");
     // 529 moves the call on, too.
-    let moved = asking.saying("either", "busy", json!({})).await;
+    let moved = asking.writer("either", "busy", json!({})).await;
     assert_eq!((moved.status.as_u16(), plain.calls()), (200, 2), "{moved:?}");
     let response = asking.respond(json!({"model": "plain", "input": "hi"})).await.json();
     assert_eq!(response["status"], "completed", "{response}");
@@ -92,7 +92,7 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
         let asking = DialectClient { client: mesh.client(), url: mesh.plain(region), key: story.key() };
         let served = async |words, more: Value| {
             until("it is served", async || {
-                Some(asking.saying(model, words, more.clone()).await).filter(|answer| answer.status == 200)
+                Some(asking.writer(model, words, more.clone()).await).filter(|answer| answer.status == 200)
             })
             .await
         };
@@ -111,14 +111,14 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
         let response = asking.respond(json!({"model": model, "input": "Good day"})).await.json();
         assert_eq!(response["output"][0]["content"][0]["text"], "Good day", "{response}");
 
-        let wrong = asking.saying(model, "wrong", json!({})).await;
+        let wrong = asking.writer(model, "wrong", json!({})).await;
         assert_eq!(
             (wrong.status.as_u16(), &wrong.json()["error"]["message"]),
             (400, &json!("heat is too high"))
         );
         let cut = format!("{:?}", served("cut", json!({"stream": true})).await.body);
         assert!(cut.contains("upstream_cut") && !cut.contains("[DONE]"), "{cut}");
-        let busy = asking.saying(model, "busy", json!({"stream": true})).await;
+        let busy = asking.writer(model, "busy", json!({"stream": true})).await;
         assert!(busy.status.is_server_error() && !format!("{busy:?}").contains("inner"), "{busy:?}");
     }
 }
@@ -179,7 +179,7 @@ async fn answers(
     assert_eq!(body["choices"][0]["finish_reason"], "stop");
     assert_eq!([&body["usage"]["prompt_tokens"], &body["usage"]["completion_tokens"]], [10, 9]);
     assert_eq!(body["usage"]["prompt_tokens_details"]["cached_tokens"], 5, "{body}");
-    let asked = server.asked();
+    let asked = server.last_request();
     assert_eq!(asked.path, path);
     let record = recorded(mesh, &answer).await;
     assert_eq!(record["cost"], cost, "{record}");
@@ -216,7 +216,7 @@ async fn streams(mesh: &Mesh, asking: &DialectClient, (model, cost): (&str, u64)
     let usage = &chunks.last().unwrap()["usage"];
     assert_eq!([&usage["prompt_tokens"], &usage["completion_tokens"]], [10, 9], "{chunks:?}");
 
-    let broken = asking.saying(model, "break", streams).await;
+    let broken = asking.writer(model, "break", streams).await;
     let said = String::from_utf8(broken.body.to_vec()).unwrap();
     assert!(said.contains("all is well") && !said.contains("[DONE]"), "{said}");
     let last = said.trim_end().rsplit("data: ").next().unwrap();
@@ -271,10 +271,10 @@ struct DialectClient {
 
 impl DialectClient {
     async fn chat(&self, model: &str, more: Value) -> TestResponse {
-        self.saying(model, "hi", more).await
+        self.writer(model, "hi", more).await
     }
 
-    async fn saying(&self, model: &str, words: &str, more: Value) -> TestResponse {
+    async fn writer(&self, model: &str, words: &str, more: Value) -> TestResponse {
         let mut body = json!({"model": model, "messages": [{"role": "user", "content": words}]});
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         self.client.post(&self.url, "/v1/chat/completions", &self.key, body.to_string()).await.unwrap()

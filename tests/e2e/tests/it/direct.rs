@@ -118,7 +118,7 @@ async fn a_replica_gets_its_credential_which_stays_in_its_region_and_at_its_orig
 async fn call(mesh: &Mesh, region: &str) -> Option<TestResponse> {
     let body = json!({"model": "m", "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
     let request = post("/v1/chat/completions?debug=true", &TenantConfig::new(TENANT).key(), body.to_string());
-    mesh.client().ask(&mesh.plain(region), request).await.ok()
+    mesh.client().send(&mesh.plain(region), request).await.ok()
 }
 
 async fn until_served(mesh: &Mesh, region: &str, path: &str) {

@@ -49,7 +49,7 @@ async fn starts_without_central(mesh: &mut Mesh, callers: &mut Callers) {
     callers.until_served(mesh, &url).await;
     let before = callers.paid;
     let refused = loop {
-        let answer = callers.ask(mesh, &url, &callers.strict).await.unwrap();
+        let answer = callers.send(mesh, &url, &callers.strict).await.unwrap();
         if answer.status != 200 {
             break answer;
         }
@@ -103,13 +103,13 @@ struct Callers {
 }
 
 impl Callers {
-    async fn ask(&self, mesh: &Mesh, url: &str, story: &TenantConfig) -> Option<TestResponse> {
+    async fn send(&self, mesh: &Mesh, url: &str, story: &TenantConfig) -> Option<TestResponse> {
         let body = json!({"model": "cent", "messages": [{"role": "user", "content": "One word, please."}]});
         mesh.client().post(url, "/v1/chat/completions", &story.key(), body.to_string()).await.ok()
     }
 
     async fn pay(&mut self, mesh: &Mesh, url: &str) -> u16 {
-        let status = self.ask(mesh, url, &self.strict).await.map_or(0, |answer| answer.status.as_u16());
+        let status = self.send(mesh, url, &self.strict).await.map_or(0, |answer| answer.status.as_u16());
         self.paid += u64::from(status == 200);
         status
     }
@@ -122,12 +122,12 @@ impl Callers {
 
     async fn until_served(&self, mesh: &Mesh, url: &str) {
         for _look in 0..600 {
-            if self.ask(mesh, url, &self.free).await.is_some_and(|answer| answer.status == 200) {
+            if self.send(mesh, url, &self.free).await.is_some_and(|answer| answer.status == 200) {
                 return;
             }
             Host::real().sleep(Duration::from_millis(50)).await;
         }
-        assert_eq!(self.ask(mesh, url, &self.free).await.map(|answer| answer.status.as_u16()), Some(200));
+        assert_eq!(self.send(mesh, url, &self.free).await.map(|answer| answer.status.as_u16()), Some(200));
     }
 
     async fn until_paid(&mut self, mesh: &Mesh, url: &str) {

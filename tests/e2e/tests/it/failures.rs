@@ -74,7 +74,7 @@ async fn around(mesh: &Mesh, regions: &[&str], kill: impl FnOnce()) -> Vec<Strin
                 for call in 0..CALLS {
                     begun.fetch_add(1, Ordering::Relaxed);
                     go.notify_one();
-                    match client.post(&url, "/v1/chat/completions", &key, ask()).await {
+                    match client.post(&url, "/v1/chat/completions", &key, request_body()).await {
                         Ok(answer) if answer.status == 200 => {}
                         Ok(answer) => {
                             failed.push(format!("{region} call {call}: {} {}", answer.status, answer.code()));
@@ -118,8 +118,10 @@ async fn balanced(mesh: &Mesh) {
 async fn until_served(mesh: &Mesh, region: &str) {
     let host = Host::real();
     for _ in 0..300 {
-        let answer =
-            mesh.client().post(&mesh.plain(region), "/v1/chat/completions", &mesh.facts.key, ask()).await;
+        let answer = mesh
+            .client()
+            .post(&mesh.plain(region), "/v1/chat/completions", &mesh.facts.key, request_body())
+            .await;
         if answer.is_ok_and(|answer| answer.status == 200) {
             return;
         }
@@ -137,7 +139,7 @@ fn pid(mesh: &Mesh, name: &str) -> u32 {
     mesh.facts.nodes.iter().find(|node| node.name == name).unwrap().pid
 }
 
-fn ask() -> String {
+fn request_body() -> String {
     json!({"model": MODEL, "max_tokens": 4, "messages": [{"role": "user", "content": "Where are you?"}]})
         .to_string()
 }

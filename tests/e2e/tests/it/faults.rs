@@ -64,13 +64,13 @@ async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
     story.apply(&mesh);
     let (client, url, key) = (mesh.client(), mesh.url("eu"), story.key());
     until("the models at the edge", async || {
-        let listed = client.ask(&url, get("/v1/models", &key)).await.ok()?;
+        let listed = client.send(&url, get("/v1/models", &key)).await.ok()?;
         String::from_utf8_lossy(&listed.body).contains("far-13-stream").then_some(())
     })
     .await;
     for (path, shown) in PATHS {
         let served = async || {
-            let answer = ask(&client, &url, &key, &format!("{path}-0-whole"), false).await;
+            let answer = send(&client, &url, &key, &format!("{path}-0-whole"), false).await;
             answer.headers.get("x-portolan-debug")?.to_str().unwrap().contains(shown).then_some(())
         };
         until(shown, served).await;
@@ -83,7 +83,7 @@ async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
                 let (client, url, key) = (client.clone(), url.clone(), key.clone());
                 calls.push(async move {
                     let model = format!("{path}-{number}-{kind}");
-                    let answer = ask(&client, &url, &key, &model, kind == "stream").await;
+                    let answer = send(&client, &url, &key, &model, kind == "stream").await;
                     wrong(&answer, fault, expected).map(|what| format!("{fault:?}, {path}, {kind}: {what}"))
                 });
             }
@@ -128,12 +128,12 @@ fn catalog(url: &str) -> String {
     yaml
 }
 
-async fn ask(client: &TestClient, url: &str, key: &str, model: &str, stream: bool) -> TestResponse {
+async fn send(client: &TestClient, url: &str, key: &str, model: &str, stream: bool) -> TestResponse {
     let body =
         json!({"model": model, "stream": stream, "messages": [{"role": "user", "content": "How are you?"}]});
     let mut request = post("/v1/chat/completions", key, body.to_string());
     request.headers_mut().insert("x-portolan-debug", "true".parse().unwrap());
-    client.ask(url, request).await.unwrap()
+    client.send(url, request).await.unwrap()
 }
 
 /// What is wrong with an answer, if anything is.

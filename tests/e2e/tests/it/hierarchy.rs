@@ -281,12 +281,12 @@ async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
         );
     story.apply(&mesh);
     let (client, url, key) = (mesh.client(), mesh.plain("eu"), story.key());
-    let ask = |more: Value| {
+    let send = |more: Value| {
         let mut body = json!({"model": "either", "messages": [{"role": "user", "content": "hi"}]});
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         body.to_string()
     };
-    let call = async |more: Value| client.post(&url, "/v1/chat/completions", &key, ask(more)).await.unwrap();
+    let call = async |more: Value| client.post(&url, "/v1/chat/completions", &key, send(more)).await.unwrap();
     let dear = json!({
         "n": 3, "reasoning_effort": "high", "tools": [{"type": "function", "function": {"name": "f"}}],
         "tool_choice": "auto", "x_unknown": 1.5,
@@ -298,7 +298,7 @@ async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
     .await;
     let told = answer.headers["x-portolan-budget"].to_str().unwrap();
     assert!(answer.status == 200 && told.ends_with("did=downgrade; off=tools,n,reasoning"), "{told}");
-    let asked = server.asked();
+    let asked = server.last_request();
     let left =
         ["n", "reasoning_effort", "tools", "tool_choice", "x_unknown"].map(|field| asked[field].clone());
     assert_eq!(left, [json!(1), json!("low"), Value::Null, Value::Null, json!(1.5)], "{asked}");
@@ -328,16 +328,16 @@ struct BudgetClient<'a> {
 impl BudgetClient<'_> {
     /// Calls in a scenario.
     async fn call(&self, scenario: Option<&str>) -> TestResponse {
-        self.saying("x-portolan-scenario", scenario).await
+        self.writer("x-portolan-scenario", scenario).await
     }
 
     /// How a call of an end user ends.
     async fn of(&self, user: Option<&str>) -> u16 {
-        self.saying("x-portolan-user", user).await.status.as_u16()
+        self.writer("x-portolan-user", user).await.status.as_u16()
     }
 
     /// Calls as SDKs do: a 503 says that nothing was spent and when to come back.
-    async fn saying(&self, header: &'static str, value: Option<&str>) -> TestResponse {
+    async fn writer(&self, header: &'static str, value: Option<&str>) -> TestResponse {
         let body = json!({"model": "either", "messages": [{"role": "user", "content": "One word, please."}]});
         let mut request = post("/v1/chat/completions", &self.key, body.to_string());
         request.headers_mut().insert("x-portolan-debug", "true".parse().unwrap());
@@ -345,7 +345,7 @@ impl BudgetClient<'_> {
             request.headers_mut().insert(header, value.parse().unwrap());
         }
         until("credit is there", async || {
-            let answer = self.mesh.client().ask(&self.mesh.plain("eu"), request.clone()).await.unwrap();
+            let answer = self.mesh.client().send(&self.mesh.plain("eu"), request.clone()).await.unwrap();
             (answer.status != 503).then_some(answer)
         })
         .await

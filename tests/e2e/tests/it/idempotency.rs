@@ -29,14 +29,14 @@ async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
 
     let first = raced_and_replayed(&mesh, &server, &secret).await;
 
-    let other = ask(&mesh, "us", chat(&secret, "raced", "once", false)).await;
+    let other = send(&mesh, "us", chat(&secret, "raced", "once", false)).await;
     assert_eq!(refusal(&other), "422 idempotency_mismatch");
     for region in REGIONS {
-        let used = ask(&mesh, region, chat(COLLEAGUE, "raced", "once", true));
+        let used = send(&mesh, region, chat(COLLEAGUE, "raced", "once", true));
         assert_eq!(used.await.status, 409, "another API key is not given the answer");
     }
     let used = until("central to hear of the end", async || {
-        let answer = ask(&mesh, "ap", chat(COLLEAGUE, "raced", "once", true)).await;
+        let answer = send(&mesh, "ap", chat(COLLEAGUE, "raced", "once", true)).await;
         (answer.code() == "idempotency_key_used").then_some(answer)
     })
     .await;
@@ -46,12 +46,15 @@ async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
     charged_once(&mesh, &first).await;
 
     server.set(UpstreamFault::None);
-    assert!(!is_replay(&ask(&mesh, "eu", chat(LENIENT, "raced", "once", true)).await), "keys are per tenant");
+    assert!(
+        !is_replay(&send(&mesh, "eu", chat(LENIENT, "raced", "once", true)).await),
+        "keys are per tenant"
+    );
     assert_eq!(
-        refusal(&ask(&mesh, "us", chat(&secret, "freed", "none", false)).await),
+        refusal(&send(&mesh, "us", chat(&secret, "freed", "none", false)).await),
         "404 model_not_found"
     );
-    assert!(!is_replay(&ask(&mesh, "eu", chat(&secret, "freed", "once", false)).await));
+    assert!(!is_replay(&send(&mesh, "eu", chat(&secret, "freed", "once", false)).await));
 
     an_old_answer_uses_no_key(&mesh, &server, &secret).await;
     without_central(&mesh, &secret).await;
@@ -70,7 +73,7 @@ async fn raced_and_replayed(mesh: &Mesh, server: &FaultyUpstream, secret: &str) 
     let (head, body) = heads.swap_remove(0).into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     for region in REGIONS {
-        let again = ask(mesh, region, request()).await;
+        let again = send(mesh, region, request()).await;
         assert!(is_replay(&again));
         assert_eq!((&again.body, &again.headers["content-type"]), (&body, &head.headers["content-type"]));
         assert_eq!(again.headers["x-portolan-original-request"], head.headers["x-request-id"]);
@@ -89,28 +92,28 @@ async fn charged_once(mesh: &Mesh, request: &str) {
 
 /// It stands in for a failure: a prompt retry at another edge is made anew.
 async fn an_old_answer_uses_no_key(mesh: &Mesh, server: &FaultyUpstream, secret: &str) {
-    assert!(!is_replay(&ask(mesh, "eu", chat(secret, "kept", "lasting", false)).await));
+    assert!(!is_replay(&send(mesh, "eu", chat(secret, "kept", "lasting", false)).await));
     server.set(UpstreamFault::Status500);
-    let old = ask(mesh, "eu", chat(secret, "stood-in", "lasting", false)).await;
+    let old = send(mesh, "eu", chat(secret, "stood-in", "lasting", false)).await;
     server.set(UpstreamFault::None);
-    let anew = ask(mesh, "us", chat(secret, "stood-in", "lasting", false)).await;
+    let anew = send(mesh, "us", chat(secret, "stood-in", "lasting", false)).await;
     assert_eq!(old.headers["x-portolan-fallback"], "cached");
     assert!(!is_replay(&anew) && !anew.headers.contains_key("x-portolan-fallback"));
 }
 
 async fn without_central(mesh: &Mesh, secret: &str) {
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| kill(node.pid));
-    let refused = ask(mesh, "eu", chat(secret, "alone", "once", false)).await;
+    let refused = send(mesh, "eu", chat(secret, "alone", "once", false)).await;
     assert_eq!(refusal(&refused), "503 idempotency_unavailable");
-    assert!(is_replay(&ask(mesh, "eu", chat(secret, "freed", "once", false)).await));
+    assert!(is_replay(&send(mesh, "eu", chat(secret, "freed", "once", false)).await));
     let mut plain = chat(secret, "none", "once", false);
     plain.headers_mut().remove("idempotency-key");
-    assert!(!is_replay(&ask(mesh, "eu", plain).await));
+    assert!(!is_replay(&send(mesh, "eu", plain).await));
 
-    let local = ask(mesh, "eu", chat(LENIENT, "alone", "once", false)).await;
+    let local = send(mesh, "eu", chat(LENIENT, "alone", "once", false)).await;
     assert!(!is_replay(&local));
     assert_eq!(local.headers["x-portolan-idempotency"], "local");
-    assert!(is_replay(&ask(mesh, "eu", chat(LENIENT, "alone", "once", false)).await));
+    assert!(is_replay(&send(mesh, "eu", chat(LENIENT, "alone", "once", false)).await));
 }
 
 /// Gives the tenant's API key, once every edge knows everything.
@@ -130,7 +133,7 @@ async fn configure(mesh: &Mesh, server: &FaultyUpstream) -> String {
     mesh.operate(&["apply", "-f", path.to_str().unwrap()]).unwrap();
     for region in REGIONS {
         until("the keys at an edge", async || {
-            ask(mesh, region, get("/v1/models", LENIENT)).await.status.is_success().then_some(())
+            send(mesh, region, get("/v1/models", LENIENT)).await.status.is_success().then_some(())
         })
         .await;
     }
@@ -144,8 +147,8 @@ fn chat(secret: &str, key: &str, model: &str, stream: bool) -> Request<Full<Byte
     request
 }
 
-async fn ask(mesh: &Mesh, region: &str, request: Request<Full<Bytes>>) -> TestResponse {
-    mesh.client().ask(&mesh.plain(region), request).await.unwrap()
+async fn send(mesh: &Mesh, region: &str, request: Request<Full<Bytes>>) -> TestResponse {
+    mesh.client().send(&mesh.plain(region), request).await.unwrap()
 }
 
 /// Of an answer that must be a success.

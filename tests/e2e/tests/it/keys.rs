@@ -20,7 +20,7 @@ async fn no_call_fails_for_a_key_and_usage_tells_which_key_served() {
     story.apply(&mesh);
     let (client, url, key) = (mesh.client(), mesh.url("eu"), story.key());
     until("the model at the edge", async || {
-        let listed = client.ask(&url, get("/v1/models", &key)).await.ok()?;
+        let listed = client.send(&url, get("/v1/models", &key)).await.ok()?;
         String::from_utf8_lossy(&listed.body).contains("pooled").then_some(())
     })
     .await;

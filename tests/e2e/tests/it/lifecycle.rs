@@ -86,7 +86,7 @@ async fn an_edge_that_will_leave_says_so_while_it_still_serves() {
     tests::mesh::rewrite(&edge.config, &format!("lame_duck_ms = 5000\n{config}"));
     mesh.restart("edge-ap");
     let (client, url) = (mesh.client(), mesh.plain("ap"));
-    let ready = async || Some(client.ask(&url, get("/readyz", "")).await.ok()?.status.as_u16());
+    let ready = async || Some(client.send(&url, get("/readyz", "")).await.ok()?.status.as_u16());
     until("it is ready", async || (ready().await == Some(200)).then_some(())).await;
 
     mesh.terminate("edge-ap");
@@ -169,7 +169,8 @@ impl ShutdownFixture {
 
     /// Opens a stream and waits for its first word; what is told of it, and the rest.
     async fn stream(&self, region: &str, model: &str) -> (Value, Incoming) {
-        let answer = self.mesh.client().open(&self.mesh.plain(region), self.ask(model, true)).await.unwrap();
+        let answer =
+            self.mesh.client().open(&self.mesh.plain(region), self.request(model, true)).await.unwrap();
         let (head, mut body) = answer.into_parts();
         let mut seen = Vec::new();
         while !String::from_utf8_lossy(&seen).contains("\"all\"") {
@@ -180,7 +181,7 @@ impl ShutdownFixture {
     }
 
     async fn call(&self, region: &str, model: &str) -> TestResponse {
-        self.mesh.client().ask(&self.mesh.plain(region), self.ask(model, false)).await.unwrap()
+        self.mesh.client().send(&self.mesh.plain(region), self.request(model, false)).await.unwrap()
     }
 
     /// Who served a call, which must succeed.
@@ -190,7 +191,7 @@ impl ShutdownFixture {
         told(&answer.headers)
     }
 
-    fn ask(&self, model: &str, stream: bool) -> Request<Full<Bytes>> {
+    fn request(&self, model: &str, stream: bool) -> Request<Full<Bytes>> {
         let messages = json!([{"role": "user", "content": "Where are you?"}]);
         let ask = json!({"model": model, "stream": stream, "max_tokens": 1, "messages": messages});
         let mut ask = post("/v1/chat/completions", &self.key, ask.to_string());

@@ -18,7 +18,7 @@ async fn a_tenant_with_many_waiting_calls_leaves_another_edges_tenant_its_turns(
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let line = QueueFixture::prepare(&mesh).await;
     let first = until("the only place is taken", async || {
-        let ask = post("/v1/chat/completions", &line.many.key(), line.ask("first", true));
+        let ask = post("/v1/chat/completions", &line.many.key(), line.request_body("first", true));
         let answer = mesh.client().open(&mesh.plain("us"), ask).await.ok()?;
         (answer.status() == 200).then_some(answer)
     })
@@ -72,7 +72,7 @@ impl<'a> QueueFixture<'a> {
         for (region, story) in [("us", &line.many), ("eu", &line.few)] {
             until("the edge knows the key and the model", async || {
                 let answer =
-                    mesh.client().ask(&mesh.plain(region), get("/v1/models", &story.key())).await.ok()?;
+                    mesh.client().send(&mesh.plain(region), get("/v1/models", &story.key())).await.ok()?;
                 answer.body.windows(8).any(|part| part == b"\"narrow\"").then_some(())
             })
             .await;
@@ -80,14 +80,14 @@ impl<'a> QueueFixture<'a> {
         line
     }
 
-    fn ask(&self, user: &str, stream: bool) -> String {
+    fn request_body(&self, user: &str, stream: bool) -> String {
         let messages: Value = json!([{"role": "user", "content": "One word, please."}]);
         json!({"model": "narrow", "stream": stream, "user": user, "messages": messages}).to_string()
     }
 
     fn call(&self, region: &str, story: &TenantConfig, user: &str) -> Task<u16> {
         let (client, url) = (self.mesh.client(), self.mesh.plain(region));
-        let (key, ask) = (story.key(), self.ask(user, false));
+        let (key, ask) = (story.key(), self.request_body(user, false));
         self.host.spawn("caller", async move {
             client.post(&url, "/v1/chat/completions", &key, ask).await.unwrap().status.as_u16()
         })
@@ -98,7 +98,7 @@ impl<'a> QueueFixture<'a> {
         let depth = format!("portolan_queue_depth{{queue=\"server\",priority=\"interactive\"}} {calls}\n");
         let url = self.mesh.plain("eu");
         until("calls wait in Europe", async || {
-            let metrics = self.mesh.client().ask(&url, get("/metrics", "")).await.ok()?;
+            let metrics = self.mesh.client().send(&url, get("/metrics", "")).await.ok()?;
             String::from_utf8_lossy(&metrics.body).contains(&depth).then_some(())
         })
         .await;

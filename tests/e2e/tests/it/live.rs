@@ -60,7 +60,8 @@ async fn the_live_view_follows_demo_traffic_through_a_lost_region_and_a_lost_maj
 async fn wait_for(mesh: &Mesh, what: &str, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let client = TestClient::operator(&mesh.facts.operator, "central-eu");
     let url = format!("https://{}", mesh.facts.admin[0]);
-    until(what, async || Some(client.ask(&url, get(path, "")).await.unwrap().json()).filter(&is_wanted)).await
+    until(what, async || Some(client.send(&url, get(path, "")).await.unwrap().json()).filter(&is_wanted))
+        .await
 }
 
 fn list(value: &Value) -> &[Value] {

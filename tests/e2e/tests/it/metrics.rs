@@ -56,12 +56,12 @@ async fn attempts_timeouts_first_bytes_tokens_and_cost_are_counted_by_provider()
 async fn call(mesh: &Mesh, region: &str, model: &str) -> u16 {
     let body = json!({"model": model, "max_tokens": 4, "messages": [{"role": "user", "content": "hi"}]});
     let request = post("/v1/chat/completions", &TenantConfig::new(TENANT).key(), body.to_string());
-    mesh.client().ask(&mesh.plain(region), request).await.unwrap().status.as_u16()
+    mesh.client().send(&mesh.plain(region), request).await.unwrap().status.as_u16()
 }
 
 /// The value of the series `portolan_provider_SERIES` at an edge; 0 if it is absent.
 async fn sample(mesh: &Mesh, region: &str, series: &str) -> u64 {
-    let response = mesh.client().ask(&mesh.plain(region), get("/metrics", "")).await.unwrap();
+    let response = mesh.client().send(&mesh.plain(region), get("/metrics", "")).await.unwrap();
     let (page, prefix) = (String::from_utf8_lossy(&response.body), format!("portolan_provider_{series} "));
     page.lines().find_map(|line| line.strip_prefix(&prefix)).map_or(0, |value| value.parse().unwrap())
 }

@@ -23,7 +23,7 @@ async fn callers_of_other_apis_are_answered_in_theirs_from_everywhere() {
     let caller = NorthboundClient { client: mesh.client(), key: story.key() };
     let us = mesh.url("us");
     until("the models", async || {
-        let answer = caller.client.ask(&us, get("/v1beta/models", &caller.key)).await.ok()?;
+        let answer = caller.client.send(&us, get("/v1beta/models", &caller.key)).await.ok()?;
         let listed = answer.json()["models"].to_string();
         (listed.contains("models/in-us") && listed.contains("models/provided")).then_some(())
     })
@@ -36,9 +36,9 @@ async fn callers_of_other_apis_are_answered_in_theirs_from_everywhere() {
         used.push(caller.streams_events(&us, model).await);
         used.push(caller.streams_an_array(&us, model).await);
     }
-    let counted = caller.ask(&us, "/v1/messages/count_tokens", "x-api-key", &message("in-us")).await;
+    let counted = caller.send(&us, "/v1/messages/count_tokens", "x-api-key", &message("in-us")).await;
     assert!(counted.json()["input_tokens"].as_u64().unwrap() > 0, "{counted:?}");
-    let unknown = caller.ask(&us, "/v1/messages", "x-api-key", &message("nothing")).await;
+    let unknown = caller.send(&us, "/v1/messages", "x-api-key", &message("nothing")).await;
     assert_eq!(
         (unknown.status.as_u16(), unknown.json()["error"]["type"].as_str()),
         (404, Some("not_found_error"))
@@ -80,14 +80,14 @@ struct NorthboundClient {
 type CallUsage = (String, u64);
 
 impl NorthboundClient {
-    async fn ask(&self, url: &str, path: &str, carrier: &str, body: &Value) -> TestResponse {
+    async fn send(&self, url: &str, path: &str, carrier: &str, body: &Value) -> TestResponse {
         let request = Request::post(path).header("content-type", "application/json").header("host", "mesh");
         let request = request.header(carrier, &self.key).body(Full::new(body.to_string().into())).unwrap();
-        self.client.ask(url, request).await.unwrap()
+        self.client.send(url, request).await.unwrap()
     }
 
     async fn is_told_a_message(&self, url: &str, model: &str) -> CallUsage {
-        let answer = self.ask(url, "/v1/messages", "x-api-key", &message(model)).await;
+        let answer = self.send(url, "/v1/messages", "x-api-key", &message(model)).await;
         let body = answer.json();
         assert_eq!((answer.status.as_u16(), &body["type"]), (200, &json!("message")), "{body}");
         assert_eq!(answer.headers["request-id"], answer.headers["x-request-id"]);
@@ -96,7 +96,7 @@ impl NorthboundClient {
     }
 
     async fn is_told_a_content(&self, url: &str, model: &str) -> CallUsage {
-        let answer = self.ask(url, &path(model, "generateContent"), "x-goog-api-key", &content()).await;
+        let answer = self.send(url, &path(model, "generateContent"), "x-goog-api-key", &content()).await;
         let body = answer.json();
         assert!(!text(&body).is_empty(), "{body}");
         used(&answer, &body["usageMetadata"]["candidatesTokenCount"])
@@ -105,7 +105,7 @@ impl NorthboundClient {
     async fn streams_events(&self, url: &str, model: &str) -> CallUsage {
         let mut ask = message(model);
         ask["stream"] = true.into();
-        let answer = self.ask(url, "/v1/messages", "x-api-key", &ask).await;
+        let answer = self.send(url, "/v1/messages", "x-api-key", &ask).await;
         let events: Vec<Value> = String::from_utf8(answer.body.to_vec())
             .unwrap()
             .lines()
@@ -118,7 +118,8 @@ impl NorthboundClient {
     }
 
     async fn streams_an_array(&self, url: &str, model: &str) -> CallUsage {
-        let answer = self.ask(url, &path(model, "streamGenerateContent"), "x-goog-api-key", &content()).await;
+        let answer =
+            self.send(url, &path(model, "streamGenerateContent"), "x-goog-api-key", &content()).await;
         let chunks = answer.json();
         let chunks = chunks.as_array().unwrap();
         let said: String = chunks.iter().map(text).collect();

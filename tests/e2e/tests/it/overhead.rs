@@ -34,7 +34,7 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
         if billed > 0 {
             call(&mesh, &story, name).await.unwrap();
             assert_eq!(provider.calls(), billed, "{name}: no attempt without a hold");
-            let refused = ask(&mesh, &story, &format!("{name}-1")).await.json();
+            let refused = send(&mesh, &story, &format!("{name}-1")).await.json();
             let words = refused["error"]["message"].as_str().unwrap();
             assert!(words.contains(name) && !words.contains('$'), "what all spend is not told: {words}");
         }
@@ -71,7 +71,7 @@ async fn a_client_that_leaves_pays_an_estimate_and_the_providers_budget_the_rema
     let before = provider.calls();
     tokio::select! {
         biased;
-        answer = ask(&mesh, &story, "best") => panic!("answered with {}", answer.status),
+        answer = send(&mesh, &story, "best") => panic!("answered with {}", answer.status),
         () = until("the provider has the call", async || (provider.calls() > before).then_some(())) => {}
     }
 
@@ -116,11 +116,11 @@ fn catalog(
 
 /// The identifier of a call that was answered.
 async fn call(mesh: &Mesh, story: &TenantConfig, model: &str) -> Option<String> {
-    let answer = ask(mesh, story, model).await;
+    let answer = send(mesh, story, model).await;
     (answer.status == 200).then(|| answer.headers["x-request-id"].to_str().unwrap().to_owned())
 }
 
-async fn ask(mesh: &Mesh, story: &TenantConfig, model: &str) -> TestResponse {
+async fn send(mesh: &Mesh, story: &TenantConfig, model: &str) -> TestResponse {
     let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
     mesh.client().post(&mesh.plain("eu"), "/v1/chat/completions", &story.key(), body).await.unwrap()
 }

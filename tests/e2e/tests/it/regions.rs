@@ -47,10 +47,10 @@ async fn shown(mesh: &Mesh, command: &str, wanted: impl Fn(&Value) -> bool) -> V
     .await
 }
 
-async fn ask(mesh: &Mesh, region: &str, text: &str, stream: bool) -> Option<TestResponse> {
+async fn send(mesh: &Mesh, region: &str, text: &str, stream: bool) -> Option<TestResponse> {
     let body = json!({"model": "m", "messages": [{"role": "user", "content": text}], "stream": stream, "max_tokens": 1});
     mesh.client()
-        .ask(
+        .send(
             &mesh.plain(region),
             post("/v1/chat/completions", &TenantConfig::new("t").key(), body.to_string()),
         )
@@ -60,7 +60,7 @@ async fn ask(mesh: &Mesh, region: &str, text: &str, stream: bool) -> Option<Test
 
 /// Who answers a call for the model `m`, or the code of its refusal.
 async fn outcome(mesh: &Mesh, region: &str) -> String {
-    said(ask(mesh, region, "secret", false).await)
+    said(send(mesh, region, "secret", false).await)
 }
 
 fn said(answer: Option<TestResponse>) -> String {

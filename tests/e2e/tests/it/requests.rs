@@ -30,8 +30,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
     let (_upstream, key) = configure(&mesh).await;
 
     let far = served(&mesh, "ap", &key, "near").await;
-    let refused = ask(&mesh, "eu", &key, "nonsense").await.1;
-    let refused_far = ask(&mesh, "ap", &key, "nonsense").await.1;
+    let refused = send(&mesh, "eu", &key, "nonsense").await.1;
+    let refused_far = send(&mesh, "ap", &key, "nonsense").await.1;
     let ids = |mesh: &Mesh, terms: &[&str]| -> Vec<String> {
         let found = report(mesh, &[&["requests", "search", "tenant:acme"], terms].concat());
         found["requests"]
@@ -124,11 +124,11 @@ async fn configure(mesh: &Mesh) -> (RecordingServer, String) {
 }
 
 /// The status and the id of a chat request.
-async fn ask(mesh: &Mesh, region: &str, key: &str, model: &str) -> (u16, String) {
+async fn send(mesh: &Mesh, region: &str, key: &str, model: &str) -> (u16, String) {
     let body = json!({"model": model, "messages": [{"role": "user", "content": PROMPT}]}).to_string();
     let mut request = post("/v1/chat/completions", key, body);
     request.headers_mut().insert("x-forwarded-for", "12.0.0.1".parse().unwrap());
-    let answer = mesh.client().ask(&mesh.plain(region), request).await;
+    let answer = mesh.client().send(&mesh.plain(region), request).await;
     let id = |answer: TestResponse| {
         (answer.status.as_u16(), answer.headers["x-request-id"].to_str().unwrap().to_owned())
     };
@@ -138,7 +138,7 @@ async fn ask(mesh: &Mesh, region: &str, key: &str, model: &str) -> (u16, String)
 /// Asks until the edge has the configuration, and returns the id of the request that succeeded.
 async fn served(mesh: &Mesh, region: &str, key: &str, model: &str) -> String {
     until("the model answers", async || {
-        let (status, id) = ask(mesh, region, key, model).await;
+        let (status, id) = send(mesh, region, key, model).await;
         (status == 200).then_some(id)
     })
     .await

@@ -61,7 +61,7 @@ impl EdgeClient {
     async fn is_answered(&self, url: &str, model: &str, path: &str) {
         let mut request = post("/v1/chat/completions", &self.key, chat(model, false).to_string());
         request.headers_mut().insert("x-portolan-debug", "true".parse().unwrap());
-        let answer = self.client.ask(url, request).await.unwrap();
+        let answer = self.client.send(url, request).await.unwrap();
         assert_eq!(answer.status, 200, "{answer:?}");
         assert!(answer.headers["x-request-id"].to_str().unwrap().starts_with("req_"));
         assert!(answer.json()["usage"]["total_tokens"].as_u64().unwrap() > 0, "{answer:?}");
@@ -93,7 +93,7 @@ impl EdgeClient {
     }
 
     async fn lists_models(&self, url: &str) {
-        let answer = self.client.ask(url, get("/v1/models", &self.key)).await.unwrap();
+        let answer = self.client.send(url, get("/v1/models", &self.key)).await.unwrap();
         let listed: Vec<_> =
             answer.json()["data"].as_array().unwrap().iter().map(|m| m["id"].clone()).collect();
         assert!(listed.contains(&json!("in-eu")) && listed.contains(&json!("provided")), "{listed:?}");
@@ -146,15 +146,15 @@ impl EdgeClient {
         assert_eq!((wrong.status.as_u16(), wrong.code().as_str()), (401, "invalid_api_key"));
         let mut text = post("/v1/chat/completions", &self.key, chat("in-eu", false).to_string());
         text.headers_mut().insert("content-type", "text/plain".parse().unwrap());
-        let text = self.client.ask(url, text).await.unwrap();
+        let text = self.client.send(url, text).await.unwrap();
         assert_eq!((text.status.as_u16(), text.code().as_str()), (415, "unsupported_media_type"));
         let method =
             Request::builder().method(Method::DELETE).uri("/v1/chat/completions").header("host", "mesh");
         let method =
             method.header("authorization", format!("Bearer {}", self.key)).body(Full::default()).unwrap();
-        let method = self.client.ask(url, method).await.unwrap();
+        let method = self.client.send(url, method).await.unwrap();
         assert_eq!(method.status, 405, "{method:?}");
-        let nowhere = self.client.ask(url, get("/v1/nowhere", &self.key)).await.unwrap();
+        let nowhere = self.client.send(url, get("/v1/nowhere", &self.key)).await.unwrap();
         assert_eq!((nowhere.status.as_u16(), nowhere.code().as_str()), (404, "not_found"));
     }
 }
@@ -162,7 +162,7 @@ impl EdgeClient {
 /// A change reaches edges by push; calls before that see the configuration before it.
 async fn until_known(caller: &EdgeClient, url: &str, model: &str) {
     for _ in 0..2_000 {
-        let answer = caller.client.ask(url, get("/v1/models", &caller.key)).await.unwrap();
+        let answer = caller.client.send(url, get("/v1/models", &caller.key)).await.unwrap();
         if answer.status == 200 && answer.json()["data"].as_array().unwrap().iter().any(|m| m["id"] == model)
         {
             return;

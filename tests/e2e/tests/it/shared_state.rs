@@ -25,7 +25,7 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
     let edges = ["edge-eu", "edge-eu-2", "edge-us"];
     for edge in edges {
         until("the edge serves", async || {
-            (ask(&mesh, &tenant, edge, "free", "Hi").await.status == 200).then_some(())
+            (send(&mesh, &tenant, edge, "free", "Hi").await.status == 200).then_some(())
         })
         .await;
     }
@@ -34,7 +34,7 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
         [("edge", [200, 200, 200]), ("region", [200, 429, 200]), ("mesh", [200, 429, 429])]
     {
         for (edge, status) in edges.into_iter().zip(expected) {
-            let response = ask(&mesh, &tenant, edge, model, "Hi").await;
+            let response = send(&mesh, &tenant, edge, model, "Hi").await;
             assert_eq!(response.status.as_u16(), status, "{model} at {edge}: {response:?}");
             assert_eq!(response.headers["x-ratelimit-remaining-requests"], "0", "{model} at {edge}");
         }
@@ -44,7 +44,7 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
     until("an edge serves its sibling's response", async || {
         let (prompt, mut hits) = (round.replace(round.get() + 1).to_string(), Vec::new());
         for edge in edges {
-            let response = ask(&mesh, &tenant, edge, "cached", &prompt).await;
+            let response = send(&mesh, &tenant, edge, "cached", &prompt).await;
             hits.push(response.headers["cache-status"].to_str().unwrap().contains("hit"));
         }
         assert!(!hits[0] && !hits[2], "only edges of one region share responses: {hits:?}");
@@ -57,7 +57,7 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
     assert!(findings.contains("limits count per edge"), "{findings}");
 }
 
-async fn ask(mesh: &Mesh, tenant: &TenantConfig, edge: &str, model: &str, prompt: &str) -> TestResponse {
+async fn send(mesh: &Mesh, tenant: &TenantConfig, edge: &str, model: &str, prompt: &str) -> TestResponse {
     let body = json!({"model": model, "max_tokens": 2, "messages": [{"role": "user", "content": prompt}]});
     let url = mesh.node(edge).plain.clone().unwrap();
     mesh.client().post(&url, "/v1/chat/completions", &tenant.key(), body.to_string()).await.unwrap()

@@ -120,16 +120,16 @@ impl TraceFixture {
             let (client, url) = (self.mesh.client(), self.mesh.url(region));
             // The edge may not have heard of the model yet.
             let untraced = || post("/v1/chat/completions", &self.key, ask.clone());
-            while matches!(client.ask(&url, untraced()).await.unwrap().status.as_u16(), 401 | 404) {}
+            while matches!(client.send(&url, untraced()).await.unwrap().status.as_u16(), 401 | 404) {}
             let mut request = untraced();
             request.headers_mut().insert("traceparent", traceparent.parse().unwrap());
-            let answer = client.ask(&url, request).await.unwrap();
+            let answer = client.send(&url, request).await.unwrap();
             assert_eq!(answer.status, 200, "{answer:?}");
         });
         self.host.timeout(Duration::from_secs(20), asking).await.unwrap();
         let sent = self
             .upstream
-            .asked()
+            .requests()
             .into_iter()
             .map(|(headers, _)| headers["traceparent"].to_str().unwrap().to_owned());
         let sent: Vec<_> = sent.filter(|sent| sent.contains(&trace)).collect();
@@ -154,7 +154,7 @@ impl TraceFixture {
         let ask = json!({"model": "nonsense", "messages": [{"role": "user", "content": "hi"}]}).to_string();
         let mut request = post("/v1/chat/completions", &self.key, ask);
         request.headers_mut().insert("traceparent", format!("00-{trace}-{CALLER}-01").parse().unwrap());
-        let answer = self.mesh.client().ask(&self.mesh.url(region), request).await.unwrap();
+        let answer = self.mesh.client().send(&self.mesh.url(region), request).await.unwrap();
         assert_eq!(answer.status, 404, "{answer:?}");
         let arriving = async {
             loop {
@@ -169,7 +169,7 @@ impl TraceFixture {
 
     fn seen(&self, trace: &str) -> Vec<CollectedSpan> {
         let mut seen = Vec::new();
-        for (_headers, body) in self.collector.asked() {
+        for (_headers, body) in self.collector.requests() {
             for resource in ExportTraceServiceRequest::decode(body).unwrap().resource_spans {
                 let node = facts(&resource.resource.unwrap().attributes);
                 let node = node.into_iter().find(|(key, _)| key == "service.instance.id").unwrap().1;

@@ -68,7 +68,7 @@ async fn killed_batch(mesh: &mut Mesh, key: &str, asked: watch::Receiver<Vec<Str
         json!({"input_file_id": file["id"], "endpoint": "/v1/moderations", "completion_window": "24h"});
     let batch = client.post(&other, "/v1/batches", key, order.to_string()).await.unwrap().json();
     let path = format!("/v1/batches/{}", batch["id"].as_str().unwrap());
-    let fetch = async |path: &str| client.ask(&other, get(path, key)).await.unwrap();
+    let fetch = async |path: &str| client.send(&other, get(path, key)).await.unwrap();
     until("five are answered and some hang", async || {
         (fetch(&path).await.json()["request_counts"]["completed"] == 5 && asked.borrow().len() > 5)
             .then_some(())
@@ -111,7 +111,7 @@ async fn upload(
     write!(body, "\r\n--B0\r\ncontent-disposition: form-data; name={name}\r\n\r\n{value}\r\n--B0--").unwrap();
     let mut request = post(path, key, body);
     request.headers_mut().insert("content-type", "multipart/form-data; boundary=B0".parse().unwrap());
-    mesh.client().ask(&mesh.plain("eu"), request).await.unwrap()
+    mesh.client().send(&mesh.plain("eu"), request).await.unwrap()
 }
 
 /// Says how many bytes it was sent, and notes inputs. Those that begin with `hang` get no answer before the restart.

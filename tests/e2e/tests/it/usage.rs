@@ -48,7 +48,7 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
     let spent = until("credit back", async || settled(&mesh)).await;
     for admin in mesh.facts.admin.clone() {
         let told = until("an answer of each node", async || {
-            let report = ask(
+            let report = run_command(
                 &mesh,
                 &admin,
                 &["usage", "--by", "tenant,model", "--tenant", "billed", "--since", "1d"],
@@ -61,25 +61,28 @@ async fn every_node_tells_what_the_ledger_says_whatever_it_lost() {
         assert_eq!(told["missing_entries"], 0, "{told}");
 
         let by_region =
-            ask(&mesh, &admin, &["usage", "--by", "region,outcome", "--tenant", "billed"]).unwrap();
+            run_command(&mesh, &admin, &["usage", "--by", "region,outcome", "--tenant", "billed"]).unwrap();
         let regions: u64 =
             by_region["rows"].as_array().unwrap().iter().map(|row| row["cost"].as_u64().unwrap()).sum();
         assert_eq!(regions, spent, "{by_region}");
         for id in [ids.first().unwrap(), ids.last().unwrap()] {
-            let found = ask(&mesh, &admin, &["receipts", id]).unwrap();
+            let found = run_command(&mesh, &admin, &["receipts", id]).unwrap();
             assert_eq!(found["receipts"].as_array().unwrap().len(), 1, "{found}");
             assert_eq!(found["receipts"][0]["values"]["key"], "billed-key", "{found}");
         }
-        let of_scenarios = ask(&mesh, &admin, &["usage", "--by", "scenario", "--tenant", "billed"]).unwrap();
-        let of_ann = ask(&mesh, &admin, &["usage", "--user", "ann", "--since", "1d"]).unwrap();
-        let receipts_of_ann = ask(&mesh, &admin, &["receipts", "--user", "ann", "--since", "1d"]).unwrap();
+        let of_scenarios =
+            run_command(&mesh, &admin, &["usage", "--by", "scenario", "--tenant", "billed"]).unwrap();
+        let of_ann = run_command(&mesh, &admin, &["usage", "--user", "ann", "--since", "1d"]).unwrap();
+        let receipts_of_ann =
+            run_command(&mesh, &admin, &["receipts", "--user", "ann", "--since", "1d"]).unwrap();
         assert_eq!(of_scenarios["rows"][1]["values"]["scenario"], "support", "{of_scenarios}");
         assert_eq!(of_scenarios["rows"][1]["calls"], of_ann["rows"][0]["calls"], "{of_scenarios} {of_ann}");
         let receipts_of_ann = receipts_of_ann["receipts"].as_array().unwrap();
         let cost: u64 = receipts_of_ann.iter().map(|one| one["cost"].as_u64().unwrap()).sum();
         assert_eq!((cost > 0, &of_ann["rows"][0]["cost"]), (true, &json!(cost)), "{of_ann}");
         assert_eq!(of_ann["kept_from"], json!(null), "{of_ann}");
-        let listed = ask(&mesh, &admin, &["receipts", "--tenant", "billed", "--since", "1d"]).unwrap();
+        let listed =
+            run_command(&mesh, &admin, &["receipts", "--tenant", "billed", "--since", "1d"]).unwrap();
         let listed = listed["receipts"].as_array().unwrap();
         assert!(listed.len() >= ids.len());
         assert_eq!(listed.iter().map(|one| one["cost"].as_u64().unwrap()).sum::<u64>(), spent);
@@ -100,7 +103,7 @@ fn check_formats_and_filters(mesh: &Mesh, spent: u64) {
         "{csv}"
     );
     let by_user = ["usage", "--by", "user,month", "--tenant", "billed", "--since", "2020-01-01"];
-    let by_user = ask(mesh, &mesh.facts.admin[0], &by_user).unwrap();
+    let by_user = run_command(mesh, &mesh.facts.admin[0], &by_user).unwrap();
     let rows = by_user["rows"].as_array().unwrap();
     assert_eq!(rows.iter().map(|row| row["cost"].as_u64().unwrap()).sum::<u64>(), spent);
     let last = &rows.last().unwrap()["values"];
@@ -236,7 +239,7 @@ async fn call(client: &TestClient, url: &str, key: &str, n: usize) -> String {
             headers.insert("x-portolan-scenario", "support".parse().unwrap());
             headers.insert("x-portolan-user", "ann".parse().unwrap());
         }
-        let answer = client.ask(url, request).await.unwrap();
+        let answer = client.send(url, request).await.unwrap();
         if answer.status == 200 {
             return answer.headers["x-request-id"].to_str().unwrap().to_owned();
         }
@@ -255,7 +258,7 @@ fn settled(mesh: &Mesh) -> Option<u64> {
 }
 
 /// What one node answers; `None` when it cannot yet.
-fn ask(mesh: &Mesh, admin: &str, arguments: &[&str]) -> Option<Value> {
+fn run_command(mesh: &Mesh, admin: &str, arguments: &[&str]) -> Option<Value> {
     let credentials = mesh.facts.operator.display().to_string();
     let reach = ["--json", "--admin", admin, "--credentials", &credentials];
     let output = mesh.portolan(&[arguments, &reach].concat());

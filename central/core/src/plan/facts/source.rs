@@ -6,8 +6,8 @@ use base::{Price, Rates};
 use wire::catalog::policy::listing::{ANY_NAME, ModelFacts, StoredFacts, has_cloud_tag};
 use wire::catalog::{Catalog, Dialect, Model, Operation};
 
-use crate::model_facts::{self, NONE, SELF_HOSTED, Service};
 use crate::collect::CollectOrdered as _;
+use crate::model_facts::{self, NONE, SELF_HOSTED, Service};
 
 /// The place of a model's facts in the catalogue.
 pub(super) struct FactSource {

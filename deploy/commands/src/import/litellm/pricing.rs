@@ -44,8 +44,9 @@ impl ModelReader<'_> {
             };
         }
         let preset = upstream.provider.get("preset").and_then(Value::as_str);
-        let implied =
-            preset.and_then(model_facts::of_preset).or_else(|| model_facts::of_host(&host(&upstream.base_url)));
+        let implied = preset
+            .and_then(model_facts::of_preset)
+            .or_else(|| model_facts::of_host(&host(&upstream.base_url)));
         let service = implied.or_else(|| model_facts::service(upstream.service.trim_end_matches("_ai")));
         if let Some((start, _end)) = upstream.model.split_once('*') {
             let known = service.and_then(|of| of.find(of.names().find(|name| name.starts_with(start))?));

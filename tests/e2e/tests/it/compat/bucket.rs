@@ -27,7 +27,7 @@ async fn an_edge_reads_the_bucket_of_level_3_and_ends_its_batch() {
     let client = mesh.client();
     let url = mesh.url("eu");
     until("the bucket", async || {
-        client.ask(&url, get("/v1/files", KEY)).await.ok().filter(|one| one.status == 200)
+        client.send(&url, get("/v1/files", KEY)).await.ok().filter(|one| one.status == 200)
     })
     .await;
 
@@ -44,13 +44,13 @@ async fn an_edge_reads_the_bucket_of_level_3_and_ends_its_batch() {
     // The killed edge still holds the lease, and its results are only in the batch's own object.
     let path = format!("/v1/batches/{}", ended["id"].as_str().unwrap());
     let batch = until("the end of the batch", async || {
-        let batch = client.ask(&url, get(&path, KEY)).await.unwrap().json();
+        let batch = client.send(&url, get(&path, KEY)).await.unwrap().json();
         (batch["status"] == ended["status"]).then_some(batch)
     })
     .await;
     assert_eq!(batch["request_counts"], ended["request_counts"]);
     let path = format!("/v1/files/{}/content", batch["output_file_id"].as_str().unwrap());
-    assert_eq!(client.ask(&url, get(&path, KEY)).await.unwrap().text(), expected["resumed"]["results"]);
+    assert_eq!(client.send(&url, get(&path, KEY)).await.unwrap().text(), expected["resumed"]["results"]);
 }
 
 /// The frozen objects, made `by_ms` younger.

@@ -52,12 +52,12 @@ async fn open_data(level: u16) {
 
     mesh.restart("edge-eu");
     let (client, url) = (mesh.client(), mesh.url("eu"));
-    let status = async |key| client.ask(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
+    let status = async |key| client.send(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
     until("the saved configuration", async || status("sk-unknown").await.filter(|status| *status == 401))
         .await;
     // Only an appended change has the second key. Both are known, but older than any `max_stale_s`.
     for key in [KEY, expected["appended_key"].as_str().unwrap()] {
-        assert_eq!(client.ask(&url, get("/v1/models", key)).await.unwrap().code(), "config_stale");
+        assert_eq!(client.send(&url, get("/v1/models", key)).await.unwrap().code(), "config_stale");
     }
     // An edge removes this file if it cannot decrypt and decode it.
     assert_eq!(mesh::text_so_far(&data.join("credentials.sealed")), sealed);
@@ -66,7 +66,7 @@ async fn open_data(level: u16) {
     until("the refreshed configuration", async || status(KEY).await.filter(|status| *status == 200)).await;
     wait_for_receipts(&mesh, &expected["crashed"]).await;
     for (path, response) in expected["responses"].as_object().unwrap() {
-        assert_eq!(client.ask(&url, get(path, KEY)).await.unwrap().json(), *response);
+        assert_eq!(client.send(&url, get(path, KEY)).await.unwrap().json(), *response);
     }
     if level >= 3 {
         assert_objects(&client, &url, &expected["objects"]).await;

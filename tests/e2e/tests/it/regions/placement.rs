@@ -26,7 +26,7 @@ async fn drivers(mesh: &Mesh, count: usize) {
 async fn served_until(mesh: &Mesh, wanted: &[&str]) {
     until(&format!("{wanted:?}"), async || {
         for region in ["eu", "us", "ap"] {
-            let answer = ask(mesh, region, "", false).await.unwrap();
+            let answer = send(mesh, region, "", false).await.unwrap();
             assert_eq!(answer.status, 200, "{answer:?}");
         }
         let (now, mut all) = (shown(mesh, "placement status", |_| true).await, Vec::new());
@@ -90,7 +90,7 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
     everywhere(&mesh, "eu v1 small 0,1").await;
     drivers(&mesh, 2).await;
 
-    let (long, ()) = tokio::join!(ask(&mesh, "eu", "wait", false), async {
+    let (long, ()) = tokio::join!(send(&mesh, "eu", "wait", false), async {
         until("the long call", async || {
             running.lock().await.values().any(|model| model.heard("wait") > 0).then_some(())
         })
@@ -258,7 +258,7 @@ async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replac
 
     cluster.lock().await.is_loading = true;
     cluster.lock().await.pods[0].1.mood.send_replace(ModelBehaviour::Holding);
-    let (long, ()) = tokio::join!(ask(&mesh, "eu", "wait", false), async {
+    let (long, ()) = tokio::join!(send(&mesh, "eu", "wait", false), async {
         until("the long call", async || (cluster.lock().await.pods[0].1.heard("wait") > 0).then_some(()))
             .await;
         apply(&mesh, &format!("models: [{{name: m, replicas: [{}]}}]", reserved.replica("eu"))).await;

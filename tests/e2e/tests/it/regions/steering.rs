@@ -59,7 +59,7 @@ async fn orders_move_calls_expire_and_hold_at_an_edge_that_starts_without_centra
     .await;
     mesh.facts.nodes.iter().filter(|node| node.role == "central").for_each(|node| mesh::kill(node.pid));
     mesh.reconfigure("eu", |same| same);
-    let first = until("an answer", async || ask(&mesh, "eu", "", false).await).await;
+    let first = until("an answer", async || send(&mesh, "eu", "", false).await).await;
     assert!(
         first.json()["error"]["message"].to_string().contains("out of service until an operator"),
         "{first:?}"
@@ -80,7 +80,7 @@ async fn a_bound_call_leaves_its_regions_by_no_path() {
     comes(&mesh, "ap", "eu").await;
     assert_eq!(outcome(&mesh, "us").await, "residency_denied");
     let listed = tests::client::get("/v1/models", &TenantConfig::new("t").key());
-    let listed = mesh.client().ask(&mesh.plain("eu"), listed).await.unwrap().json().to_string();
+    let listed = mesh.client().send(&mesh.plain("eu"), listed).await.unwrap().json().to_string();
     assert!(listed.contains("\"m\"") && !listed.contains("demo-large"), "{listed}");
     drop(eu);
     for region in ["eu", "ap"].repeat(3) {
@@ -109,7 +109,7 @@ async fn a_bound_call_leaves_its_regions_by_no_path() {
         );
         request.headers_mut().insert("idempotency-key", "once".parse().unwrap());
         assert_eq!(
-            mesh.client().ask(&mesh.plain(region), request).await.unwrap().status,
+            mesh.client().send(&mesh.plain(region), request).await.unwrap().status,
             status,
             "a Swede may have asked in eu"
         );
@@ -141,7 +141,7 @@ async fn calls_are_planned_leave_a_busy_region_and_do_not_wait_for_one_that_hang
     eu.mood.send_replace(ModelBehaviour::Holding);
     shown(&mesh, "regions", |all| all["models"]["m"]["regions"]["eu"]["wait_ms"] == 0).await;
     until("a second copy", async || {
-        assert_eq!(ask(&mesh, "eu", "wait", true).await?.status, 200);
+        assert_eq!(send(&mesh, "eu", "wait", true).await?.status, 200);
         (eu.heard("wait") > 0).then_some(())
     })
     .await;
@@ -155,16 +155,16 @@ async fn without_a_speed_a_conversation_keeps_its_region_at_every_edge_and_deman
     let _models = pair(&mesh, "").await;
     comes(&mesh, "us", "us").await;
     let prompt = "word ".repeat(20_000);
-    assert_eq!(said(ask(&mesh, "us", &prompt, false).await), "us");
+    assert_eq!(said(send(&mesh, "us", &prompt, false).await), "us");
     // The digest with the learned speed leaves the edge after its announcement of the prompt.
     for _ in 0..8 {
         comes(&mesh, "us", "us").await;
     }
     shown(&mesh, "regions", |all| all["models"]["m"]["demand"].is_u64()).await;
-    assert_eq!(said(ask(&mesh, "eu", &prompt, false).await), "us");
+    assert_eq!(said(send(&mesh, "eu", &prompt, false).await), "us");
 
     let all = until("demand", async || {
-        ask(&mesh, "us", &prompt, false).await?;
+        send(&mesh, "us", &prompt, false).await?;
         Some(shown(&mesh, "regions", |_| true).await)
             .filter(|all| all["models"]["m"]["demand"].as_u64() > Some(0))
     })
@@ -241,7 +241,7 @@ async fn a_site_that_overbills_and_a_region_that_was_down_wait_for_an_operator()
         json!({"model": "m", "messages": [{"role": "user", "content": "Who?"}], "max_tokens": 1}).to_string();
     until("another tenant's call in eu", async || {
         let request = post("/v1/chat/completions", &TenantConfig::new("u").key(), body.clone());
-        (said(mesh.client().ask(&mesh.plain("eu"), request).await.ok()) == "eu").then_some(())
+        (said(mesh.client().send(&mesh.plain("eu"), request).await.ok()) == "eu").then_some(())
     })
     .await;
     comes(&mesh, "eu", "us").await;
@@ -302,7 +302,7 @@ async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others
     comes(&mesh, "us", "a").await;
     let long = "word ".repeat(1_000);
     for _ in 0..6 {
-        ask(&mesh, "us", &long, false).await;
+        send(&mesh, "us", &long, false).await;
     }
     assert_eq!(a.heard(&long).abs_diff(b.heard(&long)), 6);
 
@@ -321,7 +321,7 @@ async fn a_conversation_keeps_its_replica_and_edges_of_a_region_know_each_others
     for model in [&a, &b] {
         model.mood.send_replace(ModelBehaviour::Holding);
     }
-    tokio::join!(ask(&mesh, "ap", "wait", false), async {
+    tokio::join!(send(&mesh, "ap", "wait", false), async {
         let idle = until("the long call", async || match (a.heard("wait"), b.heard("wait")) {
             (0, 0) => None,
             (0, _) => Some("a"),
