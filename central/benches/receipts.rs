@@ -41,7 +41,8 @@ fn main() {
 }
 
 async fn round(nodes: u64) -> f64 {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let group = Box::pin(group(&host, dir.path(), nodes)).await;
     for (consensus, _usage) in &group {
         consensus.read_index().await.unwrap();
@@ -60,7 +61,8 @@ async fn round(nodes: u64) -> f64 {
         consensus.read_index().await.unwrap();
         usage.flush(None).await.unwrap();
     }
-    let (took, sent) = (host.now().since(began).as_secs_f64(), EDGES * BATCHES * OF_ONE);
+    let took = host.now().since(began).as_secs_f64();
+    let sent = EDGES * BATCHES * OF_ONE;
     for (consensus, _usage) in &group {
         let calls: u64 =
             consensus.read(|state| state.usage().totals().map(|(_who, total)| total.calls).sum());
@@ -72,20 +74,23 @@ async fn round(nodes: u64) -> f64 {
 
 async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, UsageService)> {
     let authority = pki::create_authority(host, &"bench".parse().unwrap(), DAY).unwrap();
-    let (mut members, mut places) = (BTreeMap::new(), Vec::new());
+    let mut members = BTreeMap::new();
+    let mut places = Vec::new();
     for n in 1..=nodes {
         let name: Name = format!("c{n}").parse().unwrap();
         let dir = dir.join(name.as_str());
         host.disk().create_dir_all(&dir).await.unwrap();
         let endpoint = endpoint(host, &dir, &authority, &name).await;
-        let (region, mesh) = ("eu".parse().unwrap(), endpoint.local_addr().unwrap());
+        let region = "eu".parse().unwrap();
+        let mesh = endpoint.local_addr().unwrap();
         members.insert(NodeId(n), NodeAddr { name, role: Role::Central, region, mesh });
         places.push((NodeId(n), dir, endpoint));
     }
     let mut group = Vec::new();
     for (id, dir, endpoint) in places {
         let (usage, feed, writing) = UsageService::start(host, &dir, UsageRetention::default());
-        let (round_trip, request_timeout) = (Duration::from_millis(100), Duration::from_secs(30));
+        let round_trip = Duration::from_millis(100);
+        let request_timeout = Duration::from_secs(30);
         let options =
             ConsensusOptions { id, dir, round_trip, initial_members: members.clone(), request_timeout, feed };
         let (consensus, mut events) =
@@ -109,7 +114,8 @@ async fn serve(host: Host, consensus: Consensus, connection: MeshConnection) {
         return consensus.serve(connection).await;
     }
     while let Ok((_rpc, sender, receiver)) = connection.accept_stream().await {
-        let (consensus, connection) = (consensus.clone(), connection.clone());
+        let consensus = consensus.clone();
+        let connection = connection.clone();
         drop(
             host.spawn(
                 "answer",

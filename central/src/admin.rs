@@ -205,7 +205,8 @@ impl AdminState {
         }
         let (history, newest) =
             self.consensus.read(|state| (state.history().clone(), state.shared_catalog()));
-        let (now, author) = (self.consensus.wall(), by.name.clone());
+        let now = self.consensus.wall();
+        let author = by.name.clone();
         let counting = self.compute(move || {
             let recent: Vec<_> =
                 history.records().filter(|record| now.since(record.at) < EPOCH_WINDOW).collect();
@@ -249,8 +250,10 @@ impl AdminState {
                 .propose(Command::ChangeCatalog(CatalogChange { changes: part, ..change }))
                 .await;
         }
-        let (upload, base) = (self.host.random_u64(), change.base);
-        let (mut proposed, mut parts) = (FuturesOrdered::new(), 0);
+        let upload = self.host.random_u64();
+        let base = change.base;
+        let mut proposed = FuturesOrdered::new();
+        let mut parts = 0;
         loop {
             while !part.is_empty() && proposed.len() < MAX_PARTS_IN_FLIGHT {
                 let changes = Arc::new(std::mem::replace(&mut part, take_part(&mut remaining, PART_BYTES)));

@@ -85,7 +85,8 @@ impl AllowedHosts {
         };
         let mut problems = Vec::new();
         for object in objects.iter().filter(|object| !self.allows_all() && has_urls(object)) {
-            let (id, form) = (object.id(), export_object(object));
+            let id = object.id();
+            let form = export_object(object);
             if current.object(&id).is_some_and(|now| export_object(&now) == form) {
                 continue;
             }
@@ -178,7 +179,8 @@ models:
         let fields = |objects: &[CatalogObject], current: &Catalog| -> BTreeSet<String> {
             hosts.problems(objects, current).into_iter().map(|problem| problem.field).collect()
         };
-        let (outside, mut current) = (objects("api.example.org"), Catalog::default());
+        let outside = objects("api.example.org");
+        let mut current = Catalog::default();
         let expected = [
             "auth.token_url",
             "base_url",

@@ -53,7 +53,8 @@ impl AuditLog {
         keys: Option<Arc<SealKeys>>,
         mesh: Name,
     ) -> Arc<Self> {
-        let (host, consensus) = (host.clone(), consensus.clone());
+        let host = host.clone();
+        let consensus = consensus.clone();
         Arc::new(Self { host, consensus, keys, mesh, events: Lock::default(), queued: Notify::new() })
     }
 
@@ -128,7 +129,8 @@ impl AuditLog {
         });
         let sealed = signing_key_id().and_then(|id| keys.seal(&self.host, &id, &HEXLOWER.encode(&seed)).ok());
         let (Some(public), Some(sealed)) = (public_key(&seed), sealed) else { return };
-        let (replaces, key) = (current.map(|key| key.sealed.nonce), AuditKey { public, sealed });
+        let replaces = current.map(|key| key.sealed.nonce);
+        let key = AuditKey { public, sealed };
         match self.propose(AuditCommand::SetKey { replaces, key }).await {
             // A follower applies the entry after the leader has replied.
             Ok(()) => drop(self.consensus.read_index().await),
@@ -160,7 +162,8 @@ impl AuditLog {
     }
 
     async fn maintain(self: Arc<Self>, retention: AuditRetention, metrics: AuditMetrics) {
-        let (store, mut logged) = (self.consensus.audit_store(), AuditHead::default());
+        let store = self.consensus.audit_store();
+        let mut logged = AuditHead::default();
         loop {
             if let Err(error) = store.measure().await {
                 tracing::warn!(%error, "failed to find the size of the audit records");
@@ -207,8 +210,8 @@ impl AuditLog {
                 );
             }
         }
-        let (store, expired) =
-            (self.consensus.audit_store(), self.consensus.read(|state| state.audit().expired()));
+        let store = self.consensus.audit_store();
+        let expired = self.consensus.read(|state| state.audit().expired());
         store.expire(expired).await?;
         store.prune(expired.saturating_sub(KEPT_HASHES) / PRUNED_AT_ONCE * PRUNED_AT_ONCE).await
     }
@@ -216,8 +219,8 @@ impl AuditLog {
     /// The sequence number after the oldest records that have outlived `retention`.
     async fn first_retained(&self, head: AuditHead, retention: Duration) -> io::Result<u64> {
         let retention = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
-        let (oldest, mut first) =
-            (self.host.retention_wall().as_millis().saturating_sub(retention), head.expired);
+        let oldest = self.host.retention_wall().as_millis().saturating_sub(retention);
+        let mut first = head.expired;
         for number in head.expired / CHUNK_RECORDS..chunk_numbers(head.size).end {
             for entry in self.consensus.audit_store().read(number, head.size).await? {
                 // A hash proves no age: otherwise replacing a record by its hash would end its retention.

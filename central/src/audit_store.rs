@@ -121,8 +121,10 @@ impl AuditStore {
             let bytes = host.disk().read(&dir.join(kind.file_name(*number))).await?;
             index.memory.insert(*number, decode(*number, &bytes));
         }
-        let (host, index, file_turn, inserted) =
-            (host.clone(), Lock::new(index), Mutex::new(()), Notify::new());
+        let host = host.clone();
+        let index = Lock::new(index);
+        let file_turn = Mutex::new(());
+        let inserted = Notify::new();
         Ok(Self(Arc::new(StoreInner { host, dir, index, file_turn, inserted })))
     }
 
@@ -211,7 +213,8 @@ impl AuditStore {
     /// The lowest sequence number, from `first` on, at which whole files up to the newest take at most `limit` bytes.
     /// The newest file is always kept.
     pub(crate) fn first_fitting(&self, limit: u64, first: u64) -> u64 {
-        let (index, mut total) = (self.0.index.lock(), 0_u64);
+        let index = self.0.index.lock();
+        let mut total = 0_u64;
         for (newer_files, (number, bytes)) in index.sizes.range(first / CHUNK_RECORDS..).rev().enumerate() {
             total = total.saturating_add(*bytes);
             if total > limit && newer_files > 0 {
@@ -260,7 +263,8 @@ impl AuditStore {
 
     /// Deletes the chunks before the one with the sequence number `before`, which must have expired.
     pub(crate) async fn prune(&self, before: u64) -> io::Result<()> {
-        let (oldest, kept) = (self.first_chunk(), before / CHUNK_RECORDS);
+        let oldest = self.first_chunk();
+        let kept = before / CHUNK_RECORDS;
         if oldest < kept {
             let mut tree = MerkleFrontier::default();
             for number in oldest..=kept {
@@ -317,7 +321,8 @@ impl AuditStore {
 
     async fn save(&self, number: u64) -> io::Result<()> {
         let _turn = self.0.file_turn.lock().await;
-        let (disk, dir) = (self.0.host.disk().as_ref(), self.0.dir.as_path());
+        let disk = self.0.host.disk().as_ref();
+        let dir = self.0.dir.as_path();
         let (old_kind, recent) = self.0.index.lock().get(number);
         let stored = self.load(number, old_kind).await?;
         let mut chunk = stored.clone();

@@ -178,7 +178,8 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         let requests_per_s = admin.or("requests_per_s", whole::<u32>, DEFAULT_ADMIN_REQUESTS_PER_S);
         check_range(admin, "requests_per_s", requests_per_s, 1, MAX_ADMIN_REQUESTS_PER_S);
         let tls = admin.mapping("tls", |tls| {
-            let (certificate, key) = (tls.required("certificate", path), tls.required("key", path));
+            let certificate = tls.required("certificate", path);
+            let key = tls.required("key", path);
             Some(CertificateFiles { certificate: certificate?, key: key? })
         });
         Some((listen?, requests_per_s?, tls?))
@@ -269,12 +270,14 @@ fn usage(
     let mib = fields.optional("max_mib", whole::<u32>);
     check_range(fields, "max_mib", mib.flatten(), 16, 1 << 30);
     let kafka = fields.mapping("kafka", crate::usage::kafka::read_config);
-    let (receipts, hours) = (receipts?, hours?);
+    let receipts = receipts?;
+    let hours = hours?;
     if hours < receipts {
         fields
             .invalid("keep_hours_days", "must be at least keep_receipts_days: totals outlive their receipts");
     }
-    let (clickhouse, kafka) = (clickhouse?, kafka?);
+    let clickhouse = clickhouse?;
+    let kafka = kafka?;
     let unexported = clickhouse.as_ref().filter(|sink| sink.exports).map(|sink| sink.keep_longer);
     let unexported_to_kafka = kafka.as_ref().map(|sink| sink.keep_longer);
     let max_bytes = mib?.map(|mib| u64::from(mib) * MIB);
@@ -322,13 +325,18 @@ fn clickhouse(fields: &mut FieldReader<'_, '_>, is_store: bool) -> Option<ClickH
             "needs store = \"clickhouse\" in [usage]; create a replicated table for the export yourself",
         );
     }
-    let (exports, store) = (exports?, StoreConfig { is_enabled: is_store, is_replicated, cluster: cluster? });
-    let (url, password_file, user) = (url?, password_file?, user?);
+    let exports = exports?;
+    let store = StoreConfig { is_enabled: is_store, is_replicated, cluster: cluster? };
+    let url = url?;
+    let password_file = password_file?;
+    let user = user?;
     if password_file.is_some() && user.is_none() {
         fields.invalid("password_file", "requires `user` to be set");
     }
     let keep_longer = Duration::from_secs(u64::from(days?) * DAY_S);
-    let (database, table, authorities) = (database?, table?, authorities?);
+    let database = database?;
+    let table = table?;
+    let authorities = authorities?;
     Some(ClickHouseConfig {
         url,
         database,
@@ -376,7 +384,9 @@ fn member(fields: &mut FieldReader<'_, '_>) -> Option<InitialMember> {
 }
 
 fn check_members(fields: &mut FieldReader<'_, '_>, members: &[InitialMember]) {
-    let (mut ids, mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut names = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for (at, member) in members.iter().enumerate() {
         let fresh = [
             ("id", ids.insert(member.id)),

@@ -197,7 +197,8 @@ impl Consensus {
         let store =
             LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id, options.feed.reserve())
                 .await?;
-        let (pristine, storage) = (store.is_pristine(), store.watch());
+        let pristine = store.is_pristine();
+        let storage = store.watch();
         let (events, read_events) = mpsc::channel(MAX_EVENTS);
         let (applied, read_applied) = channel::channel(Revision(0));
         let outputs = ApplyOutputs { events, applied, feed: options.feed.clone() };
@@ -205,7 +206,8 @@ impl Consensus {
         let machine = machine
             .await
             .map_err(|source| ConsensusStartError::Snapshot { dir: options.dir.clone(), source })?;
-        let (current, clock) = (machine.current(), machine.clock());
+        let current = machine.current();
+        let clock = machine.clock();
         let (audit, snapshot_loaded) = machine.audit();
         let consensus = PeerLinks::for_purpose(endpoint.clone(), ConnectionPurpose::Consensus);
         let deadline = timing.append_deadline();

@@ -69,7 +69,8 @@ impl ConsoleConfig {
         let listen = fields.required("listen", address);
         let url = fields.optional("url", |value| text(value)?.parse::<ConsoleUrl>());
         let tls = fields.mapping("tls", |tls| {
-            let (certificate, key) = (tls.required("certificate", path), tls.required("key", path));
+            let certificate = tls.required("certificate", path);
+            let key = tls.required("key", path);
             Some(CertificateFiles { certificate: certificate?, key: key? })
         });
         let directory = fields.optional("directory", path);
@@ -87,7 +88,9 @@ impl ConsoleConfig {
         if session_s.is_some_and(|seconds| !(min..=max).contains(&seconds)) {
             fields.invalid("session_s", format!("must be between {min} and {max}"));
         }
-        let (listen, url, tls) = (listen?, url?, tls?);
+        let listen = listen?;
+        let url = url?;
+        let tls = tls?;
         if url.is_none() && tls.is_some() {
             fields.missing("url", "is required with `tls`: the URL that browsers use");
         }

@@ -47,7 +47,8 @@ pub(crate) async fn run(mesh: StatusCollector, regions: Arc<RegionScheduler>, is
         if !Feature::Expiry.exists_at(level) || !mesh.sessions.has_quorum() {
             continue;
         }
-        let (now, reports) = (mesh.host.now(), regions.reports.lock().clone());
+        let now = mesh.host.now();
+        let reports = regions.reports.lock().clone();
         let mut witnesses = Witnesses::new();
         for (name, _edge) in edges.iter().filter(|(_name, edge)| !edge.left) {
             let current = reports.get(name).filter(|recent| recent.is_current(now));

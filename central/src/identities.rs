@@ -82,7 +82,8 @@ impl NodeIssuer {
     }
 
     async fn answer_join(self, attempt: JoinAttempt) {
-        let (node, remote) = (&attempt.request.name, attempt.remote);
+        let node = &attempt.request.name;
+        let remote = attempt.remote;
         let response = self.join(&attempt.request).await.unwrap_or_else(JoinResponse::Unavailable);
         let token = token_id(&hash(&attempt.request.secret));
         match &response {
@@ -98,11 +99,13 @@ impl NodeIssuer {
 
     /// An error means that the client should try again, here or at another member.
     async fn join(&self, request: &JoinRequest) -> Result<JoinResponse, String> {
-        let (token, name) = (hash(&request.secret), request.name.clone());
+        let token = hash(&request.secret);
+        let name = request.name.clone();
         let refused = |why: &dyn std::fmt::Display| Ok(JoinResponse::Refused(why.to_string()));
         self.consensus.read_index().await.map_err(|error| error.to_string())?;
         // Checked here too, so that a client without a valid token cannot write to the log.
-        let (now, key) = (self.consensus.wall(), hash(&request.public_key));
+        let now = self.consensus.wall();
+        let key = hash(&request.public_key);
         if let Err(why) = self.consensus.read(|state| state.check_join(now, token, &name, key)) {
             if matches!(why, IdentityRejection::NameTaken(_)) {
                 *self.name_requested.lock() = Some(self.host.now());

@@ -104,7 +104,8 @@ pub(crate) struct KeySetFetcher {
 impl KeySetFetcher {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
-        let (mut issuers, mut running) = (SharedMap::<Name, Issuer>::new(), FuturesUnordered::new());
+        let mut issuers = SharedMap::<Name, Issuer>::new();
+        let mut running = FuturesUnordered::new();
         let mut schedules: BTreeMap<Name, FetchSchedule> = BTreeMap::new();
         loop {
             let finished: Option<(Name, bool)> = tokio::select! {
@@ -113,7 +114,8 @@ impl KeySetFetcher {
                 () = self.requests.wait() => None,
                 () = self.host.sleep(TICK) => None,
             };
-            let (now, wall) = (self.host.now(), self.consensus.wall());
+            let now = self.host.now();
+            let wall = self.consensus.wall();
             if let Some((name, is_success)) = finished
                 && let Some(schedule) = schedules.get_mut(&name)
             {

@@ -91,7 +91,8 @@ impl ResolvesServerCert for NameResolver {
 }
 
 async fn read(host: &Host, files: &CertificateFiles) -> Result<CertifiedKey, String> {
-    let (of_chain, of_key) = (files.certificate.display(), files.key.display());
+    let of_chain = files.certificate.display();
+    let of_key = files.key.display();
     let chain =
         runtime::read_text(host, &files.certificate).await.map_err(|error| format!("{of_chain}: {error}"))?;
     let key = runtime::read_text(host, &files.key).await.map_err(|error| format!("{of_key}: {error}"))?;

@@ -98,7 +98,8 @@ impl LiveView {
 
     /// The points and marks after `since`.
     pub(crate) fn series(&self, range: SeriesRange, since: WallMs) -> api::LiveSeries {
-        let (at, node) = (self.status.consensus.wall(), self.status.links.endpoint().identity().node);
+        let at = self.status.consensus.wall();
+        let node = self.status.links.endpoint().identity().node;
         let (points, marks) = self.history.lock().read(range, since, at);
         api::LiveSeries { at, node, step_ms: millis(range.step()), points, marks }
     }
@@ -132,9 +133,11 @@ impl LiveView {
     }
 
     fn snapshot(&self) -> MeshSnapshot {
-        let (consensus, now) = (&self.status.consensus, self.host.now());
-        let (at, raft, identity) =
-            (consensus.wall(), consensus.status(), self.status.links.endpoint().identity());
+        let consensus = &self.status.consensus;
+        let now = self.host.now();
+        let at = consensus.wall();
+        let raft = consensus.status();
+        let identity = self.status.links.endpoint().identity();
         let (catalog, agreed, edges, due_epoch) = consensus.read(|state| {
             let running = state.registry().expected_edges();
             let edges = running.map(|(name, edge)| {

@@ -123,7 +123,8 @@ impl NodeMetrics {
     }
 
     fn sample_clocks(&self, consensus: &Consensus) {
-        let (status, seconds) = (consensus.clock_status(), |ms: i64| ms.unsigned_abs() / 1_000);
+        let status = consensus.clock_status();
+        let seconds = |ms: i64| ms.unsigned_abs() / 1_000;
         let skew = status.skews_ms.iter().map(|(_node, ms)| seconds(*ms)).max();
         let jump = status.jump_ms.map(seconds).max(status.ledger_ahead.map(|lead| lead.as_secs()));
         self.handles.clock_skew.set(signed(skew.unwrap_or(0)));

@@ -292,8 +292,9 @@ impl CentralNode {
     /// [`CentralNodeError::Stopped`] with the reason, if the node stopped for any reason other than `stop`.
     pub fn run_until(self, stop: StopToken) -> BoxFuture<'static, Result<(), CentralNodeError>> {
         Box::pin(async move {
-            let (host, consensus, endpoint) =
-                (self.host.clone(), self.consensus.clone(), self.endpoint.clone());
+            let host = self.host.clone();
+            let consensus = self.consensus.clone();
+            let endpoint = self.endpoint.clone();
             let drain = self.config.drain;
             let admin = self.admin_addr()?;
             tracing::info!(

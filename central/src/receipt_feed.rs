@@ -165,7 +165,8 @@ impl ReceiptFeed {
     pub(crate) fn admits(&self) -> bool {
         let Some(queue) = &self.0 else { return true };
         queue.others_used.notify_one();
-        let (is_busy, is_working) = (queue.is_busy(), queue.refusal().is_none());
+        let is_busy = queue.is_busy();
+        let is_working = queue.refusal().is_none();
         base::mutant!(UnwrittenReceiptsDropped)
             || (!(is_working && is_busy) && queue.others.lock().admit(is_working))
     }

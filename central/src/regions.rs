@@ -120,14 +120,16 @@ impl RegionScheduler {
     /// Pushes plan updates. Only a node in contact with a quorum sends any, so each one also confirms the plan.
     async fn push(&self, edge: &NodeIdentity, mut sender: FrameSender) -> Result<(), MeshError> {
         sender.set_priority(1);
-        let (mut updates, mut last_table, mut last_notice) =
-            (self.agreed.subscribe(), None::<TrafficTable>, None);
+        let mut updates = self.agreed.subscribe();
+        let mut last_table = None::<TrafficTable>;
+        let mut last_notice = None;
         loop {
             while !self.sessions.has_quorum() {
                 self.host.sleep(TICK).await;
             }
             let agreed = Arc::clone(&updates.borrow_and_update());
-            let (table, notice) = (agreed.table(&edge.region), Some(agreed.notice(&edge.node, &edge.region)));
+            let table = agreed.table(&edge.region);
+            let notice = Some(agreed.notice(&edge.node, &edge.region));
             let update = match &last_table {
                 None => TableUpdate::Full(table.clone()),
                 Some(last) if last.stamp == table.stamp => TableUpdate::Current,
@@ -166,7 +168,8 @@ impl RegionScheduler {
         self.host.sleep(PLAN_INTERVAL).await;
         let mut due = self.host.now();
         loop {
-            let (agreed, now) = (self.consensus.read(ReplicatedState::regions), self.host.now());
+            let agreed = self.consensus.read(ReplicatedState::regions);
+            let now = self.host.now();
             let topology_changed = self.observations.lock().detect_down_sites(agreed.plan.down, now)
                 != agreed.plan.down
                 || agreed.orders.in_force(self.consensus.wall()) != agreed.plan.orders;

@@ -40,8 +40,9 @@ pub(crate) async fn run(host: Host, consensus: Consensus, aborts: Counter) {
         });
         for record in judged.iter().filter(|_| consensus.is_leader()) {
             let Verdict::Change(change) = verdict(record, &catalog, era, consensus.wall()) else { continue };
-            let (name, note, is_abort) =
-                (change.name.clone(), change.note.clone(), change.phase == RolloutPhase::Aborted);
+            let name = change.name.clone();
+            let note = change.note.clone();
+            let is_abort = change.phase == RolloutPhase::Aborted;
             match consensus.propose(Command::Rollout(Only(Box::new(RolloutCommand::Change(change))))).await {
                 Ok(CommandReply::Changed(epoch)) if is_abort => {
                     aborts.inc();
@@ -73,7 +74,8 @@ pub(crate) fn hold_reason(record: &RolloutRecord, findings: &Findings) -> Option
 
 /// Decides the next step of a running or paused rollout.
 pub(crate) fn verdict(record: &RolloutRecord, catalog: &Catalog, era: Era, now: WallMs) -> Verdict {
-    let (findings, name) = (findings(record), &record.spec.name);
+    let findings = findings(record);
+    let name = &record.spec.name;
     if let Some(why) = abort_reason(record, &findings, catalog, era) {
         return Verdict::Change(record.change_to(RolloutPhase::Aborted, AUTHOR, format!("aborted: {why}")));
     }
@@ -100,7 +102,8 @@ pub(crate) fn verdict(record: &RolloutRecord, catalog: &Catalog, era: Era, now: 
 }
 
 fn abort_reason(record: &RolloutRecord, findings: &Findings, catalog: &Catalog, era: Era) -> Option<String> {
-    let (spec, canary) = (&record.spec, &record.spec.canary);
+    let spec = &record.spec;
+    let canary = &record.spec.canary;
     if record.era != era {
         return Some("central's state was restored, and may lack a later abort".to_owned());
     }

@@ -75,7 +75,9 @@ impl SealKeys {
 
     /// Parses one key per line. The error is the number of the invalid line.
     fn parse(text: &str) -> Result<Self, usize> {
-        let (mut first, mut keys, mut mcp_secrets) = (None, BTreeMap::new(), Vec::new());
+        let mut first = None;
+        let mut keys = BTreeMap::new();
+        let mut mcp_secrets = Vec::new();
         for (at, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {

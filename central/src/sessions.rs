@@ -242,7 +242,9 @@ impl EdgeSessions {
 
 /// The update from the configuration that an edge has to the current one; `None` if it is up to date.
 fn first_update(state: &ReplicatedState, have: Option<(Stamp, Epoch)>) -> Option<ConfigUpdate> {
-    let (stamp, epoch, catalog) = (state.catalog_stamp(), state.epoch(), state.shared_catalog());
+    let stamp = state.catalog_stamp();
+    let epoch = state.epoch();
+    let catalog = state.shared_catalog();
     let since = |(stamp, epoch): (Stamp, Epoch)| {
         Some((epoch, state.delta(stamp, epoch)?, state.key_records().changed_since(stamp)?))
     };

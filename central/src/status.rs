@@ -226,7 +226,8 @@ impl StatusCollector {
     /// The attached edges and the provider keys of the members that respond.
     pub(crate) async fn attached_edges_and_keys(&self) -> (BTreeSet<Name>, Vec<api::KeyRow>) {
         let (_members, views) = self.gather(&self.consensus.status()).await;
-        let (mut edges, mut keys) = (BTreeSet::new(), Vec::new());
+        let mut edges = BTreeSet::new();
+        let mut keys = Vec::new();
         for (_central, view) in views {
             edges.extend(view.edges.into_iter().map(|edge| edge.edge));
             keys.extend(view.keys.into_iter().map(key_row));
@@ -246,7 +247,8 @@ impl StatusCollector {
         let raft_status = self.consensus.status();
         let (members, views) = self.gather(&raft_status).await;
         let leader = raft_status.members.iter().find(|member| Some(member.id) == raft_status.leader);
-        let (mut attached, mut keys) = (BTreeMap::new(), Vec::new());
+        let mut attached = BTreeMap::new();
+        let mut keys = Vec::new();
         for (central, view) in views {
             keys.extend(view.keys.into_iter().map(key_row));
             attached.extend(view.edges.into_iter().map(|edge| (edge.edge.clone(), (central.clone(), edge))));
@@ -331,7 +333,8 @@ impl StatusCollector {
             .members
             .iter()
             .map(|member| async move { (member, self.fetch_view(&member.node).await) });
-        let (mut rows, mut views) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut views = Vec::new();
         for (member, view) in join_all(requests).await {
             rows.push(member_row(member, view.as_ref()));
             views.extend(view.map(|view| (member.node.name.clone(), view)));

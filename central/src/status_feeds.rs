@@ -35,7 +35,9 @@ pub(crate) struct FeedPoller {
 impl FeedPoller {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
-        let (mut epoch, mut providers, mut running) = (Epoch(0), Vec::new(), FuturesUnordered::new());
+        let mut epoch = Epoch(0);
+        let mut providers = Vec::new();
+        let mut running = FuturesUnordered::new();
         // Polls in progress wait until `Mono::FAR`.
         let mut waiting: BTreeMap<Name, Mono> = BTreeMap::new();
         loop {
@@ -68,7 +70,8 @@ impl FeedPoller {
 
     /// Polls one feed and proposes any news. Returns the provider and the time of its next poll.
     async fn poll(&self, provider: Provider) -> (Name, Mono) {
-        let (name, started) = (provider.name.clone(), self.host.now());
+        let name = provider.name.clone();
+        let started = self.host.now();
         let Some(feed) = &provider.policy.status_feed else { return (name, started) };
         let fetched = self.fetch(&provider, feed).await;
         let now = self.consensus.wall();

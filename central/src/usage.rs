@@ -180,7 +180,8 @@ impl UsageService {
         let queue = Arc::new(FeedQueue::new(host, dir, items));
         let writer = UsageWriter::new(host.clone(), handle.clone(), Arc::clone(&queue), retention.max_bytes);
         let writing = host.spawn("usage-write", writer.run(commands)).abort_on_drop();
-        let (feed, status) = (ReceiptFeed::new(Arc::clone(&queue)), queue.status.subscribe());
+        let feed = ReceiptFeed::new(Arc::clone(&queue));
+        let status = queue.status.subscribe();
         (
             Self {
                 host: host.clone(),

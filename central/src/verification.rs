@@ -130,7 +130,9 @@ impl Verifier {
     }
 
     async fn record(&self, run: &VerificationRun) -> Result<(), VerifyError> {
-        let (model, result, cost) = (&run.model, api::status_name(run.status), run.cost);
+        let model = &run.model;
+        let result = api::status_name(run.status);
+        let cost = run.cost;
         self.metrics.record_run(result);
         match run.problems.first() {
             None => tracing::info!(%model, %cost, "a model passed verification"),

@@ -25,7 +25,8 @@ fn snapshots() -> SnapshotStore {
          algorithms: [RS256, PS256, ES256, ES384, EdDSA], audiences: ['https://llm.example.com'], \
          clients: [{{name: staff, claims: {{groups: staff}}, tenant: acme, app_claim: client_id, user_claim: sub}}]}}]"
     );
-    let (sources, mut catalog) = ([SourceFile { name: "bench".into(), text }], Catalog::default());
+    let sources = [SourceFile { name: "bench".into(), text }];
+    let mut catalog = Catalog::default();
     let parsed =
         yaml::read(&sources, &catalog, &BTreeSet::<KeyHash>::new(), &|_secret| KeyHash([0; 32])).unwrap();
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
@@ -35,7 +36,8 @@ fn snapshots() -> SnapshotStore {
 }
 
 fn authentication(criterion: &mut Criterion) {
-    let (snapshots, cache) = (snapshots(), TokenCache::new(&[7; 32]));
+    let snapshots = snapshots();
+    let cache = TokenCache::new(&[7; 32]);
     let signed: Value = serde_json::from_str(SIGNED).unwrap();
     for algorithm in ["RS256", "PS256", "ES256", "ES384", "EdDSA"] {
         let token =

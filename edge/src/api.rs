@@ -83,12 +83,15 @@ impl EndpointRequest {
         target: CallTarget,
         body: Bytes,
     ) -> BoxFuture<'static, HandlerResult> {
-        let (edge, mut headers) = (Arc::clone(&self.edge), self.head.headers.clone());
+        let edge = Arc::clone(&self.edge);
+        let mut headers = self.head.headers.clone();
         for framing_header in [CONTENT_TYPE, CONTENT_LENGTH, CONTENT_ENCODING] {
             headers.remove(framing_header);
         }
-        let (debug, uri) = (headers::requests_debug(&headers, &self.head.uri), self.head.uri.clone());
-        let (key, connection) = (self.current_key(), Arc::clone(&self.connection));
+        let debug = headers::requests_debug(&headers, &self.head.uri);
+        let uri = self.head.uri.clone();
+        let key = self.current_key();
+        let connection = Arc::clone(&self.connection);
         let arrival =
             edge.arrive(RequestHead { request, key, target, connection, headers }, CallOrigin::Endpoint);
         let token = self.token.clone();
@@ -119,8 +122,8 @@ impl EndpointRequest {
 
     /// The tenant's share of the body memory budget, or the whole budget if the client is unknown.
     fn body_memory(&self) -> egress::MemoryBudget {
-        let (bodies, caller) =
-            (&self.edge.node.body_memory, self.edge.authenticate(self.key, &self.connection));
+        let bodies = &self.edge.node.body_memory;
+        let caller = self.edge.authenticate(self.key, &self.connection);
         caller.map_or_else(|_unknown| bodies.clone(), |caller| bodies.for_tenant(&caller.principal().tenant))
     }
 

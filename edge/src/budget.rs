@@ -353,7 +353,8 @@ impl Budgets {
     fn unlock(&self, mut state: MutexGuard<'_, BudgetsState>) {
         self.shared.backlogged.store(state.spool.is_full(), Ordering::Relaxed);
         state.notify_waiters();
-        let (records, entries) = (state.wallet.has_records(), state.spool.has_pending());
+        let records = state.wallet.has_records();
+        let entries = state.spool.has_pending();
         let urgent = state.wallet.is_urgent();
         drop(state);
         for (wanted, notify) in
@@ -388,7 +389,8 @@ fn budget_status(payer: &PayingBudget, needed: Amount, status: BudgetStatus, now
         remaining: facts.left,
         ms_before: u32::try_from(now.since(facts.at).as_millis()).unwrap_or(u32::MAX),
     });
-    let (free, held) = (status.free, status.held);
+    let free = status.free;
+    let held = status.held;
     BudgetAtRefusal { account: payer.id(), name: payer.budget.name.clone(), needed, free, held, last_grant }
 }
 

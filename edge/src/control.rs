@@ -282,7 +282,8 @@ impl ControlClient {
     async fn nearest(&self, all_seeds: bool) -> Result<Vec<MeshConnection>, ControlError> {
         let dial = |to| self.dial(to, all_seeds);
         let mut dials: FuturesUnordered<_> = self.targets(all_seeds).into_iter().map(dial).collect();
-        let (mut found, mut is_revoked) = (Vec::<MeshConnection>::new(), false);
+        let mut found = Vec::<MeshConnection>::new();
+        let mut is_revoked = false;
         let mut until = self.host.now() + DIAL_TIMEOUT;
         while let Ok(Some(dialled)) = self.host.timeout(until.since(self.host.now()), dials.next()).await {
             match dialled {
@@ -368,7 +369,8 @@ impl ControlClient {
             self.host.sleep_until(next).await;
             let nodes = self.session.snapshots().nodes();
             for node in nodes.iter().filter(|node| node.role == Role::Central) {
-                let (links, node) = (self.links.clone(), node.clone());
+                let links = self.links.clone();
+                let node = node.clone();
                 drop(self.host.spawn("neighbour", async move { links.connect(&node).await.is_ok() }));
             }
             self.session.set_rtts(self.links.rtts());

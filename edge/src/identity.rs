@@ -216,7 +216,8 @@ impl Caller {
 
     /// The configured route that a name, an alias or a dated name leads to.
     pub(crate) fn route(&self, model: &str) -> Option<&wire::catalog::Route> {
-        let (routes, catalog) = (self.routes(), self.snapshot().catalog());
+        let routes = self.routes();
+        let catalog = self.snapshot().catalog();
         let configured = Some(&catalog.routes).filter(|routes| !routes.is_empty())?;
         let route = configured.get(self.find_route(routes.resolve(model))?.name())?;
         // A private route may have the name of the model that another tenant calls.
@@ -457,7 +458,8 @@ mod tests {
             countries: countries.into(),
             ..Default::default()
         });
-        let (snapshots, mut catalog) = (snapshots(), fixtures::catalog());
+        let snapshots = snapshots();
+        let mut catalog = fixtures::catalog();
         catalog.tenants.values_mut().for_each(|tenant| tenant.steering = Arc::clone(&steering));
         snapshots.install(snapshots.load().stamp(), catalog, at(0));
         let of = |location| {
@@ -479,7 +481,8 @@ mod tests {
 
     #[test]
     fn secrets_end_by_the_wall_clock_and_both_of_a_rotated_key_share_its_limits() {
-        let (snapshots, mut catalog) = (snapshots(), fixtures::catalog());
+        let snapshots = snapshots();
+        let mut catalog = fixtures::catalog();
         let key = catalog.keys.get_mut("k1").unwrap();
         let previous = wire::catalog::PreviousSecret { hash: key.hash, until: WallMs::from_millis(100) };
         key.hash = hash(b"sk-next");
@@ -490,7 +493,8 @@ mod tests {
         let of = |secret: &str, ms| {
             super::identify(Ok(hash(secret.as_bytes())), &snapshots, at(1), || WallMs::from_millis(ms))
         };
-        let (old, new) = (of("sk-test", 99).unwrap(), of("sk-next", 199).unwrap());
+        let old = of("sk-test", 99).unwrap();
+        let new = of("sk-next", 199).unwrap();
         assert!(Arc::ptr_eq(&old.principal().key_limiter, &new.principal().key_limiter));
         assert_eq!(of("sk-test", 100).unwrap_err(), AuthError::Replaced);
         assert_eq!(of("sk-next", 200).unwrap_err(), AuthError::Expired);

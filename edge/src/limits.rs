@@ -146,7 +146,9 @@ impl LimitPermits {
     ) -> Result<(Self, RateLimitStatus), Box<LimitRefusal>> {
         let limiters: SmallVec<[_; 5]> =
             limit_requests.iter().map(|limit_request| L::borrow(&limit_request.limiter).lock()).collect();
-        let (mut model, mut others, sharing) = (None, None, limit_queue.shared_limits());
+        let mut model = None;
+        let mut others = None;
+        let sharing = limit_queue.shared_limits();
         for (limit_request, limiter) in
             limit_requests.iter().zip(&limiters).filter(|(_request, limiter)| limiter.has_limits())
         {
@@ -157,10 +159,12 @@ impl LimitPermits {
             }
         }
         let is_allowed = model.is_none() && others.is_none();
-        let (mut taken, mut shares) = (TakenSlots::with_capacity(limit_requests.len()), Vec::new());
+        let mut taken = TakenSlots::with_capacity(limit_requests.len());
+        let mut shares = Vec::new();
         let mut rate_limits = RateLimitStatus::default();
         for (request, mut limiter) in limit_requests.iter().zip(limiters) {
-            let (level, cost) = (request.level, request.cost);
+            let level = request.level;
+            let cost = request.cost;
             if is_allowed {
                 taken.push((level, Arc::clone(L::borrow(&request.limiter)), limiter.acquire(now, cost)));
             }

@@ -144,7 +144,8 @@ impl BoundEdge {
         let (draining, drain) = StopHandle::new();
         // Stops the background tasks that outlive the last call.
         let (background, background_stop) = StopHandle::new();
-        let (host, lame_duck) = (self.host.clone(), self.config.lame_duck);
+        let host = self.host.clone();
+        let lame_duck = self.config.lame_duck;
         let mut running = self.start(&drain, &background_stop).await?;
         tracing::info!(node = %running.edge.node.name, region = %running.edge.node.region, "the edge is serving");
         let ended = running.wait_for_stop(&stop).await;
@@ -191,7 +192,8 @@ impl BoundEdge {
         let serving = egress_options(&host, &config, &identity, &metrics).await?;
 
         let serving = EgressOptions { tracer: tracer.clone(), keys: metrics.keys.clone(), ..serving };
-        let (links, calls) = (mesh::PeerLinks::new(endpoint.clone()), WaitGroup::new());
+        let links = mesh::PeerLinks::new(endpoint.clone());
+        let calls = WaitGroup::new();
         let token_counter = TokenCounter::new();
         let link =
             ControlClient::open(&host, links.clone(), options, &snapshots, &budgets, &token_counter).await;
@@ -309,7 +311,9 @@ async fn start_watchers(
     acme: Arc<AcmeResponder>,
     background: &StopToken,
 ) -> watch::Sender<Arc<CredentialSet>> {
-    let (host, egress, links) = (&edge.host, edge.dispatcher.egress(), edge.dispatcher.mesh().clone());
+    let host = &edge.host;
+    let egress = edge.dispatcher.egress();
+    let links = edge.dispatcher.mesh().clone();
     acme.start(edge, credentials.clone(), &config.data, background.clone()).await;
     let secrets = credentials::start(edge, credentials.clone(), &config.data, background.clone()).await;
     let stop = background.clone();
@@ -333,7 +337,9 @@ async fn start_watchers(
 
 /// Reads the tokenizers that models name, from files in `dir`.
 fn watch_tokenizers(edge: &Edge, dir: PathBuf, stop: StopToken) {
-    let (host, snapshots, metrics) = (edge.host.clone(), edge.snapshots.clone(), edge.node.metrics.clone());
+    let host = edge.host.clone();
+    let snapshots = edge.snapshots.clone();
+    let metrics = edge.node.metrics.clone();
     let following = edge.node.token_counter.clone().watch_files(host, dir, snapshots, metrics, stop);
     drop(edge.host.spawn("tokenizers", following));
 }
@@ -347,7 +353,8 @@ async fn egress_options(
     let tls = egress::UpstreamTls::load(host, None).await.map_err(NodeError::UpstreamCa)?;
     let memory = || MemoryBudget::new(config.node_limits.held_bytes);
     let defaults = EgressOptions::new(identity.node.clone()).with_queues(host, |name| metrics.queue(name));
-    let (retained_bytes, link) = (config.node_limits.held_bytes / 4, metrics.link.clone());
+    let retained_bytes = config.node_limits.held_bytes / 4;
+    let link = metrics.link.clone();
     Ok(EgressOptions {
         tls: Some(tls),
         retained_bytes,
@@ -364,7 +371,8 @@ async fn listen(listeners: Listeners, gate: Option<StartGate>, server: PeerServe
     if let Some(gate) = gate {
         gate.wait(&edge, &drain).await;
     }
-    let (metrics, gates) = (edge.node.metrics.clone(), edge.pacer.gates());
+    let metrics = edge.node.metrics.clone();
+    let gates = edge.pacer.gates();
     let handler: RequestHandler = Arc::new(move |request, via| router::handle(&edge, &objects, request, via));
     listeners.run(&handler, &metrics, gates, drain).await;
 }
@@ -378,7 +386,8 @@ async fn apply_snapshots(
 ) {
     let mut changes = edge.snapshots.watch();
     let mut plan = edge.dispatcher.regions().plan.subscribe();
-    let (mut last, mut discovery) = (None, discovery::ReplicaDiscovery::default());
+    let mut last = None;
+    let mut discovery = discovery::ReplicaDiscovery::default();
     let mut mcp_lists = CatalogRefreshers::default();
     while !stop.is_requested() {
         let snapshot = edge.snapshots.load();
@@ -386,7 +395,8 @@ async fn apply_snapshots(
         let now = (snapshot.serving_stamp(), plan.borrow_and_update().notice.latches.clone());
         if last.as_ref() != Some(&now) {
             let (_, latches) = last.insert(now);
-            let (catalog, credentials) = (snapshot.catalog(), Arc::clone(&secrets.borrow_and_update()));
+            let catalog = snapshot.catalog();
+            let credentials = Arc::clone(&secrets.borrow_and_update());
             edge.node.masking_keys.install(credentials.mcp_secrets());
             edge.guardrails.credentials.store(Arc::clone(&credentials));
             discovery.install(&edge.host, catalog, &edge.node.region).await;
@@ -474,7 +484,9 @@ impl RunningEdge {
     /// stored objects.
     pub async fn drain(&mut self) {
         let handover = stored::handover::Handover::begin(&self.objects);
-        let (listening, calls, remaining) = (&mut self.listening, &self.calls, &self.edge.settlement.pending);
+        let listening = &mut self.listening;
+        let calls = &self.calls;
+        let remaining = &self.edge.settlement.pending;
         let every_call = async {
             if let Some(listening) = listening.take() {
                 let _ended: Result<(), JoinError> = listening.await;

@@ -100,7 +100,8 @@ use settle::{CallHook, CallHooks, CallState};
 /// boxes the future of any work that most requests do not need.
 pub(crate) async fn call(edge: &Arc<Edge>, arrival: Box<Arrival>, body: RequestBody) -> HandlerResult {
     // Authentication comes before the body is read, so that an unauthenticated client cannot upload much.
-    let (mut request, mut optional) = (edge.authenticate_call(arrival)?, OptionalStages::default());
+    let mut request = edge.authenticate_call(arrival)?;
+    let mut optional = OptionalStages::default();
     edge.pacer.wait(&request).await?;
     request.attribute_to_token_user();
     edge.reporter.sample(&mut request);
@@ -234,7 +235,8 @@ impl AdmittedCall {
             return realtime::open(edge, *call, *route, state).boxed();
         }
         let events = (self.call.stream() && self.call.operation().uses_sse()).then(|| self.call.form());
-        let (node, edge) = (Arc::clone(&edge.node), Arc::clone(edge));
+        let node = Arc::clone(&edge.node);
+        let edge = Arc::clone(edge);
         let dispatching = async move { self.dispatch(&edge).await }.boxed();
         let responding = async move { respond::respond(&node, dispatching, events).await }.boxed();
         match background {

@@ -121,7 +121,8 @@ impl RegionSteering {
     /// Regions that DNS should direct clients away from. Central's verdict counts only while central is able to revoke
     /// it.
     pub(crate) fn excluded_regions(&self) -> BTreeSet<RegionName> {
-        let (plan, now) = (self.plan.borrow(), self.host.now());
+        let plan = self.plan.borrow();
+        let now = self.host.now();
         let is_out = |site| {
             plan.schedule.has_active_order(site, now)
                 || (plan.is_current(now) && plan.schedule.table().down.contains(site))

@@ -61,7 +61,8 @@ impl FingerprintSecret {
             .update(&tenant.generation.to_le_bytes())
             .update(tenant.name.as_str().as_bytes())
             .finalize_xof();
-        let (mut text_key, mut result_key) = ([0_u8; 16], [0; 32]);
+        let mut text_key = [0_u8; 16];
+        let mut result_key = [0; 32];
         keys.fill(&mut text_key);
         keys.fill(&mut result_key);
         Fingerprints {

@@ -180,7 +180,8 @@ impl ConfigSnapshot {
             rollouts: Arc::clone(&self.rollouts),
             catalog,
         };
-        let (old, new) = (&self.catalog, &next.catalog);
+        let old = &self.catalog;
+        let new = &next.catalog;
         if old.has_same_serving(new) {
             next.views.update_tenants(old, new);
         } else {

@@ -145,7 +145,9 @@ impl TokenCounter {
         if self.is_built(tokenizer) {
             return;
         }
-        let (shared, of, tokenizer) = (Arc::clone(&self.0), host.clone(), tokenizer.clone());
+        let shared = Arc::clone(&self.0);
+        let of = host.clone();
+        let tokenizer = tokenizer.clone();
         let building = async move { of.compute(move || shared.tokenize(&tokenizer, "", &mut 0)).await };
         drop(host.spawn("vocabulary", building));
     }
@@ -263,7 +265,9 @@ impl TokenCounterInner {
         if is_inline && input.json.value_count() > MAX_INLINE_VALUES {
             return None;
         }
-        let (texts, mut exact, mut bytes) = (input.texts(), Vec::new(), TextBytes::default());
+        let texts = input.texts();
+        let mut exact = Vec::new();
+        let mut bytes = TextBytes::default();
         for (name, tokenizer) in &input.tokenizers {
             if is_inline && (input.json.body().len() > MAX_INLINE_HASHED_BYTES || !self.is_built(tokenizer)) {
                 return None;
@@ -299,8 +303,10 @@ impl TokenCounterInner {
         };
         let growth = tokenizer.max_tokens_per_byte().saturating_sub(1);
         let grown = |json: &[u8]| if growth == 0 { 0 } else { growth.saturating_mul(expandable_bytes(json)) };
-        let (mut counted, mut uncounted) = (CountedInput::default(), Vec::new());
-        let (mut beyond, mut remaining_bytes) = (grown(input.json.body()), max_counted_bytes(tokenizer));
+        let mut counted = CountedInput::default();
+        let mut uncounted = Vec::new();
+        let mut beyond = grown(input.json.body());
+        let mut remaining_bytes = max_counted_bytes(tokenizer);
         for (content, cached) in texts.contents.iter().zip(cached) {
             let count = cached.or_else(|| {
                 let count = self.tokenize(tokenizer, &content.text()?, &mut remaining_bytes)?;

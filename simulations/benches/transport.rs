@@ -95,11 +95,14 @@ async fn talk(world: World, load: BenchLoad) -> Duration {
     }
     for machine in from {
         let host = machine.start();
-        let (at, own, every) = (to.clone(), host.clone(), Duration::from_secs(1) / load.rate);
+        let at = to.clone();
+        let own = host.clone();
+        let every = Duration::from_secs(1) / load.rate;
         drop(host.spawn("edge", async move {
             let endpoint = bind(&own).await;
             for at in at {
-                let (asking, endpoint) = (own.clone(), endpoint.clone());
+                let asking = own.clone();
+                let endpoint = endpoint.clone();
                 drop(own.spawn("ask", async move {
                     let connection = connected(&asking, &endpoint, at).await;
                     ask_on(&asking, &connection, every).await.unwrap();

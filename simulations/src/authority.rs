@@ -67,8 +67,9 @@ impl SimCa {
     /// [`EnrolError`] says what could not be done.
     pub async fn enrol(&self, machine: &Machine, who: &str, dir: &Path) -> Result<NodeIdentity, EnrolError> {
         let identity: NodeIdentity = format!("portolan://{MESH}/{who}").parse()?;
-        let (host, authority, named) =
-            (self.machine.host().ok_or(EnrolError::Gone)?, self.issued.clone(), identity.clone());
+        let host = self.machine.host().ok_or(EnrolError::Gone)?;
+        let authority = self.issued.clone();
+        let named = identity.clone();
         let issuing =
             self.machine.run("issue", async move { pki::issue(&host, &authority, &named, VALIDITY) });
         let issued = issuing.await??;

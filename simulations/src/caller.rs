@@ -74,7 +74,8 @@ impl SimClient {
             .header(http::header::AUTHORIZATION, format!("Bearer {}", self.key))
             .body(Full::new(body))
             .map_err(ExchangeError::broken("making the request"))?;
-        let (host, edge) = (self.host.clone(), edge.to_owned());
+        let host = self.host.clone();
+        let edge = edge.to_owned();
         let calling = self.host.spawn("call", async move {
             let stream = host.connect(&edge, port).await;
             let stream = stream.map_err(ExchangeError::broken("connecting to the edge"))?;

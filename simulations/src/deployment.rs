@@ -175,7 +175,8 @@ impl Deployment {
             let node = central(&authority, &spare, &members, layout.round_trip).await?;
             nodes.insert(node.machine.name().to_owned(), node);
         }
-        let (operator, authority) = (operator(world, &authority, "operator").await?, Arc::new(authority));
+        let operator = operator(world, &authority, "operator").await?;
+        let authority = Arc::new(authority);
         let deployment = Self {
             nodes: Arc::new(nodes),
             stoppers: Arc::default(),
@@ -233,7 +234,8 @@ impl Deployment {
                 write_atomic(&*node.machine.disk(), Path::new(configs::WEBHOOK_SECRET), secret).await?;
             }
         }
-        let (operator, authority) = (operator(world, &authority, "operator").await?, Arc::new(authority));
+        let operator = operator(world, &authority, "operator").await?;
+        let authority = Arc::new(authority);
         let deployment = Self {
             nodes: Arc::new(nodes),
             stoppers: Arc::default(),
@@ -305,7 +307,8 @@ impl Deployment {
         let (stopper, stop) = StopHandle::new();
         self.stoppers.lock().insert(name.to_owned(), stopper);
         let running = node.run(host.clone(), stop.clone());
-        let (ended, name) = (Arc::clone(&self.ended), name.to_owned());
+        let ended = Arc::clone(&self.ended);
+        let name = name.to_owned();
         drop(host.spawn("node", async move {
             let why = match running.await {
                 Err(why) => why,

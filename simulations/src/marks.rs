@@ -235,7 +235,8 @@ fn answered_by_another(evidence: &Evidence) -> bool {
 
 fn tools_ran_on_every_path(evidence: &Evidence) -> bool {
     let paths = evidence.history.tool_runs.iter().filter_map(|run| {
-        let (by, call) = (run.by.as_ref()?, evidence.history.agent_calls.get(&run.call)?);
+        let by = run.by.as_ref()?;
+        let call = evidence.history.agent_calls.get(&run.call)?;
         Some((evidence.facts.edges.contains_key(by), *by == call.edge))
     });
     paths.collect::<BTreeSet<_>>().len() == 3

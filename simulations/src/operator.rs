@@ -258,7 +258,8 @@ impl SimOperator {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(Full::new(body))
             .map_err(ExchangeError::broken("making the request"))?;
-        let (asking, node) = (self.clone(), node.to_owned());
+        let asking = self.clone();
+        let node = node.to_owned();
         let asked = self.host.spawn("ask", async move { asking.exchange(&node, request).await });
         let answer = asked.await??;
         if answer.status().is_success() {

@@ -95,9 +95,11 @@ pub fn play(scenario: &Arc<Scenario>, schedule: &Arc<Schedule>, how: &PlayOption
     #[cfg(feature = "mutants")]
     let mutant = how.mutant;
     let act = {
-        let (scenario, schedule) = (Arc::clone(scenario), Arc::clone(schedule));
+        let scenario = Arc::clone(scenario);
+        let schedule = Arc::clone(schedule);
         move |world: World| {
-            let (scenario, schedule) = (Arc::clone(&scenario), Arc::clone(&schedule));
+            let scenario = Arc::clone(&scenario);
+            let schedule = Arc::clone(&schedule);
             async move {
                 #[cfg(feature = "mutants")]
                 let _planted = mutant.map(base::mutant::plant);
@@ -178,7 +180,8 @@ async fn act(world: &World, scenario: &Scenario, schedule: &Schedule) -> Result<
 impl RunEnvironment {
     /// Lets the mesh settle, strikes, heals, waits until it is whole, serves on, and gathers the evidence.
     pub(crate) async fn perform(&self, scenario: &Scenario, schedule: &Schedule) -> Evidence {
-        let (ground, recorder) = (self.field.ground(), &self.recorder);
+        let ground = self.field.ground();
+        let recorder = &self.recorder;
         let before = self.counts();
         let (stopper, stop) = StopHandle::new();
         let callers = start_actors(self, scenario, schedule, recorder, &stop);
@@ -313,7 +316,8 @@ impl RunEnvironment {
                 (0..scenario.load.embedders).zip([setup::STRICT, setup::FREE].into_iter().cycle())
             {
                 let random = self.field.ground().random(&format!("embedder {number} of {}", edge.name));
-                let (edge, recorder) = (edge.name.clone(), self.recorder.clone());
+                let edge = edge.name.clone();
+                let recorder = self.recorder.clone();
                 let client =
                     crate::actors::EmbeddingsClient { host: host.clone(), edge, key, random, recorder };
                 tasks.push(host.spawn("embedder", client.run(stop.clone())));

@@ -364,7 +364,8 @@ mod tests {
         let scenario = Scenario::parse("x.toml", TEXT).unwrap();
         let mut fewer = scenario.clone();
         fewer.fault.truncate(1);
-        let (all, fewer) = (Schedule::draw(&scenario, 3), Schedule::draw(&fewer, 3));
+        let all = Schedule::draw(&scenario, 3);
+        let fewer = Schedule::draw(&fewer, 3);
         assert_eq!((&all.links, &all.callers), (&fewer.links, &fewer.callers));
         let first = |schedule: &Schedule| schedule.faults.iter().find(|dated| dated.id == 0).cloned();
         assert_eq!(first(&all), first(&fewer));

@@ -40,7 +40,8 @@ pub(crate) fn waits(evidence: &Evidence) -> Vec<CallWait<'_>> {
     }
     let wait = |call| {
         let call: &ObservedCall = call;
-        let (sent, ended) = (call.sent?, call.ended?);
+        let sent = call.sent?;
+        let ended = call.ended?;
         let served = match by_call.get(&call.id).map_or(&[][..], Vec::as_slice) {
             [] => None,
             [served] => Some(*served),

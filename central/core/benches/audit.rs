@@ -30,7 +30,9 @@ fn tenant(number: u64) -> Change {
 }
 
 fn apply(criterion: &mut Criterion) {
-    let (changes, by, note) = ((0..OBJECTS).map(tenant).collect(), "ops".to_owned(), String::new());
+    let changes = (0..OBJECTS).map(tenant).collect();
+    let by = "ops".to_owned();
+    let note = String::new();
     let change = CatalogChange { base: Epoch(0), changes, credentials: Vec::new(), by, note };
     let change = entry(Command::ChangeCatalog(change));
     let mut group = criterion.benchmark_group("audit");

@@ -162,7 +162,8 @@ impl ManagedCertificate {
     /// needs another order.
     #[must_use]
     pub fn configured(spec: &CertificateSpec, earlier: Option<&Self>) -> Self {
-        let (spec, issued) = (spec.clone(), earlier.and_then(|earlier| earlier.issued.clone()));
+        let spec = spec.clone();
+        let issued = earlier.and_then(|earlier| earlier.issued.clone());
         match earlier {
             Some(earlier)
                 if earlier.spec.request == spec.request && earlier.spec.validation == spec.validation =>
@@ -204,7 +205,8 @@ mod tests {
 
     #[test]
     fn only_new_settings_for_the_ca_end_the_backoff_and_they_keep_the_certificate() {
-        let (earlier, at) = (failing(), WallMs::from_millis);
+        let earlier = failing();
+        let at = WallMs::from_millis;
         let due = |edit: fn(&mut CertificateSpec)| {
             let mut spec = earlier.spec.clone();
             edit(&mut spec);

@@ -45,7 +45,8 @@ impl PurgeScope {
     /// # Errors
     /// A message if the scope names no tenant, or no route with a cache.
     pub fn apply(&self, catalog: &mut Catalog) -> Result<(), String> {
-        let (generation, routes) = (next_generation(catalog), catalog.routes.clone());
+        let generation = next_generation(catalog);
+        let routes = catalog.routes.clone();
         match self {
             Self::All => {
                 for route in routes.values().filter(|route| has_cache(route)) {
@@ -77,7 +78,9 @@ impl PurgeScope {
 
 /// Gives `next` the generations of `current`, because files and old epochs do not know them.
 pub(crate) fn carry_over(next: &mut Catalog, current: &Catalog) {
-    let (fresh, routes, tenants) = (next_generation(current), next.routes.clone(), next.tenants.clone());
+    let fresh = next_generation(current);
+    let routes = next.routes.clone();
+    let tenants = next.tenants.clone();
     for route in current.routes.diff(&routes).filter(|route| route.new.is_some_and(has_cache)) {
         let known = route.old.and_then(|old| old.policy.cache);
         set_route(next, route.key, known.map_or(fresh, |cache| cache.generation));

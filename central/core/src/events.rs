@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn progress_only_advances_and_a_new_endpoint_gets_no_earlier_events() {
-        let (mut state, at) = (EventState::default(), WallMs::default());
+        let mut state = EventState::default();
+        let at = WallMs::default();
         observe(&mut state, at, &["a"], 3);
         for next in [2, 1] {
             state.apply(at, &EventCommand::Progress { endpoint: name("a"), next, failure: None });
@@ -314,7 +315,8 @@ mod tests {
 
     #[test]
     fn events_beyond_the_limits_of_count_and_age_are_counted_as_lost() {
-        let (mut state, at) = (EventState::default(), WallMs::default());
+        let mut state = EventState::default();
+        let at = WallMs::default();
         observe(&mut state, at, &["a", "removed"], MAX_EVENTS);
         assert_eq!(positions(&state), [("a", 0, 0), ("removed", 0, 0)]);
         observe(&mut state, at, &["a"], 2);
@@ -327,7 +329,8 @@ mod tests {
 
     #[test]
     fn events_about_users_displace_only_each_other() {
-        let (mut state, at) = (EventState::default(), WallMs::default());
+        let mut state = EventState::default();
+        let at = WallMs::default();
         observe(&mut state, at, &["a"], MAX_EVENTS);
         let mut changes = lost(MAX_USER_EVENTS + 7);
         for event in changes.iter_mut().filter_map(|change| change.event.as_mut()) {

@@ -108,7 +108,8 @@ impl From<EpochRecord> for RetainedEpoch {
             Change::Put(CatalogObject::Provider(provider)) => Some(Provider::clone(provider)),
             Change::Put(_) | Change::Remove(_) | Change::SetOwner(_) => None,
         });
-        let (providers, is_automatic) = (providers.collect(), record.is_automatic());
+        let providers = providers.collect();
+        let is_automatic = record.is_automatic();
         Self { providers, is_automatic, bytes, record: Arc::new(record) }
     }
 }
@@ -211,8 +212,8 @@ impl EpochHistory {
         let is_counted = |retained: &RetainedEpoch| {
             level == FIRST_LEVEL || !(retained.is_automatic || is_of_tenants(retained))
         };
-        let (mut newer, mut counted) =
-            (self.records.len(), self.records.iter().filter(|one| is_counted(one)).count());
+        let mut newer = self.records.len();
+        let mut counted = self.records.iter().filter(|one| is_counted(one)).count();
         self.records.retain(|retained| {
             // A rollback to an operator's epoch also undoes the later ones of tenants.
             let is_kept = newer <= MAX_RETAINED_EPOCHS

@@ -390,11 +390,12 @@ impl fmt::Display for ChangePlan {
             return writeln!(f, "Nothing to change; the configuration stays at epoch {}.", self.base);
         }
         if self.steps.is_empty() {
-            let (count, plural) =
-                (self.credentials.len(), if self.credentials.len() == 1 { "" } else { "s" });
+            let count = self.credentials.len();
+            let plural = if self.credentials.len() == 1 { "" } else { "s" };
             return writeln!(f, "{count} credential{plural} to replace, on epoch {}.", self.base);
         }
-        let (add, change) = (self.count(PlanAction::Add), self.count(PlanAction::Change));
+        let add = self.count(PlanAction::Add);
+        let change = self.count(PlanAction::Change);
         let remove = self.count(PlanAction::Remove);
         writeln!(f, "{add} to add, {change} to change, {remove} to remove, on epoch {}.", self.base)
     }

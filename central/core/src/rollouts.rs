@@ -201,7 +201,9 @@ impl RolloutRecord {
     /// A change to `phase` that keeps the share, and is valid only in the present period and phase.
     #[must_use]
     pub fn change_to(&self, phase: RolloutPhase, by: &str, note: String) -> RolloutChange {
-        let (name, seed, base) = (self.spec.name.clone(), self.spec.seed, Some((self.period, self.phase)));
+        let name = self.spec.name.clone();
+        let seed = self.spec.seed;
+        let base = Some((self.period, self.phase));
         RolloutChange { name, seed, base, phase, share: self.share, by: by.to_owned(), note }
     }
 

@@ -47,7 +47,8 @@ mod tests {
         fn nothing_is_sent_under_two_ends_whoever_leads(
             wishes in proptest::collection::vec((0u64..30, 0u64..10), 1..60)
         ) {
-            let (mut now, mut ends) = (Shipment::default(), std::collections::BTreeMap::new());
+            let mut now = Shipment::default();
+            let mut ends = std::collections::BTreeMap::new();
             for (after, length) in wishes {
                 let next = Shipment { after, upto: after + length };
                 let before = now;

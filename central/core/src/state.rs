@@ -105,7 +105,8 @@ impl ReplicatedState {
     /// Applies one entry of the log. `revision` is its index; the same entries give the same state everywhere.
     pub fn apply(&mut self, revision: Revision, entry: &CommandEntry) -> ApplyOutcome {
         let now = ApplyTime { at: entry.at, clock: entry.clock, stamp: Stamp { era: self.era, revision } };
-        let (mut effects, mut records) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut records = Vec::new();
         self.claims.sweep(now.clock);
         let reply = match &entry.command {
             Command::Batch(commands) => CommandReply::Batch(
@@ -529,7 +530,8 @@ impl ReplicatedState {
     }
 
     fn repeat_revocation(&mut self, at: WallMs, revocation: &Revocation, as_of: WallMs) -> bool {
-        let (role, name) = (revocation.role, &revocation.node);
+        let role = revocation.role;
+        let name = &revocation.node;
         let known = self.identities.revoked.get(&(role, name.clone())).copied();
         // If another node took the name after the list was current, the list refers to the former holder.
         if known.is_some_and(|known| known.readmitted.is_none() || known.at > as_of) {

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn ever_new_names_of_a_wildcard_model_are_summed_under_its_pattern() {
-        let (text, mut catalog) = ("models: [{name: 'p/*'}]".to_owned(), Catalog::default());
+        let text = "models: [{name: 'p/*'}]".to_owned();
+        let mut catalog = Catalog::default();
         let sources = [SourceFile { name: "test".into(), text }];
         let parsed = yaml::read(&sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));

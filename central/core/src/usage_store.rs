@@ -96,7 +96,9 @@ impl StagedBatch {
                 sum.overrun = sum.overrun.saturating_add(charge.overrun);
             }
         }
-        let (incarnation, first, count) = (batch.incarnation, batch.first, batch.receipts.len() as u64);
+        let incarnation = batch.incarnation;
+        let first = batch.first;
+        let count = batch.receipts.len() as u64;
         Some(Self {
             range: SpoolRange { era, edge: edge.clone(), incarnation, first, count },
             charges: charges.into_values().collect(),

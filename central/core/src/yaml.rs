@@ -238,7 +238,8 @@ pub fn read_with(
     let all = files.iter().flatten().flatten();
     let dialects =
         all.flat_map(|file| defaults::provider_dialects(&file.node(), options.level)).collect_map();
-    let (parsed, faults) = (ParsedConfig::default(), Vec::new());
+    let parsed = ParsedConfig::default();
+    let faults = Vec::new();
     let mut reader = ConfigReader { options, dialects, current, revoked, hash, parsed, faults };
     for (source, documents) in sources.iter().zip(files) {
         let before = reader.parsed.objects.len();

@@ -35,7 +35,8 @@ fn main() {
 }
 
 fn conditions(pools: u16) -> MeshConditions {
-    let (mut conditions, mut rng) = (MeshConditions::default(), Rng::with_seed(1));
+    let mut conditions = MeshConditions::default();
+    let mut rng = Rng::with_seed(1);
     for origin in SITES.iter() {
         for site in SITES.iter() {
             conditions.rtts.insert(

@@ -124,7 +124,8 @@ impl Planner {
             ..RoutingPlan::default()
         };
         let topology_changed = plan.down != last.down || plan.orders != last.orders;
-        let (mut drafts, mut events) = (Vec::new(), Vec::new());
+        let mut drafts = Vec::new();
+        let mut events = Vec::new();
         for (id, pool) in &conditions.pools {
             let pool = available(pool, conditions.down, orders, at);
             let headroom = Headroom::of(&pool);

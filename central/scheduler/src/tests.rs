@@ -51,7 +51,9 @@ fn a_deficit_after_one_loss_is_told_once_with_its_size() {
 /// REQ PLC-6
 #[test]
 fn a_verdict_takes_silence_and_witnesses_in_two_regions_and_is_lifted_after_ten_seconds() {
-    let (layout, mut monitor, mut second) = (layout(), MeshMonitor::new(SiteSet::NONE, Mono::ZERO), 0);
+    let layout = layout();
+    let mut monitor = MeshMonitor::new(SiteSet::NONE, Mono::ZERO);
+    let mut second = 0;
     let mut is_down_after = |seconds, reports: bool, accusers| {
         let verdicts = (0..seconds).map(|_| {
             second += 1;
@@ -80,7 +82,8 @@ fn a_verdict_takes_silence_and_witnesses_in_two_regions_and_is_lifted_after_ten_
 
 #[test]
 fn a_node_that_missed_a_regions_return_does_not_condemn_it_again() {
-    let (layout, now) = (layout(), Mono::ZERO + Duration::from_secs(60));
+    let layout = layout();
+    let now = Mono::ZERO + Duration::from_secs(60);
     let mut monitor = MeshMonitor::new(SiteSet(1), Mono::ZERO);
     monitor.record_load(&layout, (POOL, site(0)), PoolLoadReport::default(), now);
     assert_eq!(
@@ -94,7 +97,8 @@ fn a_node_that_missed_a_regions_return_does_not_condemn_it_again() {
 
 #[test]
 fn one_liar_changes_no_capacity_and_invents_no_class() {
-    let (layout, now) = (layout(), Mono::ZERO);
+    let layout = layout();
+    let now = Mono::ZERO;
     let mut monitor = MeshMonitor::new(SiteSet::NONE, now);
     monitor.record_load(
         &layout,
@@ -103,8 +107,8 @@ fn one_liar_changes_no_capacity_and_invents_no_class() {
         now,
     );
     for (edge, slowdown) in [("liar", u32::MAX), ("honest", 1_000)] {
-        let (work, slowdown) =
-            ([(CLASS, u64::MAX), (ClassId(9), 1)].into(), [(site(0), slowdown), (site(1), 5_000)].into());
+        let work = [(CLASS, u64::MAX), (ClassId(9), 1)].into();
+        let slowdown = [(site(0), slowdown), (site(1), 5_000)].into();
         monitor.record_edge_report(
             &layout,
             (&edge.parse().unwrap(), site(1)),
@@ -135,7 +139,8 @@ fn orders_expire_and_a_renewed_drain_sends_nothing_back() {
 /// REQ PLC-5
 #[test]
 fn the_morning_peak_is_foreseen_on_weekdays_and_less_so_on_sundays() {
-    let (mut forecast, mut at_half_past_eight) = (DemandForecast::default(), Vec::new());
+    let mut forecast = DemandForecast::default();
+    let mut at_half_past_eight = Vec::new();
     for step in 0..8 * 7 * 144 {
         let is_busy = step / 144 % 7 < 5 && (54..102).contains(&(step % 144));
         forecast.observe(if is_busy { 1_000 } else { 100 }, at(step * 600));
@@ -167,7 +172,8 @@ proptest! {
             plan = Planner { effort }.plan(&plan, &conditions, &SiteOrders::default(), at(round)).map_or(plan, |round| round.plan);
             let serving: SiteSet = (0..4).filter(|index| capacities[*index] > 0).map(site).collect();
             for demand in &conditions.pools[&POOL].demands {
-                let (row, open) = (&plan.rows[&demand.origin][&demand.class], demand.allowed & (serving - conditions.down));
+                let row = &plan.rows[&demand.origin][&demand.class];
+                let open = demand.allowed & (serving - conditions.down);
                 let total: u16 = row.weights.iter().map(|(_, weight)| weight).sum();
                 prop_assert_eq!(total, if open.is_empty() { 0 } else { TOTAL_WEIGHT });
                 prop_assert!(row.backups.values().flatten().chain(&row.weights).all(|(site, _)| open.contains(*site)));

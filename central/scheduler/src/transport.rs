@@ -156,7 +156,8 @@ impl FlowSolver<'_> {
             self.labels[sink] =
                 PathLabel { distance: cost + self.prices[sink], source, from: None, is_final: false };
         }
-        let (mut least, mut exit) = (INFINITE, width - 1);
+        let mut least = INFINITE;
+        let mut exit = width - 1;
         while let Some(sink) = self.nearest(least) {
             self.labels[sink].is_final = true;
             let distance = self.labels[sink].distance;
@@ -198,7 +199,9 @@ impl FlowSolver<'_> {
     /// Sends up to `max_amount` along the path to `exit`, and returns the amount sent.
     fn augment(&mut self, exit: usize, max_amount: i64) -> i64 {
         let capacity = self.segment(exit).map_or(max_amount, |(to, _)| to - self.solution.loads[exit]);
-        let (width, labels, flows) = (self.prices.len(), &self.labels, &mut self.solution.flows);
+        let width = self.prices.len();
+        let labels = &self.labels;
+        let flows = &mut self.solution.flows;
         let path =
             || std::iter::successors(Some(exit), |sink| labels[*sink].from).map(|sink| (sink, labels[sink]));
         let movable = path().filter_map(|(_, label)| Some(flows[label.source * width + label.from?]));

@@ -8,7 +8,8 @@ const MAX_STEP: i64 = 100;
 /// Weights proportional to `amounts`; empty if all amounts are 0.
 pub(crate) fn normalize(amounts: impl Iterator<Item = (Site, i64)> + Clone) -> SiteWeights {
     let total: i64 = amounts.clone().map(|(_, amount)| amount).sum();
-    let (mut sum, mut given) = (0, 0);
+    let mut sum = 0;
+    let mut given = 0;
     let weights = amounts.filter(|(_, amount)| *amount > 0).filter_map(|(site, amount)| {
         sum += amount;
         let weight = sum * i64::from(TOTAL_WEIGHT) / total - given;

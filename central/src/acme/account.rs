@@ -45,7 +45,8 @@ impl CertificateIssuer {
             Some(external) => Some(self.external_key(external).await.map_err(OrderError::Temporary)?),
             None => None,
         };
-        let (directory, contacts) = (self.config.directory.clone(), self.config.contacts.clone());
+        let directory = self.config.directory.clone();
+        let contacts = self.config.contacts.clone();
         let contact: Vec<&str> = contacts.iter().map(String::as_str).collect();
         let request =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };

@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn a_window_has_two_times_in_order() {
         let window = |start, end| parse_window(&json!({"suggestedWindow": {"start": start, "end": end}}));
-        let (early, late) = ("1970-01-01T00:00:01.5Z", "1970-01-01T01:00:02+01:00");
+        let early = "1970-01-01T00:00:01.5Z";
+        let late = "1970-01-01T01:00:02+01:00";
         assert_eq!(window(early, late), Some((WallMs::from_millis(1_500), WallMs::from_millis(2_000))));
         assert_eq!([window(late, early), window(late, late), window("soon", late)], [None; 3]);
     }

@@ -53,7 +53,8 @@ pub(crate) fn read(fields: &mut FieldReader<'_, '_>) -> Option<AcmeConfig> {
     let contact = fields.optional("contact", contact);
     let authorities = fields.optional("authorities", path);
     let external_account = fields.mapping("external_account", |fields| {
-        let (key_id, key_file) = (fields.required("key_id", text), fields.required("key_file", path));
+        let key_id = fields.required("key_id", text);
+        let key_file = fields.required("key_file", path);
         Some(ExternalAccount { key_id: key_id?, key_file: key_file? })
     });
     let listed = fields
@@ -85,7 +86,9 @@ fn certificate(fields: &mut FieldReader<'_, '_>, directory: &str) -> Option<(Nam
     let profile = fields.optional("profile", text);
     let generation = fields.or("generation", whole, 0);
     let domains: BTreeSet<String> = domains?.into_iter().flatten().collect();
-    let (is_http, alias, regions) = (is_http?, alias?, regions?);
+    let is_http = is_http?;
+    let alias = alias?;
+    let regions = regions?;
     if !(1..=MAX_DOMAINS).contains(&domains.len()) {
         fields
             .invalid("domains", format!("must list 1 to {MAX_DOMAINS} names, such as [\"api.example.com\"]"));

@@ -60,7 +60,8 @@ impl AcmeDelivery {
         metrics: AcmeMetrics,
         is_configured: bool,
     ) -> Self {
-        let (state, subscribers) = (watch::Sender::default(), Arc::default());
+        let state = watch::Sender::default();
+        let subscribers = Arc::default();
         Self {
             host: host.clone(),
             consensus: consensus.clone(),
@@ -166,7 +167,8 @@ impl AcmeDelivery {
             tracing::warn!(certificate = %name, "this node lacks the sealing key of a listener certificate");
             return None;
         };
-        let (obtained, expires) = (issued.obtained, issued.expires);
+        let obtained = issued.obtained;
+        let expires = issued.expires;
         Some(ListenerKeyPair { obtained, expires, chain: issued.chain.clone(), key })
     }
 

@@ -63,7 +63,8 @@ impl CertificateIssuer {
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
-        let (host, consensus) = (self.host.clone(), self.consensus.clone());
+        let host = self.host.clone();
+        let consensus = self.consensus.clone();
         let mut failures = 0_u32;
         loop {
             while !consensus.is_leader() {
@@ -146,7 +147,8 @@ impl CertificateIssuer {
             }
         }
         for (name, spec) in self.config.certificates.clone() {
-            let (owner, stored) = (certificate_owner(&name), earlier.certificates.get(&name));
+            let owner = certificate_owner(&name);
+            let stored = earlier.certificates.get(&name);
             let mut next = ManagedCertificate::configured(&spec, stored);
             if let Some(issued) = &mut next.issued {
                 match self.reseal(&owner, &issued.key) {
@@ -175,7 +177,8 @@ impl CertificateIssuer {
         if certificate.order.is_some() {
             return Ok(());
         }
-        let (domains, validation) = (&certificate.spec.request.domains, &certificate.spec.validation);
+        let domains = &certificate.spec.request.domains;
+        let validation = &certificate.spec.validation;
         self.delivery.check(&domains.iter().map(|domain| validation.location(domain)).collect(), 0)
     }
 

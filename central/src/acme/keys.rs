@@ -49,7 +49,8 @@ impl LeafCertificate {
     pub(super) fn parse(chain: &str) -> Option<Self> {
         let der = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
         let (_rest, leaf) = x509_parser::parse_x509_certificate(&der).ok()?;
-        let (mut id, mut domains) = (None, BTreeSet::new());
+        let mut id = None;
+        let mut domains = BTreeSet::new();
         for extension in leaf.iter_extensions() {
             if let ParsedExtension::AuthorityKeyIdentifier(authority) = extension.parsed_extension() {
                 let serial = Der::from_slice(leaf.raw_serial());
@@ -64,7 +65,8 @@ impl LeafCertificate {
         }
         let at = |seconds: i64| u64::try_from(seconds).ok()?.checked_mul(1_000).map(WallMs::from_millis);
         let validity = leaf.validity();
-        let (begins, expires) = (at(validity.not_before.timestamp())?, at(validity.not_after.timestamp())?);
+        let begins = at(validity.not_before.timestamp())?;
+        let expires = at(validity.not_after.timestamp())?;
         Some(Self { begins, expires, id, domains })
     }
 
@@ -102,13 +104,16 @@ mod tests {
 
     #[test]
     fn a_chain_must_match_the_key_cover_the_domains_and_be_unexpired() {
-        let (host, day) = (Host::real(), Duration::from_secs(86_400));
+        let host = Host::real();
+        let day = Duration::from_secs(86_400);
         let authority = pki::create_listener_authority(&host, &"ca".parse().unwrap(), day).unwrap();
         let issued = pki::issue_listener(&host, &authority, &["*.a.test".to_owned()], day).unwrap();
         let check = |chain: &str, key: &str, domain: &str, now| {
             LeafCertificate::check(chain, key, &[domain.to_owned()].into(), now)
         };
-        let (chain, key, now) = (issued.certificate.as_str(), issued.key.as_str(), host.wall());
+        let chain = issued.certificate.as_str();
+        let key = issued.key.as_str();
+        let now = host.wall();
         let leaf = check(chain, key, "*.a.test", now).unwrap();
         assert!(leaf.begins < now && leaf.id.is_some(), "{leaf:?}");
         assert_eq!(check("<html>", key, "*.a.test", now).unwrap_err(), "cannot be parsed");
@@ -119,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_mutated_certificate_is_refused_or_has_lowercase_domains() {
-        let (host, day) = (Host::real(), Duration::from_secs(86_400));
+        let host = Host::real();
+        let day = Duration::from_secs(86_400);
         let authority = pki::create_listener_authority(&host, &"ca".parse().unwrap(), day).unwrap();
         let issued = pki::issue_listener(&host, &authority, &["a.test".to_owned()], day).unwrap();
         let sample = pki::first_certificate(&issued.certificate).unwrap().to_vec();

@@ -143,7 +143,8 @@ impl CertificateIssuer {
         chain: String,
         key: &str,
     ) -> Result<(), OrderError> {
-        let (now, spec) = (self.consensus.wall(), earlier.spec);
+        let now = self.consensus.wall();
+        let spec = earlier.spec;
         let leaf = LeafCertificate::check(&chain, key, &spec.request.domains, now)
             .map_err(|why| OrderError::Rejected(format!("the CA's certificate {why}")))?;
         let after = earlier.issued.map(|issued| issued.obtained.plus(Duration::from_millis(1)));
@@ -169,7 +170,8 @@ async fn challenge_responses(
     order: &mut Order,
     validation: &ValidationMethod,
 ) -> Result<Vec<ChallengeResponse>, OrderError> {
-    let (mut responses, mut authorizations) = (Vec::new(), order.authorizations());
+    let mut responses = Vec::new();
+    let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         if authorization.status != AuthorizationStatus::Pending {

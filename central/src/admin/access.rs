@@ -100,7 +100,8 @@ impl AdminState {
         by: &Actor,
         current: &Arc<Catalog>,
     ) -> Result<Arc<Catalog>, AdminError> {
-        let (reach, current) = (by.grants_in(current).reach(Permission::ReadConfig), Arc::clone(current));
+        let reach = by.grants_in(current).reach(Permission::ReadConfig);
+        let current = Arc::clone(current);
         if reach == Reach::Mesh {
             return Ok(current);
         }
@@ -114,8 +115,10 @@ impl AdminState {
         current: &Arc<Catalog>,
         ids: &BTreeSet<ObjectId>,
     ) -> Result<ResolvedChange, AdminError> {
-        let (authority, context) = (self.authority(by, current), self.consensus.read(known));
-        let (current, ids) = (Arc::clone(current), ids.clone());
+        let authority = self.authority(by, current);
+        let context = self.consensus.read(known);
+        let current = Arc::clone(current);
+        let ids = ids.clone();
         let planned = self.compute(move || {
             let mut removal = edit::remove(&current, &ids, &context);
             authority.review_removal(&current, &mut removal, &ids).map(|()| removal)

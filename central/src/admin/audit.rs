@@ -82,7 +82,8 @@ pub(super) async fn record_request(State(admin): SharedState, request: Request, 
         Some(actor) => (audit_actor(actor), only_tenant(actor)),
         None => (AuditActor::anonymous(None), None),
     };
-    let (path, is_read) = (request.uri().path(), [Method::GET, Method::HEAD].contains(request.method()));
+    let path = request.uri().path();
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let sensitive = SENSITIVE_READS.into_iter().find(|(known, _action)| is_read && *known == path);
     let scope = AuditScope::new(actor, settings::redact(&format!("{} {path}", request.method())));
     let response = AuditScope::enter(Some(scope.clone()), next.run(request)).await;
@@ -146,7 +147,8 @@ async fn list(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::AuditPage> {
     let mut query = QueryReader::new(pairs)?;
-    let (limit, cursor) = (query.page_limit()?, query.take::<u64>("cursor")?);
+    let limit = query.page_limit()?;
+    let cursor = query.take::<u64>("cursor")?;
     let now = admin.consensus.wall();
     let filter = AuditFilter {
         reach: by.grants.reach(Permission::ReadAudit),
@@ -187,7 +189,8 @@ async fn export(
         let why = "this node is still fetching audit records from other members; retry, or use another central node";
         return Err(AdminError::unavailable(why));
     }
-    let ((parts, mut queue), audit) = (mpsc::channel(QUEUED_PARTS), Arc::clone(&admin.audit));
+    let (parts, mut queue) = mpsc::channel(QUEUED_PARTS);
+    let audit = Arc::clone(&admin.audit);
     let host = admin.host.clone();
     drop(admin.host.spawn("audit-export", async move {
         if let Err(error) = audit.export(head, format, &parts).await {
@@ -258,7 +261,8 @@ impl AdminState {
 
     /// Waits until the member `leaving` can go without audit records being lost.
     pub(super) async fn wait_for_audit_copy(&self, leaving: NodeId) -> Result<(), AdminError> {
-        let (size, until) = (self.consensus.audit_head().await.size, self.host.now() + COPY_TIMEOUT);
+        let size = self.consensus.audit_head().await.size;
+        let until = self.host.now() + COPY_TIMEOUT;
         while Box::pin(self.consensus.has_only_audit_copy(leaving, size)).await {
             if self.host.now() >= until {
                 return Err(AdminError::conflict(format!(

@@ -45,7 +45,8 @@ async fn list(
     Extension(by): ActorExtension,
     QueryParams(parameters): QueryParams,
 ) -> Result<Response, AdminError> {
-    let (query, reach) = (BudgetQuery::parse(parameters)?, by.grants.reach(Permission::ReadUsage));
+    let query = BudgetQuery::parse(parameters)?;
+    let reach = by.grants.reach(Permission::ReadUsage);
     let page = read_page(&admin, query, reach).await?;
     admin.compute(move || Json(page).into_response()).await
 }
@@ -68,7 +69,8 @@ async fn read_page(
         .read(|state| (state.indexed_catalog().clone(), state.ledger().now().max(admin.host.wall())));
     let searched = catalog.clone();
     let (budgets, next) = admin.compute(move || query.page(&searched, &reach)).await?;
-    let (mut rows, mut leases) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut leases = Vec::new();
     if budgets.len() > PAGE_LIMITS.1 {
         rows = ledger_scan::rows(&admin.consensus).await;
         leases = ledger_scan::leases(&admin.consensus).await;
@@ -257,8 +259,8 @@ budgets:
 
     /// The names on a page, then `>` and the cursor; `None` for an invalid query.
     fn page(query: &str, reach: &Reach) -> Option<String> {
-        let (source, mut catalog) =
-            (yaml::SourceFile { name: "t".into(), text: OBJECTS.into() }, Catalog::default());
+        let source = yaml::SourceFile { name: "t".into(), text: OBJECTS.into() };
+        let mut catalog = Catalog::default();
         let parsed = yaml::read(&[source], &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));

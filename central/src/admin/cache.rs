@@ -34,7 +34,8 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn counts(State(admin): SharedState) -> ApiResult<api::CacheResponse> {
     let _permit = admin.begin_fan_out("the cache")?;
     let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
-    let (mut routes, mut edges) = (BTreeMap::new(), Vec::new());
+    let mut routes = BTreeMap::new();
+    let mut edges = Vec::new();
     for route in catalog.routes.values().filter(|route| route.policy.cache.is_some()) {
         let zero = RouteCacheCounts {
             route: route.name.clone(),

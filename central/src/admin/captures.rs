@@ -186,7 +186,8 @@ impl AdminState {
 
     /// Runs a command at this node, which relays requests to providers, and at all others.
     async fn send_capture_command(&self, command: &CaptureCommand) -> NodeReplies {
-        let (own, mut all) = (self.overview.links.endpoint().identity(), NodeReplies::default());
+        let own = self.overview.links.endpoint().identity();
+        let mut all = NodeReplies::default();
         let reply = self.overview.relay.egress().run_capture_command(command, &own.region);
         let mut others = self.consensus.read(ReplicatedState::nodes);
         others.retain(|node| node.role != Role::Central || node.name != own.node);

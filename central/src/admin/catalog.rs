@@ -173,9 +173,11 @@ impl AdminState {
         current: &Arc<Catalog>,
         lists_conflicts: bool,
     ) -> Result<ResolveResult, AdminError> {
-        let (authority, visible) = (self.authority(by, current), self.visible_catalog(by, current).await?);
-        let (request, current, hosts) =
-            (Arc::clone(request), Arc::clone(current), Arc::clone(&self.allowed_hosts));
+        let authority = self.authority(by, current);
+        let visible = self.visible_catalog(by, current).await?;
+        let request = Arc::clone(request);
+        let current = Arc::clone(current);
+        let hosts = Arc::clone(&self.allowed_hosts);
         let (revoked, known, level) =
             self.consensus.read(|state| (state.revoked(), known(state), state.level()));
         self.compute(move || -> Result<ResolveResult, AdminError> {
@@ -232,7 +234,8 @@ impl AdminState {
                 by: by.name.clone(),
                 note: request.note.clone(),
             };
-            let (level, next) = (self.consensus.read(central_core::ReplicatedState::level), resolved.next);
+            let level = self.consensus.read(central_core::ReplicatedState::level);
+            let next = resolved.next;
             self.compute(move || {
                 plan.notes.extend(super::rollback::wider_access_note(&current, &next));
                 drop(next);
@@ -309,7 +312,8 @@ impl AdminState {
     ) -> Result<Option<(Catalog, String)>, AdminError> {
         let Some(mut content) = self.content(to).await? else { return Ok(None) };
         let (history, level) = self.consensus.read(|state| (state.history().clone(), state.level()));
-        let (authority, hosts) = (self.authority(by, current), Arc::clone(&self.allowed_hosts));
+        let authority = self.authority(by, current);
+        let hosts = Arc::clone(&self.allowed_hosts);
         let current = Arc::clone(current);
         self.compute(move || -> Result<Option<(Catalog, String)>, AdminError> {
             let mut replaced = access::keep_withdrawn(&mut content, &current, &history);

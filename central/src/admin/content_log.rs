@@ -77,7 +77,9 @@ async fn delete(
         .audit
         .commit(tenant_event(AuditCategory::Change, "content.delete", &tenant)?.with_target(tenant.as_str()))
         .await?;
-    let (query, mut edges, mut failed) = (EdgeQuery::DeleteContentLog(tenant), Vec::new(), Vec::new());
+    let query = EdgeQuery::DeleteContentLog(tenant);
+    let mut edges = Vec::new();
+    let mut failed = Vec::new();
     let deleting = admin.query_edges(&query, |node, reply: ContentReply| match reply.error {
         None => edges.push(node.name),
         Some(_why) => failed.push(node.name),
@@ -105,7 +107,8 @@ impl AdminState {
     }
 
     fn check_log_region(&self, tenant: &Tenant) -> Result<(), AdminError> {
-        let (name, own) = (&tenant.name, self.overview.links.endpoint().identity().region);
+        let name = &tenant.name;
+        let own = self.overview.links.endpoint().identity().region;
         match &tenant.policy.content_log {
             None => Err(AdminError::conflict(format!("tenant {name} has no `content_log`"))),
             Some(log) if log.regions.contains(&own) => Ok(()),
@@ -190,7 +193,8 @@ mod tests {
     fn pages_of_any_size_have_every_entry_once() {
         let logs: [&[u64]; 2] = [&[9, 9, 9, 7, 5], &[9, 8, 5, 5]];
         for limit in 1..=10 {
-            let (mut until, mut seen) = (Some(u64::MAX), Vec::new());
+            let mut until = Some(u64::MAX);
+            let mut seen = Vec::new();
             while let Some(end) = until {
                 let mut merger = PageMerger { limit, ..PageMerger::default() };
                 for log in logs {

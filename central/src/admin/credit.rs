@@ -83,7 +83,8 @@ async fn correct(
         return Err(AdminError::bad_request("the amount of a correction must not be zero"));
     }
     let user = user.as_deref().map(super::usage::user).transpose();
-    let (of, credit) = (budget.clone(), is_credit);
+    let of = budget.clone();
+    let credit = is_credit;
     let what = match user.map_err(|why| AdminError::bad_request(format!("user: {why}")))? {
         Some(user) => DecisionKind::CorrectUser { budget: of, user, window, amount, credit },
         None => DecisionKind::Correct { budget: of, window, amount, credit },
@@ -263,9 +264,12 @@ fn to_response(ledger: &Ledger, decided: &ledger::DecisionRecord) -> api::Decisi
     };
     let row = |row: &ledger::DecisionEntry| {
         let budget = ledger.budget(row.budget)?;
-        let (name, unit) = (budget.name.clone(), budget.unit);
+        let name = budget.name.clone();
+        let unit = budget.unit;
         let user = Some(UserHash(row.budget.user())).filter(|user| user.0 != 0).map(|user| user.to_string());
-        let (window, life, amount) = (row.window, row.incarnation, row.amount);
+        let window = row.window;
+        let life = row.incarnation;
+        let amount = row.amount;
         Some(api::DecisionRow { budget: name, user, unit, window, life, amount })
     };
     api::DecisionResponse {

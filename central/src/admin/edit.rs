@@ -152,7 +152,8 @@ impl AdminState {
         request: &EditRequest,
     ) -> Result<BTreeSet<ObjectId>, AdminError> {
         let visible = self.visible_catalog(by, &self.current().await?).await?;
-        let (kind, names) = (request.kind.clone(), request.names.clone());
+        let kind = request.kind.clone();
+        let names = request.names.clone();
         self.compute(move || edit::find(&visible, &kind, &names)).await?.map_err(|error| match error {
             LookupError::Invalid(why) => AdminError::unprocessable(why),
             LookupError::NotFound(why) => AdminError::not_found(why),

@@ -258,8 +258,8 @@ impl AdminState {
         let authority = pki::first_certificate(&issuer.authorities)
             .map_err(|error| AdminError::internal(error.to_string()))?;
         let token = JoinToken::generate(&self.host, &authority);
-        let (hash, terms) =
-            (hash(token.secret()), TokenTerms { role, region, name, ttl_s, uses, by: by.name.clone() });
+        let hash = hash(token.secret());
+        let terms = TokenTerms { role, region, name, ttl_s, uses, by: by.name.clone() };
         self.change_identities(IdentityCommand::CreateToken(hash, terms)).await?;
         let stored =
             self.read_current(|state| state.identities().tokens.get(&hash).map(TokenRecord::expires)).await?;
@@ -380,7 +380,8 @@ fn token_row(hash: &KeyHash, token: TokenRecord, now: WallMs) -> api::TokenRow {
         (false, true) => "expired",
         (false, false) => "valid",
     };
-    let (expires, used) = (token.expires(), token.used);
+    let expires = token.expires();
+    let used = token.used;
     let TokenTerms { role, region, name, uses, by, .. } = token.terms;
     api::TokenRow { id: token_id(hash), state: state.to_owned(), role, region, name, used, uses, expires, by }
 }

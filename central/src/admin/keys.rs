@@ -82,7 +82,8 @@ impl AdminState {
         if !by.grants.reach(Permission::ChangeConfig).includes(&request.tenant) {
             return Err(AdminError::not_found(format!("no tenant {}", redact(request.tenant.as_str()))));
         }
-        let (now, name) = (self.consensus.wall(), &request.name);
+        let now = self.consensus.wall();
+        let name = &request.name;
         let digest = request.id.as_deref().map(|id| request_digest(&request.tenant, id)).transpose()?;
         let secret = GeneratedSecret::new(&self.host);
         let app = request.app.clone().or_else(|| "default".parse().ok());
@@ -130,7 +131,8 @@ impl AdminState {
                 "overlap_s: must be at most {MAX_OVERLAP_S} (30 days)"
             )));
         }
-        let (at, secret) = (self.consensus.wall(), GeneratedSecret::new(&self.host));
+        let at = self.consensus.wall();
+        let secret = GeneratedSecret::new(&self.host);
         let plan = |current: &Catalog| -> IssuePlan {
             let key = changeable_key(by, current, name.as_str())?;
             let digest = request.id.as_deref().map(|id| request_digest(&key.tenant, id)).transpose()?;
@@ -202,7 +204,8 @@ impl AdminState {
             AdminError::invalid("nothing was changed:", faults.collect())
         })?;
         check_size(&known, &indexed, level)?;
-        let (base, by) = (current.epoch, by.name.clone());
+        let base = current.epoch;
+        let by = by.name.clone();
         // Only a change that begins with a new tenant or app is an epoch, and keeps its note.
         let note = changes.first().map(|first| format!("create {}", first.id())).unwrap_or_default();
         let change = CatalogChange { base, changes, credentials: Vec::new(), by, note };

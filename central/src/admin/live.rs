@@ -56,7 +56,8 @@ async fn events(
     Extension(by): ActorExtension,
     QueryParams(pairs): QueryParams,
 ) -> Result<Response, AdminError> {
-    let (filter, state) = (filter(&admin, &pairs)?, Arc::clone(&admin));
+    let filter = filter(&admin, &pairs)?;
+    let state = Arc::clone(&admin);
     let subscribed = admin.live.subscribe(filter, move || may_watch(&state, &by));
     let mut queue = subscribed
         .map_err(|full: SubscribeError| AdminError::rate_limited(full.to_string()).with_retry_after(5))?;
@@ -70,7 +71,8 @@ async fn events(
 }
 
 async fn series(State(admin): SharedState, QueryParams(pairs): QueryParams) -> ApiResult<api::LiveSeries> {
-    let (mut range, mut since) = (SeriesRange::Hour, WallMs::default());
+    let mut range = SeriesRange::Hour;
+    let mut since = WallMs::default();
     for (name, value) in &pairs {
         match (name.as_str(), value.as_str()) {
             ("range", "hour") => range = SeriesRange::Hour,

@@ -46,7 +46,8 @@ async fn servers(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::McpServersResponse> {
     let mut params = QueryReader::new(pairs)?;
-    let (server, refresh) = (params.take::<ModelName>("server")?, params.take("refresh")?.unwrap_or(false));
+    let server = params.take::<ModelName>("server")?;
+    let refresh = params.take("refresh")?.unwrap_or(false);
     params.finish()?;
     let catalog = admin.current().await?;
     let mut views = ServerView::configured(&catalog, server.as_ref());
@@ -88,7 +89,8 @@ impl ServerView {
 
     fn add(&mut self, node: &NodeAddr, status: McpServerStatus) {
         let McpServerStatus { protocol, error, fetched_at, tools, prompts, resources, skipped, .. } = status;
-        let (edge, region) = (node.name.clone(), node.region.clone());
+        let edge = node.name.clone();
+        let region = node.region.clone();
         self.edges.push(api::McpEdgeRow {
             edge,
             region,
@@ -103,7 +105,8 @@ impl ServerView {
     }
 
     fn into_row(mut self, name: ModelName) -> api::McpServerRow {
-        let (settings, approval) = (&self.settings, self.settings.approval);
+        let settings = &self.settings;
+        let approval = self.settings.approval;
         let approved: BTreeMap<_, _> = settings.approved_digests().collect();
         let row = |name: &String, digest: &[u8; 32], state, definition: &str| api::McpToolRow {
             name: name.clone(),
@@ -112,7 +115,8 @@ impl ServerView {
             price: settings.price_of(name),
             definition: (!definition.is_empty()).then(|| definition.to_owned()),
         };
-        let (mut tools, mut listed) = (Vec::new(), BTreeSet::new());
+        let mut tools = Vec::new();
+        let mut listed = BTreeSet::new();
         for ((name, digest), definition) in &self.tools {
             let state = match (approval, approved.get(name).map(|known| *known == digest)) {
                 (McpApproval::Any, _) | (McpApproval::Pinned, Some(true)) => McpToolState::Approved,

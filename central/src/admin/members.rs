@@ -105,7 +105,8 @@ impl AdminState {
         if let Some(known) = known {
             return Ok(at.address().unwrap_or(known));
         }
-        let (hosts, expected) = ([at.pair()], ExpectedPeer::node(node));
+        let hosts = [at.pair()];
+        let expected = ExpectedPeer::node(node);
         loop {
             match endpoint.connect_any(&hosts, &expected, ConnectionPurpose::Calls).await {
                 Ok(connection) => {

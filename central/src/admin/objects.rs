@@ -45,7 +45,8 @@ fn list_path(kind: ObjectKind) -> String {
 
 /// The path of one object, and the schemas of its parameters.
 fn object_path(kind: ObjectKind) -> (String, Vec<SchemaSource>) {
-    let (tenant, name) = (SchemaSource::of::<TenantName>(), SchemaSource::of::<Name>());
+    let tenant = SchemaSource::of::<TenantName>();
+    let name = SchemaSource::of::<Name>();
     let (rest, schemas) = match kind {
         ObjectKind::Tenant => ("{name}", vec![tenant]),
         ObjectKind::Region => ("{name}", vec![SchemaSource::of::<base::RegionName>()]),
@@ -69,7 +70,8 @@ fn object_content(kind: ObjectKind) -> Content {
 }
 
 fn read_routes(routes: &mut Routes, kind: ObjectKind) {
-    let (id, noun) = (kind.as_str(), kind.as_str().replace('_', " "));
+    let id = kind.as_str();
+    let noun = kind.as_str().replace('_', " ");
     let handler =
         move |admin: SharedState, by: ActorExtension, query: QueryParams| list(kind, admin, by, query);
     let owners = SchemaSource::Literal(json!({"type": "string", "enum": ["files", "api"]}));

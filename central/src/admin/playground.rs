@@ -230,7 +230,8 @@ impl AdminState {
                 only.map_or("the mesh has no edge", |_name| "no edge has that name"),
             ));
         }
-        let (links, tenant) = (&self.overview.links, catalog.tenants.get(&key.tenant));
+        let links = &self.overview.links;
+        let tenant = catalog.tenants.get(&key.tenant);
         let here = links.endpoint().identity().region;
         let is_allowed = |entry: &RegionName| {
             let residency = tenant.map(|tenant| tenant.steering.of_work_in(entry)).unwrap_or_default();

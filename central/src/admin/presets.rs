@@ -51,7 +51,8 @@ async fn presets() -> ApiResult<api::PresetsResponse> {
             fields.insert("catalogue".to_owned(), service.into());
         }
     }
-    let (services, catalogue_date) = (model_facts::services().to_vec(), model_facts::date().to_owned());
+    let services = model_facts::services().to_vec();
+    let catalogue_date = model_facts::date().to_owned();
     Ok(Json(api::PresetsResponse { presets, services, catalogue_date }))
 }
 
@@ -65,7 +66,8 @@ async fn known_models(
         return Err(AdminError::not_found("no preset has this name; `portolan models presets` lists them"));
     }
     let models = admin.compute(move || service.map(Service::models).unwrap_or_default()).await?;
-    let (date, credit) = (model_facts::date().to_owned(), model_facts::credit().to_owned());
+    let date = model_facts::date().to_owned();
+    let credit = model_facts::credit().to_owned();
     Ok(Json(api::KnownModelsResponse { date, credit, models }))
 }
 

@@ -63,7 +63,8 @@ async fn status(State(admin): SharedState) -> Result<Response, AdminError> {
 }
 
 async fn clocks(State(admin): SharedState) -> Json<api::ClocksResponse> {
-    let (clocks, now) = (admin.consensus.member_clocks().await, admin.host.system_wall());
+    let clocks = admin.consensus.member_clocks().await;
+    let now = admin.host.system_wall();
     let ahead_ms = |wall: base::WallMs| wall.as_millis().wrapping_sub(now.as_millis()).cast_signed();
     let members = clocks.into_iter().map(|(node, wall)| api::ClockRow { node, ahead_ms: ahead_ms(wall) });
     Json(api::ClocksResponse { now, members: members.collect() })

@@ -105,7 +105,8 @@ impl AdminState {
         let name = name
             .map_or_else(|| token_id(&hash).parse(), Ok)
             .map_err(|bad| AdminError::internal(format!("a token's name {bad}")))?;
-        let (by, issued) = (by.name.clone(), self.consensus.wall());
+        let by = by.name.clone();
+        let issued = self.consensus.wall();
         let token = RegistrationToken { name: name.clone(), hash, regions, networks, domains, by, issued };
         self.change_registrations(RegistrationCommand::IssueToken { model: model.clone(), token }).await?;
         Ok(api::CreatedReplicaToken { model, name, token: secret })

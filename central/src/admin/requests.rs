@@ -105,13 +105,11 @@ fn parse_query(pairs: Vec<(String, String)>, reach: &Reach, now: WallMs) -> Resu
     let text = params.take::<String>("q")?.unwrap_or_default();
     let filter = RequestFilter::parse(&text, |name| usage::user(name).map(|hash| hash.to_string()))
         .map_err(|why| AdminError::unprocessable(format!("q: {why}")))?;
-    let (from, to) =
-        (take_time(&mut params, "from", now)?, take_time(&mut params, "to", now)?.unwrap_or(now));
+    let from = take_time(&mut params, "from", now)?;
+    let to = take_time(&mut params, "to", now)?.unwrap_or(now);
     let from = from.unwrap_or_else(|| WallMs::from_millis(to.as_millis().saturating_sub(DEFAULT_RANGE_MS)));
-    let (limit, before) = (
-        params.page_limit()?,
-        params.take::<SearchCursor>("cursor").map_err(AdminError::into_unprocessable)?,
-    );
+    let limit = params.page_limit()?;
+    let before = params.take::<SearchCursor>("cursor").map_err(AdminError::into_unprocessable)?;
     params.finish()?;
     if from > to {
         return Err(AdminError::unprocessable("from: must not be after `to`"));

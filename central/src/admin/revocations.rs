@@ -71,7 +71,9 @@ impl AdminState {
         request: Arc<RevocationsRequest>,
         current: Arc<Catalog>,
     ) -> Result<ChangeStep, AdminError> {
-        let (authority, by, now) = (self.authority(by, &current), by.name.clone(), self.consensus.wall());
+        let authority = self.authority(by, &current);
+        let by = by.name.clone();
+        let now = self.consensus.wall();
         let (revoked, level) = self.consensus.read(|state| (state.revoked(), state.level()));
         let hosts = Arc::clone(&self.allowed_hosts);
         self.compute(move || {

@@ -241,7 +241,8 @@ fn hundredths<T: TryFrom<i64>>(field: &str, value: f64) -> Result<T, String> {
 }
 
 fn status(record: &RolloutRecord, state: &ReplicatedState, now: WallMs) -> RolloutStatus {
-    let (findings, spec) = (findings(record), record.spec.clone());
+    let findings = findings(record);
+    let spec = record.spec.clone();
     let (share, next) = match record.phase {
         RolloutPhase::Running | RolloutPhase::Paused => {
             match verdict(record, state.catalog(), state.era(), now) {

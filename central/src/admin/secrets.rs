@@ -70,7 +70,8 @@ impl AdminState {
 
     /// The last version of a field that a configured upstream uses, so that no state of Vault blocks another change.
     fn last_sealed(&self, field: &VaultField) -> Option<String> {
-        let (keys, source) = (self.keys.as_ref()?, Some(field.to_string()));
+        let keys = self.keys.as_ref()?;
+        let source = Some(field.to_string());
         self.consensus.read(|state| {
             let mut all = state.credentials().iter();
             let (of, sealed) =

@@ -37,7 +37,8 @@ async fn accept(
     Extension(by): ActorExtension,
     JsonBody(request): JsonBody<api::AcceptGapsRequest>,
 ) -> ApiResult<api::StorageResponse> {
-    let (found, last) = (collect(&admin).await, request.last_entry);
+    let found = collect(&admin).await;
+    let last = request.last_entry;
     if ![found.gaps(GapState::Lost), found.gaps(GapState::Accepted)]
         .concat()
         .iter()

@@ -69,10 +69,12 @@ async fn list(
     QueryParams(pairs): QueryParams,
 ) -> ApiResult<api::AdminTokenPage> {
     let mut query = QueryReader::new(pairs)?;
-    let (limit, cursor) = (query.page_limit()?, query.take::<String>("cursor")?.unwrap_or_default());
+    let limit = query.page_limit()?;
+    let cursor = query.take::<String>("cursor")?.unwrap_or_default();
     query.finish()?;
     admin.consensus.read_index().await?;
-    let (state, now) = (admin.consensus.read(ReplicatedState::clone), admin.consensus.wall());
+    let state = admin.consensus.read(ReplicatedState::clone);
+    let now = admin.consensus.wall();
     let page = move || {
         let mut following: Vec<_> = state
             .admin_tokens()
@@ -137,7 +139,8 @@ impl AdminState {
     }
 
     async fn revoke_admin_token(&self, by: &Actor, name: &Name) -> Result<api::AdminTokenRow, AdminError> {
-        let (catalog, now) = (self.current().await?, self.consensus.wall());
+        let catalog = self.current().await?;
+        let now = self.consensus.wall();
         let tokens = self.consensus.read(|state| state.admin_tokens().clone());
         let found = tokens
             .listed(now)
@@ -148,7 +151,8 @@ impl AdminState {
                 redact(name.as_str())
             ))
         })?;
-        let (identity, grants) = (&token.identity, by.grants_in(&catalog));
+        let identity = &token.identity;
+        let grants = by.grants_in(&catalog);
         let administers =
             identity.tenant().map_or_else(|| grants.is_mesh_admin(), |tenant| grants.administers(tenant));
         if !administers && !identity.creator.is_same_caller(&by.principal) {
@@ -194,7 +198,8 @@ fn requested_grant(request: &api::CreateAdminTokenRequest) -> Result<Option<Gran
     let in_tenant = request.tenant.is_some();
     let possible = || AdminRole::ALL.into_iter().filter(move |role| role.has_scope(in_tenant));
     let role = possible().find(|role| role.as_str() == given.as_str()).ok_or_else(|| {
-        let (scope, names) = (if in_tenant { "with" } else { "without" }, possible().map(AdminRole::as_str));
+        let scope = if in_tenant { "with" } else { "without" };
+        let names = possible().map(AdminRole::as_str);
         let names = names.collect::<Vec<_>>().join(", ");
         AdminError::invalid(format!("role: {scope} `tenant`, must be one of {names}"), Vec::new())
     })?;

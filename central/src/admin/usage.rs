@@ -104,7 +104,9 @@ pub(super) async fn totals(
     let after = params.cursor.map(|cursor| serde_json::from_str(&cursor)).transpose();
     let after =
         after.map_err(|_bad| AdminError::bad_request("invalid cursor; use `next` of the last response"))?;
-    let (by, filter, is_first) = (params.by.clone(), params.filter.clone(), after.is_none());
+    let by = params.by.clone();
+    let filter = params.filter.clone();
+    let is_first = after.is_none();
     let query = UsageQuery {
         by: params.by,
         filter: params.filter,
@@ -167,7 +169,8 @@ pub(super) async fn receipts(
     let after = params.cursor.as_deref().map(parse_cursor).transpose()?;
     let listing =
         ReceiptQuery { filter: params.filter, after, limit: page_limit(params.limit, RECEIPT_LIMITS)? };
-    let (request, equal) = (params.request, listing.filter.equal.clone());
+    let request = params.request;
+    let equal = listing.filter.equal.clone();
     let usage = admin
         .usage
         .queries(&admin.consensus, Freshness::partial_if(params.partial))

@@ -97,7 +97,8 @@ pub struct VerificationRow {
 impl VerificationRow {
     pub(crate) fn all(catalog: &Catalog, records: &VerificationRecords) -> Vec<Self> {
         let row = |model: &Model| {
-            let (policy, record) = (&model.policy.verification, records.get(&model.name));
+            let policy = &model.policy.verification;
+            let record = records.get(&model.name);
             if !policy.required && policy.every_s.is_none() && record.is_none() {
                 return None;
             }

@@ -111,14 +111,17 @@ impl AuditLog {
         cursor: Option<u64>,
         limit: usize,
     ) -> io::Result<AuditPage> {
-        let (store, head) = (self.consensus.audit_store(), self.consensus.audit_head().await);
-        let (mut records, mut end) = (Vec::<AuditRecord>::new(), cursor.unwrap_or(u64::MAX).min(head.size));
+        let store = self.consensus.audit_store();
+        let head = self.consensus.audit_head().await;
+        let mut records = Vec::<AuditRecord>::new();
+        let mut end = cursor.unwrap_or(u64::MAX).min(head.size);
         for number in chunk_numbers(end).rev().take(MAX_SCANNED_CHUNKS) {
             if end <= head.expired {
                 break;
             }
-            let (entries, filter, room) =
-                (store.read(number, end).await?, filter.clone(), limit - records.len());
+            let entries = store.read(number, end).await?;
+            let filter = filter.clone();
+            let room = limit - records.len();
             let select = move || -> Vec<AuditRecord> {
                 let retained = entries.iter().rev().filter(|entry| entry.seq >= head.expired);
                 retained
@@ -146,8 +149,8 @@ impl AuditLog {
         out: &mpsc::Sender<io::Result<Bytes>>,
     ) -> io::Result<()> {
         for number in self.consensus.audit_store().kept_chunks(head.size) {
-            let (entries, mesh) =
-                (self.consensus.audit_store().read(number, head.size).await?, self.mesh.clone());
+            let entries = self.consensus.audit_store().read(number, head.size).await?;
+            let mesh = self.mesh.clone();
             let lines = self.host.compute(move || to_lines(&entries, format, mesh.as_str())).await;
             self.send(out, lines.map_err(|_gone| io::ErrorKind::Interrupted)?).await?;
         }

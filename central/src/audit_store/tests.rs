@@ -21,7 +21,8 @@ async fn reopen(host: &Host, store: AuditStore, data: &Path) -> AuditStore {
 
 #[tokio::test]
 async fn a_gap_outlasts_a_restart_and_is_filled_without_replacing_anything() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let store = AuditStore::open(&host, dir.path()).await.unwrap();
     store.insert(entries(0..300, "a"));
     store.insert(entries(600..610, "a"));
@@ -38,7 +39,9 @@ async fn a_gap_outlasts_a_restart_and_is_filled_without_replacing_anything() {
 
 #[tokio::test]
 async fn expired_records_keep_their_hashes_and_a_replayed_log_does_not_bring_them_back() {
-    let (host, dir, written) = (Host::real(), tempfile::tempdir().unwrap(), entries(0..300, "a"));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let written = entries(0..300, "a");
     let store = AuditStore::open(&host, dir.path()).await.unwrap();
     store.insert(written.clone());
     store.expire(260).await.unwrap();
@@ -50,7 +53,8 @@ async fn expired_records_keep_their_hashes_and_a_replayed_log_does_not_bring_the
 
 #[tokio::test]
 async fn records_that_the_raft_log_contradicts_are_set_aside() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let store = AuditStore::open(&host, dir.path()).await.unwrap();
     store.insert(entries(0..2, "old"));
     let store = reopen(&host, store, dir.path()).await;
@@ -63,7 +67,9 @@ async fn records_that_the_raft_log_contradicts_are_set_aside() {
 
 #[tokio::test]
 async fn the_size_is_known_after_a_restart_and_decides_which_files_fit() {
-    let (host, dir, text) = (Host::real(), tempfile::tempdir().unwrap(), "a".repeat(178));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let text = "a".repeat(178);
     let store = AuditStore::open(&host, dir.path()).await.unwrap();
     // Each line takes 201 bytes.
     store.insert(entries(1_024..1_546, &text));
@@ -88,7 +94,9 @@ fn root(entries: &[AuditEntry]) -> [u8; 32] {
 
 #[tokio::test]
 async fn pruning_deletes_old_hashes_and_keeps_the_root_also_for_a_member_that_fetches_the_rest() {
-    let (host, dir, written) = (Host::real(), tempfile::tempdir().unwrap(), entries(0..1_100, "a"));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let written = entries(0..1_100, "a");
     let mut store = AuditStore::open(&host, dir.path()).await.unwrap();
     store.insert(written.clone());
     for before in [300, 800] {

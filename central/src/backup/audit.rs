@@ -30,7 +30,8 @@ pub(super) async fn stage(disk: &dyn Disk, mut reader: RecordReader, data: &Path
 
 /// Makes the staged files the store, whose former files have been moved away, and adds the record of the restore.
 pub(super) async fn install(host: &Host, data: &Path, restored: AuditEntry) -> io::Result<()> {
-    let (disk, dir) = (host.disk().as_ref(), data.join(DIR));
+    let disk = host.disk().as_ref();
+    let dir = data.join(DIR);
     for staged in names(disk, data).await? {
         if let Some(name) = staged.strip_prefix(STAGED_PREFIX) {
             disk.rename(&dir.join(&staged), &dir.join(name)).await?;

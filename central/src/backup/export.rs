@@ -124,7 +124,8 @@ impl BackupExport {
         let Self { host, usage, audit, manifest, state, applied } = self;
         let audit_size = state.audit().size();
         let (writer, header) = RecordWriter::new();
-        let (sink, upto) = (ChunkSink { host, out }, manifest.revision);
+        let sink = ChunkSink { host, out };
+        let upto = manifest.revision;
         sink.send(header).await?;
         let manifest = move || serde_json::to_vec(&manifest).map_err(|error| error.to_string());
         let writer = sink.record(writer, MANIFEST, manifest).await?;
@@ -134,7 +135,8 @@ impl BackupExport {
             let entries = audit.read(number, audit_size).await.map_err(ExportError::Audit)?;
             writer = sink.record(writer, AUDIT, move || encode(&entries)).await?;
         }
-        let (mut after, mut cursor) = (Revision(0), None);
+        let mut after = Revision(0);
+        let mut cursor = None;
         while after < upto {
             let span = RevisionRange::new(after, upto);
             let page = match usage.copy_page(span, cursor).await {

@@ -103,7 +103,8 @@ impl RecordReader {
         let at = self.offset;
         let mut header = self.read(at, RECORD_HEADER_LEN).await?;
         self.digest.update(&header);
-        let (kind, length) = (header.get_u8(), usize::try_from(header.get_u32_le()).unwrap_or(usize::MAX));
+        let kind = header.get_u8();
+        let length = usize::try_from(header.get_u32_le()).unwrap_or(usize::MAX);
         if length > MAX_STATE {
             return Err(BackupError::Damaged { at, why: format!("its length exceeds {MAX_STATE} bytes") });
         }

@@ -108,7 +108,8 @@ pub fn restore<'a>(
     progress: Progress<'a>,
 ) -> BoxFuture<'a, Result<RestoreReport, BackupError>> {
     Box::pin(async move {
-        let (disk, data) = (host.disk().as_ref(), target.data.as_path());
+        let disk = host.disk().as_ref();
+        let data = target.data.as_path();
         let failed = BackupError::io("write to", data);
         disk.create_dir_all(&data.join(LOG_DIR)).await.map_err(&failed)?;
         let lock =

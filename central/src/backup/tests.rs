@@ -18,7 +18,9 @@ use super::*;
 
 #[tokio::test]
 async fn every_truncation_and_altered_byte_is_refused() {
-    let (host, dir, whole) = (Host::real(), tempfile::tempdir().unwrap(), file(1, &[page(0, 9)]));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let whole = file(1, &[page(0, 9)]);
     let summary = check(&host, dir.path(), &whole).await.unwrap().summary;
     assert_eq!((summary.receipts, summary.missing_entries, summary.bytes), (1, 0, whole.len() as u64));
     for at in 0..whole.len() {
@@ -35,7 +37,8 @@ async fn every_truncation_and_altered_byte_is_refused() {
 
 #[tokio::test]
 async fn newer_formats_are_named_and_gaps_are_counted() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let mut format = file(1, &[]);
     format[16] = 2;
     for (bytes, what) in [(format, "backup format 2"), (file(99, &[]), "format level 99")] {
@@ -48,8 +51,10 @@ async fn newer_formats_are_named_and_gaps_are_counted() {
 
 #[tokio::test]
 async fn a_restore_keeps_the_former_data_and_never_touches_a_running_node() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
-    let (data, bytes) = (dir.path().join("data"), file(1, &[page(0, 4), page(4, 9)]));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let bytes = file(1, &[page(0, 4), page(4, 9)]);
     let target = target(&data);
     let run = async || {
         let backup = check(&host, dir.path(), &bytes).await.unwrap();
@@ -78,7 +83,8 @@ async fn a_restore_keeps_the_former_data_and_never_touches_a_running_node() {
 #[tokio::test]
 async fn the_frozen_backup_restores_with_its_keys_credentials_ledger_and_usage() {
     const SPENT: u64 = 3_855_000;
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let frozen = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat/level-1");
     let backup =
         Box::pin(verify(&host, &frozen.join("portolan.backup"), &mut |_done, _size| {})).await.unwrap();
@@ -97,7 +103,9 @@ async fn the_frozen_backup_restores_with_its_keys_credentials_ledger_and_usage()
 }
 
 fn target(data: &Path) -> RestoreTarget {
-    let (name, region, mesh) = ("c".parse().unwrap(), "eu".parse().unwrap(), ([127, 0, 0, 1], 7).into());
+    let name = "c".parse().unwrap();
+    let region = "eu".parse().unwrap();
+    let mesh = ([127, 0, 0, 1], 7).into();
     let node = NodeAddr { name, role: Role::Central, region, mesh };
     RestoreTarget::new(data.to_owned(), NodeId(4), node)
 }

@@ -78,7 +78,9 @@ pub fn verify<'a>(
             progress(reader.offset, reader.size);
             audit_records += entries.len() as u64;
         }
-        let (mut receipts, mut missing_entries, mut covered) = (0, 0, Revision(0));
+        let mut receipts = 0;
+        let mut missing_entries = 0;
+        let mut covered = Revision(0);
         while let Some(page) = next_page(&mut reader).await? {
             progress(reader.offset, reader.size);
             match page {
@@ -97,8 +99,9 @@ pub fn verify<'a>(
         }
         missing_entries += manifest.revision.0.saturating_sub(covered.0);
         let seal_keys: BTreeSet<u32> = sealed_secrets(&state).map(|(_of, sealed)| sealed.key).collect();
-        let (bytes, keys, seal_keys) =
-            (reader.size, state.catalog().keys.len(), seal_keys.into_iter().collect());
+        let bytes = reader.size;
+        let keys = state.catalog().keys.len();
+        let seal_keys = seal_keys.into_iter().collect();
         let summary =
             BackupSummary { manifest, bytes, keys, receipts, missing_entries, audit_records, seal_keys };
         Ok(VerifiedBackup { path: path.to_owned(), state, applied, summary })

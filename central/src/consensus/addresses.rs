@@ -61,7 +61,8 @@ impl Consensus {
 
     /// The address that should replace a member's stored one, if any.
     async fn new_address(&self, member: &MemberStatus, own: Option<&HostAndPort>) -> Option<SocketAddr> {
-        let (endpoint, node) = (self.calls().endpoint(), &member.node);
+        let endpoint = self.calls().endpoint();
+        let node = &member.node;
         let is_me = member.id == self.shared.options.id;
         if !is_me && self.shared.consensus.live(&node.name).is_some_and(|live| live.remote() == node.mesh) {
             return None;
@@ -75,7 +76,8 @@ impl Consensus {
         if is_me {
             return found.into_iter().find(|at| !at.ip().is_unspecified());
         }
-        let (hosts, expected) = ([host], ExpectedPeer::node(node));
+        let hosts = [host];
+        let expected = ExpectedPeer::node(node);
         let reached = endpoint.connect_any(&hosts, &expected, ConnectionPurpose::Calls).await.ok()?;
         Some(SocketAddr::new(reached.remote().ip().to_canonical(), reached.remote().port()))
     }

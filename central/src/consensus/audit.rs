@@ -88,7 +88,8 @@ impl Consensus {
 
     /// Gives a command its origin and an ID under which it takes effect only once.
     pub(crate) fn attributed(&self, scope: &AuditScope, command: Command) -> Command {
-        let (actor, request) = (scope.actor().clone(), scope.request().to_owned());
+        let actor = scope.actor().clone();
+        let request = scope.request().to_owned();
         let context = AuditContext { id: self.host().random_u64(), actor, request };
         Command::Attributed(Only(Box::new(AttributedCommand { context, command })))
     }
@@ -156,7 +157,8 @@ impl Consensus {
     }
 
     pub(super) async fn serve_audit(&self, request: AuditRequest) -> AuditResponse {
-        let (store, own) = (self.audit_store(), self.audit_head().await.size);
+        let store = self.audit_store();
+        let own = self.audit_head().await.size;
         match request {
             AuditRequest::Missing(size) => {
                 AuditResponse::Missing(store.missing(size.min(own)).saturating_add(size.saturating_sub(own)))
@@ -214,7 +216,8 @@ impl Consensus {
 
     /// Asks each other member once for every gap. Returns the number of records that are still missing.
     async fn backfill_once(&self) -> u64 {
-        let (store, size) = (self.audit_store(), self.audit_head().await.size);
+        let store = self.audit_store();
+        let size = self.audit_head().await.size;
         for (id, node) in self.other_members() {
             for (number, _count) in store.gaps(size) {
                 // An earlier response may have shown that the chunk was pruned.

@@ -163,8 +163,9 @@ mod tests {
 
     #[test]
     fn a_group_is_founded_by_a_majority_and_a_lost_disk_is_never_overlooked() {
-        let (none, newcomer, lost) =
-            (Some(MemberHistory::NoCluster), Some(MemberHistory::Newcomer), Some(MemberHistory::DiskLost));
+        let none = Some(MemberHistory::NoCluster);
+        let newcomer = Some(MemberHistory::Newcomer);
+        let lost = Some(MemberHistory::DiskLost);
         assert_eq!(decide_action(&[], 1), BootstrapAction::Bootstrap);
         assert_eq!(decide_action(&[None, None], 3), BootstrapAction::Retry);
         assert_eq!(decide_action(&[none, None], 3), BootstrapAction::Bootstrap);

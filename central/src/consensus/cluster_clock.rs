@@ -86,7 +86,8 @@ impl ClusterClock {
 
     /// Records an edge's clocks. Returns whether they are news.
     pub(super) fn record_edge(&mut self, edge: &Name, report: ClockReport, now: Mono) -> bool {
-        let (system, mesh) = (offset(report.system, now), report.mesh.map(|time| offset(time, now)));
+        let system = offset(report.system, now);
+        let mesh = report.mesh.map(|time| offset(time, now));
         let earlier = self.edges.insert(edge.clone(), EdgeClock { system, mesh, at: now });
         earlier.is_none_or(|earlier| earlier.system.abs_diff(system) > TOLERANCE_MS)
     }
@@ -116,7 +117,8 @@ impl ClusterClock {
     /// or `None` if too few voters have answered.
     pub(super) fn update(&mut self, own: WallMs, now: Mono) -> Option<i64> {
         self.edges.retain(|_name, edge| now < edge.at + REPORT_TTL);
-        let ((voters, is_voter), mut clocks) = (self.voters, self.others.clone());
+        let (voters, is_voter) = self.voters;
+        let mut clocks = self.others.clone();
         clocks.extend(is_voter.then(|| offset(own, now)));
         // Two of four are a quorum while a member is being replaced.
         if clocks.len() * 2 < voters || clocks.len() < voters.min(2) {
@@ -208,7 +210,8 @@ mod tests {
     #[test]
     fn a_single_member_and_an_edge_cannot_move_the_time_alone() {
         for (own, edge) in [(FAST, RIGHT), (SLOW, RIGHT), (RIGHT, FAST), (RIGHT, SLOW)] {
-            let (mut running, mut starting) = (single(), single());
+            let mut running = single();
+            let mut starting = single();
             decide(&mut running, 0, RIGHT, Some(RIGHT));
             decide(&mut starting, 0, own, None);
             assert_eq!(decide(&mut running, 1, own, Some(edge)), Some(RIGHT));
@@ -248,7 +251,8 @@ mod tests {
             (None, FAST, RIGHT),
             (Some(RIGHT), SLOW, SLOW),
         ] {
-            let (mut clock, at) = (single(), |ms| wall_at(ms, Mono::ZERO));
+            let mut clock = single();
+            let at = |ms| wall_at(ms, Mono::ZERO);
             decide(&mut clock, 0, RIGHT, edge);
             let mut times = [dated, RIGHT - 7].map(at);
             clock.correct(&"edge".parse().unwrap(), times.iter_mut(), Mono::ZERO);

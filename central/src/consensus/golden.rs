@@ -93,7 +93,8 @@ fn mutated_entries_and_audit_messages_are_refused_or_read_back() {
 fn raft_messages() -> Vec<String> {
     let entries = records(LOG).filter(|(kind, _)| *kind == "3");
     let entries: Vec<LogEntry> = entries.map(|(_, bytes)| codec::decode(&bytes).unwrap()).collect();
-    let (vote, last) = (Vote::new(7, 2), entries.last().map(|entry| entry.log_id));
+    let vote = Vote::new(7, 2);
+    let last = entries.last().map(|entry| entry.log_id);
     let envelope = |request| RaftEnvelope { to: NodeId(3), joined: true, request };
     let meta = Box::new(SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() });
     let append = AppendEntriesRequest::<Types> { vote, prev_log_id: last, entries, leader_commit: None };

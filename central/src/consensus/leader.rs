@@ -257,7 +257,8 @@ impl Consensus {
     /// transfers leadership.
     pub(super) async fn read_index_here(&self) -> Result<Revision, ReadError> {
         let term = self.read_metrics(|metrics| metrics.current_term);
-        let (started, timing) = (self.host().now(), self.shared.timing);
+        let started = self.host().now();
+        let timing = self.shared.timing;
         let steps_down = self.is_leader()
             && self.shared.contact.lock().on_request(term, started, timing.quorum_loss_timeout());
         if steps_down {

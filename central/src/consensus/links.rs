@@ -16,7 +16,8 @@ impl Consensus {
     /// Maintains a connection to each other member and persists the measured round-trip time, until this member stops.
     pub(super) async fn maintain_links(self) {
         let mut measured = RttSamples::default();
-        let (mut written, mut last_logged) = (self.shared.measured, None);
+        let mut written = self.shared.measured;
+        let mut last_logged = None;
         loop {
             tokio::select! {
                 biased;
@@ -68,7 +69,8 @@ impl Consensus {
         if last_logged.replace(verdict) == Some(verdict) {
             return;
         }
-        let (rtt_ms, heartbeat_ms) = (longest.as_millis(), self.shared.timing.heartbeat.as_millis());
+        let rtt_ms = longest.as_millis();
+        let heartbeat_ms = self.shared.timing.heartbeat.as_millis();
         match verdict {
             RttFit::Good => {
                 tracing::info!(%node, rtt_ms, heartbeat_ms, "round-trip times between members suit the heartbeat interval");

@@ -69,8 +69,8 @@ impl MeshRaftNetwork {
         vote: Vote,
         within: Duration,
     ) -> Option<VoteResponse<Types>> {
-        let (client, request) =
-            (self.peer(target, node, StreamClass::Heartbeat), VoteRequest::new(vote, None));
+        let client = self.peer(target, node, StreamClass::Heartbeat);
+        let request = VoteRequest::new(vote, None);
         client.call(RaftRequest::PreVote(request), RPCTypes::Vote, within).await.ok()
     }
 
@@ -176,7 +176,8 @@ impl RaftClient {
     /// acts only on the first.
     async fn request_transfer(self, request: TransferLeaderRequest<Types>) -> Result<(), RaftRpcError> {
         let attempt = |nth: u32| {
-            let (peer, request) = (&self, request.clone());
+            let peer = &self;
+            let request = request.clone();
             Box::pin(async move {
                 peer.network.host.sleep(TRANSFER_INTERVAL * nth).await;
                 let message = RaftRequest::Transfer(request);

@@ -88,7 +88,8 @@ impl Consensus {
         command: &Command,
     ) -> Result<Option<ReceiptTurn<'_>>, ProposeError> {
         let Command::Receipts { edge, batch } = command else { return Ok(None) };
-        let (admission, feed) = (&self.shared.receipts, &self.shared.options.feed);
+        let admission = &self.shared.receipts;
+        let feed = &self.shared.options.feed;
         let of = (edge.clone(), batch.incarnation);
         let count = u32::try_from(batch.receipts.len().min(MAX_UNCOMMITTED)).unwrap_or(u32::MAX);
         let waiting = async {
@@ -120,7 +121,8 @@ impl Consensus {
 
     /// Bounds the log, which is also in memory, when its entries are large. One period stays for slow followers.
     pub(super) async fn compact_by_size(self) {
-        let (mut counted, mut previous) = (0, Revision(0));
+        let mut counted = 0;
+        let mut previous = Revision(0);
         loop {
             tokio::select! {
                 biased;
@@ -139,7 +141,8 @@ impl Consensus {
 }
 
 fn split(batch: ReceiptBatch) -> Vec<ReceiptBatch> {
-    let (mut parts, mut charges) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut charges = 0;
     let mut part = ReceiptBatch { incarnation: batch.incarnation, first: batch.first, receipts: Vec::new() };
     for receipt in batch.receipts {
         if part.receipts.len() >= COMMAND_RECEIPTS || charges >= COMMAND_CHARGES {

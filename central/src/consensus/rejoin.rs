@@ -62,7 +62,8 @@ impl Consensus {
     /// Whether this member withholds its support from a candidate whose log ends at `last`. Raft itself refuses one
     /// whose log is shorter than this member's.
     pub(super) fn withholds_vote(&self, last: Option<LogId>) -> bool {
-        let (own, now) = (self.shared.log.last(), self.host().now());
+        let own = self.shared.log.last();
+        let now = self.host().now();
         let known = self.shared.known_logs.lock();
         let longest = known.longest.filter(|(_last, until)| now < *until).map(|(last, _until)| last);
         own <= last && last < known.committed.max(longest)
@@ -80,9 +81,11 @@ impl Consensus {
             .filter_map(|id| Some((id, membership.get_node(&id)?.clone())))
             .collect();
         let question = Vote::new(self.shared.log.term(), me);
-        let (end, mut within) = (self.host().now() + MAX_SURVEY, self.shared.timing.election_min);
+        let end = self.host().now() + MAX_SURVEY;
+        let mut within = self.shared.timing.election_min;
         loop {
-            let (mut requests, began) = (Vec::new(), self.host().now());
+            let mut requests = Vec::new();
+            let began = self.host().now();
             for (id, node) in &others {
                 requests.push(network.ask_position(*id, node, question, within));
             }

@@ -59,7 +59,8 @@ fn median(samples: &VecDeque<Duration>) -> Option<Duration> {
 /// Whether a measured round-trip time differs enough from the saved one to be saved for the next start.
 pub(super) fn differs(written: Option<Duration>, measured: Duration) -> bool {
     written.is_none_or(|written| {
-        let (less, more) = (written.min(measured), written.max(measured));
+        let less = written.min(measured);
+        let more = written.max(measured);
         more - less > less / 8 + Duration::from_millis(2)
     })
 }

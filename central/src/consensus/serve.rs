@@ -27,7 +27,8 @@ pub(super) async fn raft(member: Consensus, connection: MeshConnection) {
         _lost = connection.closed() => return,
     }
     while let Ok((_opening, sender, receiver)) = connection.accept_stream().await {
-        let (handler, peer) = (member.clone(), connection.peer().node.clone());
+        let handler = member.clone();
+        let peer = connection.peer().node.clone();
         let cancelled = sender.stopped();
         drop(member.host().spawn("raft-answer", async move {
             tokio::select! {

@@ -85,7 +85,9 @@ fn section(mut bytes: Bytes, wanted: u16) -> Result<Bytes, SnapshotFormatError> 
         if bytes.len() < SECTION_HEADER_LEN {
             return Err(SnapshotFormatError::Truncated);
         }
-        let (id, _zero, crc) = (bytes.get_u16_le(), bytes.get_u16_le(), bytes.get_u32_le());
+        let id = bytes.get_u16_le();
+        let _zero = bytes.get_u16_le();
+        let crc = bytes.get_u32_le();
         let length = usize::try_from(bytes.get_u64_le()).unwrap_or(usize::MAX);
         if bytes.len() < length {
             return Err(SnapshotFormatError::Truncated);
@@ -110,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_reads_back_and_any_damage_shows() {
-        let (meta, state) = (SnapshotMeta::default(), ReplicatedState::default());
+        let meta = SnapshotMeta::default();
+        let state = ReplicatedState::default();
         let whole = encode(&meta, &state).unwrap();
         assert_eq!(decode(&whole).unwrap(), (meta, state));
         for at in 0..whole.len() {
@@ -124,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_mutated_snapshot_or_state_is_refused_or_reads_back() {
-        let (meta, state) = (SnapshotMeta::default(), ReplicatedState::default());
+        let meta = SnapshotMeta::default();
+        let state = ReplicatedState::default();
         fuzzing::check(&[encode(&meta, &state).unwrap()], |bytes| {
             let Ok(read) = decode(&Bytes::copy_from_slice(bytes)) else { return };
             assert_eq!((&read.0, &read.1), (&meta, &state));

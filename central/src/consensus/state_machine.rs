@@ -106,8 +106,9 @@ impl CentralStateMachine {
         let current = Arc::new(Lock::new(AppliedState { state, ..AppliedState::default() }));
         let file = dir.join(super::restore::SNAPSHOT_FILE);
         let clock = LogClock::new(host.now());
-        let (audit, snapshot_loaded, pacing) =
-            (AuditStore::open(&host, dir).await?, Arc::default(), Arc::default());
+        let audit = AuditStore::open(&host, dir).await?;
+        let snapshot_loaded = Arc::default();
+        let pacing = Arc::default();
         let mut machine =
             Self { host, file, clock, current, saved: None, pacing, outputs, audit, snapshot_loaded };
         if let Some(bytes) = machine.read_snapshot().await? {
@@ -193,7 +194,8 @@ impl CentralStateMachine {
 
     fn apply_membership(&self, log_id: LogId, membership: StoredMembership) {
         let mut current = self.current.lock();
-        let (old, new) = (raft_members(&current.membership), raft_members(&membership));
+        let old = raft_members(&current.membership);
+        let new = raft_members(&membership);
         (current.last, current.membership) = (Some(log_id), membership);
         let records = current.state.apply_membership(Revision(log_id.index), &old, &new);
         drop(current);
@@ -224,7 +226,8 @@ impl CentralStateMachine {
 
 fn raft_members(stored: &StoredMembership) -> RaftMembers {
     let membership = stored.membership();
-    let (configs, mut members) = (membership.get_joint_config(), RaftMembers::new());
+    let configs = membership.get_joint_config();
+    let mut members = RaftMembers::new();
     for (id, address) in membership.nodes() {
         let [is_old_voter, is_new_voter] =
             [configs.first(), configs.last()].map(|voters| voters.is_some_and(|voters| voters.contains(id)));
@@ -320,7 +323,8 @@ impl RaftSnapshotBuilder<Types> for StateSnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let (meta, state) = (self.meta.clone(), std::mem::take(&mut self.state));
+        let meta = self.meta.clone();
+        let state = std::mem::take(&mut self.state);
         let encoded = self.host.compute(move || snapshot::encode(&meta, &state)).await;
         let encoded = encoded.map_err(|_gone| io::Error::other("writing the snapshot was interrupted"))?;
         let bytes = encoded.map_err(io::Error::other)?;

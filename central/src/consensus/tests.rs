@@ -37,7 +37,8 @@ struct FreshStoreBuilder;
 
 impl StoreBuilder<Types, LogStore, CentralStateMachine, TempDir> for FreshStoreBuilder {
     async fn build(&self) -> Result<(TempDir, LogStore, CentralStateMachine), StorageError<Types>> {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
         let store = LogStore::open(&host, &dir.path().join("log"), NodeId(1), None).await.unwrap();
         let (events, mut read) = mpsc::channel(1_024);
         drop(host.spawn("events", async move { while read.recv().await.is_some() {} }));

@@ -78,13 +78,14 @@ impl Consensus {
 
     /// Corrects the receipts that an edge dated by a wrong clock, before it knew the mesh's time.
     pub(crate) fn correct_times(&self, edge: &Name, receipts: &mut [Receipt]) {
-        let (now, clock) = (self.host().now(), self.shared.cluster_clock.lock());
+        let now = self.host().now();
+        let clock = self.shared.cluster_clock.lock();
         clock.correct(edge, receipts.iter_mut().map(|receipt| &mut receipt.at), now);
     }
 
     pub(crate) fn clock_status(&self) -> ClockStatus {
-        let (own, ledger_ahead) =
-            ((self.calls().endpoint().identity().node, self.own_skew_ms()), self.ledger_ahead());
+        let own = (self.calls().endpoint().identity().node, self.own_skew_ms());
+        let ledger_ahead = self.ledger_ahead();
         let clock = self.shared.cluster_clock.lock();
         ClockStatus {
             skews_ms: [own].into_iter().chain(clock.edge_skews()).collect(),
@@ -104,7 +105,8 @@ impl Consensus {
     }
 
     async fn follow_clocks(&self) {
-        let (mut due, mut retry) = (self.host().now(), STARTUP_INTERVALS.0);
+        let mut due = self.host().now();
+        let mut retry = STARTUP_INTERVALS.0;
         loop {
             if self.host().now() >= due || self.own_skew_ms().unsigned_abs() > TOLERANCE_MS {
                 self.sample_members().await;
@@ -126,7 +128,8 @@ impl Consensus {
     async fn sample_members(&self) {
         let mut status = self.status();
         status.members.retain(|member| member.is_voter);
-        let (mut clocks, now) = (self.member_clocks().await, self.host().now());
+        let mut clocks = self.member_clocks().await;
+        let now = self.host().now();
         clocks.retain(|(name, _wall)| status.members.iter().any(|voter| voter.node.name == *name));
         let mut clock = self.shared.cluster_clock.lock();
         clock.voters = (status.members.len(), status.members.iter().any(|voter| voter.id == status.id));
@@ -134,7 +137,8 @@ impl Consensus {
     }
 
     fn decide_time(&self) {
-        let (host, mut clock) = (self.host(), self.shared.cluster_clock.lock());
+        let host = self.host();
+        let mut clock = self.shared.cluster_clock.lock();
         let now = host.now();
         let Some((jump_ms, time)) = clock.update(host.system_wall(), now).zip(clock.time(now)) else {
             return;

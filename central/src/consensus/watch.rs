@@ -16,7 +16,8 @@ use super::{Consensus, StorageState};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn start(member: &Consensus) {
-    let (syncer, checker) = (member.clone(), member.clone());
+    let syncer = member.clone();
+    let checker = member.clone();
     drop(member.host().spawn("raft-end", member.clone().publish_stop_reason()));
     drop(member.host().spawn("raft-members", async move { syncer.sync_members().await }));
     drop(member.host().spawn("raft-looks", async move { checker.run_periodic_checks().await }));
@@ -78,7 +79,8 @@ impl Consensus {
 
     /// While this node leads, records in the state which members Raft has and which of them are known to have a log.
     async fn sync_members(&self) {
-        let (mut metrics, mut server) = (self.raft().metrics(), self.raft().server_metrics());
+        let mut metrics = self.raft().metrics();
+        let mut server = self.raft().server_metrics();
         let mut led = None;
         // The full metrics change with every entry. Once the state is in sync, watch only the server metrics, which
         // lack replication progress.
@@ -130,7 +132,8 @@ impl Consensus {
     /// Whether the server metrics are ahead of the full metrics. openraft sends them in that order, so a task on
     /// another thread may be woken by the first and read the second too early, and nothing would wake it again.
     fn are_metrics_stale(&self) -> bool {
-        let (server, metrics) = (self.server_metrics(), self.metrics());
+        let server = self.server_metrics();
+        let metrics = self.metrics();
         (server.vote, server.current_leader) != (metrics.vote, metrics.current_leader)
             || server.membership_config != metrics.membership_config
     }
@@ -189,7 +192,8 @@ mod tests {
         let node = SingleNode::new().await;
         let (member, _usage, _writing) = node.start().await;
         let is_done = Arc::new(AtomicBool::new(false));
-        let (reader, should_stop) = (member.clone(), Arc::clone(&is_done));
+        let reader = member.clone();
+        let should_stop = Arc::clone(&is_done);
         let reading = member.host().compute(move || {
             while !should_stop.load(Ordering::Relaxed) {
                 std::hint::black_box((reader.is_fully_synced(), reader.are_metrics_stale()));

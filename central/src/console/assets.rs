@@ -94,7 +94,8 @@ impl Asset {
 }
 
 fn embedded() -> BTreeMap<String, Asset> {
-    let (mut assets, mut pending) = (BTreeMap::new(), vec![&EMBEDDED]);
+    let mut assets = BTreeMap::new();
+    let mut pending = vec![&EMBEDDED];
     while let Some(directory) = pending.pop() {
         pending.extend(directory.dirs());
         for file in directory.files() {
@@ -179,10 +180,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_is_read_at_each_request() {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
         let open = || Assets::open(&host, Some(dir.path().to_owned()));
         assert!(open().await.unwrap_err().contains("index.html"));
-        let (index, none) = (dir.path().join(INDEX), HeaderMap::new());
+        let index = dir.path().join(INDEX);
+        let none = HeaderMap::new();
         runtime::write_atomic(host.disk().as_ref(), &index, "one".into()).await.unwrap();
         let assets = open().await.unwrap();
         let tag = assets.get("/", &none).await.unwrap().headers()[ETAG].clone();

@@ -179,7 +179,8 @@ impl ConsoleSite {
     pub(crate) fn set_cookie(&self, name: &str, value: &str, lifetime: Duration) -> String {
         // Not all browsers keep a `Secure` cookie of a loopback address.
         let secure = if self.url.is_secure() { "; Secure" } else { "" };
-        let (name, seconds) = (self.cookie_name(name), lifetime.as_secs());
+        let name = self.cookie_name(name);
+        let seconds = lifetime.as_secs();
         format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Lax{secure}")
     }
 

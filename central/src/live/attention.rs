@@ -127,7 +127,8 @@ fn edges(mesh: &MeshSnapshot) -> Vec<AttentionItem> {
     let mut items = Vec::new();
     for (name, edge) in &mesh.edges {
         if let Some(current) = mesh.current(name) {
-            let (epoch, newest) = (current.latest.epoch, mesh.catalog.epoch);
+            let epoch = current.latest.epoch;
+            let newest = mesh.catalog.epoch;
             if mesh.due_epoch.is_some_and(|due| epoch < due) {
                 let message = format!(
                     "Edge {name} uses version {epoch} of the configuration; the current one is {newest}."

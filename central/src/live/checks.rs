@@ -126,7 +126,8 @@ impl LiveView {
             return;
         }
         let rows = ledger_scan::rows(&self.status.consensus).await;
-        let (catalog, at) = (self.status.consensus.read(ReplicatedState::shared_catalog), self.host.now());
+        let catalog = self.status.consensus.read(ReplicatedState::shared_catalog);
+        let at = self.host.now();
         if let Ok(check) = self.host.compute(move || BudgetCheck::of(&catalog, &rows, at)).await {
             self.checks.results.lock().budgets = Some(Arc::new(check));
         }
@@ -139,7 +140,8 @@ impl LiveView {
         let tenant = filter.tenant.as_ref().map(|tenant| (Dimension::Tenant, tenant.to_string()));
         let equal = model.into_iter().chain(tenant).collect();
         let filter = UsageFilter { since: Some(midnight), equal, ..UsageFilter::default() };
-        let (query, at) = (UsageQuery { filter, limit: 1, ..UsageQuery::default() }, self.host.now());
+        let query = UsageQuery { filter, limit: 1, ..UsageQuery::default() };
+        let at = self.host.now();
         let usage = self.usage.queries(&self.status.consensus, Freshness::Now).during(query.filter.period());
         let totals = usage.totals(query).await;
         let totals = totals.inspect_err(|error| tracing::debug!(%error, "cannot read today's spend")).ok()?;

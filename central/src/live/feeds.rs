@@ -63,7 +63,8 @@ impl Feeds {
         &self,
         filter: &LiveFilter,
     ) -> Result<(watch::Receiver<Bytes>, Option<LatestEvent>), SubscribeError> {
-        let (mut feeds, unfiltered) = (self.by_filter.lock(), LiveFilter::default());
+        let mut feeds = self.by_filter.lock();
+        let unfiltered = LiveFilter::default();
         if let Some(feed) = feeds.get(filter) {
             return Ok((feed.subscribe(), None));
         }
@@ -97,7 +98,8 @@ impl LiveView {
             drop(self.host.spawn("live-feed", Arc::clone(self).run_feed(filter, feed)));
         }
         let (queue, stream) = mpsc::channel(QUEUED_EVENTS);
-        let (expiry, stop) = (self.host.sleep(STREAM_LIFETIME), self.stop.clone());
+        let expiry = self.host.sleep(STREAM_LIFETIME);
+        let stop = self.stop.clone();
         drop(self.host.spawn("live-viewer", async move {
             tokio::select! {
                 biased;
@@ -146,13 +148,16 @@ impl LiveView {
         mut spend: watch::Receiver<Option<SpendSample>>,
     ) {
         let _sampled_or_late = self.host.timeout(FIRST_SPEND_TIMEOUT, spend.changed()).await;
-        let (mut due, mut announced) = (self.host.now(), 0);
+        let mut due = self.host.now();
+        let mut announced = 0;
         while !self.feeds.close_if_unused(filter) {
             let now = self.host.now();
             let reporting = self.regions.reports.lock().reporting(now);
             if now >= due || reporting != announced {
                 (due, announced) = (now + EVENT_INTERVAL, reporting);
-                let (snapshot, filter, spend) = (self.snapshot(), filter.clone(), *spend.borrow());
+                let snapshot = self.snapshot();
+                let filter = filter.clone();
+                let spend = *spend.borrow();
                 let encode = move || serde_json::to_string(&summary::build(&snapshot, &filter, spend));
                 if let Ok(Ok(json)) = self.host.compute(encode).await {
                     feed.send_replace(format!("event: summary\ndata: {json}\n\n").into());
@@ -215,7 +220,8 @@ mod tests {
             let (queue, stream) = mpsc::channel(QUEUED_EVENTS);
             (Box::pin(forward(feed.subscribe(), queue, || true)), stream)
         };
-        let ((mut slow, _unread), (mut fast, mut read)) = (viewer(), viewer());
+        let (mut slow, _unread) = viewer();
+        let (mut fast, mut read) = viewer();
         for number in 0..=QUEUED_EVENTS {
             feed.send_replace(number.to_string().into());
             assert_eq!((&mut slow).now_or_never().is_some(), number == QUEUED_EVENTS);

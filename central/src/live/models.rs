@@ -28,7 +28,8 @@ pub(super) fn rows(mesh: &MeshSnapshot, sums: &TrafficSums, filter: &LiveFilter)
 
 /// The load of a region's replicas together, of the models that pass the filter and have a known concurrency.
 pub(super) fn region_load(mesh: &MeshSnapshot, filter: &LiveFilter, region: &RegionName) -> Option<f64> {
-    let (mut requests, mut slots) = (0.0, 0.0);
+    let mut requests = 0.0;
+    let mut slots = 0.0;
     for model in selected(mesh, filter).into_iter().filter(|model| !model.replicas.is_empty()) {
         if let Some(load) = reported_load(mesh, model, region)
             && let Some(ready) = ready_slots(model, region, load)
@@ -101,7 +102,8 @@ fn ready_slots(model: &Model, region: &RegionName, load: PoolLoadReport) -> Opti
 }
 
 fn is_latched(mesh: &MeshSnapshot, model: &Model, region: &RegionName) -> bool {
-    let (all, site) = (mesh.agreed.latches.keys(), SiteName::Region(region.clone()));
+    let all = mesh.agreed.latches.keys();
+    let site = SiteName::Region(region.clone());
     all.clone().any(|latch| {
         latch.model == model.name && latch.site == site && latch.closes_site(&all, &mesh.catalog)
     })

@@ -114,7 +114,8 @@ impl MeshSnapshot {
     }
 
     pub(super) fn state(&self, region: &RegionName) -> LiveRegionState {
-        let (edges, site) = (self.edges_in(region), self.agreed.ids.region(region));
+        let edges = self.edges_in(region);
+        let site = self.agreed.ids.region(region);
         if edges.is_empty() {
             return LiveRegionState::NoEdges;
         }

@@ -17,7 +17,8 @@ pub(super) fn build(
     filter: &LiveFilter,
     spend: Option<SpendSample>,
 ) -> api::LiveSummary {
-    let (sums, links) = (TrafficSums::of(mesh, filter, WINDOW), topology::links(mesh));
+    let sums = TrafficSums::of(mesh, filter, WINDOW);
+    let links = topology::links(mesh);
     let (attention, attention_omitted) = attention::items(mesh, &links);
     api::LiveSummary {
         at: mesh.at,

@@ -193,7 +193,8 @@ fn problems_are_listed_once_most_severe_first_each_with_its_command() {
         paced_ms: None,
         models: Vec::new(),
     };
-    let (reachable, suspended_keys) = ([(name("c2"), false)].into(), ["c1", "c3"].map(suspended_at).into());
+    let reachable = [(name("c2"), false)].into();
+    let suspended_keys = ["c1", "c3"].map(suspended_at).into();
     mesh.checks = CheckResults {
         members: Some(Arc::new(MemberCheck { at: mesh.now, reachable, problems: [].into(), suspended_keys })),
         budgets: Some(Arc::new(BudgetCheck { at: mesh.now, low: vec![(name("month"), 93)], omitted: 4 })),
@@ -217,7 +218,8 @@ fn problems_are_listed_once_most_severe_first_each_with_its_command() {
 
 #[test]
 fn the_history_keeps_an_hour_of_flows_and_averages_minutes() {
-    let (mut mesh, mut history) = (running_mesh(), History::default());
+    let mut mesh = running_mesh();
+    let mut history = History::default();
     for point in 0..366 {
         pass(&mut mesh, 10, if point % 2 == 0 { &["eu-1", "eu-2", "us-1"][..] } else { &["us-1"][..] });
         history.add(history::sample(&mesh));
@@ -237,7 +239,8 @@ fn the_history_keeps_an_hour_of_flows_and_averages_minutes() {
 
 #[test]
 fn epochs_failovers_and_new_leaders_are_marked_once() {
-    let (mut mesh, mut history) = (running_mesh(), History::default());
+    let mut mesh = running_mesh();
+    let mut history = History::default();
     let epoch = EpochRecord {
         epoch: Epoch(1),
         stamp: Stamp::default(),

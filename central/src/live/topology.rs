@@ -52,7 +52,9 @@ pub(super) fn links(mesh: &MeshSnapshot) -> Vec<api::LiveLink> {
 }
 
 fn link(mesh: &MeshSnapshot, from: &RegionName, to: &RegionName) -> api::LiveLink {
-    let (mut cut, mut newest, mut measured) = (false, None, None);
+    let mut cut = false;
+    let mut newest = None;
+    let mut measured = None;
     for (near, far) in [(from, to), (to, from)] {
         let Some(far) = mesh.agreed.ids.region(far) else { continue };
         let current = mesh.current_in(near);
@@ -99,7 +101,8 @@ fn edges(mesh: &MeshSnapshot, region: &RegionName) -> Vec<api::LiveEdge> {
 }
 
 fn members(mesh: &MeshSnapshot, region: &RegionName) -> Vec<api::LiveMember> {
-    let (leader, check) = (mesh.leader().map(|leader| leader.id), mesh.checks.members.as_deref());
+    let leader = mesh.leader().map(|leader| leader.id);
+    let check = mesh.checks.members.as_deref();
     let rows =
         mesh.members.iter().filter(|member| member.node.region == *region).map(|member| api::LiveMember {
             id: member.id,

@@ -55,7 +55,8 @@ impl Rates {
 
     /// The rates over several periods of equal length; `None` without any.
     pub(super) fn mean(periods: &[&Self]) -> Option<Self> {
-        let (mut mean, count) = (Self::default(), periods.len() as f64);
+        let mut mean = Self::default();
+        let count = periods.len() as f64;
         for period in periods {
             mean.requests += period.requests / count;
             mean.failures += period.failures / count;
@@ -154,7 +155,8 @@ impl TrafficSums {
     pub(super) fn flows(&self) -> Vec<api::LiveFlow> {
         let mut flows = Vec::new();
         for ((from, to), (requests, failures)) in &self.flows {
-            let (rate, failure_rate) = (rounded(*requests), rounded(*failures));
+            let rate = rounded(*requests);
+            let failure_rate = rounded(*failures);
             flows.push(api::LiveFlow { from: from.clone(), to: to.clone(), rate, failure_rate });
         }
         flows.sort_by(|one, other| other.rate.total_cmp(&one.rate));

@@ -99,7 +99,8 @@ impl MeshAcceptor {
             ConnectionPurpose::Consensus => connection.close("only central nodes take part in consensus"),
             ConnectionPurpose::Calls => {
                 while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
-                    let (acceptor, connection) = (Arc::clone(&self), connection.clone());
+                    let acceptor = Arc::clone(&self);
+                    let connection = connection.clone();
                     drop(self.host.spawn("mesh-stream", async move {
                         acceptor.stream(&connection, opening, sender, receiver).await;
                     }));

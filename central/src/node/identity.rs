@@ -29,10 +29,13 @@ pub(super) fn start(
 ) -> [AbortOnDrop<()>; 3] {
     let listed = config.members.iter().find(|member| member.id == config.id).map(|member| &member.host);
     let own = config.mesh.advertise.as_ref().or(listed).map(HostPort::pair);
-    let (host, data, metrics, signer) =
-        (&issuer.host, config.data.clone(), Arc::clone(metrics), issuer.clone());
+    let host = &issuer.host;
+    let data = config.data.clone();
+    let metrics = Arc::clone(metrics);
+    let signer = issuer.clone();
     let upkeep = async move {
-        let (credentials, directory) = (signer.endpoint.credentials(), signer.endpoint.directory());
+        let credentials = signer.endpoint.credentials();
+        let directory = signer.endpoint.directory();
         let renew = || async { signer.renew(&credentials.certificate()).await };
         tokio::select! {
             biased;

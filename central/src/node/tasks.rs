@@ -122,7 +122,9 @@ impl NodeTasks {
         let egress = relay.egress().clone();
         let sources = MetricSources { consensus, sessions, links, usage, egress, shipped: None };
         others.extend(start_reporting(&host, node.probes, node.sink, metrics, sources, stop));
-        let (rotating, until, closed) = (credentials.clone(), stop.clone(), stop.clone());
+        let rotating = credentials.clone();
+        let until = stop.clone();
+        let closed = stop.clone();
         others.push(host.spawn("credentials", async move { rotating.watch(until).await }).abort_on_drop());
         let serving =
             serve(admin_state, (node.admin, node.admin_certificate), node.console, credentials, closed);
@@ -195,7 +197,8 @@ fn start_services(
 ) -> Vec<AbortOnDrop<()>> {
     let AdminState { host, consensus, overview, .. } = admin;
     let pauses = overview.relay.clone().share_pauses(host.clone(), overview.links.clone());
-    let (state, egress) = (consensus.clone(), overview.relay.egress().clone());
+    let state = consensus.clone();
+    let egress = overview.relay.egress().clone();
     let limits = overview.relay.egress().shared_limits().start(
         host,
         overview.links.clone(),

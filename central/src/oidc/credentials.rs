@@ -25,8 +25,8 @@ impl IssuerCredential {
         if let Some(Err(message)) = url.as_ref().map(|url| jwt::check_url(url, true)) {
             fields.invalid("url", message);
         }
-        let (token_file, authorities) =
-            (fields.optional("token_file", path), fields.optional("authorities", path));
+        let token_file = fields.optional("token_file", path);
+        let authorities = fields.optional("authorities", path);
         Some(Self { url: url?, token_file: token_file?, authorities: authorities? })
     }
 

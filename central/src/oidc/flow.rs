@@ -38,8 +38,10 @@ impl SignInFlow {
     pub(crate) fn authorization_url(&self, state: &str) -> Result<String, OAuthError> {
         let endpoint =
             self.endpoint("authorization_endpoint", self.discovery.authorization_endpoint.as_deref())?;
-        let (scope, challenge) = (self.scope(), code_challenge(&self.verifier));
-        let (nonce, claims) = (self.nonce(), self.claims_request());
+        let scope = self.scope();
+        let challenge = code_challenge(&self.verifier);
+        let nonce = self.nonce();
+        let claims = self.claims_request();
         let mut fields = vec![
             ("response_type", "code"),
             ("client_id", self.settings.client_id.as_str()),
@@ -61,7 +63,8 @@ impl SignInFlow {
         }
         let endpoint = self.discovery.device_authorization_endpoint.as_deref();
         let endpoint = self.endpoint("device_authorization_endpoint", endpoint)?;
-        let (scope, challenge) = (self.scope(), code_challenge(&self.verifier));
+        let scope = self.scope();
+        let challenge = code_challenge(&self.verifier);
         read_device_code(&self.post(endpoint, &self.authorization_fields(&scope, &challenge)).await?)
     }
 
@@ -129,7 +132,8 @@ impl SignInFlow {
     }
 
     fn authorization_fields<'a>(&'a self, scope: &'a str, challenge: &'a str) -> Vec<(&'a str, &'a str)> {
-        let (mut fields, audience) = (vec![("scope", scope)], self.settings.audience.as_str());
+        let mut fields = vec![("scope", scope)];
+        let audience = self.settings.audience.as_str();
         if self.uses_pkce() {
             fields.extend([("code_challenge", challenge), ("code_challenge_method", "S256")]);
         }

@@ -62,7 +62,9 @@ impl PendingReceipts {
     /// The first range with about `limit` receipts at most. Without any, an empty range that marks the position.
     pub(crate) fn front(&self, limit: usize) -> (RevisionRange, Vec<EntryReceipts>) {
         let nothing = RevisionRange::new(self.position, self.position);
-        let (span, mut entries, mut count) = (self.spans.first().copied().unwrap_or(nothing), Vec::new(), 0);
+        let span = self.spans.first().copied().unwrap_or(nothing);
+        let mut entries = Vec::new();
+        let mut count = 0;
         for entry in self.entries.values().take_while(|entry| span.contains(entry.revision)) {
             entries.push(entry.clone());
             count += entry.receipts.len();

@@ -28,7 +28,8 @@ const STEPS_PER_PAIR: usize = 500;
 
 impl RegionScheduler {
     pub(super) async fn placement_loop(self: Arc<Self>) {
-        let (mut listed, mut solved) = (Epoch(0), None);
+        let mut listed = Epoch(0);
+        let mut solved = None;
         self.host.sleep(PLAN_INTERVAL).await;
         loop {
             self.host.sleep(POLL_INTERVAL).await;
@@ -45,7 +46,8 @@ impl RegionScheduler {
                 listed = self.consensus.read(ReplicatedState::epoch);
                 continue;
             }
-            let (now, inputs) = (self.host.now(), (catalog.epoch, agreed.plan.down, agreed.orders.clone()));
+            let now = self.host.now();
+            let inputs = (catalog.epoch, agreed.plan.down, agreed.orders.clone());
             let is_short = || {
                 self.observations.lock().trends.values().any(DemandTrend::is_queueing)
                     || agreed.ids.pools().any(|(model, pool)| {
@@ -119,8 +121,10 @@ impl RegionScheduler {
 }
 
 fn solve(problem: &PlacementProblem, host: &Host) -> placement::PlacementProposal {
-    let (started, steps) = (host.now(), STEPS_PER_PAIR * problem.models.len() * problem.regions.len());
-    let (mut search, mut random) = (PlacementSearch::new(problem), fastrand::Rng::with_seed(0));
+    let started = host.now();
+    let steps = STEPS_PER_PAIR * problem.models.len() * problem.regions.len();
+    let mut search = PlacementSearch::new(problem);
+    let mut random = fastrand::Rng::with_seed(0);
     for step in 0..steps {
         let progress =
             host.now().since(started).div_duration_f64(SEARCH_TIME_LIMIT).max(step as f64 / steps as f64);
@@ -169,7 +173,8 @@ impl MeshObservations {
 
     /// Whether a rollout is making progress and should not be disturbed.
     fn is_rollout_progressing(&self, catalog: &Catalog, agreed: &RegionsState) -> bool {
-        let (fleets, lagging) = (self.fleets(agreed), self.lagging(catalog, agreed));
+        let fleets = self.fleets(agreed);
+        let lagging = self.lagging(catalog, agreed);
         let works = |region| {
             fleets.get(region).is_some_and(|(_, fleet)| {
                 fleet.problems.iter().all(|why| why.contains(wire::regions::POD_IN_PREPARATION))
@@ -229,10 +234,11 @@ mod tests {
     async fn replicas_are_proposed_before_a_daily_peak_that_edges_have_reported() {
         let text = "models: [{name: m, serving: {placement: {weights_gb: 1}, speed: {first_token_ms: 1, prefill_tokens_per_s: 1000, decode_tokens_per_s: 100, slots: 9}}}]";
         let (catalog, agreed, edge) = one_region(text);
-        let (mut survey, mut proposed) = (MeshObservations::new(Mono::ZERO), Vec::new());
+        let mut survey = MeshObservations::new(Mono::ZERO);
+        let mut proposed = Vec::new();
         for minutes in (0..5 * 1_440).step_by(10) {
-            let (now, at) =
-                (Mono::ZERO + Duration::from_secs(minutes * 60), WallMs::from_millis(minutes * 60_000));
+            let now = Mono::ZERO + Duration::from_secs(minutes * 60);
+            let at = WallMs::from_millis(minutes * 60_000);
             let rate = if (9..12).contains(&(minutes / 60 % 24)) { 9_000 } else { 500 };
             let report = EdgeReport {
                 span_ms: 600_000,
@@ -268,7 +274,9 @@ mod tests {
             output_tokens: 20,
             ..SpeedProfile::ASSUMED
         };
-        let (mut survey, at, mut seen) = (MeshObservations::new(Mono::ZERO), WallMs::default(), Vec::new());
+        let mut survey = MeshObservations::new(Mono::ZERO);
+        let at = WallMs::default();
+        let mut seen = Vec::new();
         for (second, speed) in (0..).zip([None, Some(learned), None]) {
             let now = Mono::ZERO + Duration::from_secs(second);
             let report =
@@ -295,7 +303,8 @@ mod tests {
 
     /// A mesh with one edge, and the model of `text`.
     fn one_region(text: &str) -> (Catalog, RegionsState, mesh::NodeIdentity) {
-        let (mut catalog, mut agreed) = (Catalog::default(), RegionsState::default());
+        let mut catalog = Catalog::default();
+        let mut agreed = RegionsState::default();
         let read = yaml::read(
             &[SourceFile { name: String::new(), text: text.to_owned() }],
             &catalog,

@@ -67,7 +67,8 @@ impl MeshObservations {
                 ((*name).clone(), PlacementGoal { edge: (*edge).clone(), replicas: BTreeMap::new() })
             })
             .collect();
-        let (mut conditions, mut models) = (self.conditions(now), Vec::new());
+        let mut conditions = self.conditions(now);
+        let mut models = Vec::new();
         for (name, pool) in agreed.ids.pools() {
             let Some(serving) = catalog.models.get(name).map(|model| &model.serving) else { continue };
             let Some(needs) = &serving.placement else { continue };

@@ -101,7 +101,8 @@ impl RegionScheduler {
         &self,
         command: RegistrationCommand,
     ) -> Result<CommandReply, ProposeError> {
-        let (command, mut attempts) = (Command::ServerRegistration(Only(Box::new(command))), 1);
+        let command = Command::ServerRegistration(Only(Box::new(command)));
+        let mut attempts = 1;
         let _turn = self.registration_turn.lock().await;
         loop {
             match self.consensus.propose(command.clone()).await {
@@ -133,7 +134,8 @@ impl RegionScheduler {
     }
 
     pub(super) async fn expiry_loop(self: Arc<Self>) {
-        let (mut tracker, mut expected) = (ExpiryTracker::default(), ExpectedEdges::default());
+        let mut tracker = ExpiryTracker::default();
+        let mut expected = ExpectedEdges::default();
         loop {
             self.host.sleep(CHECK_INTERVAL).await;
             let now = self.host.now();

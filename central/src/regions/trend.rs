@@ -68,7 +68,8 @@ mod tests {
         let demand =
             |rate| [ClassDemand { origin: Site::default(), class: ClassId(0), allowed: SiteSet::ALL, rate }];
         let counted = |seconds, wait_ms| {
-            let (mut trend, mut peak) = (DemandTrend::default(), demand(4_000));
+            let mut trend = DemandTrend::default();
+            let mut peak = demand(4_000);
             let load = PoolLoadReport { replicas: 6, waits_ms: [wait_ms; 4], ..PoolLoadReport::default() };
             (0..100).for_each(|_| trend.observe(&demand(1_000), std::iter::empty()));
             (0..seconds).for_each(|_| trend.observe(&peak, std::iter::once(load)));

@@ -13,7 +13,8 @@ use crate::api;
 
 impl RegionScheduler {
     pub(crate) fn overview(&self) -> api::RegionsResponse {
-        let (agreed, at) = (self.consensus.read(ReplicatedState::regions), self.consensus.wall());
+        let agreed = self.consensus.read(ReplicatedState::regions);
+        let at = self.consensus.wall();
         let observations = self.observations.lock();
         let conditions = observations.conditions(self.host.now());
         api::RegionsResponse {
@@ -42,7 +43,8 @@ impl RegionScheduler {
     }
 
     pub(crate) fn traffic(&self) -> api::TrafficPlanResponse {
-        let (agreed, mut rows) = (self.consensus.read(ReplicatedState::regions), Vec::new());
+        let agreed = self.consensus.read(ReplicatedState::regions);
+        let mut rows = Vec::new();
         let RegionsState { ids, plan, .. } = &*agreed;
         let named = |weights: &SiteWeights| {
             weights.iter().filter_map(|(site, weight)| Some((ids.name(*site)?.clone(), *weight))).collect()

@@ -100,7 +100,8 @@ impl ProviderRelay {
         edge: &NodeIdentity,
         mut sender: FrameSender,
     ) -> Result<(), MeshError> {
-        let (stopped, mut issued) = (sender.stopped(), self.shared.issued.subscribe());
+        let stopped = sender.stopped();
+        let mut issued = self.shared.issued.subscribe();
         let sending = async {
             loop {
                 // A node without a quorum may still hold credentials that have been withdrawn.

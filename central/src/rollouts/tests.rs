@@ -53,7 +53,8 @@ impl Log {
     fn new() -> Self {
         let mut log = Self::default();
         log.apply(Command::RaiseLevel { to: 2 });
-        let (build, mesh) = (String::new(), ([127, 0, 0, 1], 1).into());
+        let build = String::new();
+        let mesh = ([127, 0, 0, 1], 1).into();
         let hello = Hello {
             level: 2,
             build,
@@ -64,7 +65,8 @@ impl Log {
             have: None,
             progress: None.into(),
         };
-        let (edge, region) = ("edge".parse().unwrap(), "eu".parse().unwrap());
+        let edge = "edge".parse().unwrap();
+        let region = "eu".parse().unwrap();
         log.apply(Command::Register(Registration { edge, region, hello, issued: None.into() }));
         log.apply_files(&files(&[OLD, NEW], "old"));
         log
@@ -93,14 +95,17 @@ impl Log {
 
     /// Plans `apply --prune`.
     fn plan(&self, text: &str) -> ResolvedChange {
-        let (sources, current) = ([SourceFile { name: "f".into(), text: text.into() }], self.state.catalog());
+        let sources = [SourceFile { name: "f".into(), text: text.into() }];
+        let current = self.state.catalog();
         let parsed = yaml::read(&sources, current, &BTreeSet::new(), &|_| KeyHash([0; 32])).unwrap();
         plan::resolve(current, parsed, true, &PlanContext::default())
     }
 
     fn apply_files(&mut self, text: &str) -> CommandReply {
-        let (base, changes) = (self.state.epoch(), self.plan(text).changes);
-        let (by, note) = ("ops".into(), String::new());
+        let base = self.state.epoch();
+        let changes = self.plan(text).changes;
+        let by = "ops".into();
+        let note = String::new();
         self.apply(Command::ChangeCatalog(CatalogChange { base, changes, credentials: Vec::new(), by, note }))
     }
 
@@ -195,7 +200,8 @@ fn a_canary_is_aborted_by_the_test_by_an_edge_and_after_a_restore_even_while_pau
 
 #[test]
 fn unchanged_files_neither_undo_a_promotion_nor_revive_an_aborted_canary() {
-    let (mut log, unchanged) = (Log::started(spec()), files(&[OLD, NEW], "old"));
+    let mut log = Log::started(spec());
+    let unchanged = files(&[OLD, NEW], "old");
     log.change_to(RolloutPhase::Promoted);
     assert!(
         log.plan(&unchanged)
@@ -266,8 +272,10 @@ fn a_start_that_cannot_work_is_refused_and_a_repeated_one_changes_nothing() {
         ("other", "e1", "e2", Some("front"), "front is not a group or route that uses e1"),
         ("other", "e1", "e2", None, "lacks the embedding space of e1"),
     ] {
-        let (name, scope) = (name.parse().unwrap(), scope.map(|scope| scope.parse().unwrap()));
-        let (baseline, canary) = (baseline.parse().unwrap(), canary.parse().unwrap());
+        let name = name.parse().unwrap();
+        let scope = scope.map(|scope| scope.parse().unwrap());
+        let baseline = baseline.parse().unwrap();
+        let canary = canary.parse().unwrap();
         let reply = log.start(RolloutSpec { name, seed: 8, baseline, canary, scope, ..spec() });
         assert!(
             matches!(&reply, CommandReply::Refused(why) if why.to_string().contains(expected)),

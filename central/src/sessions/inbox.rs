@@ -103,7 +103,8 @@ impl EdgeSessions {
         edge: &Name,
         mut receiver: FrameReceiver,
     ) -> Result<(), MeshError> {
-        let (host, expected) = (&self.shared.host, FrameKind::RPC_REQUEST);
+        let host = &self.shared.host;
+        let expected = FrameKind::RPC_REQUEST;
         let Ok(received) = host.timeout(STREAM_TIMEOUT, receiver.recv()).await else { return Ok(()) };
         let frame = match received? {
             Some(frame) if frame.kind == expected => frame,
@@ -129,7 +130,8 @@ impl EdgeSessions {
             });
             let Some(mut batch) = taken else { continue };
             self.shared.consensus.correct_times(&edge, &mut batch.receipts);
-            let (incarnation, end) = (batch.incarnation, batch.end());
+            let incarnation = batch.incarnation;
+            let end = batch.end();
             match self.commit_receipts(&edge, batch).await {
                 Ok(()) => {
                     committed.insert(incarnation, end);

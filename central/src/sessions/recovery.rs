@@ -64,7 +64,8 @@ impl EdgeSessions {
         }
         // This node may only lag behind the one that the edge came from.
         consensus.read_index().await.map_err(|error| error.to_string())?;
-        let (era, lost) = (consensus.read(ReplicatedState::era), self.lost_state(edge, hello));
+        let era = consensus.read(ReplicatedState::era);
+        let lost = self.lost_state(edge, hello);
         if let Some(lost) = lost {
             self.check_may_recover(edge, lost)?;
         } else if !needs_report() {
@@ -129,7 +130,8 @@ impl EdgeSessions {
 
     /// Logs why an edge is refused, and returns the reason for the edge.
     fn refusal(&self, edge: &Name, lost: LostState, fix: &str) -> String {
-        let (now, mut logged) = (self.shared.host.now(), self.shared.refusal_logged.lock());
+        let now = self.shared.host.now();
+        let mut logged = self.shared.refusal_logged.lock();
         if logged.is_none_or(|at| now.since(at) >= REFUSAL_LOG_INTERVAL) {
             *logged = Some(now);
             tracing::error!(%edge, evidence = %lost, fix, "refused an edge: central's data is older than the edge's");
@@ -227,7 +229,8 @@ impl EdgeSessions {
             self.commit_step(edge, era, RecoveryStep::Expire(rows.to_vec())).await?;
         }
         let edges = summary.nodes.into_iter().filter(|node| node.role == Role::Edge);
-        let (open, peers) = (summary.incarnations, edges.map(|node| node.name).collect());
+        let open = summary.incarnations;
+        let peers = edges.map(|node| node.name).collect();
         self.commit_step(edge, era, RecoveryStep::Incarnations { last: hello.last, open, peers }).await?;
         for rows in leases.chunks(MAX_PART_ROWS) {
             self.commit_step(edge, era, RecoveryStep::Leases(rows.to_vec())).await?;

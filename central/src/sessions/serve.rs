@@ -121,7 +121,8 @@ impl EdgeSessions {
         let serial = self.shared.table.lock().attach(new_session, queue);
         let (settlements, queue) = mpsc::channel(MAX_QUEUED_SETTLEMENTS);
         let settler = self.shared.host.spawn("session-settle", settle(self.clone(), queue)).abort_on_drop();
-        let (edge, boot) = (peer.node.clone(), hello.boot);
+        let edge = peer.node.clone();
+        let boot = hello.boot;
         let (inbox, committer) = self.open_inbox(&edge);
         let session = ActiveSession {
             sessions: self.clone(),
@@ -151,7 +152,8 @@ impl EdgeSessions {
             .read(|state| state.identities().issuer.is_some() || !state.identities().revoked.is_empty());
         let certificate = connection.peer_certificate().filter(|_der| can_revoke);
         let issued = certificate.and_then(|der| mesh::pki::describe(&der).ok()).map(|info| info.issued());
-        let (edge, region) = (session.edge.clone(), connection.peer().region.clone());
+        let edge = session.edge.clone();
+        let region = connection.peer().region.clone();
         let registration = Registration { edge, region, hello, issued: issued.into() };
         let mut reading = std::pin::pin!(read(session, receiver));
         // If the edge disconnects before it is registered, cancel the proposal: a late one would supersede the edge's
@@ -195,7 +197,8 @@ impl EdgeSessions {
 /// The address at which peers reach an edge that connected from `source`. An advertised name that has not resolved, or that
 /// resolves to loopback on the edge's own machine, is of no use to them.
 fn reachable_address(advertised: SocketAddr, source: IpAddr) -> SocketAddr {
-    let (ip, source) = (advertised.ip(), source.to_canonical());
+    let ip = advertised.ip();
+    let source = source.to_canonical();
     match ip.is_unspecified() || (ip.is_loopback() && !source.is_loopback()) {
         true => SocketAddr::new(source, advertised.port()),
         false => advertised,

@@ -87,7 +87,8 @@ impl ConfigUpdate {
 
     /// The parts, then the message that concludes them.
     fn messages(&self) -> impl Iterator<Item = ToEdge> + Send {
-        let (mut changes, mut is_concluded) = (self.changes().peekable(), false);
+        let mut changes = self.changes().peekable();
+        let mut is_concluded = false;
         std::iter::from_fn(move || {
             if is_concluded {
                 return None;

@@ -24,7 +24,8 @@ pub(super) struct OwnFindings {
 
 impl StatusCollector {
     pub(super) fn own_findings(&self) -> OwnFindings {
-        let (node, level) = (self.name(), self.host.formats().in_force());
+        let node = self.name();
+        let level = self.host.formats().in_force();
         let mut problems = clock_problems(&self.consensus.clock_status(), self.consensus.is_leader(), level);
         problems
             .extend(self.relay.egress().connect_errors().into_iter().map(|(provider, error)| MemberProblem {

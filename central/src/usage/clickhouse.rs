@@ -141,7 +141,8 @@ impl ClickHouseExporter {
     ) -> (Self, watch::Receiver<ExportStatus>) {
         let (status, receiver) = watch::channel(ExportStatus::default());
         let client = ClickHouseClient::new(host, options, tls);
-        let (consensus, usage) = (consensus.clone(), usage.clone());
+        let consensus = consensus.clone();
+        let usage = usage.clone();
         (Self { host: host.clone(), consensus, usage, client, status, unsent: None }, receiver)
     }
 

@@ -139,7 +139,8 @@ impl Tables<'_> {
     /// Runs a query whose columns are all strings or 64-bit integers.
     async fn select(&self, query: String) -> Result<RowReader, UsageError> {
         let body = (query + " FORMAT RowBinary").into_bytes();
-        let (settings, host) = (self.features.read_settings(), &self.store.host);
+        let settings = self.features.read_settings();
+        let host = &self.store.host;
         let deadline = host.now() + REPLICA_TIMEOUT;
         loop {
             match self.store.post(&settings, body.clone()).await {

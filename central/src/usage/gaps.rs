@@ -43,7 +43,8 @@ impl UsageService {
 
     /// The number of entries that the store lacks, and whose receipts may be of the hours of `period`.
     pub(crate) fn missing_in(&self, period: TimeRange) -> u64 {
-        let (status, hours) = (self.status.borrow(), whole_hours(period));
+        let status = self.status.borrow();
+        let hours = whole_hours(period);
         status.gaps.iter().filter(|gap| gap.affects(hours)).map(|gap| gap.entries.entries()).sum()
     }
 

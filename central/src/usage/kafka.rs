@@ -81,8 +81,9 @@ impl KafkaExporter {
         (config, tls): (KafkaConfig, Option<UpstreamTls>),
         metrics: EventMetrics,
     ) -> Self {
-        let (consensus, usage, producer) =
-            (consensus.clone(), usage.clone(), KafkaProducer::new(host, config, tls));
+        let consensus = consensus.clone();
+        let usage = usage.clone();
+        let producer = KafkaProducer::new(host, config, tls);
         Self { host: host.clone(), consensus, usage, producer, metrics, failures: 0, sent: 0 }
     }
 
@@ -140,7 +141,8 @@ impl KafkaExporter {
             .queries(&self.consensus, Freshness::Now)
             .export_batch(after, None, BATCH_LIMITS)
             .await?;
-        let (upto, count) = (batch.upto.max(batch.pruned_upto), batch.receipts.len());
+        let upto = batch.upto.max(batch.pruned_upto);
+        let count = batch.receipts.len();
         if upto <= after {
             return Ok(false);
         }

@@ -113,7 +113,8 @@ impl UsageService {
         if let Some(why) = self.clickhouse_status(consensus).failing {
             return Some(why);
         }
-        let (store, progress) = (self.clickhouse()?, progress(consensus));
+        let store = self.clickhouse()?;
+        let progress = progress(consensus);
         match self.host.timeout(PARTIAL_PUBLISH_TIMEOUT, Box::pin(store.check(&progress))).await {
             Ok(checked) => checked.err().map(|why| why.to_string()),
             Err(_late) => Some("ClickHouse does not respond".to_owned()),
@@ -278,7 +279,8 @@ impl<'a> UsageQueries<'a> {
 
 /// Waits until the receipts that this node has applied by now are published.
 async fn published(consensus: &Consensus) {
-    let (head, mut applied) = (progress(consensus).head, consensus.applied());
+    let head = progress(consensus).head;
+    let mut applied = consensus.applied();
     while progress(consensus).published < head {
         if applied.changed().await.is_err() {
             std::future::pending::<()>().await;

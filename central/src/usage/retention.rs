@@ -60,11 +60,13 @@ impl UsageService {
     /// Returns whether there may be more to prune.
     async fn prune_step(&self, policy: PrunePolicy) -> bool {
         self.host.sleep(STEP_DELAY).await;
-        let (is_urgent, resumes) = (self.exceeds(125), *self.pruning_resumes.lock());
+        let is_urgent = self.exceeds(125);
+        let resumes = *self.pruning_resumes.lock();
         if self.host.now() < resumes && !is_urgent && self.queue.refusal().is_none() {
             return true;
         }
-        let (count, mut steps) = (if is_urgent { URGENT_STEPS } else { 1 }, Vec::new());
+        let count = if is_urgent { URGENT_STEPS } else { 1 };
+        let mut steps = Vec::new();
         for _step in 0..count {
             steps.push(self.send_command(move |done| WriterCommand::Prune { policy, done }));
         }
@@ -73,7 +75,8 @@ impl UsageService {
 
     /// Keeps, at any age, what ClickHouse lacks as the store. Exports then read from there.
     fn age_policy(&self, consensus: &Consensus) -> PrunePolicy {
-        let (policy, always) = (self.retention_policy(consensus), WallMs::default());
+        let policy = self.retention_policy(consensus);
+        let always = WallMs::default();
         let (phase, after) = consensus
             .read(|state| (state.usage_store().progress.phase, state.usage_store().progress.published));
         let after = match phase {
@@ -98,7 +101,8 @@ impl UsageService {
 
     /// Keeps all totals, the newest receipts, and whatever an export lacks.
     fn size_policy(&self, consensus: &Consensus) -> PrunePolicy {
-        let (by_age, always) = (self.age_policy(consensus), WallMs::default());
+        let by_age = self.age_policy(consensus);
+        let always = WallMs::default();
         PrunePolicy {
             receipts_from: self.status.borrow().size.newest.unwrap_or_default(),
             hours_from: always,

@@ -48,7 +48,8 @@ impl SpaceMonitor {
         };
         let size = queue.status.borrow().size;
         let available = space.free.saturating_add(size.reusable).saturating_sub(self.reserve_lacks);
-        let (headroom, limit) = (HEADROOM_BYTES.min(space.size / 8), limit(self.max_bytes, space, size));
+        let headroom = HEADROOM_BYTES.min(space.size / 8);
+        let limit = limit(self.max_bytes, space, size);
         let room = available.saturating_sub(headroom);
         // Growth that ends at the store's limit does not fill the disk.
         let growth = limit.map(|limit| limit.saturating_sub(size.used)).filter(|growth| *growth < room);

@@ -50,7 +50,8 @@ async fn total(usage: &UsageService) -> ReceiptTotal {
 
 #[tokio::test]
 async fn what_was_reached_is_there_after_a_restart_and_what_was_jumped_over_is_missing() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let (usage, into, writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
     feed(&into, 3, 0..10);
     usage.flush(Some(Revision(5))).await.unwrap();
@@ -72,7 +73,8 @@ async fn what_was_reached_is_there_after_a_restart_and_what_was_jumped_over_is_m
 
 #[tokio::test]
 async fn abandoned_queries_do_not_pile_up() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let (usage, into, _writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
     feed(&into, 1, 0..3);
     usage.flush(None).await.unwrap();
@@ -90,7 +92,8 @@ async fn abandoned_queries_do_not_pile_up() {
 
 #[tokio::test]
 async fn a_failing_store_admits_nothing_and_its_queue_survives_a_snapshot_and_a_restart() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     // A directory in its place keeps the store from opening.
     host.disk().create_dir_all(&dir.path().join(FILE)).await.unwrap();
     let (usage, into, writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
@@ -114,7 +117,8 @@ async fn a_failing_store_admits_nothing_and_its_queue_survives_a_snapshot_and_a_
 
 #[tokio::test]
 async fn a_store_above_its_limit_deletes_its_oldest_receipts_and_keeps_their_totals() {
-    let (one, limit) = (SingleNode::new().await, 700_000);
+    let one = SingleNode::new().await;
+    let limit = 700_000;
     let (consensus, _usage, _writing) = one.start().await;
     let retention = UsageRetention { max_bytes: Some(limit), ..UsageRetention::default() };
     let (usage, into, _writer) = UsageService::start(&one.host, one.dir.path(), retention);
@@ -139,7 +143,8 @@ async fn a_lost_gap_fails_only_queries_of_its_period_until_it_is_accepted() {
     let (usage, into, _writer) = UsageService::start(&one.host, one.dir.path(), UsageRetention::default());
     into.skip_to(Revision(4));
     feed(&into, 5, 0..3);
-    let (always, later) = ((None, None), (Some(one.host.wall()), None));
+    let always = (None, None);
+    let later = (Some(one.host.wall()), None);
     let ask = |period| usage.query_period(&consensus, false, period, |_view| Ok(()));
     assert_eq!((ask(always).await, ask(later).await), (Err(UsageError::Incomplete(4)), Ok(())));
     let gap = usage.awaited()[0];
@@ -171,7 +176,8 @@ async fn damage_that_a_reader_finds_rebuilds_the_only_store_from_the_old_file() 
 async fn the_leader_restores_the_order_of_receipts_that_overtake_each_other() {
     let one = SingleNode::new().await;
     let (consensus, _usage, _writing) = one.start().await;
-    let (name, incarnation) = (edge(), register(&consensus, &edge()).await);
+    let name = edge();
+    let incarnation = register(&consensus, &edge()).await;
     let send = |first: u64, end: u64| {
         consensus.propose_receipts(
             &name,
@@ -184,7 +190,8 @@ async fn the_leader_restores_the_order_of_receipts_that_overtake_each_other() {
 
 #[tokio::test]
 async fn a_damaged_store_is_set_aside() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let damaged = bytes::Bytes::from(vec![7; 8_192]);
     runtime::write_atomic(host.disk().as_ref(), &dir.path().join(FILE), damaged).await.unwrap();
     let (usage, into, _writing) = UsageService::start(&host, dir.path(), UsageRetention::default());
@@ -204,7 +211,8 @@ pub(crate) struct SingleNode {
 
 impl SingleNode {
     pub(crate) async fn new() -> Self {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
         let day = Duration::from_secs(24 * 3_600);
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), day).unwrap();
         let who: NodeIdentity = "portolan://test/central/eu/c1".parse().unwrap();

@@ -194,7 +194,8 @@ impl UsageWriter {
 
     /// Renames a corrupt store, so that a new one can be created and backfilled.
     async fn set_aside(&self) -> io::Result<()> {
-        let (closing, before) = (self.handle.clone(), self.queue.status.borrow().clone());
+        let closing = self.handle.clone();
+        let before = self.queue.status.borrow().clone();
         self.queue.status.send_modify(|status| (status.is_open, status.is_salvaged) = (false, false));
         let _closed = self.host.compute(move || drop(closing.store.lock().take())).await;
         if before.is_open && before.gaps.is_empty() {

@@ -93,7 +93,8 @@ impl VaultClient {
         &self,
         fields: BTreeSet<VaultField>,
     ) -> BTreeMap<VaultField, Result<String, VaultError>> {
-        let (mut values, mut may_log_in_again) = (BTreeMap::new(), true);
+        let mut values = BTreeMap::new();
+        let mut may_log_in_again = true;
         let mut last: Option<(String, Result<Value, VaultError>)> = None;
         let mut outage = None;
         for field in fields {
@@ -200,7 +201,8 @@ impl VaultClient {
                 VaultError::Unavailable(why)
             });
         };
-        let (token, renew_at) = (token_header(token)?, renewal_delay(&body).map(|delay| now + delay));
+        let token = token_header(token)?;
+        let renew_at = renewal_delay(&body).map(|delay| now + delay);
         *last = Some(VaultLogin { token: token.clone(), renew_at });
         Ok((token, false))
     }

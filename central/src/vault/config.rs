@@ -43,8 +43,10 @@ pub enum VaultAuth {
 }
 
 pub(crate) fn read(fields: &mut FieldReader<'_, '_>) -> Option<VaultConfig> {
-    let (url, prefix) = (fields.required("url", server), fields.required("prefix", vault_path));
-    let (mount, namespace) = (fields.optional("mount", vault_path), fields.optional("namespace", vault_path));
+    let url = fields.required("url", server);
+    let prefix = fields.required("prefix", vault_path);
+    let mount = fields.optional("mount", vault_path);
+    let namespace = fields.optional("namespace", vault_path);
     let authorities = fields.optional("authorities", path);
     let refresh = fields.or("refresh_s", interval, DEFAULT_REFRESH);
     let auth = auth(fields);
@@ -68,13 +70,14 @@ fn auth(fields: &mut FieldReader<'_, '_>) -> Option<VaultAuth> {
     let token_file = fields.optional("token_file", path).map(|file| file.map(VaultAuth::TokenFile));
     let approle = fields.mapping("approle", |fields| {
         let mount = fields.or("mount", vault_path, "approle".to_owned());
-        let (role_id, file) = (fields.required("role_id", text), fields.required("secret_id_file", path));
+        let role_id = fields.required("role_id", text);
+        let file = fields.required("secret_id_file", path);
         Some(VaultAuth::AppRole { mount: mount?, role_id: role_id?, secret_id_file: file? })
     });
     let kubernetes = fields.mapping("kubernetes", |fields| {
         let mount = fields.or("mount", vault_path, "kubernetes".to_owned());
-        let (role, file) =
-            (fields.required("role", text), fields.or("token_file", path, SERVICE_ACCOUNT_TOKEN.into()));
+        let role = fields.required("role", text);
+        let file = fields.or("token_file", path, SERVICE_ACCOUNT_TOKEN.into());
         Some(VaultAuth::Kubernetes { mount: mount?, role: role?, token_file: file? })
     });
     let given: Vec<_> = [token_file?, approle?, kubernetes?].into_iter().flatten().collect();

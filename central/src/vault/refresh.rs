@@ -34,7 +34,8 @@ impl CredentialRefresher {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
         let interval = self.vault.as_ref().map_or(Duration::from_secs(60), |vault| vault.refresh_interval());
-        let (mut due, mut failing) = (self.host.now(), BTreeMap::new());
+        let mut due = self.host.now();
+        let mut failing = BTreeMap::new();
         loop {
             self.host.sleep(TICK).await;
             // A follower keeps its token too, since its secret ID may allow no second login.

@@ -69,7 +69,8 @@ struct Schedule {
 impl Verifier {
     /// Runs until it is dropped.
     pub(crate) async fn run_schedule(self) {
-        let (mut schedule, mut running) = (Schedule::default(), FuturesUnordered::new());
+        let mut schedule = Schedule::default();
+        let mut running = FuturesUnordered::new();
         // Models in progress wait until `Mono::FAR`.
         let mut waiting: BTreeMap<ModelName, Mono> = BTreeMap::new();
         let mut backoff = RetryWaits::default();
@@ -83,7 +84,8 @@ impl Verifier {
                 () = self.host.sleep(TICK) => {}
             }
             self.refresh(&mut schedule);
-            let (now, wall) = (self.host.now(), self.consensus.wall());
+            let now = self.host.now();
+            let wall = self.consensus.wall();
             waiting.retain(|_model, until| *until > now);
             if !self.consensus.is_leader() {
                 continue;

@@ -131,7 +131,8 @@ impl<'a> Comparison<'a> {
                 Condition::Latched(latch.clone()),
                 Occurrence { id: at.as_millis(), level: 0 },
                 || {
-                    let (Latch { site, model, replica }, cause) = (latch, cause.as_str());
+                    let Latch { site, model, replica } = latch;
+                    let cause = cause.as_str();
                     let text = format!(
                         "Latched ({cause}): {latch} is out of service until `portolan regions resume {site}`."
                     );
@@ -148,8 +149,10 @@ impl<'a> Comparison<'a> {
         {
             let occurrence = Occurrence { id: record.since.as_millis(), level: 0 };
             self.holds(Condition::RolloutAborted(name.clone()), occurrence, || {
-                let (baseline, canary, by, note) =
-                    (&record.spec.baseline, &record.spec.canary, &record.by, &record.note);
+                let baseline = &record.spec.baseline;
+                let canary = &record.spec.canary;
+                let by = &record.by;
+                let note = &record.note;
                 let text = format!(
                     "Rollout {name} of {canary} was aborted, and {baseline} serves again. {by}: {note}"
                 );
@@ -232,10 +235,12 @@ mod tests {
 
     #[test]
     fn a_threshold_is_one_event_in_each_window_and_again_after_a_higher_limit() {
-        let (mut recorded, small) = (Recorded::default(), budget("window: day, limit: 100"));
+        let mut recorded = Recorded::default();
+        let small = budget("window: day, limit: 100");
         let large = Budget { limit: Amount(200), ..small.clone() };
         let mut spend = |budget: &Budget, window, spent| {
-            let (window, spent) = (WindowId(window), Amount(spent));
+            let window = WindowId(window);
+            let spent = Amount(spent);
             let used = Utilization { account: budget.id, window, spent, capacity: budget.limit };
             recorded.compare(|comparison| comparison.budget(budget, &used, WallMs::default())).concat()
         };
@@ -251,9 +256,11 @@ mod tests {
 
     #[test]
     fn a_rolling_budget_has_events_again_after_an_hour_and_a_fall_below_half() {
-        let (mut recorded, rolling) = (Recorded::default(), budget("window: rolling 5m, limit: 500"));
+        let mut recorded = Recorded::default();
+        let rolling = budget("window: rolling 5m, limit: 500");
         let mut spend = |minutes: u64, spent: u64| {
-            let (spent, now) = (Amount(spent), WallMs::from_millis(minutes * 60_000));
+            let spent = Amount(spent);
+            let now = WallMs::from_millis(minutes * 60_000);
             let used = Utilization { account: rolling.id, window: WindowId(0), spent, capacity: Amount(100) };
             recorded.compare(|comparison| comparison.budget(&rolling, &used, now)).concat()
         };
@@ -273,7 +280,8 @@ mod tests {
             let health = BTreeMap::from([("eu".parse::<RegionName>().unwrap(), state)]);
             recorded.compare(|comparison| comparison.regions(&health, timers, at(seconds))).concat()
         };
-        let (first, second) = (&mut Timers::default(), &mut Timers::default());
+        let first = &mut Timers::default();
+        let second = &mut Timers::default();
         assert_eq!(look(first, 0, RegionHealth::Detached), "");
         assert_eq!(look(first, 14, RegionHealth::Up), "");
         assert_eq!(look(first, 15, RegionHealth::Detached), "");
@@ -288,7 +296,8 @@ mod tests {
     fn a_key_is_reported_again_only_after_a_quiet_time() {
         let name = |text: &str| text.parse::<Name>().unwrap();
         let key = Condition::KeySuspended { provider: name("p"), key: name("k"), model: None };
-        let (mut recorded, mut timers) = (Recorded::default(), Timers::default());
+        let mut recorded = Recorded::default();
+        let mut timers = Timers::default();
         let mut events = |seconds, is_suspended: bool| {
             let suspended: BTreeSet<_> = is_suspended.then(|| key.clone()).into_iter().collect();
             recorded.compare(|comparison| comparison.keys(&suspended, &mut timers, at(seconds))).len()

@@ -37,7 +37,8 @@ impl Webhooks {
         for problem in endpoint.file_problems(&self.mesh.host).await {
             tracing::warn!("{problem}");
         }
-        let (mut local, mut was_leader) = (LocalProgress::default(), false);
+        let mut local = LocalProgress::default();
+        let mut was_leader = false;
         loop {
             let is_leader = self.mesh.consensus.is_leader();
             let pause = match (std::mem::replace(&mut was_leader, is_leader), is_leader) {
@@ -54,7 +55,8 @@ impl Webhooks {
 
     /// Returns the time until the next call.
     async fn deliver_next(&self, endpoint: &WebhookConfig, local: &mut LocalProgress) -> Duration {
-        let (consensus, name) = (&self.mesh.consensus, &endpoint.name);
+        let consensus = &self.mesh.consensus;
+        let name = &endpoint.name;
         let state = consensus.read(|state| state.events().webhooks.clone());
         let Some(progress) = state.endpoints.get(name) else { return POLL_INTERVAL };
         let from = progress.next.max(local.next);

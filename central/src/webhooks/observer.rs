@@ -26,7 +26,9 @@ const MAX_CHANGES: usize = 1_000;
 impl Webhooks {
     /// Never returns.
     pub(super) async fn observe(self: Arc<Self>) {
-        let (mesh, mut timers, mut users_due) = (&self.mesh, Timers::default(), Mono::ZERO);
+        let mesh = &self.mesh;
+        let mut timers = Timers::default();
+        let mut users_due = Mono::ZERO;
         loop {
             let (level, budgets) =
                 mesh.consensus.read(|state| (state.level(), state.catalog().budgets.len()));
@@ -46,7 +48,8 @@ impl Webhooks {
 
     async fn observe_once(&self, timers: &mut Timers) {
         let (attached, keys) = self.mesh.attached_edges_and_keys().await;
-        let (consensus, now) = (&self.mesh.consensus, self.mesh.host.now());
+        let consensus = &self.mesh.consensus;
+        let now = self.mesh.host.now();
         let (recorded, catalog, health) = consensus.read(|state| {
             (state.events().webhooks.clone(), state.shared_catalog(), region_health(state, &attached))
         });
@@ -64,7 +67,8 @@ impl Webhooks {
 
     /// Compares the accounts of per-user budgets, and returns how many it read.
     async fn observe_users(&self) -> usize {
-        let (consensus, now) = (&self.mesh.consensus, self.mesh.consensus.wall());
+        let consensus = &self.mesh.consensus;
+        let now = self.mesh.consensus.wall();
         let (recorded, catalog) =
             consensus.read(|state| (state.events().webhooks.clone(), state.shared_catalog()));
         if !users::is_due(&recorded, now) {
@@ -76,7 +80,8 @@ impl Webhooks {
             let start = self.mesh.host.random_u64() % budgets.len() as u64;
             budgets.rotate_left(usize::try_from(start).unwrap_or_default());
         }
-        let (mut comparison, mut accounts) = (UserComparison::new(&recorded.conditions, now), 0);
+        let mut comparison = UserComparison::new(&recorded.conditions, now);
+        let mut accounts = 0;
         for budget in budgets {
             let mut next = Some((0, WindowId(0)));
             while let Some(from) = next {

@@ -40,7 +40,8 @@ impl Webhooks {
         let host = &self.mesh.host;
         let url = endpoint.read_url(host).await?;
         let mesh = self.mesh.links.endpoint().identity().mesh.to_string();
-        let (id, body) = (event.id(), body(endpoint.format, &mesh, event).to_string());
+        let id = event.id();
+        let body = body(endpoint.format, &mesh, event).to_string();
         let timestamp = host.wall().as_millis() / 1_000;
         let mut request = Request::post(url.target)
             .header(CONTENT_TYPE, "application/json")
@@ -151,7 +152,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_or_malformed_file_is_found_without_a_delivery() {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("key");
         let webhook = WebhookConfig {
             name: "billing".parse().unwrap(),

@@ -82,8 +82,8 @@ impl<'a> UserComparison<'a> {
 
     /// Adds the event of the current budget, if it needs one and the limit allows it.
     pub(super) fn end_budget(&mut self, budget: &Budget) {
-        let (listed, count) =
-            (std::mem::take(&mut self.unreported), std::mem::take(&mut self.unreported_count));
+        let listed = std::mem::take(&mut self.unreported);
+        let count = std::mem::take(&mut self.unreported_count);
         let Some((highest, reached)) = listed.first().filter(|_first| self.events < MAX_EVENTS) else {
             return;
         };
@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn thousands_of_users_are_each_listed_once_in_few_events() {
-        let (recorded, mut users) = (&mut Recorded::default(), BTreeSet::new());
+        let recorded = &mut Recorded::default();
+        let mut users = BTreeSet::new();
         for round in 1..=15_u64 {
             let events = compare(recorded, 1, 0, &[100; 3_000]);
             assert_eq!((events.len(), data(&events[0])["unlisted"].as_u64()), (1, Some(3_000 - round * 200)));

@@ -87,7 +87,8 @@ fn config(ca: &TestAuthority) -> AcmeConfig {
         profile: None,
         generation: 0,
     };
-    let (validation, regions) = (ValidationMethod::Dns { alias: None }, Some(["eu".parse().unwrap()].into()));
+    let validation = ValidationMethod::Dns { alias: None };
+    let regions = Some(["eu".parse().unwrap()].into());
     AcmeConfig {
         directory: ca.directory(),
         contacts: Vec::new(),

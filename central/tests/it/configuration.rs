@@ -12,7 +12,8 @@ use crate::world::TestMesh;
 async fn a_sealed_credential_reaches_no_other_origin() {
     let world = TestMesh::start().await;
     let provider = |url: &str, more: &str| format!("providers: [{{name: p, base_url: '{url}'{more}}}]");
-    let (first, second) = ("http://127.0.0.1:9", "http://127.0.0.1:19");
+    let first = "http://127.0.0.1:9";
+    let second = "http://127.0.0.1:19";
     let needs_credential = async |text: &str| {
         let refusal = apply(&world, text).await.unwrap_err();
         assert!(refusal.contains("credential"), "{refusal}");
@@ -86,7 +87,8 @@ async fn a_mistyped_secret_is_not_repeated() {
 
 #[tokio::test]
 async fn files_may_be_larger_than_other_requests_and_a_refusal_names_the_limits() {
-    let (world, large) = (TestMesh::start().await, json!("x".repeat(17 << 20)));
+    let world = TestMesh::start().await;
+    let large = json!("x".repeat(17 << 20));
     let (status, _problem) = world.rejected_request(Method::POST, "/v1/plan", large.clone()).await;
     assert_eq!(status, StatusCode::BAD_REQUEST, "it is read, and is no list of files");
     let (status, problem) = world.rejected_request(Method::POST, "/v1/rollback", large).await;

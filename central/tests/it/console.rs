@@ -102,7 +102,8 @@ async fn a_link_signs_in_one_browser_until_it_signs_out() {
     assert_eq!((replies[0].status, replies[1].status), (200, 401));
     assert!(replies[0].header("set-cookie").ends_with("; Max-Age=43200; Path=/; HttpOnly; SameSite=Lax"));
 
-    let (cookie, world) = (replies[0].cookie(), world.restart_with_console(true).await);
+    let cookie = replies[0].cookie();
+    let world = world.restart_with_console(true).await;
     let me = get(&world, "/v1/me", &cookie).await;
     assert_eq!((me.json()["name"].as_str(), me.header("cache-control")), (Some("op"), "no-store"));
     assert_eq!(get(&world, "/v1/console/sign-in", &cookie).await.json()["signed_in"], true);
@@ -231,7 +232,8 @@ async fn a_session_serves_no_read_that_another_site_began() {
 #[tokio::test]
 async fn a_flood_of_bad_codes_keeps_nobody_at_its_address_from_signing_in() {
     let world = start(&|_console| ()).await;
-    let (good, bad) = (json!({"code": link(&world).await.code}), json!({"code": "0"}));
+    let good = json!({"code": link(&world).await.code});
+    let bad = json!({"code": "0"});
     let flood = || futures_util::future::join_all((0..120).map(|_attempt| sign_in(&world, &bad)));
     let limited = async { while flood().await.iter().all(|reply| reply.status == 401) {} };
     world.host.timeout(Duration::from_secs(60), limited).await.unwrap();
@@ -285,7 +287,9 @@ async fn files_and_the_api_are_served_with_or_without_the_prefix() {
 
 #[tokio::test]
 async fn with_a_certificate_it_speaks_http2_and_sets_a_secure_cookie() {
-    let (host, dir, day) = (Host::real(), tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let day = Duration::from_secs(86_400);
     let authority = pki::create_listener_authority(&host, &"test".parse().unwrap(), day).unwrap();
     let issued = pki::issue_listener(&host, &authority, &["console.test".to_owned()], day).unwrap();
     let paths = CertificateFiles { certificate: dir.path().join("tls.pem"), key: dir.path().join("tls.key") };

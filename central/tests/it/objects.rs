@@ -135,8 +135,8 @@ async fn a_change_respects_the_owner_the_version_and_a_dry_run() {
     assert_eq!(before.body["weight"], 1);
     // A change of another object leaves the version valid.
     assert_eq!(client.write("POST /v1/catalog/tenants", &json!({"name": "other"})).await.status, 201);
-    let (line, body) =
-        (format!("PATCH {ACME}?note=more%20weight"), json!({"weight": 3, "owner": "api"}).to_string());
+    let line = format!("PATCH {ACME}?note=more%20weight");
+    let body = json!({"weight": 3, "owner": "api"}).to_string();
     let first = client.send(&line, Some(before.header("etag")), body.clone()).await;
     assert_eq!((first.status, &first.body["object"]["weight"]), (200, &json!(3)), "{}", first.body);
     let second = client.send(&line, Some(before.header("etag")), body).await;
@@ -200,7 +200,8 @@ async fn malformed_requests_get_the_error_body_and_change_nothing() {
 #[tokio::test]
 async fn a_caller_over_the_rate_limit_is_told_when_to_retry() {
     let world = TestMesh::configured(&|config| config.admin_requests_per_s = 1).await;
-    let (mut busy, mut served) = (Client::connect(&world, "busy").await, 0);
+    let mut busy = Client::connect(&world, "busy").await;
+    let mut served = 0;
     let refused = loop {
         let reply = busy.call("GET /v1/regions").await;
         if reply.status != 200 || served > 100 {

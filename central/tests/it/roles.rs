@@ -114,7 +114,8 @@ async fn start() -> TestMesh {
 #[tokio::test]
 async fn a_tenants_member_reads_only_its_own_part_of_the_mesh() {
     let world = start().await;
-    let (mut member, mut admin) = (Caller::new(&world, "acme-member"), Caller::new(&world, "admin"));
+    let mut member = Caller::new(&world, "acme-member");
+    let mut admin = Caller::new(&world, "admin");
     assert_eq!(admin.post("/v1/apply", files("apps: [{tenant: globex, name: more}]")).await.0, 200);
 
     assert_eq!(member.get("/v1/me").await["roles"], json!([{"role": "member", "tenant": "acme"}]));

@@ -185,7 +185,8 @@ async fn a_token_never_has_more_than_its_creator() {
 async fn a_token_outlasts_a_restart_shows_its_last_use_and_ends_with_its_revocation() {
     let world = TestMesh::configured(&|_config| ()).await;
     let created = as_operator(&world, TOKENS, json!({"name": "ci", "role": "viewer"})).await;
-    let (token, world) = (created["secret"].as_str().unwrap(), world.restart().await);
+    let token = created["secret"].as_str().unwrap();
+    let world = world.restart().await;
     // The restarted node has replayed its log once it answers a linearizable read.
     let listed: Value = world.admin_request(Method::GET, TOKENS, Value::Null).await.unwrap();
     assert_eq!(listed["items"], json!([created["token"]]));
@@ -232,7 +233,9 @@ async fn a_token_ends_with_its_tenant_at_every_level_that_has_tokens() {
 
 #[tokio::test]
 async fn a_listener_certificate_serves_other_names_and_idle_strangers_keep_nobody_out() {
-    let (host, dir, day) = (Host::real(), tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
+    let day = Duration::from_secs(86_400);
     let authority = pki::create_listener_authority(&host, &"test".parse().unwrap(), day).unwrap();
     let issued = pki::issue_listener(&host, &authority, &["admin.test".to_owned()], day).unwrap();
     let paths = CertificateFiles { certificate: dir.path().join("tls.pem"), key: dir.path().join("tls.key") };

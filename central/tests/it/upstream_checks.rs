@@ -44,7 +44,9 @@ async fn start_edge(world: &TestMesh, script: &EdgeScript) -> AbortOnDrop<()> {
     drop(world.edge("e1", 1, None).await);
     let (endpoint, connection) = world.connect("edge/eu/e1").await;
     let (mut sender, mut receiver) = connection.open(StreamPurpose::Control).await.unwrap();
-    let (mesh, build, progress) = (endpoint.local_addr().unwrap(), "test".to_owned(), base::Since(None));
+    let mesh = endpoint.local_addr().unwrap();
+    let build = "test".to_owned();
+    let progress = base::Since(None);
     let hello =
         Hello { level: wire::LEVEL, build, boot: 2, resume: None, last: None, mesh, have: None, progress };
     sender.send(FrameKind::TO_CENTRAL, &ToCentral::Hello(hello)).await.unwrap();

@@ -29,7 +29,8 @@ struct FakeVault {
 
 #[tokio::test]
 async fn a_credential_follows_vault_and_outlasts_an_outage() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let vault = Arc::new(Lock::new(FakeVault { secret: "sk-first", ..FakeVault::default() }));
     let (port, _server) = serve(&host, &vault).await;
     let secret_id_file = dir.path().join("secret-id");

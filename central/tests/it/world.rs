@@ -125,8 +125,9 @@ impl TestMesh {
             }
         });
         let node = host.timeout(TEST_TIMEOUT, starting).await.unwrap();
-        let (mesh, admin, console) =
-            (node.mesh_addr().unwrap(), node.admin_addr().unwrap(), node.console_addr());
+        let mesh = node.mesh_addr().unwrap();
+        let admin = node.admin_addr().unwrap();
+        let console = node.console_addr();
         let (stopper, stop) = StopHandle::new();
         let running = host.spawn("node", node.run_until(stop));
         Self { host, dir, authority, mesh, admin, console, stopper, running }
@@ -164,7 +165,8 @@ impl TestMesh {
 
     /// Restarts the node with its file of sealing keys edited.
     pub(crate) async fn restart_with_seal_keys(self, edit: impl FnOnce(&str) -> String) -> Self {
-        let (disk, path) = (self.host.disk(), self.dir.path().join("seal.keys"));
+        let disk = self.host.disk();
+        let path = self.dir.path().join("seal.keys");
         let edited = edit(str::from_utf8(&disk.read(&path).await.unwrap()).unwrap());
         runtime::write_atomic(disk.as_ref(), &path, edited.into()).await.unwrap();
         self.restart().await

@@ -112,7 +112,9 @@ mod tests {
         fn spans_in_any_order_cover_what_a_set_would_hold(
             spans in proptest::collection::vec((0u64..40, 0u64..12), 1..20)
         ) {
-            let (mut coverage, mut set, mut head) = (Coverage::default(), BTreeSet::new(), 0);
+            let mut coverage = Coverage::default();
+            let mut set = BTreeSet::new();
+            let mut head = 0;
             for (after, len) in spans {
                 let span = span(after, after + len);
                 let lacking: BTreeSet<u64> = coverage

@@ -163,7 +163,8 @@ pub(crate) fn sums_of(connection: &Connection, until: i64) -> Result<HourlySums,
         "SELECT at, dims, taken, {} FROM receipts JOIN dims ON dims.id = receipts.dims WHERE place < ?",
         sums::OF_RECEIPT
     ))?;
-    let (mut sums, mut rows) = (HourlySums::default(), select.query([until])?);
+    let mut sums = HourlySums::default();
+    let mut rows = select.query([until])?;
     while let Some(row) = rows.next()? {
         let at: i64 = row.get(0)?;
         sums.add(at.unsigned_abs(), row.get(1)?, &ReceiptTotal::read(row, 3)?, row.get(2)?);
@@ -185,11 +186,15 @@ fn hours(
         dimensions::COLUMNS
     ))?;
     let mut rows = select.query((hour, dims, to_sql_int(MAX_HOURS as u64)))?;
-    let (mut found, mut last) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut last = None;
     while let Some(row) = rows.next()? {
-        let (hour, dims, taken): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
+        let hour: i64 = row.get(0)?;
+        let dims: i64 = row.get(1)?;
+        let taken: i64 = row.get(2)?;
         last = Some(BackfillCursor { pruned, hour, dims });
-        let (total, dimensions) = (ReceiptTotal::read(row, 3)?, Dimensions::read(row, 12)?);
+        let total = ReceiptTotal::read(row, 3)?;
+        let dimensions = Dimensions::read(row, 12)?;
         found.push(HourRow { hour, last: WallMs::from_millis(taken.unsigned_abs()), dimensions, total });
     }
     let next = last.filter(|_more| found.len() >= MAX_HOURS);
@@ -306,7 +311,8 @@ impl StoredReceipt {
                 row.get::<_, Option<String>>(23)?.as_deref().and_then(ServiceTier::from_name),
             ),
         };
-        let (price_from, user): (Option<i64>, Option<i64>) = (row.get(18)?, row.get(19)?);
+        let price_from: Option<i64> = row.get(18)?;
+        let user: Option<i64> = row.get(19)?;
         let receipt = Receipt {
             request: RequestId(u128::from_be_bytes(row.get(3)?)),
             kind: dims.kind,

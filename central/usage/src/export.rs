@@ -91,7 +91,9 @@ impl UsageReader {
         let mut select = transaction.prepare(&sql)?;
         let end = upto.map_or(contiguous_end, to_sql_int);
         let mut rows = select.query((to_sql_int(after), end, to_sql_int(max as u64)))?;
-        let (mut receipts, mut bytes, mut next) = (Vec::<PositionedReceipt>::new(), 0_usize, None);
+        let mut receipts = Vec::<PositionedReceipt>::new();
+        let mut bytes = 0_usize;
+        let mut next = None;
         while let Some(row) = rows.next()? {
             let StoredReceipt { place, taken, edge, receipt } = StoredReceipt::read(row)?;
             bytes = bytes.saturating_add(RECEIPT_BYTES + CHARGE_BYTES.saturating_mul(receipt.charges.len()));

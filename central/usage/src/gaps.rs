@@ -80,8 +80,10 @@ impl UsageReader {
         cursor: Option<BackfillCursor>,
     ) -> Result<Option<BackfillPage>, UsageStoreError> {
         let (coverage, pruned) = coverage(&self.0)?;
-        let (mut after, end) = (span.after.0, span.upto.min(coverage.head).0);
-        let (mut width, mut failures) = (span.entries(), 0);
+        let mut after = span.after.0;
+        let end = span.upto.min(coverage.head).0;
+        let mut width = span.entries();
+        let mut failures = 0;
         while after < end {
             let part = RevisionRange::new(Revision(after), Revision(end.min(after.saturating_add(width))));
             match self.export(part, cursor) {
@@ -111,7 +113,8 @@ pub(crate) fn describe(
     connection: &Connection,
     missing: &[RevisionRange],
 ) -> Result<Vec<ReceiptGap>, UsageStoreError> {
-    let (lost, mut gaps) = (lost(connection)?, Vec::new());
+    let lost = lost(connection)?;
+    let mut gaps = Vec::new();
     for &entries in missing {
         gaps.push(match lost.iter().find(|gap| gap.entries.covers(&entries)) {
             Some(gap) => ReceiptGap { entries, ..*gap },

@@ -53,8 +53,8 @@ impl UsageReader {
     ) -> Result<Vec<(Name, Receipt)>, UsageStoreError> {
         let sql = format!("{} WHERE request = ? ORDER BY place LIMIT ?", select());
         let mut select = self.0.prepare(&sql)?;
-        let (mut rows, mut receipts) =
-            (select.query((request.0.to_be_bytes(), to_sql_int(limit as u64)))?, Vec::new());
+        let mut rows = select.query((request.0.to_be_bytes(), to_sql_int(limit as u64)))?;
+        let mut receipts = Vec::new();
         while let Some(row) = rows.next()? {
             let found = StoredReceipt::read(row)?;
             receipts.push((found.edge, found.receipt));
@@ -69,7 +69,8 @@ impl UsageReader {
     pub fn list(&self, listing: &ReceiptQuery) -> Result<ReceiptPage, UsageStoreError> {
         let dims = matching_dims(&self.0, &listing.filter)?;
         let bound = |at: Option<WallMs>, none: i64| at.map_or(none, |at| to_sql_int(at.as_millis()));
-        let (since, until) = (bound(listing.filter.since, 0), bound(listing.filter.until, i64::MAX));
+        let since = bound(listing.filter.since, 0);
+        let until = bound(listing.filter.until, i64::MAX);
         let after = listing
             .after
             .map_or((i64::MAX, i64::MAX), |cursor| (to_sql_int(cursor.at.as_millis()), cursor.place));
@@ -82,13 +83,16 @@ impl UsageReader {
         let mut read = self.0.prepare(&format!("{} WHERE place = ?", select()))?;
         let seen = to_sql_int(MAX_SCANNED as u64);
         let mut rows = marks.query((since, until, after.0, after.0, after.1, seen, user))?;
-        let (mut listed, mut seen, mut last) = (ReceiptPage::default(), 0, None);
+        let mut listed = ReceiptPage::default();
+        let mut seen = 0;
+        let mut last = None;
         while let Some(row) = rows.next()? {
             if listed.receipts.len() >= listing.limit {
                 listed.next = last;
                 return Ok(listed);
             }
-            let (at, place): (i64, i64) = (row.get(0)?, row.get(1)?);
+            let at: i64 = row.get(0)?;
+            let place: i64 = row.get(1)?;
             seen += 1;
             last = Some(ListingCursor { at: WallMs::from_millis(at.unsigned_abs()), place });
             if dims.contains_key(&row.get(2)?) {

@@ -109,7 +109,8 @@ impl Packer {
     fn write_part(self, connection: &Connection, queued: &QueuedHour) -> Result<usize, UsageStoreError> {
         let QueuedHour { hour, source, parts, mut after } = *queued;
         let mut select = connection.prepare_cached(&source.select_part())?;
-        let (mut found, mut rows) = (select.query((hour, after.0, after.1, self.part_rows))?, Vec::new());
+        let mut found = select.query((hour, after.0, after.1, self.part_rows))?;
+        let mut rows = Vec::new();
         while let Some(row) = found.next()? {
             rows.push(UsageRow::read(row)?);
             after = (row.get(12)?, row.get(13)?);

@@ -106,7 +106,8 @@ impl UsageStore {
 
     /// An hour stays while it has receipts: an export may hold them back, and they need their rows of `dims`.
     fn prune_hours(&mut self, from: WallMs) -> Result<bool, UsageStoreError> {
-        let (hour, last) = (to_sql_int(from.as_millis() / HOUR_MS), to_sql_int(from.as_millis()));
+        let hour = to_sql_int(from.as_millis() / HOUR_MS);
+        let last = to_sql_int(from.as_millis());
         let transaction = self.connection.0.transaction()?;
         let delete = |table: &str| {
             format!(
@@ -115,7 +116,8 @@ impl UsageStore {
                   (SELECT 1 FROM receipts WHERE at >= hour * {HOUR_MS} AND at < (hour + 1) * {HOUR_MS}) LIMIT ?)"
             )
         };
-        let (of_hours, expired) = (delete("hours") + " RETURNING hour", (hour, last, ROWS_PER_STEP));
+        let of_hours = delete("hours") + " RETURNING hour";
+        let expired = (hour, last, ROWS_PER_STEP);
         let deleted = packs::delete_expired(&transaction, Source::Totals, &of_hours, expired)?
             + transaction.execute(&delete("base"), expired)?;
         if deleted > 0 {

@@ -166,7 +166,8 @@ pub(crate) fn matching_dims(
     filter: &UsageFilter,
 ) -> Result<BTreeMap<i64, Dimensions>, UsageStoreError> {
     let mut select = connection.prepare(&format!("SELECT id, {} FROM dims", dimensions::COLUMNS))?;
-    let (mut rows, mut matching_dims) = (select.query(())?, BTreeMap::new());
+    let mut rows = select.query(())?;
+    let mut matching_dims = BTreeMap::new();
     while let Some(row) = rows.next()? {
         let dims = Dimensions::read(row, 1)?;
         if filter.matches(&dims) {

@@ -348,7 +348,8 @@ mod tests {
             let view = crate::UsageReader(connection);
             let reports = || {
                 [crate::Dimension::Model, crate::Dimension::User].map(|by| {
-                    let (step, filter) = (crate::Dimension::Hour, crate::UsageFilter::default());
+                    let step = crate::Dimension::Hour;
+                    let filter = crate::UsageFilter::default();
                     view.spend(&crate::SpendQuery {
                         by,
                         hours: 0..4,

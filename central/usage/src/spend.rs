@@ -128,8 +128,10 @@ struct Steps {
 
 impl Steps {
     fn new(query: &SpendQuery) -> Result<Self, UsageStoreError> {
-        let (mut starts, mut of_hour) = (Vec::new(), Vec::new());
-        let (zone, mut next_step) = (query.zone.clone().unwrap_or_default(), 0);
+        let mut starts = Vec::new();
+        let mut of_hour = Vec::new();
+        let zone = query.zone.clone().unwrap_or_default();
+        let mut next_step = 0;
         for hour in query.hours.clone() {
             if hour >= next_step {
                 next_step = step_end(query.step, &zone, hour);

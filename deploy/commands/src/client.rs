@@ -94,7 +94,8 @@ impl NodeRequestError {
 
     /// Formats an error with its chain of causes.
     fn from(error: &(dyn Error + 'static)) -> Self {
-        let (mut message, mut is_certificate_error) = (String::new(), false);
+        let mut message = String::new();
+        let mut is_certificate_error = false;
         let mut next = Some(error);
         while let Some(cause) = next {
             let text = cause.to_string();
@@ -220,8 +221,10 @@ impl AdminClient {
 
     /// Tries the nodes in turn, and returns the first successful response.
     async fn try_nodes(&self, request: &AdminRequest<'_>) -> Result<NodeResponse, CliError> {
-        let (mut tried, mut certificates) = (Vec::new(), 0);
-        let (mut unresponsive, mut outage) = (None, None);
+        let mut tried = Vec::new();
+        let mut certificates = 0;
+        let mut unresponsive = None;
+        let mut outage = None;
         let mut token = self.token(None).await?;
         for node in &self.nodes {
             let mut outcome = self.exchange(node, request, token.as_deref()).await;
@@ -292,7 +295,8 @@ impl AdminClient {
             } else {
                 Limited::new(&mut incoming, MAX_RESPONSE_BYTES).collect().await?.to_bytes()
             };
-            let (host, node) = (self.host.clone(), node.to_owned());
+            let host = self.host.clone();
+            let node = node.to_owned();
             let rest = Download { host, node, body: incoming, _connection: connection };
             Ok::<_, Box<dyn Error + Send + Sync>>(NodeResponse { status: head.status, body, rest })
         };

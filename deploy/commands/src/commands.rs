@@ -144,7 +144,8 @@ pub(crate) fn budgets(options: &args::Budgets) -> CliResult {
             |admin| async move { budgets::list(&admin, None, report.json).await },
         );
     }
-    let (only, report) = (options.budget.as_ref(), &options.report);
+    let only = options.budget.as_ref();
+    let report = &options.report;
     with_admin(&report.reach, |admin| async move { budgets::show(&admin, only, report.json).await })
 }
 

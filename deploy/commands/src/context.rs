@@ -130,7 +130,8 @@ fn locate(
 fn select(reach: &AdminArgs, variables: Variables<'_>) -> Result<Option<MeshAccess>, CliError> {
     let token = token(reach, variables);
     let (found, context) = locate(reach, variables, token.is_none())?;
-    let (ca, admin) = (found.authorities(), found.admin);
+    let ca = found.authorities();
+    let admin = found.admin;
     let identity = match (token, found.credentials, context.filter(|_name| found.session.is_some())) {
         (Some(token), _, _) => Some(Identity::Bearer(Bearer::Fixed(token), ca)),
         (None, Some(dir), _) => Some(Identity::Certificate(dir)),

@@ -28,8 +28,9 @@ pub(crate) fn run(arguments: &Doctor) -> CliResult {
 }
 
 async fn examine(arguments: &Doctor) -> Result<Findings, CliError> {
-    let (host, reach, mut findings) =
-        (crate::environment::node_host(), &arguments.report.reach, Findings::default());
+    let host = crate::environment::node_host();
+    let reach = &arguments.report.reach;
+    let mut findings = Findings::default();
     if let Some(file) = &arguments.config {
         targets::node_file(&host, file, &mut findings).await;
     }

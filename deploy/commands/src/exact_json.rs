@@ -20,7 +20,9 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Value>, serde_json::Error> {
 
 fn quote_numbers(json: &str) -> String {
     let mut quoted = String::with_capacity(json.len() + json.len() / 8);
-    let (mut in_string, mut is_escaped, mut in_number) = (false, false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut in_number = false;
     for c in json.chars() {
         if in_string {
             in_string = is_escaped || c != '"';
@@ -59,7 +61,8 @@ pub(crate) fn nano(value: &Value, exponent: i8) -> Option<u64> {
     let (whole, fraction) = shifted.split_once('.').unwrap_or((&shifted, ""));
     let places = 9 + GUARD_DIGITS;
     let fine: u128 = format!("{whole}{fraction:0<places$.places$}").parse().ok()?;
-    let (unit, is_zero) = (1_000_000_000, shifted == "0");
+    let unit = 1_000_000_000;
+    let is_zero = shifted == "0";
     let rounds_up = fine % unit > fine / FLOAT_NOISE_DIVISOR || fine == 0 && !is_zero;
     u64::try_from(fine / unit + u128::from(rounds_up)).ok()
 }

@@ -46,7 +46,8 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<CliArgs, clap::Error> {
         let escaped = arguments.iter().map(|one| escape_controls(&one.to_string_lossy()).into_owned());
         command.try_get_matches_from_mut(escaped).err().unwrap_or(error)
     })?;
-    let (mut path, mut own) = (Vec::new(), &matches);
+    let mut path = Vec::new();
+    let mut own = &matches;
     while let Some((name, inner)) = own.subcommand() {
         path.push(name);
         own = inner;
@@ -84,7 +85,8 @@ fn protect_negated_terms(arguments: &[OsString]) -> Vec<OsString> {
 pub(crate) fn name_flags(arguments: &[OsString], message: &str) -> Option<String> {
     let mut root = nouns::arranged();
     let all_matches = root.try_get_matches_from_mut(protect_negated_terms(arguments)).ok()?;
-    let (mut command, mut matches) = (&root, &all_matches);
+    let mut command = &root;
+    let mut matches = &all_matches;
     while let Some((name, inner)) = matches.subcommand() {
         (command, matches) = (command.find_subcommand(name)?, inner);
     }
@@ -162,7 +164,8 @@ fn grouped(command: Command) -> Command {
     let is_grouped = |name: &&str| GROUPS.iter().any(|(_heading, names)| names.contains(name));
     let others: Vec<&str> =
         rows.iter().map(|(name, _about)| *name).filter(|name| !is_grouped(name)).collect();
-    let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+    let header = *command.get_styles().get_header();
+    let literal = *command.get_styles().get_literal();
     let mut list = format!("{header}Commands:{header:#}\n");
     let mut add_group = |heading: &str, names: &[&str]| {
         list.push_str(&format!(" {header}{heading}{header:#}\n"));

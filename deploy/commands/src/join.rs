@@ -81,11 +81,13 @@ fn read_token(file: Option<&Path>) -> Result<JoinToken, CliError> {
 }
 
 async fn join(host: &Host, options: &JoinArgs, token: &JoinToken) -> Result<NodeCredentials, CliError> {
-    let (dir, pending) = (&options.out, options.out.join(PENDING_KEY_FILE));
+    let dir = &options.out;
+    let pending = options.out.join(PENDING_KEY_FILE);
     // The key of an expired certificate is kept, because central knows the name's holder by it.
     let usable = |path: &Path| files::read(path).ok().filter(|key| pki::public_key(key).is_ok());
     let saved = usable(&dir.join(KEY_FILE)).or_else(|| usable(&pending));
-    let (is_new_key, is_new_dir) = (saved.is_none(), !files::exists(dir));
+    let is_new_key = saved.is_none();
+    let is_new_dir = !files::exists(dir);
     let key = saved.map_or_else(|| pki::generate_key(host), Ok).map_err(CliError::local)?;
     files::make_private_dir(dir)?;
     if is_new_key {
@@ -177,7 +179,9 @@ async fn ask_until_answered(
 
 /// The distinct addresses of `central` in order, and a message for each name that did not resolve.
 async fn resolve(host: &Host, central: &[HostPort]) -> (Vec<SocketAddr>, Vec<String>) {
-    let (mut addresses, mut failures, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut addresses = Vec::new();
+    let mut failures = Vec::new();
+    let mut seen = BTreeSet::new();
     for node in central {
         match host.lookup(&node.host, node.port).await {
             Ok(found) => {
@@ -190,7 +194,8 @@ async fn resolve(host: &Host, central: &[HostPort]) -> (Vec<SocketAddr>, Vec<Str
 }
 
 fn report(options: &JoinArgs, credentials: &NodeCredentials, changed: bool) -> CliResult {
-    let (identity, expires) = (credentials.identity(), credentials.expires().as_millis());
+    let identity = credentials.identity();
+    let expires = credentials.expires().as_millis();
     if options.json {
         let result =
             serde_json::json!({ "identity": identity.to_string(), "expires": expires, "changed": changed });

@@ -56,7 +56,6 @@ pub fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::too_many_lines, reason = "one arm for each command")]
 fn run(arguments: CliArgs) -> CliResult {
     match arguments.command {
         Command::Object(arguments) => commands::objects::run(&arguments),

@@ -66,7 +66,8 @@ fn traits_json(catalog: &Catalog) -> Value {
     let of_model = |model: &wire::catalog::Model| {
         let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
         let known = model.resolved_traits(provider);
-        let (mut traits, mut converted_only) = (serde_json::Map::new(), Vec::new());
+        let mut traits = serde_json::Map::new();
+        let mut converted_only = Vec::new();
         for (name, kind, value) in known.for_dialect(model.dialect).entries() {
             let text = if kind == TraitKind::List { format!("[{value}]") } else { value };
             let typed = settings::yaml(&text).ok().and_then(|parsed| config::json(&parsed).ok());

@@ -169,7 +169,8 @@ pub(crate) fn signals(host: &Host, until_eof: bool) -> Result<ShutdownSignals, C
     let failed = |error: io::Error| CliError::local(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-    let ((first, stop), (second, force)) = (StopHandle::new(), StopHandle::new());
+    let (first, stop) = StopHandle::new();
+    let (second, force) = StopHandle::new();
     let of = host.clone();
     drop(host.spawn("signals", async move {
         tokio::select! {

@@ -127,7 +127,8 @@ impl PublicClient {
         };
         let url = checked("device_authorization_endpoint", endpoints.device_authorization_endpoint)?;
         // Some issuers select the token's audience by `audience` instead of `resource`. Others must ignore it.
-        let (scope, challenge) = (issuer.scopes.join(" "), verifier.as_deref().map(code_challenge));
+        let scope = issuer.scopes.join(" ");
+        let challenge = verifier.as_deref().map(code_challenge);
         let mut fields = vec![("scope", scope.as_str()), ("audience", issuer.audience.as_str())];
         if let Some(challenge) = challenge.as_deref() {
             fields.extend([("code_challenge", challenge), ("code_challenge_method", "S256")]);

@@ -105,7 +105,8 @@ pub(crate) fn utc(ms: u64) -> String {
     at.map_or_else(
         || format!("{ms} ms"),
         |at| {
-            let (month, day) = (u8::from(at.month()), at.day());
+            let month = u8::from(at.month());
+            let day = at.day();
             let (hour, minute, second) = at.to_hms();
             format!("{}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z", at.year())
         },

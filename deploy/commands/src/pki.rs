@@ -330,7 +330,9 @@ mod tests {
     #[tokio::test]
     async fn credentials_are_made_renewed_and_kept_from_others() {
         let dir = tempfile::tempdir().unwrap();
-        let (host, authority, node) = (Host::real(), dir.path().join("pki"), dir.path().join("e1"));
+        let host = Host::real();
+        let authority = dir.path().join("pki");
+        let node = dir.path().join("e1");
         init(&host, &authority, &"demo".parse().unwrap(), days_to_duration(10)).unwrap();
         let twice = init(&host, &authority, &"demo".parse().unwrap(), days_to_duration(10)).unwrap_err();
         assert!(twice.to_string().contains("already contains a CA"), "{twice}");

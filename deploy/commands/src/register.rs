@@ -66,7 +66,8 @@ struct Registrar<T> {
 }
 
 pub(crate) fn run(arguments: &RegisterArgs) -> CliResult {
-    let (token, announcement) = (token(arguments)?, announcement(arguments)?);
+    let token = token(arguments)?;
+    let announcement = announcement(arguments)?;
     let authorities = arguments.ca.as_deref().map(files::read_authorities).transpose()?.unwrap_or_default();
     node::block_on(async {
         let host = environment::node_host();

@@ -94,7 +94,8 @@ async fn serve(arguments: &Serve) -> CliResult {
         has_vault: configs.central.vault.is_some(),
     };
 
-    let ((stop_edge, edge_stop), (stop_central, central_stop)) = (StopHandle::new(), StopHandle::new());
+    let (stop_edge, edge_stop) = StopHandle::new();
+    let (stop_central, central_stop) = StopHandle::new();
     let edge = async {
         let ended = Box::pin(gateway.run(config, configs, hangups, edge_stop)).await;
         stop_central.stop();

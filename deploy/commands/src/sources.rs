@@ -88,7 +88,8 @@ pub(crate) fn resolve_secrets(
     sources: &[SourceFile],
     variable: &impl Fn(&str) -> Option<String>,
 ) -> (ResolvedSecrets, Vec<SettingError>) {
-    let (mut secrets, mut faults) = (ResolvedSecrets::default(), Vec::new());
+    let mut secrets = ResolvedSecrets::default();
+    let mut faults = Vec::new();
     for found in sources.iter().flat_map(yaml::references) {
         let value = match &found.reference {
             SecretReference::Variables(text) => text.expand(variable),

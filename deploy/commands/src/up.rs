@@ -40,7 +40,8 @@ pub(crate) fn run(arguments: &Up) -> CliResult {
         // The emulator must outlive the nodes, which use it while they drain.
         let _links = arguments.wan.then(|| wan::start(&layout)).transpose()?;
         let upstream = DemoUpstream::from_args(&crate::environment::node_host(), arguments).await?;
-        let (tokenizers, traces) = (arguments.tokenizers.as_deref(), arguments.traces.as_deref());
+        let tokenizers = arguments.tokenizers.as_deref();
+        let traces = arguments.traces.as_deref();
         let mut mesh = files::write(&host, &layout, upstream.as_ref(), tokenizers, traces)?;
         let traffic_rate = arguments.traffic.then_some(arguments.traffic_rate);
         if arguments.traffic {
@@ -77,7 +78,8 @@ async fn serve(
     stop: &StopToken,
 ) -> CliResult {
     let started = host.now();
-    let (edges, demos) = (setup.layout.edges.len(), setup.layout.demos.len());
+    let edges = setup.layout.edges.len();
+    let demos = setup.layout.demos.len();
     out::stderr_line(format_args!("starting 3 central nodes, {edges} edges and {demos} demo model servers…"));
     children.start_all()?;
     let ready = tokio::select! {

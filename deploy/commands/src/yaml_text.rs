@@ -24,7 +24,8 @@ pub(crate) fn field_lines(name: &str, value: &Value) -> Vec<String> {
 
 fn block_field(name: &str, value: &Value, is_amount: bool) -> Vec<String> {
     let is_amount = is_amount || AMOUNT_FIELDS.contains(&name);
-    let (name, lines) = (string(name, false), block(value, is_amount));
+    let name = string(name, false);
+    let lines = block(value, is_amount);
     match lines.as_slice() {
         [only] if *only == inline(value, is_amount) => vec![format!("{name}: {only}")],
         _several => {

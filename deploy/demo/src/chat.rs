@@ -57,7 +57,9 @@ impl DemoChatRequest {
         let messages = request.get("messages").and_then(Value::as_array).filter(|list| !list.is_empty());
         let messages = messages
             .ok_or_else(|| DemoError::invalid_param("messages", "'messages' must be a list of messages."))?;
-        let (mut prompt_tokens, mut cached_tokens, mut failure_percent) = (0u64, 0u64, 0);
+        let mut prompt_tokens = 0u64;
+        let mut cached_tokens = 0u64;
+        let mut failure_percent = 0;
         let mut last_user_message = String::new();
         for message in messages {
             let text = text(message)?;

@@ -152,7 +152,8 @@ mod tests {
                 json!({"model": "m", "input": ["a b", "c"], "encoding_format": format, "dimensions": 8});
             reply(request.as_object().unwrap()).unwrap()
         };
-        let (floats, coded) = (ask("float"), ask("base64"));
+        let floats = ask("float");
+        let coded = ask("base64");
         let first = floats["data"][0]["embedding"].as_array().unwrap();
         let bytes = STANDARD.decode(coded["data"][0]["embedding"].as_str().unwrap()).unwrap();
         assert_eq!((first.len(), bytes.len()), (8, 32));

@@ -88,7 +88,8 @@ fn main() {
 }
 
 fn request(api: ClientApi, label: &str, value: &str) -> Case {
-    let (prose, code) = (pieces(PROSE, &[300]), pieces(CODE, &[2_000]));
+    let prose = pieces(PROSE, &[300]);
+    let code = pieces(CODE, &[2_000]);
     let turns = prose.iter().cycle().zip(code.iter().cycle());
     let turns = turns
         .map(|(prose, code)| [prose.clone(), code.chars().take(200).collect(), format!("{code}{value}")]);
@@ -96,7 +97,8 @@ fn request(api: ClientApi, label: &str, value: &str) -> Case {
     let mut bodies =
         (1..).map(|count| agent_request(api, &system, &turns.clone().take(count).collect::<Vec<_>>()));
     let body = bodies.find(|body| body.len() >= REQUEST_BYTES).unwrap();
-    let (set, work) = (builtins(Action::Mask), Work::Bytes(body.len()));
+    let set = builtins(Action::Mask);
+    let work = Work::Bytes(body.len());
     let run = move || {
         black_box(
             RuleScanner::new(vec![set.clone()]).scan_body(BodyKind::Request(Operation::Chat), &body).unwrap(),
@@ -107,7 +109,8 @@ fn request(api: ClientApi, label: &str, value: &str) -> Case {
 
 /// Each event arrives alone and gets a new buffer, as in the edge.
 fn stream(format: ClientFormat, label: &str, part: Part) -> Case {
-    let (events, set) = (client_events(format, &[part]), builtins(Action::Mask));
+    let events = client_events(format, &[part]);
+    let set = builtins(Action::Mask);
     let work = Work::Events(events.len());
     let run = move || {
         let mut filter = StreamFilter::new(format, vec![set.clone()]);

@@ -118,7 +118,8 @@ impl TextCollector {
 impl Entry {
     /// Returns the redacted text, and whether it is whole.
     fn redact(&self, scanner: &mut RuleScanner) -> (String, bool) {
-        let (mut chain, mut text) = (scanner.open(self.traits, String::new()), String::new());
+        let mut chain = scanner.open(self.traits, String::new());
+        let mut text = String::new();
         let is_whole = scanner.push(&mut chain, &self.text, &mut text).is_ok()
             && self.is_complete
             && scanner.close(chain, &mut text).is_ok();

@@ -19,7 +19,8 @@ pub(crate) fn without_optional_escapes(text: &str) -> Option<String> {
     if !contains(text, r"\u") && !contains(text, r"\/") {
         return None;
     }
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(at) = rest.find('\\') {
         let (plain, escaped) = rest.split_at(at);
         out.push_str(plain);
@@ -32,7 +33,8 @@ pub(crate) fn without_optional_escapes(text: &str) -> Option<String> {
 /// Takes an edit of [`without_optional_escapes`] of `original`, and restores the spelling before the first and after the
 /// last change of each line. If the number of lines differs, the text counts as one line.
 pub(crate) fn with_original_escapes(original: &str, changed: &str) -> String {
-    let (old, new) = (original.split_inclusive('\n'), changed.split_inclusive('\n'));
+    let old = original.split_inclusive('\n');
+    let new = changed.split_inclusive('\n');
     if old.clone().count() == new.clone().count() {
         old.zip(new).flat_map(|(old, new)| restore_ends(old, new)).collect()
     } else {
@@ -46,7 +48,9 @@ fn restore_ends<'a>(original: &'a str, changed: &'a str) -> [&'a str; 3] {
     let ends = listed.bytes().skip(head).rev().zip(changed.bytes().skip(head).rev());
     let tail = ends.take_while(|(old, new)| old == new).count();
     // `start` is the last boundary within the common start, in `original` and in `listed`.
-    let (mut rest, mut written, mut start) = (original, String::new(), (0, 0));
+    let mut rest = original;
+    let mut written = String::new();
+    let mut start = (0, 0);
     while written.len() < listed.len() - tail
         && let Some(next) = rest.chars().next()
     {
@@ -72,7 +76,8 @@ fn rewrite_escape<'a>(text: &'a str, out: &mut String) -> &'a str {
     };
     let count = text.as_bytes().chunks_exact(UNICODE_ESCAPE_BYTES).take_while(is_unicode).count();
     if count > 0 {
-        let ((sequences, rest), mut decoded) = (text.split_at(count * UNICODE_ESCAPE_BYTES), String::new());
+        let (sequences, rest) = text.split_at(count * UNICODE_ESCAPE_BYTES);
+        let mut decoded = String::new();
         json::escape::unescape_json(sequences, &mut decoded);
         let written = quoted(&decoded);
         out.push_str(written.get(1..written.len() - 1).unwrap_or_default());

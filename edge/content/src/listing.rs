@@ -218,7 +218,8 @@ pub(crate) fn edit_listed(
     if traits.kind == TextKind::ToolDefinition && (has_identifier_form(text) || text.starts_with('{')) {
         return None;
     }
-    let (mut index, mut edits) = (JsonIndex::default(), Edits::default());
+    let mut index = JsonIndex::default();
+    let mut edits = Edits::default();
     if traits.is_json
         && let Ok(root) = index.parse(text.as_bytes())
     {

@@ -176,11 +176,13 @@ impl Insertion<'_> {
 
     /// Inserts at the start of a string, or after its first line of `kept_line` bytes.
     fn insert_in_string(&mut self, value: Value<'_>, kept_line: Option<usize>) {
-        let (prompt, text) = (self.prompt, value.text());
+        let prompt = self.prompt;
+        let text = value.text();
         if let Some((line, rest)) = kept_line.and_then(|len| text.split_at_checked(len)) {
             self.edits.replace_with_string(value.span(), &format!("{line}\n{prompt}\n{rest}"));
         } else {
-            let (start, opening) = (value.span().start, quoted(&format!("{prompt}{SEPARATOR}")));
+            let start = value.span().start;
+            let opening = quoted(&format!("{prompt}{SEPARATOR}"));
             self.edits.replace(start..start + 1, opening.strip_suffix('"').unwrap_or_default());
         }
     }

@@ -101,7 +101,8 @@ impl TextEditor for Restorer {
         if traits.kind == TextKind::Reasoning || self.placeholders.find(text, 0).is_none() {
             return Ok(None);
         }
-        let (mut open, mut restored) = (self.open(traits, String::new()), String::new());
+        let mut open = self.open(traits, String::new());
+        let mut restored = String::new();
         self.push(&mut open, text, &mut restored)?;
         Ok(Some(restored + &open.held))
     }

@@ -110,7 +110,8 @@ impl<E: DeltaEditor> EventRewriter<E> {
             }
             SseData::One(data) if !data.trim_ascii().is_empty() => {
                 let start = data.as_ptr().addr() - event.as_ptr().addr();
-                let (before, after) = (event.get(..start), event.get(start + data.len()..));
+                let before = event.get(..start);
+                let after = event.get(start + data.len()..);
                 return self.payload(
                     [before.unwrap_or_default(), data, after.unwrap_or_default()],
                     editor,

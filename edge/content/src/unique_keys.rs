@@ -76,7 +76,9 @@ impl UniqueKeys {
 
     /// Appends `piece` to `out`. Repeated keys are numbered only if `is_masked`.
     fn push(&mut self, piece: &str, is_masked: bool, out: &mut String) {
-        let (bytes, mut at, mut copied) = (piece.as_bytes(), 0, 0);
+        let bytes = piece.as_bytes();
+        let mut at = 0;
+        let mut copied = 0;
         loop {
             if matches!(self.place, Place::String) && !self.is_escaped {
                 at += self.skip_to_quote(bytes.get(at..).unwrap_or_default());

@@ -89,7 +89,8 @@ fn edit_root(
     if matches!(operation, Operation::Realtime | Operation::Infer) {
         return Err(ContentError::Uninspectable("realtime sessions and tensors are not supported"));
     }
-    let (root, mut edits) = (root.and_then(require_object), Edits::default());
+    let root = root.and_then(require_object);
+    let mut edits = Edits::default();
     let is_transcript = is_response && operation.takes_audio();
     if is_transcript
         && root.is_err()
@@ -132,7 +133,8 @@ impl<E: TextEditor> Walker<'_, E> {
 
     fn request(&mut self, root: Value<'_>) -> Result<()> {
         for (key, value) in root.members() {
-            let (handling, mut scope) = (fields::of_request(&key, value)?, Scope::of(TextKind::User));
+            let handling = fields::of_request(&key, value)?;
+            let mut scope = Scope::of(TextKind::User);
             let field =
                 fields::CONVERSATIONS.into_iter().chain(fields::NAMED_FIELDS).find(|name| *name == key);
             if fields::CONVERSATIONS.contains(&&*key) {
@@ -208,7 +210,8 @@ impl<E: TextEditor> Walker<'_, E> {
     fn object(&mut self, object: Value<'_>, scope: Scope) -> Result<()> {
         let part = Part::read(object, scope.traits.kind, scope.is_media)?;
         let scope = Scope { is_in_image: scope.is_in_image || part.is_image(), ..scope.with_kind(part.kind) };
-        let (signature, changes) = (part.signature()?, self.changes);
+        let signature = part.signature()?;
+        let changes = self.changes;
         self.editor.visit(object);
         for (key, value) in object.members() {
             match part.handling(&key, value)? {

@@ -96,7 +96,8 @@ type Limiters = [Mutex<Limiter>; 5];
 
 /// Limiters with every kind of limit, set so high that the benchmark never reaches them.
 fn limiters() -> Limiters {
-    let (calls, tokens) = (Some(1 << 30), Some(1 << 50));
+    let calls = Some(1 << 30);
+    let tokens = Some(1 << 50);
     let limits = Limits {
         requests_per_s: calls,
         concurrency: calls,
@@ -149,9 +150,11 @@ fn admission(criterion: &mut Criterion) {
     for threads in [1, 2] {
         print_percentiles(threads);
     }
-    let (wallet, gates) = (Mutex::new(funded()), limiters());
+    let wallet = Mutex::new(funded());
+    let gates = limiters();
     let fast = wallet.lock().unwrap().fast_path();
-    let (asked, cost) = (asks(HELD), asks(COST));
+    let asked = asks(HELD);
+    let cost = asks(COST);
     let mut group = criterion.benchmark_group("five budgets");
     group.throughput(Throughput::Elements(1));
     group.bench_function("hold and settle", |bencher| {
@@ -178,11 +181,13 @@ fn print_percentiles(threads: usize) {
     let start = Arc::new(Barrier::new(threads));
     let timing: Vec<_> = (0..threads)
         .map(|_thread| {
-            let (shared, start) = (Arc::clone(&shared), Arc::clone(&start));
+            let shared = Arc::clone(&shared);
+            let start = Arc::clone(&start);
             std::thread::spawn(move || {
                 let (limiters, wallet) = &*shared;
                 let fast = wallet.lock().unwrap().fast_path();
-                let (asked, cost) = (asks(HELD), asks(COST));
+                let asked = asks(HELD);
+                let cost = asks(COST);
                 let mut times = [(); 2].map(|()| Histogram::<u64>::new(3).unwrap());
                 start.wait();
                 for _call in 0..CALLS {

@@ -255,7 +255,8 @@ fn input(size: &CallSize, operation: Operation, model: &Model) -> Option<Tokens>
 /// The output that fits the context beside the input, because servers reject a cap beyond it. `None` if the context is
 /// unknown or the input alone fills it.
 fn room_for_output(size: &CallSize, model: &Model) -> Option<Tokens> {
-    let (context, likely) = (model.context?.0, size.likely.0);
+    let context = model.context?.0;
+    let likely = size.likely.0;
     let with_margin = likely.saturating_add(likely / 4).saturating_add(TEMPLATE_MARGIN);
     let input = size.input.map_or(with_margin, |bound| bound.0.min(with_margin));
     // Near the end of the context, the margin must not take all that is left.
@@ -497,7 +498,8 @@ mod tests {
             let size = CallSize { choices, ..text(input) };
             let larger = CallSize { choices: choices + more_answers, ..text(input + more_input) };
             let bound = |size| CostBound::of(size, Operation::Chat, &capped, true, NOW);
-            let (small, large) = (bound(&size), bound(&larger));
+            let small = bound(&size);
+            let large = bound(&larger);
             prop_assert!(small.input <= large.input && small.output <= large.output && small.cost <= large.cost);
         }
     }

@@ -78,7 +78,8 @@ impl DeliveryWindow {
     /// The batch that may be sent now, of the receipts before `end`. Only a full batch is worth a stream.
     #[must_use]
     pub fn next_batch(&self, end: u64, may_open_streams: bool) -> Option<NextBatch> {
-        let (first, sent) = (self.next, self.next.saturating_sub(self.acked));
+        let first = self.next;
+        let sent = self.next.saturating_sub(self.acked);
         if sent < CONTROL_WINDOW {
             return (first < end).then_some(NextBatch { first, limit: CONTROL_BATCH, has_own_stream: false });
         }
@@ -97,7 +98,8 @@ impl DeliveryWindow {
     fn resize(&mut self, now: Mono, acked: u64) {
         let done = self.in_flight.partition_point(|(end, _at)| *end <= acked);
         let Some((_end, sent_at)) = self.in_flight.drain(..done).next_back() else { return };
-        let (latency, count) = (now.since(sent_at), acked.saturating_sub(self.acked));
+        let latency = now.since(sent_at);
+        let count = acked.saturating_sub(self.acked);
         self.min_latency = Some(self.min_latency.map_or(latency, |min| min.min(latency)));
         self.extra = if latency <= self.target_latency() {
             self.extra.saturating_add(count).min(MAX_WINDOW - CONTROL_WINDOW)
@@ -125,8 +127,11 @@ mod tests {
     /// Runs two minutes in steps of 10 ms. An edge makes 20,000 receipts a second, and central takes `capacity` a
     /// second. Returns the receipts that are unacknowledged at the end, and those of them that were sent.
     fn deliver(round_trip_ms: u64, capacity: u64, may_open_streams: bool) -> (u64, u64) {
-        let (mut window, mut link) = (DeliveryWindow::default(), VecDeque::<(u64, u64)>::new());
-        let (mut arrived, mut acked, mut made) = (0_u64, 0_u64, 0_u64);
+        let mut window = DeliveryWindow::default();
+        let mut link = VecDeque::<(u64, u64)>::new();
+        let mut arrived = 0_u64;
+        let mut acked = 0_u64;
+        let mut made = 0_u64;
         for ms in (0..120_000).step_by(10) {
             let now = Mono::ZERO + Duration::from_millis(ms);
             let due = link.partition_point(|(at, _end)| *at <= ms);
@@ -159,7 +164,8 @@ mod tests {
 
     #[test]
     fn unacknowledged_receipts_are_sent_again() {
-        let (mut window, at) = (DeliveryWindow::default(), |s| Mono::ZERO + Duration::from_secs(s));
+        let mut window = DeliveryWindow::default();
+        let at = |s| Mono::ZERO + Duration::from_secs(s);
         window.update(at(9), 40);
         window.sent(at(9), 50);
         window.update(at(10), 40);

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn an_alarm_needs_enough_calls_and_is_told_once_in_a_span() {
-        let (mut model, mut now) = (DeviationTracker::default(), Mono::ZERO);
+        let mut model = DeviationTracker::default();
+        let mut now = Mono::ZERO;
         let mut last_alert = Vec::new();
         for call in 1..=500_u32 {
             now = now + Duration::from_secs(20);

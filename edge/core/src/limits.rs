@@ -324,7 +324,8 @@ mod tests {
             concurrency: Some(2),
             ..Limits::default()
         };
-        let (mut limiter, cost) = (Limiter::new(limits), Cost { tokens: 300, ..CALL });
+        let mut limiter = Limiter::new(limits);
+        let cost = Cost { tokens: 300, ..CALL };
         let first = enter(&mut limiter, Mono::ZERO, cost).unwrap();
         let half = Mono::ZERO + SECOND / 2;
         assert_eq!(
@@ -343,7 +344,8 @@ mod tests {
     #[test]
     fn tokens_are_settled_at_what_a_call_was_and_one_not_made_took_nothing() {
         let limits = Limits { requests_per_min: Some(2), tokens_per_min: Some(100), ..Limits::default() };
-        let (mut limiter, cost) = (Limiter::new(limits), Cost { tokens: 80, ..CALL });
+        let mut limiter = Limiter::new(limits);
+        let cost = Cost { tokens: 80, ..CALL };
         let left = |limiter: &Limiter| {
             limiter.rate_statuses(Mono::ZERO).map(|(_kind, stands)| stands.remaining).collect::<Vec<_>>()
         };
@@ -388,7 +390,10 @@ mod tests {
         ) {
             let limits =
                 Limits { requests_per_s: Some(per_s), tokens_per_min: Some(per_min), ..Limits::default() };
-            let (mut limiter, mut now, mut admitted, mut tokens) = (Limiter::new(limits), Mono::ZERO, 0u128, 0u128);
+            let mut limiter = Limiter::new(limits);
+            let mut now = Mono::ZERO;
+            let mut admitted = 0u128;
+            let mut tokens = 0u128;
             for (gap, wanted) in calls {
                 now = now + Duration::from_nanos(gap);
                 let cost = Cost { tokens: wanted.min(per_min), ..CALL };

@@ -246,7 +246,8 @@ impl FailoverPlan {
     /// Forgets all failures, and leaves only upstreams of the same kind for the model of `attempt`: its replicas, or its
     /// provider.
     pub fn restart_like(&mut self, attempt: &TargetAttempt) {
-        let (model, regions) = (attempt.candidate.index, attempt.candidate.regions.iter());
+        let model = attempt.candidate.index;
+        let regions = attempt.candidate.regions.iter();
         self.excluded = if attempt.path.is_provider() {
             regions
                 .map(|region| Exclusion::Region(model, region.clone()))

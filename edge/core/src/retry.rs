@@ -273,10 +273,8 @@ mod tests {
     /// REQ RES-3
     #[test]
     fn a_server_error_is_repeated_twice() {
-        let (mut retries, error) = (
-            RetryState::default(),
-            FailedAttempt { is_single_5xx: true, ..failed(Code::UpstreamError, true) },
-        );
+        let mut retries = RetryState::default();
+        let error = FailedAttempt { is_single_5xx: true, ..failed(Code::UpstreamError, true) };
         let wait = |ms| RetryDecision::Failover {
             same_target: Some(SameTargetRetry::After(Duration::from_millis(ms))),
         };
@@ -303,7 +301,8 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_know_the_model_is_waited_for_once() {
-        let (mut retries, unknown) = (RetryState::default(), failed(Code::NoTarget, false));
+        let mut retries = RetryState::default();
+        let unknown = failed(Code::NoTarget, false);
         let soon = Some(SameTargetRetry::After(Duration::from_millis(150)));
         for _node in 0..3 {
             assert_eq!(retries.on_failure(&unknown, 0), RetryDecision::Failover { same_target: soon });

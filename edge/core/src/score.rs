@@ -91,7 +91,8 @@ impl ModelStats {
         if outcome != WaitOutcome::Neutral {
             self.record_health(outcome == WaitOutcome::Failed, now);
         }
-        let (latency_stats, waited) = (self.latency_stats_mut(stream), now.since(began).as_secs_f64());
+        let latency_stats = self.latency_stats_mut(stream);
+        let waited = now.since(began).as_secs_f64();
         (latency_stats.waiting, latency_stats.stalled_since) = (latency_stats.waiting.saturating_sub(1), now);
         let sample = match outcome {
             WaitOutcome::Responded(Some(Tokens(output))) if !stream && output > 0 => {
@@ -278,7 +279,8 @@ mod tests {
             stats: tried(WaitOutcome::Responded(None), 500),
             ..ScoreInput::default()
         };
-        let (mut busy, rating) = (plain, ModelRating { quality: 90, weight: 1 });
+        let mut busy = plain;
+        let rating = ModelRating { quality: 90, weight: 1 };
         busy.stats.begin(false, at(1_000));
         for (term, pair) in [
             (ScoreTerm::Quality, [plain, ScoreInput { rating, ..plain }]),
@@ -308,7 +310,8 @@ mod tests {
     #[test]
     fn a_slow_model_is_tried_again_after_a_while_by_one_call_and_one_that_hangs_is_left() {
         let stats = |stats| ScoreInput { stats, ..ScoreInput::default() };
-        let (mut slow, mut quick) = (tried(WaitOutcome::Responded(None), 1_000), ModelStats::default());
+        let mut slow = tried(WaitOutcome::Responded(None), 1_000);
+        let mut quick = ModelStats::default();
         quick.begin(true, at(39_900));
         quick.end(true, WaitOutcome::Responded(None), at(39_900), at(40_000));
         assert_eq!(first_in_percent(&[stats(slow), stats(quick)], ScoreTerm::Latency, 40_000), 50);

@@ -55,7 +55,8 @@ impl Ordering {
     pub fn sort<T>(&self, items: &mut Vec<T>, describe: impl Fn(&T) -> Alternative) {
         let mut described: Vec<_> = items.drain(..).map(|item| (describe(&item), item)).collect();
         described.sort_by_key(|(alternative, _)| Reverse(alternative.priority));
-        let (mut random, mut ranks) = (self.random, Vec::with_capacity(described.len()));
+        let mut random = self.random;
+        let mut ranks = Vec::with_capacity(described.len());
         for tier in described.chunk_by(|(one, _), (other, _)| one.priority == other.priority) {
             for (position, (alternative, _)) in (0..).zip(tier) {
                 random = mix(random);
@@ -132,7 +133,8 @@ mod tests {
     }
 
     fn model(cost: Option<u64>, latency_ms: Option<u64>, outstanding: u32) -> Alternative {
-        let (cost, latency) = (cost.map(NanoUsd), latency_ms.map(Duration::from_millis));
+        let cost = cost.map(NanoUsd);
+        let latency = latency_ms.map(Duration::from_millis);
         Alternative {
             draw: None,
             priority: 0,
@@ -184,7 +186,8 @@ mod tests {
     #[test]
     fn a_model_that_was_slow_once_is_measured_again_and_wins() {
         for strategy in [Strategy::Fastest, Strategy::Cheapest] {
-            let (mut stats, mut served) = ([ModelStats::default(); 2], Vec::new());
+            let mut stats = [ModelStats::default(); 2];
+            let mut served = Vec::new();
             for second in 0..100 {
                 let now = Mono::ZERO + Duration::from_secs(second);
                 let models = [0, 1].map(|at| {

@@ -29,7 +29,8 @@ const WINDOW: usize = 128;
 
 #[tokio::main(worker_threads = 1)]
 async fn main() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let mut files: Vec<_> =
         std::env::args().filter(|one| one.ends_with(".mmdb")).map(PathBuf::from).collect();
     if files.is_empty() {
@@ -45,7 +46,9 @@ async fn main() {
     let service = GeoService::bind(&host, &files, Some(&config), &"sa".parse().unwrap()).await.unwrap();
     println!("files read in {:.2?}", host.now().since(begun));
     handler(&host, &config, &host.disk().read(&files[0]).await.unwrap(), &queries);
-    let (at, metrics, (_stopper, stop)) = (service.addresses()[0], GeoMetrics::default(), StopHandle::new());
+    let at = service.addresses()[0];
+    let metrics = GeoMetrics::default();
+    let (_stopper, stop) = StopHandle::new();
     drop(host.spawn("dns", service.run(metrics.clone(), stop)));
     loopback(&host, at, &queries);
     assert_eq!(metrics.queries("answered").get(), queries.len() as u64);
@@ -58,7 +61,8 @@ fn handler(host: &Host, config: &DnsConfig, file: &[u8], queries: &[Vec<u8>]) {
     );
     let edges = [EdgeDnsStatus { state: EdgeDnsState::Up, shed_per_mille: 200, is_stable: true }; 12];
     let source = QuerySource { address: Ipv4Addr::LOCALHOST.into(), transport: DnsTransport::Datagram };
-    let (zone, mut out) = (DnsZone::new(config), Vec::new());
+    let zone = DnsZone::new(config);
+    let mut out = Vec::new();
     let time = |query: &Vec<u8>| {
         let begun = host.now();
         assert_eq!(zone.answer(query, source, &chart, &edges, &mut out), QueryOutcome::Answered);

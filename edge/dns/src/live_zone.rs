@@ -33,7 +33,8 @@ impl LiveZone {
 
     /// Replaces the challenges. Queries that arrive after this call see them. Those for other zones are ignored.
     pub fn set_challenges<'a>(&self, challenges: impl IntoIterator<Item = &'a ChallengeResponse>) {
-        let (mut config, suffix) = (DnsConfig::clone(&self.config), format!(".{}", self.apex()));
+        let mut config = DnsConfig::clone(&self.config);
+        let suffix = format!(".{}", self.apex());
         config.records.extend(challenges.into_iter().filter_map(|challenge| {
             let ChallengeLocation::Dns(name) = &challenge.location else { return None };
             Some(StaticRecords {

@@ -57,7 +57,8 @@ async fn exchange(stream: &mut ByteStream, source: QuerySource, responder: &DnsR
     if len > MAX_QUERY_BYTES {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    let (mut query, mut out) = (vec![0; len.into()], Vec::new());
+    let mut query = vec![0; len.into()];
+    let mut out = Vec::new();
     stream.read_exact(&mut query).await?;
     let answer = responder.answer(&query, source, &mut out).ok_or(io::ErrorKind::InvalidData)?;
     let len = u16::try_from(answer.len()).map_err(io::Error::other)?;

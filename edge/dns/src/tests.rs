@@ -30,7 +30,8 @@ async fn datagrams_beyond_the_rate_are_sent_to_tcp_which_answers() {
     let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None };
     let ask = async || {
         socket.try_send(&transmit).unwrap();
-        let (mut room, mut arrival) = ([0; 512], [RecvMeta::default()]);
+        let mut room = [0; 512];
+        let mut arrival = [RecvMeta::default()];
         poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut room)], &mut arrival)).await.unwrap();
         assert_eq!(arrival[0].addr, destination, "the address that was asked answers");
         ParsedDnsResponse::read(&room[..arrival[0].len]).unwrap()
@@ -117,11 +118,16 @@ struct Server {
 impl Server {
     /// Starts in a region without edges, so that the silence of all edges does not mark any as down.
     async fn start() -> Self {
-        let (host, dir, metrics) = (Host::real(), TempDir::new().unwrap(), GeoMetrics::default());
+        let host = Host::real();
+        let dir = TempDir::new().unwrap();
+        let metrics = GeoMetrics::default();
         put(dir.path(), "places", database(&[("11.0.0.0/8", country("JP"))])).await;
         put(dir.path(), "trips", Vec::new()).await;
-        let (service, (_stopper, stop)) = (bind(dir.path()).await.unwrap(), StopHandle::new());
-        let (at, places, zone) = (service.addresses()[0], service.locator(), service.zone().unwrap());
+        let service = bind(dir.path()).await.unwrap();
+        let (_stopper, stop) = StopHandle::new();
+        let at = service.addresses()[0];
+        let places = service.locator();
+        let zone = service.zone().unwrap();
         drop(host.spawn("dns", service.run(metrics.clone(), stop)));
         Self { host, dir, at, places, zone, metrics, _stopper }
     }

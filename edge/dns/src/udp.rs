@@ -29,7 +29,8 @@ pub(crate) async fn serve(
     per_s: u32,
 ) {
     let mut limiter = ResponseRateLimiter::new(per_s, host.random_u64());
-    let (mut storage, mut out) = (vec![0; BATCH * BUFFER], Vec::new());
+    let mut storage = vec![0; BATCH * BUFFER];
+    let mut out = Vec::new();
     let mut buffers: Vec<_> = storage.chunks_mut(BUFFER).map(IoSliceMut::new).collect();
     let mut arrivals = [RecvMeta::default(); BATCH];
     // A response must come from the address that was queried. Setting it costs a kernel lookup, so do that only on

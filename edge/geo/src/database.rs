@@ -48,8 +48,9 @@ impl GeoDatabase {
     pub fn read(file: &[u8]) -> Result<Self, GeoDatabaseError> {
         let reader = Reader::from_source(file)?;
         let mut remaining = MAX_NETWORKS.min(u64::from(reader.metadata().node_count) * NETWORKS_PER_NODE);
-        let (mut ranges, mut places, mut records) =
-            (BlockRanges::default(), LocationInterner::new(), BTreeMap::new());
+        let mut ranges = BlockRanges::default();
+        let mut places = LocationInterner::new();
+        let mut records = BTreeMap::new();
         let mut last = None;
         // Visit every network, because the reader's own skipping is unbounded.
         let everything = WithinOptions::default().include_networks_without_data().include_aliased_networks();
@@ -63,7 +64,8 @@ impl GeoDatabase {
                 Entry::Vacant(new) => *new
                     .insert(places.intern(found.decode()?.map(GeoRecord::into_location).unwrap_or_default())),
             };
-            let (block, bits) = (AddressBlock::of(network.ip()), network.prefix());
+            let block = AddressBlock::of(network.ip());
+            let bits = network.prefix();
             if number != 0 && last.is_none_or(|(before, widest)| block > before || bits < widest) {
                 last = Some((block, bits));
                 ranges.append(block, bits, number);

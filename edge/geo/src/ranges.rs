@@ -42,8 +42,11 @@ impl BlockRanges {
 
     /// Combines the two maps' values for each block with `join`.
     pub(crate) fn zip(&self, other: &Self, mut join: impl FnMut(u32, u32) -> u32) -> Self {
-        let (mut left, mut right) = (self.iter().peekable(), other.iter().peekable());
-        let (mut joined, mut ours, mut theirs) = (Self::default(), 0, 0);
+        let mut left = self.iter().peekable();
+        let mut right = other.iter().peekable();
+        let mut joined = Self::default();
+        let mut ours = 0;
+        let mut theirs = 0;
         while let Some(start) = left.peek().into_iter().chain(right.peek()).map(|run| run.0).min() {
             ours = left.next_if(|run| run.0 == start).map_or(ours, |run| run.1);
             theirs = right.next_if(|run| run.0 == start).map_or(theirs, |run| run.1);

@@ -18,7 +18,8 @@ enum Branch {
 /// If a network is not in CIDR notation.
 #[must_use]
 pub fn database(networks: &[(impl AsRef<str>, Vec<u8>)]) -> Vec<u8> {
-    let (mut nodes, mut records) = (vec![[Branch::Empty; 2]], Vec::new());
+    let mut nodes = vec![[Branch::Empty; 2]];
+    let mut records = Vec::new();
     for (network, record) in networks {
         let (address, bits) = network.as_ref().split_once('/').unwrap();
         let (address, above) = match address.parse().unwrap() {

@@ -64,7 +64,8 @@ async fn serve(
             body = reader.next_call() => body?,
             () = endpoint.edge.host.sleep(IDLE_TIMEOUT) => return Err(None),
         };
-        let (request, mut last) = (endpoint.next_request_id(), Map::new());
+        let request = endpoint.next_request_id();
+        let mut last = Map::new();
         let kind = tokio::select! {
             biased;
             cancelled = reader.cancelled() => cancelled.map(|()| Ok("cancelled"))?,

@@ -36,7 +36,9 @@ pub(crate) async fn handle(
 }
 
 async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -> HandlerResult {
-    let (host, admission, api) = (&edge.host, &edge.admission, request.arrival.target.form.api);
+    let host = &edge.host;
+    let admission = &edge.admission;
+    let api = request.arrival.target.form.api;
     let _share = request.arrival.connection.count_call(&request.caller)?;
     let (_permits, allowance) = admission
         .check_caller_limits(&request.caller)
@@ -57,7 +59,8 @@ async fn count(edge: &Arc<Edge>, request: &mut CallRequest, body: RequestBody) -
         &call,
         &details.route_trace,
     ))?;
-    let (model, counted) = (&first.model, Box::new(ResolvedRoute::of_model(Arc::clone(&first))));
+    let model = &first.model;
+    let counted = Box::new(ResolvedRoute::of_model(Arc::clone(&first)));
     call.count_tokens(&edge.node, caller, &counted, Sampling::Largest).await;
     let exact = edge.node.token_counter.tokenizer(model).is_some() && is_text(&call, model);
     let mut response = count_response(api, call.size(model).likely.0, exact);

@@ -28,7 +28,8 @@ const MAX_BODY_BYTES: usize = 16 << 10;
 
 pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
     endpoint.require_method(&Method::POST)?;
-    let (edge, (caller, _permits)) = (&endpoint.edge, files::admit(endpoint).await?);
+    let edge = &endpoint.edge;
+    let (caller, _permits) = files::admit(endpoint).await?;
     let body = read_body(&edge.node, &caller, &endpoint.head.headers, body).await?;
     let feedback = parse(&body, &caller.principal().tenant)?;
     let is_known = edge.router.scores.rate(&feedback) || ask_others(edge, &caller, &feedback).await?;
@@ -69,14 +70,16 @@ fn parse(body: &[u8], tenant: &TenantName) -> Result<Feedback, ConversionError> 
 
 /// Returns whether another edge knows the call.
 async fn ask_others(edge: &Edge, caller: &Caller, feedback: &Feedback) -> Result<bool, Rejection> {
-    let (nodes, is_supported) = (edge.snapshots.nodes(), edge.host.formats().supports(Feature::Feedback));
+    let nodes = edge.snapshots.nodes();
+    let is_supported = edge.host.formats().supports(Feature::Feedback);
     let is_asked = |node: &&NodeAddr| {
         is_supported
             && node.role == Role::Edge
             && node.name != edge.node.name
             && caller.residency().allows(&node.region)
     };
-    let (mut replies, mut is_complete) = (FuturesUnordered::new(), true);
+    let mut replies = FuturesUnordered::new();
+    let mut is_complete = true;
     for node in nodes.iter().filter(is_asked) {
         replies.push(edge.dispatcher.mesh().request(node, &exchange::FEEDBACK, feedback, TIMEOUT));
     }

@@ -61,7 +61,8 @@ pub(super) async fn batches(endpoint: &EndpointRequest, body: RequestBody) -> Ha
 }
 
 pub(super) async fn admit(endpoint: &EndpointRequest) -> Result<(Caller, LimitPermits), Rejection> {
-    let (edge, caller) = (&endpoint.edge, endpoint.caller()?);
+    let edge = &endpoint.edge;
+    let caller = endpoint.caller()?;
     let (permits, _allowance) = edge
         .admission
         .check_caller_limits(&caller)

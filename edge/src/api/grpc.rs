@@ -35,8 +35,8 @@ pub(super) async fn handle(endpoint: EndpointRequest, body: RequestBody) -> Hand
         ));
     }
     let (codec, body) = codec::open(&endpoint.body_memory(), body);
-    let (limit, request) =
-        (endpoint.edge.node.limits.body_bytes, Request::from_parts(endpoint.head.clone(), body));
+    let limit = endpoint.edge.node.limits.body_bytes;
+    let request = Request::from_parts(endpoint.head.clone(), body);
     Ok(Grpc::new(codec)
         .max_decoding_message_size(limit)
         .streaming(GrpcService(Some(endpoint)), request)
@@ -66,10 +66,8 @@ async fn serve(
     endpoint: EndpointRequest,
     mut requests: Streaming<Bytes>,
 ) -> Result<tonic::Response<MessageStream>, Status> {
-    let (method, refused) =
-        (endpoint.head.uri.path().strip_prefix(grpc::SERVICE_PREFIX).unwrap_or_default(), |rejection| {
-            endpoint.count_rejection(rejection).into_grpc()
-        });
+    let method = endpoint.head.uri.path().strip_prefix(grpc::SERVICE_PREFIX).unwrap_or_default();
+    let refused = |rejection| endpoint.count_rejection(rejection).into_grpc();
     let (headers, message) = match method {
         "ServerLive" => encode_reply(&HealthResponse { value: true }),
         "ServerReady" => {

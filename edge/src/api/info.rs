@@ -96,7 +96,8 @@ fn listed<'a>(caller: &'a Caller, name: &'a str) -> Option<ListedModel<'a>> {
 
 /// The registry data that the operator has set.
 fn details(model: &Model) -> Vec<(&'static str, &str)> {
-    let (status, entry) = (model.policy.lifecycle.status, &model.policy.registry);
+    let status = model.policy.lifecycle.status;
+    let entry = &model.policy.registry;
     let details = [
         ("status", (status == ModelStatus::Deprecated).then(|| status.as_str())),
         ("build_version", entry.build_version.as_deref()),

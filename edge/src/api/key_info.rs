@@ -28,8 +28,10 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     endpoint.require_method(&Method::GET)?;
-    let (edge, caller) = (&*endpoint.edge, endpoint.caller()?);
-    let (principal, attribution) = (caller.principal(), headers::parse_attribution(&endpoint.head.headers)?);
+    let edge = &*endpoint.edge;
+    let caller = endpoint.caller()?;
+    let principal = caller.principal();
+    let attribution = headers::parse_attribution(&endpoint.head.headers)?;
     let user = caller.external().and_then(|external| external.user).map_or(attribution.user, |user| user.0);
     let of_scenario = attribution.scenario.as_ref().and_then(|scenario| principal.scenarios.get(scenario));
     let budgets: Vec<_> = principal.budgets.iter().chain(of_scenario.into_iter().flatten()).collect();
@@ -120,7 +122,9 @@ fn reserve_nothing(edge: &Edge, limiter: &SharedLimiter) -> Option<Box<egress::S
 
 /// The limits of the key, its app and its tenant.
 fn limits_json(edge: &Edge, caller: &Caller) -> Vec<Value> {
-    let (principal, catalog, now) = (caller.principal(), caller.snapshot().catalog(), edge.host.now());
+    let principal = caller.principal();
+    let catalog = caller.snapshot().catalog();
+    let now = edge.host.now();
     let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
     let sharing = edge.admission.limit_queue.shared_limits();
     let levels = [

@@ -129,7 +129,9 @@ fn metadata_json(model: &ModelMetadata) -> Value {
 }
 
 async fn infer(endpoint: &EndpointRequest, model: String, body: RequestBody) -> HandlerResult {
-    let (edge, headers, caller) = (&endpoint.edge, &endpoint.head.headers, endpoint.caller()?);
+    let edge = &endpoint.edge;
+    let headers = &endpoint.head.headers;
+    let caller = endpoint.caller()?;
     let reading = std::pin::pin!(body::read_body(&edge.node, &caller, headers, body));
     let body = edge.admission.read_under_limits(&caller, ClientApi::Openai, reading).await?;
     let answered = endpoint

@@ -22,7 +22,8 @@ use crate::rejection::HandlerResult;
 
 pub(super) async fn handle(request: EndpointRequest, body: RequestBody) -> HandlerResult {
     let EndpointRequest { edge, request: id, key, token, connection, head, .. } = request;
-    let (endpoint, host) = (endpoint(&edge, head.uri.path())?, head.headers.get(HOST).cloned());
+    let endpoint = endpoint(&edge, head.uri.path())?;
+    let host = head.headers.get(HOST).cloned();
     let target = CallTarget { verb: CallKind::Other(Operation::Mcp), ..CallTarget::default() };
     let call = RequestHead { request: id, key, target, connection, headers: head.headers };
     let mut response = match edge.arrive(call, CallOrigin::Endpoint) {

@@ -88,9 +88,11 @@ async fn respond(edge: &Arc<Edge>, request: RelayedRequest) -> Response<Response
         share: None,
         peer: Some(ClientPeer { address: Some(request.client), certificate: None }),
     });
-    let (mut uri, headers) = (request.path.parse::<Uri>().unwrap_or_default(), header_map(&request.headers));
+    let mut uri = request.path.parse::<Uri>().unwrap_or_default();
+    let headers = header_map(&request.headers);
     let deployment = ingress::resolve_alias(&mut uri);
-    let (form, debug) = (ingress::form(&uri, &headers), headers::requests_debug(&headers, &uri));
+    let form = ingress::form(&uri, &headers);
+    let debug = headers::requests_debug(&headers, &uri);
     let arrived = call_target(&uri, form, &connection).map_err(Rejection::from).and_then(|mut target| {
         target.model = deployment.unwrap_or(target.model);
         edge.arrive(

@@ -14,10 +14,8 @@ pub(super) async fn handle(endpoint: EndpointRequest) -> HandlerResult {
     let model = ingress::parameter(&endpoint.head.uri, "model")
         .or_else(|| ingress::parameter(&endpoint.head.uri, "deployment"))
         .ok_or_else(|| ConversionError::new("model", "is missing; open /v1/realtime?model=NAME"))?;
-    let (target, fields) = (
-        CallTarget { verb: CallKind::Other(Operation::Realtime), ..CallTarget::default() },
-        serde_json::json!({"model": model, "stream": true}),
-    );
+    let target = CallTarget { verb: CallKind::Other(Operation::Realtime), ..CallTarget::default() };
+    let fields = serde_json::json!({"model": model, "stream": true});
     let mut response = endpoint.call(endpoint.request, target, fields.to_string().into()).await?;
     response.headers_mut().extend(headers);
     Ok(response)

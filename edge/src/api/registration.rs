@@ -61,7 +61,8 @@ impl From<RegistrationRefusal> for Rejection {
 }
 
 pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> HandlerResult {
-    let (edge, path) = (&*endpoint.edge, endpoint.head.uri.path());
+    let edge = &*endpoint.edge;
+    let path = endpoint.head.uri.path();
     let action = path
         .strip_prefix("/v1/replicas/")
         .filter(|action| ["register", "heartbeat", "deregister"].contains(action));
@@ -87,7 +88,8 @@ pub(super) async fn handle(endpoint: &EndpointRequest, body: RequestBody) -> Han
 }
 
 async fn read<T: DeserializeOwned>(endpoint: &EndpointRequest, body: RequestBody) -> Result<T, Rejection> {
-    let (edge, headers) = (&endpoint.edge, &endpoint.head.headers);
+    let edge = &endpoint.edge;
+    let headers = &endpoint.head.headers;
     let announced = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let limits = BodyLimits {
         limit: MAX_BODY_BYTES,
@@ -103,7 +105,8 @@ impl Registrant<'_> {
     async fn register(self, announcement: Announcement) -> HandlerResult {
         let Self { edge, model, token } = self;
         self.check_model(announcement.model.as_ref())?;
-        let (id, credential) = (edge.host.random_u64(), announcement.credential()?);
+        let id = edge.host.random_u64();
+        let credential = announcement.credential()?;
         let (replica, inputs) = announcement.into_replica(model, &edge.node.region, (token, id))?;
         model.check_registration(token, &replica)?;
         let origin = self.check_url(&replica.url)?;
@@ -270,7 +273,8 @@ impl Registrant<'_> {
         secret: Option<&ServerCredential>,
         inputs: &[TensorSpec],
     ) -> Result<(), String> {
-        let (model, egress) = (self.model, self.edge.dispatcher.egress());
+        let model = self.model;
+        let egress = self.edge.dispatcher.egress();
         let upstream = |probe| {
             let credential = secret.map(|secret| Credential::new(Auth::Dialect, &secret.0));
             egress::replica_upstream(model, replica, probe)

@@ -28,8 +28,8 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
     let (caller, _permits) = files::admit(endpoint).await?;
     let segments = files::segments(endpoint);
     let (id, rest) = segments.split_first().ok_or(PathError::NotFound)?;
-    let (id, mut lookup) =
-        (percent_decode_str(id).decode_utf8_lossy(), Lookup::new(&endpoint.edge.responses, &caller));
+    let id = percent_decode_str(id).decode_utf8_lossy();
+    let mut lookup = Lookup::new(&endpoint.edge.responses, &caller);
     let query = ResponseQuery { endpoint, caller: &caller, id: &id };
     let body = match (endpoint.head.method.as_str(), rest) {
         ("POST", ["cancel"]) => return Box::pin(query.respond(BackgroundAction::Cancel)).await,
@@ -40,7 +40,8 @@ pub(super) async fn handle(endpoint: &EndpointRequest) -> HandlerResult {
         }
         ("GET", ["input_items"]) => {
             let chain = lookup.chain(&id).await?;
-            let (uri, id) = (endpoint.head.uri.clone(), id.to_string());
+            let uri = endpoint.head.uri.clone();
+            let id = id.to_string();
             let listing = endpoint.edge.host.compute_if_large(expand::stored_bytes(&chain), move || {
                 input_items(&chain).map(|items| page(&uri, &id, items))
             });

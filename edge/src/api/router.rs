@@ -58,7 +58,8 @@ pub(crate) fn handle(
     let id = RequestId::new(edge.host.wall(), edge.node.rng.next_u128());
     let (mut head, body) = request.into_parts();
     let deployment = ingress::resolve_alias(&mut head.uri);
-    let (origin, form) = (cors::allowed_origin(&edge.cors, &head), ingress::form(&head.uri, &head.headers));
+    let origin = cors::allowed_origin(&edge.cors, &head);
+    let form = ingress::form(&head.uri, &head.headers);
     let exchange =
         Exchange { edge: Arc::clone(edge), connection: Arc::clone(connection), id, api: form.api, origin };
     if let Some(response) = cors::preflight(&head, exchange.origin.is_some()) {
@@ -106,12 +107,14 @@ impl Exchange {
         mut key: Result<KeyHash, AuthError>,
         token: Option<SentToken>,
     ) -> ResponseFuture {
-        let (request, connection) = (self.id, Arc::clone(&self.connection));
+        let request = self.id;
+        let connection = Arc::clone(&self.connection);
         let has_certificate = connection.peer.as_ref().is_some_and(|peer| peer.certificate.is_some());
         if has_certificate && cors::may_use_certificate(&self.edge.cors, &head) {
             key = self.edge.key_or_certificate(key, &connection);
         }
-        let (edge, api) = (&self.edge, self.api);
+        let edge = &self.edge;
+        let api = self.api;
         let handled = match path {
             Ok(PathMatch::Call(target)) => {
                 let call = RequestHead { request, key, target, connection, headers: head.headers };
@@ -124,7 +127,8 @@ impl Exchange {
                 }
             }
             Ok(PathMatch::Endpoint(endpoint)) => {
-                let (edge, objects) = (Arc::clone(edge), Arc::clone(objects));
+                let edge = Arc::clone(edge);
+                let objects = Arc::clone(objects);
                 let request = EndpointRequest { edge, objects, request, key, token, connection, head };
                 return self.serve_endpoint(request, endpoint, body);
             }

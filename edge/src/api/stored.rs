@@ -196,7 +196,8 @@ async fn execute(
 ) -> Result<ResponseBody, Rejection> {
     let edge = &objects.edge;
     let caller = edge.identify(Ok(api_key))?;
-    let (owner, own) = (caller.owner(), Arc::clone(objects));
+    let owner = caller.owner();
+    let own = Arc::clone(objects);
     let json = match operation {
         StoredOperation::Resume(request, after) => {
             return resumable::attach(objects, &caller, (request, api_key), after);

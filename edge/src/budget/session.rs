@@ -64,7 +64,8 @@ impl Budgets {
     }
 
     pub fn report(&self) -> Option<CreditReport> {
-        let (now, wall) = (self.shared.host.now(), self.shared.host.wall());
+        let now = self.shared.host.now();
+        let wall = self.shared.host.wall();
         self.update(|state| {
             state.wallet.set_wall(now, wall);
             state.wallet.final_page(now).or_else(|| state.wallet.report(now))
@@ -97,7 +98,8 @@ impl Budgets {
     /// The leases of all incarnations that central has not closed, and each one's acknowledged receipts, at one instant.
     pub(crate) fn lease_records(&self) -> (Vec<LeaseRecord>, Vec<(Incarnation, u64)>) {
         let state = self.shared.state.lock();
-        let (mut leases, spooled) = (state.wallet.lease_records(), state.spool.unacknowledged_charges());
+        let mut leases = state.wallet.lease_records();
+        let spooled = state.spool.unacknowledged_charges();
         let mut acked: BTreeMap<_, _> = state.wallet.open_incarnations().map(|open| (open, 0)).collect();
         acked.extend(state.spool.incarnations());
         drop(state);

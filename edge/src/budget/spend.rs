@@ -92,7 +92,8 @@ impl Budgets {
     /// An account's spend in the current window and the age of that figure: the newer of the cached one and the one
     /// that came with the last credit. A window that began after the figure had no spend at that time.
     pub(crate) fn known_spend(&self, budget: &Budget, account: BudgetId) -> Option<(Amount, Duration)> {
-        let (now, wall) = (self.shared.host.now(), self.shared.host.wall());
+        let now = self.shared.host.now();
+        let wall = self.shared.host.wall();
         let cached = self.shared.spend.known.lock().get(&account).copied();
         let cached = cached.map(|(at, spend)| (at, spend.window, spend.spent));
         let granted = self.shared.state.lock().wallet.status(account).and_then(|status| status.last_grant);
@@ -123,7 +124,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_clients_share_few_requests_and_none_waits_for_a_silent_central() {
-        let (host, cache, requests) = (Host::real(), SpendCache::default(), Lock::new(0));
+        let host = Host::real();
+        let cache = SpendCache::default();
+        let requests = Lock::new(0);
         let fetch = |accounts: Vec<BudgetId>| {
             *requests.lock() += 1;
             ready(Some(figures(&accounts)))

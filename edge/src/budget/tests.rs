@@ -39,7 +39,8 @@ async fn a_call_waits_for_its_first_credit_and_leaves_one_receipt() {
 
 #[tokio::test(start_paused = true)]
 async fn receipts_of_a_steady_load_share_their_syncs() {
-    let (dir, (host, calls)) = (tempfile::tempdir().unwrap(), counting_host());
+    let dir = tempfile::tempdir().unwrap();
+    let (host, calls) = counting_host();
     let world = World::on(host, dir.path(), 1_000_000).await;
     let (first, ()) = tokio::join!(world.hold(1_000), world.exchange());
     drop(first.unwrap().settle(receipt(0), &[(BUDGET, Amount(1))]));
@@ -66,7 +67,9 @@ async fn receipts_of_a_steady_load_share_their_deliveries() {
         }
     };
     let deliveries = async {
-        let (mut next, mut sent, mut batches) = (0, 0, 0);
+        let mut next = 0;
+        let mut sent = 0;
+        let mut batches = 0;
         while next < 400 {
             world.purse.wait_for_update(edge_core::delivery::linger(sent)).await;
             drop(world.purse.report());
@@ -220,8 +223,10 @@ async fn a_full_disk_stops_strict_calls_until_it_has_room_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_that_has_filled_the_disk_frees_it_once_central_has_it() {
-    let (dir, (host, full)) = (tempfile::tempdir().unwrap(), small_host());
-    let (world, spool) = (World::on(host, dir.path(), 100).await, dir.path().join("spool"));
+    let dir = tempfile::tempdir().unwrap();
+    let (host, full) = small_host();
+    let world = World::on(host, dir.path(), 100).await;
+    let spool = dir.path().join("spool");
     // Each of these receipts needs a segment of its own.
     let large = Arc::new(wire::ledger::Receipt { served_by: Some("x".repeat(8 << 20)), ..receipt(1) });
     for is_full in [false, false, true] {

@@ -79,7 +79,8 @@ async fn tick(budgets: &Budgets) {
 }
 
 async fn measure_disk(budgets: &Budgets, data: &Path) {
-    let (host, mut forecast) = (&budgets.shared.host, DiskForecast::default());
+    let host = &budgets.shared.host;
+    let mut forecast = DiskForecast::default();
     let started = host.now();
     loop {
         let space = host.disk().space(data).await;

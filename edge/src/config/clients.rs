@@ -39,12 +39,13 @@ impl ClientSettings {
 
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, has_tls: bool) -> Option<ClientSettings> {
     let certificates = fields.or("client_certificates", flag, false);
-    let (proxies, source) =
-        (fields.list("trusted_proxies", proxy), fields.optional("client_address", source));
+    let proxies = fields.list("trusted_proxies", proxy);
+    let source = fields.optional("client_address", source);
     if certificates == Some(true) && !has_tls {
         fields.invalid("client_certificates", "needs TLS at this listener; add `tls` or remove it");
     }
-    let (trusted_proxies, source) = (proxies?.unwrap_or_default(), source?);
+    let trusted_proxies = proxies?.unwrap_or_default();
+    let source = source?;
     if trusted_proxies.len() > MAX_PROXIES {
         fields.invalid("trusted_proxies", format!("may have at most {MAX_PROXIES} items; use wider ranges"));
     }

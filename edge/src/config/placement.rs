@@ -75,8 +75,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<PlacementConfig> 
     if nodes.as_ref().is_some_and(Vec::is_empty) {
         fields.missing("nodes", r#"is required, such as [{ name = "gpu-1", gpus = 8 }]"#);
     }
-    let (gpu_gb, cost_percent) =
-        (fields.required("gpu_gb", positive), fields.or("cost_percent", positive, 100));
+    let gpu_gb = fields.required("gpu_gb", positive);
+    let cost_percent = fields.or("cost_percent", positive, 100);
     let first_port = fields.or("first_port", positive, 18_000);
     let drivers = [
         fields.mapping("process", process),
@@ -113,7 +113,8 @@ fn process(fields: &mut FieldReader<'_, '_>) -> Option<PlacementDriver> {
 }
 
 fn kubernetes(fields: &mut FieldReader<'_, '_>) -> Option<PlacementDriver> {
-    let (api, port) = (api(fields), fields.required("port", positive));
+    let api = api(fields);
+    let port = fields.required("port", positive);
     let namespace = fields.or("namespace", text, "default".to_owned());
     let named = |value: &SettingValue| {
         text(value).and_then(|name| template::check(&name, &["model", "version", "region"]).map(|()| name))
@@ -133,8 +134,8 @@ fn webhook(fields: &mut FieldReader<'_, '_>) -> Option<PlacementDriver> {
 
 fn api(fields: &mut FieldReader<'_, '_>) -> Option<DriverApi> {
     let url = fields.required("url", |value| text(value)?.parse::<Origin>().map_err(|bad| bad.to_string()));
-    let (token_file, authorities) =
-        (fields.optional("token_file", path), fields.optional("authorities", path));
+    let token_file = fields.optional("token_file", path);
+    let authorities = fields.optional("authorities", path);
     Some(DriverApi { url: url?, token_file: token_file?, ca_file: authorities? })
 }
 

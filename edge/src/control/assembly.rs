@@ -145,9 +145,11 @@ mod tests {
 
     #[test]
     fn parts_build_on_nothing_for_a_snapshot_and_on_the_configuration_in_force_for_a_delta() {
-        let (whole, snapshots) = (fixtures::catalog(), SnapshotStore::new("eu".parse().unwrap()));
+        let whole = fixtures::catalog();
+        let snapshots = SnapshotStore::new("eu".parse().unwrap());
         snapshots.install(Stamp::default(), whole.clone(), Mono::ZERO);
-        let (current, mut assembly) = (snapshots.load(), ConfigAssembler::default());
+        let current = snapshots.load();
+        let mut assembly = ConfigAssembler::default();
         let part = |is_snapshot, change| CatalogPart { is_snapshot, changes: vec![change] };
         let mut objects: Vec<_> = whole.objects().collect();
         let last = objects.pop().unwrap();

@@ -35,7 +35,8 @@ async fn compare(host: &Host, connection: &MeshConnection) -> Result<Infallible,
     sender.set_priority(1);
     let mut was_wrong = false;
     loop {
-        let (sent, transit) = (host.now(), connection.rtt() / 2);
+        let sent = host.now();
+        let transit = connection.rtt() / 2;
         let report = ClockReport {
             system: host.system_wall().plus(transit),
             mesh: host.mesh_time().map(|time| time.plus(transit)),

@@ -93,10 +93,12 @@ pub(super) fn persist(
     path: &Path,
     snapshots: &SnapshotStore,
 ) -> impl Future<Output = Infallible> + use<> {
-    let (host, path, snapshots): (Host, PathBuf, SnapshotStore) =
-        (host.clone(), path.to_owned(), snapshots.clone());
+    let host: Host = host.clone();
+    let path: PathBuf = path.to_owned();
+    let snapshots: SnapshotStore = snapshots.clone();
     async move {
-        let (mut changes, mut appender) = (snapshots.watch(), None);
+        let mut changes = snapshots.watch();
+        let mut appender = None;
         loop {
             // A refresh is due or something changed; both are a reason to write.
             let _changed = host.timeout(REFRESH_INTERVAL, changes.next()).await;

@@ -10,7 +10,8 @@ use crate::snapshot::SnapshotStore;
 
 /// The edge's keys and leases, in the order in which they are sent. The work grows with their number.
 pub(super) fn collect(snapshots: &SnapshotStore, budgets: &Budgets, now: Mono) -> Vec<RecordsPart> {
-    let (snapshot, (leases, incarnations)) = (snapshots.load(), budgets.lease_records());
+    let snapshot = snapshots.load();
+    let (leases, incarnations) = budgets.lease_records();
     let catalog = snapshot.catalog();
     let keys: Vec<_> = catalog.keys.values().map(|key| (key.hash, key.revoked)).collect();
     let expiries: Vec<_> = catalog.keys.values().filter_map(|key| Some((key.hash, key.expires()?))).collect();

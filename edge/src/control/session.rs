@@ -134,7 +134,9 @@ impl ControlSession {
 
     /// The job that collects this edge's records for central. It can be slow.
     pub(super) fn records(&self) -> impl FnOnce() -> Vec<RecordsPart> + Send + use<> {
-        let (snapshots, budgets, now) = (self.snapshots.clone(), self.budgets.clone(), self.host.now());
+        let snapshots = self.snapshots.clone();
+        let budgets = self.budgets.clone();
+        let now = self.host.now();
         move || super::records::collect(&snapshots, &budgets, now)
     }
 
@@ -309,8 +311,8 @@ impl ControlSession {
     fn receipts(&self, state: &mut SessionState, now: Mono, messages: &mut Vec<ToCentral>) {
         let may_open_streams = self.host.formats().supports(Feature::ReceiptStreams);
         for (incarnation, acked) in self.budgets.unsent() {
-            let (window, durable) =
-                (state.sent.entry(incarnation).or_default(), self.budgets.durable_end(incarnation));
+            let window = state.sent.entry(incarnation).or_default();
+            let durable = self.budgets.durable_end(incarnation);
             window.update(now, acked);
             while let Some(next) = window.next_batch(durable, may_open_streams)
                 && let Some(batch) = self.budgets.batch(incarnation, next.first, next.limit)
@@ -355,7 +357,8 @@ impl ControlSession {
     }
 
     fn delta(&self, stamp: Stamp, from: Epoch, epoch: Epoch, changes: Vec<Change>) -> Result<(), String> {
-        let (current, mut state) = (self.snapshots.load(), self.state.lock());
+        let current = self.snapshots.load();
+        let mut state = self.state.lock();
         if current.stamp() >= stamp {
             // The installation of an earlier session finished after this one's hello.
             state.assembler = ConfigAssembler::default();
@@ -370,7 +373,8 @@ impl ControlSession {
     /// must finish before the next message is handled.
     pub(super) fn take_installation(&self) -> Option<impl FnOnce() + Send + use<>> {
         let (stamp, catalog) = self.state.lock().assembled.take()?;
-        let (installer, now) = (self.installer.clone(), self.host.now());
+        let installer = self.installer.clone();
+        let now = self.host.now();
         Some(move || installer.install(stamp, &catalog, now))
     }
 

@@ -181,7 +181,8 @@ impl Central {
             Registration { edge: name(), region: "eu".parse().unwrap(), hello, issued: None.into() };
         let effects = self.commit(Command::Register(registration), edge.host.wall());
         self.tell(edge, effects);
-        let (stamp, epoch) = (self.state.catalog_stamp(), self.state.epoch());
+        let stamp = self.state.catalog_stamp();
+        let epoch = self.state.epoch();
         let objects = self.state.catalog().objects().collect();
         let step = edge.session.incoming(ToEdge::Snapshot { stamp, epoch, objects });
         assert_eq!(step, Ok(SessionStep::Continue));

@@ -180,8 +180,10 @@ impl TokenVerifier {
             self.queue(client).and_then(|queue| queue.try_acquire().ok()).ok_or(AuthError::TooManyTokens)?;
         let turn =
             Arc::clone(&self.turn).acquire_owned().await.map_err(|_closed| AuthError::TooManyTokens)?;
-        let (cache, token) = (Arc::clone(self.cache()), token.clone());
-        let (snapshot, now) = (self.snapshots.load(), self.host.wall());
+        let cache = Arc::clone(self.cache());
+        let token = token.clone();
+        let snapshot = self.snapshots.load();
+        let now = self.host.wall();
         let job = move || {
             // The job holds the turn, because it runs even if its client disconnects.
             let _turn = turn;

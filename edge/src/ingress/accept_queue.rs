@@ -237,10 +237,11 @@ mod tests {
         let host = Host::real();
         let gates = [ThreadPool::Compute, ThreadPool::Async]
             .map(|pool| Arc::new(CpuGate::new(&host, pool, QueueMetrics::default())));
-        let (queue, order) =
-            (Arc::new(AcceptQueue::new(&host, gates, 32_768)), Arc::new(Lock::new(Vec::new())));
+        let queue = Arc::new(AcceptQueue::new(&host, gates, 32_768));
+        let order = Arc::new(Lock::new(Vec::new()));
         let connection = |key: &'static str| {
-            let (queue, order) = (Arc::clone(&queue), Arc::clone(&order));
+            let queue = Arc::clone(&queue);
+            let order = Arc::clone(&order);
             host.spawn("connection", async move {
                 let (_running, stop) = runtime::StopHandle::new();
                 let head = format!("POST / HTTP/1.1\r\nAuthorization: Bearer {key}\r\n\r\n");

@@ -53,7 +53,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_request_gets_the_whole_timeout_whether_or_not_the_last_deadline_has_passed() {
-        let (host, timeout) = (Host::real(), Duration::from_secs(10));
+        let host = Host::real();
+        let timeout = Duration::from_secs(10);
         let timer = HeaderTimer::new(&host, timeout);
         for response_time in [Duration::ZERO, timeout * 3, Duration::ZERO] {
             assert!(host.timeout(timeout * 3 / 4, timer.sleep(timeout)).await.is_err());

@@ -183,13 +183,16 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let limits = &listener.limits;
-    let (handler, connection_info) = (Arc::clone(&listener.handler), Arc::clone(connection_info));
+    let handler = Arc::clone(&listener.handler);
+    let connection_info = Arc::clone(connection_info);
     let upgrading = Arc::new(Lock::new(None));
-    let (slot, unread) = (Arc::clone(&upgrading), UnreadBody::default());
+    let slot = Arc::clone(&upgrading);
+    let unread = UnreadBody::default();
     let service = service_fn(move |mut request: Request<Incoming>| {
         let upgrade =
             request.extensions_mut().remove::<OnUpgrade>().map(|upgrade| (upgrade, Arc::clone(&slot)));
-        let (handling, unread) = (handler(unread.watch(request), &connection_info), unread.clone());
+        let handling = handler(unread.watch(request), &connection_info);
+        let unread = unread.clone();
         async move {
             let response = handling.await;
             if let Some(discarding) = unread.discard(&response) {
@@ -210,7 +213,8 @@ where
         .max_header_size(headers);
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
     // The stop signal takes a lock that all connections share, so it is polled only after its own wake-up.
-    let (mut wakes, mut stop_wakes) = (WakeFilter::default(), WakeFilter::default());
+    let mut wakes = WakeFilter::default();
+    let mut stop_wakes = WakeFilter::default();
     let mut stopping = pin!(stop.requested());
     tokio::select! {
         biased;
@@ -238,7 +242,8 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let limits = &listener.limits;
-    let (handler, connection_info) = (Arc::clone(&listener.handler), Arc::clone(connection_info));
+    let handler = Arc::clone(&listener.handler);
+    let connection_info = Arc::clone(connection_info);
     let service = service_fn(move |request: Request<Incoming>| {
         let unread = UnreadBody::default();
         let handling = handler(unread.watch(request), &connection_info);

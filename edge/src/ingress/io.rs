@@ -70,7 +70,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientIo<S> {
             self.stalled = None;
             return written;
         }
-        let (host, timeout) = (&self.host, self.timeout);
+        let host = &self.host;
+        let timeout = self.timeout;
         let timer = self.stalled.get_or_insert_with(|| Box::pin(host.sleep(timeout)));
         ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))

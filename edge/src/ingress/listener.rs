@@ -167,7 +167,8 @@ impl Listeners {
         limits: NodeLimits,
         geo: Option<GeoLocator>,
     ) -> Result<Self, BindError> {
-        let (mut bound, acme) = (Vec::with_capacity(configs.len()), AcmeSlots::new(configs));
+        let mut bound = Vec::with_capacity(configs.len());
+        let acme = AcmeSlots::new(configs);
         for ingress in configs {
             bound.push(bind(host, ingress, &limits, &acme).await?);
         }
@@ -192,7 +193,8 @@ impl Listeners {
         gates: [Arc<CpuGate>; 2],
         stop: StopToken,
     ) {
-        let (mut tasks, shares) = (Vec::new(), TenantShares::new(&self.limits));
+        let mut tasks = Vec::new();
+        let shares = TenantShares::new(&self.limits);
         let mut queues = Vec::new();
         for mut bound in self.bound {
             let challenges = bound.challenges_only.then(|| self.acme.challenge_handler());
@@ -206,7 +208,9 @@ impl Listeners {
             ));
             queues.push(self.host.spawn("accept-queue", queue.run()).abort_on_drop());
             if let Some(reloader) = bound.reloader.take() {
-                let (host, metrics, stop) = (self.host.clone(), metrics.certificates.clone(), stop.clone());
+                let host = self.host.clone();
+                let metrics = metrics.certificates.clone();
+                let stop = stop.clone();
                 let watch = async move { reloader.watch(&host, &metrics, &stop).await };
                 tasks.push(self.host.spawn("certificate", watch));
             }
@@ -254,7 +258,8 @@ async fn bind(
     let tls = certificate.as_ref().map(|certificate| certificate.tcp_config(&ingress.clients)).transpose()?;
     let tls = tls.map(Arc::new);
     let public_port = ingress.public_port.unwrap_or_else(|| at.port());
-    let (metrics, challenges_only) = (ingress.metrics, ingress.challenges_only);
+    let metrics = ingress.metrics;
+    let challenges_only = ingress.challenges_only;
     let clients = Arc::new(ingress.clients.clone());
     Ok(BoundListener { tcp, udp, at, reloader, tls, public_port, metrics, challenges_only, clients })
 }

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn both_versions_give_the_source_and_leave_the_request_unread() {
-        let (v4, v6) = (Some(IpAddr::from([192, 0, 2, 1])), "2001:db8::1".parse::<Ipv6Addr>().unwrap());
+        let v4 = Some(IpAddr::from([192, 0, 2, 1]));
+        let v6 = "2001:db8::1".parse::<Ipv6Addr>().unwrap();
         assert_eq!(parse(b"PROXY TCP4 192.0.2.1 10.0.0.1 5000 443\r\nGET"), Some((v4, 3)));
         assert_eq!(parse(b"PROXY TCP6 2001:db8::1 ::1 5000 443\r\nGET"), Some((Some(v6.into()), 3)));
         assert_eq!(parse(b"PROXY UNKNOWN\r\nGET"), Some((None, 3)));

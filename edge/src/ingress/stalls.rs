@@ -127,7 +127,8 @@ mod tests {
         let flows = StallMonitor::default();
         let (stopper, stop) = runtime::StopHandle::new();
         let watching = host.spawn("flows", flows.clone().watch(host.clone(), Duration::from_secs(60), stop));
-        let (held, of) = (Arc::new(()), host.clone());
+        let held = Arc::new(());
+        let of = host.clone();
         let inside = Arc::clone(&held);
         let mut slow_source = ResponseBody::streaming(&flows, move |outlet| async move {
             of.sleep(Duration::from_secs(600)).await;

@@ -67,7 +67,8 @@ impl LimitQueue {
         metrics: &EdgeMetrics,
         sharing: SharedLimits,
     ) -> Self {
-        let (total, per_tenant) = (limits.queue_depth as usize, limits.queue_tenant_depth as usize);
+        let total = limits.queue_depth as usize;
+        let per_tenant = limits.queue_tenant_depth as usize;
         let queue = FairQueue::new(
             host.clone(),
             QueueLimits { total, per_tenant, batch_aging: BATCH_AGING },
@@ -100,7 +101,9 @@ impl LimitQueue {
         candidates: impl Iterator<Item = W>,
         now: Mono,
     ) -> Result<LimitGrant, Box<LimitRefusal>> {
-        let (mut limited_models, mut soonest, mut last) = (Vec::new(), None::<LimitExceeded>, None);
+        let mut limited_models = Vec::new();
+        let mut soonest = None::<LimitExceeded>;
+        let mut last = None;
         for candidate in candidates {
             let candidate = candidate.borrow();
             let limited = match LimitPermits::acquire(self, &candidate.limit_requests, now) {
@@ -186,7 +189,8 @@ impl LimitQueue {
             })
         });
         let Some(retry_at) = retry_at else { return };
-        let (host, shared) = (self.shared.host.clone(), Arc::downgrade(&self.shared));
+        let host = self.shared.host.clone();
+        let shared = Arc::downgrade(&self.shared);
         drop(self.shared.host.spawn("hall", async move {
             host.sleep_until(retry_at).await;
             if let Some(shared) = shared.upgrade() {
@@ -321,7 +325,8 @@ mod tests {
             let limit_request =
                 LimitRequest { level: LimitLevel::Key, limiter: Arc::clone(&self.gate), cost };
             let candidates = vec![ModelLimitRequest { model: None, limit_requests: vec![limit_request] }];
-            let (limit_queue, now) = (self.hall.clone(), self.hall.shared.host.now());
+            let limit_queue = self.hall.clone();
+            let now = self.hall.shared.host.now();
             let waiter = QueueRequest {
                 tenant: tenant.parse().unwrap(),
                 weight: 1,

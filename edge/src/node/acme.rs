@@ -80,11 +80,14 @@ impl AcmeResponder {
         }
         let mut file = SealedFile::new(&edge.host, node, data.join("certificates.sealed"));
         self.offer(file.load().await);
-        let (host, links) = (edge.host.clone(), edge.dispatcher.mesh().clone());
-        let (snapshots, metrics, responder) =
-            (edge.snapshots.clone(), edge.node.metrics.acme.clone(), Arc::clone(self));
+        let host = edge.host.clone();
+        let links = edge.dispatcher.mesh().clone();
+        let snapshots = edge.snapshots.clone();
+        let metrics = edge.node.metrics.acme.clone();
+        let responder = Arc::clone(self);
         drop(edge.host.spawn("acme", async move {
-            let (mut changes, mut held) = (snapshots.watch(), responder.certificates.subscribe());
+            let mut changes = snapshots.watch();
+            let mut held = responder.certificates.subscribe();
             let mut subscriptions: BTreeMap<Name, AbortOnDrop<()>> = BTreeMap::new();
             let mut warn_at = Some(host.now() + MISSING_WARNING_DELAY);
             loop {
@@ -229,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_replaced_only_by_a_newer_usable_one() {
-        let (host, hour) = (Host::real(), Duration::from_secs(3_600));
+        let host = Host::real();
+        let hour = Duration::from_secs(3_600);
         let authority = pki::create_listener_authority(&host, &"ca".parse().unwrap(), hour).unwrap();
         let pair = |obtained| {
             let issued = pki::issue_listener(&host, &authority, &["a.test".to_owned()], hour).unwrap();
@@ -248,7 +252,9 @@ mod tests {
             clients: crate::config::ClientSettings::default(),
         };
         let responder = AcmeResponder::new(AcmeSlots::new(&[listener]), None);
-        let (old, current, renewed) = (pair(1), pair(2), pair(3));
+        let old = pair(1);
+        let current = pair(2);
+        let renewed = pair(3);
 
         responder.offer(named("other", &current));
         assert!(!responder.is_complete());

@@ -69,7 +69,8 @@ struct CredentialSubscriber {
 impl CredentialSubscriber {
     /// Keeps one subscription at each central node, and the file equal to the set in force.
     async fn run(self, snapshots: SnapshotStore, mut file: SealedFile<CredentialSet>, stop: StopToken) {
-        let (mut changes, mut held) = (snapshots.watch(), self.held.subscribe());
+        let mut changes = snapshots.watch();
+        let mut held = self.held.subscribe();
         let mut subscriptions: BTreeMap<Name, [AbortOnDrop<()>; 2]> = BTreeMap::new();
         loop {
             let nodes = snapshots.nodes();

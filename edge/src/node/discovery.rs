@@ -44,7 +44,8 @@ struct LastAnswer {
 impl ReplicaDiscovery {
     /// Follows a new configuration.
     pub(super) async fn install(&mut self, host: &Host, catalog: &Catalog, home: &RegionName) {
-        let (mut old, mut started) = (std::mem::take(&mut self.lookups), Vec::new());
+        let mut old = std::mem::take(&mut self.lookups);
+        let mut started = Vec::new();
         for wanted in local_replicas(catalog, home).filter_map(|(_model, replica)| lookup(replica)) {
             self.lookups.entry(wanted).or_insert_with_key(|wanted| {
                 old.remove(wanted).unwrap_or_else(|| {
@@ -78,10 +79,13 @@ impl ReplicaDiscovery {
         catalog: &Catalog,
         home: &RegionName,
     ) -> (Vec<DiscoveredReplicas>, Vec<ReplicaProblem>) {
-        let (mut answers, mut problems) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut problems = Vec::new();
         for (model, replica) in local_replicas(catalog, home) {
             let Some(LastAnswer { endpoints, problem, .. }) = self.answer(replica) else { continue };
-            let (kind, model, replica) = (ReplicaProblemKind::Dns, model.name.clone(), replica.name.clone());
+            let kind = ReplicaProblemKind::Dns;
+            let model = model.name.clone();
+            let replica = replica.name.clone();
             answers.push(DiscoveredReplicas { model: model.clone(), replica: replica.clone(), endpoints });
             problems.extend(problem.map(|message| ReplicaProblem { kind, model, replica, message }));
         }

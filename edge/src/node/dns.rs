@@ -134,7 +134,8 @@ impl HealthMonitor {
 }
 
 fn health(edge: &Edge) -> HealthReport {
-    let (limits, (calls, streams)) = (&edge.node.limits, edge.admission.limiter.lock().in_progress());
+    let limits = &edge.node.limits;
+    let (calls, streams) = edge.admission.limiter.lock().in_progress();
     let connections: i64 =
         ["1.1", "2", "3"].iter().map(|http| edge.node.metrics.connections(http).get()).sum();
     let uses = [

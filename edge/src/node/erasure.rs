@@ -27,8 +27,11 @@ const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Follows the configuration until `stop`. The saved configuration must be installed, and central not yet connected.
 pub(super) fn start(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, data: &Path, stop: StopToken) {
-    let (own, objects, path) = (Arc::clone(edge), Arc::clone(objects), data.join("tenants"));
-    let (started, saved) = (edge.host.now(), edge.snapshots.load());
+    let own = Arc::clone(edge);
+    let objects = Arc::clone(objects);
+    let path = data.join("tenants");
+    let started = edge.host.now();
+    let saved = edge.snapshots.load();
     drop(edge.host.spawn("erasure", async move {
         tokio::select! {
             biased;
@@ -40,7 +43,8 @@ pub(super) fn start(edge: &Arc<Edge>, objects: &Arc<StoredObjects>, data: &Path,
 }
 
 async fn erase_from_memory(edge: &Edge, mut previous: Arc<ConfigSnapshot>) {
-    let (mut changes, mut schedule) = (edge.snapshots.watch(), SweepSchedule::default());
+    let mut changes = edge.snapshots.watch();
+    let mut schedule = SweepSchedule::default();
     let mut results_swept = edge.host.now();
     loop {
         let current = edge.snapshots.load();
@@ -72,8 +76,9 @@ async fn sweep_results(edge: &Edge, current: Arc<ConfigSnapshot>, deleted: Vec<T
     if !edge.node.fingerprints.is_used() {
         return;
     }
-    let (counter, guardrails, now) =
-        (edge.node.token_counter.clone(), Arc::clone(&edge.guardrails), edge.host.now());
+    let counter = edge.node.token_counter.clone();
+    let guardrails = Arc::clone(&edge.guardrails);
+    let now = edge.host.now();
     let sweeping = edge.host.compute(move || {
         let retention = Retention { catalog: current.catalog(), deleted: &deleted, now };
         counter.counts().sweep(&retention);
@@ -83,8 +88,11 @@ async fn sweep_results(edge: &Edge, current: Arc<ConfigSnapshot>, deleted: Vec<T
 }
 
 async fn erase_from_disk(edge: &Edge, objects: &Arc<StoredObjects>, path: &Path, started: Mono) {
-    let (host, snapshots, mut changes) = (&edge.host, &edge.snapshots, edge.snapshots.watch());
-    let (mut previous, mut seen) = (snapshots.load(), SeenTenants::load(host, path).await);
+    let host = &edge.host;
+    let snapshots = &edge.snapshots;
+    let mut changes = edge.snapshots.watch();
+    let mut previous = snapshots.load();
+    let mut seen = SeenTenants::load(host, path).await;
     seen.add(&ConfigSnapshot::default(), &previous);
     // After a crash, the saved configuration may be older than a tenant whose files are on disk.
     let is_confirmed =

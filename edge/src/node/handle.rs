@@ -127,7 +127,8 @@ impl EdgeHandle {
 
     /// The ids of this region's registrations that are withdrawn or lack heartbeats.
     pub fn missed_registrations(&self) -> BTreeSet<u64> {
-        let (edge, snapshot) = (&self.edge, self.snapshots.load());
+        let edge = &self.edge;
+        let snapshot = self.snapshots.load();
         let registrations = &edge.dispatcher.regions().registrations;
         registrations.missed(
             snapshot.catalog(),

@@ -35,7 +35,8 @@ impl PeerServer {
     }
 
     fn spawn_stored(&self, origin: MeshConnection, sender: FrameSender, receiver: FrameReceiver) {
-        let (objects, permit) = (Arc::clone(&self.objects), self.calls.try_enter());
+        let objects = Arc::clone(&self.objects);
+        let permit = self.calls.try_enter();
         drop(self.edge.host.spawn("kept", async move {
             if let Err(error) = stored::serve(&objects, origin.peer(), sender, receiver).await {
                 tracing::debug!(%error, "failed to serve a stored object");
@@ -136,7 +137,8 @@ fn spawn_handler(
 }
 
 async fn serve_connection(host: Host, connection: MeshConnection, server: PeerServer) {
-    let (regions, link) = (Arc::clone(server.edge.dispatcher.regions()), connection.clone());
+    let regions = Arc::clone(server.edge.dispatcher.regions());
+    let link = connection.clone();
     let prefixes = server.edge.dispatcher.egress().prefixes().clone();
     let reports = async move { regions.receive_load_reports(&link, &prefixes).await };
     let _listening = host.spawn("beacons", reports).abort_on_drop();
@@ -144,7 +146,8 @@ async fn serve_connection(host: Host, connection: MeshConnection, server: PeerSe
     let for_central = |name, handler| spawn_handler(&host, peer, Role::Central, name, handler);
     let for_edge = |name, handler| spawn_handler(&host, peer, Role::Edge, name, handler);
     while let Ok((opening, sender, receiver)) = connection.accept_stream().await {
-        let (edge, origin) = (Arc::clone(&server.edge), connection.clone());
+        let edge = Arc::clone(&server.edge);
+        let origin = connection.clone();
         match opening {
             StreamPurpose::EdgeQuery(_) => {
                 for_central("query", Box::pin(queries::serve(edge, peer.region.clone(), sender, receiver)));

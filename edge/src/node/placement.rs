@@ -84,7 +84,8 @@ pub(crate) async fn start(edge: &Arc<Edge>, config: &Config) -> Result<(), Strin
 
 impl PlacementAgent {
     async fn run(self) {
-        let (host, regions) = (&self.edge.host, self.edge.dispatcher.regions());
+        let host = &self.edge.host;
+        let regions = self.edge.dispatcher.regions();
         let mut replicas: FuturesUnordered<_> =
             self.roster.lock().resume().into_iter().map(|entry| self.run_replica(entry)).collect();
         let mut watching = Box::pin(self.watch_pods());
@@ -124,8 +125,9 @@ impl PlacementAgent {
 
     /// Retires surplus replicas and returns those to start.
     fn reconcile(&self, wanted: &BTreeMap<ModelName, u16>) -> Vec<RosterEntry> {
-        let (snapshot, now, mut roster) =
-            (self.edge.snapshots.load(), self.edge.host.now(), self.roster.lock());
+        let snapshot = self.edge.snapshots.load();
+        let now = self.edge.host.now();
+        let mut roster = self.roster.lock();
         let lacking = roster.reconcile(snapshot.catalog(), wanted);
         let mut problems = self.problems.lock();
         problems
@@ -148,7 +150,8 @@ impl PlacementAgent {
     }
 
     fn allocate(&self, roster: &mut ReplicaRoster, model: &Model) -> Option<RosterEntry> {
-        let (needs, host) = (model.serving.placement.as_ref()?, &self.edge.host);
+        let needs = model.serving.placement.as_ref()?;
+        let host = &self.edge.host;
         let name = format!("{PLACED_PREFIX}{}-{:08x}", self.edge.node.region, host.random_u64() >> 32)
             .parse()
             .ok()?;
@@ -164,7 +167,8 @@ impl PlacementAgent {
     }
 
     async fn run_replica(&self, entry: RosterEntry) {
-        let (PlacedReplica { model, name, stage, .. }, host) = (&entry.placed, &self.edge.host);
+        let PlacedReplica { model, name, stage, .. } = &entry.placed;
+        let host = &self.edge.host;
         if *stage == ReplicaStage::Starting
             && let Err(why) = self.bring_up(&entry).await
         {
@@ -193,7 +197,8 @@ impl PlacementAgent {
 
     /// Starts, verifies and warms up a replica, unless the start is cancelled.
     async fn bring_up(&self, entry: &RosterEntry) -> Result<(), String> {
-        let (snapshot, host) = (self.edge.snapshots.load(), &self.edge.host);
+        let snapshot = self.edge.snapshots.load();
+        let host = &self.edge.host;
         let model = snapshot.catalog().models.get(&entry.placed.model).ok_or("its model was removed")?;
         let load_time =
             Duration::from_secs(model.serving.placement.as_ref().map_or(0, |needs| needs.load_s.into()));
@@ -204,8 +209,8 @@ impl PlacementAgent {
             () = self.wait_until_cancelled(entry) => return Ok(()),
             scheduled = Box::pin(self.schedule_pod(entry)) => scheduled?,
         }
-        let (timeout, mut overdue) =
-            (DRIVER_TIMEOUT + 3 * load_time, Some(host.now() + load_time + DRIVER_TIMEOUT / 2));
+        let timeout = DRIVER_TIMEOUT + 3 * load_time;
+        let mut overdue = Some(host.now() + load_time + DRIVER_TIMEOUT / 2);
         let mut last = if matches!(self.config.driver, PlacementDriver::Kubernetes(_)) {
             "its pod has started, but is not ready"
         } else {
@@ -256,7 +261,8 @@ impl PlacementAgent {
 
     /// Waits until the replica is retired or has failed for too long.
     async fn wait_until_retired(&self, model: &ModelName, name: &Name) {
-        let (host, digest) = (&self.edge.host, &self.edge.dispatcher.regions().digest);
+        let host = &self.edge.host;
+        let digest = &self.edge.dispatcher.regions().digest;
         let mut alive = host.now();
         while self.is_in_stage(name, ReplicaStage::Ready) {
             if !digest.borrow().outages.iter().any(|outage| outage.replica == *name) {
@@ -271,7 +277,8 @@ impl PlacementAgent {
 
     /// Waits until no edge of the region uses the replica. This ends, because calls have deadlines.
     async fn drain(&self, model: &ModelName, name: &Name) {
-        let (dispatcher, key) = (&self.edge.dispatcher, replica_key(model, name));
+        let dispatcher = &self.edge.dispatcher;
+        let key = replica_key(model, name);
         // Long enough for updates in transit from central or from another edge.
         self.edge.host.sleep(8 * POLL_INTERVAL).await;
         while dispatcher.egress().in_flight().contains_key(&key)

@@ -132,7 +132,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_file_hides_secrets_follows_a_renewed_node_key_and_goes_with_the_last_credential() {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), HOUR).unwrap();
         let issue = async || {
             let identity = "portolan://test/edge/eu/edge-eu".parse().unwrap();
@@ -145,7 +146,8 @@ mod tests {
             }
             NodeCredentials::load(&host, dir.path()).await.unwrap()
         };
-        let (path, set) = (dir.path().join("sealed"), Arc::new(set()));
+        let path = dir.path().join("sealed");
+        let set = Arc::new(set());
         let load = async |node: &NodeCredentials| {
             SealedFile::<CredentialSet>::new(&host, node.clone(), path.clone()).load().await
         };

@@ -44,11 +44,12 @@ pub(super) fn replicas(
     credentials: &CredentialSet,
     discovery: &ReplicaDiscovery,
 ) -> Vec<Upstream> {
-    let (mut all, mut adapters) = (Vec::new(), adapters_by_base(catalog));
+    let mut all = Vec::new();
+    let mut adapters = adapters_by_base(catalog);
     for model in catalog.models.values().filter(|model| model.replicas.iter().any(|one| one.region == *home))
     {
-        let (check, adapters) =
-            (probe::basic_check(model), Arc::new(adapters.remove(&model.name).unwrap_or_default()));
+        let check = probe::basic_check(model);
+        let adapters = Arc::new(adapters.remove(&model.name).unwrap_or_default());
         let is_latched = |name: &Name| {
             latches.iter().any(|latch| latch.model == model.name && latch.replica.as_ref() == Some(name))
         };

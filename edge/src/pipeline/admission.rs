@@ -259,7 +259,8 @@ async fn acquire_limits(
     mut unconfirmed: Option<LimitGrant>,
 ) -> Result<LimitGrant, Box<LimitRefusal>> {
     let CallRequest { arrival, caller, details } = request;
-    let (links, now) = (admission.view.load(), admission.node.host.now());
+    let links = admission.view.load();
+    let now = admission.node.host.now();
     if arrival.is_dry_run() {
         return preview::check_limits(
             admission,
@@ -283,7 +284,8 @@ async fn acquire_limits(
             .map_or_else(|| admission.limit_queue.try_acquire(ways(), admission.node.host.now()), Ok);
         let mut grant = match passed {
             Err(limited) if route.stream() && limited.can_wait_for_slot() => {
-                let (principal, first) = (caller.principal(), route.first(&links, &[]));
+                let principal = caller.principal();
+                let first = route.first(&links, &[]);
                 let waiter = QueueRequest {
                     tenant: principal.tenant.clone(),
                     weight: principal.weight,
@@ -291,7 +293,8 @@ async fn acquire_limits(
                     until: deadline(),
                     resource: ResourceId::default(),
                 };
-                let (model, ways) = (first.as_ref().map(|first| &first.model), ways().collect());
+                let model = first.as_ref().map(|first| &first.model);
+                let ways = ways().collect();
                 admission.limit_queue.wait(waiter, model, ways, limited).await?
             }
             Ok(_) | Err(_) => passed?,
@@ -378,7 +381,9 @@ async fn hold_budgets(
     route: &mut CallRoute,
     mut now: Mono,
 ) -> Result<BudgetHolds, AdmissionError> {
-    let (arrival, budgets, principal) = (&request.arrival, &admission.budgets, request.caller.principal());
+    let arrival = &request.arrival;
+    let budgets = &admission.budgets;
+    let principal = request.caller.principal();
     let mut shortfall = Shortfall::new(now);
     loop {
         let mut reached = thresholds::evaluate(call, route.payers(), principal, budgets);
@@ -397,7 +402,8 @@ async fn hold_budgets(
         }
         call.disable_features(&reached.downgrade.disabled_features);
         route.apply_downgrade(call, &reached.downgrade);
-        let (amounts, queue) = (route.hold_amounts(), shortfall.queue_timeout(call, route, now));
+        let amounts = route.hold_amounts();
+        let queue = shortfall.queue_timeout(call, route, now);
         let leases = LeaseTrace::begin(admission, request, route);
         let held = if arrival.is_dry_run() {
             preview::check_budgets(admission, arrival, route, &amounts).map(|()| None)

@@ -111,7 +111,8 @@ impl Arrival {
         origin: CallOrigin,
     ) -> Result<Box<Self>, Rejection> {
         let RequestHead { request, key, target, connection, headers } = head;
-        let (mut has_options, mut traceparent) = (false, None);
+        let mut has_options = false;
+        let mut traceparent = None;
         for (name, value) in &headers {
             match name.as_str() {
                 "traceparent" => traceparent = traceparent.or(Some(value)),
@@ -195,7 +196,8 @@ fn trace(node: &NodeContext, traceparent: Option<&HeaderValue>, now: Mono) -> (T
         }
         Some(caller) => (caller, None),
         None => {
-            let (wide, narrow) = (node.rng.next_u128(), node.rng.next_u64());
+            let wide = node.rng.next_u128();
+            let narrow = node.rng.next_u64();
             let sampled = node.tracer.is_enabled() && node.trace_sampler.sample(&node.tracer, narrow, now);
             (TraceContext::root((wide, narrow), sampled), None)
         }

@@ -111,8 +111,9 @@ impl EdgeCache {
     pub(crate) fn sweep(&self) {
         let tenants = self.state.lock().store.tenants();
         for tenant in tenants {
-            let (mut state, snapshot, now) =
-                (self.state.lock(), self.node.snapshots.load(), self.node.host.now());
+            let mut state = self.state.lock();
+            let snapshot = self.node.snapshots.load();
+            let now = self.node.host.now();
             state.store.retain(&tenant, |entry| {
                 now < entry.expires
                     && Generations::of(snapshot.catalog(), &tenant, &entry.route) == Some(entry.generations)
@@ -123,7 +124,8 @@ impl EdgeCache {
 
     /// The cache's size and results, for central.
     pub(crate) fn counts(&self) -> CacheCounts {
-        let (snapshot, metrics) = (self.node.snapshots.load(), &self.node.metrics.cache);
+        let snapshot = self.node.snapshots.load();
+        let metrics = &self.node.metrics.cache;
         let cached = snapshot.catalog().routes.values().filter(|route| route.policy.cache.is_some());
         let routes = cached.map(|Route { name, .. }| RouteCacheCounts {
             route: name.clone(),
@@ -132,8 +134,10 @@ impl EdgeCache {
             bypassed: metrics.requests(name, CacheResult::Bypass),
             saved: metrics.saved(name),
         });
-        let (routes, state) = (routes.collect(), self.state.lock());
-        let (entries, bytes) = (state.store.entries() as u64, state.store.bytes() as u64);
+        let routes = routes.collect();
+        let state = self.state.lock();
+        let entries = state.store.entries() as u64;
+        let bytes = state.store.bytes() as u64;
         CacheCounts { entries, bytes, max_bytes: self.node.limits.cache_bytes as u64, routes }
     }
 }

@@ -383,7 +383,8 @@ impl ParsedCall {
         let likely =
             self.input_tokens.likely(model).saturating_add(Tokens(framing)).saturating_add(likely_media);
         let likely = facts.characters.map_or(likely, |spoken| Tokens(spoken as u64));
-        let (priced, is_passthrough) = (self.priced(), self.can_pass_through(model));
+        let priced = self.priced();
+        let is_passthrough = self.can_pass_through(model);
         let counted = self.input_tokens.counted(model);
         let mapping = model.mapping.as_ref().filter(|_mapping| model.dialect == Dialect::Mapped);
         // The bytes that the model receives beyond the measured ones.
@@ -524,7 +525,8 @@ pub(crate) fn outbound(
             .with_passthrough_tagger(in_place.filter(|_tagger| copies_events))
             .restoring(names, is_verbatim)
     });
-    let (principal, batching) = (caller.principal(), model.policy.inference.batching);
+    let principal = caller.principal();
+    let batching = model.policy.inference.batching;
     let head = CallHead {
         request: arrival.request,
         attempt: number,
@@ -661,7 +663,8 @@ mod tests {
         };
         let audio = AudioBounds { tokens_per_s: Some(10), least_kbps: Some(8), most_tokens: None };
         let most = |most| Some(AudioBounds { most_tokens: Some(Tokens(most)), ..audio });
-        let (minute, text) = (sound(&"A".repeat(80_000)), size(None, None, "").await.input.unwrap().0);
+        let minute = sound(&"A".repeat(80_000));
+        let text = size(None, None, "").await.input.unwrap().0;
         let held = async |audio, part| size(audio, None, part).await.input.map(|tokens| tokens.0 - text);
         assert_eq!(held(Some(audio), &minute).await, Some(610));
         assert_eq!(held(most(500), &minute).await, Some(500), "the smaller of both");
@@ -672,7 +675,8 @@ mod tests {
         );
         assert_eq!(held(Some(audio), &[minute.clone(), minute.clone()].join(",")).await, Some(1_221));
         let file = r#"{"type":"file","file":{"file_id":"f"}}"#;
-        let (known, unknown) = (size(None, Some(9_000), file).await, size(None, None, file).await);
+        let known = size(None, Some(9_000), file).await;
+        let unknown = size(None, None, file).await;
         assert_eq!(known.input.map(|tokens| tokens.0 - text), Some(9_000));
         assert_eq!((known.likely_is_complete, unknown.input, unknown.unbounded), (false, None, Some("file")));
     }
@@ -721,7 +725,8 @@ mod tests {
 
     /// A call's size at a model whose tokenizer is a file.
     async fn size_by_file(messages: &str) -> CallSize {
-        let (token_counter, dir) = (TokenCounter::new(), tempfile::tempdir().unwrap());
+        let token_counter = TokenCounter::new();
+        let dir = tempfile::tempdir().unwrap();
         let json = Bytes::from_static(fixtures::TINY_TOKENIZER.as_bytes());
         let file = dir.path().join("tiny.json");
         runtime::write_atomic(Host::real().disk().as_ref(), &file, json).await.unwrap();

@@ -204,7 +204,8 @@ impl Sender<'_> {
             if caller.route(name).is_some_and(|requested| requested.name == wrapper.name) {
                 continue;
             }
-            let (policy, applied) = (&wrapper.policy, bindings::guardrails(caller, Some(name)));
+            let policy = &wrapper.policy;
+            let applied = bindings::guardrails(caller, Some(name));
             let is_guarded =
                 policy.guardrails.iter().all(|needed| applied.iter().any(|one| one.name() == needed));
             // Another route has the rules and prompts that the operator gave it. A pattern is only another name.

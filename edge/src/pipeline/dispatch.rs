@@ -159,8 +159,10 @@ impl Dispatcher {
         state: &mut CallState,
     ) -> Result<StartedResponse, Rejection> {
         self.retry_budget.lock().deposit();
-        let (mut next, mut failures) = (self.next(route), None::<Box<FailureHistory>>);
-        let (mut limit_error, mut conversion_error) = (None, None);
+        let mut next = self.next(route);
+        let mut failures = None::<Box<FailureHistory>>;
+        let mut limit_error = None;
+        let mut conversion_error = None;
         while let Some((mut planned, queue_timeout)) = next {
             let attempt = &planned.attempt;
             let bound = *route.bound(&attempt.candidate).ok_or_else(no_target)?;

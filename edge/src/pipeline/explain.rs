@@ -60,7 +60,8 @@ pub(crate) async fn explain(edge: &Arc<Edge>, mut query: RouteQuery) -> RouteRep
             (explanation.served_by, explanation.timeouts) = (Some(served_by(&attempt.path)), Some(timeouts));
         }
         Err(rejection) => {
-            let (code, message) = (rejection.code().as_str().to_owned(), rejection.message().to_owned());
+            let code = rejection.code().as_str().to_owned();
+            let message = rejection.message().to_owned();
             explanation.error = Some(ExplainedError { status: rejection.status(), code, message });
         }
     }

@@ -37,7 +37,8 @@ pub(crate) async fn fall_back(
     state: &mut CallState,
     rejection: Rejection,
 ) -> Result<StartedResponse, DispatchFailure> {
-    let (code, slot) = (rejection.code(), slot.as_deref());
+    let code = rejection.code();
+    let slot = slot.as_deref();
     // An upstream's 403 may be the fault of its key.
     if code.elsewhere() == Elsewhere::No
         && !matches!(code, Code::QueueFull | Code::DeadlineExceeded | Code::Forbidden)
@@ -69,7 +70,8 @@ async fn try_fallback_model(
     failed: &CallRoute,
     state: &mut CallState,
 ) -> Option<StartedResponse> {
-    let (resolved_route, open) = (failed.fallback_model()?, state.view()?);
+    let resolved_route = failed.fallback_model()?;
+    let open = state.view()?;
     slot.iter().for_each(|slot| slot.mark_degraded());
     let with_canaries = rollouts::with_canaries(resolved_route, open.caller.routes()).map(Box::new);
     let counted = with_canaries.as_deref().unwrap_or(resolved_route);
@@ -80,7 +82,8 @@ async fn try_fallback_model(
     let mut notices = state.switch_route(call, &mut route).await;
     if notices.is_none() && route.has_canary() {
         // The budgets may cover the baseline alone.
-        let (open, trace) = (state.view()?, &RouteTrace::default());
+        let open = state.view()?;
+        let trace = &RouteTrace::default();
         let context = RoutingContext::new(&edge.router, &open.arrival, &open.caller, call, trace);
         route = routing::route_over(resolved_route, ModelRole::LastResort, &context).ok()?;
         notices = state.switch_route(call, &mut route).await;

@@ -244,7 +244,8 @@ impl fmt::Debug for CallPolicy {
 
 /// Whether a call of `caller` can have a policy. The call of a moderation model has none, so guards do not recurse.
 fn may_apply(caller: &Caller) -> bool {
-    let (catalog, principal) = (caller.snapshot().catalog(), caller.principal());
+    let catalog = caller.snapshot().catalog();
+    let principal = caller.principal();
     let is_configured = !catalog.guardrails.is_empty() || !catalog.prompts.is_empty();
     (is_configured || principal.tenant_policy.content_log.is_some()) && principal.guard_model.is_none()
 }

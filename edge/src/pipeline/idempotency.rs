@@ -201,7 +201,8 @@ impl IdempotencyStore {
         content: &Bytes,
     ) -> Result<ClaimOutcome, Rejection> {
         let Some(hash) = arrival.idempotency_key else { return Ok(ClaimOutcome::NoKey) };
-        let (target, content) = (arrival.target.clone(), content.clone());
+        let target = arrival.target.clone();
+        let content = content.clone();
         let hashing = self
             .node
             .host

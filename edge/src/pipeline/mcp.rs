@@ -88,8 +88,11 @@ pub(crate) async fn handle(
     if body.len() <= runtime::MAX_INLINE_BYTES {
         return Box::pin(answer(request, (method, endpoint), headers, body)).await;
     }
-    let (own, request, all) = (Arc::clone(edge), request.request, all.clone());
-    let (method, endpoint) = (method.clone(), endpoint.clone());
+    let own = Arc::clone(edge);
+    let request = request.request;
+    let all = all.clone();
+    let method = method.clone();
+    let endpoint = endpoint.clone();
     let answering = Box::pin(async move {
         let request = McpRequest::new(&own, request, &all);
         let headers = request.read_headers(&all);
@@ -109,7 +112,9 @@ async fn answer(
     headers: RequestHeaders<'_>,
     body: Bytes,
 ) -> Response<ResponseBody> {
-    let (edge, caller, now) = (request.edge, request.request.caller.clone(), request.request.arrival.at);
+    let edge = request.edge;
+    let caller = request.request.caller.clone();
+    let now = request.request.arrival.at;
     edge.dispatcher.pool_sync().wait().await;
     if edge.mcp.session_keys().is_empty()
         && !ClientMessage::read(&headers, &body).is_ok_and(|message| message.version().is_stateless())
@@ -117,7 +122,8 @@ async fn answer(
         Box::pin(edge.mcp.wait_for_session_keys()).await;
     }
     let startup_left = edge.mcp.startup_time_left(edge.host.now());
-    let (servers, session_keys) = (edge.mcp.catalogs(), edge.mcp.session_keys());
+    let servers = edge.mcp.catalogs();
+    let session_keys = edge.mcp.session_keys();
     let (fetched, personal);
     let mut gateway = Gateway {
         endpoint,
@@ -324,7 +330,8 @@ fn decide<'a>(
 
 /// The allow-lists of the caller's tenant, app and key.
 fn access(caller: &Caller) -> Access<'_> {
-    let (principal, catalog) = (caller.principal(), caller.snapshot().catalog());
+    let principal = caller.principal();
+    let catalog = caller.snapshot().catalog();
     let app = catalog.apps.get(&(principal.tenant.clone(), principal.app.clone()));
     Access {
         tenant: principal.tenant_policy.caller.mcp.as_deref(),

@@ -67,7 +67,9 @@ impl CallReporter {
         budgets: &Budgets,
         stop: &StopToken,
     ) -> Self {
-        let (host, record, dropped) = (&node.host, &config.record, &node.metrics.records_dropped);
+        let host = &node.host;
+        let record = &config.record;
+        let dropped = &node.metrics.records_dropped;
         let failures = config.data.join("failures");
         Self {
             node: Arc::clone(node),
@@ -141,16 +143,19 @@ impl CallReporter {
         rejection: &Rejection,
     ) {
         let response = SentResponse { status: rejection.status(), ..SentResponse::default() };
-        let (ended, end) = (self.node.host.now(), CallEnd::Rejected(rejection));
+        let ended = self.node.host.now();
+        let end = CallEnd::Rejected(rejection);
         self.report(&CallSummary { arrival, caller, details, response, ended, end });
     }
 
     /// Reports a request that gets the response of the request `first` again.
     pub(crate) fn report_replay(&self, request: &CallRequest, first: RequestId, stored: &ReplayedResponse) {
         let CallRequest { arrival, caller, details } = request;
-        let (status, bytes) = (stored.status, stored.body.len() as u64);
+        let status = stored.status;
+        let bytes = stored.body.len() as u64;
         let response = SentResponse { status, bytes, replay_of: Some(first), ..SentResponse::default() };
-        let (ended, end) = (self.node.host.now(), CallEnd::Replayed);
+        let ended = self.node.host.now();
+        let end = CallEnd::Replayed;
         self.report(&CallSummary { arrival, caller: Some(caller), details, response, ended, end });
     }
 }

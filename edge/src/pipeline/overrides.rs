@@ -148,7 +148,8 @@ impl Overrides {
 
 /// Whether the tenant, the app or the key has a list of overrides, and each such list has `setting`.
 fn is_allowed(setting: Override, caller: &Caller) -> bool {
-    let (catalog, principal) = (caller.snapshot().catalog(), caller.principal());
+    let catalog = caller.snapshot().catalog();
+    let principal = caller.principal();
     let policies: [Option<&CallerPolicy>; 3] = [
         catalog.tenants.get(&principal.tenant).map(|tenant| &tenant.policy.caller),
         catalog
@@ -163,7 +164,8 @@ fn is_allowed(setting: Override, caller: &Caller) -> bool {
 }
 
 fn forbidden(setting: Override) -> Rejection {
-    let (header, setting) = (header_name(setting), setting.as_str());
+    let header = header_name(setting);
+    let setting = setting.as_str();
     Rejection::new(
         Code::Forbidden,
         format!(

@@ -65,7 +65,8 @@ pub(crate) async fn call(
     method: &Method,
     body: RequestBody,
 ) -> HandlerResult {
-    let (mut request, mut optional) = (edge.authenticate_call(arrival)?, OptionalStages::default());
+    let mut request = edge.authenticate_call(arrival)?;
+    let mut optional = OptionalStages::default();
     edge.pacer.wait(&request).await?;
     request.attribute_to_token_user();
     edge.reporter.sample(&mut request);
@@ -173,7 +174,8 @@ async fn dispatch(
     state: &mut CallState,
 ) -> Result<StartedResponse, Rejection> {
     let (ListedRequest { line, keys, route, .. }, open) = (listed, state.view().ok_or_else(no_route)?);
-    let (principal, arrival) = (open.caller.principal(), &open.arrival);
+    let principal = open.caller.principal();
+    let arrival = &open.arrival;
     let sender = McpSender {
         caller: None,
         request: arrival.request,
@@ -184,7 +186,9 @@ async fn dispatch(
         residency: open.caller.residency().clone(),
     };
     let headers = egress::call::headers::for_upstream(&arrival.headers);
-    let (overrides, started, runs_once) = (arrival.overrides.clone(), arrival.started, line.method != "GET");
+    let overrides = arrival.overrides.clone();
+    let started = arrival.started;
+    let runs_once = line.method != "GET";
     let may_retain = Since(arrival.allows_retention(&open.caller, body.len() as u64));
     let head = |attempt: &TargetAttempt, elapsed: Duration, queue_timeout: Duration| {
         let mut head = CallHead {
@@ -214,7 +218,8 @@ async fn read_start(response: UpstreamResponse, state: &mut CallState) -> Starte
     let UpstreamResponse { status, headers, mut body, provider_key, .. } = response;
     state.set_provider_key(provider_key);
     state.waive_if_refused(status);
-    let (mut start, mut is_complete) = (Vec::new(), false);
+    let mut start = Vec::new();
+    let mut is_complete = false;
     while start.len() < MAX_BUFFERED_BYTES && !is_event_stream(&headers) {
         let Some(chunk) = body.next().await else {
             is_complete = body.tail().outcome == Outcome::Complete;

@@ -78,8 +78,8 @@ pub(crate) async fn open(
     state.on_response_started(101, edge.host.now());
     let tokens_per_s =
         state.view().and_then(|open| open.attempts.last.as_ref()?.0.candidate.model.audio?.tokens_per_s);
-    let (lines, session) =
-        (lines::LineSplitter::new(MAX_EVENT + 1), RealtimeSession::new(edge.host.random_u64(), tokens_per_s));
+    let lines = lines::LineSplitter::new(MAX_EVENT + 1);
+    let session = RealtimeSession::new(edge.host.random_u64(), tokens_per_s);
     let relay = RealtimeRelay {
         edge: Arc::clone(edge),
         call,
@@ -98,14 +98,16 @@ pub(crate) async fn open(
 
 impl RealtimeRelay {
     async fn run(mut self, mut socket: UpgradedSocket) {
-        let (edge, why) = (Arc::clone(&self.edge), self.relay(&mut socket).await.err());
+        let edge = Arc::clone(&self.edge);
+        let why = self.relay(&mut socket).await.err();
         self.code = why.as_ref().map(Rejection::code);
         tokio::join!(biased; self.wind_down(), websocket::close(&edge.node, socket, why));
     }
 
     /// Server events have priority, so that a client cannot keep its usage from being read.
     async fn relay(&mut self, socket: &mut UpgradedSocket) -> Result<(), Rejection> {
-        let (edge, uplink) = (Arc::clone(&self.edge), self.uplink.clone());
+        let edge = Arc::clone(&self.edge);
+        let uplink = self.uplink.clone();
         let mut tick = pin!(edge.host.sleep(edge.node.limits.keep_alive));
         loop {
             if let Some(limited) = self.admit().await? {
@@ -148,7 +150,8 @@ impl RealtimeRelay {
     }
 
     async fn queue(&mut self, event: Bytes) -> Result<(), Rejection> {
-        let (caller, model) = (&self.policy.caller, &self.policy.upstream.attempt.candidate.model);
+        let caller = &self.policy.caller;
+        let model = &self.policy.upstream.attempt.candidate.model;
         references::check_event(&self.edge.responses, caller, (&self.call, model), &event).await?;
         self.unsent = self.session.on_client_event(event.clone())?;
         self.log(&event, true);
@@ -157,8 +160,9 @@ impl RealtimeRelay {
 
     /// Splits a chunk into events for the client, and bills each finished response.
     async fn on_server_chunk(&mut self, chunk: &[u8]) -> Result<Vec<Message>, Rejection> {
-        let (mut events, mut messages, invalid) =
-            (Vec::new(), Vec::new(), || Rejection::truncated(Code::UpstreamInvalid));
+        let mut events = Vec::new();
+        let mut messages = Vec::new();
+        let invalid = || Rejection::truncated(Code::UpstreamInvalid);
         self.lines
             .push(chunk, |line| events.push(Bytes::copy_from_slice(line)))
             .map_err(|_too_long| invalid())?;
@@ -182,7 +186,8 @@ impl RealtimeRelay {
 
     /// Cancels responses in progress and waits for their usage.
     async fn wind_down(mut self) {
-        let (host, mut cancelled) = (self.edge.host.clone(), None);
+        let host = self.edge.host.clone();
+        let mut cancelled = None;
         let winding = async {
             while self.session.has_unbilled_work() {
                 let cancel = self

@@ -64,7 +64,8 @@ pub(crate) async fn read_call(
     body: RequestBody,
     details: &mut RequestDetails,
 ) -> Result<ReceivedCall, Rejection> {
-    let (node, headers) = (&*uploads.node, &arrival.headers);
+    let node = &*uploads.node;
+    let headers = &arrival.headers;
     let received = if arrival.target.verb == CallKind::MappedInfer
         || media_type::is_multipart(arrival.operation, headers)
     {
@@ -90,7 +91,8 @@ async fn read_json(
     body: Bytes,
     details: &mut RequestDetails,
 ) -> Result<ReceivedCall, Rejection> {
-    let (host, api) = (&node.host, arrival.target.form.api);
+    let host = &node.host;
+    let api = arrival.target.form.api;
     // Tensors may follow the JSON, at an offset that a header gives.
     let is_text = arrival.operation != Operation::Infer;
     let mut json = IndexedJson::new(if is_text { json_text::without_mark(body) } else { body });
@@ -145,7 +147,8 @@ async fn read_upload(
     body: RequestBody,
     details: &mut RequestDetails,
 ) -> Result<ReceivedCall, Rejection> {
-    let (target, mut tags) = (&arrival.target, arrival.attribution.tags.clone());
+    let target = &arrival.target;
+    let mut tags = arrival.attribution.tags.clone();
     let (user, content, call) = if target.verb == CallKind::MappedInfer {
         let upload = Box::pin(InferUpload::read(uploads, arrival, caller, body)).await?;
         details.bytes_in = upload.size;

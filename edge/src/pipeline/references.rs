@@ -52,7 +52,9 @@ pub(crate) async fn read_call(
     caller: &Caller,
     json: &IndexedJson,
 ) -> Result<(Box<ParsedCall>, References), Rejection> {
-    let (host, target, api) = (&store.node.host, &arrival.target, arrival.target.form.api);
+    let host = &store.node.host;
+    let target = &arrival.target;
+    let api = arrival.target.form.api;
     let mut references = References::default();
     let call = if api == ClientApi::Responses {
         Box::pin(read_expanded(store, arrival, caller, json, &mut references)).await?
@@ -75,7 +77,8 @@ async fn read_expanded(
     json: &IndexedJson,
     references: &mut References,
 ) -> Result<Box<ParsedCall>, Rejection> {
-    let (host, target) = (&store.node.host, &arrival.target);
+    let host = &store.node.host;
+    let target = &arrival.target;
     let Ok(mut request) = large::read_with(host, json, read_request).await else {
         // The parser describes what is wrong with the body.
         large::read_call(host, target, json).await?;

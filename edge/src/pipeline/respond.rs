@@ -307,7 +307,8 @@ impl ResponseRelay {
         state: CallState,
         now: Mono,
     ) -> Box<Self> {
-        let (form, closing) = (form(&state), ClosingEvents::of(&state));
+        let form = form(&state);
+        let closing = ClosingEvents::of(&state);
         Box::new(Self {
             form,
             start,
@@ -325,7 +326,8 @@ impl ResponseRelay {
     /// The rare steps and the ends are boxed, so that a waiting stream does not carry their state.
     async fn relay_events(mut self: Box<Self>, node: &NodeContext, sender: &BodySender) -> BodyEnd {
         let mut idle_timer = pin!(node.host.sleep(node.limits.keep_alive));
-        let (mut ahead, mut end_mark) = (None, Bytes::new());
+        let mut ahead = None;
+        let mut end_mark = Bytes::new();
         loop {
             let last_activity = self.last_activity;
             let next = if ahead.is_some() {
@@ -411,7 +413,8 @@ impl ResponseRelay {
         }
         let translated = self.state.debug_comment(Some(&tail));
         let charge = self.state.settle(tail);
-        let (estimate, cost) = (charge.estimate.filter(|_| last.is_none()), charge.comment());
+        let estimate = charge.estimate.filter(|_| last.is_none());
+        let cost = charge.comment();
         let [end_mark, rest] = [end_mark, self.closing.finish(rest, estimate)]
             .map(|chunk| Some(chunk).filter(|chunk| !chunk.is_empty()));
         for chunk in [end_mark, rest, translated, cost, last].into_iter().flatten() {
@@ -435,7 +438,8 @@ impl ResponseRelay {
 
     /// Moves on to the stream's next segment, if there is one, and returns the events that it has already.
     async fn resume(&mut self, node: &NodeContext, sender: &BodySender) -> Option<Bytes> {
-        let (keep_alive, tail) = (keep_alive(self.form, self.has_sent_id), self.body.tail());
+        let keep_alive = keep_alive(self.form, self.has_sent_id);
+        let tail = self.body.tail();
         let continuer = self.continuer.as_mut()?;
         let next = continuer.resume(node, &mut self.state, tail, sender, keep_alive).await?;
         (self.body, self.last_activity) = (next.body, node.host.now());

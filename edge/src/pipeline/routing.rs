@@ -264,7 +264,8 @@ fn route_among(
     let (left, payers) = filters::affordable(eligible, context)?;
 
     // The order: health, then strategy or score.
-    let (has_choice, standings) = (left.models().nth(1).is_some(), &router.standings);
+    let has_choice = left.models().nth(1).is_some();
+    let standings = &router.standings;
     let in_outage = outages::demoted(left.models(), context);
     let others = || left.models().filter(|candidate| !in_outage.contains(&candidate.index));
     let mut demoted =

@@ -85,7 +85,8 @@ impl Edge {
         let dispatcher = Arc::new(Dispatcher::new(&node, &router, replicas, egress, links.clone()));
         share_limits(&node, &links, &admission, &dispatcher, stop.clone());
         let claims = IdempotencyClient::new(&node.host, &links, &node.snapshots, &budgets);
-        let (providers, reply_memory) = (dispatcher.providers(), dispatcher.response_memory().clone());
+        let providers = dispatcher.providers();
+        let reply_memory = dispatcher.response_memory().clone();
         let peers = PeerEdges::new(&node, links, &router.regions);
         let responses =
             ResponseStore::start(&node, config, peers, dispatcher.egress(), reply_memory, stop.clone());
@@ -142,7 +143,8 @@ impl Edge {
         let limits = &self.node.limits.limits;
         let is_exempt = limits.requests_per_s.or(limits.requests_per_min).is_some()
             && self.authenticate(head.key, &head.connection).is_err();
-        let (api, now) = (head.target.form.api, self.host.now());
+        let api = head.target.form.api;
+        let now = self.host.now();
         let permits = (!is_exempt).then(|| self.admission.enter_node(api, now)).transpose()?;
         let mut arrival = Arrival::started_at(now, &self.node, head, origin)?;
         arrival._node_permits = permits;
@@ -225,7 +227,8 @@ fn share_limits(
     dispatcher: &Dispatcher,
     stop: StopToken,
 ) {
-    let (snapshots, queue) = (node.snapshots.clone(), admission.limit_queue.clone());
+    let snapshots = node.snapshots.clone();
+    let queue = admission.limit_queue.clone();
     let pools = [dispatcher.egress().clone(), dispatcher.providers().clone()];
     let sharing = admission.limit_queue.shared_limits().start(
         &node.host,

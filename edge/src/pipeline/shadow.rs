@@ -156,7 +156,8 @@ impl ShadowCopy {
         call: &ParsedCall,
         settings: &ShadowTraffic,
     ) -> Result<(Self, ShadowSlot), DropReason> {
-        let (original, snapshot) = (&open.arrival, open.caller.snapshot());
+        let original = &open.arrival;
+        let snapshot = open.caller.snapshot();
         let body = call
             .body_to_copy()
             .filter(|_body| !open.details.has_stored_state)
@@ -183,7 +184,8 @@ impl ShadowCopy {
         }
         let slot = sender.load.acquire(settings, body.len())?;
         let request = RequestId::new(sender.node.host.wall(), sender.node.rng.next_u128());
-        let (target, headers) = (original.target.clone(), original.upstream_headers());
+        let target = original.target.clone();
+        let headers = original.upstream_headers();
         let head = RequestHead {
             request,
             key: original.key,
@@ -200,7 +202,8 @@ impl ShadowCopy {
     }
 
     async fn run(self, sender: &ShadowSender) {
-        let (model, metrics) = (self.candidate.model.name.clone(), &sender.node.metrics.shadow);
+        let model = self.candidate.model.name.clone();
+        let metrics = &sender.node.metrics.shadow;
         let (call, mut route, mut state) = match self.admit(sender).await {
             Ok(admitted) => admitted,
             Err(reason) => return metrics.sampled(&model, reason.as_str()),
@@ -218,7 +221,8 @@ impl ShadowCopy {
     ) -> Result<(Box<ParsedCall>, Box<CallRoute>, CallState), DropReason> {
         let Self { request, body, candidate, pair } = self;
         let CallRequest { arrival, caller, details } = &request;
-        let (host, target) = (&sender.node.host, arrival.target.clone());
+        let host = &sender.node.host;
+        let target = arrival.target.clone();
         let reading = host.compute_if_large(body.len(), move || {
             let call = convert::read(&target, Bytes::copy_from_slice(&body)).ok();
             call.filter(|call| !call.may_have_effects()).map(Box::new)

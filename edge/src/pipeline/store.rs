@@ -88,7 +88,9 @@ impl ResponseStore {
         reply_memory: MemoryBudget,
         stop: StopToken,
     ) -> Arc<Self> {
-        let (host, config, metrics) = (&node.host, settings.responses, node.metrics.store.clone());
+        let host = &node.host;
+        let config = settings.responses;
+        let metrics = node.metrics.store.clone();
         let table = |kind, (total, per_tenant)| {
             let limits = TableLimits { total, per_tenant, retention: config.retention };
             Lock::new(RecordTable::new(kind, limits, metrics.clone()))
@@ -115,7 +117,8 @@ impl ResponseStore {
             unowned: Lock::new(lookup::UnownedIds::with_capacity(lookup::MAX_UNOWNED_IDS)),
             quota: Lock::default(),
         });
-        let (store, snapshots) = (Arc::clone(&started), node.snapshots.clone());
+        let store = Arc::clone(&started);
+        let snapshots = node.snapshots.clone();
         drop(host.spawn("response-store", async move {
             tokio::select! {
                 biased;
@@ -133,7 +136,8 @@ impl ResponseStore {
         if record.turn.is_some() && !self.config.store {
             return false;
         }
-        let (number, now) = (self.node.host.random_u128(), self.node.host.wall());
+        let number = self.node.host.random_u128();
+        let now = self.node.host.wall();
         let is_stored = self.table_of(&record).lock().insert(number, record, now);
         self.metrics.count(if is_stored { "stored" } else { "too_large" });
         self.changed.notify_one();
@@ -243,7 +247,8 @@ impl ResponseStore {
 
     /// Removes expired records, and those of tenants that have opted out or may no longer use this region.
     pub(crate) fn sweep(&self, snapshots: &SnapshotStore) {
-        let (snapshot, now) = (snapshots.load(), self.node.host.retention_wall());
+        let snapshot = snapshots.load();
+        let now = self.node.host.retention_wall();
         self.quota.lock().sweep(self.node.host.now());
         for (table, has_prompts) in [(&self.turns, true), (&self.ids, false)] {
             table.lock().sweep(now, |name| {

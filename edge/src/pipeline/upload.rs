@@ -117,7 +117,8 @@ impl MultipartForm {
         parser: Option<MultipartParser>,
     ) -> Result<Self, Rejection> {
         let header = |name| headers.get(name)?.to_str().ok();
-        let (limit, timeout) = (uploads.max_bytes, uploads.timeout);
+        let limit = uploads.max_bytes;
+        let timeout = uploads.timeout;
         if header(CONTENT_LENGTH)
             .is_some_and(|length| !length.parse().is_ok_and(|length: usize| length <= limit))
         {
@@ -247,7 +248,8 @@ impl FormReader<'_> {
     }
 
     async fn handle_item(&mut self, item: MultipartItem) -> Result<(), Rejection> {
-        let (at, count) = (self.writer.size(), self.parts.len());
+        let at = self.writer.size();
+        let count = self.parts.len();
         match (item, self.parts.last_mut()) {
             (MultipartItem::PartHeader(_), _) if count >= MAX_PARTS => {
                 return Err(MultipartError("it has more than 64 parts; send fewer").into());
@@ -266,7 +268,8 @@ impl FormReader<'_> {
 
     async fn finish(self, boundary: String) -> Result<MultipartForm, Rejection> {
         let Self { mut parts, writer, mut digest } = self;
-        let (stored, mut remaining) = (writer.finish().await?, MAX_TEXT_BYTES as u64);
+        let stored = writer.finish().await?;
+        let mut remaining = MAX_TEXT_BYTES as u64;
         for part in &mut parts {
             digest
                 .iter_mut()

@@ -97,7 +97,8 @@ mod tests {
     fn three_overbilled_calls_raise_the_alarm_unless_they_are_far_apart_or_one_tenants_among_others() {
         let latch = Latch { site: "eu".parse().unwrap(), model: "m".parse().unwrap(), replica: None };
         let raises = |(callers, gap_s, tenants): (&str, u64, usize)| {
-            let (mut audit, mut now) = (OverbillingAudit::default(), Mono::ZERO);
+            let mut audit = OverbillingAudit::default();
+            let mut now = Mono::ZERO;
             for tenant in callers.split(' ') {
                 now = now + Duration::from_secs(gap_s);
                 audit.record(latch.clone(), &tenant.parse().unwrap(), now);

@@ -41,7 +41,9 @@ impl RegionSteering {
     ) -> Option<InFlightGuard> {
         let chosen = planned.steered.as_deref().filter(|_| !head.is_verification())?;
         let RouterDecision { pool, decision, .. } = chosen;
-        let (site, began, is_prompt) = (decision.site, self.host.now(), head.responds_early());
+        let site = decision.site;
+        let began = self.host.now();
+        let is_prompt = head.responds_early();
         let mut attempt = pool.router.lock().begin(*decision, began);
         if !is_prompt {
             attempt.ignore_time();

@@ -64,9 +64,12 @@ impl RegionSteering {
 
     /// Receives a connection's load reports until it ends.
     pub(crate) async fn receive_load_reports(&self, connection: &MeshConnection, prefixes: &SharedPrefixes) {
-        let (peer, mut newest) = (connection.peer(), 0);
+        let peer = connection.peer();
+        let mut newest = 0;
         while let Some(report) = connection.datagram::<LoadDatagram>().await {
-            let (is_sibling, now, mut changed) = (peer.region == self.home, self.host.now(), Vec::new());
+            let is_sibling = peer.region == self.home;
+            let now = self.host.now();
+            let mut changed = Vec::new();
             let mut neighbours = self.neighbours.lock();
             let Some(neighbour) = neighbours.all.get_mut(&peer.node) else { continue };
             report.prefixes.iter().for_each(|note| prefixes.apply(note, now));

@@ -64,7 +64,8 @@ pub(super) struct RouterDecision {
 
 impl SteeringContext {
     pub(crate) fn new(caller: &Caller, priority: Priority, prompt: PromptChain) -> Self {
-        let (principal, defaults) = (caller.principal(), SteeringPreferences::default());
+        let principal = caller.principal();
+        let defaults = SteeringPreferences::default();
         Self {
             residency: caller.residency().clone(),
             prompt,
@@ -139,9 +140,11 @@ impl RegionSteering {
         last_resort: bool,
     ) -> Option<PlannedAttempt> {
         prefer_receivers(&mut paths, steering_context.conversation(), bound.likely);
-        let (routers, now, model) = (self.routers.load(), self.host.now(), &candidate.model);
-        let (ids, latched) =
-            (&routers.notice.ids, routers.latched.get(candidate.pool_name()).copied().unwrap_or_default());
+        let routers = self.routers.load();
+        let now = self.host.now();
+        let model = &candidate.model;
+        let ids = &routers.notice.ids;
+        let latched = routers.latched.get(candidate.pool_name()).copied().unwrap_or_default();
         let site = |path: &UpstreamPath| match path {
             UpstreamPath::Local => ids.region(&self.home),
             UpstreamPath::Peer(link) => ids.region(&link.region),
@@ -169,7 +172,8 @@ impl RegionSteering {
                     || steering_context.skip(model, (path, &self.home), "reports no replica in service")
             });
             let sites = || paths.iter().filter_map(|(site, _)| *site);
-            let (has_choice, offered) = (router.has_choice(), sites().collect());
+            let has_choice = router.has_choice();
+            let offered = sites().collect();
             let mut call = steering_context.call(pool, &routers, bound, offered);
             if has_choice && !steering_context.prompt.is_empty() {
                 let matches = self.prefixes.lookup(pool.scope, &steering_context.prompt, now);

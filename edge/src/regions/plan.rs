@@ -67,7 +67,8 @@ impl RegionSteering {
     }
 
     async fn receive_plans(&self, mut receiver: FrameReceiver) -> Result<(), MeshError> {
-        let (mut table, mut notice) = (TrafficTable::default(), Arc::default());
+        let mut table = TrafficTable::default();
+        let mut notice = Arc::default();
         loop {
             let update: PlanUpdate = receiver.expect(FrameKind::RPC_REPLY).await?;
             notice = update.metadata.map_or(notice, Arc::new);

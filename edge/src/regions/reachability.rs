@@ -40,7 +40,8 @@ impl LinkView {
     }
 
     fn refresh(&self, own: &Name, snapshots: &SnapshotStore, links: &mesh::PeerLinks) {
-        let (nodes, direct) = (snapshots.nodes(), Arc::clone(&self.direct.borrow()));
+        let nodes = snapshots.nodes();
+        let direct = Arc::clone(&self.direct.borrow());
         let mut rtts = links.rtts();
         for (node, rtt) in &mut rtts {
             if let Some(relay) = links.live(node).filter(|link| link.peer().role == Role::Central) {
@@ -62,7 +63,8 @@ impl LinkView {
         stop: StopToken,
     ) {
         let mut changes = snapshots.watch();
-        let (mut detours, mut direct) = (self.detours.subscribe(), self.direct.subscribe());
+        let mut detours = self.detours.subscribe();
+        let mut direct = self.direct.subscribe();
         let startup_end = host.now() + REFRESH_INTERVAL;
         while !stop.is_requested() {
             self.refresh(&own, &snapshots, &links);
@@ -84,7 +86,8 @@ impl LinkView {
     /// Dials disconnected links. The mesh allows one dial at a time and backs off after failures. Returns whether there
     /// were any.
     fn prepare(&self, links: &mesh::PeerLinks) -> bool {
-        let (seen, mut is_dialling) = (self.load(), false);
+        let seen = self.load();
+        let mut is_dialling = false;
         for link in seen.edges().iter().chain(seen.central()).filter(|link| link.rtt.is_none()) {
             links.prepare(&link.address());
             is_dialling = true;

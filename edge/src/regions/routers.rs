@@ -91,7 +91,8 @@ impl Routers {
         at: WallMs,
     ) -> Self {
         let CurrentPlan { schedule, notice, .. } = plan;
-        let (mut pools, mut latched) = (LookupMap::default(), BTreeMap::<_, SiteSet>::new());
+        let mut pools = LookupMap::default();
+        let mut latched = BTreeMap::<_, SiteSet>::new();
         for latch in notice.latches.iter().filter(|latch| latch.closes_site(&notice.latches.iter(), catalog))
         {
             if let Some(site) = notice.ids.site(&latch.site) {
@@ -111,7 +112,8 @@ impl Routers {
                 })
             });
             let speed = |site| SpeedProfile::effective(model.serving.speed, speeds.at(id, site));
-            let (profiles, mut router) = (profiles(model, &notice.ids, rtts, speed, at), pool.router.lock());
+            let profiles = profiles(model, &notice.ids, rtts, speed, at);
+            let mut router = pool.router.lock();
             router.configure(&profiles);
             for site in profiles.into_keys() {
                 let is_latched = latched.get(&model.name).is_some_and(|sites| sites.contains(site));

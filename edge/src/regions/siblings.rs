@@ -23,7 +23,8 @@ const SIGNAL_BYTES: usize = 20;
 pub(super) async fn send_changes(edge: &LocalEdge, regions: &RegionSteering, sequence: u64) {
     loop {
         edge.egress.prefixes().changed().await;
-        let (update, nodes) = (edge.egress.prefixes().take_changes(edge.host.now()), edge.snapshots.nodes());
+        let update = edge.egress.prefixes().take_changes(edge.host.now());
+        let nodes = edge.snapshots.nodes();
         let mut datagrams = pack(&in_flight_signals(update.in_flight), update.notes, sequence);
         let siblings = nodes.iter().filter(|node| node.role == Role::Edge && node.region == edge.region);
         let mut pause = Duration::ZERO;

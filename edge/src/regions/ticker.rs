@@ -63,7 +63,8 @@ pub(crate) fn dns_coordinates(config: &Config) -> BTreeMap<RegionName, Coordinat
 
 /// Restores the plan in `data` and keeps the view of regions up to date until `stop`.
 pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &Path, stop: StopToken) {
-    let (host, path) = (edge.host.clone(), data.join("plan"));
+    let host = edge.host.clone();
+    let path = data.join("plan");
     regions.restore(&path).await;
     let saving = host.spawn("plan-save", Arc::clone(&regions).save(path)).abort_on_drop();
     let mut ticker = RegionTicker {
@@ -114,7 +115,8 @@ impl RegionTicker {
     }
 
     fn tick(&mut self) {
-        let (now, nodes) = (self.edge.host.now(), self.edge.snapshots.nodes());
+        let now = self.edge.host.now();
+        let nodes = self.edge.snapshots.nodes();
         let edges: Vec<_> =
             nodes.iter().filter(|node| node.role == Role::Edge && node.name != self.edge.node).collect();
         self.edge
@@ -122,7 +124,8 @@ impl RegionTicker {
             .prefixes()
             .set_has_siblings(edges.iter().any(|edge| edge.region == self.edge.region));
         self.ticks += 1;
-        let (sends_loads, digests) = (self.ticks.is_multiple_of(2), self.ticks.is_multiple_of(8));
+        let sends_loads = self.ticks.is_multiple_of(2);
+        let digests = self.ticks.is_multiple_of(8);
         self.subscribe_to_central(&nodes);
         if digests {
             self.exchange_speeds(&edges);
@@ -160,12 +163,14 @@ impl RegionTicker {
     }
 
     fn refresh_routers(&mut self, is_due: bool, now: Mono) {
-        let (snapshot, plan) = (self.edge.snapshots.load(), self.regions.plan.borrow().clone());
+        let snapshot = self.edge.snapshots.load();
+        let plan = self.regions.plan.borrow().clone();
         let stamps = [snapshot.serving_stamp(), plan.schedule.table().stamp];
         if self.router_stamps.replace(stamps) == Some(stamps) && !is_due {
             return;
         }
-        let (notice, before) = (&plan.notice, self.regions.routers.load());
+        let notice = &plan.notice;
+        let before = self.regions.routers.load();
         for (name, site) in notice.ids.sites() {
             if notice.returns.get(&site) != before.notice.returns.get(&site) {
                 self.regions.audit.lock().reset_site(name);
@@ -214,7 +219,8 @@ impl RegionTicker {
 
     /// Applies each region's load from the edge that calls are sent to, which also knows its sibling edges' calls.
     fn apply_peer_loads(&self, silent: &BTreeSet<Name>, now: Mono) {
-        let (routers, mut seen) = (self.regions.routers.load(), SiteSet::NONE);
+        let routers = self.regions.routers.load();
+        let mut seen = SiteSet::NONE;
         for link in self.edge.view.load().edges().iter().filter(|link| !silent.contains(&link.node)) {
             let Some(site) = routers.notice.ids.region(&link.region).filter(|site| !seen.contains(*site))
             else {
@@ -236,10 +242,12 @@ impl RegionTicker {
 
     /// Reports this region's load to its own routers and to other regions, and this edge's calls to its sibling edges.
     fn send_load_reports(&self, edges: &[&NodeAddr], now: Mono) -> BTreeMap<ModelName, PoolLoad> {
-        let (routers, egress, neighbours) =
-            (self.regions.routers.load(), &self.edge.egress, self.regions.neighbours.lock());
+        let routers = self.regions.routers.load();
+        let egress = &self.edge.egress;
+        let neighbours = self.regions.neighbours.lock();
         let own = egress.loads(|replica| neighbours.in_flight(replica).unwrap_or_default());
-        let (home, mut loads) = (routers.notice.ids.region(&self.edge.region), Vec::new());
+        let home = routers.notice.ids.region(&self.edge.region);
+        let mut loads = Vec::new();
         for (home, pool, load) in
             own.iter().filter_map(|(model, load)| Some((home?, routers.pools.get(model)?, load)))
         {
@@ -286,7 +294,8 @@ impl RegionTicker {
 
     /// Tells the edges of other regions which sites have this edge's new prompts.
     fn announce_prompts(&self, edges: &[&NodeAddr]) {
-        let (routers, all) = (self.regions.routers.load(), self.regions.take_announcements());
+        let routers = self.regions.routers.load();
+        let all = self.regions.take_announcements();
         for edge in edges.iter().filter(|edge| !all.is_empty() && edge.region != self.edge.region) {
             let site = routers.notice.ids.region(&edge.region);
             let Some((site, rtt)) = site.and_then(|site| self.rtts.get_key_value(&site)) else { continue };
@@ -322,7 +331,8 @@ impl RegionTicker {
     }
 
     fn probe_sites(&self, now: Mono) {
-        let (routers, random) = (self.regions.routers.load(), self.regions.rng.next_u64());
+        let routers = self.regions.routers.load();
+        let random = self.regions.rng.next_u64();
         for pool in routers.pools.values() {
             let mut router = pool.router.lock();
             self.silent.iter().for_each(|site| router.mark_unreachable(site, now, random));
@@ -344,9 +354,12 @@ impl RegionTicker {
     }
 
     fn digest(&self, own: BTreeMap<ModelName, PoolLoad>, now: Mono) -> EdgeObservations {
-        let (routers, mut pools, mut statuses) = (self.regions.routers.load(), BTreeMap::new(), Vec::new());
+        let routers = self.regions.routers.load();
+        let mut pools = BTreeMap::new();
+        let mut statuses = Vec::new();
         for (model, pool) in &routers.pools {
-            let (mut router, occupancy) = (pool.router.lock(), own.get(model).map(|load| &load.occupancy));
+            let mut router = pool.router.lock();
+            let occupancy = own.get(model).map(|load| &load.occupancy);
             statuses.extend(router.statuses());
             // A router reports nothing about a latched site, or when most of its sites are down; central's verdict must
             // not wait for that.
@@ -369,7 +382,8 @@ impl RegionTicker {
         self.regions.metrics.set_site_models(statuses.into_iter().filter_map(|(site, status)| {
             Some((routers.notice.ids.name(site)?.to_string(), status.as_str()))
         }));
-        let (snapshot, is_draining) = (self.edge.snapshots.load(), self.edge.draining.is_requested());
+        let snapshot = self.edge.snapshots.load();
+        let is_draining = self.edge.draining.is_requested();
         let missed =
             self.regions.registrations.missed(snapshot.catalog(), &self.edge.region, is_draining, now);
         let (discovered, mut problems) = self.regions.discovered.lock().clone();

@@ -74,7 +74,8 @@ impl TrafficCounter {
 
     /// Returns and resets the counts, which cover `span`.
     pub(super) fn take_report(&self, span: Duration) -> TrafficReport {
-        let (mut rows, mut idle) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut idle = Vec::new();
         for (key, counts) in self.rows.load_full().iter() {
             if let Some(taken) = counts.take() {
                 counts.idle_reports.store(0, Relaxed);
@@ -145,7 +146,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn key(tenant: usize, model: usize) -> TrafficKey {
-        let (tenant, model) = (format!("t{tenant}").parse().ok(), format!("m{model}").parse().ok());
+        let tenant = format!("t{tenant}").parse().ok();
+        let model = format!("m{model}").parse().ok();
         TrafficKey { tenant, model, site: None }
     }
 

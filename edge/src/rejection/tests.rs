@@ -79,7 +79,8 @@ async fn exceeded(spent: u64, most: u64) -> String {
         horizon_ms: 60_000,
         credit: base::Since::default(),
     };
-    let (limit, spent) = (budget.limit, Amount(spent));
+    let limit = budget.limit;
+    let spent = Amount(spent);
     let refusal = BudgetError::Exceeded { budget: budget.id, limit, spent, waited: true };
     let noon = WallMs::from_millis(1_764_504_000_000);
     let denied = AdmissionError::Budget(refusal, Some((std::sync::Arc::new(budget), Amount(most))));

@@ -13,7 +13,8 @@ const LIFETIME: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn a_key_depends_on_every_byte_and_on_the_length_the_tenant_and_the_process() {
-    let (secret, mut text) = (FingerprintSecret::default(), vec![0; 300]);
+    let secret = FingerprintSecret::default();
+    let mut text = vec![0; 300];
     let own = begin(&secret, "a");
     let mut keys =
         BTreeSet::from([own.key(&[&text]), own.key(&[&text[1..]]), own.key(&[&text[..9], &text[9..]])]);
@@ -63,8 +64,10 @@ async fn only_the_masked_text_of_a_copy_is_hashed_again() {
 
 #[tokio::test]
 async fn a_full_table_keeps_the_results_of_a_small_tenant() {
-    let (secret, table) = (FingerprintSecret::default(), ResultTable::new(100_000, LIFETIME));
-    let (small, large) = (begin(&secret, "small"), begin(&secret, "large"));
+    let secret = FingerprintSecret::default();
+    let table = ResultTable::new(100_000, LIFETIME);
+    let small = begin(&secret, "small");
+    let large = begin(&secret, "large");
     table.insert(&small, ResultKey(0), 's', 1_000);
     (0..500).for_each(|key| table.insert(&large, ResultKey(key), 'l', 1_000));
     assert_eq!(table.get(&small, ResultKey(0)), Some('s'));
@@ -73,8 +76,8 @@ async fn a_full_table_keeps_the_results_of_a_small_tenant() {
 
 #[tokio::test]
 async fn a_result_goes_when_it_is_idle_or_its_tenant_is_deleted_or_turns_retention_off() {
-    let (request, table) =
-        (begin(&FingerprintSecret::default(), "acme"), ResultTable::new(100_000, LIFETIME));
+    let request = begin(&FingerprintSecret::default(), "acme");
+    let table = ResultTable::new(100_000, LIFETIME);
     let stays = |catalog: &Catalog, deleted: &[TenantId], idle: Duration| {
         table.insert(&request, ResultKey(0), (), 0);
         table.sweep(&Retention { catalog, deleted, now: request.created + idle });

@@ -46,7 +46,8 @@ impl ExternalCaller {
     /// The inverse of [`Self::key_hash`]. The binding of a real key's hash does not exist.
     pub(crate) fn of(hash: &KeyHash) -> Option<Self> {
         let (binding, rest) = hash.0.split_first_chunk::<16>()?;
-        let (subject, user) = (rest.first_chunk::<8>()?, rest.last_chunk::<8>()?);
+        let subject = rest.first_chunk::<8>()?;
+        let user = rest.last_chunk::<8>()?;
         let user = Some(u64::from_be_bytes(*user)).filter(|user| *user != 0).map(UserHash);
         Some(Self { binding: BindingId(*binding), subject: u64::from_be_bytes(*subject), user })
     }
@@ -87,7 +88,8 @@ impl ExternalPrincipals {
         tenants: &BTreeSet<&TenantName>,
         compile: impl Fn(Key) -> Option<Principal>,
     ) -> Self {
-        let (mut next, mut affected) = (self.clone(), tenants.clone());
+        let mut next = self.clone();
+        let mut affected = tenants.clone();
         affected.extend(old.apps.diff(&new.apps).map(|app| &app.key.0));
         for issuer in old.issuers.0.diff(&new.issuers.0) {
             if issuer.old.zip(issuer.new).is_none_or(|(old, new)| old.clients != new.clients) {

@@ -36,7 +36,8 @@ impl ConfigSnapshot {
         home: &RegionName,
         now: Mono,
     ) -> SnapshotStore {
-        let (providers, models) = (self.catalog.providers.clone(), self.catalog.models.clone());
+        let providers = self.catalog.providers.clone();
+        let models = self.catalog.models.clone();
         let mut catalog = Catalog { epoch: self.catalog.epoch, providers, models, ..Catalog::default() };
         let model = restrict(model, upstreams, &mut catalog);
         own_caller()
@@ -114,7 +115,9 @@ fn restrict(model: &Model, upstreams: UpstreamKind, catalog: &mut Catalog) -> Mo
 
 /// The tenant, app and key under which `usage` reports verification.
 fn own_caller() -> [CatalogObject; 3] {
-    let (tenant, limits, priority) = (TenantName::mesh(), Limits::default(), Priority::Interactive);
+    let tenant = TenantName::mesh();
+    let limits = Limits::default();
+    let priority = Priority::Interactive;
     let name: Name = CALLER_NAME.parse().unwrap_or_else(|_invalid| Name::mesh());
     [
         CatalogObject::Tenant(Tenant {

@@ -195,7 +195,8 @@ impl PrincipalIndex {
     /// The index for the consistent catalog `new`, given that this is the index for `old`. Remaining limiters keep
     /// their state.
     pub(super) fn successor(&self, old: &Catalog, new: &Catalog, now: Mono) -> Self {
-        let (mut next, mut affected) = (self.clone(), AffectedPrincipals::default());
+        let mut next = self.clone();
+        let mut affected = AffectedPrincipals::default();
         for tenant in old.tenants.diff(&new.tenants) {
             set_limiter(&mut next.tenant_limiters, tenant.key, tenant.new.map(|new| new.limits), now);
             affected.tenants.insert(tenant.key);

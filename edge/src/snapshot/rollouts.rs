@@ -148,8 +148,8 @@ impl TrackerState {
     }
 
     fn take_report(&mut self, now: Mono) -> Option<RolloutReport> {
-        let (CanaryRollout { name, seed, period, is_promoted, .. }, counts) =
-            (&*self.rollout, self.monitor.counts());
+        let CanaryRollout { name, seed, period, is_promoted, .. } = &*self.rollout;
+        let counts = self.monitor.counts();
         let interval = match (self.fault, self.has_news) {
             (Some(_), _) => FAULT_INTERVAL,
             (None, _) if *is_promoted || *counts == PeriodCounts::default() => return None,

@@ -20,7 +20,8 @@ proptest! {
     fn a_series_of_changes_gives_the_holders_that_the_whole_configuration_gives(
         rounds in prop::collection::vec(prop::collection::vec((0u8..10, 0u8..4, any::<bool>(), 0u8..4), 1..4), 40),
     ) {
-        let (changed, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
+        let changed = SnapshotStore::new("eu".parse().unwrap());
+        let mut catalog = base();
         for round in rounds {
             for random in round {
                 catalog.apply(change(&catalog, random));
@@ -38,7 +39,8 @@ proptest! {
 
 #[test]
 fn one_more_key_leaves_other_holders_and_offers_as_they_are() {
-    let (snapshots, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
+    let snapshots = SnapshotStore::new("eu".parse().unwrap());
+    let mut catalog = base();
     catalog.apply(key(0, "t0", 0));
     snapshots.install(Stamp::default(), catalog.clone(), Mono::ZERO);
     let before = snapshots.load();
@@ -53,7 +55,8 @@ fn one_more_key_leaves_other_holders_and_offers_as_they_are() {
 
 #[test]
 fn a_key_that_has_made_calls_follows_the_attributes_and_guardrails_of_its_app() {
-    let (snapshots, mut catalog) = (SnapshotStore::new("eu".parse().unwrap()), base());
+    let snapshots = SnapshotStore::new("eu".parse().unwrap());
+    let mut catalog = base();
     catalog.apply(key(0, "t0", 0));
     for (environment, team, guardrail) in [
         (None, None, None),
@@ -105,7 +108,9 @@ fn tenant(name: &str, weight: u32) -> Change {
 
 fn key(number: u8, tenant: &str, hash: u8) -> Change {
     let template = fixtures::catalog().keys.values().next().unwrap().clone();
-    let (name, tenant, app) = (name("k", number), tenant.parse().unwrap(), "a".parse().unwrap());
+    let name = name("k", number);
+    let tenant = tenant.parse().unwrap();
+    let app = "a".parse().unwrap();
     Change::Put(CatalogObject::Key(Key { name, tenant, app, hash: KeyHash([hash; 32]), ..template }))
 }
 
@@ -131,6 +136,7 @@ fn change(catalog: &Catalog, (kind, number, is_first, value): Drawn) -> Change {
         _ => BudgetScope::Key(name("k", value)),
     };
     let template = fixtures::budget("b", Unit::Tokens);
-    let (id, limit) = (BudgetId(number.into()), Amount(value.into()));
+    let id = BudgetId(number.into());
+    let limit = Amount(value.into());
     Change::Put(CatalogObject::Budget(Budget { id, name: name("b", number), scope, limit, ..template }))
 }

@@ -41,7 +41,8 @@ fn a_key_leads_to_its_holder_its_budgets_and_a_gate_that_outlives_the_snapshot()
 #[test]
 fn of_a_million_keys_only_those_in_the_configuration_have_a_gate() {
     let limits = Limits { requests_per_s: Some(10), ..Limits::default() };
-    let (mut limiters, mut former) = (BTreeMap::new(), Vec::<std::sync::Weak<_>>::new());
+    let mut limiters = BTreeMap::new();
+    let mut former = Vec::<std::sync::Weak<_>>::new();
     for first in (0..1_000_000).step_by(1_000) {
         limiters = carry_over((first..first + 1_000).map(|key| (key, limits)), &limiters, Mono::ZERO);
         assert_eq!(limiters.len(), 1_000);

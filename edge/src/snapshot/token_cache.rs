@@ -71,7 +71,8 @@ impl TokenCache {
         now: WallMs,
     ) -> Result<KeyHash, TokenError> {
         let verified = jwt::verify(token, snapshot.catalog().issuers.values(), Purpose::Client, now)?;
-        let (issuer, client) = (verified.issuer, jwt::map_client(&verified)?);
+        let issuer = verified.issuer;
+        let client = jwt::map_client(&verified)?;
         let tenant = snapshot.catalog().tenants.get(client.tenant).ok_or(TokenError::Unmapped)?.id();
         let caller = ExternalCaller {
             binding: BindingId::of_mapping(issuer, client.mapping, &tenant, client.app),
@@ -92,7 +93,8 @@ impl TokenCache {
     /// for it, so GMAC under a secret key, a universal hash, first reduces the token to one block. The nonce can be fixed,
     /// because the tag is never revealed: lookup timing depends only on its SHA-256.
     fn locate(&self, token: &[u8]) -> Option<(&Lock<Shard>, u128)> {
-        let (key, nonce) = (self.fingerprint_key.as_ref()?, Nonce::assume_unique_for_key([0; 12]));
+        let key = self.fingerprint_key.as_ref()?;
+        let nonce = Nonce::assume_unique_for_key([0; 12]);
         let tag = key.seal_in_place_separate_tag(nonce, Aad::from(token), &mut []).ok()?;
         let hash = digest::digest(&digest::SHA256, tag.as_ref());
         let (fingerprint, rest) = hash.as_ref().split_first_chunk::<16>()?;

@@ -9,7 +9,8 @@ use crate::ingress::ClientCertificate;
 
 #[test]
 fn a_mutated_client_certificate_claims_a_bounded_number_of_keys() {
-    let (host, validity) = (runtime::Host::real(), Duration::from_secs(60));
+    let host = runtime::Host::real();
+    let validity = Duration::from_secs(60);
     let authority = pki::create_listener_authority(&host, &"test".parse().unwrap(), validity).unwrap();
     let names: Vec<String> = (0..20).map(|number| format!("client-{number}.example")).collect();
     let issued = pki::issue_listener(&host, &authority, &names, validity).unwrap();

@@ -127,7 +127,10 @@ impl Sample {
         window_bytes: usize,
     ) -> Self {
         let mut windows = (0..strata).map(|stratum| window(stratum, strata, window_bytes, total)).peekable();
-        let (mut sample, mut start, mut milli_tokens, mut bytes) = (Self::default(), 0, 0, 0);
+        let mut sample = Self::default();
+        let mut start = 0;
+        let mut milli_tokens = 0;
+        let mut bytes = 0;
         for text in texts {
             let end = start + text.bytes.len();
             while let Some(window) = windows.peek().filter(|window| window.start < end) {
@@ -156,7 +159,8 @@ impl Sample {
 
 /// The window of a stratum of `total` bytes. Its offset varies, so that the windows do not follow a period of the text.
 fn window(stratum: usize, strata: usize, bytes: usize, total: usize) -> Range<usize> {
-    let (start, end) = (stratum.saturating_mul(total) / strata, (stratum + 1).saturating_mul(total) / strata);
+    let start = stratum.saturating_mul(total) / strata;
+    let end = (stratum + 1).saturating_mul(total) / strata;
     let hash = crc32c::crc32c(&(stratum as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
     let start = start + hash as usize % ((end - start).saturating_sub(bytes) + 1);
     start..start + bytes

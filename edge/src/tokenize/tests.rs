@@ -29,7 +29,9 @@ async fn a_call_is_counted_for_known_tokenizers_and_estimated_for_others() {
 
 #[tokio::test]
 async fn of_a_conversation_only_new_and_short_texts_are_counted_and_a_short_turn_stays_inline() {
-    let (counting, history, next) = (TokenCounter::new(), PROSE.repeat(400), PROSE.repeat(2));
+    let counting = TokenCounter::new();
+    let history = PROSE.repeat(400);
+    let next = PROSE.repeat(2);
     let count = |texts: &[&str], is_inline| {
         let input = input(&counting, Operation::Chat, &chat(texts), "o200k_base");
         counting.0.count_input(&input, is_inline).map(|(_tokens, bytes)| (bytes.new, bytes.reused))
@@ -79,7 +81,8 @@ async fn of_a_huge_call_the_first_part_is_counted_and_bytes_bound_the_rest() {
 
 #[tokio::test]
 async fn a_model_is_counted_by_the_file_that_it_names() {
-    let (counting, dir) = (TokenCounter::new(), tempfile::tempdir().unwrap());
+    let counting = TokenCounter::new();
+    let dir = tempfile::tempdir().unwrap();
     let pinned = format!("tiny@sha256:{}", hex(TINY.as_bytes()));
     let other = format!("tiny@sha256:{}", "0".repeat(64));
     let names = ["tiny", &pinned, &other, "broken", "../tiny"];
@@ -101,7 +104,8 @@ async fn a_model_is_counted_by_the_file_that_it_names() {
 
 #[tokio::test]
 async fn an_embedding_is_counted_with_what_its_tokenizer_puts_around_it() {
-    let (counting, dir) = (TokenCounter::new(), tempfile::tempdir().unwrap());
+    let counting = TokenCounter::new();
+    let dir = tempfile::tempdir().unwrap();
     put(dir.path(), "tiny.json", TINY).await;
     read(&counting, dir.path(), &["tiny"]).await;
     let body = r#"{"model":"tiny","input":[" the"," the pilot"]}"#;
@@ -111,7 +115,8 @@ async fn an_embedding_is_counted_with_what_its_tokenizer_puts_around_it() {
 
 #[tokio::test]
 async fn bytes_bound_what_a_tokenizer_may_rewrite_into_more() {
-    let (counting, dir) = (TokenCounter::new(), tempfile::tempdir().unwrap());
+    let counting = TokenCounter::new();
+    let dir = tempfile::tempdir().unwrap();
     put(dir.path(), "tiny.json", TINY).await;
     read(&counting, dir.path(), &["tiny"]).await;
     // The note is four bytes, and three characters of four bytes after normalization.

@@ -23,7 +23,8 @@ const CLASSES: u16 = 200;
 const NOW: Mono = Mono::from_nanos(1_000_000_000);
 
 fn main() {
-    let (schedule, mut rng) = (schedule(), Rng::with_seed(1));
+    let schedule = schedule();
+    let mut rng = Rng::with_seed(1);
     let routers: Vec<_> = (0..CLASSES).map(|_| router(&schedule, &mut rng)).collect();
     let mut decide = || {
         let call = call(&mut rng);

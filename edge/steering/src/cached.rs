@@ -34,7 +34,8 @@ impl CachedInput {
         let conversation = prompt.key().map(|key| (chain_hash(key, 0) >> 32) as u32);
         let mut cached = Self { conversation, shared: matches.popular(input), ..Self::default() };
         for site in sites.iter() {
-            let (target, mut tokens) = (Self::target(site), cached.shared);
+            let target = Self::target(site);
+            let mut tokens = cached.shared;
             if matches.age(target).is_none_or(|age| age < CACHE_LIFETIME) {
                 tokens = tokens.max(matches.cached(target, input));
                 if matches.holds(target) {

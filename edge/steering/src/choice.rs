@@ -64,7 +64,8 @@ impl PoolRouter {
         };
         let warm = call.cached.holder().filter(|site| open.contains(*site));
         let score = |target: &SiteTarget, reason| target.score(call, reason, now);
-        let (first, second) = (planned(first)?, planned(second)?);
+        let first = planned(first)?;
+        let second = planned(second)?;
         let mut best = score(first, ChoiceReason::Drawn);
         if second.site != first.site {
             best = cheaper(best, score(second, ChoiceReason::Drawn));
@@ -166,9 +167,12 @@ impl PoolRouter {
         now: Mono,
     ) -> Result<SiteSet, NoSiteError> {
         let [mut permitted, mut reachable, mut ordered, mut trusted, mut live] = [SiteSet::NONE; 5];
-        let (mut all, mut healthy, mut down) = (0.0, 0.0, 0.0);
+        let mut all = 0.0;
+        let mut healthy = 0.0;
+        let mut down = 0.0;
         for target in self.among(eligible) {
-            let (order, share) = (schedule.share(target.site, now), target.breaker.share(now));
+            let order = schedule.share(target.site, now);
+            let share = target.breaker.share(now);
             if order <= 0.0 || target.breaker.status() == SiteStatus::Latched {
                 continue;
             }

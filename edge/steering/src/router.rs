@@ -143,7 +143,8 @@ impl PoolRouter {
 
     /// Records an attempt's first byte or failure.
     pub fn record(&mut self, attempt: &mut SiteAttempt, outcome: BreakerOutcome, now: Mono, random: u64) {
-        let (site, learns_speed) = (attempt.decision.site, self.options.learns_speed);
+        let site = attempt.decision.site;
+        let learns_speed = self.options.learns_speed;
         let Some(target) = self.target_mut(site) else { return };
         target.record(outcome, attempt.began, now, random);
         let was_timed = attempt.is_waiting;

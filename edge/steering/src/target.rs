@@ -125,7 +125,8 @@ impl SiteTarget {
 
     pub(crate) fn score(&self, call: &SteeringRequest, reason: ChoiceReason, now: Mono) -> ScoredSite {
         let SiteProfile { rtt, speed, rates, egress, .. } = &self.profile;
-        let (factor, cached) = (self.correction.factor(now), call.cached.at(self.site).min(call.input));
+        let factor = self.correction.factor(now);
+        let cached = call.cached.at(self.site).min(call.input);
         let prefill = speed.prefill(call.input, cached);
         let nominal = self.load.wait(speed, self.replicas(), now).saturating_add(prefill);
         let first_byte = rtt.as_secs_f64() + factor * nominal.as_secs_f64();

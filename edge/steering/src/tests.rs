@@ -184,7 +184,8 @@ proptest! {
         let mut edge = Edge::new();
         for step in steps {
             edge.inject_fault(step);
-            let (call, random) = (SteeringRequest { allowed: SiteSet(allowed), tried: SiteSet(tried), ..edge.call }, edge.rng.u128(..));
+            let call = SteeringRequest { allowed: SiteSet(allowed), tried: SiteSet(tried), ..edge.call };
+            let random = edge.rng.u128(..);
             (0..50).for_each(|_| edge.router.arrive(call.class, call.input, call.output));
             let hedge = edge.router.hedge(&call, &edge.schedule, edge.now, random);
             let nearest = edge.router.decide_nearest_first((0..4).map(site), &call, &edge.schedule, edge.now, random);
@@ -220,8 +221,8 @@ struct Edge {
 
 impl Edge {
     fn new() -> Self {
-        let (now, call) =
-            (Mono::ZERO, SteeringRequest::new(ClassId(0), SiteSet::ALL, Tokens(1_000), Tokens(200)));
+        let now = Mono::ZERO;
+        let call = SteeringRequest::new(ClassId(0), SiteSet::ALL, Tokens(1_000), Tokens(200));
         let mut edge = Self {
             router: PoolRouter::new(RouterOptions::default(), now),
             schedule: PlanState::default(),
@@ -269,7 +270,9 @@ impl Edge {
 
     /// Injects failures, lost probes, and nonsensical reports, plans and calls.
     fn inject_fault(&mut self, (kind, index, n): (u8, usize, u32)) {
-        let (site, span, huge) = (site(index), Duration::from_millis(n.into()), u64::from(n).pow(2));
+        let site = site(index);
+        let span = Duration::from_millis(n.into());
+        let huge = u64::from(n).pow(2);
         match kind {
             0 => self.fail(index, BreakerOutcome::Unreachable),
             1 => self.fail(index, BreakerOutcome::Failed),

@@ -79,7 +79,8 @@ fn config(url: &str, path: Option<&str>) -> wire::catalog::Catalog {
 }
 
 async fn start_server() -> (String, Models, TestServer) {
-    let (host, models) = (Host::real(), ["llama", "foreign"].map(|name| (name.to_owned(), "/".to_owned())));
+    let host = Host::real();
+    let models = ["llama", "foreign"].map(|name| (name.to_owned(), "/".to_owned()));
     let models: Models = Arc::new(Lock::new(models.into()));
     let served = Arc::clone(&models);
     let handler = Handler::immediate(move |request| {

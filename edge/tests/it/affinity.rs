@@ -51,8 +51,8 @@ async fn another_edge_of_the_region_learns_where_a_document_went() {
     };
     let is_known = |document| {
         let json = IndexedJson::new(body(APIS[0].1, document, 0).into());
-        let (scope, chain) =
-            (AffinityId::replicas(&"m".parse().unwrap()), describe_prompt(&json, tenant_seed(&tenant), None));
+        let scope = AffinityId::replicas(&"m".parse().unwrap());
+        let chain = describe_prompt(&json, tenant_seed(&tenant), None);
         edges[1].edge.egress.prefixes().lookup(scope, &chain, edges[1].host.now()).longest(Tokens(1))
             == Tokens(1)
     };
@@ -74,7 +74,8 @@ async fn another_edge_of_the_region_learns_where_a_document_went() {
 async fn a_clients_session_id_keeps_its_replica_except_under_round_robin() {
     for (serving, expected) in [("", [0, 0, 6]), ("balance: round_robin", [2, 2, 2])] {
         let (edges, servers) = start(&["here"], serving).await;
-        let (caller, (path, template)) = (edges[0].caller(), APIS[0]);
+        let caller = edges[0].caller();
+        let (path, template) = APIS[0];
         for document in 0..6 {
             let request = with(caller.post(path, body(template, document, 0)), "session-id", "one");
             caller.over(Transport::Plain1, request).await;
@@ -100,7 +101,10 @@ fn counts(servers: &[MockServer], text: &str) -> Vec<usize> {
 
 /// Edges in `regions`, and the three replicas of the model `m` in the region `here`.
 async fn start(regions: &[&str], serving: &str) -> (Vec<TestEdge>, Vec<MockServer>) {
-    let (host, mut edges, mut servers, mut replicas) = (Host::real(), Vec::new(), Vec::new(), Vec::new());
+    let host = Host::real();
+    let mut edges = Vec::new();
+    let mut servers = Vec::new();
+    let mut replicas = Vec::new();
     for name in ["a", "b", "c"] {
         let server = MockServer::start(&host, Behaviour::Complete).await;
         replicas.push(format!("{{name: {name}, region: here, url: '{}'}}", server.url));

@@ -114,8 +114,8 @@ async fn a_tenant_leaves_calls_and_connections_to_another() {
 /// Adds a second tenant, whose key is [`NEIGHBOUR`].
 fn add_neighbour(catalog: &mut Catalog) {
     let mut tenant = catalog.tenants.get("acme").unwrap().clone();
-    let (mut app, mut key) =
-        (catalog.apps.values().next().unwrap().clone(), catalog.keys.get("k1").unwrap().clone());
+    let mut app = catalog.apps.values().next().unwrap().clone();
+    let mut key = catalog.keys.get("k1").unwrap().clone();
     tenant.name = "other".parse().unwrap();
     (app.tenant, key.tenant) = (tenant.name.clone(), tenant.name.clone());
     (key.name, key.hash) = ("other".parse().unwrap(), test_kit::fixtures::hash(NEIGHBOUR));

@@ -106,7 +106,8 @@ async fn a_hit_obeys_the_keys_models_and_request_limits() {
 #[tokio::test]
 async fn a_replayed_stream_has_neither_the_cost_nor_the_debug_output_of_the_first() {
     let (world, _server) = start(CACHE, Behaviour::Words(&["hello"])).await;
-    let (caller, body) = (world.caller(), STREAM.replace("{\"model", "{\"max_tokens\":9,\"model"));
+    let caller = world.caller();
+    let body = STREAM.replace("{\"model", "{\"max_tokens\":9,\"model");
     let request = with(caller.post("/v1/messages", body), "x-portolan-cost", "true");
     let first =
         caller.over(Transport::Plain1, with(request.clone(), "x-portolan-debug", "true")).await.text();

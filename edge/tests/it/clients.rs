@@ -30,14 +30,16 @@ struct Authority {
 #[expect(clippy::disallowed_methods, reason = "the keys of clients are not drawn by a node")]
 impl Authority {
     fn new() -> Self {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let der = params.self_signed(&key).unwrap().der().to_vec();
         Self { issuer: Issuer::new(params, key), der }
     }
 
     fn issue(&self, name: &str, serial: u64, last_year: i32) -> (String, String) {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(serial.into());
         params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
@@ -154,7 +156,8 @@ async fn a_revoked_certificate_stops_on_its_open_connection_and_its_successor_wo
 async fn each_of_the_three_allow_lists_binds_and_a_forged_header_does_not_help() {
     let world =
         TestEdge::start(NO_SERVER, |_, catalog| policy(catalog).caller = allowing("127.0.0.0/8")).await;
-    let (client, open) = (world.caller(), world.edge.snapshots.load().catalog().clone());
+    let client = world.caller();
+    let open = world.edge.snapshots.load().catalog().clone();
     for over in ALL {
         assert_eq!(who(&client, over).await, "k1", "{over:?}");
     }

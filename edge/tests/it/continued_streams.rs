@@ -127,8 +127,8 @@ async fn a_stalled_anthropic_stream_is_billed_by_its_two_reports() {
 async fn a_stream_that_cannot_be_continued_ends_with_the_error_and_pays_for_its_text() {
     let tool =
         r#"data: {"choices":[{"index":0,"delta":{"tool_calls":[{"index":0,"function":{"name":"f"}}]}}]}"#;
-    let (plain, json_mode) =
-        (cut(&[word("One")]), CHAT.replacen('{', r#"{"response_format":{"type":"json_object"},"#, 1));
+    let plain = cut(&[word("One")]);
+    let json_mode = CHAT.replacen('{', r#"{"response_format":{"type":"json_object"},"#, 1);
     for (replicas, act, body, reason, requests) in [
         (1, plain.clone(), CHAT, "no_upstream", 1),
         (3, plain.clone(), CHAT, "attempts", 2),

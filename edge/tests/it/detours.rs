@@ -36,7 +36,8 @@ async fn a_call_takes_a_detour_in_one_attempt_with_its_stream_and_usage() {
 #[tokio::test]
 async fn a_caller_that_leaves_cancels_the_upstream_through_the_detour() {
     let triangle = Triangle::start(Behaviour::Silent).await;
-    let (host, caller) = (&triangle.here.host, triangle.here.caller());
+    let host = &triangle.here.host;
+    let caller = triangle.here.caller();
     let asking = caller.clone();
     let call = host.spawn("call", async move { asking.chat(CHAT).await }).abort_on_drop();
     triangle.server.open(1).await;
@@ -86,7 +87,9 @@ impl Triangle {
         catalog.models.clear();
         catalog.models.insert(remote.name.clone(), remote);
         let join = async |region: &str| TestEdge::join(&mesh, region, catalog.clone(), |_, _| {}).await;
-        let (here, middle, there) = (join("here").await, join("middle").await, join("there").await);
+        let here = join("here").await;
+        let middle = join("middle").await;
+        let there = join("there").await;
         let black_hole = host.datagram(([127, 0, 0, 1], 0).into()).unwrap();
         let cut = NodeAddr { mesh: black_hole.local_addr().unwrap(), ..there.address.clone() };
         for (world, far) in [(&here, &cut), (&middle, &there.address), (&there, &there.address)] {

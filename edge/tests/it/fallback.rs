@@ -26,7 +26,8 @@ const BOTH: &str = "stale_if_error_s: 60, last_resort: small";
 #[tokio::test]
 async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_failure() {
     let FallbackSetup { world, big, small } = FallbackSetup::start(BOTH, |_| {}).await;
-    let (caller, budget) = (world.caller(), fixtures::budget("all", Unit::NanoUsd));
+    let caller = world.caller();
+    let budget = fixtures::budget("all", Unit::NanoUsd);
     let _central = world.fund(&budget);
     let first = caller.chat(CHAT).await;
     assert_eq!(mark(&first), (200, None));
@@ -65,7 +66,8 @@ async fn the_ladder_goes_from_an_old_answer_over_the_last_resort_to_the_first_fa
 #[tokio::test]
 async fn an_old_answer_goes_only_to_the_key_that_got_it_and_wants_it() {
     let FallbackSetup { world, big, .. } = FallbackSetup::start("stale_if_error_s: 60", |_| {}).await;
-    let (caller, unkept) = (world.caller(), CHAT.replace("hi", "private"));
+    let caller = world.caller();
+    let unkept = CHAT.replace("hi", "private");
     let directed = async |body: &str, directives| {
         caller
             .over(Transport::Plain1, with(caller.post(PATH, body.to_owned()), "cache-control", directives))
@@ -258,10 +260,8 @@ struct FallbackSetup {
 impl FallbackSetup {
     async fn start(route: &str, adjust: impl FnOnce(&mut Config)) -> Self {
         let host = Host::real();
-        let (big, small) = (
-            MockServer::start(&host, Behaviour::Complete).await,
-            MockServer::start(&host, Behaviour::Complete).await,
-        );
+        let big = MockServer::start(&host, Behaviour::Complete).await;
+        let small = MockServer::start(&host, Behaviour::Complete).await;
         let model = |name, cap, server: &MockServer| {
             format!(
                 "{{name: {name}, {PRICE}, output_cap: {cap}, operations: [chat, transcriptions], audio: {{tokens_per_s: 1, most_tokens: 9}}, \

@@ -28,7 +28,8 @@ async fn a_request_of_two_lengths_is_read_by_its_chunks_and_nothing_is_smuggled_
     let chunks = format!("{:x}\r\n{CHAT}\r\n0\r\n\r\n", CHAT.len());
     let smuggled = format!("{HEAD}content-length: {}\r\n\r\n{CHAT}", CHAT.len());
     for (calls, length) in [(1, chunks.len() + smuggled.len()), (2, 3)] {
-        let (length, chunked) = (format!("content-length: {length}\r\n"), "transfer-encoding: chunked\r\n");
+        let length = format!("content-length: {length}\r\n");
+        let chunked = "transfer-encoding: chunked\r\n";
         for both in [format!("{length}{chunked}"), format!("{chunked}{length}connection: keep-alive\r\n")] {
             let before = server.requests().len();
             let bytes = format!("{HEAD}{both}\r\n{chunks}{smuggled}");

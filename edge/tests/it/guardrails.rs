@@ -115,8 +115,8 @@ fn tenant_guardrail(fields: &str) -> String {
 
 async fn apply(world: &TestEdge, yaml: &str) {
     let snapshot = world.edge.snapshots.load();
-    let (files, mut all) =
-        ([SourceFile { name: "test".into(), text: yaml.to_owned() }], snapshot.catalog().clone());
+    let files = [SourceFile { name: "test".into(), text: yaml.to_owned() }];
+    let mut all = snapshot.catalog().clone();
     let parsed = yaml::read(&files, &all, &BTreeSet::new(), &|_secret| fixtures::hash("sk-test")).unwrap();
     parsed.objects.into_iter().for_each(|object| all.apply(Change::Put(object)));
     world.install(snapshot.stamp().revision.0 + 1, all).await;

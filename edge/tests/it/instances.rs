@@ -60,7 +60,8 @@ async fn a_call_waits_for_a_place_when_every_server_is_full() {
         }
     })
     .await;
-    let (caller, held) = (world.caller(), world.caller());
+    let caller = world.caller();
+    let held = world.caller();
     let holding = host.spawn("holding", async move { held.chat(CHAT).await }).abort_on_drop();
     server.open(1).await;
     let waiting = host.spawn("waiting", async move { caller.chat(CHAT).await });
@@ -73,10 +74,8 @@ async fn a_call_waits_for_a_place_when_every_server_is_full() {
 #[tokio::test]
 async fn a_server_over_its_rate_is_passed_over() {
     let host = Host::real();
-    let (slow, other) = (
-        MockServer::start(&host, Behaviour::Complete).await,
-        MockServer::start(&host, Behaviour::Complete).await,
-    );
+    let slow = MockServer::start(&host, Behaviour::Complete).await;
+    let other = MockServer::start(&host, Behaviour::Complete).await;
     let url = other.url.clone();
     let world = TestEdge::start(&slow.url, |_, catalog| {
         let tiny = catalog.models.values_mut().next().unwrap();
@@ -184,10 +183,8 @@ impl HostClock for ManualClock {
 impl Pair {
     async fn start() -> Self {
         let host = Host::real();
-        let (sick, well) = (
-            MockServer::start(&host, Behaviour::Complete).await,
-            MockServer::start(&host, Behaviour::Complete).await,
-        );
+        let sick = MockServer::start(&host, Behaviour::Complete).await;
+        let well = MockServer::start(&host, Behaviour::Complete).await;
         let url = well.url.clone();
         let clock = Arc::new(ManualClock { real: Arc::clone(&host.parts().clock), nanos: AtomicU64::new(0) });
         let host =
@@ -220,7 +217,8 @@ impl Pair {
     }
 
     async fn others_go_elsewhere(&self, calls: usize) {
-        let (sick, well) = (self.sick.requests().len(), self.well.requests().len());
+        let sick = self.sick.requests().len();
+        let well = self.well.requests().len();
         for _call in 0..calls {
             self.call().await;
         }

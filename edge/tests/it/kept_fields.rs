@@ -108,7 +108,8 @@ fn request(source: usize, client: usize, slot: &str, sample: &str) -> Vec<u8> {
     if client == source {
         return body.into_bytes();
     }
-    let (api, place) = (ClientApi::ALL[source], UrlParams { model: "m", stream: false });
+    let api = ClientApi::ALL[source];
+    let place = UrlParams { model: "m", stream: false };
     let mut call = api.read_call(place, body.as_bytes(), &mut api.losses()).unwrap();
     if ClientApi::ALL[client] == ClientApi::Gemini {
         // Such a client gives the type of a URL, and turns reasoning off with a budget.
@@ -146,13 +147,15 @@ async fn forwarded(
 
 #[tokio::test]
 async fn every_kept_field_changes_what_its_target_receives() {
-    let (table, mut failures) = (dialect::support_table(), Vec::new());
+    let table = dialect::support_table();
+    let mut failures = Vec::new();
     let rows: Vec<Vec<&str>> =
         table.lines().map(|row| row.split('|').skip(1).map(str::trim).collect()).collect();
     for (target, (dialect, answer)) in TARGETS.into_iter().enumerate() {
         let model =
             format!("dialect: {dialect}, context: 200000, output_cap: 9000, traits: {TRAITS}, {PRICE}");
-        let (stage, mut plain) = (TwoEdgeSetup::start(&model).await, std::collections::BTreeMap::new());
+        let stage = TwoEdgeSetup::start(&model).await;
+        let mut plain = std::collections::BTreeMap::new();
         for row in rows.iter().filter(|row| row[5 + target] == "kept") {
             let sample = SAMPLES.lines().find(|line| line.split('|').next() == Some(row[0]));
             let sample: Vec<_> =
@@ -163,8 +166,8 @@ async fn every_kept_field_changes_what_its_target_receives() {
                 if row[1 + client] == "–" || (client != source && row[0].contains("thought")) {
                     continue;
                 }
-                let (with, without) =
-                    (request(source, client, sample[2], sample[3]), request(source, client, "", ""));
+                let with = request(source, client, sample[2], sample[3]);
+                let without = request(source, client, "", "");
                 if client != source && with == without {
                     continue;
                 }

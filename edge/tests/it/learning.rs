@@ -26,7 +26,8 @@ async fn ratings_sent_to_another_edge_move_calls_to_the_model_that_clients_prefe
     for edge in [&pair.here, &pair.there] {
         edge.host.formats().raise(2);
     }
-    let (mut remote_calls, mut id) = (Vec::new(), String::new());
+    let mut remote_calls = Vec::new();
+    let mut id = String::new();
     for _ in 0..40 {
         let answer = pair.here.caller().chat(CHAT).await;
         let is_remote = pair.server.requests().len() > remote_calls.iter().filter(|was| **was).count();

@@ -82,7 +82,8 @@ async fn a_caller_that_leaves_while_its_call_waits_for_credit_holds_nothing() {
     world.edge.budgets.install(&budgets);
     let caller = world.caller();
     for over in [Transport::Plain1, Transport::Secure2] {
-        let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
+        let asking = caller.clone();
+        let request = caller.post("/v1/chat/completions", CHAT);
         let call = world.host.spawn("call", async move { asking.over(over, request).await }).abort_on_drop();
         while world.edge.budgets.open_calls() == 0 {
             world.host.sleep(Duration::from_millis(1)).await;

@@ -49,7 +49,8 @@ async fn calls_at_once_are_refused_beyond_the_limit_at_every_level_and_places_co
         let (server, world) = limited(level, Limits { concurrency: Some(1), ..Limits::default() }).await;
         let caller = world.caller();
         server.does(Behaviour::Silent);
-        let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
+        let asking = caller.clone();
+        let request = caller.post("/v1/chat/completions", CHAT);
         let held = world
             .host
             .spawn("call", async move { asking.over(Transport::Plain1, request).await })
@@ -206,7 +207,8 @@ async fn tokens_are_taken_by_the_bound_and_settled_at_what_was_used_at_every_lev
         }
         // A call in progress counts with its bound.
         server.does(Behaviour::Silent);
-        let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
+        let asking = caller.clone();
+        let request = caller.post("/v1/chat/completions", CHAT);
         let held = world
             .host
             .spawn("call", async move { asking.over(Transport::Plain1, request).await })

@@ -45,7 +45,8 @@ fn request_of(caller: &TestClient, input: &[u8]) -> Option<Request<Full<Bytes>>>
 async fn a_mutated_request_gets_a_response_and_holds_nothing() {
     let server = MockServer::start(&runtime::Host::real(), Behaviour::Complete).await;
     let world = TestEdge::start(&server.url, |_, _| {}).await;
-    let (caller, mut samples) = (world.caller(), SAMPLES.map(|sample| sample.as_bytes().to_vec()).to_vec());
+    let caller = world.caller();
+    let mut samples = SAMPLES.map(|sample| sample.as_bytes().to_vec()).to_vec();
     let compressed = zstd::encode_all(CHAT.as_bytes(), 1).unwrap();
     samples.push([format!("{PATH}\ncontent-encoding: zstd\n").into_bytes(), compressed].concat());
     let mut sent = 0;

@@ -37,7 +37,8 @@ struct TestGateway {
 
 impl TestGateway {
     async fn start(adjust: impl FnOnce(&mut Catalog)) -> Self {
-        let (old, new) = (MockMcpServer::start(true).await, MockMcpServer::start(false).await);
+        let old = MockMcpServer::start(true).await;
+        let new = MockMcpServer::start(false).await;
         let world = TestEdge::start("http://127.0.0.1:1", |_config, catalog| {
             *catalog = stage::catalog("");
             add_server(catalog, "old", &old);
@@ -83,7 +84,8 @@ fn add_server(catalog: &mut Catalog, name: &str, server: &MockMcpServer) {
 
 fn add_replica(catalog: &mut Catalog, name: &str, server: &MockMcpServer, region: &str) {
     let replicas = &mut catalog.models.get_mut(name).unwrap().replicas;
-    let (name, region) = (format!("more-{}", replicas.len()).parse().unwrap(), region.parse().unwrap());
+    let name = format!("more-{}", replicas.len()).parse().unwrap();
+    let region = region.parse().unwrap();
     replicas.push(Replica { name, region, url: server.url.clone(), ..replicas[0].clone() });
 }
 

@@ -51,7 +51,8 @@ async fn paid(act: Behaviour) -> (MockServer, TestEdge, TestClient, AbortOnDrop<
         catalog.budgets.insert(budget.name.clone(), budget.clone());
     })
     .await;
-    let (caller, central) = (world.caller(), world.fund(&budget));
+    let caller = world.caller();
+    let central = world.fund(&budget);
     (server, world, caller, central)
 }
 

@@ -270,8 +270,8 @@ async fn nothing_passes_that_a_server_might_read_in_place_of_what_was_held() {
     let stage =
         TwoEdgeSetup::with(&format!("{PRICE}, dialect: gemini, output_cap: 9"), "http", 20_000, |_config| {})
             .await;
-    let (gemini, chat) =
-        ("/v1beta/models/m:generateContent", |more| CHAT.replacen('{', &format!("{{\"{more}\":9,"), 1));
+    let gemini = "/v1beta/models/m:generateContent";
+    let chat = |more| CHAT.replacen('{', &format!("{{\"{more}\":9,"), 1);
     let narrowed = json!({
         "contents": [{"parts": [{"text": "hi"}]}],
         "tools": [{"functionDeclarations": [{"name": "f"}, {"name": "g", "description": "x".repeat(30_000)}, {"name": "h"}]}],

@@ -183,7 +183,8 @@ impl MeasuredEdge {
 
 fn request_cost(prompt_bytes: usize, over: Transport) -> Cost {
     let edge = MeasuredEdge::start(Behaviour::Complete);
-    let (client, mut samples) = (edge.client.clone(), Vec::new());
+    let client = edge.client.clone();
+    let mut samples = Vec::new();
     // A handshake needs the edge's thread.
     let (mut sender, ..) = edge.measure(async move { client.connect(over).await });
     for _ in 0..REPETITIONS {
@@ -219,7 +220,8 @@ fn a_request_of_100_kb_stays_within_its_recorded_cost() {
 
 /// Opens a stream on a new connection, and reads its first event. Also returns the growth of the edge's heap.
 fn open_stream(edge: &MeasuredEdge) -> (hyper::body::Incoming, i64) {
-    let (mut sender, request) = (edge.connect(), edge.request(1_000, true));
+    let mut sender = edge.connect();
+    let request = edge.request(1_000, true);
     let (body, _cost, growth) = edge.measure(async move {
         let response = sender.send(request).await.unwrap();
         assert_eq!(response.status(), 200);
@@ -234,7 +236,8 @@ fn open_stream(edge: &MeasuredEdge) -> (hyper::body::Incoming, i64) {
 fn a_stream_chunk_stays_within_its_recorded_cost() {
     let events = broadcast::Sender::new(1);
     let edge = MeasuredEdge::start(Behaviour::Fed(events.clone()));
-    let (mut body, mut samples) = (open_stream(&edge).0, Vec::new());
+    let mut body = open_stream(&edge).0;
+    let mut samples = Vec::new();
     for _ in 0..REPETITIONS {
         let events = events.clone();
         let (same_body, cost, _growth) = edge.measure(async move {

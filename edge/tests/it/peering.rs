@@ -41,7 +41,8 @@ async fn a_model_of_another_region_is_served_through_its_edge_and_no_hop_is_lost
 async fn a_caller_that_leaves_cancels_the_upstream_of_the_other_region() {
     let pair = Pair::start(Behaviour::Silent).await;
     let caller = pair.here.caller();
-    let (asking, request) = (caller.clone(), caller.post("/v1/chat/completions", CHAT));
+    let asking = caller.clone();
+    let request = caller.post("/v1/chat/completions", CHAT);
     let call = pair
         .here
         .host
@@ -69,7 +70,8 @@ async fn a_caller_that_leaves_cancels_the_upstream_of_the_other_region() {
 async fn a_call_whose_other_region_goes_away_before_the_first_byte_is_answered_here_and_tells_of_both() {
     let pair = Pair::start(Behaviour::Silent).await;
     let caller = pair.here.caller();
-    let (asking, request) = (caller.clone(), CHAT.replace("remote", "any"));
+    let asking = caller.clone();
+    let request = CHAT.replace("remote", "any");
     let call = pair.here.host.spawn("call", async move { asking.chat(request).await });
     pair.server.open(1).await;
     let Pair { here, there, .. } = pair;

@@ -79,12 +79,14 @@ async fn run(path: Path) {
     {
         let mut entries = Entry::all();
         entries.retain(|entry| entry.family() == family && path.serves(*entry));
-        let (edge, mut cells) = (PolicyEdge::start(family, path).await, Vec::new());
+        let edge = PolicyEdge::start(family, path).await;
+        let mut cells = Vec::new();
         for policy in Policy::all() {
             let mut sockets = edge.open_sockets(&entries).await;
             edge.apply(policy, |_config| {}).await;
             for entry in entries.iter().copied() {
-                let (cell, expected) = (format!("<{policy:?} at {entry:?}>"), policy.outcome(entry, path));
+                let cell = format!("<{policy:?} at {entry:?}>");
+                let expected = policy.outcome(entry, path);
                 let response =
                     edge.send_text(entry, policy, &format!("{cell} {MAIL}"), sockets.remove(&entry)).await;
                 if path == Path::Shadow && expected != Outcome::Withheld {

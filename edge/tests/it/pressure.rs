@@ -22,7 +22,8 @@ async fn a_caller_that_takes_nothing_holds_the_model_back_and_is_cut_over_every_
     let world = TestEdge::start(&server.url, |config, _| config.node_limits.stall_timeout = stall).await;
     let caller = world.caller();
     for over in [Transport::Plain1, Transport::Plain2, Transport::Secure1, Transport::Secure2] {
-        let (before, asked) = (server.flooded(), world.host.now());
+        let before = server.flooded();
+        let asked = world.host.now();
         let unread = caller.open(over, caller.post("/v1/chat/completions", STREAM)).await.into_body();
         cut(&world, &server, before).await;
         assert!(world.host.now().since(asked) >= stall, "{over:?}: it had its time");

@@ -49,7 +49,8 @@ async fn time_is_charged_by_the_millisecond_and_no_longer_than_the_call_may_take
     .await;
     assert_eq!(world.caller().chat(STREAM.replace("true", "false")).await.status, 200);
     let record = world.records(1).await.pop().unwrap();
-    let (cost, busy) = (record["cost"].as_u64().unwrap(), record["usage"]["busy_ms"].as_u64().unwrap());
+    let cost = record["cost"].as_u64().unwrap();
+    let busy = record["usage"]["busy_ms"].as_u64().unwrap();
     assert!(cost == busy && busy > 0 && busy <= 600_000, "{record}");
 }
 

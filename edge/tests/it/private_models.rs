@@ -49,7 +49,8 @@ const CHAT: &str = "/v1/chat/completions";
 #[tokio::test]
 async fn to_another_tenant_a_private_name_does_not_exist() {
     let (server, world) = start().await;
-    let (stranger, owner) = (world.caller(), world.caller().with_key("sk-other"));
+    let stranger = world.caller();
+    let owner = world.caller().with_key("sk-other");
     assert_eq!(names(&stranger).await, "mixed resort ruled tiny");
     assert_eq!(
         names(&owner).await,

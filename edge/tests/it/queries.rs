@@ -117,7 +117,8 @@ impl QueryClient {
     }
 
     async fn connection(&self, from: &str) -> MeshConnection {
-        let (host, mut connections) = (&self.host, self.connections.lock().await);
+        let host = &self.host;
+        let mut connections = self.connections.lock().await;
         if let Some((_endpoint, open)) = connections.get(from).filter(|(_endpoint, known)| known.is_open()) {
             return open.clone();
         }

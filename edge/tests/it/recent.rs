@@ -36,7 +36,8 @@ async fn a_success_has_its_stages_in_order_its_decision_and_its_hold() {
     let (row, timeline) = find(&world, &world.caller().chat(CHAT).await).await.recent.unwrap();
 
     assert_eq!((row.outcome, row.status, row.attempts, row.weight), (Outcome::Complete, Some(200), 1, 1));
-    let (attempt, hop) = (&timeline.attempts[0], &timeline.attempts[0].hops[0]);
+    let attempt = &timeline.attempts[0];
+    let hop = &timeline.attempts[0].hops[0];
     let stages = [timeline.identified_us, timeline.routed_us, timeline.admitted_us].map(Option::unwrap);
     let sending = [attempt.start_us, hop.start_us, hop.connected_us, hop.end_us, attempt.end_us];
     assert!(stages.into_iter().chain(sending).chain(row.total_us).is_sorted(), "{timeline:?}");

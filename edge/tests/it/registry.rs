@@ -95,7 +95,8 @@ tenants: [{name: acme, substitutes: [{model: b, with: [a], when: [always]}]}]";
     let (world, servers) = start(yaml, |_| {}).await;
     world.host.formats().raise(2);
     let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
-    let (replacing, other) = (world.caller(), world.caller().with_key("sk-other"));
+    let replacing = world.caller();
+    let other = world.caller().with_key("sk-other");
     let served = other.chat(chat("r")).await;
     assert_eq!((served.status.as_u16(), header(&served, "x-portolan-fallback")), (200, Some("last-resort")));
     assert_eq!(world.receipts(1).await[0].model.as_ref().unwrap().as_str(), "b");
@@ -136,7 +137,8 @@ async fn made_up_names_under_a_wildcard_affect_no_other_call_and_no_table() {
     .await;
     world.host.formats().raise(2);
     let _central = world.fund(&fixtures::budget("all", Unit::NanoUsd));
-    let (caller, other) = (world.caller(), world.caller().with_key("sk-other"));
+    let caller = world.caller();
+    let other = world.caller().with_key("sk-other");
     for (number, client) in [&caller, &other].repeat(6).into_iter().enumerate() {
         servers[0].does(if number < 10 { OOPS } else { Behaviour::Fail(404, "{}") });
         let refused = client.chat(chat(&format!("own/small-junk{number}"))).await;
@@ -172,7 +174,8 @@ async fn another_region_puts_the_matched_part_in_the_path_and_an_unpriced_wildca
     let mut catalog = setup.here.edge.snapshots.load().catalog().clone();
     let priced = catalog.models.get("m").unwrap().clone();
     for (name, price) in [("m/*", priced.price.clone()), ("free/*", None)] {
-        let (name, upstream_model) = (name.parse::<base::ModelName>().unwrap(), Some("v-*".to_owned()));
+        let name = name.parse::<base::ModelName>().unwrap();
+        let upstream_model = Some("v-*".to_owned());
         catalog
             .models
             .insert(name.clone(), wire::catalog::Model { name, upstream_model, price, ..priced.clone() });
@@ -202,7 +205,8 @@ async fn a_wildcard_serves_and_lists_the_models_of_its_stored_facts_by_their_sho
         catalog.models.insert(model.name.clone(), model);
     })
     .await;
-    let (_central, caller) = (world.fund(&budget), world.caller());
+    let _central = world.fund(&budget);
+    let caller = world.caller();
     for (name, status) in
         [("known", 200), ("p/known", 200), ("p/other", 400), ("other", 404), ("My Model", 200)]
     {

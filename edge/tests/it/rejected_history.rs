@@ -35,7 +35,8 @@ struct Setup {
 
 impl Setup {
     async fn start(model: &str) -> Self {
-        let (host, server) = (Host::real(), MockServer::start(&Host::real(), Behaviour::Complete).await);
+        let host = Host::real();
+        let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
         let catalog = stage::catalog(&format!(
             "models: [{{name: m, {model}, output_cap: 4000, serving: {{probe: false}}, replicas: [{{name: a, region: here, url: '{}'}}]}}]",
             server.url
@@ -48,7 +49,8 @@ impl Setup {
 
     /// Makes a call whose attempts get `replies` in turn. Returns the response and the requests at the server.
     async fn call(&self, path: &str, body: &Value, replies: &[Behaviour]) -> (TestResponse, Vec<Value>) {
-        let (caller, before) = (self.edge.caller(), self.server.requests().len());
+        let caller = self.edge.caller();
+        let before = self.server.requests().len();
         self.server.does_in_turn(replies);
         let response = caller.over(Transport::Plain1, caller.post(path, body.to_string())).await;
         (response, self.server.requests().split_off(before))
@@ -100,7 +102,8 @@ fn messages_loop() -> Value {
 
 #[tokio::test]
 async fn a_responses_call_loses_its_reasoning_and_the_ids_that_depend_on_it() {
-    let (setup, body) = (Setup::start("dialect: responses").await, responses_loop());
+    let setup = Setup::start("dialect: responses").await;
+    let body = responses_loop();
     let call = json!({"type": "function_call", "call_id": "c", "name": "f", "arguments": "{}"});
     for error in [refused(BAD_CONTENT), Behaviour::Fail(404, NO_ITEM)] {
         let sent = setup.repaired(RESPONSES, &body, error, ok(RESPONSE)).await;
@@ -118,7 +121,8 @@ async fn a_rejection_inside_a_stream_is_repaired_and_ejects_nothing() {
         "event: response.output_text.delta\ndata: {\"type\":\"response.output_text.delta\",\"item_id\":\"msg_1\",\"output_index\":0,\"content_index\":0,\"delta\":\"so\"}\n\n",
         "event: response.completed\ndata: {\"type\":\"response.completed\",\"response\":{\"id\":\"resp_2\",\"status\":\"completed\",\"output\":[],\"usage\":{\"input_tokens\":7,\"output_tokens\":3}}}\n\n",
     ];
-    let (setup, mut body) = (Setup::start("dialect: responses").await, responses_loop());
+    let setup = Setup::start("dialect: responses").await;
+    let mut body = responses_loop();
     body["stream"] = true.into();
     for _call in 0..8 {
         let sent =

@@ -47,7 +47,8 @@ impl Setup {
                  replicas: [{{name: a, region: here, url: '{url}'}}]}}"
             )
         };
-        let (baseline, canary) = (model("old", 1, &old.url), model("new", 10, &new.url));
+        let baseline = model("old", 1, &old.url);
+        let canary = model("new", 10, &new.url);
         let failing = model("down", 1, &down.url).replace("context:", "retries: 0, context:");
         let mut catalog = stage::catalog(&format!("---\nmodels: [{baseline}, {canary}, {failing}]\n{yaml}"));
         let mut rollout = CanaryRollout {
@@ -71,7 +72,8 @@ impl Setup {
     async fn call(&self, model: &str, more: &str) -> (u16, [usize; 2]) {
         let asked = || [&self.old, &self.new].map(|server| server.requests().len());
         let body = format!(r#"{{"model":"{model}","messages":[{{"role":"user","content":"hi"}}]{more}}}"#);
-        let (before, response) = (asked(), self.world.caller().chat(body).await);
+        let before = asked();
+        let response = self.world.caller().chat(body).await;
         (response.status.as_u16(), [asked()[0] - before[0], asked()[1] - before[1]])
     }
 

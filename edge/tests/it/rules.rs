@@ -435,7 +435,8 @@ async fn stored_turns_stay_where_a_rule_confined_them() {
         assert_eq!(earlier.status, 200, "{}", earlier.text());
         json!({"model": model, "input": "more", "previous_response_id": earlier.json()["id"]}).to_string()
     };
-    let (setup, (path, body)) = (Setup::start(rules, |_| {}).await, REQUESTS[1]);
+    let setup = Setup::start(rules, |_| {}).await;
+    let (path, body) = REQUESTS[1];
     setup.world.host.formats().raise(3);
     let first = setup.post(path, body, &[("s", "1")]).await;
     let second = setup.post(path, &next("good", &first), &[]).await;

@@ -74,7 +74,8 @@ async fn a_client_that_leaves_before_the_first_byte_pays_for_the_time_and_not_fo
     let pair = Pair::with(Behaviour::Silent, large).await;
     for world in [&pair.there, &pair.here] {
         for (made, stream) in [(1, false), (2, true)] {
-            let (caller, begun) = (world.caller(), world.host.now());
+            let caller = world.caller();
+            let begun = world.host.now();
             let body = format!(r#"{{"model":"remote","stream":{stream},{HI}}}"#);
             let call = world.host.spawn("call", async move { caller.chat(body).await }).abort_on_drop();
             pair.server.open(1).await;
@@ -92,7 +93,8 @@ async fn a_client_that_leaves_before_the_first_byte_pays_for_the_time_and_not_fo
 async fn an_answer_without_usage_is_counted_and_its_client_is_told_in_its_own_api() {
     let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
     let world = TestEdge::start(&server.url, |_, catalog| large(catalog)).await;
-    let (caller, mut made) = (world.caller(), 0);
+    let caller = world.caller();
+    let mut made = 0;
     let streamed =
         Behaviour::Events([&*word("one").leak(), word(" two").leak(), LAST[0], LAST[2]].to_vec().leak());
     for (act, stream) in
@@ -123,8 +125,10 @@ async fn an_answer_without_usage_is_counted_and_its_client_is_told_in_its_own_ap
 async fn a_client_is_told_the_cost_and_its_body_names_the_end_user() {
     let server = MockServer::start(&Host::real(), Behaviour::Complete).await;
     let world = TestEdge::start(&server.url, |_, catalog| large(catalog)).await;
-    let (caller, mut made) = (world.caller(), 0);
-    let (chat, messages) = ("/v1/chat/completions", "/v1/messages");
+    let caller = world.caller();
+    let mut made = 0;
+    let chat = "/v1/chat/completions";
+    let messages = "/v1/messages";
     for (path, fields, header, user) in [
         (chat, r#""user":"ann""#, None, "ann"),
         (chat, r#""user":"ann""#, Some(("x-portolan-user", "bob")), "bob"),
@@ -186,7 +190,8 @@ async fn usage_of_a_failed_attempt_is_recorded_and_costs_the_client_nothing() {
 async fn close_at(world: &TestEdge, marker: &str) {
     let caller = world.caller();
     let request = caller.post("/v1/chat/completions", format!(r#"{{"model":"remote","stream":true,{HI}}}"#));
-    let (mut body, mut read) = (caller.open(Transport::Secure2, request).await.into_body(), String::new());
+    let mut body = caller.open(Transport::Secure2, request).await.into_body();
+    let mut read = String::new();
     while !read.contains(marker) {
         let data = body.frame().await.unwrap().unwrap().into_data().unwrap();
         read.push_str(str::from_utf8(&data).unwrap());

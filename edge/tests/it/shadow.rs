@@ -20,8 +20,8 @@ const CHAT: &str = r#"{"model":"m","messages":[{"role":"user","content":"hi"}]}"
 /// `acme` consents and is bound to this region; `other` does not consent.
 async fn start(region: &str, limit: u64, act: Behaviour) -> (TestEdge, MockServer, AbortOnDrop<()>) {
     let host = Host::real();
-    let (primary, shadow) =
-        (MockServer::start(&host, Behaviour::Complete).await, MockServer::start(&host, act).await);
+    let primary = MockServer::start(&host, Behaviour::Complete).await;
+    let shadow = MockServer::start(&host, act).await;
     let scope = BudgetScope::Shadow("new".parse::<base::ModelName>().unwrap().into());
     let budget = Budget { scope, limit: Amount(limit), ..fixtures::budget("copies", Unit::NanoUsd) };
     let world = TestEdge::start(&primary.url, |_config, all| {

@@ -30,8 +30,8 @@ async fn a_model_that_ignores_its_cap_is_cancelled_and_the_rest_is_not_paid() {
         let caller = world.caller();
         for over in [Transport::Plain1, Transport::Secure2, Transport::Secure3] {
             let answer = caller.over(over, caller.post("/v1/chat/completions", STREAM)).await.text();
-            let (last, written) =
-                (answer.trim_end().rsplit("\n\n").next().unwrap(), answer.matches(LINE).count());
+            let last = answer.trim_end().rsplit("\n\n").next().unwrap();
+            let written = answer.matches(LINE).count();
             assert!(last.contains("budget_exceeded") && last.contains("acme-day"), "{last}");
             assert!(
                 !answer.contains("finish_reason\":\"") && !answer.contains("[DONE]"),
@@ -80,8 +80,8 @@ async fn a_model_of_another_api_is_cancelled_too() {
         let of = (Unit::OutputTokens, Some("o200k_base"), dialect);
         let (world, _central) = world_of(&server, of).await;
         let answer = world.caller().chat(STREAM).await.text();
-        let (last, written) =
-            (answer.trim_end().rsplit("\n\n").next().unwrap(), answer.matches(LINE).count());
+        let last = answer.trim_end().rsplit("\n\n").next().unwrap();
+        let written = answer.matches(LINE).count();
         assert!(last.starts_with("data: {\"error\"") && last.contains("budget_exceeded"), "{last}");
         assert!(answer.starts_with("data: {") && answer.contains("chat.completion.chunk"), "{answer}");
         assert!((9..40).contains(&written), "{written} lines of eight tokens for a cap of 64");

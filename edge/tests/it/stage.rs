@@ -254,8 +254,8 @@ pub(super) fn catalog(yaml: &str) -> Catalog {
         "tenants: [{{name: other}}]\napps: [{{tenant: other, name: web}}]\nkeys: [{{name: k3, tenant: other, app: web, secret: {:x<48}}}]",
         "sk-"
     );
-    let (sources, mut catalog) =
-        ([SourceFile { name: "test".into(), text: format!("{other}\n{yaml}") }], fixtures::catalog());
+    let sources = [SourceFile { name: "test".into(), text: format!("{other}\n{yaml}") }];
+    let mut catalog = fixtures::catalog();
     let parsed =
         yaml::read(&sources, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-other")).unwrap();
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));

@@ -122,10 +122,11 @@ async fn a_batch_waits_where_its_budget_ends_and_every_line_has_one_result() {
 
 #[tokio::test]
 async fn a_batch_whose_input_leaves_the_bucket_fails_and_keeps_its_results() {
-    let (host, bucket, dir) =
-        (Host::real(), Arc::<Lock<TestBucket>>::default(), tempfile::tempdir().unwrap());
-    let (server, key) =
-        (TestServer::start(&host, TestBucket::handler(&bucket, &host)).await, dir.path().join("key"));
+    let host = Host::real();
+    let bucket = Arc::<Lock<TestBucket>>::default();
+    let dir = tempfile::tempdir().unwrap();
+    let server = TestServer::start(&host, TestBucket::handler(&bucket, &host)).await;
+    let key = dir.path().join("key");
     runtime::write_atomic(&**host.disk(), &key, "id:secret".into()).await.unwrap();
     let file = format!(
         "data = 'd'\ncentral = ['127.0.0.1:1']\nmesh = {{listen = '127.0.0.1:0', credentials = 'c'}}\n\
@@ -243,10 +244,8 @@ async fn a_line_that_no_budget_holds_lets_the_next_go_first() {
 
 #[tokio::test]
 async fn old_batches_make_room_for_new_ones() {
-    let (stage, mut batches) = (
-        TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 2 << 20).await,
-        Vec::new(),
-    );
+    let stage = TwoEdgeSetup::with(PRICE, "http", 1, |config| config.files.tenant_bytes = 2 << 20).await;
+    let mut batches = Vec::new();
     for nth in 0..3 {
         batches.push(submit(&stage, "no line").await);
         comes_to(&stage, &batches[nth], "status", json!("failed")).await;

@@ -63,7 +63,8 @@ async fn a_chain_reaches_a_chat_model_as_the_whole_conversation() {
 async fn unknown_foreign_unstored_and_deleted_responses_get_the_same_error() {
     let mesh = Mesh::start().await;
     let edge = mesh.edge("here", "", |_| {}).await;
-    let (own, other) = (edge.caller(), edge.caller().with_key(OTHER));
+    let own = edge.caller();
+    let other = edge.caller().with_key(OTHER);
     let stored = respond(&own, json!({"input": "secret"})).await.json();
     let unstored = respond(&own, json!({"input": "hi", "store": false})).await.json();
     assert_eq!(unstored["store"], false);
@@ -131,7 +132,8 @@ async fn the_store_and_its_chains_are_bounded() {
     let limit =
         |config: &mut Config| (config.responses.tenant_bytes, config.responses.chain_length) = (100_000, 2);
     let edge = mesh.edge("here", "", limit).await;
-    let (own, other) = (edge.caller(), edge.caller().with_key(OTHER));
+    let own = edge.caller();
+    let other = edge.caller().with_key(OTHER);
     let kept = respond(&other, json!({"input": "small"})).await.json();
     let mut large = Vec::new();
     for _turn in 0..3 {
@@ -255,13 +257,15 @@ async fn below_level_2_edges_are_not_asked_and_unknown_ids_pass() {
 
 #[tokio::test]
 async fn responses_survive_a_restart_unless_they_were_deleted_or_damaged() {
-    let (mesh, data) = (Mesh::start().await, tempfile::tempdir().unwrap());
+    let mesh = Mesh::start().await;
+    let data = tempfile::tempdir().unwrap();
     let mut edge = mesh.edge("here", "", |config| config.data = data.path().join("before")).await;
     let first = respond(&edge.caller(), json!({"input": "one"})).await.json();
     let deleted = respond(&edge.caller(), json!({"input": "gone"})).await.json();
     let disk = edge.host.disk().clone();
     let files = async |dir: &Path| disk.list(dir).await.unwrap_or_default().len();
-    let (before, after) = (data.path().join("before/responses"), data.path().join("after/responses"));
+    let before = data.path().join("before/responses");
+    let after = data.path().join("after/responses");
     until(async || (files(&before).await == 2).then_some(())).await;
     let second = follow(&edge.caller(), &first, "two").await.json();
     send(&edge.caller(), Method::DELETE, &path(&deleted)).await;
@@ -402,11 +406,13 @@ async fn the_items_of_an_unstored_response_keep_their_ids_for_its_tenant() {
 async fn a_response_belongs_to_its_app_at_every_edge_unless_it_is_from_before_level_3() {
     for (level, status) in [(2, 200), (3, 404)] {
         let mesh = Mesh { level, ..Mesh::start().await };
-        let (edges, mut catalog) = (mesh.pair("").await, mesh.catalog(""));
+        let edges = mesh.pair("").await;
+        let mut catalog = mesh.catalog("");
         let own = catalog.keys.values().find(|key| key.tenant.as_str() == "acme").unwrap().clone();
         let mut app = catalog.apps.get(&(own.tenant.clone(), own.app.clone())).unwrap().clone();
         app.name = "second".parse().unwrap();
-        let (name, hash) = (app.name.clone(), test_kit::fixtures::hash("sk-second"));
+        let name = app.name.clone();
+        let hash = test_kit::fixtures::hash("sk-second");
         catalog.apps.insert((own.tenant.clone(), name.clone()), app);
         catalog.keys.insert(name.clone(), wire::catalog::Key { app: name.clone(), name, hash, ..own });
         let first = respond(&edges[0].caller(), json!({"input": "one"})).await.json();
@@ -429,7 +435,8 @@ async fn a_response_belongs_to_its_app_at_every_edge_unless_it_is_from_before_le
 #[tokio::test]
 async fn an_app_cannot_read_the_responses_of_an_earlier_app_of_its_name() {
     let mesh = Mesh { level: 3, ..Mesh::start().await };
-    let (edge, mut catalog) = (mesh.edge("here", "", |_| {}).await, mesh.catalog(""));
+    let edge = mesh.edge("here", "", |_| {}).await;
+    let mut catalog = mesh.catalog("");
     let earlier = respond(&edge.caller(), json!({"input": "one"})).await.json();
     let id: (base::TenantName, base::Name) = ("acme".parse().unwrap(), "web".parse().unwrap());
     catalog.apps.get_mut(&id).unwrap().generation.0 = 7;
@@ -530,7 +537,8 @@ impl Mesh {
     /// `acme` holds further fields of that tenant.
     fn catalog(&self, acme: &str) -> Catalog {
         let replica = |region| format!("{{name: {region}, region: {region}, url: '{}'}}", self.server.url);
-        let (here, there) = (replica("here"), replica("there"));
+        let here = replica("here");
+        let there = replica("there");
         let mut catalog = stage::catalog(&format!(
             "models: [{{name: m, replicas: [{here}, {there}]}}, {{name: remote, replicas: [{there}]}}, {{name: native, dialect: responses, replicas: [{here}]}}]\n\
              routes: [{{name: both, targets: [native, m]}}]"

@@ -81,8 +81,10 @@ async fn check(dialect: &str, paths: [&str; 2], request: &Value, answers: [Value
     stage.use_newest_level();
     let mut runner = TestRunner::default();
     for case in 0..CASES {
-        let (mut request, answer) = (extend(request, &mut runner), extend(&answers[case % 2], &mut runner));
-        let (mut kind, mut text) = (JSON, answer.to_string());
+        let mut request = extend(request, &mut runner);
+        let answer = extend(&answers[case % 2], &mut runner);
+        let mut kind = JSON;
+        let mut text = answer.to_string();
         if let Value::Array(events) = answer {
             (kind, text) = (
                 EVENTS,

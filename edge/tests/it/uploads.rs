@@ -12,7 +12,8 @@ const HEARS: &str = "operations: [transcriptions], upstream_model: up, price: {i
 
 #[tokio::test]
 async fn the_model_may_follow_a_large_file_which_is_sent_again_where_an_attempt_fails() {
-    let (stage, file) = (TwoEdgeSetup::start(HEARS).await, wav(&[7, 8, 9].repeat(1_760_000)));
+    let stage = TwoEdgeSetup::start(HEARS).await;
+    let file = wav(&[7, 8, 9].repeat(1_760_000));
     let serving = async {
         drop(stage.next_request().await.head(503, &[]));
         let (sent, writer) = stage.next_request().await.answer(JSON);
@@ -103,10 +104,8 @@ async fn a_mapped_api_gets_the_recording_in_base64() {
 #[tokio::test]
 async fn bad_forms_are_refused_with_their_mend_before_anything_is_sent() {
     let model = format!("{HEARS}, schema: {{wav: {{sample: s16, rate: 16000, channels: 1}}}}");
-    let (stage, good) = (
-        TwoEdgeSetup::with(&model, "http", 1 << 40, |config| config.files.upload_bytes = 2_048).await,
-        wav(&[0; 9]),
-    );
+    let stage = TwoEdgeSetup::with(&model, "http", 1 << 40, |config| config.files.upload_bytes = 2_048).await;
+    let good = wav(&[0; 9]);
     let model = ("model", &b"m"[..]);
     for (parts, code, words) in [
         (

@@ -153,7 +153,8 @@ async fn audio_and_tensor_models_get_requests_of_their_kind() {
    schema: {{inputs: [{{name: x, datatype: INT8, shape: [-1, 3]}}, {{name: z, datatype: INT8, shape: [1]}}]}}}}"
     )))
     .await;
-    let (audio, tensor) = (run(&world, "audio", CAP).await, run(&world, "tensor", CAP).await);
+    let audio = run(&world, "audio", CAP).await;
+    let tensor = run(&world, "tensor", CAP).await;
     assert_eq!(
         with(&audio, CheckStatus::Pass),
         "price caps authentication response rate_limits errors billing",
@@ -189,7 +190,8 @@ async fn a_model_that_maps_bytes_to_tensors_gets_a_tone_or_the_samples_data() {
 - {{name: image, price: {{input: 0}}, {common}, schema: {{{tensors}}}, verify: {{sample_request: {{k: 1, data: UE5H}}}}}}"
     )))
     .await;
-    let (audio, image) = (run(&world, "audio", CAP).await, run(&world, "image", CAP).await);
+    let audio = run(&world, "audio", CAP).await;
+    let image = run(&world, "image", CAP).await;
     assert_eq!(problems(&audio), ["", ""], "{audio:#?}");
     assert_eq!(audio.cost, NanoUsd(200_000));
     let passed = "price caps authentication response rate_limits errors billing";
@@ -235,7 +237,8 @@ async fn spending_stays_within_any_cap() {
 
 #[tokio::test]
 async fn replicas_and_provider_cannot_stand_in_for_each_other_and_their_errors_leave_them_in_service() {
-    let (own, hosted) = (FaultyServer::start().await, FaultyServer::start().await);
+    let own = FaultyServer::start().await;
+    let hosted = FaultyServer::start().await;
     let world = start(stage::catalog(&format!(
         "providers: [{{name: p, direct: [here], base_url: '{}'}}]
 models: [{}, {}, {{name: hosted, provider: p}}]

@@ -171,7 +171,8 @@ async fn pages_of_allowed_origins_can_read_responses_and_errors_but_not_metrics(
         (listed(), "https://other.example", None),
     ] {
         let world = TestEdge::start(&server.url, |config, _| config.cors = origins).await;
-        let (caller, stranger) = (world.caller(), world.caller().with_key(""));
+        let caller = world.caller();
+        let stranger = world.caller().with_key("");
         let send = async |request| {
             let response = caller.over(Transport::Secure2, with(request, "origin", page)).await;
             let origin = response.headers.get("access-control-allow-origin");
@@ -214,7 +215,8 @@ async fn model_lists_give_the_largest_limits_of_a_name_in_each_api() {
     let world = TestEdge::start("http://127.0.0.1:1", |_, catalog| {
         let mut targets = Vec::new();
         for (name, context, cap) in [("small", 1_000, 200), ("large", 9_000, 100)] {
-            let (context, output_cap) = (Some(Tokens(context)), Some(Tokens(cap)));
+            let context = Some(Tokens(context));
+            let output_cap = Some(Tokens(cap));
             let model = Model { context, output_cap, ..fixtures::model(name, "http://127.0.0.1:1") };
             targets.push(RouteTarget { model: model.name.clone(), weight: 1 });
             catalog.models.insert(model.name.clone(), model);
@@ -240,8 +242,9 @@ async fn model_lists_give_the_largest_limits_of_a_name_in_each_api() {
         let get = async |path| {
             caller.over(Transport::Plain1, with(caller.get(path), header, "sk-test")).await.json()
         };
-        let (all, both, small) =
-            (get("/models").await, get("/v1/models/both").await, get("/v1/models/small").await);
+        let all = get("/models").await;
+        let both = get("/v1/models/both").await;
+        let small = get("/v1/models/small").await;
         assert_eq!([&both[context], &both[output], &small[context]], [9_000, 200, 1_000], "{header}");
         assert!(all[list].as_array().unwrap().contains(&both), "{all}");
     }

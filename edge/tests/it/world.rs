@@ -198,7 +198,8 @@ impl TestEdge {
         }
         let registered = ledger.register(&edge, 1, None, None);
         let RegisterOutcome::Welcome { incarnation, .. } = registered else { panic!("{registered:?}") };
-        let (host, budgets) = (self.host.clone(), self.edge.budgets.clone());
+        let host = self.host.clone();
+        let budgets = self.edge.budgets.clone();
         budgets.install(&all.iter().map(|one| (one.name.clone(), one.clone())).collect::<BTreeMap<_, _>>());
         budgets.welcome(&Welcome { level: wire::LEVEL, era: Era(0), incarnation });
         let granting = async move {

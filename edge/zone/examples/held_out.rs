@@ -96,8 +96,8 @@ fn read() -> Vec<Site> {
             site.ms.insert(second.to_owned(), third.parse().unwrap());
             continue;
         }
-        let (code, asn) =
-            (codes.next().unwrap(), (hash(0, name.split(':').next().unwrap(), "") >> 32) as u32);
+        let code = codes.next().unwrap();
+        let asn = (hash(0, name.split(':').next().unwrap(), "") >> 32) as u32;
         let point = GeoPoint::new(second.parse().unwrap(), third.parse().unwrap());
         let place = GeoLocation { country: Country::new(&code), asn: Some(asn), point };
         let head = format!("[[from]]\ncountry = '{code}'\nasn = {asn}\nat = [{second}, {third}]\n");

@@ -49,7 +49,8 @@ struct EdgeCandidate<'a> {
 
 impl EdgePool {
     pub(crate) fn new(service: &ServiceName, config: &DnsConfig) -> Self {
-        let (name, mut members) = (service.name.name().to_bytes().unwrap_or_default(), Vec::new());
+        let name = service.name.name().to_bytes().unwrap_or_default();
+        let mut members = Vec::new();
         for (edge, (region, of, one)) in config.edges().enumerate() {
             if service.regions.as_ref().is_none_or(|bound| bound.contains(&of.name)) {
                 let names = name.iter().chain(one.name.as_str().as_bytes());
@@ -137,7 +138,8 @@ impl EdgePool {
 
 impl PoolMember {
     fn to_candidate(&self, client: &DnsClient<'_>, edges: &[EdgeDnsStatus]) -> Option<EdgeCandidate<'_>> {
-        let (status, near) = (edges.get(self.edge)?, client.regions.get(self.region)?);
+        let status = edges.get(self.edge)?;
+        let near = client.regions.get(self.region)?;
         let hash = mix(client.prefix ^ self.salt);
         let sheds = hash % 1_000 < u64::from(status.shed_per_mille);
         Some(EdgeCandidate {

@@ -50,7 +50,8 @@ impl ProximityMap {
     #[must_use]
     pub fn new(atlas: &GeoDatabase, round_trips: &RttModel) -> Self {
         let mut orders = vec![order(&vec![0.0; round_trips.regions()])];
-        let (mut of_order, mut of_place) = (BTreeMap::new(), BTreeMap::new());
+        let mut of_order = BTreeMap::new();
+        let mut of_place = BTreeMap::new();
         let mut number = |expected: Vec<f64>| {
             *of_order.entry(order(&expected)).or_insert_with_key(|order| {
                 orders.push(order.clone());

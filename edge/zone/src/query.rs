@@ -55,9 +55,11 @@ impl DnsQuery {
         let all = before + u32::from(counts.additionals);
         require(all <= MAX_RECORDS)?;
         for at in 0..all {
-            let (owner, kind) = (Name::read(rest).ok()?, RecordType::read(rest).ok()?);
-            let (class, ttl, contents) =
-                (u16::read(rest).ok()?, u32::read(rest).ok()?, length_prefixed(rest)?);
+            let owner = Name::read(rest).ok()?;
+            let kind = RecordType::read(rest).ok()?;
+            let class = u16::read(rest).ok()?;
+            let ttl = u32::read(rest).ok()?;
+            let contents = length_prefixed(rest)?;
             if kind == RecordType::OPT {
                 let mut record = Record::update0(owner, ttl, kind);
                 record.dns_class = DNSClass::for_opt(class);
@@ -82,7 +84,8 @@ impl DnsQuery {
 
 /// The name must not point into the header, or its echo would be longer than the query.
 fn question(rest: &mut BinDecoder<'_>) -> Option<Question> {
-    let (start, question) = (rest.index(), Question::read(rest).ok()?);
+    let start = rest.index();
+    let question = Question::read(rest).ok()?;
     let name = question.name.iter().map(|label| 1 + label.len()).sum::<usize>() + 1;
     (rest.index() - start == name + size_of::<[u16; 2]>()).then_some(question)
 }

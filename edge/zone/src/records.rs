@@ -19,7 +19,8 @@ const TIMERS: [i32; 3] = [7_200, 3_600, 1_209_600];
 
 pub(crate) fn start_of_authority(config: &DnsConfig) -> Record {
     let primary = config.name_servers.first().unwrap_or(&config.zone).name().clone();
-    let (mailbox, [refresh, retry, expiry]) = (config.hostmaster.name().clone(), TIMERS);
+    let mailbox = config.hostmaster.name().clone();
+    let [refresh, retry, expiry] = TIMERS;
     let soa = SOA::new(primary, mailbox, config.serial, refresh, retry, expiry, NEGATIVE_TTL);
     Record::from_rdata(config.zone.name().clone(), NEGATIVE_TTL, RData::SOA(soa))
 }
@@ -44,7 +45,8 @@ pub(crate) fn any_placeholder(name: Name) -> Record {
 
 /// An HTTPS record of priority 1 for the name itself, with `addresses` as hints.
 pub(crate) fn https_record(service: &ServiceName, addresses: impl Iterator<Item = IpAddr>) -> RData {
-    let (mut four, mut six) = (Vec::new(), Vec::new());
+    let mut four = Vec::new();
+    let mut six = Vec::new();
     addresses.for_each(|address| match address {
         IpAddr::V4(address) => four.push(address.into()),
         IpAddr::V6(address) => six.push(address.into()),

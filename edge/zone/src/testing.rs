@@ -63,7 +63,8 @@ pub fn query(name: &str, kind: u16, client: &str) -> Vec<u8> {
 }
 
 pub(crate) fn with_subnet(name: &str, kind: RecordType, option: &[u8]) -> Vec<u8> {
-    let (mut query, mut extensions) = (Message::new(7, MessageType::Query, OpCode::Query), Edns::new());
+    let mut query = Message::new(7, MessageType::Query, OpCode::Query);
+    let mut extensions = Edns::new();
     let option = EdnsOption::Unknown(EdnsCode::Subnet.into(), option.to_vec());
     extensions.set_max_payload(4_096).options_mut().insert(option);
     query.add_query(Query::query(DomainName::new(name).unwrap().name().clone(), kind)).set_edns(extensions);

@@ -225,7 +225,8 @@ fn a_bound_name_always_answers_and_never_leaves_its_regions() {
         is_stable: true,
     });
     proptest!(|(edges in prop::collection::vec(standing, 5), net in 10..15)| {
-        let (query, mut out) = (query("eu.mesh.test", A, &format!("{net}.0.0.0")), Vec::new());
+        let query = query("eu.mesh.test", A, &format!("{net}.0.0.0"));
+        let mut out = Vec::new();
         world.zone.answer(&query, world.asker, &world.chart, &edges, &mut out);
         let told = ParsedDnsResponse::read(&out).unwrap().addresses;
         prop_assert!(!told.is_empty() && told.iter().all(|one| one != US && one != AP));
@@ -253,7 +254,8 @@ fn any_damaged_byte_gets_a_sound_answer_or_none_and_a_slip_never_amplifies() {
 
 #[test]
 fn what_hickory_would_let_pass_is_malformed() {
-    let (world, whole) = (World::new("", ""), query(API, A, BERLIN));
+    let world = World::new("", "");
+    let whole = query(API, A, BERLIN);
     let into_header = b"\x01a\0\0\0\x01\0\0\0\0\0\0\xc0\0\0\x01\0\x01".to_vec();
     let surplus = [&whole[..], &[0]].concat();
     let cut_option = [&whole[..45], &[8], &whole[46..]].concat();

@@ -14,7 +14,8 @@ impl Companding {
     #[must_use]
     pub fn expand(self, sample: u8) -> i16 {
         let bits = sample ^ if self == Self::ALaw { 0x55 } else { 0x7f };
-        let (segment, step) = ((bits >> 4) & 7, i16::from(bits & 15));
+        let segment = (bits >> 4) & 7;
+        let step = i16::from(bits & 15);
         let magnitude = match (self, segment) {
             (Self::ALaw, 0) => step * 16 + 8,
             (Self::ALaw, _) => (step * 16 + 264) << (segment - 1),

@@ -102,7 +102,8 @@ impl Mp3Scanner {
     /// [`Mp3Error`] if it has no audio or is truncated.
     pub fn finish(self) -> Result<Mp3Info, Mp3Error> {
         let (header, tag) = self.first.ok_or(Mp3Error::NoAudio)?;
-        let (per_frame, tag_frames) = (header.samples as u64, u64::from(tag.is_some()));
+        let per_frame = header.samples as u64;
+        let tag_frames = u64::from(tag.is_some());
         let found = self.frames - tag_frames;
         // Some encoders count the frame that holds the tag.
         if let Some(declared) = tag.and_then(|tag| tag.frames).map(u64::from).filter(|all| *all > self.frames)

@@ -36,7 +36,8 @@ impl Resampler {
     /// Creates a resampler between two rates in Hz.
     #[must_use]
     pub fn new(from: u32, to: u32) -> Self {
-        let (from, to) = (u64::from(from.max(1)), u64::from(to.max(1)));
+        let from = u64::from(from.max(1));
+        let to = u64::from(to.max(1));
         let lower = from.min(to);
         let taps = ((2 * HALF_WIDTH * from).div_ceil(lower) as usize).next_multiple_of(LANES);
         let phases = (to / gcd(from, to)).min((MAX_PHASES * lower).div_ceil(from));
@@ -55,7 +56,8 @@ impl Resampler {
     /// Adds input and returns the output that is complete.
     pub fn push(&mut self, samples: impl IntoIterator<Item = f32>) -> Vec<f32> {
         self.input.extend(samples);
-        let (mut output, mut start) = (Vec::new(), 0);
+        let mut output = Vec::new();
+        let mut start = 0;
         while let Some(window) = self.input.get(start..start + self.taps) {
             let phase = (self.offset * self.phases / self.to) as usize;
             output.push(dot(window, self.weights.get(phase * self.taps..).unwrap_or_default()));
@@ -78,7 +80,8 @@ fn filter(taps: usize, fraction: f64, cutoff: f64) -> Vec<f32> {
     let half = (taps / 2) as f64;
     let weight = |tap: usize| {
         let distance = tap as f64 - (half - 1.0) - fraction;
-        let (angle, across) = (PI * cutoff * distance, PI * distance / half);
+        let angle = PI * cutoff * distance;
+        let across = PI * distance / half;
         let sinc = if angle.abs() < f64::EPSILON { 1.0 } else { angle.sin() / angle };
         sinc * (0.42 + 0.5 * across.cos() + 0.08 * (2.0 * across).cos())
     };

@@ -71,7 +71,8 @@ impl DiskForecast {
             let used = u128::from(from.1.saturating_sub(to.1));
             (u128::from(last.1) * to.0.since(from.0).as_millis()).checked_div(used * 1_000)
         };
-        let (first, middle) = (sample(period)?, sample(period / 2)?);
+        let first = sample(period)?;
+        let middle = sample(period / 2)?;
         u64::try_from(at_rate(first, middle)?.max(at_rate(middle, last)?)).ok()
     }
 }
@@ -82,7 +83,8 @@ mod tests {
 
     /// The forecast after `minutes` with one sample each.
     fn seconds_left(minutes: u64, free: impl Fn(u64) -> u64) -> Option<u64> {
-        let (mut forecast, mut left) = (DiskForecast::default(), None);
+        let mut forecast = DiskForecast::default();
+        let mut left = None;
         for minute in 0..=minutes {
             let space = DiskSpace { size: u64::MAX, free: free(minute) };
             left =

@@ -191,7 +191,9 @@ mod tests {
         fn it_agrees_with_the_sum_over_all_runs(
             limit in 1u64..1_000, uses in proptest::collection::vec((0u64..20_000, 0u64..2_000), 1..60),
         ) {
-            let (mut pace, mut now, mut told) = (RateBucket::new(limit, MINUTE), at(0), Vec::new());
+            let mut pace = RateBucket::new(limit, MINUTE);
+            let mut now = at(0);
+            let mut told = Vec::new();
             for (wait, amount) in uses {
                 now = now + Duration::from_millis(wait);
                 prop_assert_eq!(pace.used_at(now), reference(&told, limit, now));
@@ -215,11 +217,15 @@ mod tests {
             limit in 1u64..1_000,
             uses in proptest::collection::vec((0u64..20_000, 0u64..1_000, 0u64..1_000, 0usize..8), 1..60),
         ) {
-            let (mut pace, mut now) = (RateBucket::new(limit, MINUTE), at(0));
-            let (mut truth, mut open, mut slack) = (Vec::new(), Vec::new(), 0);
+            let mut pace = RateBucket::new(limit, MINUTE);
+            let mut now = at(0);
+            let mut truth = Vec::new();
+            let mut open = Vec::new();
+            let mut slack = 0;
             for (wait, one, other, settled) in uses {
                 now = now + Duration::from_millis(wait);
-                let (taken, actual) = (one.max(other), one.min(other));
+                let taken = one.max(other);
+                let actual = one.min(other);
                 open.push((taken, actual, pace.take(taken, now), now, false));
                 truth.push((now, actual));
                 if settled < open.len() {

@@ -239,7 +239,8 @@ mod tests {
 
     #[test]
     fn a_tenant_at_its_limit_loses_the_entry_with_the_earliest_use() {
-        let (mut table, own) = (TenantLru::new(100, 3), tenant(0));
+        let mut table = TenantLru::new(100, 3);
+        let own = tenant(0);
         for (key, time) in [('a', 5), ('b', 5), ('c', 4)] {
             table.insert(&own, key, (), 1, time);
         }
@@ -309,7 +310,8 @@ mod tests {
         fn the_limits_hold_and_nothing_remains_of_removed_entries(
             puts in proptest::collection::vec((0u8..4, 0u8..6, 0usize..=10), 0..60),
         ) {
-            let (mut table, mut model) = (TenantLru::new(25, 10), BTreeMap::new());
+            let mut table = TenantLru::new(25, 10);
+            let mut model = BTreeMap::new();
             for (number, key, bytes) in puts {
                 let own = tenant(number);
                 while let Some(Eviction { tenant, key, .. }) = table.next_eviction(&own, bytes) {

@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn time_before_an_instant_is_zero_not_negative() {
-        let (early, late) = (Mono::from_nanos(5), Mono::from_nanos(9));
+        let early = Mono::from_nanos(5);
+        let late = Mono::from_nanos(9);
         assert_eq!(late.since(early), Duration::from_nanos(4));
         assert_eq!(early.since(late), Duration::ZERO);
         assert_eq!(Mono::FAR + Duration::from_secs(1), Mono::FAR);

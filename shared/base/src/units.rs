@@ -59,7 +59,8 @@ impl NanoUsd {
 impl fmt::Display for NanoUsd {
     /// Dollars with nine decimals, trailing zeros cut to two.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, nano) = (self.0 / 1_000_000_000, self.0 % 1_000_000_000);
+        let whole = self.0 / 1_000_000_000;
+        let nano = self.0 % 1_000_000_000;
         let digits = format!("{nano:09}");
         let decimals = digits.trim_end_matches('0').len().max(2);
         write!(f, "${whole}.{}", digits.get(..decimals).unwrap_or(&digits))

@@ -43,7 +43,8 @@ impl Gate {
         if counted < self.min_calls.into() {
             return Some(HoldReason::TooFewCalls { counted, needed: self.min_calls });
         }
-        let (bound, limit) = (harm_bound(findings), f64::from(self.max_harm) / f64::from(FULL_SHARE));
+        let bound = harm_bound(findings);
+        let limit = f64::from(self.max_harm) / f64::from(FULL_SHARE);
         if bound > limit {
             return Some(HoldReason::HarmNotBounded { bound, limit });
         }
@@ -54,8 +55,8 @@ impl Gate {
 /// An upper confidence bound of the difference in the rates of failed and cut calls, by Newcombe's method. It uses all
 /// calls, because all of them were affected.
 fn harm_bound(findings: &Findings) -> f64 {
-    let ([baseline, canary], [baseline_cuts, canary_cuts]) =
-        (findings.counts(RolloutCheck::Failures), findings.counts(RolloutCheck::CutStreams));
+    let [baseline, canary] = findings.counts(RolloutCheck::Failures);
+    let [baseline_cuts, canary_cuts] = findings.counts(RolloutCheck::CutStreams);
     let (canary, _, upper) = wilson(canary, canary_cuts.events);
     let (baseline, lower, _) = wilson(baseline, baseline_cuts.events);
     canary - baseline + (upper - canary).hypot(baseline - lower)
@@ -67,7 +68,8 @@ fn wilson(failures: CheckCounts, cuts: u64) -> (f64, f64, f64) {
         return (0.0, 0.0, 1.0);
     }
     let calls = failures.attempts as f64;
-    let (rate, weight) = ((failures.events.saturating_add(cuts) as f64 / calls).min(1.0), Z * Z / calls);
+    let rate = (failures.events.saturating_add(cuts) as f64 / calls).min(1.0);
+    let weight = Z * Z / calls;
     let centre = (rate + weight / 2.0) / (1.0 + weight);
     let radius = (weight * rate * (1.0 - rate) + weight * weight / 4.0).sqrt() / (1.0 + weight);
     (rate, centre - radius, centre + radius)

@@ -25,7 +25,8 @@ impl Findings {
     /// Compares the arms within each region. `reports` has the counts of each edge process, with its region.
     #[must_use]
     pub fn of<'a, R: Ord>(share: u16, reports: impl Iterator<Item = (R, &'a PeriodCounts)> + Clone) -> Self {
-        let (mut regions, mut total) = (BTreeMap::<R, PeriodCounts>::new(), PeriodCounts::default());
+        let mut regions = BTreeMap::<R, PeriodCounts>::new();
+        let mut total = PeriodCounts::default();
         for (region, counts) in reports.clone() {
             add(regions.entry(region).or_default(), counts);
             add(&mut total, counts);
@@ -83,7 +84,8 @@ fn of_check(arm: &ArmCounts, check: RolloutCheck) -> CheckCounts {
 
 /// The log-likelihood ratio of one region.
 fn log_ratio(counts: &PeriodCounts, check: RolloutCheck, share: f64, factor: f64) -> f64 {
-    let (baseline, canary) = (of_check(&counts.baseline, check), of_check(&counts.canary, check));
+    let baseline = of_check(&counts.baseline, check);
+    let canary = of_check(&counts.canary, check);
     if baseline.capped_attempts == 0 || canary.capped_attempts == 0 {
         return 0.0;
     }

@@ -132,7 +132,8 @@ fn one_users_events_do_not_abort_a_canary_however_many_edges_see_them() {
     let monitor = monitored(100, 5_000, |_, user| {
         Outcome::Complete(FIRST_BYTE, Answer { is_truncated: Some(user == 9), ..good() })
     });
-    let (one, many) = (findings(&monitor), Findings::of(1_000, [((), monitor.counts()); 20].into_iter()));
+    let one = findings(&monitor);
+    let many = Findings::of(1_000, [((), monitor.counts()); 20].into_iter());
     let [_, canary] = one.counts(RolloutCheck::TruncatedAnswers);
     assert_eq!((canary.events, canary.capped_events), (50, 1));
     let evidence = [&one, &many].map(|found| found.evidence(RolloutCheck::TruncatedAnswers));
@@ -165,8 +166,8 @@ fn a_region_that_fails_in_both_arms_is_not_held_against_the_canary() {
 
 #[test]
 fn a_canary_that_stops_serving_is_unavailable_after_twenty_calls_of_a_single_user() {
-    let (complete, hung) =
-        (Outcome::Complete(FIRST_BYTE, good()), Outcome::Abandoned(Duration::from_secs(30)));
+    let complete = Outcome::Complete(FIRST_BYTE, good());
+    let hung = Outcome::Abandoned(Duration::from_secs(30));
     for lost in [Outcome::Replaced, Outcome::Cut(FIRST_BYTE), hung] {
         let mut monitor = monitored(10, 10_000, |_, _| complete);
         let assignment = Assignment { arm: Arm::Canary, user: 9, is_random: true };

@@ -54,7 +54,8 @@ impl<'a> Block<'a> {
         let count = bytes.try_get_u16().ok().filter(|count| *count <= MAX_CHUNKS)?;
         let mut chunks = Vec::with_capacity(count.into());
         for _chunk in 0..count {
-            let (id, marked) = (bytes.try_get_u64().ok()?, bytes.try_get_u16().ok()?);
+            let id = bytes.try_get_u64().ok()?;
+            let marked = bytes.try_get_u16().ok()?;
             chunks.push(ChunkEntry {
                 id,
                 len: (marked & !REFERENCE_BIT).into(),

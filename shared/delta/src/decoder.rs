@@ -52,8 +52,8 @@ impl BodyDecoder {
     }
 
     fn place(&mut self, block: &Block<'_>, known: Option<&[Arc<[u8]>]>) -> Result<NewChunks, DecodeError> {
-        let (range, is_repeat) =
-            (block.offset..block.offset.saturating_add(block.len), self.has_every_block());
+        let range = block.offset..block.offset.saturating_add(block.len);
+        let is_repeat = self.has_every_block();
         let is_expected = if is_repeat {
             self.failed.front() == Some(&range)
         } else {
@@ -101,7 +101,8 @@ impl BodyDecoder {
 /// Fills `output` from the `known` chunks and the compressed bytes. Returns `None` if their lengths do not agree.
 fn expand(block: &Block<'_>, known: &[Arc<[u8]>], mut output: &mut [u8]) -> Option<()> {
     let new = if block.compressed.is_empty() { Vec::new() } else { decompress(block.compressed, block.len)? };
-    let (mut new, mut known) = (new.as_slice(), known.iter());
+    let mut new = new.as_slice();
+    let mut known = known.iter();
     for chunk in &block.chunks {
         let bytes = if chunk.is_reference { known.next()? } else { new.split_off(..chunk.len)? };
         output.split_off_mut(..chunk.len).filter(|own| own.len() == bytes.len())?.copy_from_slice(bytes);

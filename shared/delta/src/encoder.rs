@@ -59,7 +59,8 @@ impl<'a> BodyEncoder<'a> {
     pub fn block_at(&self, offset: usize) -> Option<PlannedBlock<'a>> {
         let remaining = self.len.checked_sub(offset).filter(|remaining| *remaining > 0)?;
         let window = self.window(offset, remaining.min(MAX_BLOCK_BYTES));
-        let (mut len, mut chunks) = (window.len(), Vec::new());
+        let mut len = window.len();
+        let mut chunks = Vec::new();
         if let Some(scope) = &self.scope {
             for cut in FastCDC::new(&window, MIN_CHUNK_BYTES, NORMAL_CHUNK_BYTES, MAX_CHUNK_BYTES) {
                 let end = cut.offset + cut.length;

@@ -43,9 +43,13 @@ impl Link {
         damage: impl Fn(&mut Block<'_>),
     ) -> Transfer {
         self.now = self.now + Duration::from_secs(1);
-        let (body, receiver, now): (_, Name, _) = (parts.concat(), "far".parse().unwrap(), self.now);
+        let body = parts.concat();
+        let receiver: Name = "far".parse().unwrap();
+        let now = self.now;
         let encoder = BodyEncoder::new(parts, Some(ChunkScope::new(owner, &key.parse().unwrap())));
-        let (mut decoder, mut cost, mut offset) = (BodyDecoder::new(body.len()), Transfer::default(), 0);
+        let mut decoder = BodyDecoder::new(body.len());
+        let mut cost = Transfer::default();
+        let mut offset = 0;
         let mut deliver = |decoder: &mut BodyDecoder, block: &[u8]| {
             cost.bytes += block.len();
             let new = decoder.push(block, |ids| self.store.lookup(&owner.name, ids, now)).unwrap();
@@ -95,7 +99,9 @@ fn noise(seed: usize, len: usize) -> Vec<u8> {
 
 #[test]
 fn a_turn_costs_what_is_new_although_a_cache_mark_moves_and_tools_follow_the_messages() {
-    let (mut link, mut messages, tools) = (Link::new(MIB), noise(0, 300_000), noise(1, 60_000));
+    let mut link = Link::new(MIB);
+    let mut messages = noise(0, 300_000);
+    let tools = noise(1, 60_000);
     for turn in 2..12 {
         messages.extend(noise(turn, 3_000));
         let cost =
@@ -112,7 +118,8 @@ fn text_shrinks_and_noise_grows_by_less_than_one_percent() {
 
 #[test]
 fn nothing_is_shared_between_tenants_their_successors_or_keys() {
-    let (mut link, body) = (Link::new(MIB), [Bytes::from(noise(0, 50_000))]);
+    let mut link = Link::new(MIB);
+    let body = [Bytes::from(noise(0, 50_000))];
     let first = link.send("acme", &body[0]);
     let successor = TenantId { name: tenant("acme"), generation: 1 };
     for owner in [(&tenant("globex").into(), "key"), (&successor, "key"), (&tenant("acme").into(), "other")] {
@@ -124,7 +131,8 @@ fn nothing_is_shared_between_tenants_their_successors_or_keys() {
 
 #[test]
 fn a_body_without_a_scope_leaves_no_chunks() {
-    let (body, mut decoder) = ([Bytes::from(noise(0, 50_000))], BodyDecoder::new(50_000));
+    let body = [Bytes::from(noise(0, 50_000))];
+    let mut decoder = BodyDecoder::new(50_000);
     let block = BodyEncoder::new(&body, None).block_at(0).unwrap().encode();
     assert_eq!(decoder.push(&block, |_ids| None), Ok(Vec::new()));
     assert!(decoder.finish().unwrap() == body[0]);
@@ -132,7 +140,8 @@ fn a_body_without_a_scope_leaves_no_chunks() {
 
 #[test]
 fn a_tenant_that_overfills_the_store_evicts_only_itself_and_pays_no_round_trips() {
-    let (mut link, quiet) = (Link::new(300_000), noise(99, 50_000));
+    let mut link = Link::new(300_000);
+    let quiet = noise(99, 50_000);
     link.send("quiet", &quiet);
     for conversation in (0..8).cycle().take(24) {
         assert_eq!(link.send("busy", &noise(conversation, 60_000)).resent_blocks, 0);
@@ -154,7 +163,8 @@ fn only_the_first_conversation_pays_a_round_trip_for_a_restart() {
 
 #[test]
 fn chunks_stay_while_they_are_used_and_go_on_expiry_or_erasure() {
-    let (mut link, body) = (Link::new(MIB), noise(0, 20_000));
+    let mut link = Link::new(MIB);
+    let body = noise(0, 20_000);
     link.send("acme", &body);
     for _turn in 0..4 {
         link.wait(RETENTION / 2);
@@ -200,7 +210,8 @@ fn expansion_is_limited_to_the_announced_lengths() {
 #[test]
 fn fuzz_a_damaged_block_yields_the_original_body_or_none() {
     let body = [Bytes::from([noise(0, 9_000), b"some text ".repeat(900)].concat())];
-    let (mut link, owner) = (Link::new(MIB), tenant("acme"));
+    let mut link = Link::new(MIB);
+    let owner = tenant("acme");
     let last = link.send("acme", &body[0]).ids.pop();
     let scope = ChunkScope::new(&owner.clone().into(), &"key".parse().unwrap());
     let samples = [(None, None), (Some(scope), None), (Some(scope), last)].map(|(scope, unknown)| {
@@ -250,7 +261,9 @@ proptest! {
         first_len in 1..280_000usize,
         turns in prop::collection::vec((prop::sample::select(FAULTS), 0..MIB, 0..9_000usize), 1..8),
     ) {
-        let (mut link, mut body, owner) = (Link::new(max_bytes), noise(0, first_len), tenant("acme"));
+        let mut link = Link::new(max_bytes);
+        let mut body = noise(0, first_len);
+        let owner = tenant("acme");
         let mut ids = link.send("acme", &body).ids;
         for (fault, place, added) in turns {
             let id = ids[place % ids.len()];

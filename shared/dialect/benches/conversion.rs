@@ -43,8 +43,8 @@ fn calls(criterion: &mut Criterion) {
         stop: Some(StopReason::End),
         logprobs: None,
     }];
-    let (answer, stamp) =
-        (ChatResponse { choices, usage: Some(ReportedUsage::default()), ..ChatResponse::default() }, stamp());
+    let answer = ChatResponse { choices, usage: Some(ReportedUsage::default()), ..ChatResponse::default() };
+    let stamp = stamp();
     for (api, own) in PAIRS {
         let asked = own.write_call(&call, None, &mut api.losses()).unwrap();
         let (dialect, traits) = model_of(own);
@@ -59,7 +59,8 @@ fn calls(criterion: &mut Criterion) {
         });
         let with_tools = own.write_call(&tool_loop(), None, &mut api.losses()).unwrap();
         for (theirs, target) in PAIRS.into_iter().filter(|(theirs, _target)| *theirs != api) {
-            let (answered, (dialect, traits)) = (theirs.write_response(&answer, &stamp), model_of(target));
+            let answered = theirs.write_response(&answer, &stamp);
+            let (dialect, traits) = model_of(target);
             for (kind, asked) in [("", &asked), (" with tools", &with_tools)] {
                 criterion.bench_function(&format!("call/{api:?} at {target:?}{kind}"), |bencher| {
                     bencher.iter(|| {
@@ -85,7 +86,8 @@ fn calls(criterion: &mut Criterion) {
 fn tool_loop() -> ChatCall {
     let words = "The pilot walked down to the pier and counted the boats.\n".repeat(6);
     let schema = r#"{"type":"object","properties":{"path":{"type":"string"}},"required":["path"]}"#;
-    let (name, description) = (String::from("read_file"), Some("Returns the text of a file.".into()));
+    let name = String::from("read_file");
+    let description = Some("Returns the text of a file.".into());
     let tool = ToolDefinition {
         name: name.clone(),
         description,
@@ -125,8 +127,8 @@ fn events(criterion: &mut Criterion) {
         let stream: Vec<_> = (0..EVENTS).map(|_nth| source.push(&CHUNK.into()).unwrap()).collect();
         group.bench_function(format!("{target:?} followed"), |bencher| {
             bencher.iter(|| {
-                let (mut splitter, mut meter) =
-                    (SseSplitter::new(LIMIT), UpstreamStreamMeter::new(target, false));
+                let mut splitter = SseSplitter::new(LIMIT);
+                let mut meter = UpstreamStreamMeter::new(target, false);
                 stream
                     .iter()
                     .for_each(|read| splitter.push(read, |event| meter.inspect(event), drop).unwrap());

@@ -177,7 +177,8 @@ impl ClientFormat {
             ClientApi::Anthropic => anthropic::error_event(code, message),
             ClientApi::Responses => responses::error_event(code, message),
             ClientApi::Gemini => {
-                let (mut out, stamp) = (Vec::new(), gemini::GeminiResponseDefaults { id: "", model: "" });
+                let mut out = Vec::new();
+                let stamp = gemini::GeminiResponseDefaults { id: "", model: "" };
                 gemini::GeminiStreamWriter::new(&stamp, self.framing).fail(code, message, &mut out);
                 out.into()
             }
@@ -264,7 +265,8 @@ impl StreamTranslator {
                 ClientStreamWriter::Responses(Box::new(responses::ResponsesStreamWriter::new(stamp)))
             }
         };
-        let (splitter, reader) = (SseSplitter::new(max_event), UpstreamStreamReader::new(target));
+        let splitter = SseSplitter::new(max_event);
+        let reader = UpstreamStreamReader::new(target);
         Self {
             splitter,
             reader,
@@ -409,7 +411,8 @@ fn reframe(
     writer: &mut gemini::GeminiStreamWriter,
     bytes: &Bytes,
 ) -> Result<Bytes, TranslationError> {
-    let (mut out, mut is_valid) = (Vec::new(), true);
+    let mut out = Vec::new();
+    let mut is_valid = true;
     let frame = |event: &[u8]| {
         let payload = read_event(event).data.lines().join(&b' ');
         is_valid &= str::from_utf8(&payload).is_ok();

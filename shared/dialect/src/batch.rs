@@ -179,7 +179,8 @@ pub fn split(
 fn split_embeddings(items: &[&BatchItem], body: &[u8], shares: &[Option<Usage>]) -> Option<Vec<RestBody>> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
     let rows = RawObject::parse_array(members.get("data")?.get())?;
-    let (count, mut by_index) = (rows.len(), BTreeMap::new());
+    let count = rows.len();
+    let mut by_index = BTreeMap::new();
     for (at, row) in rows.into_iter().enumerate() {
         let index = row.original("index").map_or(Some(at), |index| str::from_utf8(index).ok()?.parse().ok());
         by_index.insert(index.filter(|index| *index < count)?, row);
@@ -269,8 +270,8 @@ mod tests {
         for other in [r#"{"input":"a","dimensions":2}"#, r#"{"input":[1,2]}"#, r#"{"input":"a","x":null}"#] {
             assert_ne!(text.kind(), embeddings(other).unwrap().kind(), "{other}");
         }
-        let (one, two) =
-            (embeddings(r#"{"input":[1,2]}"#).unwrap(), embeddings(r#"{"input":[[3],[4]]}"#).unwrap());
+        let one = embeddings(r#"{"input":[1,2]}"#).unwrap();
+        let two = embeddings(r#"{"input":[[3],[4]]}"#).unwrap();
         assert_eq!(join(&[&one, &two]).unwrap().pieces, [r#"{"input":[[1,2],[3],[4]]}"#]);
         for alone in
             [r#"{"input":[]}"#, r#"{"input":["a",1]}"#, r#"{"input":7}"#, r#"{"input":[{"image":"x"}]}"#]
@@ -289,8 +290,10 @@ mod tests {
 
     #[test]
     fn the_parameters_of_a_batchs_response_reach_no_request() {
-        let (a, b) = (words("a", &["x"], 1), words("b", &["secret"], 1));
-        let (a, b) = (tensors(Dialect::Kserve, &a).unwrap(), tensors(Dialect::Kserve, &b).unwrap());
+        let a = words("a", &["x"], 1);
+        let b = words("b", &["secret"], 1);
+        let a = tensors(Dialect::Kserve, &a).unwrap();
+        let b = tensors(Dialect::Kserve, &b).unwrap();
         let parameters = json!({"content_type": "np", "longest": "secret"});
         let output =
             json!({"name": "y", "datatype": "INT8", "shape": [2], "data": [1, 6], "parameters": parameters});
@@ -306,8 +309,8 @@ mod tests {
     fn tensors_are_joined_and_split_by_rows_in_every_encoding() {
         for dialect in [Dialect::Kserve, Dialect::Triton, Dialect::KserveGrpc] {
             let read = |side, body: &RestBody| {
-                let (bytes, length) =
-                    (body.pieces.concat().into(), body.json_length.map(|len| len.to_string()));
+                let bytes = body.pieces.concat().into();
+                let length = body.json_length.map(|len| len.to_string());
                 let mut losses = ClientApi::Openai.losses();
                 let rest = rest::read(side, &bytes, length.as_ref().map(String::as_bytes), &mut losses);
                 if dialect.is_grpc() { grpc::read(side, &bytes) } else { rest }.unwrap()

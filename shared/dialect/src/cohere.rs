@@ -93,9 +93,8 @@ pub(crate) fn read_response(body: &Value, builder: &mut EventBuilder) -> Result<
 }
 
 pub(crate) fn read_event(event: &Value, builder: &mut EventBuilder) -> Result<(), StreamReadError> {
-    let (key, at) = (count(event, "/index").unwrap_or_default().to_string(), |pointer| {
-        event.pointer(pointer).unwrap_or(&Value::Null)
-    });
+    let key = count(event, "/index").unwrap_or_default().to_string();
+    let at = |pointer| event.pointer(pointer).unwrap_or(&Value::Null);
     match text(event, "/type") {
         "content-start" | "content-delta" => read_text_block(at("/delta/message/content"), builder)?,
         "tool-plan-delta" => {

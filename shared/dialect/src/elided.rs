@@ -43,7 +43,9 @@ impl ElidedTexts {
         }
         let finders = NEEDS_READING.map(Finder::new);
         texts.retain(|text| finders.iter().all(|finder| finder.find(text.as_bytes()).is_none()));
-        let (body, prefix, mut edits) = (request.body(), format!(r#"{nonce:016x}\""#), Edits::default());
+        let body = request.body();
+        let prefix = format!(r#"{nonce:016x}\""#);
+        let mut edits = Edits::default();
         let spans: Vec<_> = texts.into_iter().map(|text| json::span(body, text)).collect();
         for (number, span) in spans.iter().enumerate() {
             edits.splice(span.clone(), format!("{prefix}{number};"));

@@ -154,7 +154,8 @@ fn find_done(events: &[u8]) -> Option<usize> {
 }
 
 fn usage_object(api: ClientApi, usage: &Usage) -> Value {
-    let (input, output) = (usage.input.0, usage.output.0);
+    let input = usage.input.0;
+    let output = usage.output.0;
     let total = input.saturating_add(output);
     match api {
         ClientApi::Openai => {
@@ -174,7 +175,8 @@ fn usage_object(api: ClientApi, usage: &Usage) -> Value {
 
 /// The spans of the top-level JSON objects in server-sent events, or in part of a JSON array.
 fn object_spans(events: &[u8]) -> Vec<Range<usize>> {
-    let (mut spans, mut at) = (Vec::new(), 0);
+    let mut spans = Vec::new();
+    let mut at = 0;
     while let Some(offset) = events.get(at..).and_then(|rest| memchr::memchr(b'{', rest)) {
         let start = at + offset;
         let rest = events.get(start..).unwrap_or_default();

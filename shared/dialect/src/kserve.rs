@@ -95,7 +95,8 @@ impl InferMessage {
             let fits = own.shape.len() == tensor.shape.len()
                 && own.shape.iter().zip(&tensor.shape).all(|(own, size)| *own == -1 || own == size);
             if !fits || own.datatype != tensor.datatype {
-                let (has, wants) = (tensor.datatype.as_str(), own.datatype.as_str());
+                let has = tensor.datatype.as_str();
+                let wants = own.datatype.as_str();
                 return Err(side.tensor_error(
                     at,
                     format!(

@@ -78,7 +78,8 @@ impl MeasuredRequest {
             Some(ReasoningConfig::Budget(tokens)) => effort_for_budget(tokens) > Effort::Low,
             Some(ReasoningConfig::Off | ReasoningConfig::Adaptive) | None => false,
         };
-        let (images, audio) = (self.size.images > 0, self.size.audio.parts > 0);
+        let images = self.size.images > 0;
+        let audio = self.size.audio.parts > 0;
         UsedFeatures { tools: self.size.tools, reasoning, images, audio, ..UsedFeatures::default() }
     }
 }

@@ -54,7 +54,8 @@ pub(crate) const fn feature_support(feature: ApiFeature) -> FeatureSupport {
 
 pub(crate) fn write_call(call: &ChatCall, losses: &mut LossReport) -> Result<Value, ConversionError> {
     call.check_features(feature_support, losses)?;
-    let (messages, mut names) = (openai_messages(call, losses)?, BTreeMap::new());
+    let messages = openai_messages(call, losses)?;
+    let mut names = BTreeMap::new();
     let messages: Option<Value> = messages.iter().map(|one| message(one, &mut names)).collect();
     let messages = messages.ok_or_else(|| {
         ConversionError::new(
@@ -128,7 +129,8 @@ impl OllamaReader {
 
 /// Converts an OpenAI message. `names` maps the ids of earlier tool calls to their tool names.
 fn message<'a>(message: &'a Value, names: &mut BTreeMap<&'a str, &'a str>) -> Option<Value> {
-    let (parts, calls) = (items(message, "/content"), items(message, "/tool_calls"));
+    let parts = items(message, "/content");
+    let calls = items(message, "/tool_calls");
     let texts: Vec<_> = parts
         .iter()
         .map(|part| text(part, "/text"))

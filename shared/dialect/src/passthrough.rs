@@ -153,7 +153,8 @@ fn responses(json: &IndexedJson) -> Option<PassthroughRequest> {
     let [previous, conversation, prompt, _background] = stored.map(non_null);
     let stored = previous.or(conversation).or(prompt);
     non_null(input).or(stored)?;
-    let (items, mut priced) = (passthrough::inspect(input), PricedFields::from_openai(shared));
+    let items = passthrough::inspect(input);
+    let mut priced = PricedFields::from_openai(shared);
     let stored_input = stored.is_some() || items.has_stored_items;
     priced.add_responses(ResponsesFields {
         tools,
@@ -196,7 +197,8 @@ fn gemini(url_params: UrlParams<'_>, json: &IndexedJson) -> Option<PassthroughRe
         &["candidateCount", "candidate_count"],
     )
     .ok()?;
-    let (cap, after) = (either_spelling(caps)?, |brace: usize| brace + 1..brace + 1);
+    let cap = either_spelling(caps)?;
+    let after = |brace: usize| brace + 1..brace + 1;
     let cap_at = match (config, cap) {
         (_, Some(cap)) => (cap.span(), "", ""),
         (Some(config), None) if config.pairs().next().is_some() => {

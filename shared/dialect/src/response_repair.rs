@@ -183,7 +183,8 @@ mod tests {
 
     /// The text that remains of a part that arrives in two pieces.
     fn streamed(opening: &PartStart, (first, second): (&str, &str)) -> String {
-        let (mut repair, mut kept) = (ResponseRepair::new(ClientApi::Anthropic, true), String::new());
+        let mut repair = ResponseRepair::new(ClientApi::Anthropic, true);
+        let mut kept = String::new();
         assert!(repair.keeps(&mut ChatEvent::Open { choice: 0, part: 0, opening: opening.clone() }));
         for mut piece in [first, second].map(str::to_owned) {
             if repair.keeps_delta((0, 0), &mut piece) {

@@ -115,7 +115,8 @@ impl StopFilter {
             }
             ChatEvent::Delta { choice, part, delta } => self.add_delta((*choice, *part), delta),
             ChatEvent::Close { choice, part } => {
-                let (choice, part) = (*choice, *part);
+                let choice = *choice;
+                let part = *part;
                 let Some(held) = self.open.remove(&(choice, part)) else { return };
                 let rest = held.filter(|held| !held.is_empty()).map(PartDelta::Text);
                 out.extend(rest.map(|delta| ChatEvent::Delta { choice, part, delta }));
@@ -210,7 +211,8 @@ mod tests {
 
     #[test]
     fn a_response_ends_at_the_first_match_however_it_is_split() {
-        let (stops, text) = (["a END b c", "END", "日本"], "日 EN a END b c");
+        let stops = ["a END b c", "END", "日本"];
+        let text = "日 EN a END b c";
         let mut whole = assembled(events(&[text]));
         sequences(&stops).apply(&mut whole);
         let choice = &whole.choices[0];

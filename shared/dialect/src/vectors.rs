@@ -60,7 +60,8 @@ pub fn requested_width(request: &[u8]) -> Option<u64> {
 /// [`VectorWidthError`] for the first vector of another width.
 pub fn check_vectors(response: &Bytes, requested: Option<u64>) -> Result<Bytes, VectorWidthError> {
     let Ok(Response { data }) = serde_json::from_slice(response) else { return Ok(response.clone()) };
-    let (mut width, mut rows) = (requested, Vec::with_capacity(data.len()));
+    let mut width = requested;
+    let mut rows = Vec::with_capacity(data.len());
     for raw in &data {
         let Ok(Row { index, embedding }) = serde_json::from_str(raw.get()) else {
             return Ok(response.clone());
@@ -77,7 +78,8 @@ pub fn check_vectors(response: &Bytes, requested: Option<u64>) -> Result<Bytes, 
         return Ok(response.clone());
     }
     rows.sort_by_key(|(index, _row)| *index);
-    let (mut out, mut copied) = (Vec::with_capacity(response.len()), 0);
+    let mut out = Vec::with_capacity(response.len());
+    let mut copied = 0;
     for (place, (_index, row)) in data.iter().map(|raw| span(response, raw)).zip(rows) {
         out.extend_from_slice(response.get(copied..place.start).unwrap_or_default());
         out.extend_from_slice(row.as_bytes());
@@ -112,8 +114,8 @@ mod tests {
     #[test]
     fn a_vector_of_another_width_is_an_error() {
         let wrong = Err(VectorWidthError { expected: 2, found: 3 });
-        let (numbers, base64) =
-            (r#"{"data":[{"embedding":[1,2,3]}]}"#, r#"{"data":[{"embedding":"AACAPwAAAEAAAEBA"}]}"#);
+        let numbers = r#"{"data":[{"embedding":[1,2,3]}]}"#;
+        let base64 = r#"{"data":[{"embedding":"AACAPwAAAEAAAEBA"}]}"#;
         for response in [numbers, base64, r#"{"embeddings":[{"values":[1, 2, 3]}]}"#] {
             for request in [
                 r#"{"dimensions":2}"#,

@@ -142,7 +142,8 @@ impl PcmFormat {
 
     /// The format that audio of this one has at a model that takes `wanted`.
     fn converted(self, wanted: WavSpec) -> Result<Self, String> {
-        let (rate, channels) = (wanted.rate.unwrap_or(self.rate), wanted.channels.unwrap_or(self.channels));
+        let rate = wanted.rate.unwrap_or(self.rate);
+        let channels = wanted.channels.unwrap_or(self.channels);
         if channels != self.channels && channels.min(self.channels) != 1 {
             return Err(format!("has {} channels, and the model takes {channels}", self.channels));
         }
@@ -183,8 +184,12 @@ impl PcmFormat {
     /// Parses a `fmt ` chunk; `None` for compressed audio.
     fn read(chunk: &[u8]) -> Result<Option<Self>, String> {
         let mut fields = chunk.get(..16).ok_or("has a `fmt ` chunk that is too short")?;
-        let (tag, channels, rate) = (fields.get_u16_le(), fields.get_u16_le(), fields.get_u32_le());
-        let (_per_s, frame, bits) = (fields.get_u32_le(), fields.get_u16_le(), fields.get_u16_le());
+        let tag = fields.get_u16_le();
+        let channels = fields.get_u16_le();
+        let rate = fields.get_u32_le();
+        let _per_s = fields.get_u32_le();
+        let frame = fields.get_u16_le();
+        let bits = fields.get_u16_le();
         let tag = chunk
             .get(24..26)
             .filter(|_subformat| tag == EXTENSIBLE)
@@ -247,7 +252,8 @@ fn read(head: &[u8], len: u64) -> Result<Option<(PcmFormat, Range<u64>)>, String
     if end > len.saturating_add(1) {
         return Err(format!("has {len} bytes, and its RIFF header claims {end}"));
     }
-    let (mut at, mut format) = (12, None);
+    let mut at = 12;
+    let mut format = None;
     while let Some((name, size)) = chunk(head, at) {
         let start = at + 8;
         if name == b"data" {

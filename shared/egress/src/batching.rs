@@ -106,7 +106,8 @@ impl Egress {
     ) -> BoxFuture<'a, CallResult> {
         Box::pin(async move {
             let mut call = CallHead { batch: Since(None), ..call };
-            let (host, servers) = (&self.shared.host, self.servers_in_service(&call));
+            let host = &self.shared.host;
+            let servers = self.servers_in_service(&call);
             let deadline = host.now() + Duration::from_millis(call.timeouts.total_ms.into());
             if !may_join(&call, &body) {
                 return self.serve(call, body, progress).await;
@@ -120,7 +121,8 @@ impl Egress {
                 return self.serve(call, body, progress).await;
             };
             let (reply, replied) = oneshot::channel();
-            let (held_input, len) = (terms.held_input, bytes.len());
+            let held_input = terms.held_input;
+            let len = bytes.len();
             let member = BatchMember {
                 call: without_client_headers(&call),
                 item,
@@ -168,8 +170,8 @@ impl Egress {
         let bytes = match body.as_bytes() {
             Some(bytes) => bytes.clone(),
             None => {
-                let (mut all, mut chunks) =
-                    (self.shared.options.bodies.for_tenant(&call.tenant).buffer(), body.chunks());
+                let mut all = self.shared.options.bodies.for_tenant(&call.tenant).buffer();
+                let mut chunks = body.chunks();
                 while let Some(chunk) = chunks.try_next().await.ok()? {
                     all.push(chunk).ok()?;
                 }
@@ -178,7 +180,8 @@ impl Egress {
         };
         let json_length = call.headers.iter().find(|(name, _value)| name == JSON_LENGTH_HEADER);
         let json_length = json_length.map(|(_name, value)| value.clone());
-        let (operation, dialect) = (call.operation, call.dialect);
+        let operation = call.operation;
+        let dialect = call.dialect;
         let reading = self.shared.host.compute_if_large(bytes.len(), move || {
             Some((BatchItem::read(operation, dialect, &bytes, json_length.as_deref())?, bytes))
         });
@@ -205,7 +208,8 @@ fn may_join(call: &CallHead, body: &Payload) -> bool {
 
 impl WaitingCall<'_> {
     async fn wait(mut self, deadline: Mono) -> Result<BatchReply, Box<CallError>> {
-        let (egress, host) = (self.egress, &self.egress.shared.host);
+        let egress = self.egress;
+        let host = &self.egress.shared.host;
         let mut replied = None;
         while let Some(reply) = &mut self.reply {
             replied = host.timeout(self.joined.due.min(deadline).since(host.now()), reply).await.ok();

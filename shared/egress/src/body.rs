@@ -215,7 +215,8 @@ impl LocalBody {
     }
 
     async fn cancel(mut self: Box<Self>, mut unsent: impl FnMut(&Bytes)) -> CallTail {
-        let (host, mut read) = (self.shared.host.clone(), 0_usize);
+        let host = self.shared.host.clone();
+        let mut read = 0_usize;
         let draining = poll_fn(|cx| {
             while let Some(events) = self.events().filter(|events| !events.is_final()) {
                 let awaits_usage = events.is_complete();

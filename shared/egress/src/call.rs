@@ -128,7 +128,8 @@ struct ExchangeError {
 
 impl AttemptProgress {
     pub(crate) fn begin(permit: &InstancePermit, now: Mono, trace: Option<Box<AttemptTrace>>) -> Self {
-        let (upstream, key) = (permit.instance().spec.name.clone(), permit.key().cloned());
+        let upstream = permit.instance().spec.name.clone();
+        let key = permit.key().cloned();
         Self {
             upstream,
             key,
@@ -178,7 +179,8 @@ impl AttemptProgress {
 impl ExchangeError {
     #[cold]
     fn new(verdict: FailureVerdict, message: impl Into<Cow<'static, str>>) -> Self {
-        let (message, upstream_message) = (message.into(), Box::default());
+        let message = message.into();
+        let upstream_message = Box::default();
         Self {
             verdict,
             message,
@@ -359,7 +361,8 @@ impl UpstreamAttempt<'_> {
             headers::request_id(&parts.headers, self.call.request).filter(has_no_secret).map(str::to_owned);
         let instance = Arc::clone(permit.instance());
         // The first-byte timeout covers both the headers and the start of the body: headers alone are not a response.
-        let (timeouts, keep_alive) = (self.timeouts, self.shared.keep_alive);
+        let timeouts = self.timeouts;
+        let keep_alive = self.shared.keep_alive;
         let source =
             BodySource::new(BodySourceParts { feed, permit, timer, timeouts, keep_alive, sent, capture });
         let status = parts.status.as_u16();

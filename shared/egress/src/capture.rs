@@ -91,7 +91,8 @@ impl Capture {
 
     /// The exchanges of `request`, or all, that `reader`'s region may get; and the number of the others.
     fn readable(&self, request: Option<&str>, reader: &RegionName) -> (Vec<&CapturedExchange>, u64) {
-        let (mut allowed, mut withheld) = (Vec::new(), 0);
+        let mut allowed = Vec::new();
+        let mut withheld = 0;
         for (residency, exchange) in &self.exchanges {
             match request.is_none_or(|request| exchange.summary.request == request) {
                 true if residency.allows(reader) => allowed.push(exchange),
@@ -160,7 +161,8 @@ impl CaptureStore {
     }
 
     fn execute(&self, host: &Host, command: &CaptureCommand, reader: &RegionName) -> CaptureReply {
-        let (now, mut reply) = (host.now(), CaptureReply::default());
+        let now = host.now();
+        let mut reply = CaptureReply::default();
         let id = match command {
             CaptureCommand::List => {
                 reply.captures = self.0.captures.lock().values().map(|one| one.report(now)).collect();

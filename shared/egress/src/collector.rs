@@ -69,8 +69,9 @@ pub async fn start_tracer(
         transport => transport?,
     };
     let service = if node.role == Role::Central { "portolan-central" } else { "portolan-edge" };
-    let (name, region, more) =
-        (node.node.as_str(), node.region.as_str(), variables::resource(host.environment()));
+    let name = node.node.as_str();
+    let region = node.region.as_str();
+    let more = variables::resource(host.environment());
     let resource = node_resource(service, env!("CARGO_PKG_VERSION"), name, region, more);
     Ok(Tracer::otlp(host, transport, target.url, &resource, metrics, stop))
 }

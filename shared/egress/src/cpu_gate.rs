@@ -117,7 +117,8 @@ impl CpuGate {
     /// Waits for a request's turn. Returns false if the request is shed. Cancel safe.
     pub async fn wait(&self, tenant: &TenantName, weight: u32, priority: Priority) -> bool {
         let Some((state, _pacer)) = &self.0 else { return true };
-        let (tenant, until) = (tenant.clone(), state.host.now() + MAX_WAIT);
+        let tenant = tenant.clone();
+        let until = state.host.now() + MAX_WAIT;
         let waiter = QueueRequest { tenant, weight, priority, until, resource: ResourceId::default() };
         Box::pin(state.wait(waiter)).await
     }
@@ -171,7 +172,9 @@ impl GateState {
     }
 
     async fn pace(self: Arc<Self>, pool: ThreadPool) {
-        let (mut window, mut is_idle, mut opened) = (usize::MAX, true, self.host.now());
+        let mut window = usize::MAX;
+        let mut is_idle = true;
+        let mut opened = self.host.now();
         let mut expects_jobs_until = opened;
         loop {
             if is_idle {
@@ -252,7 +255,8 @@ mod tests {
         let gate = Arc::new(CpuGate::new(&host, ThreadPool::Async, QueueMetrics::default()));
         let order = Arc::new(Lock::new(Vec::new()));
         let request = |tenant: &'static str| {
-            let (gate, order) = (Arc::clone(&gate), Arc::clone(&order));
+            let gate = Arc::clone(&gate);
+            let order = Arc::clone(&order);
             host.spawn("request", async move {
                 let name: TenantName = tenant.parse().unwrap();
                 assert!(gate.try_pass() || gate.wait(&name, 1, Priority::Interactive).await);
@@ -273,7 +277,8 @@ mod tests {
         let gate = Arc::new(CpuGate::new(&host, ThreadPool::Async, QueueMetrics::default()));
         let started = Arc::new(AtomicUsize::new(0));
         for _request in 0..1_000 {
-            let (gate, started) = (Arc::clone(&gate), Arc::clone(&started));
+            let gate = Arc::clone(&gate);
+            let started = Arc::clone(&started);
             drop(host.spawn("request", async move {
                 let name: TenantName = "flood".parse().unwrap();
                 assert!(gate.wait(&name, 1, Priority::Interactive).await);

@@ -62,7 +62,8 @@ impl Credential {
     /// # Errors
     /// A message for the operator, without secrets.
     pub async fn identity_token(&self, egress: &crate::Egress) -> Result<Arc<str>, String> {
-        let (shared, proxy) = (&egress.shared, wire::catalog::network::ProxyChoice::Environment);
+        let shared = &egress.shared;
+        let proxy = wire::catalog::network::ProxyChoice::Environment;
         let token = Box::pin(token::get(&self.0, &shared.host, shared.options.tls.as_ref(), &proxy)).await;
         token.map_err(|error| error.to_string())
     }

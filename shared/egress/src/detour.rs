@@ -73,7 +73,8 @@ async fn open_onward(
     // After a pause of this process the origin may have sent the call elsewhere.
     origin.wait_for_cancellations().await;
     origin.check_alive()?;
-    let (call, own): (CallHead, _) = (head.decode()?, links.endpoint().identity());
+    let call: CallHead = head.decode()?;
+    let own = links.endpoint().identity();
     let is_resident = |connection: &MeshConnection| {
         call.residency.allows(&own.region) && call.residency.allows(&connection.peer().region)
     };

@@ -145,8 +145,8 @@ impl Egress {
         let host = &self.shared.host;
         let mut ongoing = CancelGuard { host, sent: false, streams: None, progress };
         let timeouts = AttemptTimeouts::new(call, host.now());
-        let (stream, target) =
-            (call.stream && call.operation.uses_sse(), target_of(call.dialect, *call.native_responses));
+        let stream = call.stream && call.operation.uses_sse();
+        let target = target_of(call.dialect, *call.native_responses);
         let opened = host.timeout(stream_timeout(call), connection.open(StreamPurpose::Call)).await;
         let Ok(Ok(streams)) = opened else {
             ongoing.disarm();
@@ -175,7 +175,8 @@ impl Egress {
             Ok(Ok(ForwardResult::Failed(failed))) => Err(failed),
             Ok(Ok(ForwardResult::Reply(head, notes))) => {
                 let deadline = CallDeadline { timer: DeadlineTimer::new(host.clone()), timeouts };
-                let (partial, last) = (BytesMut::new(), [Bytes::new(), Bytes::new()]);
+                let partial = BytesMut::new();
+                let last = [Bytes::new(), Bytes::new()];
                 let (sender, uplink) = if call.operation == Operation::Realtime {
                     (None, Some(uplink(host, sender)))
                 } else {
@@ -192,7 +193,9 @@ impl Egress {
                     target,
                     end: None,
                 };
-                let (status, headers, provider_key) = (head.status, headers(head.headers), head.provider_key);
+                let status = head.status;
+                let headers = headers(head.headers);
+                let provider_key = head.provider_key;
                 Ok(UpstreamResponse {
                     status,
                     headers,

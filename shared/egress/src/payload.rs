@@ -77,7 +77,8 @@ impl Payload {
     #[must_use]
     pub fn base64(self) -> Self {
         Self::stored(self.size.div_ceil(3) * 4, move || {
-            let (mut carry, mut remaining) = (Vec::new(), self.size);
+            let mut carry = Vec::new();
+            let mut remaining = self.size;
             let encode = move |chunk: Bytes| {
                 remaining = remaining.saturating_sub(chunk.len() as u64);
                 carry.extend_from_slice(&chunk);

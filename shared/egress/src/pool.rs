@@ -272,7 +272,8 @@ impl Egress {
     /// Replaces the set of upstreams. Unchanged ones keep their connections, calls and health. Calls in flight at a
     /// removed upstream run to completion.
     pub fn install(&self, upstreams: Vec<Upstream>) {
-        let (old, now) = (self.shared.groups.load_full(), self.shared.host.now());
+        let old = self.shared.groups.load_full();
+        let now = self.shared.host.now();
         let accounts = self.accounts(&upstreams, now);
         let mut groups = Groups::default();
         for spec in upstreams {
@@ -324,7 +325,8 @@ impl Egress {
 
     /// Builds the accounts for `upstreams`. Key state is reset if the provider's address changed.
     fn accounts(&self, upstreams: &[Upstream], now: Mono) -> Accounts {
-        let (old, groups) = (self.shared.accounts.load(), self.shared.groups.load());
+        let old = self.shared.accounts.load();
+        let groups = self.shared.groups.load();
         let mut accounts = Accounts::new();
         for spec in upstreams.iter().filter(|spec| !spec.keys.is_empty()) {
             let account_id = (spec.at, spec.name.clone());
@@ -481,7 +483,8 @@ impl EgressState {
         groups.values().for_each(|group| self.dispatch_queue(&group.queue));
         for instance in groups.values().flat_map(|group| &group.instances) {
             if instance.sweep(now, self.keep_alive) {
-                let (shared, instance) = (Arc::clone(self), Arc::clone(instance));
+                let shared = Arc::clone(self);
+                let instance = Arc::clone(instance);
                 let dial = async move { instance.prewarm(&shared.host, shared.options.tls.as_ref()).await };
                 drop(self.host.spawn("egress-dial", dial));
             }

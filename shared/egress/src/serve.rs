@@ -81,7 +81,8 @@ impl Egress {
         progress: Option<&mut CallProgress>,
         is_merged: bool,
     ) -> CallResult {
-        let (shared, mut now) = (&self.shared, self.shared.host.now());
+        let shared = &self.shared;
+        let mut now = self.shared.host.now();
         let timeouts = AttemptTimeouts::new(call, now);
         let mut attempt = UpstreamAttempt { shared, call, body, timeouts, is_retry: call.attempt > 1 };
         let mut history = AttemptHistory::new(shared, call, progress);
@@ -94,15 +95,16 @@ impl Egress {
             let slot = shared.obtain_slot(call, &history.tried, now, deadline).await;
             let SlotResult::Acquired(permit) = slot else { return Err(history.into_error(&slot)) };
             now = shared.host.now();
-            let (instance, attempt_progress) =
-                (Arc::clone(permit.instance()), history.begin(call, &permit, now));
+            let instance = Arc::clone(permit.instance());
+            let attempt_progress = history.begin(call, &permit, now);
             if !is_merged {
                 attempt_progress.capture = ExchangeRecorder::begin(shared, call, &instance.spec, now);
             }
             let error = match attempt.run(permit, attempt_progress).await {
                 Ok(AttemptResponse { status, headers, content }) => {
                     let Some(succeeded) = history.disarm() else { break };
-                    let (provider_key, notes) = (succeeded.key.clone(), mem::take(&mut history.notes));
+                    let provider_key = succeeded.key.clone();
+                    let notes = mem::take(&mut history.notes);
                     let body =
                         UpstreamBody::local(shared, status, content, succeeded, mem::take(&mut history.hops));
                     return Ok(UpstreamResponse { status, headers, body, provider_key, notes });
@@ -138,7 +140,8 @@ impl<'a> AttemptHistory<'a> {
     }
 
     fn begin(&mut self, call: &CallHead, permit: &InstancePermit, now: Mono) -> &mut AttemptProgress {
-        let (number, upstream) = (self.hops.len() + 1, &permit.instance().spec);
+        let number = self.hops.len() + 1;
+        let upstream = &permit.instance().spec;
         let trace = self.trace.map(|parent| AttemptTrace::begin(parent, number, call, upstream, now));
         self.current.insert(AttemptProgress::begin(permit, now, trace))
     }
@@ -194,7 +197,8 @@ impl<'a> AttemptHistory<'a> {
             || request_id.is_some()
         {
             let hop = u16::try_from(self.hops.len()).unwrap_or(u16::MAX);
-            let (upstream_message, usage) = (error.upstream_message.to_string(), Since(error.usage));
+            let upstream_message = error.upstream_message.to_string();
+            let usage = Since(error.usage);
             self.notes.push(AttemptNote {
                 hop,
                 status: error.status,
@@ -214,7 +218,8 @@ impl<'a> AttemptHistory<'a> {
         code: Code,
         usage: Option<Usage>,
     ) {
-        let (options, now) = (&self.shared.options, self.shared.host.now());
+        let options = &self.shared.options;
+        let now = self.shared.host.now();
         attempt_progress
             .finish(&options.tracer, &AttemptOutcome { ended: now, status, error: Some(code), usage });
         attempt_progress.capture.iter().for_each(|capture| capture.on_failure(code));
@@ -256,7 +261,8 @@ impl<'a> AttemptHistory<'a> {
             (Some(error), _) => failure_from_attempt(*error, self.wait_ms),
             (None, slot) => failure_without_slot(slot, now),
         };
-        let (code, hops) = (Some(failure.code), mem::take(&mut self.hops));
+        let code = Some(failure.code);
+        let hops = mem::take(&mut self.hops);
         let tail = CallTail { usage, ..CallTail::without_usage(Outcome::Failed, code, self.reached, hops) };
         Box::new(CallError { failure, tail, notes: mem::take(&mut self.notes) })
     }

@@ -169,7 +169,8 @@ impl ServerSpan {
     /// Starts the span and makes it the parent in the `traceparent` of `call`. Returns `None` if the call is not
     /// traced.
     pub(crate) fn begin(egress: &Egress, call: &mut CallHead) -> Option<Box<Self>> {
-        let (tracer, host) = (&egress.shared.options.tracer, &egress.shared.host);
+        let tracer = &egress.shared.options.tracer;
+        let host = &egress.shared.host;
         let parent_context = tracer.sampled_context(call.traceparent.as_deref())?;
         let context = parent_context.nth(0);
         call.traceparent = Some(context.to_string());

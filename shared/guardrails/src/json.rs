@@ -55,7 +55,8 @@ impl RuleSet {
         if let Some(scanned) = whole::scan(self, json) {
             return scanned;
         }
-        let (mut stream, mut out) = (JsonStream::new(self), String::with_capacity(json.len()));
+        let mut stream = JsonStream::new(self);
+        let mut out = String::with_capacity(json.len());
         let _status = stream.push(json, &mut out);
         let findings = stream.finish(&mut out);
         let unchanged = json.get(..out.len()).filter(|_| !findings.has_masked());

@@ -202,7 +202,8 @@ fn replace_all<'a>(
     text: &str,
     mut next: impl FnMut(usize) -> Option<(Range<usize>, &'a str)>,
 ) -> Option<String> {
-    let (mut out, mut copied) = (None::<String>, 0);
+    let mut out = None::<String>;
+    let mut copied = 0;
     while let Some((place, replacement)) = next(copied) {
         out.get_or_insert_default().extend([text.get(copied..place.start)?, replacement]);
         copied = place.end;

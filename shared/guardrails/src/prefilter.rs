@@ -192,7 +192,8 @@ mod tests {
             masks in any::<[RuleMask; 3]>(),
         ) {
             let prefixes = of_rules.iter().map(|of_rule| of_rule.iter().map(|bits| prefix(bits)).collect());
-            let (filter, rules) = (Prefilter::new(prefixes, masks[0]), masks[1] & masks[2]);
+            let filter = Prefilter::new(prefixes, masks[0]);
+            let rules = masks[1] & masks[2];
             let allows = |bits: &Vec<u8>, position: usize| {
                 let mut columns = (0..COLUMNS).filter_map(|column| Some((column, text.get((position + column).checked_sub(1)?)?)));
                 columns.all(|(column, byte)| bits.get(usize::from(*byte)).is_some_and(|bits| (bits >> column) & 1 != 0))

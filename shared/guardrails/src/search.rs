@@ -155,7 +155,8 @@ impl Search {
     /// Runs `attempt` over the available text, and records its match or suspends it.
     fn run(&mut self, set: &RuleSet, input: Input<'_>, rule: usize, mut attempt: Attempt) -> Progress {
         let Some(compiled) = set.rule(rule) else { return Progress::Finished };
-        let (action, progress) = (compiled.action, compiled.matcher.advance(&mut attempt, input));
+        let action = compiled.action;
+        let progress = compiled.matcher.advance(&mut attempt, input);
         match (progress, attempt.end) {
             (Progress::Pending, _) => self.suspended.push_back(Suspended { rule, action, attempt }),
             (Progress::Finished, Some(end)) => {

@@ -68,7 +68,9 @@ impl RuleSet {
     /// # Errors
     /// One [`RuleError`] for each rule that is refused. Of the rules beyond [`MAX_RULES`], only the first is listed.
     pub fn compile(specs: &[RuleSpec]) -> Result<Self, Vec<RuleError>> {
-        let (mut rules, mut errors, mut totals) = (Vec::new(), Vec::new(), Totals::default());
+        let mut rules = Vec::new();
+        let mut errors = Vec::new();
+        let mut totals = Totals::default();
         for (index, spec) in specs.iter().enumerate().take(MAX_RULES + 1) {
             match compile_rule(spec, specs.get(..index).unwrap_or_default(), &mut totals) {
                 Ok(rule) => rules.push(rule),

@@ -46,7 +46,8 @@ impl<'a> ValueFilter<'a> {
     /// False only if `written` has none of the values, however often its escapes are decoded.
     #[must_use]
     pub fn may_match(&self, written: &str) -> bool {
-        let (bytes, mut at) = (written.as_bytes(), 0);
+        let bytes = written.as_bytes();
+        let mut at = 0;
         while let Some(group) = bytes.get(at..).and_then(<[u8]>::first_chunk) {
             let offsets = self.offsets.get(slot(*group)).copied().unwrap_or_default();
             if offsets != 0 && self.has_needle_before(bytes, at, offsets) {

@@ -55,7 +55,8 @@ impl<'a> Cursor<'a> {
     /// Skips one value, and returns its span.
     pub fn skip_value(&mut self) -> Option<Range<usize>> {
         self.peek()?;
-        let (start, mut open) = (self.at, OpenContainers::default());
+        let start = self.at;
+        let mut open = OpenContainers::default();
         loop {
             if !self.begin_value(&mut open)? {
                 // The value is complete, and may be the last one of its containers.
@@ -216,7 +217,8 @@ mod tests {
     #[test]
     fn every_change_of_one_character_is_read_as_by_serde_json() {
         for (at, old) in SAMPLE.char_indices() {
-            let (before, after) = (&SAMPLE[..at], &SAMPLE[at + old.len_utf8()..]);
+            let before = &SAMPLE[..at];
+            let after = &SAMPLE[at + old.len_utf8()..];
             assert_read_as_by_serde_json(before);
             for new in "{}[],:\"\\ \n\u{c}01-+.en".chars() {
                 assert_read_as_by_serde_json(&format!("{before}{new}{after}"));

@@ -127,7 +127,8 @@ impl Edits {
     /// The ranges that remain of a source of `len` bytes, each with the text that follows it. No comma is removed.
     pub(crate) fn parts(&mut self, len: usize) -> impl Iterator<Item = (Range<usize>, &[u8])> + Clone {
         self.edits.sort_by_key(|(span, _replacement)| (span.start, span.end));
-        let (sorted, mut copied) = (&*self, 0);
+        let sorted = &*self;
+        let mut copied = 0;
         let changes =
             sorted.edits.iter().map(move |(span, replacement)| (span.clone(), sorted.text(replacement)));
         changes.chain([(len..len, b"".as_slice())]).filter_map(move |(span, added)| {
@@ -162,7 +163,8 @@ impl Extend<(Range<usize>, Cow<'static, str>)> for Edits {
 /// `source` with one span replaced.
 #[must_use]
 pub fn spliced(source: &[u8], span: Range<usize>, json: &str) -> Bytes {
-    let (before, after) = (source.get(..span.start), source.get(span.end..));
+    let before = source.get(..span.start);
+    let after = source.get(span.end..);
     [before.unwrap_or_default(), json.as_bytes(), after.unwrap_or_default()].concat().into()
 }
 

@@ -65,7 +65,8 @@ fn unescape<'a, S: Simd>(simd: S, raw: &'a str, closing: u8, out: &mut String) -
 /// The bytes at the start of `raw` that decode to `decoded_len` bytes, which must end at a character.
 pub fn encoded_len(raw: &str, decoded_len: usize) -> usize {
     // The length is final once no escape sequence starts before it.
-    let (mut len, mut read) = (decoded_len, 0);
+    let mut len = decoded_len;
+    let mut read = 0;
     while let Some(plain) = raw.as_bytes().get(read..len).and_then(|head| memchr::memchr(b'\\', head))
         && let Some((decoded, sequence, _rest)) = raw.get(read + plain..).and_then(|rest| decode(rest, true))
     {

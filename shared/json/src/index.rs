@@ -243,7 +243,8 @@ impl<'a> Value<'a> {
     /// It is inlined so that the names are compared as constants.
     #[inline(always)]
     pub fn fields<const N: usize>(self, names: [&str; N]) -> Result<[Option<Self>; N]> {
-        let (mut found, mut members) = ([None; N], self.members());
+        let mut found = [None; N];
+        let mut members = self.members();
         while let Some((key, value)) = members.next_pair() {
             if let Some(slot) = key.position_in(names).and_then(|position| found.get_mut(position))
                 && value.kind() != JsonKind::Null
@@ -293,7 +294,8 @@ impl<'a> Members<'a> {
     #[inline(always)]
     fn next_pair(&mut self) -> Option<(Value<'a>, Value<'a>)> {
         let ([key, node], after) = self.rest.split_first_chunk()?;
-        let (source, (descendants, rest)) = (self.source, after.split_at_checked(node.descendants as usize)?);
+        let source = self.source;
+        let (descendants, rest) = after.split_at_checked(node.descendants as usize)?;
         self.rest = rest;
         Some((Value { source, node: key, descendants: &[] }, Value { source, node, descendants }))
     }

@@ -36,7 +36,8 @@ impl<'a> RawObject<'a> {
     /// Parses an array of objects in one pass, each as [`Self::parse`] does.
     #[must_use]
     pub fn parse_array(json: &'a str) -> Option<Vec<Self>> {
-        let (mut cursor, mut objects) = (Cursor::new(json.as_bytes()), Vec::new());
+        let mut cursor = Cursor::new(json.as_bytes());
+        let mut objects = Vec::new();
         cursor.elements(|cursor| Self::read(json, cursor).map(|object| objects.push(object)))?;
         cursor.peek().is_none().then_some(objects)
     }
@@ -88,7 +89,8 @@ impl<'a> RawObject<'a> {
     /// The text of each element, if the member is an array.
     #[must_use]
     pub fn elements(&self, name: &str) -> Option<Vec<&'a [u8]>> {
-        let (array, mut elements) = (self.get(name)?, Vec::new());
+        let array = self.get(name)?;
+        let mut elements = Vec::new();
         Cursor::new(array)
             .elements(|cursor| array.get(cursor.skip_value()?).map(|one| elements.push(one)))?;
         Some(elements)

@@ -49,10 +49,15 @@ pub struct ShapeError(String);
 /// [`ShapeError`] names the exceeded limit and gives a hint.
 pub fn check(body: &[u8], mode: ShapeCheck) -> Result<(), ShapeError> {
     let refused = |what: &str| Err(ShapeError(what.to_owned()));
-    let (mut rest, mut depth, mut tree) = (body, 0_usize, 0);
-    let (mut objects, mut in_inputs, mut in_data) = (OpenObjects::default(), false, false);
+    let mut rest = body;
+    let mut depth = 0_usize;
+    let mut tree = 0;
+    let mut objects = OpenObjects::default();
+    let mut in_inputs = false;
+    let mut in_data = false;
     // The last string with its quotes, and whether it has no escapes.
-    let (mut text, mut is_plain) = (&[][..], true);
+    let mut text = &[][..];
+    let mut is_plain = true;
     while let Some((byte, mut tail)) = rest.split_first() {
         match byte {
             b'"' => {
@@ -191,7 +196,8 @@ mod tests {
 
     #[test]
     fn only_a_tensors_data_may_have_values_without_end() {
-        let (numbers, objects) = ("[0],".repeat(500_000), r#"{"":0},"#.repeat(100_000));
+        let numbers = "[0],".repeat(500_000);
+        let objects = r#"{"":0},"#.repeat(100_000);
         for (member, items, mode, passes) in [
             ("data", &numbers, ShapeCheck::Tensors, true),
             ("shape", &numbers, ShapeCheck::Tensors, false),

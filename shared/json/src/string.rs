@@ -143,7 +143,8 @@ fn write_escaped(text: &[u8], out: &mut Vec<u8>) {
 /// one, or it is compiled without the instructions of `simd`.
 #[inline(always)]
 fn write_blocks<'a, S: Simd>(simd: S, text: &'a [u8], out: &mut Vec<u8>) -> &'a [u8] {
-    let ((blocks, tail), mut copied) = (text.as_chunks::<WIDE_BLOCK_BYTES>(), 0);
+    let (blocks, tail) = text.as_chunks::<WIDE_BLOCK_BYTES>();
+    let mut copied = 0;
     for (index, block) in blocks.iter().enumerate() {
         let bytes = u8x64::simd_from(simd, *block);
         let mut special = ((bytes ^ 2).simd_le(b' ') | bytes.simd_eq(b'\\')).to_bitmask();
@@ -225,7 +226,8 @@ mod tests {
         for (offset, letters) in
             (0..=3 * WIDE_BLOCK_BYTES).flat_map(|at| ["\"\\", "\n\0", "é"].map(|one| (at, one)))
         {
-            let (before, after) = ("#".repeat(offset), " ".repeat(3 * WIDE_BLOCK_BYTES - offset));
+            let before = "#".repeat(offset);
+            let after = " ".repeat(3 * WIDE_BLOCK_BYTES - offset);
             assert_written_as_by_serde_json(&format!("{before}{letters}{after}"));
             assert_written_as_by_serde_json(&letters.repeat(offset));
         }

@@ -10,7 +10,9 @@ pub(crate) const MAX_DEPTH: usize = 64;
 /// Calls `visit` with the keys that lead to each string value, and with the quoted string. Arrays add no key. Takes one
 /// pass, and visits every member of an object whose keys repeat, whichever of them an upstream would use.
 pub fn for_each_string<'a>(json: &'a [u8], mut visit: impl FnMut(&[Cow<'a, [u8]>], &'a [u8])) {
-    let (mut keys, mut depth, mut at) = (Vec::with_capacity(8), 0_usize, 0);
+    let mut keys = Vec::with_capacity(8);
+    let mut depth = 0_usize;
+    let mut at = 0;
     while let Some(offset) = json.get(at..).and_then(|rest| memchr::memchr3(b'"', b'{', b'}', rest)) {
         let start = at + offset;
         at = start + 1;

@@ -304,7 +304,8 @@ mod tests {
     }
 
     fn assert_same_as_value(text: &str) {
-        let (tree, value) = (parse(text.as_bytes()).ok(), serde_json::from_str::<Value>(text).ok());
+        let tree = parse(text.as_bytes()).ok();
+        let value = serde_json::from_str::<Value>(text).ok();
         let expected = value.as_ref().map(Value::to_string);
         assert_eq!(tree.as_ref().map(Json::to_text), expected);
         let object = value.as_ref().filter(|value| value.is_object());

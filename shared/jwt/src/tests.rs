@@ -70,7 +70,8 @@ fn a_refused_token_names_its_subject_only_if_the_issuer_signed_it() {
     let subject = |token: &str| signed_subject(token.as_bytes(), [&issuer], NOW).map(|signed| signed.1);
     assert_eq!(subject(&token(&json!({ "exp": 1, "aud": "other" }))).as_deref(), Some("ann"));
     assert_eq!(subject(&TestSigner::new(2).sign(&claims(&json!({})))), None);
-    let (signed, other) = (token(&json!({})), token(&json!({ "sub": "bob" })));
+    let signed = token(&json!({}));
+    let other = token(&json!({ "sub": "bob" }));
     let altered = signed.replace(signed.split('.').nth(1).unwrap(), other.split('.').nth(1).unwrap());
     assert_eq!(subject(&altered), None);
 }
@@ -139,7 +140,8 @@ fn a_header_chooses_neither_its_algorithm_nor_its_key() {
 
 #[test]
 fn tokens_of_clients_and_of_operators_are_not_interchangeable() {
-    let (client_id, groups_claim) = ("cli".to_owned(), "groups".to_owned());
+    let client_id = "cli".to_owned();
+    let groups_claim = "groups".to_owned();
     let sign_in = SignIn { audience: "admin".to_owned(), client_id, groups_claim, ..SignIn::default() };
     let both = Issuer { sign_in: Some(sign_in), ..issuer() };
     let of_operator = token(&json!({ "aud": "admin", "azp": "cli", "groups": ["a", 1, "b"] }));
@@ -265,7 +267,8 @@ proptest! {
 
 #[test]
 fn signed_claims_that_were_mutated_verify_only_with_the_issuer_the_audience_and_a_future_expiry() {
-    let (signer, issuer) = (TestSigner::new(1), issuer());
+    let signer = TestSigner::new(1);
+    let issuer = issuer();
     fuzzing::check(&[claims(&json!({ "nbf": 1_000, "iat": 1_000.5 })).to_string()], |text| {
         let Ok(claims) = serde_json::from_slice::<Value>(text) else { return };
         if outcome(&signer.sign(&claims), &issuer, Purpose::Client) == "ok" {

@@ -110,9 +110,12 @@ fn decode(token: &[u8]) -> Option<DecodedToken<'_>> {
     };
     // A third dot is part of the signature, which then does not decode.
     let mut parts = token.splitn(3, |byte| *byte == b'.');
-    let (header, claims, tag) = (parts.next()?, parts.next()?, parts.next()?);
+    let header = parts.next()?;
+    let claims = parts.next()?;
+    let tag = parts.next()?;
     let message = token.get(..header.len() + 1 + claims.len())?;
-    let (header, claims) = (object(header)?, Claims(object(claims)?));
+    let header = object(header)?;
+    let claims = Claims(object(claims)?);
     // No extension is understood (RFC 7515, section 4.1.11).
     if header.get("crit").is_some() {
         return None;

@@ -156,8 +156,8 @@ impl Exchange {
     }
 
     fn translate_error<'a>(&self, code: i64, mut members: Object<'a>) -> (Final<'a>, Outcome) {
-        let (client, server) =
-            (self.peers.client.is_stateless(), self.peers.connection.version.is_stateless());
+        let client = self.peers.client.is_stateless();
+        let server = self.peers.connection.version.is_stateless();
         match code {
             // The gateway wrote the headers and the version, so the client cannot correct them.
             HEADER_MISMATCH | UNSUPPORTED_VERSION if server => {

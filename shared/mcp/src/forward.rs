@@ -165,8 +165,8 @@ impl<'a> Forward<'a> {
         unique: u128,
     ) -> Result<(UpstreamRequest, Exchange), McpError> {
         let Request { version: client, id, mut envelope, mut params, source } = self.request;
-        let (owns_session, is_stateless) =
-            (self.session.as_ref() == Some(&connection), connection.version.is_stateless());
+        let owns_session = self.session.as_ref() == Some(&connection);
+        let is_stateless = connection.version.is_stateless();
         if !is_stateless && (params.has("inputResponses") || params.has("requestState")) {
             let message = "The server's protocol version has no `inputResponses` or `requestState`.";
             return Err(McpError::invalid_params(message).answering(Some(&id)));
@@ -199,7 +199,8 @@ impl<'a> Forward<'a> {
                 &self.param_values,
             );
         }
-        let (endpoint, server) = (self.endpoint.clone(), self.server.clone());
+        let endpoint = self.endpoint.clone();
+        let server = self.server.clone();
         let peers = Peers {
             endpoint,
             server,

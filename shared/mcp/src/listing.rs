@@ -215,7 +215,8 @@ impl ListFetch {
         capabilities: &str,
     ) -> ListStep {
         let capabilities = capabilities.to_owned();
-        let (entries, expires) = (BTreeMap::new(), WallMs::from_millis(u64::MAX));
+        let entries = BTreeMap::new();
+        let expires = WallMs::from_millis(u64::MAX);
         Self { kind, connection, unique, capabilities, entries, expires, skipped: 0, pages: 0, bytes: 0 }
             .send(None)
     }

@@ -94,8 +94,8 @@ impl StreamRelay {
     pub(super) fn resumed(peers: Peers, position: &str) -> Option<(Self, ReplyTo)> {
         let text = String::from_utf8(URL_SAFE_NO_PAD.decode(position).ok()?).ok()?;
         let mut lines = text.split('\n');
-        let (method, id) =
-            (ForwardedMethod::parse(lines.next()?)?, MessageId::read(&Json::Raw(lines.next()?))?);
+        let method = ForwardedMethod::parse(lines.next()?)?;
+        let id = MessageId::read(&Json::Raw(lines.next()?))?;
         let mut relay =
             Self::for_request(Exchange { peers, method, client_id: id.clone(), sent_id: id.clone() });
         relay.translator.position.last_id = Some(lines.next()?.to_owned());
@@ -106,7 +106,8 @@ impl StreamRelay {
     pub fn resumption(&mut self) -> Option<(UpstreamRequest, Option<Duration>)> {
         self.splitter = SseSplitter::new(MAX_MESSAGE_BYTES);
         self.translator.answers = 0;
-        let (position, connection) = (&self.translator.position, &self.translator.peers().connection);
+        let position = &self.translator.position;
+        let connection = &self.translator.peers().connection;
         let resumed = position
             .resume(UpstreamRequest::new(HttpMethod::Get, connection))
             .filter(|_request| !connection.version.is_stateless());

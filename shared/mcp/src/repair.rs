@@ -93,8 +93,8 @@ fn repair_schema(schema: &mut Members) {
 /// Whether a validator accepts `schema`, a part of `root`. The TypeScript client compiles each listed output schema.
 fn compiles(root: &Value, schema: &Value) -> bool {
     let Value::Object(keywords) = schema else { return schema.is_boolean() };
-    let (nested, is_type) =
-        (|part: &Value| compiles(root, part), |kind: &Value| is_one_of(kind, &SCHEMA_TYPES));
+    let nested = |part: &Value| compiles(root, part);
+    let is_type = |kind: &Value| is_one_of(kind, &SCHEMA_TYPES);
     keywords.iter().all(|(keyword, value)| match keyword.as_str() {
         "$ref" => value.as_str().and_then(|target| target.strip_prefix('#')).is_some_and(|pointer| {
             root.pointer(&percent_encoding::percent_decode_str(pointer).decode_utf8_lossy()).is_some()

@@ -86,7 +86,8 @@ fn remove_stateless_members(result: &mut Object<'_>) -> Option<()> {
         return Some(());
     }
     let value = result.remove("structuredContent")?;
-    let (raw, as_text) = (value.as_raw()?, value.as_str());
+    let raw = value.as_raw()?;
+    let as_text = value.as_str();
     let blocks = result.get_mut("content")?.array_mut()?;
     let repeats = |block: &Json<'_>| {
         let text = block.as_raw().and_then(Object::parse).and_then(|block| block.text("text"));

@@ -59,7 +59,8 @@ pub struct AnswerScanner {
 impl AnswerScanner {
     /// Reads the next bytes, and returns the result or error once it is complete. It is empty if an event is too large.
     pub fn push(&mut self, read: &Bytes) -> Option<Bytes> {
-        let (position, mut answer) = (&mut self.position, None);
+        let position = &mut self.position;
+        let mut answer = None;
         let inspect = |event: &[u8]| {
             position.observe(event);
             answer = transport::event_payload(event)

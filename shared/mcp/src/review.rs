@@ -69,7 +69,8 @@ impl SeenTools {
             Vec::from_iter(own.map(|(digest, definition)| (INSTRUCTIONS.to_owned(), digest, definition)));
         let mut previous = None;
         for ((name, digest), (definition, _seen)) in &self.items {
-            let (listed, is_first) = (catalog.digest_of(name), previous.replace(name) != Some(name));
+            let listed = catalog.digest_of(name);
+            let is_first = previous.replace(name) != Some(name);
             let approved = match &catalog.approval {
                 ToolApproval::Pinned(digests) => digests.get(name).copied(),
                 ToolApproval::Any => None,

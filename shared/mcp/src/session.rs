@@ -148,7 +148,8 @@ impl SessionKeys {
         endpoint: &Endpoint,
         nonce: [u8; NONCE_LEN],
     ) -> Option<SessionId> {
-        let (key, mut sealed) = (self.current.as_ref()?, session.0.into_bytes());
+        let key = self.current.as_ref()?;
+        let mut sealed = session.0.into_bytes();
         key.seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),
             binding(caller, endpoint),
@@ -170,7 +171,8 @@ impl SessionKeys {
         let decoded = URL_SAFE_NO_PAD.decode(id).ok()?;
         let (nonce, sealed) = decoded.split_first_chunk()?;
         let plaintext = [&self.current, &self.previous].into_iter().flatten().find_map(|key| {
-            let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            let mut text = sealed.to_vec();
             let length = key.open_in_place(nonce, binding(caller, endpoint), &mut text).ok()?.len();
             text.truncate(length);
             Some(text)

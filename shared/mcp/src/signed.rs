@@ -36,7 +36,8 @@ impl IdSigner {
     pub(super) fn verify<'t>(&self, kind: IdKind, signed: &'t str) -> Option<(&'t str, &'t str)> {
         let (server, rest) = signed.split_once('.')?;
         let (tag, id) = rest.split_once('.')?;
-        let (tag, message) = (URL_SAFE_NO_PAD.decode(tag).ok()?, self.message(kind, server, id));
+        let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
+        let message = self.message(kind, server, id);
         self.keys.iter().any(|key| hmac::verify(key, &message, &tag).is_ok()).then_some((server, id))
     }
 

@@ -80,7 +80,8 @@ impl Fixture {
             (name(server), catalog)
         });
         let allowed = allow_list(&ItemKind::ALL.map(|kind| (kind, "*/*")));
-        let (caller, keys) = (KeyHash([1; 32]), SessionKeys::new(&[7; 32], None));
+        let caller = KeyHash([1; 32]);
+        let keys = SessionKeys::new(&[7; 32], None);
         Self { endpoint: Endpoint::Joined, servers: servers.into(), allowed, caller, keys, now: NOW }
     }
 

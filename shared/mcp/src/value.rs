@@ -281,7 +281,8 @@ impl<'s> Writer<'s> {
     }
 
     fn raw(&mut self, raw: &[u8]) {
-        let (whole, part) = (self.source.as_ptr_range(), raw.as_ptr_range());
+        let whole = self.source.as_ptr_range();
+        let part = raw.as_ptr_range();
         if raw.len() >= MIN_SHARED_BYTES && whole.start <= part.start && part.end <= whole.end {
             self.parts.push(std::mem::take(&mut self.copied).into());
             self.parts.push(self.source.slice_ref(raw));

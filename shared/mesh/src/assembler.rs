@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn a_mutated_stream_gives_the_same_frames_and_error_byte_by_byte() {
         let read = |bytes: &[u8], step: usize| {
-            let (mut assembler, mut found) = (FrameAssembler::default(), Vec::new());
+            let mut assembler = FrameAssembler::default();
+            let mut found = Vec::new();
             for chunk in bytes.chunks(step) {
                 assembler.push(Bytes::copy_from_slice(chunk));
                 loop {

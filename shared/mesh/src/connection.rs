@@ -347,7 +347,8 @@ impl MeshConnection {
     fn read_opening(&self, send: quinn::SendStream, receive: quinn::RecvStream) -> OpeningFuture {
         let host = self.shared.host.clone();
         let sender = self.sender(send);
-        let (mut receiver, liveness) = (self.receiver(receive), Arc::clone(&self.shared.liveness));
+        let mut receiver = self.receiver(receive);
+        let liveness = Arc::clone(&self.shared.liveness);
         Box::pin(async move {
             let read =
                 host.timeout(OPENING_TIMEOUT, receiver.expect::<StreamPurpose>(FrameKind::OPENING)).await;

@@ -314,7 +314,8 @@ impl NodeCredentials {
         report: impl Fn(WallMs),
     ) -> Infallible {
         let host = self.host();
-        let (mut next_try, mut delay) = (host.now(), RETRY_DELAY.first);
+        let mut next_try = host.now();
+        let mut delay = RETRY_DELAY.first;
         loop {
             report(self.expires());
             host.sleep(CHECK_INTERVAL).await;
@@ -339,7 +340,8 @@ impl NodeCredentials {
 
     /// Whether less than half of central's validity remains, or the certificate is from a CA that central's has replaced.
     fn is_due(&self, terms: &IssuerTerms) -> bool {
-        let (now, certificate) = (self.host().wall(), self.certificate());
+        let now = self.host().wall();
+        let certificate = self.certificate();
         let is_older = describe(&certificate).is_ok_and(|info| info.issued() <= terms.since);
         self.expires().since(now) < Duration::from_secs(terms.validity_s.into()) / 2
             || (is_older && !pki::is_signed_by(&certificate, &terms.authorities, now))
@@ -395,7 +397,8 @@ impl Keyring {
         let [leaf, intermediates @ ..] = chain.as_slice() else {
             return Err(pem(CERTIFICATE_FILE, &"it has no certificate"));
         };
-        let (leaf, intermediates) = (leaf.clone(), intermediates.to_vec());
+        let leaf = leaf.clone();
+        let intermediates = intermediates.to_vec();
         let identity = NodeIdentity::from_certificate(&leaf)?;
         let expires = describe(&leaf)?.expires;
         let provider = Arc::new(provider::default_provider());

@@ -82,7 +82,8 @@ impl MeshEndpoint {
         let (sender, accepted) = mpsc::channel(BACKLOG);
         let connections = SharedConnections::default();
         let accept_queue = sender.downgrade();
-        let ((join_queue, joins), directory) = (JoinQueue::new(), PeerDirectory::default());
+        let (join_queue, joins) = JoinQueue::new();
+        let directory = PeerDirectory::default();
         let (stall_detector, heartbeat) = StallDetector::start(host, directory.clone());
         let context = ConnectionContext::new(stall_detector);
         let acceptor_state = AcceptLoop {
@@ -400,7 +401,8 @@ async fn handshake(
 
 /// Closes a connection whose handshake has completed, with the rejection as the reason.
 fn refuse(quinn: &quinn::Connection, refusal: &PeerRejection) -> MeshError {
-    let (remote, reason) = (quinn.remote_address(), refusal.to_string());
+    let remote = quinn.remote_address();
+    let reason = refusal.to_string();
     tracing::warn!(%remote, check = %refusal.check, reason, "refused a mesh peer");
     quinn.close(REFUSED, reason.as_bytes());
     MeshError::Refused { remote, check: refusal.check, reason }

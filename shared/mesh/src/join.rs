@@ -103,7 +103,8 @@ impl JoinToken {
             SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
         };
         let socket = host.datagram(at).map_err(|error| MeshError::Bind { at, why: error.to_string() })?;
-        let (config, runtime) = (endpoint_config(host, &self.secret), Arc::new(QuicRuntime(host.clone())));
+        let config = endpoint_config(host, &self.secret);
+        let runtime = Arc::new(QuicRuntime(host.clone()));
         let endpoint = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime)
             .map_err(|error| failed(&error))?;
         let config = tls::join_config(host, self.authority)

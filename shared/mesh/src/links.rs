@@ -196,9 +196,11 @@ impl PeerLinks {
     /// process that has ended from one that is paused or cut off, as a TCP reset does.
     pub fn close_if_gone(&self, node: &Name) {
         let Some(live) = self.live(node) else { return };
-        let (endpoint, packets) = (self.shared.endpoint.clone(), live.received());
+        let endpoint = self.shared.endpoint.clone();
+        let packets = live.received();
         drop(self.shared.endpoint.host().spawn("mesh-probe", async move {
-            let (host, at) = (endpoint.host(), live.remote());
+            let host = endpoint.host();
+            let at = live.remote();
             let is_closed =
                 host.timeout(PROBE_TIMEOUT, host.parts().net.is_port_closed(at)).await == Ok(true);
             if is_closed && live.received() == packets {
@@ -276,7 +278,8 @@ impl PeerLinks {
         let host = self.shared.endpoint.host();
         let pending = PendingDial { since: host.now(), done: receiver };
         *dial = Some(pending.clone());
-        let (links, link) = (self.clone(), Arc::clone(link));
+        let links = self.clone();
+        let link = Arc::clone(link);
         drop(host.spawn("mesh-dial", async move {
             let dialled = links.dial(&link).await;
             *link.dial.lock() = None;

@@ -51,7 +51,8 @@ impl MeshEndpoint {
         also: Option<SocketAddr>,
         purpose: ConnectionPurpose,
     ) -> Result<MeshConnection, MeshError> {
-        let (mut hosts, expected) = (self.directory().hosts(&node.name), ExpectedPeer::node(node));
+        let mut hosts = self.directory().hosts(&node.name);
+        let expected = ExpectedPeer::node(node);
         hosts.extend(also.map(|at| (at.ip().to_string(), at.port())));
         if hosts.is_empty() {
             return self.connect(node.mesh, &expected, purpose).await;
@@ -70,12 +71,13 @@ impl MeshEndpoint {
         expected: &ExpectedPeer,
         purpose: ConnectionPurpose,
     ) -> Result<MeshConnection, MeshError> {
-        let (mut lookups, mut dials) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut lookups = FuturesUnordered::new();
+        let mut dials = FuturesUnordered::new();
         for (host, port) in hosts {
             lookups.push(self.resolve(host, *port));
         }
-        let (mut tried, mut last) =
-            (BTreeSet::new(), MeshError::Closed("the node has no address".to_owned()));
+        let mut tried = BTreeSet::new();
+        let mut last = MeshError::Closed("the node has no address".to_owned());
         loop {
             tokio::select! {
                 biased;

@@ -236,7 +236,8 @@ pub fn describe(der: &[u8]) -> Result<CertificateInfo, IdentityError> {
         .map_or_else(|_none| parsed.subject().to_string(), |id| id.to_string());
     let at =
         |seconds: i64| WallMs::from_millis(u64::try_from(seconds).unwrap_or_default().saturating_mul(1000));
-    let (begins, expires) = (parsed.validity().not_before, parsed.validity().not_after);
+    let begins = parsed.validity().not_before;
+    let expires = parsed.validity().not_after;
     let digest = ring::digest::digest(&ring::digest::SHA256, der);
     Ok(CertificateInfo {
         subject,

@@ -65,7 +65,8 @@ impl StallDetector {
 
     /// When the node last resumed after a stall that its peers may have noticed.
     pub(crate) fn paused_until(&self) -> Option<Mono> {
-        let (now, mut samples) = (self.host.now(), self.samples.lock());
+        let now = self.host.now();
+        let mut samples = self.samples.lock();
         samples.sample(now);
         samples.paused_until
     }

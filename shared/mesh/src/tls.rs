@@ -77,7 +77,8 @@ fn config_without_certificate(
     trust: Trust,
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, rustls::Error> {
-    let (provider, expect) = (Arc::new(provider::default_provider()), ExpectedPeer::role(Role::Central));
+    let provider = Arc::new(provider::default_provider());
+    let expect = ExpectedPeer::role(Role::Central);
     let verifier = ServerIdentityVerifier { trust, expect, provider: provider.clone() };
     let mut config = ClientConfig::builder_with_details(provider, Arc::new(HostTime(host.clone())))
         .with_protocol_versions(&[&rustls::version::TLS13])?

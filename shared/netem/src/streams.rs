@@ -96,7 +96,8 @@ fn accept<F: LinkModel>(
                     to: entry.host,
                     shared: Arc::clone(shared),
                 };
-                let (private_addr, open) = (entry.private_addr, Arc::clone(&open));
+                let private_addr = entry.private_addr;
+                let open = Arc::clone(&open);
                 open.fetch_add(1, Ordering::Relaxed);
                 let guard = StreamCountGuard(open);
                 let thread = thread::Builder::new().name("stream".to_owned());

@@ -26,7 +26,8 @@ impl LinkModel for UniformLinks {
 
 #[test]
 fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
-    let (loopback, port) = (Loopback::new(2), 7_931);
+    let loopback = Loopback::new(2);
+    let port = 7_931;
     let ports = ForwardedPorts { datagrams: port, streams: &[] };
     let emulator = Emulator::on_loopback(loopback, &ports, UniformLinks(Some(30 * MS)), || false).unwrap();
     let [one, other] = [0, 1].map(|host| UdpSocket::bind((loopback.private_addr(host), port)).unwrap());
@@ -45,7 +46,8 @@ fn datagrams_come_from_the_face_of_their_sender_after_the_delay() {
 
 #[test]
 fn streams_are_carried_in_order_held_by_a_cut_link_and_end_as_their_sender_does() {
-    let (loopback, port) = (Loopback::new(2), 7_932);
+    let loopback = Loopback::new(2);
+    let port = 7_932;
     let ports = ForwardedPorts { datagrams: port, streams: &[port] };
     let emulator = Emulator::on_loopback(loopback, &ports, UniformLinks(Some(MS)), || false).unwrap();
     let listener = TcpListener::bind((loopback.private_addr(1), port)).unwrap();

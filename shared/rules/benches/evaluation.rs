@@ -63,8 +63,8 @@ fn evaluation(criterion: &mut Criterion) {
         when: Some(condition.replace('#', &number.to_string())),
         ..Rule::named(format!("rule-{number}").parse().unwrap())
     });
-    let (rules, call) =
-        (RuleSet::compile(&RouteRules { rules: rules.collect(), ..RouteRules::default() }), call());
+    let rules = RuleSet::compile(&RouteRules { rules: rules.collect(), ..RouteRules::default() });
+    let call = call();
     assert!(rules.rules().iter().all(|rule| rule.error().is_none()));
     let evaluate = || {
         let mut tried = 0;

@@ -88,7 +88,8 @@ impl MemberCache {
 
     /// Like [`member`]. Every `object` must be a part of the same body.
     pub(crate) fn get<'a>(&self, object: &'a str, name: &str) -> Result<Option<&'a str>, EvalError> {
-        let (mut lookups, address) = (self.0.borrow_mut(), object.as_ptr().addr());
+        let mut lookups = self.0.borrow_mut();
+        let address = object.as_ptr().addr();
         if let Some(known) = lookups.iter().find(|known| known.object == address && known.name == name) {
             return Ok(known.found.clone().and_then(|place| object.get(place)));
         }
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_cached_member_is_that_of_its_own_object_and_name() {
-        let (body, cache) = (r#"{"a": {"x": 1, "y": "é"}, "b": {"x": 2}}"#, MemberCache::new());
+        let body = r#"{"a": {"x": 1, "y": "é"}, "b": {"x": 2}}"#;
+        let cache = MemberCache::new();
         for _pass in 0..2 {
             let [first, second] = ["a", "b"].map(|name| cache.get(body, name).unwrap().unwrap());
             let found = [(first, "x"), (first, "y"), (second, "x"), (second, "y")]

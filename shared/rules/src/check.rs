@@ -164,7 +164,8 @@ impl<'a> Checker<'a> {
 
     /// `operand.field`, or `has(operand.field)`.
     fn select(&mut self, select: &'a SelectExpr, offset: usize) -> Checked<Operand> {
-        let (operand, name) = (self.operand(&select.operand)?, &select.field);
+        let operand = self.operand(&select.operand)?;
+        let name = &select.field;
         let from = offset.max(self.offset(&select.operand));
         let found = self.positions.source.get(from..).and_then(|rest| rest.find(&format!(".{name}")));
         let offset = found.map_or(offset, |found| from + found + 1);
@@ -187,7 +188,8 @@ impl<'a> Checker<'a> {
                 return Ok(Operand::Value(Typed::new(node, Type::Bool, offset)));
             }
             Operand::Value(object) => {
-                let (key, path) = (Value::Text(name.clone().into()), format!("{}.{name}", object.path));
+                let key = Value::Text(name.clone().into());
+                let path = format!("{}.{name}", object.path);
                 let node = Node::Index(Box::new([object.node, Node::Constant(key)]), self.register(&path));
                 return Ok(Operand::Value(Typed { node, value_type: Type::Json, offset, path }));
             }
@@ -222,7 +224,8 @@ impl<'a> Checker<'a> {
     }
 
     fn list(&mut self, elements: &'a [IdedExpr], offset: usize) -> Checked<Typed> {
-        let (mut values, mut common) = (Vec::new(), None);
+        let mut values = Vec::new();
+        let mut common = None;
         for element in elements {
             let element = self.value(element)?;
             let own = element.value_type;

@@ -265,7 +265,8 @@ impl<'a> Evaluator<'a> {
         scope: Scope<'s>,
     ) -> Result<bool, EvalError> {
         let decisive = quantifier == Quantifier::Exists;
-        let (mut result, mut matches) = (Ok(!decisive), 0_usize);
+        let mut result = Ok(!decisive);
+        let mut matches = 0_usize;
         let mut storage = None;
         let value = self.operand(list, scope, &mut storage)?;
         let visit = |element: &Value<'_>| {
@@ -368,7 +369,8 @@ fn element_at<'s>(
     let text = match (container, key) {
         (Value::JsonObject(object), Value::Text(name)) => members.get(object, name)?,
         (Value::JsonArray(array), Value::Int(index)) => {
-            let (mut position, mut found) = (0, None);
+            let mut position = 0;
+            let mut found = None;
             body::for_each_element(array, |text| {
                 if position == *index {
                     found = Some(text);

@@ -115,7 +115,8 @@ impl<'a> FieldCache<'a> {
         let slot = self.0.get(field.slot)?;
         let Some(Value::JsonArray(array)) = slot.value.get()? else { return None };
         let parse = || {
-            let (mut elements, mut is_valid) = (Vec::new(), true);
+            let mut elements = Vec::new();
+            let mut is_valid = true;
             let add =
                 |text| body::value(text).map_or_else(|_error| is_valid = false, |one| elements.push(one));
             body::for_each_element(array, add).ok()?;

@@ -118,7 +118,8 @@ fn equal(left: &Value<'_>, right: &Value<'_>) -> Result<bool, EvalError> {
         }
         (Value::List(list), other @ (Value::List(_) | Value::JsonArray(_)))
         | (other @ Value::JsonArray(_), Value::List(list)) => {
-            let (mut expected, mut is_same) = (list.iter(), true);
+            let mut expected = list.iter();
+            let mut is_same = true;
             for_each_element(other, |element| {
                 is_same = expected.next().is_some_and(|expected| equal(expected, element) == Ok(true));
                 is_same

@@ -214,7 +214,8 @@ impl RuleSet {
     }
 
     fn possible(&self, evaluator: &Evaluator<'_>) -> Vec<&Rule> {
-        let (mut possible, mut next) = (Vec::new(), 0);
+        let mut possible = Vec::new();
+        let mut next = 0;
         while let Some(compiled) = self.rules.get(next) {
             let verdict =
                 compiled.compiled().map_or(Ok(true), |condition| evaluator.holds(condition, &self.zone));

@@ -97,7 +97,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_large_work_leaves_the_worker() {
-        let (host, worker) = (Host::real(), thread::current().id());
+        let host = Host::real();
+        let worker = thread::current().id();
         for (len, stays) in [(MAX_INLINE_BYTES, true), (MAX_INLINE_BYTES + 1, false)] {
             assert_eq!(host.compute_if_large(len, move || thread::current().id() == worker).await, Ok(stays));
         }
@@ -105,10 +106,12 @@ mod tests {
 
     #[tokio::test]
     async fn all_steps_leave_the_worker_and_may_wait_for_jobs_of_their_own() {
-        let (host, worker) = (Host::real(), thread::current().id());
+        let host = Host::real();
+        let worker = thread::current().id();
         let start = |_number| {
             host.compute_in_steps(Box::pin(async move {
-                let (host, first) = (crate::current().unwrap(), thread::current().id());
+                let host = crate::current().unwrap();
+                let first = thread::current().id();
                 host.compute_for_request(|| ()).await.unwrap();
                 [first, thread::current().id()].contains(&worker)
             }))
@@ -118,8 +121,9 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_steps_release_what_they_hold() {
-        let (host, (start, started), (held, released)) =
-            (Host::real(), oneshot::channel(), oneshot::channel::<()>());
+        let host = Host::real();
+        let (start, started) = oneshot::channel();
+        let (held, released) = oneshot::channel::<()>();
         let running = host.compute_in_steps(Box::pin(async move {
             let _held = held;
             start.send(()).unwrap();

@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn a_system_clock_counts_only_near_the_agreed_time_or_long_after_it() {
-        let (time, wall) = (MeshTime::default(), |s: u64| WallMs::from_millis(s * 1_000));
+        let time = MeshTime::default();
+        let wall = |s: u64| WallMs::from_millis(s * 1_000);
         let after = |s| Mono::ZERO + Duration::from_secs(s);
         assert_eq!(
             (time.wall(after(0), wall(9_000)), time.retention(after(0), wall(9_000))),

@@ -20,7 +20,8 @@ pub fn hard_limit() -> u64 {
 
 /// Raises the soft limit to the hard limit.
 pub fn raise() {
-    let (limits, wanted) = (getrlimit(Resource::Nofile), hard_limit());
+    let limits = getrlimit(Resource::Nofile);
+    let wanted = hard_limit();
     if let Some(limit) = limits.current.filter(|limit| *limit < wanted)
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limits })
     {

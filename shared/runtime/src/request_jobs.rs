@@ -58,7 +58,8 @@ impl RequestJobs {
     }
 
     fn start(&self, host: &Host, work: Box<dyn FnOnce() + Send>) -> AbortOnDrop<()> {
-        let (turns, own_host) = (Arc::clone(&self.turns), host.clone());
+        let turns = Arc::clone(&self.turns);
+        let own_host = host.clone();
         let job = async move {
             let _turn = turns.acquire().await;
             let _in_time = own_host.timeout(MAX_TURN, own_host.compute(work)).await;
@@ -73,7 +74,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_job_waits_for_the_turn_of_a_long_one_but_not_for_its_end() {
-        let (host, jobs) = (Host::real(), RequestJobs::new(1));
+        let host = Host::real();
+        let jobs = RequestJobs::new(1);
         let (finish, finished) = std::sync::mpsc::channel::<()>();
         let long = jobs.run(&host, move || finished.recv().unwrap());
 
@@ -87,7 +89,8 @@ mod tests {
         tokio::time::advance(MAX_TURN * 2).await;
         let short = jobs.run(&host, move || finish.send(()).unwrap());
         // Nothing has polled the long job.
-        let (short, long) = (short.await, long.await);
+        let short = short.await;
+        let long = long.await;
         assert_eq!((long.is_ok(), short.is_ok(), jobs.unfinished()), (true, true, 0));
     }
 }

@@ -142,7 +142,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn no_wake_up_from_another_thread_is_lost() {
-        let (host, mut filter) = (Host::real(), WakeFilter::default());
+        let host = Host::real();
+        let mut filter = WakeFilter::default();
         let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
         let _sending = host.spawn("sender", async move {
             for number in 0..10_000 {

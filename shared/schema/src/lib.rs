@@ -36,7 +36,8 @@ impl SchemaValidator {
     /// [`InvalidSchemaError`] describes the problem.
     pub fn new(text: &str) -> Result<Self, InvalidSchemaError> {
         let bad = |error: &dyn fmt::Display| InvalidSchemaError(format!("{error:#}").replace('\n', " "));
-        let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
+        let mut schemas = Schemas::new();
+        let mut compiler = Compiler::new();
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         compiler
             .add_resource(NAME, text.parse::<Value>().map_err(|error| bad(&error))?)

@@ -82,7 +82,8 @@ impl CollectorConfig {
         let authorities = fields.optional("authorities", path);
         let headers = fields.entries("headers", header_name, |value| header_value(&text(value)?));
         let header_files = fields.entries("header_files", header_name, path);
-        let (headers, header_files) = (headers?, header_files?);
+        let headers = headers?;
+        let header_files = header_files?;
         if let Some(name) = header_files.keys().find(|name| headers.contains_key(*name)) {
             fields.invalid("header_files", format!("{name:?} is also in `headers`; remove one of them"));
         }
@@ -204,7 +205,8 @@ mod tests {
     }
 
     fn read(text: &str) -> Result<CollectorConfig, String> {
-        let (value, mut errors) = (crate::toml(text).map_err(|error| format!("{error:?}"))?, Vec::new());
+        let value = crate::toml(text).map_err(|error| format!("{error:?}"))?;
+        let mut errors = Vec::new();
         let node = SettingNode { file: "node.toml", path: String::new(), value: &value };
         let config =
             FieldReader::open(&node, &mut errors).and_then(|mut fields| CollectorConfig::read(&mut fields));

@@ -20,7 +20,8 @@ pub fn normalize(text: &str) -> Option<String> {
     let exponent = exponent.parse::<i16>().ok().filter(|exponent| exponent.unsigned_abs() <= MAX_EXPONENT)?;
     let unsigned = mantissa.strip_prefix(['+', '-']).unwrap_or(mantissa);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let (whole, fraction) = (digits(whole)?, digits(fraction)?);
+    let whole = digits(whole)?;
+    let fraction = digits(fraction)?;
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }

@@ -206,7 +206,8 @@ impl<'a, 'f> FieldReader<'a, 'f> {
             let name = SettingValue { at: key.at, kind: ValueKind::Text(key.name.clone()) };
             self.read(&SettingNode { value: &name, ..of.clone() }, read_name).zip(self.read(&of, read))
         };
-        let (mut entries, mut is_valid) = (BTreeMap::new(), true);
+        let mut entries = BTreeMap::new();
+        let mut is_valid = true;
         for (key, value, _taken) in fields {
             let read = entry(key, value);
             is_valid &= read.is_some();

@@ -29,7 +29,8 @@ pub fn redact_stable(text: &str) -> String {
 }
 
 fn redact_words(text: &str, is_word_character: fn(char) -> bool) -> String {
-    let (mut redacted, mut is_digest) = (String::with_capacity(text.len()), false);
+    let mut redacted = String::with_capacity(text.len());
+    let mut is_digest = false;
     for piece in text.split_inclusive(|c| !is_word_character(c)) {
         let word = piece.trim_end_matches(|c| !is_word_character(c));
         let separator = piece.strip_prefix(word).unwrap_or_default();

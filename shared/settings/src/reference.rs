@@ -132,7 +132,8 @@ impl VariableText {
     /// # Errors
     /// A message that lists the variables that have neither a value nor a default.
     pub fn expand(&self, variable: impl Fn(&str) -> Option<String>) -> Result<String, String> {
-        let (mut expanded, mut unset) = (String::new(), Vec::new());
+        let mut expanded = String::new();
+        let mut unset = Vec::new();
         for part in &self.0 {
             match part {
                 TextPart::Fixed(text) => expanded.push_str(text),
@@ -165,7 +166,8 @@ impl VariableText {
 
     /// Splits text at `${NAME}`, `${NAME:-default}`, `$(NAME)` and `$NAME`.
     fn parse(mut rest: &str) -> Result<Self, String> {
-        let (mut parts, mut fixed) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut fixed = String::new();
         while let Some((before, after)) = rest.split_once('$') {
             fixed.push_str(before);
             let is_start = parts.is_empty() && fixed.is_empty();

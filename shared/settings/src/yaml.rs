@@ -130,7 +130,8 @@ struct PositionedYaml {
 impl From<YamlNode> for PositionedYaml {
     fn from(spanned: YamlNode) -> Self {
         let written = bytes_of(spanned.defined).unwrap_or_default();
-        let (at, Tagged(raw, tag)) = (to_position(spanned.referenced), spanned.value);
+        let at = to_position(spanned.referenced);
+        let Tagged(raw, tag) = spanned.value;
         let is_scalar = !matches!(raw, RawYaml::List(_) | RawYaml::Map(_));
         let node = Self { at, written, raw };
         match tag.as_deref().and_then(application_tag).filter(|_tag| is_scalar) {

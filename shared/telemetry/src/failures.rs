@@ -108,7 +108,8 @@ impl FailureLog {
             let buffer_bytes = file_bytes.min(BUFFER_BYTES_PER_SHARE * class.share());
             ClassBuffer { class, file_bytes, buffer_bytes, lines: Lock::default() }
         });
-        let (filled, failing) = (Notify::new(), Mutex::new(false));
+        let filled = Notify::new();
+        let failing = Mutex::new(false);
         let tenants = Lock::default();
         let state =
             Arc::new(LogState { host: host.clone(), dir, classes, filled, failing, dropped, tenants });
@@ -210,8 +211,10 @@ impl LogState {
 
     /// Appends to the class's newest file, or begins another if `lines` do not fit.
     async fn append(&self, buffer: &ClassBuffer, lines: Bytes) -> io::Result<()> {
-        let (disk, mut log) = (&**self.host.disk(), RotatingLog::default());
-        let (mut segments, mut fits) = (self.segments(buffer.class).await?, false);
+        let disk = &**self.host.disk();
+        let mut log = RotatingLog::default();
+        let mut segments = self.segments(buffer.class).await?;
+        let mut fits = false;
         if let Some(newest) = segments.last_mut() {
             newest.bytes = newest.measure(disk).await?;
             fits = newest.bytes.saturating_add(lines.len() as u64) <= buffer.file_bytes as u64;
@@ -242,7 +245,8 @@ impl LogState {
 
 /// Finds a request's record in a file. It may follow a torn write on the same line.
 fn find_in(file: &[u8], request: RequestId) -> Option<FailureRecord> {
-    let (text, opening) = (String::from_utf8_lossy(file), format!("{{\"request\":\"{request}\""));
+    let text = String::from_utf8_lossy(file);
+    let opening = format!("{{\"request\":\"{request}\"");
     let mut found = text.match_indices(opening.as_str());
     found.find_map(|(at, _opening)| serde_json::from_str(text.get(at..)?.lines().next()?).ok())
 }
@@ -263,13 +267,16 @@ mod tests {
     }
 
     fn record(number: u128) -> FailureRecord {
-        let (edge, region) = ("edge-eu".parse().unwrap(), "eu".parse().unwrap());
+        let edge = "edge-eu".parse().unwrap();
+        let region = "eu".parse().unwrap();
         FailureRecord::new(RequestId(number), WallMs::default(), edge, region)
     }
 
     #[tokio::test]
     async fn a_flood_stays_within_the_limit_and_evicts_only_its_own_class() {
-        let (host, dir, dropped) = (Host::real(), tempfile::tempdir().unwrap(), Counter::default());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
+        let dropped = Counter::default();
         let (log, _stopper) = open(&host, dir.path(), &dropped);
         log.record(FailureClass::Admitted, || record(0));
         for number in 1..=200 {
@@ -279,7 +286,8 @@ mod tests {
         assert_eq!(log.find(RequestId(0)).await, Some(record(0)));
         assert_eq!(log.find(RequestId(1)).await, None);
         assert_eq!(log.find(RequestId(200)).await, Some(record(200)));
-        let (files, mut bytes) = (dir.path().join("failures"), 0);
+        let files = dir.path().join("failures");
+        let mut bytes = 0;
         for name in host.disk().list(&files).await.unwrap().iter().filter(|name| name.starts_with("anon")) {
             bytes += host.disk().read(&files.join(name)).await.unwrap().len();
         }
@@ -292,7 +300,9 @@ mod tests {
 
     #[tokio::test]
     async fn records_are_found_after_a_restart_and_behind_a_torn_write() {
-        let (host, dir, dropped) = (Host::real(), tempfile::tempdir().unwrap(), Counter::default());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
+        let dropped = Counter::default();
         let (first, _stopper) = open(&host, dir.path(), &dropped);
         first.record(FailureClass::Refused, || record(1));
         first.record(FailureClass::Refused, || record(2));

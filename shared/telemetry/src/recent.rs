@@ -267,7 +267,8 @@ impl RecentRequests {
 
     /// All entries, and the time from which those of known callers are complete; `None` if the store is off.
     fn snapshot(&self) -> (Vec<Arc<RecentEntry>>, Option<WallMs>) {
-        let (mut entries, mut kept_from) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut kept_from = None;
         for ring in self.0.iter().flat_map(|rings| rings.iter()) {
             let state = ring.state.lock();
             entries.extend(state.entries.iter().cloned());

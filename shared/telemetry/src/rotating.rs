@@ -165,8 +165,11 @@ mod tests {
 
     #[tokio::test]
     async fn segments_are_listed_in_the_order_of_their_creation_although_the_clock_steps_back() {
-        let (host, root) = (Host::real(), tempfile::tempdir().unwrap());
-        let (disk, dir, mut log) = (&**host.disk(), root.path().join("log"), RotatingLog::default());
+        let host = Host::real();
+        let root = tempfile::tempdir().unwrap();
+        let disk = &**host.disk();
+        let dir = root.path().join("log");
+        let mut log = RotatingLog::default();
         let parse = |name: &str| Some(((), WallMs::from_millis(name.parse().ok()?), WallMs::default()));
         assert_eq!(Segment::list(disk, &dir, parse).await.unwrap(), []);
         for now in [9, 5] {
@@ -185,8 +188,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_segment_whose_file_is_gone_takes_no_lines_and_can_be_removed() {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
-        let (disk, mut log) = (&**host.disk(), RotatingLog::default());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
+        let disk = &**host.disk();
+        let mut log = RotatingLog::default();
         log.append(disk, Some(next(&log, dir.path(), 1)), "a\n".into(), PartialWrite::Undo).await.unwrap();
         assert!(log.ends_with_whole_line());
         dir.close().unwrap();

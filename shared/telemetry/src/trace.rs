@@ -43,7 +43,10 @@ impl TraceContext {
     #[must_use]
     pub fn parse(header: &str) -> Option<Self> {
         let mut parts = header.trim().splitn(5, '-');
-        let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+        let version = parts.next()?;
+        let trace = parts.next()?;
+        let span = parts.next()?;
+        let flags = parts.next()?;
         let lower = |text: &str| text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
         let sizes = version.len() == 2 && trace.len() == 32 && span.len() == 16 && flags.len() == 2;
         if !sizes || ![version, trace, span, flags].into_iter().all(lower) || version == "ff" {

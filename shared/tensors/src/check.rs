@@ -14,7 +14,8 @@ const RESERVED_PARAMETERS: [&str; 3] = ["model", "file", "debug"];
 /// Returns the field and the message of each problem.
 #[must_use]
 pub fn check_mapping(model: &Model, mapping: &TensorMapping) -> Vec<(String, String)> {
-    let (schema, mut problems) = (&model.schema, Vec::new());
+    let schema = &model.schema;
+    let mut problems = Vec::new();
     for binding in &mapping.inputs {
         let problem = match find(&schema.inputs, &binding.tensor, "inputs") {
             Ok(spec) => input_problem(model, spec, &binding.source),
@@ -117,8 +118,8 @@ const fn sample_datatype(sample: SampleFormat) -> Option<Datatype> {
 }
 
 fn output_problem(binding: &OutputBinding, spec: &TensorSpec) -> Option<String> {
-    let (is_text, is_single) =
-        (spec.datatype == Datatype::Bytes, values::fill_shape(&spec.shape, 1).is_some());
+    let is_text = spec.datatype == Datatype::Bytes;
+    let is_single = values::fill_shape(&spec.shape, 1).is_some();
     let needs = match binding.format {
         OutputFormat::Scalar if !is_single => "one element",
         OutputFormat::Json if !(is_text && is_single) => "one element of BYTES",
@@ -131,7 +132,8 @@ fn output_problem(binding: &OutputBinding, spec: &TensorSpec) -> Option<String> 
 
 /// Checks one output of a model that transcribes.
 fn field_problem(binding: &OutputBinding, spec: &TensorSpec) -> Option<String> {
-    let (field, known) = (binding.field.as_str(), [OTHER_FIELDS, SEGMENT_FIELDS, WORD_FIELDS].concat());
+    let field = binding.field.as_str();
+    let known = [OTHER_FIELDS, SEGMENT_FIELDS, WORD_FIELDS].concat();
     let is_time = field.ends_with("_start") || field.ends_with("_end");
     if !known.contains(&field) {
         Some(format!("is not part of a transcript; expected one of {}", known.join(", ")))

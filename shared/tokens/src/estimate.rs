@@ -103,7 +103,8 @@ impl TokenEstimator {
 fn split_at_spaces(text: &str) -> Option<(&str, &str, &str)> {
     let begins_run = |pair: &[u8]| matches!(pair, [before, b' '] if !before.is_ascii_whitespace());
     let pairs = (text.len() >= MIN_BLOCKS_BYTES).then(|| text.as_bytes().windows(2))?;
-    let (first, last) = (pairs.clone().position(begins_run)? + 1, pairs.clone().rposition(begins_run)? + 1);
+    let first = pairs.clone().position(begins_run)? + 1;
+    let last = pairs.clone().rposition(begins_run)? + 1;
     Some((text.get(..first)?, text.get(first..last)?, text.get(last..)?))
 }
 

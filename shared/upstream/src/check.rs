@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn a_check_that_never_passed_ejects_a_serving_replica_only_once() {
-        let (mut check, mut breaker) =
-            (CheckTracker::default(), CircuitBreaker::new(BreakerOptions::default(), NOW));
+        let mut check = CheckTracker::default();
+        let mut breaker = CircuitBreaker::new(BreakerOptions::default(), NOW);
         (0..3).for_each(|_| check.record(Failed, &mut breaker, NOW, 0));
         assert!(breaker.tripped().is_some() && !check.is_down());
         breaker.reset(NOW);
@@ -113,8 +113,8 @@ mod tests {
 
     #[test]
     fn a_pass_returns_only_a_replica_that_the_check_saw_failing() {
-        let (mut check, mut breaker) =
-            (CheckTracker::default(), CircuitBreaker::new(BreakerOptions::default(), NOW));
+        let mut check = CheckTracker::default();
+        let mut breaker = CircuitBreaker::new(BreakerOptions::default(), NOW);
         breaker.open(TripReason::Broken, NOW, 0);
         check.record(Passed, &mut breaker, NOW, 0);
         assert!(breaker.tripped().is_some());

@@ -58,7 +58,11 @@ impl ServerLoad {
         reason = "not negative, and meant to saturate"
     )]
     fn from_samples<'a>(samples: impl Iterator<Item = (Gauge, &'a str)>) -> Self {
-        let (mut running, mut waiting, mut cache, mut used, mut total) = (None, None, None, 0.0, 0.0);
+        let mut running = None;
+        let mut waiting = None;
+        let mut cache = None;
+        let mut used = 0.0;
+        let mut total = 0.0;
         for (gauge, value) in samples {
             let Some(value) =
                 value.trim().parse::<f64>().ok().filter(|value| value.is_finite() && *value >= 0.0)

@@ -191,7 +191,8 @@ impl KeyPool {
     /// Returns the availability at `now` for a call that has failed with the keys in `tried`.
     #[must_use]
     pub fn availability(&self, call: KeyRequest<'_>, tried: &[Name], now: Mono) -> KeyAvailability {
-        let (mut full, mut blocked) = (None, None);
+        let mut full = None;
+        let mut blocked = None;
         for key in &self.keys {
             match key.readiness(call, now) {
                 KeyReadiness::Blocked(block) => {
@@ -220,9 +221,11 @@ impl KeyPool {
     ) -> Option<KeyTicket> {
         let chosen = self.choose(call, tried, now)?;
         self.serial += 1;
-        let (serial, key) = (self.serial, self.keys.get_mut(chosen)?);
+        let serial = self.serial;
+        let key = self.keys.get_mut(chosen)?;
         let replenished_at = key.acquire(serial, call, now, random);
-        let (name, model) = (key.settings.name.clone(), call.model.clone());
+        let name = key.settings.name.clone();
+        let model = call.model.clone();
         Some(KeyTicket {
             name,
             model,
@@ -247,7 +250,8 @@ impl KeyPool {
                 return Some(index);
             }
         }
-        let (mut eligible, mut avoided) = (Vec::with_capacity(self.keys.len()), Vec::new());
+        let mut eligible = Vec::with_capacity(self.keys.len());
+        let mut avoided = Vec::new();
         for (index, key) in self.keys.iter().enumerate() {
             match key.readiness(call, now) {
                 _any if tried.contains(&key.settings.name) => {}
@@ -257,7 +261,8 @@ impl KeyPool {
                 KeyReadiness::Wait(_) | KeyReadiness::Blocked(_) => {}
             }
         }
-        let (mut sum, mut best) = (0, None);
+        let mut sum = 0;
+        let mut best = None;
         for index in if eligible.is_empty() { avoided } else { eligible } {
             let key = self.keys.get_mut(index)?;
             let weight = i64::from(key.settings.weight.max(1));

@@ -106,7 +106,8 @@ fn duration(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.parse::<u64>() {
         return Some(Duration::from_secs(seconds));
     }
-    let (mut rest, mut sum) = (text, Duration::ZERO);
+    let mut rest = text;
+    let mut sum = Duration::ZERO;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, after) = rest.split_at_checked(digits)?;
@@ -175,7 +176,8 @@ mod tests {
         ]);
         let parse_remainder =
             |limit, remaining, s| Some(QuotaRemainder { limit, remaining, reset: Duration::from_secs(s) });
-        let (tokens, output) = (parse_remainder(None, 0, 30), parse_remainder(Some(8_000), 500, 60));
+        let tokens = parse_remainder(None, 0, 30);
+        let output = parse_remainder(Some(8_000), 500, 60);
         assert_eq!(anthropic, ProviderQuota { tokens, output, ..ProviderQuota::default() });
     }
 

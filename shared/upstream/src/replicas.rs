@@ -154,14 +154,16 @@ impl ReplicaBalancer {
 
     /// Adopts the settings of `fresh`, `balance` and `options`, and keeps the replicas and what was learned.
     pub fn configure(&mut self, fresh: Self, balance: BalancePolicy, options: BreakerOptions) {
-        let (members, estimate) = (std::mem::take(&mut self.members), std::mem::take(&mut self.estimate));
+        let members = std::mem::take(&mut self.members);
+        let estimate = std::mem::take(&mut self.estimate);
         *self = Self { members, estimate, balance, turn: self.turn, ..fresh };
         self.members.iter_mut().for_each(|member| member.breaker.configure(options));
     }
 
     /// Adds a replica at the lowest free index and returns that index.
     pub fn push(&mut self, options: BreakerOptions, now: Mono) -> usize {
-        let (breaker, backlog) = (CircuitBreaker::new(options, now), Duration::ZERO);
+        let breaker = CircuitBreaker::new(options, now);
+        let backlog = Duration::ZERO;
         let new = ReplicaState {
             id: AffinityId(self.members.len() as u64),
             estimate: ReplicaEstimate::default(),
@@ -356,7 +358,8 @@ impl ReplicaBalancer {
     ) -> Option<ReplicaTicket> {
         let member = self.members.get(replica)?;
         let known = (matches.cached(member.id, input), matches.age(member.id).unwrap_or_default());
-        let (speed, cached) = (self.speed_of(member, now), member.estimate.retained(known.0, known.1));
+        let speed = self.speed_of(member, now);
+        let cached = member.estimate.retained(known.0, known.1);
         let prefill = speed.prefill(input, cached).max(Duration::from_nanos(1));
         // A cache miss is no sign of bad health.
         let [own, common] = [speed, self.common_speed()].map(|speed| speed.prefill(input, Tokens(0)));

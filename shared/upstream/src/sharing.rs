@@ -281,7 +281,8 @@ impl LimitSharing {
 
     /// Hands everything to the coordinators of a new view, and only then announces it.
     fn announce_view(&mut self, now: Mono) {
-        let (me, view) = (self.members.me.clone(), self.members.view());
+        let me = self.members.me.clone();
+        let view = self.members.view();
         self.end_leases(&me, &view);
         self.move_shares(now);
         self.effects

@@ -48,7 +48,8 @@ impl ModelSpeed {
     /// A replica's peak throughput in weighted tokens per second, bounded by serial prefill and by its slots.
     #[must_use]
     pub fn peak(measured: SpeedProfile) -> u32 {
-        let (speed, input) = (Self::from_measured(Some(measured)), u64::from(measured.input_tokens));
+        let speed = Self::from_measured(Some(measured));
+        let input = u64::from(measured.input_tokens);
         let each = speed
             .prefill(Tokens(input), Tokens(0))
             .max(Duration::from_millis(speed.call_ms.into()) / speed.slots.max(1));

@@ -226,13 +226,15 @@ impl<'a> LogReader<'a> {
         }
         file.sync_data().await.map_err(failed)?;
         disk.sync_dir(self.dir).await.map_err(failed)?;
-        let (end, capacity) = (last.end as u64, last.bytes.len() as u64);
+        let end = last.end as u64;
+        let capacity = last.bytes.len() as u64;
         Ok(ActiveSegment { file, id, first_seq, end, capacity })
     }
 
     /// Damage counts as a torn tail only if no later frame shows that the offset had been synced.
     fn check_torn(&self, last: &LastSegment) -> Result<(), WalError> {
-        let (damage, bytes) = (last.end as u64, &last.bytes);
+        let damage = last.end as u64;
+        let bytes = &last.bytes;
         for at in (last.end..used(bytes)).step_by(frame::ALIGN) {
             if frame::read(bytes, at).is_some_and(|found| found.synced > damage && found.synced <= at as u64)
             {

@@ -63,7 +63,9 @@ impl SegmentHeader {
         if checked.first_chunk() != Some(&MAGIC) || word(8) != Some(FORMAT) {
             return None;
         }
-        let (prev_end, prev_crc, capacity) = (field(32)?, word(40)?, field(44)?);
+        let prev_end = field(32)?;
+        let prev_crc = word(40)?;
+        let capacity = field(44)?;
         Some(Self { id: field(16)?, first_seq: field(24)?, prev_end, prev_crc, capacity })
     }
 }

@@ -74,7 +74,8 @@ impl WalWriter {
         shared: Arc<WalState>,
         tail: WritePosition,
     ) -> Self {
-        let (disk, dir) = (Arc::clone(host.disk()), dir.to_owned());
+        let disk = Arc::clone(host.disk());
+        let dir = dir.to_owned();
         Self { disk, dir, segment_bytes, shared, tail, batch: WriteBatch::default() }
     }
 
@@ -84,7 +85,8 @@ impl WalWriter {
         mut self,
         mut queue: mpsc::UnboundedReceiver<WalJob>,
     ) -> Vec<oneshot::Sender<()>> {
-        let (mut jobs, mut closers) = (Vec::new(), Vec::new());
+        let mut jobs = Vec::new();
+        let mut closers = Vec::new();
         while queue.recv_many(&mut jobs, MAX_JOBS).await > 0 {
             for job in jobs.drain(..) {
                 if let Some(closer) = self.handle_job(job).await {
@@ -152,7 +154,8 @@ impl WalWriter {
             None => (1, 0),
         };
         let capacity = self.segment_bytes.max(capacity_for(len));
-        let (first_seq, prev_crc) = (self.tail.next_seq, self.tail.chain);
+        let first_seq = self.tail.next_seq;
+        let prev_crc = self.tail.chain;
         let header = segment::SegmentHeader { id, first_seq, prev_end, prev_crc, capacity };
         let fresh = segment::create(self.disk.as_ref(), &self.dir, header).await?;
         if let Some(full) = self.tail.active.replace(fresh) {
@@ -188,9 +191,11 @@ impl WalWriter {
     /// synced, so damage to the last record can be distinguished from a torn write only if the marker survives.
     async fn write(&mut self, bytes: Bytes) -> Result<(), WalError> {
         let Some(active) = &mut self.tail.active else { return Ok(()) };
-        let (end, mut marker) = (active.end + bytes.len() as u64, Vec::new());
+        let end = active.end + bytes.len() as u64;
+        let mut marker = Vec::new();
         if end + frame::size(0) as u64 <= active.capacity {
-            let (prev, seq) = (self.tail.chain, self.tail.next_seq);
+            let prev = self.tail.chain;
+            let seq = self.tail.next_seq;
             frame::put(&mut marker, RecordHeader { kind: frame::KIND_SYNCED, prev, seq, synced: end }, &[]);
         }
         let writing = if base::mutant!(LostSync) {

@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_key_is_never_printed() {
-        let (at, key) = (WallMs::default(), "canary".to_owned());
+        let at = WallMs::default();
+        let key = "canary".to_owned();
         let pair = ListenerKeyPair { obtained: at, expires: at, chain: String::new(), key };
         assert!(!format!("{pair:?}").contains("canary"));
     }

@@ -27,7 +27,8 @@ impl Attributes {
     #[must_use]
     pub fn of_caller(policies: [Option<&CallerPolicy>; 3]) -> Self {
         let all = || policies.into_iter().flatten();
-        let (mut labels, mut room) = (BTreeMap::new(), MAX_LABELS_BYTES);
+        let mut labels = BTreeMap::new();
+        let mut room = MAX_LABELS_BYTES;
         for (name, own) in all().flat_map(|policy| &policy.labels) {
             let value = all().rev().find_map(|policy| policy.labels.get(name)).unwrap_or(own);
             let size = name.len() + value.len() + 2;

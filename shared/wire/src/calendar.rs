@@ -119,7 +119,8 @@ const EPOCH_SHIFT_DAYS: u64 = 719_468;
 /// Year and month of a day counted from 1970-01-01. Years begin in March, so that the leap day is their last.
 const fn civil_month(day: u64) -> (u64, u64) {
     let day = day.saturating_add(EPOCH_SHIFT_DAYS);
-    let (era, of_era) = (day / ERA_DAYS, day % ERA_DAYS);
+    let era = day / ERA_DAYS;
+    let of_era = day % ERA_DAYS;
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let day_of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let from_march = (5 * day_of_year + 2) / 153;
@@ -130,7 +131,8 @@ const fn civil_month(day: u64) -> (u64, u64) {
 /// Days from 1970-01-01 to the first of a month, not before 1970.
 const fn first_day(year: u64, month: u64) -> u64 {
     let (year, from_march) = if month > 2 { (year, month - 3) } else { (year.saturating_sub(1), month + 9) };
-    let (era, year_of_era) = (year / 400, year % 400);
+    let era = year / 400;
+    let year_of_era = year % 400;
     let day_of_year = (153 * from_march + 2) / 5;
     let of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
     era.saturating_mul(ERA_DAYS).saturating_add(of_era).saturating_sub(EPOCH_SHIFT_DAYS)

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn the_newer_set_wins_in_either_order() {
-        let (old, rotated) = (set(1, 1, Some("old")), set(2, 2, Some("new")));
+        let old = set(1, 1, Some("old"));
+        let rotated = set(2, 2, Some("new"));
         assert_eq!((old.merge(&rotated), rotated.merge(&old)), (rotated.clone(), rotated.clone()));
         let withdrawn = CredentialSet { stamp: stamp(3), ..CredentialSet::default() };
         assert_eq!((rotated.merge(&withdrawn), withdrawn.merge(&rotated)), (withdrawn.clone(), withdrawn));
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_node_without_the_sealing_key_neither_withdraws_a_secret_nor_keeps_a_replaced_one() {
-        let (held, unopened) = (set(1, 1, Some("old")), set(2, 1, None));
+        let held = set(1, 1, Some("old"));
+        let unopened = set(2, 1, None);
         assert_eq!(held.merge(&unopened), set(2, 1, Some("old")));
         assert_eq!(unopened.merge(&held), set(2, 1, Some("old")));
         assert_eq!(held.merge(&set(2, 2, None)), set(2, 2, None));

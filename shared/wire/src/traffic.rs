@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn a_time_lies_between_the_bounds_of_its_bucket() {
         for us in (0..5_000).chain((1..2_000).map(|step| step * 499_979)) {
-            let (bucket, ms) = (LatencyHistogram::bucket(Duration::from_micros(us)), us as f64 / 1_000.0);
+            let bucket = LatencyHistogram::bucket(Duration::from_micros(us));
+            let ms = us as f64 / 1_000.0;
             let lower = bucket.checked_sub(1).map_or(0.0, LatencyHistogram::upper_bound_ms);
             assert!(lower <= ms && ms < LatencyHistogram::upper_bound_ms(bucket), "{us}");
         }

@@ -42,7 +42,8 @@ impl Namespace {
         let name = format!("{prefix}-{}", host.name);
         ip(&["netns", "add", &name])?;
         let mut made = Self { name, address: host.address, tun: None };
-        let (name, doing) = (made.name.clone(), format!("attaching a TUN device in {}", made.name));
+        let name = made.name.clone();
+        let doing = format!("attaching a TUN device in {}", made.name);
         // The device is made by a thread that lives in the namespace; what it opened serves from anywhere.
         let opened = std::thread::spawn(move || -> Result<OwnedFd, ChaosError> {
             enter(&name)?;

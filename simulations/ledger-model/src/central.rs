@@ -81,7 +81,8 @@ impl ModelLedger {
     pub(crate) fn merge(&mut self, life: EdgeIncarnation, (spent, returned, sequence): (u8, u8, u8)) {
         let Some(holder) = self.holders.get_mut(&life).filter(|holder| !holder.closed) else { return };
         holder.sequence = holder.sequence.max(sequence);
-        let (spent, returned) = (spent.max(holder.spent), returned.max(holder.returned));
+        let spent = spent.max(holder.spent);
+        let returned = returned.max(holder.returned);
         if spent + returned <= holder.granted {
             (holder.spent, holder.returned) = (spent, returned);
         }

@@ -166,7 +166,8 @@ impl ModelState {
 
     /// Drops messages that can no longer have any effect.
     fn drop_obsolete_messages(&mut self, grants_add: bool, late_requests: bool) {
-        let (ledger, edges) = (&self.ledger, &self.edges);
+        let ledger = &self.ledger;
+        let edges = &self.edges;
         self.sent.retain(|message| match *message {
             ModelMessage::Grants { life, granted, acknowledged } => {
                 let edge = &edges[life.edge];
@@ -208,7 +209,8 @@ impl ProtocolModel {
     ) -> Option<ModelMessage> {
         let life = EdgeIncarnation { edge: at, incarnation: edge.attached()? };
         let noted = edge.has_journaled(life.incarnation) || self.breaks(BrokenRule::IncarnationNotJournaled);
-        let (open, unanswered) = (edge.open, edge.unanswered);
+        let open = edge.open;
+        let unanswered = edge.unanswered;
         let account = edge.account_mut().filter(|_account| noted)?;
         let returned = match self.breaks(BrokenRule::ReturnTooEarly) {
             true => account.returned,
@@ -217,7 +219,8 @@ impl ProtocolModel {
         if open && account.sequence.is_multiple_of(2) != requests_credit {
             account.sequence += 1;
         }
-        let (spent, sequence) = (account.spent, account.sequence);
+        let spent = account.spent;
+        let sequence = account.sequence;
         let holder = ledger.holder(life);
         let unacknowledged =
             sequence > account.acknowledged || spent > holder.spent || returned > holder.returned;

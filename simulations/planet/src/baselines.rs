@@ -73,7 +73,8 @@ impl<'a> BaselineBalancer<'a> {
     pub(crate) fn new(planet: &'a Planet<'a>, edge: usize) -> Self {
         let mut nearest: Vec<_> = planet.regions().collect();
         nearest.sort_by_key(|region| (*region != edge, planet.rtt(edge, *region)));
-        let (mut regions, mut replicas) = (Vec::new(), Vec::new());
+        let mut regions = Vec::new();
+        let mut replicas = Vec::new();
         for (region, count) in planet.replicas.iter().enumerate() {
             regions.push(RegionView {
                 members: replicas.len()..replicas.len() + count,

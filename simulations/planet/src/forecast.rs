@@ -19,9 +19,11 @@ pub(crate) fn study(inputs: &DataSets) -> Table {
     for (kind, series) in &inputs.rates {
         let rates: BTreeMap<u64, f64> =
             series.iter().map(|(second, rate)| ((*second).into(), rate * 1e3)).collect();
-        let (mut forecast, mut steps) = (DemandForecast::default(), Vec::new());
+        let mut forecast = DemandForecast::default();
+        let mut steps = Vec::new();
         for (second, rate) in &rates {
-            let (at, hour) = (WallMs::from_millis(second * 1_000), Duration::from_secs(HOUR));
+            let at = WallMs::from_millis(second * 1_000);
+            let hour = Duration::from_secs(HOUR);
             forecast.observe(*rate as u32, at);
             if *second >= 7 * DAY
                 && let (Some(came), Some(yesterday)) =

@@ -105,7 +105,8 @@ fn regions(folder: &Path) -> Result<(Vec<f64>, Vec<Vec<Duration>>), PlanetError>
 fn azure([time, input, output]: [&str; 3]) -> Option<TraceEntry> {
     let seconds =
         time.split_once(' ')?.1.split(':').try_fold(0.0, |sum, part| Some(sum * 60.0 + number(part)?))?;
-    let (input_length, output_length) = (input.parse().ok()?, output.parse().ok()?);
+    let input_length = input.parse().ok()?;
+    let output_length = output.parse().ok()?;
     Some(TraceEntry { timestamp: (seconds * 1e3) as u32, input_length, output_length, hash_ids: Vec::new() })
 }
 

@@ -42,7 +42,8 @@ pub(crate) fn study(lab: &StudyRunner) -> Table {
             .seeds
             .clone()
             .map(|seed| {
-                let (problem, mut rng) = (problem(&lab.inputs, size, seed), Rng::with_seed(seed));
+                let problem = problem(&lab.inputs, size, seed);
+                let mut rng = Rng::with_seed(seed);
                 let mut search = PlacementSearch::new(&problem);
                 system::progress(BUDGET).for_each(|progress| search.step(progress, &mut || rng.u64(..)));
                 let [greedy, searched] =
@@ -127,12 +128,15 @@ pub(crate) fn problem(
 /// `y` are replicas and `n` their sum, `x` flows, `u` what is unserved, `z` load by segment. With nodes of eight GPUs,
 /// replicas fit whenever their sum does.
 fn program(problem: &PlacementProblem) -> String {
-    let (mut costs, mut rows, mut integers) = (Vec::new(), Vec::new(), Vec::new());
+    let mut costs = Vec::new();
+    let mut rows = Vec::new();
+    let mut integers = Vec::new();
     let mut used = vec![String::new(); problem.regions.len()];
     for (m, model) in problem.models.iter().enumerate() {
         let mut loads = vec![String::new(); problem.regions.len()];
         for (d, demand) in model.demands.iter().enumerate() {
-            let (rate, mut row) = (f64::from(demand.rate) / f64::from(PEAK), format!("u{m}_{d}"));
+            let rate = f64::from(demand.rate) / f64::from(PEAK);
+            let mut row = format!("u{m}_{d}");
             costs.push(format!("{} {row}", UNSERVED_COST / 1_000));
             for (r, region) in
                 problem.regions.iter().enumerate().filter(|(_, region)| demand.allowed.contains(region.site))
@@ -152,7 +156,9 @@ fn program(problem: &PlacementProblem) -> String {
         let mut sum = format!("n{m}");
         integers.push(sum.clone());
         for (r, (region, mut load)) in problem.regions.iter().zip(loads).enumerate() {
-            let (y, gpus, mut from) = (format!("y{m}_{r}"), model.gpus(region).unwrap_or(u8::MAX), 0);
+            let y = format!("y{m}_{r}");
+            let gpus = model.gpus(region).unwrap_or(u8::MAX);
+            let mut from = 0;
             for (to, cost) in CONGESTION {
                 costs.push(format!("{} z{m}_{r}_{to}", cost / 1_000));
                 rows.push(format!("z{m}_{r}_{to} - {} {y} <= 0", (to - from) as f64 / 100.0));

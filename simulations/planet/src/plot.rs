@@ -37,7 +37,8 @@ pub(crate) fn lines(table: &Table, marks: [f64; 5]) -> String {
             .map(|(column, name)| text((x(column), BOTTOM + 22.0), "middle", name)),
     );
     for (row, (name, cells)) in table.rows.iter().enumerate() {
-        let (colour, legend) = (COLOURS[row % COLOURS.len()], TOP + 20.0 * row as f64);
+        let colour = COLOURS[row % COLOURS.len()];
+        let legend = TOP + 20.0 * row as f64;
         let points: Vec<_> = cells
             .iter()
             .enumerate()
@@ -49,7 +50,8 @@ pub(crate) fn lines(table: &Table, marks: [f64; 5]) -> String {
         ));
         parts.push(text((636.0, legend + 4.0), "start", name));
         for (column, Estimate { mean, margin }) in cells.iter().enumerate() {
-            let (x, fill) = (x(column), if (least..=most).contains(mean) { colour } else { "white" });
+            let x = x(column);
+            let fill = if (least..=most).contains(mean) { colour } else { "white" };
             parts.push(format!(
                 r#"<path d="M{x} {}V{}" stroke="{colour}"/>"#,
                 y(mean - margin),

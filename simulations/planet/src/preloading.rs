@@ -66,7 +66,8 @@ fn play(lab: &StudyRunner, pattern: Pattern, looks_ahead: bool, seed: u64) -> [f
     problem.models[5].critical = true;
     let means: Vec<_> = rates(&mut problem).map(|rate| f64::from(*rate)).collect();
     let mut forecasts = vec![DemandForecast::default(); means.len()];
-    let (mut noise, mut rng) = (Rng::with_seed(seed), Rng::with_seed(!seed));
+    let mut noise = Rng::with_seed(seed);
+    let mut rng = Rng::with_seed(!seed);
     let [mut asked, mut delay, mut unserved, mut gpus, mut moves, mut misfits] = [0.0; 6];
     for step in 0..=3 * DAY {
         let at = WallMs::default().plus(DemandForecast::STEP * step);

@@ -298,7 +298,8 @@ fn drill(fault: PlanetFault) -> RunSetup {
 
 /// Mean milliseconds to the first byte if calls were a fluid: known for each minute, never queued, sent as near as fits.
 fn fluid_bound(planet: &Planet<'_>, seed: u64) -> f64 {
-    let (requests, rtts) = (requests(planet, seed), round_trips(planet.inputs, planet.replicas.len()));
+    let requests = requests(planet, seed);
+    let rtts = round_trips(planet.inputs, planet.replicas.len());
     let supply = |region: usize| SiteSupply {
         capacity: (60.0 * planet.capacity * planet.replicas[region] as f64) as u32,
         ..SiteSupply::default()

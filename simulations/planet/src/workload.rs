@@ -85,7 +85,8 @@ pub(crate) fn mix(number: u64) -> u64 {
 
 /// By rising time.
 pub(crate) fn requests<'a>(planet: &Planet<'a>, seed: u64) -> Vec<WorkloadRequest<'a>> {
-    let (setup, mut rng) = (planet.setup, Rng::with_seed(mix(seed)));
+    let setup = planet.setup;
+    let mut rng = Rng::with_seed(mix(seed));
     let origins = || planet.regions().filter(|region| !planet.is_provider(*region));
     let mut calls: Vec<_> = if setup.workload == Workload::Sessions {
         let homes: Vec<_> = origins().flat_map(|region| vec![region; planet.replicas[region]]).collect();
@@ -117,14 +118,17 @@ pub(crate) fn requests<'a>(planet: &Planet<'a>, seed: u64) -> Vec<WorkloadReques
 }
 
 fn arrivals<'a>(planet: &Planet<'a>, origin: usize, mut rng: Rng) -> Vec<(Mono, usize, &'a TraceEntry)> {
-    let (setup, hours) = (planet.setup, hours(planet, origin));
+    let setup = planet.setup;
+    let hours = hours(planet, origin);
     let trace = setup.workload.trace(planet.inputs);
     let gap = |index: usize| {
         f64::from(trace[index].timestamp.abs_diff(trace[index.saturating_sub(1)].timestamp)) + 1e-3
     };
     let mean_gap = (0..trace.len()).map(gap).sum::<f64>() / trace.len() as f64;
     let mean_rate = f64::from(setup.load) / 100.0 * planet.capacity * planet.replicas[origin] as f64;
-    let (mut now, mut index, mut calls) = (f64::from(setup.from), rng.usize(..trace.len()), Vec::new());
+    let mut now = f64::from(setup.from);
+    let mut index = rng.usize(..trace.len());
+    let mut calls = Vec::new();
     while instant(now) < setup.span().end {
         let day = (now / f64::from(DAY) + planet.inputs.longitudes[origin] / 360.0).rem_euclid(1.0);
         let shape = if setup.workload == Workload::Clients {

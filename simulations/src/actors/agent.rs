@@ -73,7 +73,8 @@ impl AgentClient {
             None => self.tool_request(id)?,
         };
         let body = Bytes::from(body.to_string());
-        let (body_bytes, sent) = (body.len() as u64, self.recorder.now());
+        let body_bytes = body.len() as u64;
+        let sent = self.recorder.now();
         let request = request
             .header(HOST, &self.edge)
             .header(CONTENT_TYPE, "application/json")
@@ -84,7 +85,8 @@ impl AgentClient {
         let leaves = self.random.below(5) == 0;
         let patience = if leaves { Duration::from_millis(self.random.below(300)) } else { PATIENCE };
         let response = exchange(&self.host, stream, request, patience).await.ok().as_ref().map(read_response);
-        let (edge, ended) = (self.edge.clone(), self.recorder.now());
+        let edge = self.edge.clone();
+        let ended = self.recorder.now();
         Some(AgentCall { id, tenant: self.tenant, edge, prompt, body_bytes, sent, ended, response })
     }
 
@@ -102,7 +104,8 @@ impl AgentClient {
 
     /// The call's number is in a header, which is not part of the cache key.
     fn chat_request(&mut self, id: u64, prompt: &str) -> (Builder, Value) {
-        let (messages, stream) = (json!([{"role": "user", "content": prompt}]), self.random.below(3) > 0);
+        let messages = json!([{"role": "user", "content": prompt}]);
+        let stream = self.random.below(3) > 0;
         (
             Request::post("/v1/chat/completions").header("baggage", format!("sim=call-{id}")),
             json!({"model": CACHED_ROUTE, "messages": messages, "max_tokens": AGENT_MAX_TOKENS, "stream": stream}),

@@ -28,8 +28,8 @@ impl ConfigOperator {
         drop(self.operator.host().spawn("budget-edits", async move {
             let host = this.operator.host();
             for (turn, fields) in (0..).zip(EDITS.iter().cycle()).take_while(|_| !stop.is_requested()) {
-                let (node, edit) =
-                    (this.centrals.at(turn), json!({"kind": "budget", "names": ["all"], "fields": fields}));
+                let node = this.centrals.at(turn);
+                let edit = json!({"kind": "budget", "names": ["all"], "fields": fields});
                 let asking = this.operator.ask::<ChangeResponse>(&node, Method::POST, "/v1/set", &edit);
                 let outcome = host.timeout(PATIENCE, asking).await;
                 tracing::info!(?fields, ?outcome, "edited the budget");

@@ -53,7 +53,8 @@ impl ConfigOperator {
 
 impl ClickHouseServer {
     async fn respond(self: Arc<Self>, request: Request<Bytes>) -> io::Result<Response<Body>> {
-        let (statement, host) = (request.into_body(), self.actor.operator.host().clone());
+        let statement = request.into_body();
+        let host = self.actor.operator.host().clone();
         let is_insert = statement.starts_with(b"INSERT");
         let fault = (is_insert && self.is_within(&self.spec.unreliable)).then(|| host.random_u64() % 8);
         if self.is_within(&self.spec.away) || fault == Some(0) {

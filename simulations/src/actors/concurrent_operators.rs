@@ -55,7 +55,9 @@ impl ConcurrentOperators {
     /// So many change and look until `stop`, each with `every` between.
     pub fn start(&self, count: u64, every: DurationRange, ground: &dyn Backend, stop: &StopToken) {
         for number in 0..count {
-            let (this, host, stop) = (self.clone(), self.operator.host().clone(), stop.clone());
+            let this = self.clone();
+            let host = self.operator.host().clone();
+            let stop = stop.clone();
             let mut random = ground.random(&format!("rival {number}"));
             drop(self.operator.host().spawn("rival", async move {
                 let mut epoch = None;
@@ -120,7 +122,8 @@ impl ConcurrentOperators {
         let started = self.recorder.now();
         let shown = self.operator.host().timeout(PATIENCE, self.shown(of, node)).await;
         let (epoch, values) = shown.ok()?.ok()?;
-        let (node, ended) = (node.to_owned(), self.recorder.now());
+        let node = node.to_owned();
+        let ended = self.recorder.now();
         self.recorder
             .write(|history| history.looks.push(RegisterRead { of, node, started, ended, epoch, values }));
         epoch

@@ -54,7 +54,9 @@ impl EdgeResolver {
 
     /// Probes one edge from `host` until `stop`.
     pub fn watch(&self, edge: NodeLocation, host: &Host, stop: &StopToken) {
-        let (dns, prober, stop) = (self.clone(), host.clone(), stop.clone());
+        let dns = self.clone();
+        let prober = host.clone();
+        let stop = stop.clone();
         drop(host.spawn("dns probe", async move {
             while !stop.is_requested() {
                 let is_ready = probe(&prober, &edge.name).await == Some(true);

@@ -97,7 +97,8 @@ impl EmbeddingsClient {
     pub async fn run(mut self, stop: StopToken) {
         while !stop.is_requested() {
             self.host.sleep(Duration::from_millis(100 + self.random.below(400))).await;
-            let (texts, is_invalid) = (1 + self.random.below(3), self.random.below(20) == 0);
+            let texts = 1 + self.random.below(3);
+            let is_invalid = self.random.below(20) == 0;
             let call = EmbeddingsCall { texts, is_invalid, ..EmbeddingsCall::default() };
             let (at, id) = self.recorder.write(|history| {
                 let at = history.embeddings.len();

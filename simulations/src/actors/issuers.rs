@@ -85,7 +85,8 @@ impl IssuerOperator {
 
     /// Takes one issuer through the lifecycle that its serial selects.
     async fn manage(&self, serial: usize) -> Option<()> {
-        let (name, asked) = (format!("idp-{serial}"), self.now());
+        let name = format!("idp-{serial}");
+        let asked = self.now();
         self.published.lock().insert(name.clone(), 1);
         self.apply(serial, &name, &[]).await?;
         let issued = self.now() + FIRST_FETCH;
@@ -118,7 +119,8 @@ impl IssuerOperator {
             }
             2 => {
                 self.published.lock().insert(name.to_owned(), 2);
-                let (token, issued) = (sign(2, name, u32::MAX.into()), self.now() + REQUESTED_FETCH);
+                let token = sign(2, name, u32::MAX.into());
+                let issued = self.now() + REQUESTED_FETCH;
                 // The commit that adds the new key withdraws the old one.
                 self.wait_until_served(self.observe(format!("{name} (new key)"), token, issued)).await?;
             }
@@ -158,7 +160,9 @@ impl IssuerOperator {
             history.tokens.len() - 1
         });
         for edge in &self.keys.edges {
-            let (this, edge, token) = (self.clone(), edge.clone(), Arc::clone(&token));
+            let this = self.clone();
+            let edge = edge.clone();
+            let token = Arc::clone(&token);
             self.keys.operations.spawn("token probes", async move {
                 while !this.keys.stop.is_requested() {
                     if let Some(probe) = this.keys.probe(&edge, &token).await {

@@ -45,7 +45,8 @@ impl KeyOperator {
         let this = self.clone();
         self.operations.spawn("key operator", async move {
             for serial in (0..).take_while(|_serial| !this.stop.is_requested()) {
-                let (managing, listing) = (this.clone(), this.clone());
+                let managing = this.clone();
+                let listing = this.clone();
                 this.operations.spawn("key", async move {
                     let _until_stopped = managing.manage(serial).await;
                 });
@@ -57,7 +58,8 @@ impl KeyOperator {
 
     /// Takes one key through the lifecycle that its serial selects.
     async fn manage(&self, serial: usize) -> Option<()> {
-        let (name, recorder) = (format!("minted-{serial}"), &self.operations.recorder);
+        let name = format!("minted-{serial}");
+        let recorder = &self.operations.recorder;
         let lifetime = (serial % 4 == 3).then_some(LIFETIME);
         let seconds = lifetime.map(|time| time.as_secs());
         let mint = json!({"name": name, "tenant": "free", "app": "web", "id": name, "expires_in_s": seconds});
@@ -113,7 +115,8 @@ impl KeyOperator {
 
     async fn list(&self, turn: usize) {
         let ConfigOperator { operator, centrals, recorder } = &self.operations;
-        let (started, node) = (recorder.now(), centrals.at(turn));
+        let started = recorder.now();
+        let node = centrals.at(turn);
         let asking = operator.ask::<KeyPage>(&node, Method::GET, "/v1/keys?owner=api&limit=1000", &());
         if let Ok(Ok(page)) = operator.host().timeout(PATIENCE, asking).await {
             let keys = page.items.into_iter().map(|key| key.name.into()).collect();
@@ -124,7 +127,8 @@ impl KeyOperator {
     /// Records a secret and starts to try it, unless its response was lost. Returns its index in the history.
     fn observe(&self, issued: IssuedKey) -> usize {
         let recorder = &self.operations.recorder;
-        let (key, now) = (issued.name.to_string(), recorder.now());
+        let key = issued.name.to_string();
+        let now = recorder.now();
         let index = recorder.write(|history| {
             history.secrets.push(ObservedSecret {
                 key,
@@ -137,7 +141,9 @@ impl KeyOperator {
         });
         let Some(secret) = issued.secret else { return index };
         for edge in &self.edges {
-            let (this, edge, secret) = (self.clone(), edge.clone(), secret.clone());
+            let this = self.clone();
+            let edge = edge.clone();
+            let secret = secret.clone();
             self.operations.spawn("key probes", async move {
                 while !this.stop.is_requested() {
                     if let Some(probe) = this.probe(&edge, &secret).await {
@@ -151,7 +157,8 @@ impl KeyOperator {
     }
 
     pub(super) async fn probe(&self, edge: &str, secret: &str) -> Option<SecretProbe> {
-        let (host, recorder) = (self.operations.operator.host(), &self.operations.recorder);
+        let host = self.operations.operator.host();
+        let recorder = &self.operations.recorder;
         let request = Request::get("/v1/models")
             .header(HOST, edge)
             .header(AUTHORIZATION, format!("Bearer {secret}"))

@@ -66,7 +66,9 @@ impl LiveChangeOperator {
         for first in
             [Some(ObjectSettings::Key { only: None, limited: false }), first_server].into_iter().flatten()
         {
-            let (this, host, stop) = (self.clone(), self.operator.host().clone(), stop.clone());
+            let this = self.clone();
+            let host = self.operator.host().clone();
+            let stop = stop.clone();
             let mut random = ground.random(&format!("steward of {first:?}"));
             self.note_first(first.clone());
             drop(self.operator.host().spawn("steward", async move {
@@ -82,7 +84,9 @@ impl LiveChangeOperator {
 
     /// Notes what an object was from the beginning.
     fn note_first(&self, terms: ObjectSettings) {
-        let (started, ended, outcome) = (Mono::ZERO, Some(Mono::ZERO), WriteOutcome::Acked(0));
+        let started = Mono::ZERO;
+        let ended = Some(Mono::ZERO);
+        let outcome = WriteOutcome::Acked(0);
         let first = Adjustment { terms, started, ended, outcome };
         self.recorder.write(|history| history.adjustments.push(first));
     }
@@ -92,7 +96,8 @@ impl LiveChangeOperator {
         match last {
             ObjectSettings::Key { only, limited } => {
                 // One of its two sides changes.
-                let (is_bound, turns) = (only.is_some(), random.below(2) == 0);
+                let is_bound = only.is_some();
+                let turns = random.below(2) == 0;
                 let only = (is_bound != turns).then(|| self.model.clone());
                 ObjectSettings::Key { only, limited: *limited == turns }
             }
@@ -110,7 +115,8 @@ impl LiveChangeOperator {
     }
 
     async fn adjust(&self, terms: ObjectSettings, random: &mut Random) {
-        let (node, text) = (self.centrals.any(random), self.text(&terms));
+        let node = self.centrals.any(random);
+        let text = self.text(&terms);
         let started = self.recorder.now();
         let at = self.recorder.write(|history| {
             let outcome = WriteOutcome::Unknown("under way".to_owned());

@@ -117,7 +117,8 @@ impl ConfigOperator {
 
     /// Puts the machine that stands ready in the place of the node called `old`: asks until it has its vote.
     pub fn start_replacing(&self, field: &FaultInjector, old: String, stop: StopToken) {
-        let (this, field) = (self.clone(), field.clone());
+        let this = self.clone();
+        let field = field.clone();
         self.spawn("operator replaces", async move {
             let new = successor(&old);
             field.appear(&new);
@@ -140,8 +141,8 @@ impl ConfigOperator {
     }
 
     async fn replace(&self, old: &str, new: &str, turn: usize) -> Result<(), ExchangeError> {
-        let (numbers, host) =
-            (self.centrals.number(old).zip(self.centrals.number(new)), self.operator.host());
+        let numbers = self.centrals.number(old).zip(self.centrals.number(new));
+        let host = self.operator.host();
         let ((replaces, _), (id, spot)) = numbers.ok_or(ExchangeError::Gone)?;
         let found = host.lookup(new, MESH).await.map_err(ExchangeError::broken("looking the node up"))?;
         let mesh = found.first().copied().ok_or(ExchangeError::Gone)?;
@@ -159,7 +160,8 @@ impl ConfigOperator {
     }
 
     fn operated(&self, what: &'static str, machine: &str, error: Option<&ExchangeError>) {
-        let (at, machine) = (self.recorder.now(), machine.to_owned());
+        let at = self.recorder.now();
+        let machine = machine.to_owned();
         let failed = error.map(super::operator::told);
         self.recorder.write(|history| history.operated.push(NodeOperation { at, what, machine, failed }));
     }

@@ -144,11 +144,13 @@ impl ModelServer {
         if let Some(registrant) = self.0.registrant.lock().clone() {
             drop(host.spawn("registrant", registrant.run(host.clone())));
         }
-        let (server, serving) = (self.clone(), host.clone());
+        let server = self.clone();
+        let serving = host.clone();
         drop(host.spawn("model server", async move {
             if let Ok(listener) = serving.listen(([0, 0, 0, 0], MODELS).into()).await {
                 while let Ok((stream, peer)) = listener.accept().await {
-                    let (server, host) = (server.clone(), serving.clone());
+                    let server = server.clone();
+                    let host = serving.clone();
                     let by = server.0.ground.machine_at(peer.ip());
                     let work = async move { server.serve(&host, stream, by).await };
                     drop(serving.spawn("model connection", work));
@@ -158,9 +160,12 @@ impl ModelServer {
     }
 
     async fn serve(&self, host: &Host, stream: ByteStream, by: Option<String>) {
-        let (server, own) = (self.clone(), host.clone());
+        let server = self.clone();
+        let own = host.clone();
         let handler = Handler::new(move |request| {
-            let (server, host, by) = (server.clone(), own.clone(), by.clone());
+            let server = server.clone();
+            let host = own.clone();
+            let by = by.clone();
             async move { server.answer(&host, request, by).await }
         });
         let serving = serve_connection(

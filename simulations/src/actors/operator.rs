@@ -33,7 +33,9 @@ impl ConfigOperator {
     /// Adds a tenant every so often until `stop`: one operator through any node, several each through one of their own.
     pub fn start_writing(&self, every: DurationRange, ground: &dyn Backend, writers: u64, stop: &StopToken) {
         for writer in 0..writers {
-            let (this, host, stop) = (self.clone(), self.operator.host().clone(), stop.clone());
+            let this = self.clone();
+            let host = self.operator.host().clone();
+            let stop = stop.clone();
             let mut random = ground.random(&format!("operator writes {writer}"));
             let names = self.centrals.names();
             let at = usize::try_from(writer).unwrap_or(0) % names.len().max(1);
@@ -50,7 +52,8 @@ impl ConfigOperator {
 
     /// Reads the configuration every so often until `stop`.
     pub fn start_reading(&self, every: DurationRange, mut random: Random, stop: StopToken) {
-        let (this, host) = (self.clone(), self.operator.host().clone());
+        let this = self.clone();
+        let host = self.operator.host().clone();
         self.spawn("operator reads", async move {
             while !stop.is_requested() {
                 this.read(&this.centrals.any(&mut random)).await;
@@ -61,7 +64,8 @@ impl ConfigOperator {
 
     /// Revokes a key, as `text` says, after `wait`: asks again until that is acknowledged.
     pub fn start_revoking(&self, wait: Duration, text: String, stop: StopToken) {
-        let (this, host) = (self.clone(), self.operator.host().clone());
+        let this = self.clone();
+        let host = self.operator.host().clone();
         self.spawn("operator revokes", async move {
             host.sleep(wait).await;
             for turn in 0.. {

@@ -122,11 +122,14 @@ pub fn watch_registrations(
     recorder: &HistoryRecorder,
     stop: &StopToken,
 ) {
-    let (asking, centrals, recorder, stop) =
-        (operator.clone(), centrals.clone(), recorder.clone(), stop.clone());
+    let asking = operator.clone();
+    let centrals = centrals.clone();
+    let recorder = recorder.clone();
+    let stop = stop.clone();
     drop(operator.host().spawn("registration watcher", async move {
         for turn in (0..).take_while(|_turn| !stop.is_requested()) {
-            let (started, node) = (recorder.now(), centrals.at(turn));
+            let started = recorder.now();
+            let node = centrals.at(turn);
             let reading = asking.ask::<Vec<ReplicaTokenRow>>(&node, Method::GET, TOKENS_PATH, &());
             if let Ok(Ok(tokens)) = asking.host().timeout(HEARTBEAT_INTERVAL, reading).await {
                 let servers = tokens

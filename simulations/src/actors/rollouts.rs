@@ -20,7 +20,8 @@ const PROMOTED_FOR: Duration = Duration::from_secs(2);
 impl ConfigOperator {
     /// Runs one rollout until `stop`.
     pub fn start_rollout(&self, plan: RolloutPlan, stop: StopToken) {
-        let (baseline, canary) = (plan.start.baseline.to_string(), plan.start.canary.to_string());
+        let baseline = plan.start.baseline.to_string();
+        let canary = plan.start.canary.to_string();
         let index = self.recorder.write(|history| {
             history.rollouts.push(ObservedRollout {
                 baseline,
@@ -39,8 +40,11 @@ impl ConfigOperator {
     }
 
     async fn follow_rollout(&self, plan: &RolloutPlan, index: usize, stop: &StopToken) {
-        let (host, path) = (self.operator.host(), format!("/v1/rollouts/{}", plan.start.name));
-        let (mut is_started, mut promoted_at, mut is_aborted) = (false, None, false);
+        let host = self.operator.host();
+        let path = format!("/v1/rollouts/{}", plan.start.name);
+        let mut is_started = false;
+        let mut promoted_at = None;
+        let mut is_aborted = false;
         for turn in (0..).take_while(|_| !stop.is_requested()) {
             let abort_path = format!("{path}/abort");
             let is_abort_due = !is_aborted && promoted_at.is_some_and(|at| host.now() >= at + PROMOTED_FOR);

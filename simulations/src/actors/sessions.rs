@@ -136,8 +136,8 @@ impl SessionClient {
             .header(SEC_WEBSOCKET_VERSION, "13")
             .header(SEC_WEBSOCKET_KEY, "dGhlIHNhbXBsZSBub25jZQ==");
         let upgraded = hyper::upgrade::on(self.send(handshake, KEY).await?).await.ok()?;
-        let (mut socket, mut has_budget) =
-            (websocket::socket(upgraded, Role::Client, MAX_EVENT_BYTES).await, false);
+        let mut socket = websocket::socket(upgraded, Role::Client, MAX_EVENT_BYTES).await;
+        let mut has_budget = false;
         while !stop.is_requested() {
             has_budget =
                 has_budget || self.send(Request::get("/v1/models"), WITNESS_KEY).await?.status() == 200;

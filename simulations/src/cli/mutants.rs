@@ -66,7 +66,8 @@ impl MutantsArgs {
     }
 
     fn hunt_all(&self, hunter: &MutantSearch, wanted: &[Mutant]) -> Result<Vec<MutantResult>, CliError> {
-        let (next, done) = (Lock::new(wanted.iter()), Lock::new(Vec::new()));
+        let next = Lock::new(wanted.iter());
+        let done = Lock::new(Vec::new());
         let failed = Lock::new(None);
         at_once(self.threads, || {
             loop {
@@ -111,7 +112,9 @@ fn line(hunted: &MutantResult) -> String {
         None => format!("{name:<20} SURVIVED {} runs", hunted.runs),
         Some(caught) => {
             let what: String = caught.violation.what.chars().take(SHOWN).collect();
-            let (scenario, seed, invariant) = (&caught.scenario, caught.seed, caught.violation.invariant);
+            let scenario = &caught.scenario;
+            let seed = caught.seed;
+            let invariant = caught.violation.invariant;
             format!("{name:<20} {scenario:<26} seed {seed:>3}  {invariant:<13} {what}")
         }
     }

@@ -77,7 +77,9 @@ impl ResultPrinter {
             return Ok(());
         }
         let path = self.keep(outcome)?;
-        let (name, seed, file) = (&outcome.schedule.scenario, outcome.schedule.seed, job.file.display());
+        let name = &outcome.schedule.scenario;
+        let seed = outcome.schedule.seed;
+        let file = job.file.display();
         let mut text = format!("FAILED {name} seed {seed}, trace {:016x}\n", outcome.hash);
         for violation in &outcome.violations {
             let at = violation.at_ms.map_or_else(String::new, |ms| format!(" at {ms} ms"));
@@ -105,7 +107,9 @@ impl ResultPrinter {
         let many = enough.is_some_and(|enough| report.scenarios.values().all(|sum| sum.runs >= enough));
         let mut is_well = true;
         for (name, sum) in &report.scenarios {
-            let (runs, failed, twice) = (sum.runs, sum.failed, sum.twice);
+            let runs = sum.runs;
+            let failed = sum.failed;
+            let twice = sum.twice;
             self.say(&format!(
                 "{name}: {runs} runs, {failed} failed, {twice} played twice, {:.0} simulated s at {:.0} per CPU-s; {}",
                 ratio(sum.simulated_ms, 1_000),
@@ -151,7 +155,9 @@ pub(super) fn calls(sum: &ScenarioReport) -> String {
 pub(super) fn figures(sum: &ScenarioReport) -> Result<(), CliError> {
     for (name, times) in sum.figures.times() {
         let at = |share| percentile(times, share).unwrap_or(0);
-        let (half, most_of, most) = (at(50), at(99), at(100));
+        let half = at(50);
+        let most_of = at(99);
+        let most = at(100);
         say(&format!("  {name}: p50 {half} ms, p99 {most_of} ms, max {most} ms, of {}", times.len()))?;
     }
     for (whose, (well, failed)) in sum.figures.shares() {

@@ -55,11 +55,14 @@ impl RealArgs {
             ground,
         };
         let old = self.out.compare.as_deref().map(output::report).transpose()?;
-        let (mut sum, mut voids, mut failed) = (SweepReport::default(), 0u64, 0u64);
+        let mut sum = SweepReport::default();
+        let mut voids = 0u64;
+        let mut failed = 0u64;
         for seed in self.seed..self.seed.saturating_add(self.seeds) {
             let schedule = Schedule::draw(&scenario, seed);
             let outcome = real::play(&scenario, &schedule, &how)?;
-            let (run, mut report) = (ReportedRun::from(&outcome), SweepReport::default());
+            let run = ReportedRun::from(&outcome);
+            let mut report = SweepReport::default();
             report.count(&scenario, &run, None);
             self.tell(&schedule, &outcome)?;
             figures(&report)?;
@@ -74,7 +77,8 @@ impl RealArgs {
             }
         }
         if self.seeds > 1 {
-            let (name, runs) = (&scenario.name, self.seeds);
+            let name = &scenario.name;
+            let runs = self.seeds;
             output::say(&format!("\n{name}: {runs} runs, {failed} failed, {voids} void and left out"))?;
             figures(&sum)?;
             for short in sum.scenarios.values().flat_map(report::ScenarioReport::short_of) {
@@ -102,7 +106,9 @@ impl RealArgs {
         )?;
         for struck in &outcome.evidence.history.struck {
             let healed = struck.healed.map_or_else(|| "the end".to_owned(), |at| format!("{} ms", ms(at)));
-            let (what, machines, at) = (struck.what, struck.machines.join(", "), ms(struck.at));
+            let what = struck.what;
+            let machines = struck.machines.join(", ");
+            let at = ms(struck.at);
             writeln!(out, "{what} struck {machines} at {at} ms until {healed}")?;
         }
         if self.calls {

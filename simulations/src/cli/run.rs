@@ -82,7 +82,8 @@ impl RunSelector {
             (None, None) => return Err(CliError::Asked("give --seed or --schedule".to_owned())),
         };
         if schedule.scenario != scenario.name {
-            let (theirs, ours) = (&schedule.scenario, &scenario.name);
+            let theirs = &schedule.scenario;
+            let ours = &scenario.name;
             return Err(CliError::Asked(format!("the schedule is one of {theirs:?}, the file is {ours:?}")));
         }
         Ok((scenario, schedule))

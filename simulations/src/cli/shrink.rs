@@ -38,7 +38,8 @@ impl ShrinkArgs {
             return Err(CliError::Asked("this run violates nothing; nothing is to be made small".to_owned()));
         };
         let (shrunk, outcome) = shrink_by_playing(&scenario, &schedule, &invariant, self.runs);
-        let (name, seed) = (&schedule.scenario, schedule.seed);
+        let name = &schedule.scenario;
+        let seed = schedule.seed;
         let stem = format!("{name}-{seed}-small");
         let path = self.out.join(format!("{stem}.json"));
         let json = serde_json::to_vec_pretty(&shrunk.schedule).unwrap_or_default();
@@ -50,7 +51,8 @@ impl ShrinkArgs {
             files::write(path, &bytes).map_err(broken)?;
         }
         let captured = super::run::write_packets(&packets, &outcome)?;
-        let (small, file) = (&shrunk.schedule, self.which.file.display());
+        let small = &shrunk.schedule;
+        let file = self.which.file.display();
         let mut out = io::stdout().lock();
         writeln!(
             out,

@@ -77,7 +77,8 @@ pub(super) struct WorkerArgs {
 
 impl SweepArgs {
     pub(super) fn run(self) -> Result<bool, CliError> {
-        let (mut scenarios, prefix) = (Vec::new(), self.only.as_deref().unwrap_or_default());
+        let mut scenarios = Vec::new();
+        let prefix = self.only.as_deref().unwrap_or_default();
         for file in scenario_files(&self.scenarios)? {
             let found = Scenario::load(&file)?;
             if !found.name.starts_with(prefix) || (self.light && found.heavy) {

@@ -159,7 +159,8 @@ fn ip_header(from: IpAddr, to: IpAddr, carries: u8, payload: usize) -> Vec<u8> {
         IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED.octets(),
     };
     let header = |checksum: [u8; 2]| {
-        let (kind, life) = ([0x45, 0], [0, 0, 0x40, 0, 64, carries]);
+        let kind = [0x45, 0];
+        let life = [0, 0, 0x40, 0, 64, carries];
         [&kind[..], &len, &life, &checksum, &of(from), &of(to)].concat()
     };
     header(checksum(&header([0; 2])))
@@ -184,7 +185,8 @@ mod tests {
     /// Types and bodies of a file's blocks, read as the draft says.
     fn blocks(file: &[u8]) -> Vec<(u32, Vec<u8>)> {
         let word = |at: usize| u32::from_le_bytes(file[at..at + 4].try_into().unwrap());
-        let (mut at, mut blocks) = (0, Vec::new());
+        let mut at = 0;
+        let mut blocks = Vec::new();
         while at < file.len() {
             let len = word(at + 4) as usize;
             assert_eq!((len % 4, word(at + len - 4) as usize), (0, len));
@@ -216,7 +218,8 @@ mod tests {
 
     #[test]
     fn segments_are_numbered_by_what_was_sent_before_them() {
-        let (mut capture, (one, other)) = (PacketCapture::new(10_000), ends());
+        let mut capture = PacketCapture::new(10_000);
+        let (one, other) = ends();
         let sent: [(_, u8, &[u8], bool); 5] = [
             ((one, other), SYN, b"", true),
             ((other, one), SYN | ACK, b"", true),

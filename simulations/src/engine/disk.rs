@@ -207,7 +207,8 @@ impl DiskState {
 
     /// Ends a sync that began when `pages` were dirty.
     fn end_sync(&mut self, id: u64, began: contents::DirtyPages) -> io::Result<()> {
-        let (lies, fails) = (self.faults.lies, self.faults.fails_syncs);
+        let lies = self.faults.lies;
+        let fails = self.faults.fails_syncs;
         let file = self.file(id)?;
         if fails || lies {
             file.forget_dirty(&began);

@@ -206,7 +206,8 @@ where
     S: FnOnce(World) -> F,
     F: Future,
 {
-    let (seed, limit) = (options.seed, options.limit);
+    let seed = options.seed;
+    let limit = options.limit;
     let clock = WorldClock::start();
     let runtime = Handle::current();
     let network = Arc::new(SimNetwork::new(clock, Random::for_purpose(seed, "network")));
@@ -227,7 +228,8 @@ where
     world.sleep(Duration::from_millis(1)).await;
     pump.abort();
     let captured = network.take_capture().map(|(capture, names)| {
-        let (file, left_out) = (capture.file(&names), capture.left_out());
+        let file = capture.file(&names);
+        let left_out = capture.left_out();
         CaptureFile { file, left_out }
     });
     (ended, network.take_trace(), captured, clock.now().since(Mono::ZERO))

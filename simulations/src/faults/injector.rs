@@ -508,7 +508,8 @@ impl ActiveFault {
     }
 
     fn bend(&self, pair: &LinkEnds, link: &mut Link) {
-        let (is_out, is_back) = (self.out.contains(pair), self.back.contains(pair));
+        let is_out = self.out.contains(pair);
+        let is_back = self.back.contains(pair);
         if !is_out && !is_back {
             return;
         }

@@ -11,7 +11,8 @@ use crate::evidence::{EdgeRecord, Evidence};
 use crate::history::{AGENT_MAX_TOKENS, AgentCall, ServedEnd, TOOL_PRICE};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (mut found, mut totals) = (Vec::new(), BTreeMap::<&str, (u64, u64)>::new());
+    let mut found = Vec::new();
+    let mut totals = BTreeMap::<&str, (u64, u64)>::new();
     for call in evidence.history.agent_calls.values() {
         let records: Vec<&EdgeRecord> =
             evidence.records.iter().filter(|record| record.paid.call == Some(call.id)).collect();
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_free_run_and_a_charge_without_a_run_are_found() {
-        let (mut free, mut not_run) = (tool_calls(1), tool_calls(1));
+        let mut free = tool_calls(1);
+        let mut not_run = tool_calls(1);
         assert_eq!(judge(&free), []);
         free.records[0].cost = 0;
         not_run.history.tool_runs.clear();

@@ -11,7 +11,8 @@ use crate::evidence::Evidence;
 use crate::history::WriteOutcome;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (mut findings, mut known) = (Vec::new(), BTreeMap::new());
+    let mut findings = Vec::new();
+    let mut known = BTreeMap::new();
     for (node, export) in &evidence.audit {
         let entries = match export.as_deref().map_err(String::clone).and_then(verified) {
             Ok(entries) => entries,
@@ -79,7 +80,9 @@ mod tests {
 
     /// An export with one record for each of the epochs.
     fn export(epochs: &[u64], method: &str) -> String {
-        let (mut tree, mut last, mut text) = (MerkleFrontier::default(), [0_u8; 32], String::new());
+        let mut tree = MerkleFrontier::default();
+        let mut last = [0_u8; 32];
+        let mut text = String::new();
         for (seq, epoch) in (0_u64..).zip(epochs) {
             let previous = last.iter().map(|byte| format!("{byte:02x}")).collect();
             let actor = AuditActor { method: method.to_owned(), ..AuditActor::default() };

@@ -10,7 +10,8 @@ use crate::evidence::{EdgeRecord, Evidence};
 use crate::history::{EmbeddingsCall, ServedEmbeddings};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (calls, served) = (&evidence.history.embeddings, &evidence.history.served_embeddings);
+    let calls = &evidence.history.embeddings;
+    let served = &evidence.history.served_embeddings;
     if calls.is_empty() {
         return Vec::new();
     }
@@ -64,7 +65,8 @@ fn wrong_sum(request: &ServedEmbeddings, records: &BTreeMap<u64, &EdgeRecord>) -
         .filter(|record| !record.paid.estimated && record.paid.tokens > 0)
         .map(|record| record.paid.tokens)
         .collect();
-    let (sum, is_whole) = (shares.iter().sum::<u64>(), shares.len() == request.calls.len());
+    let sum = shares.iter().sum::<u64>();
+    let is_whole = shares.len() == request.calls.len();
     (sum > request.tokens || (is_whole && sum < request.tokens))
         .then(|| format!("{request:?} was charged as {shares:?}"))
 }

@@ -31,7 +31,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
 
 /// When the edge's last session with central before `at` ended; `None` while one stands, or when there was none.
 fn last_session(evidence: &Evidence, edge: &str, at: Mono) -> Option<Mono> {
-    let (mut attached, mut left) = (None, None);
+    let mut attached = None;
+    let mut left = None;
     for line in evidence.log.iter().filter(|line| line.machine == edge && line.at <= at) {
         if line.text.starts_with("attached to central") {
             (attached, left) = (Some(line.at), None);

@@ -28,7 +28,8 @@ mod tests {
         let mut evidence = evidence();
         evidence.history.struck.push(struck("replace", "central-eu", 1_000));
         assert_eq!(judge(&evidence).len(), 1);
-        let (machine, failed) = ("central-eu-2".to_owned(), None);
+        let machine = "central-eu-2".to_owned();
+        let failed = None;
         evidence.history.operated.push(NodeOperation { at: at(2_000), what: "replace", machine, failed });
         assert_eq!(judge(&evidence), []);
     }

@@ -26,7 +26,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     for wait in waits(evidence) {
         let (Some(served), Some(span)) = (wait.served, in_progress(&wait)) else { continue };
         let all = facts.expect.shared_limits.then_some("all edges");
-        let (edge, stream) = (all.unwrap_or(&wait.call.edge), wait.call.stream);
+        let edge = all.unwrap_or(&wait.call.edge);
+        let stream = wait.call.stream;
         let crowd = wait.call.crowd.as_ref().and_then(|tenant| facts.crowds.get(tenant));
         let tenants = crowd.map(|crowd| [crowd.limits, crowd.app_limits, crowd.key_limits]);
         for limits in tenants.into_iter().flatten() {

@@ -5,7 +5,8 @@ use super::{Violation, violation};
 use crate::evidence::Evidence;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (facts, mut found) = (&evidence.facts, Vec::new());
+    let facts = &evidence.facts;
+    let mut found = Vec::new();
     for call in &evidence.history.calls {
         let Some(bound) = call.crowd.as_ref().and_then(|crowd| facts.crowds.get(crowd)?.residency.as_ref())
         else {
@@ -35,7 +36,8 @@ mod tests {
     #[test]
     fn a_server_abroad_is_found() {
         let mut evidence = samples::evidence();
-        let (call, served) = (samples::call(), samples::served());
+        let call = samples::call();
+        let served = samples::served();
         evidence.facts.regions = [call.edge, served.server.clone()]
             .into_iter()
             .chain(served.by)

@@ -11,10 +11,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         seen.chain(evidence.ledger.iter().map(|ledger| (None, ledger))).filter_map(|(at, ledger)| {
             let rows = || ledger.rows.iter().filter(|row| row.budget.as_str() == "all");
             let versions = rows().map(|row| row.id).collect::<BTreeSet<_>>().len();
-            let (taken, limit) = (
-                rows().map(|row| row.granted.saturating_sub(row.returned)).sum::<u128>(),
-                evidence.facts.budget,
-            );
+            let taken = rows().map(|row| row.granted.saturating_sub(row.returned)).sum::<u128>();
+            let limit = evidence.facts.budget;
             (versions > 1 && taken > u128::from(limit)).then(|| {
                 violation("edited", at, format!("{versions} versions of a budget of {limit} took {taken}"))
             })
@@ -34,7 +32,8 @@ mod tests {
     fn a_version_that_gets_the_whole_limit_again_is_found() {
         let mut evidence = evidence();
         assert_eq!(judge(&evidence).len(), 0);
-        let (granted, rows) = (evidence.facts.budget.into(), &mut evidence.ledger.as_mut().unwrap().rows);
+        let granted = evidence.facts.budget.into();
+        let rows = &mut evidence.ledger.as_mut().unwrap().rows;
         rows.push(LedgerRow { id: BudgetId(99), granted, returned: 0, ..rows[0].clone() });
         assert_eq!(judge(&evidence).len(), 1);
     }

@@ -7,7 +7,8 @@ use crate::history::CallOutcome;
 use crate::waits::waits;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (all, mut found) = (waits(evidence), Vec::new());
+    let all = waits(evidence);
+    let mut found = Vec::new();
     for (tenant, crowd) in &evidence.facts.crowds {
         let own = || all.iter().filter(|wait| wait.call.crowd.as_ref() == Some(tenant));
         let answered = own().filter(|wait| wait.call.outcome == CallOutcome::Complete).count();

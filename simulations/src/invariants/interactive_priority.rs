@@ -55,7 +55,8 @@ mod tests {
         let mut evidence = crowded();
         evidence.facts.limits.insert("m".into(), LimitsSpec { streams: Some(1), ..LimitsSpec::default() });
         for (id, batch, asked) in [(0, false, 5_000), (1, true, 3_000)] {
-            let (crowd, ended) = (Some("gold".to_owned()), Some(at(15_000)));
+            let crowd = Some("gold".to_owned());
+            let ended = Some(at(15_000));
             let call = ObservedCall { id, batch, crowd, sent: Some(at(1_000)), ended, ..call() };
             evidence.history.calls.push(call);
             evidence.history.served.push(ServedRequest { call: Some(id), asked: at(asked), ..served() });

@@ -29,7 +29,8 @@ mod tests {
     #[test]
     fn a_token_that_is_refused_before_its_keys_are_stale_or_served_after_that_is_found() {
         let found = |sent_ms, status| {
-            let (mut evidence, sent) = (evidence(), at(sent_ms));
+            let mut evidence = evidence();
+            let sent = at(sent_ms);
             evidence.history.tokens.push(ObservedSecret {
                 key: "idp".into(),
                 issued: at(100),

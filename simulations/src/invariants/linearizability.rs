@@ -59,7 +59,9 @@ struct EpochObservation {
 
 fn shown(history: &History) -> Vec<EpochObservation> {
     let looks = history.looks.iter().filter_map(|look| {
-        let (started, ended, epoch) = (look.started, look.ended, look.epoch?);
+        let started = look.started;
+        let ended = look.ended;
+        let epoch = look.epoch?;
         Some(EpochObservation { started, ended, epoch, is_new: false })
     });
     let sets = history.sets.iter().filter_map(|set| match (&set.outcome, set.ended) {

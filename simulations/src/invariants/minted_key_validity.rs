@@ -77,7 +77,8 @@ mod tests {
 
     /// A run with one secret, issued at 100 ms, and one probe of it.
     fn probed(end: Option<SecretEnd>, sent_ms: u64, status: u16) -> Evidence {
-        let (mut evidence, sent) = (evidence(), at(sent_ms));
+        let mut evidence = evidence();
+        let sent = at(sent_ms);
         let probes = vec![SecretProbe { edge: "edge-eu".into(), sent, ended: sent, status }];
         let valid_until = end.map(|end| end.at);
         evidence.history.secrets.push(ObservedSecret {

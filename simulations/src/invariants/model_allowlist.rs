@@ -4,7 +4,8 @@ use super::{Violation, summary};
 use crate::evidence::Evidence;
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (facts, history) = (&evidence.facts, &evidence.history);
+    let facts = &evidence.facts;
+    let history = &evidence.history;
     let wrong = history.served.iter().filter_map(|served| {
         let call = history.call(served.call?)?;
         let listed = facts.crowds.get(call.crowd.as_ref()?)?.key_models.as_ref()?;

@@ -14,7 +14,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     answered.sort_by_key(|seen| seen.answered);
     let mut asked: Vec<&StatusObservation> = observations.iter().collect();
     asked.sort_by_key(|seen| seen.at);
-    let (mut answered, mut last) = (answered.into_iter().peekable(), BTreeMap::<&str, u64>::new());
+    let mut answered = answered.into_iter().peekable();
+    let mut last = BTreeMap::<&str, u64>::new();
     for seen in asked {
         // Two that look at once may get their answers in any order.
         while let Some(earlier) = answered.next_if(|earlier| earlier.answered <= seen.at) {

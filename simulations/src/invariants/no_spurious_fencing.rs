@@ -24,7 +24,8 @@ mod tests {
     fn a_new_era_is_found_unless_a_central_disk_failed() {
         let mut evidence = evidence();
         evidence.facts.machines.insert("central-eu".into(), MachineKind::Central);
-        let (machine, text) = ("central-eu".into(), "central's data is older than an edge's".into());
+        let machine = "central-eu".into();
+        let text = "central's data is older than an edge's".into();
         evidence.log.push(LogLine { at: at(9), machine, level: tracing::Level::ERROR, text });
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.struck.push(struck("disk", "central-eu", 1));

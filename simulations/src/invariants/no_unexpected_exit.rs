@@ -33,7 +33,8 @@ mod tests {
     #[test]
     fn an_edge_that_drains_unasked_is_found() {
         let mut evidence = evidence();
-        let (machine, text) = ("edge-eu".into(), "the edge drains: it refuses new requests".into());
+        let machine = "edge-eu".into();
+        let text = "the edge drains: it refuses new requests".into();
         evidence.log.push(LogLine { at: at(9), machine, level: tracing::Level::INFO, text });
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.struck.push(struck("drain", "edge-eu", 9));

@@ -55,7 +55,8 @@ mod tests {
     use crate::invariants::samples::{at, evidence, struck};
 
     fn keyed(ms: u64, pass: KeyDecision) -> KeyedRequest {
-        let (by, credential) = (Some("central-eu".to_owned()), "sk".to_owned());
+        let by = Some("central-eu".to_owned());
+        let credential = "sk".to_owned();
         KeyedRequest { server: "vendor".into(), by, credential, asked: at(ms), pass }
     }
 

@@ -80,7 +80,8 @@ mod tests {
             phase: RolloutPhase::Aborted,
             epoch: 99,
         };
-        let (baseline, canary) = (evidence.history.calls[0].model.clone(), "new".into());
+        let baseline = evidence.history.calls[0].model.clone();
+        let canary = "new".into();
         evidence.history.rollouts.push(ObservedRollout {
             baseline,
             canary,

@@ -13,7 +13,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let failed: Vec<_> = calls.iter().filter(|call| !is_served(call)).collect();
     let allowed = (calls.len() as u64 * u64::from(1_000_000 - expect.success.0)).div_ceil(1_000_000);
     if failed.len() as u64 > allowed {
-        let (failed, of) = (failed.len(), calls.len());
+        let failed = failed.len();
+        let of = calls.len();
         let first = calls.iter().find(|call| !is_served(call));
         let what =
             format!("{failed} of {of} calls of sustained regions failed, at most {allowed} may; {first:?}");

@@ -11,7 +11,8 @@ use crate::history::{ServedEnd, ServedRequest};
 use crate::scenario::{BudgetOwner, BudgetSpec, BudgetUnit};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (history, mut seen) = (&evidence.history, BTreeSet::new());
+    let history = &evidence.history;
+    let mut seen = BTreeSet::new();
     let forbidden = history.copies.values().filter_map(|id| {
         let call = history.call(*id)?;
         let why = if !seen.insert(*id) {

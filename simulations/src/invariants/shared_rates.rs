@@ -12,7 +12,8 @@ use crate::evidence::Evidence;
 const LOSS: Duration = Duration::from_secs(3);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
-    let (facts, history) = (&evidence.facts, &evidence.history);
+    let facts = &evidence.facts;
+    let history = &evidence.history;
     let mut found = Vec::new();
     for (tenant, crowd) in facts.crowds.iter().filter(|_crowd| facts.expect.shared_limits) {
         let Some(rate) = crowd.limits.requests_per_s else { continue };

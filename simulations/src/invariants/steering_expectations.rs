@@ -37,7 +37,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         .iter()
         .filter(|code| !evidence.history.calls.iter().any(|call| call.code.as_ref() == Some(code)));
     let logged = expect.logged.iter().filter_map(|logged| {
-        let (said, ExpectedLogLine { by, says, within }) = (said_after(evidence, logged), logged);
+        let said = said_after(evidence, logged);
+        let ExpectedLogLine { by, says, within } = logged;
         let fits =
             within.map_or_else(|| said.is_none(), |limit| said.is_some_and(|after| after <= limit.most));
         (!fits).then(|| format!("{by} said {says:?} after {said:?}; expected: {within:?}"))
@@ -61,7 +62,8 @@ pub(crate) fn said_after(evidence: &Evidence, logged: &ExpectedLogLine) -> Optio
 }
 
 fn missed(evidence: &Evidence, share: &ExpectedShare, struck: Mono) -> Option<String> {
-    let (history, span) = (&evidence.history, struck + share.during.least..struck + share.during.most);
+    let history = &evidence.history;
+    let span = struck + share.during.least..struck + share.during.most;
     let is_meant = |id| {
         history
             .calls

@@ -39,7 +39,8 @@ fn wrong_charge(
     (call, extra): (&ObservedCall, &CallDetails),
     record: &EdgeRecord,
 ) -> Option<&'static str> {
-    let (input, output) = (record.paid.tokens.saturating_sub(record.paid.output), record.paid.output);
+    let input = record.paid.tokens.saturating_sub(record.paid.output);
+    let output = record.paid.output;
     let (most_input, most_output) = bound(evidence, extra, record.paid.took);
     // The prompt and the answer by the report of the server that finished it.
     let mut reported = evidence.history.continuations(call.id).filter_map(|(served, resent)| {

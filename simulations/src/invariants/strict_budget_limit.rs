@@ -22,7 +22,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
             }
         }
     }
-    let (worth, overrun) = (worth_of_strict_answers(evidence), overrun(evidence));
+    let worth = worth_of_strict_answers(evidence);
+    let overrun = overrun(evidence);
     let most = u128::from(evidence.facts.budget) + overrun;
     if worth > most {
         let what = format!("model servers were asked for answers worth {worth}; the budget is {most}");

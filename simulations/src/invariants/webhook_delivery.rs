@@ -13,7 +13,9 @@ const NAME: &str = "notified";
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     let received = &evidence.history.webhooks;
-    let (mut findings, mut ids, mut events) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut ids = BTreeSet::new();
+    let mut events = Vec::new();
     let mut repeats = 0_usize;
     for event in received {
         if !event.is_signed {
@@ -73,7 +75,8 @@ mod tests {
     use crate::invariants::samples::evidence;
 
     fn event(number: u64, kind: &str) -> ReceivedEvent {
-        let (id, body) = (format!("evt_5_{number}"), json!({"type": kind, "data": {"region": "eu"}}));
+        let id = format!("evt_5_{number}");
+        let body = json!({"type": kind, "data": {"region": "eu"}});
         ReceivedEvent { at: Mono::ZERO, id, body, is_signed: true, is_accepted: true }
     }
 
@@ -87,7 +90,8 @@ mod tests {
 
     #[test]
     fn lost_repeated_and_unsigned_events_are_found() {
-        let (lost, back) = (|| event(0, "region.lost"), || event(1, "region.recovered"));
+        let lost = || event(0, "region.lost");
+        let back = || event(1, "region.recovered");
         let refused = || ReceivedEvent { is_accepted: false, ..lost() };
         assert_eq!(findings(&[refused(), lost(), back(), event(2, "region.lost")]), "");
         assert!(findings(&[refused(), back()]).contains("when number 0 was due"));

@@ -92,7 +92,8 @@ fn unfair(evidence: &Evidence, one: &TenantWaits, other: &TenantWaits) -> Option
             if both.0 >= both.1 {
                 continue;
             }
-            let (first, second) = (one.served_in(both), other.served_in(both));
+            let first = one.served_in(both);
+            let second = other.served_in(both);
             let apart = (first * other.weight).abs_diff(second * one.weight);
             if apart > OFF * (one.weight + other.weight) {
                 let what = format!(

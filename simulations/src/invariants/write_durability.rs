@@ -24,7 +24,8 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         let before = acked.iter().filter(|(write, _)| write.ended.is_some_and(|ended| ended <= read.started));
         for (write, epoch) in before {
             if read.epoch < *epoch || !read.serials.contains(&write.serial) {
-                let (serial, node) = (write.serial, &read.node);
+                let serial = write.serial;
+                let node = &read.node;
                 let what = format!(
                     "{node} read epoch {} without serial {serial}, acknowledged as epoch {epoch}",
                     read.epoch

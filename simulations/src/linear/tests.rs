@@ -65,7 +65,8 @@ fn a_search_that_would_not_end_gives_up() {
 
 /// A register served by one machine at one instant within each operation: linearizable by what it is.
 fn good_history(random: &mut Random) -> Vec<RegisterOperation> {
-    let (mut effects, mut operations) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut operations = Vec::new();
     let clients = 2 + random.below(4);
     for client in 0..clients {
         let mut now = random.below(50);

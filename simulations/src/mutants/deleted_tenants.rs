@@ -57,11 +57,14 @@ pub(super) fn play(seed: u64, mutant: Option<Mutant>) -> Vec<Violation> {
 }
 
 async fn perform(world: World) -> StepResult<Vec<Violation>> {
-    let (centrals, edges, models) = (vec!["eu"], vec!["eu", "us"], vec!["eu", "us"]);
+    let centrals = vec!["eu"];
+    let edges = vec!["eu", "us"];
+    let models = vec!["eu", "us"];
     // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
     let layout =
         MeshLayout { centrals, edges, models, round_trip: Some(SECOND / 50), ..MeshLayout::default() };
-    let (mesh, mut random) = (Deployment::new(&world, &layout).await?, world.random("deletions"));
+    let mesh = Deployment::new(&world, &layout).await?;
+    let mut random = world.random("deletions");
     let clients = world.machine("clients").start();
     let mut drill = Drill { world, mesh, clients, customers: Vec::new(), violations: Vec::new() };
     drill.add("steady").await?;
@@ -192,12 +195,14 @@ impl Drill {
     async fn store(&mut self) -> StepResult {
         self.wait_for_edges().await?;
         let mut customer = self.customers.pop().ok_or("no customer")?;
-        let (client, mark) = (self.client(&customer), &customer.mark);
+        let client = self.client(&customer);
+        let mark = &customer.mark;
         let body = json!({"model": "slow", "input": mark});
         let line = |id| {
             json!({"custom_id": format!("{mark}-{id}"), "method": "POST", "url": "/v1/responses", "body": body}).to_string()
         };
-        let (part, lines) = ("--b\r\nContent-Disposition: form-data; name=", [1, 2, 3].map(line).join("\n"));
+        let part = "--b\r\nContent-Disposition: form-data; name=";
+        let lines = [1, 2, 3].map(line).join("\n");
         let form = format!(
             "{part}\"purpose\"\r\n\r\nbatch\r\n{part}\"file\"; filename=\"f\"\r\n\r\n{lines}\r\n--b--\r\n"
         );

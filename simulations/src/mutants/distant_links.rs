@@ -128,9 +128,12 @@ impl Drill {
             earlier_level,
             ..DeploymentPlan::default()
         };
-        let (mesh, random) = (Deployment::planned(&world, &plan).await?, world.random("turns"));
+        let mesh = Deployment::planned(&world, &plan).await?;
+        let random = world.random("turns");
         let [model, clients] = ["model", "clients"].map(|name| world.machine(name).start());
-        let (received, history, violations) = (Arc::default(), String::new(), Vec::new());
+        let received = Arc::default();
+        let history = String::new();
+        let violations = Vec::new();
         serve(&model, recording_model(Arc::clone(&received)));
         let mut drill = Self {
             world,
@@ -231,13 +234,15 @@ impl Drill {
         let body =
             json!({"model": model, "max_tokens": 9, "messages": [{"role": "user", "content": self.history}]})
                 .to_string();
-        let ([edge, _other], before) = (self.senders, self.crossed());
+        let [edge, _other] = self.senders;
+        let before = self.crossed();
         let client = SimClient::new(self.clients.clone(), &secret(tenant));
         let request = Request::post("/v1/chat/completions")
             .header("content-type", "application/json")
             .header("cache-control", self.cache_control);
         let response = client.send(edge, CALLS, request, body.clone().into()).await?;
-        let (out, back) = (self.crossed().0 - before.0, self.crossed().1 - before.1);
+        let out = self.crossed().0 - before.0;
+        let back = self.crossed().1 - before.1;
         let (calls, is_identical) = {
             let received = self.received.lock();
             (received.len(), received.iter().all(|got| *got == body) && *response.body() == answer())
@@ -275,7 +280,8 @@ impl Drill {
 /// The call names no model that exists, so it has no other effect.
 async fn send_wrong_chunk(host: Host, to: std::net::SocketAddr, role: Role, body: Bytes) -> StepResult {
     let call = CallHead { key: "acme".parse()?, may_retain: true.into(), ..test_kit::fixtures::call_head() };
-    let (len, block) = (body.len(), wrong_block(&call, body).ok_or("the body is too short")?);
+    let len = body.len();
+    let block = wrong_block(&call, body).ok_or("the body is too short")?;
     host.formats().raise(Feature::Blocks.first_level());
     let credentials = NodeCredentials::load(&host, Path::new(configs::CREDENTIALS)).await?;
     let endpoint = MeshEndpoint::bind(&host, ([0, 0, 0, 0], MESH).into(), credentials)?;

@@ -110,14 +110,16 @@ impl Drill {
     /// Sends more calls than fit the window of `receiver`, and waits until the mesh has recovered from `fault`.
     async fn burst(&mut self, receiver: &str, model: &str, fault: Fault) -> StepResult {
         self.machine(receiver)?.pause();
-        let (world, flood) = (&self.world, &self.flood);
+        let world = &self.world;
+        let flood = &self.flood;
         let calls = join_all((0..BURST).map(|number| async move {
             // All connections at once would overflow the listener's backlog.
             world.sleep(Duration::from_millis(number as u64 / 32)).await;
             flood.chat(SENDER, model, false).await
         }));
         let (answers, struck) = join(calls, Box::pin(self.strike(receiver, model, fault))).await;
-        let ((waiting, refused), case) = (struck?, format!("{fault:?} of {receiver}"));
+        let (waiting, refused) = struck?;
+        let case = format!("{fault:?} of {receiver}");
         self.require("bounded", waiting > 0, format!("{case}: no call waited"));
         self.require("released", waiting <= BURST - MIN_ROOM, format!("{case}: {waiting} calls waited"));
         self.require(
@@ -127,7 +129,8 @@ impl Drill {
         );
         self.world.sleep(20 * SECOND).await;
         let unanswered = answers.iter().filter(|answer| answer.is_err()).count();
-        let (left, next) = (self.waiting().await?, self.flood.chat(SENDER, model, false).await);
+        let left = self.waiting().await?;
+        let next = self.flood.chat(SENDER, model, false).await;
         let flows = left + unanswered == 0 && next.as_ref().is_ok_and(|next| next.status == 200);
         self.require(
             "released",
@@ -142,7 +145,8 @@ impl Drill {
         self.world.sleep(SECOND / 25).await;
         let waiting = self.waiting().await?;
         let refused = self.late.chat(SENDER, &format!("{model}-urgent"), false).await?;
-        let (near, far) = (self.machine(SENDER)?, self.machine(receiver)?);
+        let near = self.machine(SENDER)?;
+        let far = self.machine(receiver)?;
         far.resume();
         match fault {
             Fault::Cut => {
@@ -167,10 +171,12 @@ impl Drill {
 
 /// Each model has a twin with a short timeout.
 fn catalog() -> String {
-    let (price, replica) =
-        (json!({"input": 1, "output": 1}), json!({"name": "eu", "region": "eu", "url": "http://model:80"}));
+    let price = json!({"input": 1, "output": 1});
+    let replica = json!({"name": "eu", "region": "eu", "url": "http://model:80"});
     let models = [("", 30_000), ("-urgent", 30)].map(|(suffix, total_ms)| {
-        let (hosted, vendor, timeouts) = (format!("hosted{suffix}"), format!("vendor{suffix}"), json!({"total_ms": total_ms}));
+        let hosted = format!("hosted{suffix}");
+        let vendor = format!("vendor{suffix}");
+        let timeouts = json!({"total_ms": total_ms});
         [
             json!({"name": hosted, "price": price, "timeouts": timeouts, "serving": {"probe": false}, "replicas": [replica]}),
             json!({"name": vendor, "price": price, "timeouts": timeouts, "provider": "cloud"}),

@@ -184,8 +184,9 @@ async fn lost_results(drill: &mut Drill) -> StepResult {
     drill.start(&[first], "").await?;
     let batch = drill.submit(first).await?;
     drill.sleep(8).await;
-    let (state, disk, dir) =
-        (drill.batch(&batch).await?, drill.machine(first)?.disk(), std::path::Path::new("/data/files"));
+    let state = drill.batch(&batch).await?;
+    let disk = drill.machine(first)?.disk();
+    let dir = std::path::Path::new("/data/files");
     for name in disk.list(dir).await? {
         if name.strip_suffix(".data").is_some_and(|id| id != text(&state, "/input_file_id")) {
             disk.remove(&dir.join(name)).await?;
@@ -213,7 +214,8 @@ async fn retention(drill: &mut Drill) -> StepResult {
     let refused = drill.upload(second, "more").await?;
     drill.require("erased", text(&refused, "/error/code") == "body_too_large", refused.to_string());
     drill.expect("retained", second, (Method::POST, &format!("/v1/batches/{batch}/cancel")), 200).await?;
-    let (used, mut unused) = (drill.respond(first, None).await?, String::new());
+    let used = drill.respond(first, None).await?;
+    let mut unused = String::new();
     for _response in 0..8 {
         unused = drill.respond(first, None).await?;
     }

@@ -35,7 +35,8 @@ impl RunEnvironment {
                 for (number, (tenant, _limit)) in (0..count).zip(kind.tenants().into_iter().cycle()) {
                     let random =
                         self.field.ground().random(&format!("{kind:?} agent {number} of {}", edge.name));
-                    let (edge, recorder) = (edge.name.clone(), self.recorder.clone());
+                    let edge = edge.name.clone();
+                    let recorder = self.recorder.clone();
                     let agent = AgentClient { host: host.clone(), edge, kind, tenant, random, recorder };
                     tasks.push(host.spawn("agent", agent.run(stop.clone())));
                 }

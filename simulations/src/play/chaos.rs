@@ -42,7 +42,9 @@ impl RunEnvironment {
         if let Fault::AddEdge { region } = &dated.fault {
             return self.add_edge(region, stop);
         }
-        let (id, at, what) = (dated.id, self.field.ground().now(), dated.fault.effect());
+        let id = dated.id;
+        let at = self.field.ground().now();
+        let what = dated.fault.effect();
         let machines = self.field.strike(dated);
         tracing::info!(?at, ?machines, fault = dated.fault.kind(), "struck");
         for name in &machines {

@@ -166,7 +166,8 @@ impl RunEnvironment {
 
     /// A call for each model at every edge: each edge finds the way to whatever serves somewhere.
     async fn try_models(&self, scenario: &Scenario) -> Vec<(String, Option<String>)> {
-        let (ground, usual) = (self.field.ground(), self.callers(scenario));
+        let ground = self.field.ground();
+        let usual = self.callers(scenario);
         let mut fresh = Vec::new();
         for edge in self.field.names(MachineKind::Edge).into_iter().filter(|name| !self.field.is_out(name)) {
             for model in &usual.models {

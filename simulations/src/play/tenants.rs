@@ -61,7 +61,8 @@ impl RunEnvironment {
         setup: CallerSetup,
         stop: StopToken,
     ) -> Task<()> {
-        let (operations, hosts) = (self.operations.clone(), self.hosts.clone());
+        let operations = self.operations.clone();
+        let hosts = self.hosts.clone();
         let regions = population.regions(&scenario.topology);
         let mut random = self.field.ground().random(&format!("operator adds to {}", population.name));
         self.operations.operator.host().spawn("operator adds tenants", async move {

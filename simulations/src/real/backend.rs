@@ -207,7 +207,8 @@ impl Backend for RealBackend {
         self.crash(name);
         let started = {
             let state = self.state.lock();
-            let (place, machines) = (*self.places.get(name)?, state.machines.as_ref()?);
+            let place = *self.places.get(name)?;
+            let machines = state.machines.as_ref()?;
             let on = (machines.namespace(place), machines.private_addr(place));
             actor::ActorProcess::start(on, &self.clock, &self.directory)
         };

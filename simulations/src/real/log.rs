@@ -37,7 +37,8 @@ pub(super) fn line(machine: &str, times: &mut LogTimeCorrector<'_>, text: &str) 
 fn time_of_day(text: &str) -> Option<u64> {
     let (_, time) = text.split_once('T')?;
     let mut parts = time.trim_end_matches('Z').split(':');
-    let (hours, minutes) = (parts.next()?.parse::<u64>().ok()?, parts.next()?.parse::<u64>().ok()?);
+    let hours = parts.next()?.parse::<u64>().ok()?;
+    let minutes = parts.next()?.parse::<u64>().ok()?;
     let (seconds, fraction) = parts.next()?.split_once('.')?;
     let fraction: u64 = fraction.get(..3)?.parse().ok()?;
     Some(((hours * 60 + minutes) * 60 + seconds.parse::<u64>().ok()?) * 1000 + fraction)

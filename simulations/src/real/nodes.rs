@@ -92,7 +92,8 @@ impl<'a> NodeProvisioner<'a> {
         let listed = members.iter().map(|member| (member, members.as_slice()));
         // Without a list of members a node waits until somebody adds it.
         for (member, listed) in listed.chain(spares.iter().map(|spare| (spare, &[][..]))) {
-            let (name, root) = (&member.name, self.root(&member.name));
+            let name = &member.name;
+            let root = self.root(&member.name);
             self.enrol(name, &format!("central/{}/{name}", member.region))?;
             let seal_keys = root.join(configs::SEAL_KEYS.trim_start_matches('/'));
             write(&seal_keys, configs::seal_keys().as_bytes())?;

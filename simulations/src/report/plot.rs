@@ -55,9 +55,12 @@ pub(super) fn timeline(timeline: &Timeline) -> String {
         );
     }
     for (row, (what, whom, from, until)) in (0..).zip(&timeline.faults) {
-        let (from, until, y) = (x(*from), x(*until), 18 + BAR * row);
+        let from = x(*from);
+        let until = x(*until);
+        let y = 18 + BAR * row;
         let wide = until.saturating_sub(from).max(2);
-        let (what, whom) = (escape(what), escape(whom));
+        let what = escape(what);
+        let whom = escape(whom);
         let _infallible = write!(
             svg,
             "<rect x='{from}' y='{top}' width='{wide}' height='{}' class='shade'/>\
@@ -100,7 +103,8 @@ fn lane(timeline: &Timeline, region: &str, top: u64, x: &impl Fn(u64) -> u64) ->
         top + LANE / 2 + 13,
     );
     for (at, column) in columns {
-        let (from, until) = (x(at * COLUMN), x((at + 1) * COLUMN));
+        let from = x(at * COLUMN);
+        let until = x((at + 1) * COLUMN);
         let mut y = base;
         for (how, colour) in OUTCOMES {
             let Some(count) = column.get(how) else { continue };
@@ -156,7 +160,8 @@ fn axis(end: u64, height: u64, x: &impl Fn(u64) -> u64) -> String {
     let mut svg = String::new();
     for at in (0..=end).step_by(usize::try_from(step).unwrap_or(usize::MAX)) {
         let label = if step < 1_000 { format!("{at} ms") } else { format!("{} s", at / 1_000) };
-        let (at, y) = (x(at), height - 8);
+        let at = x(at);
+        let y = height - 8;
         let _infallible = write!(
             svg,
             "<line x1='{at}' x2='{at}' y1='{}' y2='{}' class='axis'/>\

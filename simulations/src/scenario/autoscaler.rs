@@ -99,7 +99,8 @@ mod tests {
     fn the_default_world_has_several_edges_that_come_and_go() {
         let scenario = Scenario::parse("x.toml", TEXT).unwrap();
         assert_eq!(scenario.topology.edge_spots().len(), 2);
-        let (mut kinds, mut added) = (BTreeSet::new(), BTreeSet::new());
+        let mut kinds = BTreeSet::new();
+        let mut added = BTreeSet::new();
         for seed in 0..30 {
             let schedule = Schedule::draw(&scenario, seed);
             let json = serde_json::to_string(&schedule).unwrap();

@@ -192,7 +192,8 @@ impl FaultSpec {
             (Some(lasts), false) => FaultEnd::At(millis((at + lasts.draw(random)).min(chaos))),
         };
         let pick = random.draw();
-        let (at, fault) = (millis(at), self.fault(random)?);
+        let at = millis(at);
+        let fault = self.fault(random)?;
         Ok(ScheduledFault { id, at, until: fault.lasts(at, until), pick, fault })
     }
 
@@ -236,7 +237,8 @@ impl FaultSpec {
                     if self.backwards { -number } else { number }
                 };
                 let by = self.by.map_or(0, |by| millis(by.draw(random)));
-                let (by_ms, drift_ppm) = (signed(by), signed(drift.draw(random)));
+                let by_ms = signed(by);
+                let drift_ppm = signed(drift.draw(random));
                 Fault::ClockSkew { target: target()?, by_ms, drift_ppm }
             }
             FaultKind::Drain => Fault::Drain { target: target()? },
@@ -361,7 +363,8 @@ impl FaultClass {
             Self::Skew => {
                 let [far, drift] =
                     [20_000, 20_000].map(|most| i64::try_from(random.below(most)).unwrap_or(0));
-                let (by_ms, drift_ppm) = (far - 10_000, drift - 10_000);
+                let by_ms = far - 10_000;
+                let drift_ppm = drift - 10_000;
                 Fault::ClockSkew { target: one_of(&nodes, random), by_ms, drift_ppm }
             }
             Self::Hang => Fault::Hang { target: FaultTarget::AnyModel },

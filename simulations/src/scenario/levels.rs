@@ -188,7 +188,8 @@ impl BudgetSpec {
 
 impl ThresholdSpec {
     fn text(&self) -> String {
-        let (at, does) = (self.at_per_mille, &self.does);
+        let at = self.at_per_mille;
+        let does = &self.does;
         let mut text = format!("{{at: {}.{:03}, do: {does}", at / 1_000, at % 1_000);
         if let Some(cap) = self.output_cap {
             // Writing to a string cannot fail.

@@ -87,7 +87,8 @@ impl Population {
         let each = |object: fn(&PopulationTenant) -> Value| tenants.iter().map(object).collect::<Value>();
         let limit = dollars(self.budget);
         let budgets = tenants.iter().flat_map(|tenant| {
-            let (key, limit) = (&tenant.name, &limit);
+            let key = &tenant.name;
+            let limit = &limit;
             let budget =
                 move |name| format!("{{name: {name}, key: {key}, unit: usd, window: month, limit: {limit}}}");
             self.budgets_of(tenant).map(budget)

@@ -53,7 +53,8 @@ impl DurationRange {
     /// One of them.
     pub fn draw(&self, random: &mut Random) -> Duration {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let (least, most) = (micros(self.least), micros(self.most));
+        let least = micros(self.least);
+        let most = micros(self.most);
         Duration::from_micros(least + random.below(most.saturating_sub(least).saturating_add(1)))
     }
 }
@@ -125,7 +126,8 @@ fn ends<T: PartialOrd + Copy>(
     read: impl Fn(&str) -> Result<T, String>,
 ) -> Result<(T, T), String> {
     let (least, most) = text.split_once("..").unwrap_or((text, text));
-    let (least, most) = (read(least.trim())?, read(most.trim())?);
+    let least = read(least.trim())?;
+    let most = read(most.trim())?;
     if least > most {
         return Err(format!("{text:?} begins above its end; swap the two"));
     }

@@ -23,7 +23,9 @@ impl RoundTrips {
                 .position(|column| *column == name)
                 .ok_or_else(|| format!("line 1: no column {name:?}"))
         };
-        let (from, to, rtt) = (column("src")?, column("dst")?, column("avg_rtt_ms")?);
+        let from = column("src")?;
+        let to = column("dst")?;
+        let rtt = column("avg_rtt_ms")?;
         let mut pairs = BTreeMap::new();
         for (at, line) in lines {
             let fields: Vec<&str> = line.split(',').collect();
@@ -55,7 +57,8 @@ impl RoundTrips {
                         format!("topology.cloud names no cloud region for {region:?}, which a table needs")
                     })
                 };
-                let (from, to) = (named(one)?, named(other)?);
+                let from = named(one)?;
+                let to = named(other)?;
                 let micros = self
                     .0
                     .get(&(from.clone(), to.clone()))

@@ -239,7 +239,8 @@ fn a_full_disk_refuses_hands_over_and_recovers_with_nothing_lost() {
         // A segment of the log fills up; the next finds no room.
         let mut next = 5;
         while *group.member(full).storage().borrow() != StorageState::Full {
-            let (member, command) = (group.member(full), registration(next, 4 << 20));
+            let member = group.member(full);
+            let command = registration(next, 4 << 20);
             let proposing = async move { member.propose(command).await };
             match group.machines[full].run("fill", proposing).await.unwrap() {
                 Ok(_) => drop(group.acknowledged.insert(next)),
@@ -325,14 +326,17 @@ fn a_leader_whose_majority_answers_too_late_hands_over() {
             world.change_link(&group.machines[slow], other, |link| link.delay = 170 * MS);
             world.change_link(other, &group.machines[slow], |link| link.delay = 170 * MS);
         }
-        let (before, member, host) = (world.now(), group.member(slow), group.machines[slow].host().unwrap());
+        let before = world.now();
+        let member = group.member(slow);
+        let host = group.machines[slow].host().unwrap();
         for next in 3.. {
             if group.member(other_than(slow)).status().leader != Some(number(slow)) {
                 break;
             }
             assert!(world.now().since(before) < 5 * SECOND);
             // So dense that the leader's lease never ends.
-            let (writes, reads) = (member.clone(), member.clone());
+            let writes = member.clone();
+            let reads = member.clone();
             let write = async move { drop(writes.propose(registration(next, 0)).await) };
             let read = async move { drop(reads.read_index().await) };
             drop(host.spawn("write", write));
@@ -621,7 +625,8 @@ async fn start(host: Host, at: std::net::SocketAddr, options: ConsensusOptions) 
     let started = Box::pin(Consensus::start(&host, options, &endpoint, ReplicatedState::default())).await;
     let (member, mut events) = started.unwrap();
     drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
-    let (serving, spawner) = (member.clone(), host.clone());
+    let serving = member.clone();
+    let spawner = host.clone();
     drop(host.spawn("accept", async move {
         while let Some(connection) = endpoint.accept().await {
             let member = serving.clone();

@@ -73,7 +73,8 @@ async fn turn_of(world: &World, mesh: &Deployment, turn: u32) -> bool {
 }
 
 fn ask(mesh: &Deployment, node: &'static str, limit: u64) -> ChangeResult {
-    let (answer, operator) = (ChangeResult::default(), mesh.operator().clone());
+    let answer = ChangeResult::default();
+    let operator = mesh.operator().clone();
     let told = Arc::clone(&answer);
     drop(mesh.operator().host().spawn("change", async move {
         let done = operator.apply(node, &budget(limit)).await;

@@ -98,7 +98,8 @@ fn a_leader_cut_off_acknowledges_nothing_and_its_side_catches_up() {
                 cluster.machines.clone().into_iter().enumerate().partition(|(at, _)| *at == leader);
             let machines =
                 |side: Vec<(usize, Machine)>| side.into_iter().map(|(_, machine)| machine).collect();
-            let (alone, others): (Vec<Machine>, Vec<Machine>) = (machines(alone), machines(others));
+            let alone: Vec<Machine> = machines(alone);
+            let others: Vec<Machine> = machines(others);
             cluster.world.partition(&alone, &others, cut);
             cluster.world.sleep(6 * SECOND).await;
             assert!(cluster.leaders().iter().any(|at| *at != leader), "the majority has a leader");
@@ -387,13 +388,15 @@ async fn serve(host: Host, member: ConsensusOptions, ready: impl FnOnce(Consensu
     drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));
     ready(consensus.clone());
     while let Some(connection) = endpoint.accept().await {
-        let (consensus, serving) = (consensus.clone(), host.clone());
+        let consensus = consensus.clone();
+        let serving = host.clone();
         drop(host.spawn("connection", async move {
             match connection.purpose() {
                 ConnectionPurpose::Consensus => consensus.serve(connection).await,
                 ConnectionPurpose::Calls => {
                     while let Ok((_, sender, receiver)) = connection.accept_stream().await {
-                        let (consensus, connection) = (consensus.clone(), connection.clone());
+                        let consensus = consensus.clone();
+                        let connection = connection.clone();
                         drop(serving.spawn("answer", async move {
                             drop(consensus.serve_rpc(&connection, sender, receiver).await);
                         }));

@@ -86,8 +86,8 @@ async fn fast_clocks(world: World) {
         let before = mesh.paid();
         while mesh.is_paid().await {}
         assert_eq!(mesh.paid() - before, paid, "after {clocks} clocks moved by {hours} h");
-        let (edge, right) =
-            (mesh.machine("edge-eu").host().unwrap().wall(), mesh.machine("central-ap").wall());
+        let edge = mesh.machine("edge-eu").host().unwrap().wall();
+        let right = mesh.machine("central-ap").wall();
         assert!(
             edge.as_millis().abs_diff(right.as_millis()) < 2_000,
             "the edge's time is {edge:?}, not {right:?}"
@@ -143,7 +143,8 @@ async fn rush(world: World) {
     let began = world.now();
     let calls: Vec<_> = (0..600)
         .map(|call| {
-            let (caller, edge) = (mesh.callers.0.clone(), ["edge-eu", "edge-us", "edge-ap"][call % 3]);
+            let caller = mesh.callers.0.clone();
+            let edge = ["edge-eu", "edge-us", "edge-ap"][call % 3];
             let host = caller.host().clone();
             host.spawn("rush", async move { caller.chat(edge, "half-dollar", false).await.unwrap() })
         })
@@ -330,7 +331,8 @@ async fn other_path(world: World) {
         MeshLayout { edges: vec!["eu", "us"], models: vec!["us", "provider"], ..MeshLayout::default() };
     let mesh = EdgeFixture::start(&world, layout).await;
     world.sleep(2 * SECOND).await;
-    let (eu, us) = ([mesh.machine("edge-eu")], [mesh.machine("edge-us")]);
+    let eu = [mesh.machine("edge-eu")];
+    let us = [mesh.machine("edge-us")];
     let centrals = CENTRALS.map(|name| mesh.machine(name));
     for stream in [false, true] {
         for cut in [CutMode::Drop, CutMode::Hold] {
@@ -490,7 +492,8 @@ impl EdgeFixture {
 
     /// How long in all the edge was without a session since `began`, when it had one then.
     fn away(&self, began: Mono) -> Duration {
-        let (mut away, mut since) = (Duration::ZERO, None);
+        let mut away = Duration::ZERO;
+        let mut since = None;
         for line in self.world.log().iter().filter(|line| line.at >= began && line.machine == "edge-eu") {
             if line.text.starts_with("the session with central ended")
                 || line.text.starts_with("switching to")
@@ -518,7 +521,8 @@ impl EdgeFixture {
     /// Every paid call is in the books once: as a receipt, or within what ended lives are charged.
     async fn check_books(&self) {
         let row = self.row().await;
-        let (paid, receipts) = (self.paid() * CENT, row.receipts.0);
+        let paid = self.paid() * CENT;
+        let receipts = row.receipts.0;
         assert!(receipts <= paid && paid <= receipts + row.crash.0, "{paid} paid: {row:?}");
         assert!(receipts + row.crash.0 <= row.limit.0, "{row:?}");
         assert_eq!(self.deployment.ended(), [] as [&str; 0]);

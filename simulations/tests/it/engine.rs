@@ -50,7 +50,8 @@ fn http_over_byte_streams_repeats_and_survives_a_short_cut() {
 #[test]
 fn a_killed_process_resets_and_a_dark_machine_is_silent() {
     run(&EngineOptions::seed(1), |world: World| async move {
-        let (server, client) = (world.machine("server"), world.machine("client"));
+        let server = world.machine("server");
+        let client = world.machine("client");
         let host = server.start();
         let caller = client.start();
         let mut ended = Vec::new();
@@ -77,7 +78,8 @@ fn a_killed_process_resets_and_a_dark_machine_is_silent() {
 #[test]
 fn a_paused_process_answers_once_resumed_and_a_held_link_delivers_late() {
     run(&EngineOptions::seed(1), |world: World| async move {
-        let (server, client) = (world.machine("server"), world.machine("client"));
+        let server = world.machine("server");
+        let client = world.machine("client");
         let host = server.start();
         serve_bytes(&host, server.at(PORT)).await;
         let caller = client.start();
@@ -111,8 +113,10 @@ fn a_paused_process_answers_once_resumed_and_a_held_link_delivers_late() {
 #[test]
 fn each_host_has_its_own_clock_and_entropy() {
     run(&EngineOptions::seed(1), |world: World| async move {
-        let (one, other) = (world.machine("one"), world.machine("other"));
-        let (first, second) = (one.start(), other.start());
+        let one = world.machine("one");
+        let other = world.machine("other");
+        let first = one.start();
+        let second = other.start();
         assert_eq!(first.wall(), second.wall());
         assert_ne!(first.random_u128(), second.random_u128());
         one.step_clock(-5000);
@@ -172,7 +176,8 @@ async fn quic_echo(world: World) -> usize {
         rate: Some(1_000_000),
         ..Link::default()
     });
-    let (server, client) = (world.machine("server"), world.machine("client"));
+    let server = world.machine("server");
+    let client = world.machine("client");
     let at = server.at(PORT);
     let host = server.start();
     let (certificate, serving) =
@@ -238,7 +243,8 @@ fn ring_key() -> rcgen::KeyPair {
 
 /// Calls an HTTP server through a link that is cut for a second, and says how long the call took.
 async fn http_echo(world: World) -> Duration {
-    let (server, client) = (world.machine("server"), world.machine("client"));
+    let server = world.machine("server");
+    let client = world.machine("client");
     let host = server.start();
     let listener = host.listen(server.at(PORT)).await.unwrap();
     let serving = host.clone().spawn("serve", async move {

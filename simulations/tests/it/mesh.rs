@@ -31,7 +31,8 @@ fn links_repeat_and_come_back_after_a_kill_a_power_loss_and_a_partition() {
 async fn faults(world: World) -> [Duration; 4] {
     world.default_link(Link { delay: 25 * MS, jitter: 2 * MS, loss: 1000, ..Link::default() });
     let authority = SimCa::new(&world).await.unwrap();
-    let (server, client) = (world.machine("server"), world.machine("client"));
+    let server = world.machine("server");
+    let client = world.machine("client");
     let to = NodeAddr {
         name: "server".parse().unwrap(),
         role: Role::Central,
@@ -72,7 +73,8 @@ fn nodes_of_one_role_share_a_connection_that_either_of_them_may_dial() {
 async fn sharing(world: World) -> [Duration; 3] {
     world.default_link(Link { delay: 25 * MS, ..Link::default() });
     let authority = SimCa::new(&world).await.unwrap();
-    let (one, two) = (world.machine("e1"), world.machine("e2"));
+    let one = world.machine("e1");
+    let two = world.machine("e2");
     for (machine, identity) in [(&one, "edge/eu/e1"), (&two, "edge/eu/e2")] {
         authority.enrol(machine, identity, Path::new(DIR)).await.unwrap();
     }
@@ -82,7 +84,8 @@ async fn sharing(world: World) -> [Duration; 3] {
         region: "eu".parse().unwrap(),
         mesh: machine.at(PORT),
     };
-    let (to_one, to_two) = (address(&one), address(&two));
+    let to_one = address(&one);
+    let to_two = address(&two);
     let late = peer(&two, &to_one).await;
     // It answers and looks for nobody.
     drop(peer(&one, &to_one).await);
@@ -99,7 +102,9 @@ async fn sharing(world: World) -> [Duration; 3] {
 /// A node that answers, and keeps a link to `other` unless that is itself.
 async fn peer(machine: &Machine, other: &NodeAddr) -> LinkedNode {
     let host = machine.start();
-    let (at, keeping, to) = (host.clone(), host.clone(), other.clone());
+    let at = host.clone();
+    let keeping = host.clone();
+    let to = other.clone();
     let is_itself = machine.name() == other.name.as_str();
     let bind = async move { bind(&at, PORT).await };
     let endpoint = host.spawn("bind", bind).await.unwrap();
@@ -129,7 +134,9 @@ async fn until_linked(world: &World, nodes: &[&LinkedNode]) -> Duration {
     let before = world.now();
     for node in nodes {
         loop {
-            let (links, to, host) = (node.links.clone(), node.to.clone(), node.host.clone());
+            let links = node.links.clone();
+            let to = node.to.clone();
+            let host = node.host.clone();
             let asking = async move {
                 links.live(&to.name)?;
                 host.timeout(500 * MS, ask(&links, &to)).await.ok()?.ok()
@@ -146,7 +153,9 @@ async fn until_linked(world: &World, nodes: &[&LinkedNode]) -> Duration {
 async fn first_answer(world: &World, host: &Host, links: &PeerLinks, to: &NodeAddr) -> Duration {
     let before = world.now();
     loop {
-        let (links, to, asking) = (links.clone(), to.clone(), host.clone());
+        let links = links.clone();
+        let to = to.clone();
+        let asking = host.clone();
         let asked = host.spawn("ask", async move { asking.timeout(500 * MS, ask(&links, &to)).await });
         match asked.await {
             Ok(Ok(Ok(()))) => return world.now().since(before),

@@ -139,7 +139,8 @@ async fn renewed_and_revoked(world: World) {
     let bound = async move { MeshEndpoint::bind(&host, ([0, 0, 0, 0], 0).into(), stolen).unwrap() };
     let thief = cluster.host.spawn("bind", bound).await.unwrap();
     let dial = async |node: &str, role| {
-        let (thief, at) = (thief.clone(), cluster.pod(node).at(MESH_PORT));
+        let thief = thief.clone();
+        let at = cluster.pod(node).at(MESH_PORT);
         let connected =
             async move { thief.connect(at, &ExpectedPeer::role(role), ConnectionPurpose::Calls).await };
         cluster.host.spawn("dial", connected).await.unwrap()
@@ -229,7 +230,9 @@ impl Cluster {
             let (_running, stop) = StopHandle::new();
             demo::run(&provider, options, stop).await.unwrap();
         }));
-        let (volumes, pods, outcomes) = (Lock::default(), Lock::default(), Arc::default());
+        let volumes = Lock::default();
+        let pods = Lock::default();
+        let outcomes = Arc::default();
         Self { world: world.clone(), host, level, ca, operator, volumes, pods, outcomes }
     }
 
@@ -304,7 +307,9 @@ impl Cluster {
         let request =
             JoinRequest { name: node.parse().unwrap(), secret: token.secret().to_vec(), public_key };
         // The handshake draws entropy, which only a host's task may do.
-        let (host, token, at) = (self.host.clone(), token.clone(), self.pod("c1").at(MESH_PORT));
+        let host = self.host.clone();
+        let token = token.clone();
+        let at = self.pod("c1").at(MESH_PORT);
         let redeemed = self.host.spawn("join", async move { token.redeem(&host, at, &request).await });
         match redeemed.await.unwrap().unwrap() {
             JoinResponse::Granted { certificate, authorities } => {
@@ -361,8 +366,9 @@ impl Cluster {
         self.world.alias(node, &pod);
         let host = Host::from_parts(HostParts { disk, ..pod.start().parts().clone() }).supporting(self.level);
         let (stopper, stop) = StopHandle::new();
-        let (running, outcomes, name) =
-            (process(pod.address(), host.clone(), stop), Arc::clone(&self.outcomes), node.to_owned());
+        let running = process(pod.address(), host.clone(), stop);
+        let outcomes = Arc::clone(&self.outcomes);
+        let name = node.to_owned();
         outcomes.lock().remove(node);
         drop(host.spawn("node", async move {
             let outcome = running.await;
@@ -417,7 +423,9 @@ impl Cluster {
 }
 
 async fn store(machine: &Machine, issued: &IssuedCertificate, authorities: &str) {
-    let (disk, dir, seal) = (machine.disk(), Path::new("/credentials"), format!("1 {:064x}\n", 7));
+    let disk = machine.disk();
+    let dir = Path::new("/credentials");
+    let seal = format!("1 {:064x}\n", 7);
     disk.create_dir_all(dir).await.unwrap();
     let files = [
         (CERTIFICATE_FILE, issued.certificate.as_str()),

@@ -99,7 +99,8 @@ async fn restored_with_minted_keys(world: World) {
     central.run("restore", restore_from(central.start(), backup, false)).await.unwrap();
     drill.mesh.start("central-eu");
     drill.until("the first report", async || drill.awaited_edges().await == Some(1)).await;
-    let (operator, overlap) = (drill.mesh.operator(), json!({"overlap_s": 60}));
+    let operator = drill.mesh.operator();
+    let overlap = json!({"overlap_s": 60});
     let early = operator.ask::<Value>("central-eu", Method::POST, "/v1/keys/kept/rotate", &overlap).await;
     assert!(format!("{early:?}").contains("recovering revocations"), "{early:?}");
     world.heal();
@@ -155,7 +156,8 @@ fn a_revoked_operator_stays_out_of_a_node_that_catches_up_and_revocations_outlas
 
 async fn restored_with_operator(world: World, is_new_machine: bool) {
     let drill = Drill::start(&world, vec!["eu", "us", "ap"]).await;
-    let (operator, ann) = (drill.mesh.operator(), drill.mesh.add_operator(&world, "ann").await.unwrap());
+    let operator = drill.mesh.operator();
+    let ann = drill.mesh.add_operator(&world, "ann").await.unwrap();
     let backup = ann.backup("central-eu").await.unwrap();
     let majority = [drill.machine("central-eu"), drill.machine("central-us")];
     world.partition(&majority, &[drill.machine("central-ap")], CutMode::Drop);
@@ -231,7 +233,8 @@ async fn restored(world: World, twist: Twist) {
     for name in CENTRALS {
         drill.machine(name).power_off(PowerLoss::Torn);
     }
-    let (first, far) = (drill.machine("central-eu"), drill.machine("edge-us"));
+    let first = drill.machine("central-eu");
+    let far = drill.machine("edge-us");
     if twist == Twist::EdgeCutOff {
         world.partition(std::slice::from_ref(&first), &[far], CutMode::Drop);
     }
@@ -293,7 +296,8 @@ async fn restore_from(host: Host, backup: Bytes, expires_keys: bool) {
 
 /// The segments of the Raft log. The run is too short for a snapshot.
 async fn read_log(host: Host) -> Vec<(PathBuf, Bytes)> {
-    let (dir, mut files) = (Path::new("/data/log"), Vec::new());
+    let dir = Path::new("/data/log");
+    let mut files = Vec::new();
     for name in host.disk().list(dir).await.unwrap().iter().filter(|name| *name != "lock") {
         files.push((dir.join(name), host.disk().read(&dir.join(name)).await.unwrap()));
     }
@@ -312,7 +316,8 @@ struct Drill {
 impl Drill {
     async fn start(world: &World, centrals: Vec<&'static str>) -> Self {
         world.default_link(Link { delay: 15 * MS, jitter: 2 * MS, ..Link::default() });
-        let (edges, models) = (vec!["eu", "us"], vec!["eu", "us"]);
+        let edges = vec!["eu", "us"];
+        let models = vec!["eu", "us"];
         let layout = MeshLayout { centrals, edges, models, ..MeshLayout::default() };
         let mesh = Deployment::new(world, &layout).await.unwrap();
         mesh.apply("central-eu", &catalog()).await.unwrap();
@@ -335,7 +340,8 @@ impl Drill {
     }
 
     fn call_at(&self, edge: &'static str, secret: &str, pause: Duration, count: fn(&mut (u64, u64))) {
-        let (client, served) = (SimClient::new(self.clients.clone(), secret), Arc::clone(&self.served));
+        let client = SimClient::new(self.clients.clone(), secret);
+        let served = Arc::clone(&self.served);
         drop(self.clients.spawn("steady", async move {
             loop {
                 if client.chat(edge, "cent", false).await.is_ok_and(|answer| answer.status == 200) {

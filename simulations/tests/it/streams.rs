@@ -66,8 +66,10 @@ fn what_arrives_at_an_end_that_was_let_go_resets_the_sender() {
 fn who_gave_up_opening_behind_a_cut_resets_what_was_opened_once_it_heals() {
     run(&EngineOptions::seed(1), |world: World| async move {
         world.default_link(Link { delay: 2 * MS, ..Link::default() });
-        let (server, client) = (world.machine("server"), world.machine("client"));
-        let (listening, host) = (server.start(), client.start());
+        let server = world.machine("server");
+        let client = world.machine("client");
+        let listening = server.start();
+        let host = client.start();
         let listener = listening.listen(server.at(PORT)).await.unwrap();
         let opening = host.clone();
         let opening =
@@ -131,7 +133,8 @@ where
 {
     run(&EngineOptions::seed(1), move |world: World| async move {
         world.default_link(Link { delay: 2 * MS, ..Link::default() });
-        let (server, client) = (world.machine("server"), world.machine("client"));
+        let server = world.machine("server");
+        let client = world.machine("client");
         let listening = server.start();
         let host = client.start();
         let listener = listening.listen(server.at(PORT)).await.unwrap();

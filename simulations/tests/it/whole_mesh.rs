@@ -163,7 +163,8 @@ impl SteadyClients {
         for (edge, model) in
             [("edge-eu", "near"), ("edge-us", "near"), ("edge-eu", "far"), ("edge-us", "far")]
         {
-            let (caller, calls) = (caller.clone(), Arc::clone(&calls));
+            let caller = caller.clone();
+            let calls = Arc::clone(&calls);
             let host = caller.host().clone();
             drop(host.spawn("steady", async move {
                 loop {

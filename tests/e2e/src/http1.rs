@@ -189,7 +189,8 @@ mod tests {
             let mut far = far;
             tokio::io::AsyncWriteExt::write_all(&mut far, &wire).await
         });
-        let (mut buffer, mut out) = (BytesMut::new(), BytesMut::new());
+        let mut buffer = BytesMut::new();
+        let mut out = BytesMut::new();
         let head = read_head(&mut near, &mut buffer).await?.unwrap();
         let mut body = BodyReader::new(head.framing);
         while body.read(&mut near, &mut buffer, &mut out).await? {}

@@ -241,7 +241,8 @@ impl Mesh {
     /// The exit code of a node that was started again, once it ended by itself, and its log.
     pub fn ended(&mut self, name: &str) -> Option<(i32, String)> {
         let node = self.node(name);
-        let (pid, log) = (node.pid, node.log.clone());
+        let pid = node.pid;
+        let log = node.log.clone();
         let child = self.restarted.iter_mut().find(|child| child.id() == pid)?;
         let code = child.try_wait().unwrap()?.code().unwrap_or(-1);
         Some((code, String::from_utf8_lossy(&read(&log)).into_owned()))

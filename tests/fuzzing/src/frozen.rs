@@ -89,8 +89,11 @@ fn mutate(json: &mut Vec<u8>, random: &mut SplitMix) {
     let next = |bytes: &[u8]| {
         json.iter().skip(colon).position(|byte| bytes.contains(byte)).map_or(json.len(), |at| colon + at)
     };
-    let (end, in_string, anywhere) = (next(b",}"), next(b"\"") + 1, random.below(json.len()));
-    let (name, letter) = (json.get(key..=colon).unwrap_or_default(), json.get(key + 1).copied().unwrap_or(0));
+    let end = next(b",}");
+    let in_string = next(b"\"") + 1;
+    let anywhere = random.below(json.len());
+    let name = json.get(key..=colon).unwrap_or_default();
+    let letter = json.get(key + 1).copied().unwrap_or(0);
     let value = random.choose(&VALUES).as_bytes();
     let (old, new) = match random.below(12) {
         0 => (key + 1..key + 2, format!("\\u{letter:04x}").into_bytes()),

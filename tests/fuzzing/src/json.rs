@@ -63,7 +63,8 @@ pub fn texts() -> impl Strategy<Value = String> {
 
 /// Requests that consist mostly of long strings.
 pub fn long_requests() -> Vec<String> {
-    let (text, data) = (LINE.repeat(14), "UklGRiQA".repeat(100));
+    let text = LINE.repeat(14);
+    let data = "UklGRiQA".repeat(100);
     let call = json!({"id": "c", "function": {"name": "f", "arguments": json!({"text": text}).to_string()}});
     let parts = json!([
         {"type": "text", "text": text, "cache_control": {"ttl": "1h"}},

@@ -96,7 +96,8 @@ pub fn check_values<T: Arbitrary>(property: impl Fn(&T)) {
 
 /// Returns `count` generated inputs, for an async test. A failing one is not shrunk.
 pub fn inputs(samples: &[impl AsRef<[u8]>], count: usize) -> Vec<Vec<u8>> {
-    let (strategy, mut runner) = (strategy(owned(samples)), runner());
+    let strategy = strategy(owned(samples));
+    let mut runner = runner();
     (0..count).filter_map(|_case| strategy.new_tree(&mut runner).ok()).map(|tree| tree.current().0).collect()
 }
 
@@ -110,8 +111,8 @@ fn runner() -> TestRunner {
 
 /// One input in eight is noise.
 fn strategy(samples: Vec<Vec<u8>>) -> impl Strategy<Value = Input> {
-    let (mutations, noise) =
-        (vec(any::<Mutation>(), 1..=MAX_MUTATIONS), vec(any::<u8>(), 0..=MAX_NOISE_BYTES));
+    let mutations = vec(any::<Mutation>(), 1..=MAX_MUTATIONS);
+    let noise = vec(any::<u8>(), 0..=MAX_NOISE_BYTES);
     (0..8_u8, any::<Index>(), mutations, noise).prop_map(move |(source, sample, mutations, noise)| {
         let sample = (source < 7).then(|| sample.get(&samples).clone());
         Input(sample.map_or(noise, |sample| mutations.into_iter().fold(sample, mutated)))
@@ -120,7 +121,8 @@ fn strategy(samples: Vec<Vec<u8>>) -> impl Strategy<Value = Input> {
 
 fn mutated(mut bytes: Vec<u8>, (kind, position, operand): Mutation) -> Vec<u8> {
     let len = bytes.len();
-    let (at, other) = (position.index(len + 1), operand.index(len + 1));
+    let at = position.index(len + 1);
+    let other = operand.index(len + 1);
     let run = |from: usize, count: usize| from..len.min(from + count);
     let token = operand.get(&TOKENS).to_vec();
     let (old, new) = match kind % 8 {

@@ -28,7 +28,8 @@ pub struct TestBucket {
 impl TestBucket {
     /// Serves `bucket` under any name, in path style.
     pub fn handler(bucket: &Arc<Lock<Self>>, host: &Host) -> Handler {
-        let (bucket, host) = (Arc::clone(bucket), host.clone());
+        let bucket = Arc::clone(bucket);
+        let host = host.clone();
         Handler::immediate(move |request| bucket.lock().respond(&request, host.wall()))
     }
 
@@ -36,7 +37,8 @@ impl TestBucket {
         let key = decode(request.uri().path().splitn(3, '/').nth(2).unwrap_or_default());
         let version = self.objects.get(&key).map(|(_body, version, _at)| version.clone());
         let header = |name: &str| request.headers().get(name).filter(|_value| !self.ignores_preconditions);
-        let (if_match, if_absent) = (header("if-match"), header("if-none-match").is_some());
+        let if_match = header("if-match");
+        let if_absent = header("if-none-match").is_some();
         match (request.method().as_str(), version) {
             ("GET", _) if key.is_empty() => self.list(request.uri().query().unwrap_or_default()),
             ("GET", Some(version)) => versioned(self.objects[&key].0.clone(), &version),
@@ -72,8 +74,8 @@ impl TestBucket {
             self.objects.iter().filter(|(key, _object)| key.starts_with(&prefix) && **key >= from);
         let mut xml = r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#.to_owned();
         for (key, (body, version, at)) in found.by_ref().take(PAGE_KEYS) {
-            let (size, at) =
-                (body.len(), jiff::Timestamp::from_millisecond(at.as_millis().try_into().unwrap()).unwrap());
+            let size = body.len();
+            let at = jiff::Timestamp::from_millisecond(at.as_millis().try_into().unwrap()).unwrap();
             xml += &format!(
                 "<Contents><Key>{key}</Key><ETag>{version}</ETag><Size>{size}</Size><LastModified>{at}</LastModified></Contents>"
             );

@@ -33,7 +33,8 @@ pub struct HostCalls {
 
 /// Returns a real host and its counters.
 pub fn counting_host() -> (Host, Arc<HostCalls>) {
-    let (real, calls) = (Host::real().parts().clone(), Arc::<HostCalls>::default());
+    let real = Host::real().parts().clone();
+    let calls = Arc::<HostCalls>::default();
     let parts = HostParts {
         disk: Arc::new(Counting::new(Arc::clone(&real.disk), &calls)),
         net: Arc::new(Counting::new(Arc::clone(&real.net), &calls)),

@@ -131,8 +131,10 @@ impl TestServer {
         listener: Box<dyn StreamListener>,
         serve: Box<dyn Fn(ByteStream) -> BoxFuture<'static, ()> + Send>,
     ) -> Self {
-        let (address, accepted) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
-        let (spawner, count) = (host.clone(), Arc::clone(&accepted));
+        let address = listener.local_addr().unwrap();
+        let accepted = Arc::<AtomicUsize>::default();
+        let spawner = host.clone();
+        let count = Arc::clone(&accepted);
         let task = host.spawn("test server", async move {
             let mut connections = Vec::new();
             while let Ok((stream, _peer)) = listener.accept().await {

@@ -55,11 +55,13 @@ pub(crate) async fn run(host: &Host, options: &EdgeOptions) -> Fallible<()> {
     let endpoint = MeshEndpoint::bind(host, (Ipv4Addr::LOCALHOST, 0).into(), credentials)?;
     let boot = host.random_u64();
     let (mut session, mut receiver, catalog) = attach(&endpoint, options.central, boot).await?;
-    let (now, lasts) = (host.wall(), Duration::from_millis(options.count * 1_000 / options.rate));
+    let now = host.wall();
+    let lasts = Duration::from_millis(options.count * 1_000 / options.rate);
     let period = if options.month { workload::month_before(now) } else { now..now.plus(lasts) };
     let mut workload = Workload::new(host.random_u64(), period, options.count)?;
     workload.charge_to(&catalog, now)?;
-    let (began, acked) = (host.now(), Lock::new(0));
+    let began = host.now();
+    let acked = Lock::new(0);
     loop {
         let ended = tokio::select! {
             biased;
@@ -78,7 +80,8 @@ async fn attach(
     central: SocketAddr,
     boot: u64,
 ) -> Fallible<(Session, FrameReceiver, Catalog)> {
-    let (host, mut attempts) = (runtime::current().ok_or("there is no host")?, 1..ATTEMPTS);
+    let host = runtime::current().ok_or("there is no host")?;
+    let mut attempts = 1..ATTEMPTS;
     loop {
         let opening =
             host.timeout(Duration::from_secs(10), Box::pin(open_session(&host, endpoint, central, boot)));
@@ -128,9 +131,11 @@ impl Session {
         workload: &Workload,
         acked: &Lock<u64>,
     ) -> Fallible<()> {
-        let (mut window, mut printed) = (DeliveryWindow::default(), 0);
+        let mut window = DeliveryWindow::default();
+        let mut printed = 0;
         loop {
-            let (now, acked) = (host.now(), *acked.lock());
+            let now = host.now();
+            let acked = *acked.lock();
             let ms = u64::try_from(now.since(began).as_millis())?;
             let made = options.count.min(options.rate * ms / 1_000);
             if ms / 1_000 > printed || acked == options.count {
@@ -170,7 +175,8 @@ async fn receive(receiver: &mut FrameReceiver) -> Fallible<ToEdge> {
 }
 
 async fn read_configuration(receiver: &mut FrameReceiver) -> Fallible<(Welcome, Catalog)> {
-    let (mut welcome, mut catalog) = (None, Catalog::default());
+    let mut welcome = None;
+    let mut catalog = Catalog::default();
     loop {
         match receive(receiver).await? {
             ToEdge::Welcome(terms) => welcome = Some(terms),

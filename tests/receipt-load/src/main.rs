@@ -38,10 +38,12 @@ fn main() -> Fallible<()> {
 }
 
 fn fill(host: &Host, file: PathBuf, count: u64) -> Fallible<()> {
-    let (mut store, edge) = (UsageStore::open(&StoreLocation::File(file))?, "edge".parse::<Name>()?);
+    let mut store = UsageStore::open(&StoreLocation::File(file))?;
+    let edge = "edge".parse::<Name>()?;
     let workload = Workload::new(host.random_u64(), workload::month_before(host.wall()), count)?;
     for entry in 0..count.div_ceil(ENTRY_RECEIPTS) {
-        let (revision, end) = (Revision(entry + 1), count.min((entry + 1) * ENTRY_RECEIPTS));
+        let revision = Revision(entry + 1);
+        let end = count.min((entry + 1) * ENTRY_RECEIPTS);
         let receipts =
             workload.receipts(entry * ENTRY_RECEIPTS..end).into_iter().map(|receipt| (edge.clone(), receipt));
         let batch =

@@ -25,7 +25,8 @@ impl Workload {
     pub(crate) fn new(seed: u64, period: Range<WallMs>, count: u64) -> Fallible<Self> {
         let mut templates = Vec::new();
         for number in 0..3_000_u32 {
-            let (key, model) = (number / 3, Some(format!("model-{}", (number + number / 300) % 20).parse()?));
+            let key = number / 3;
+            let model = Some(format!("model-{}", (number + number / 300) % 20).parse()?);
             let budget = BudgetId((key % 100).into());
             templates.push(Receipt {
                 tenant: format!("tenant-{}", key % 100).parse()?,
@@ -76,10 +77,12 @@ impl Workload {
 
     fn receipt(&self, position: u64) -> Option<Receipt> {
         let first = mix(self.seed.wrapping_add(position));
-        let (second, at) = (mix(first), self.time(position));
+        let second = mix(first);
+        let at = self.time(position);
         let mut receipt =
             self.templates.get(usize::try_from(first % self.templates.len() as u64).ok()?)?.clone();
-        let (input, output) = (100 + second % 4_000, 20 + (second >> 16) % 500);
+        let input = 100 + second % 4_000;
+        let output = 20 + (second >> 16) % 500;
         (receipt.at, receipt.request) =
             (at, RequestId::new(at, (u128::from(first) << 64) | u128::from(second)));
         receipt.user = position.is_multiple_of(2).then(|| UserHash(mix((second >> 32) % 10_000)));

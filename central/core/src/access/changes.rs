@@ -101,7 +101,8 @@ impl ChangeAuthority {
         next: &Catalog,
         rules: &mut tenant_admin::FieldRules<'_>,
     ) -> Result<(), Denial> {
-        let (old, new) = (current.object(id), next.object(id));
+        let old = current.object(id);
+        let new = next.object(id);
         if self.grants.allows(Permission::CorrectLedger) && is_financial(id, old.as_ref(), new.as_ref()) {
             return Ok(());
         }
@@ -124,7 +125,8 @@ impl ChangeAuthority {
 
     /// Checks that `object` is of a kind that a tenant manages, and that the author administers its tenant.
     fn check_ownership(&self, catalog: &Catalog, object: &CatalogObject) -> Result<(), Denial> {
-        let (id, tenant) = (object.id(), tenant_of(catalog, object));
+        let id = object.id();
+        let tenant = tenant_of(catalog, object);
         let scope = if let CatalogObject::Budget(budget) = object { Some(&budget.scope) } else { None };
         let tenant = match (tenant.filter(|tenant| self.reach().includes(tenant)), tenant, scope) {
             (Some(visible), _, _) => visible,

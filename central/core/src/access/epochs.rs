@@ -16,7 +16,8 @@ pub fn visible_change_counts(
     history: &EpochHistory,
     newest: &Catalog,
 ) -> BTreeMap<Epoch, usize> {
-    let (mut counts, mut after) = (BTreeMap::new(), newest.clone());
+    let mut counts = BTreeMap::new();
+    let mut after = newest.clone();
     for record in history.records().rev() {
         let mut before = after.clone();
         record.back.iter().cloned().for_each(|change| before.apply(change));

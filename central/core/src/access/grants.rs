@@ -195,7 +195,8 @@ impl Grant {
     /// Whether the role has `permission` within its scope.
     #[must_use]
     pub fn has(&self, permission: Permission) -> bool {
-        let (role, is_mesh_wide) = (self.role, self.tenant.is_none());
+        let role = self.role;
+        let is_mesh_wide = self.tenant.is_none();
         let is = |other: AdminRole| is_mesh_wide && (role == other || role == AdminRole::Admin);
         match permission {
             Permission::Authenticated | Permission::ReadConfig | Permission::ReadUsage => true,

@@ -61,7 +61,8 @@ fn tenant(own: &mut Tenant, wanted: &Tenant) {
     limits(&mut own.limits, &wanted.limits);
     let settings = Arc::make_mut(&mut own.policy);
     // A tenant without these lists has none of their items, whereas an app or key inherits them.
-    let (had_mcp, had_overrides) = (settings.caller.mcp.is_some(), settings.caller.overrides.is_some());
+    let had_mcp = settings.caller.mcp.is_some();
+    let had_overrides = settings.caller.overrides.is_some();
     policy(&mut settings.caller, &wanted.policy.caller);
     settings.caller.mcp.take_if(|_list| !had_mcp || wanted.policy.caller.mcp.is_none());
     settings.caller.overrides.take_if(|_list| !had_overrides);
@@ -148,7 +149,8 @@ fn policy(own: &mut CallerPolicy, wanted: &CallerPolicy) {
         let common = |of: fn(&McpAccess) -> &[String]| {
             intersection(of(before), of(listed), |wide, one| content::covers(wide, one))
         };
-        let (tools, prompts) = (common(|list| &list.tools), common(|list| &list.prompts));
+        let tools = common(|list| &list.tools);
+        let prompts = common(|list| &list.prompts);
         own.mcp = Some(Arc::new(McpAccess { tools, prompts, resources: common(|list| &list.resources) }));
     }
 }

@@ -24,7 +24,8 @@ pub(super) fn check(
     for tenant in administered.filter_map(|grant| next.tenants.get(grant.tenant.as_ref()?)) {
         let quota = tenant.policy.max_objects.unwrap_or(DEFAULT_MAX_OBJECTS);
         let max_objects = usize::try_from(quota).unwrap_or(usize::MAX);
-        let (after, max_bytes) = (sizes.of(&tenant.name), max_objects.saturating_mul(BYTES_PER_OBJECT));
+        let after = sizes.of(&tenant.name);
+        let max_bytes = max_objects.saturating_mul(BYTES_PER_OBJECT);
         if after.objects <= max_objects && after.bytes <= max_bytes {
             continue;
         }

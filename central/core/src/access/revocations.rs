@@ -117,7 +117,8 @@ struct FileObjects<'a> {
 
 impl<'a> FileObjects<'a> {
     fn new(context: RevocationContext<'a>, parsed: ParsedConfig) -> Self {
-        let (current, mut wanted) = (context.current, Catalog::default());
+        let current = context.current;
+        let mut wanted = Catalog::default();
         parsed.objects.into_iter().for_each(|object| wanted.apply(Change::Put(object)));
         let keys_by_secret = wanted.keys.values().map(|key| (key.hash, key.clone())).collect_map();
         let is_dropped = |id: &ObjectId| {
@@ -177,7 +178,8 @@ impl<'a> FileObjects<'a> {
 
     /// The files' version of `old`, also under another name.
     fn counterpart(&self, old: &CatalogObject) -> Option<CatalogObject> {
-        let (id, current) = (old.id(), self.context.current);
+        let id = old.id();
+        let current = self.context.current;
         let renamed = match old {
             CatalogObject::Key(key) => self.keys_by_secret.get(&key.hash).cloned().map(CatalogObject::Key),
             CatalogObject::Issuer(issuer) => {

@@ -136,7 +136,9 @@ impl ConsoleSessions {
     }
 
     fn add(&mut self, now: WallMs, hash: KeyHash, new: ConsoleCredential) {
-        let (mut obsolete, mut of_scope, mut of_holder) = (Vec::new(), Vec::new(), Vec::new());
+        let mut obsolete = Vec::new();
+        let mut of_scope = Vec::new();
+        let mut of_holder = Vec::new();
         let mut of_kind = 0_usize;
         for (known, credential) in self.0.iter() {
             if now >= credential.expires {
@@ -260,7 +262,8 @@ mod tests {
     fn a_tenants_token_replaces_no_session_of_the_operator_who_created_it() {
         let identity =
             super::super::TokenIdentity { name: "t".parse().unwrap(), grant: None, creator: operator("ann") };
-        let (token, mut sessions) = (Principal::Token(Box::new(identity)), ConsoleSessions::default());
+        let token = Principal::Token(Box::new(identity));
+        let mut sessions = ConsoleSessions::default();
         sessions.apply(at(1), &add(0, operator("ann"), false));
         for number in 1..=100 {
             sessions.add(at(1), hash(number), of_tenants(number, token.clone(), &["acme"]));

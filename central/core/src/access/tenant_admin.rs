@@ -70,7 +70,9 @@ impl<'a> FieldRules<'a> {
         old: Option<&CatalogObject>,
         new: &CatalogObject,
     ) -> Result<(), Denial> {
-        let (id, before, after) = (new.id(), old.map(export_object).unwrap_or_default(), export_object(new));
+        let id = new.id();
+        let before = old.map(export_object).unwrap_or_default();
+        let after = export_object(new);
         let inherited: &CallerPolicy = &tenant.policy.caller;
         for field in changed_fields(&before, &after) {
             let action = match field {
@@ -145,7 +147,8 @@ impl<'a> FieldRules<'a> {
             CatalogObject::Key(key) => key.models.clone().unwrap_or_default(),
             _other => Vec::new(),
         };
-        let (reach, before) = (only(tenant), old.map(models).unwrap_or_default());
+        let reach = only(tenant);
+        let before = old.map(models).unwrap_or_default();
         let mut added = models(new).into_iter().filter(|name| !name.is_pattern() && !before.contains(name));
         let hidden = added.find(|name| !is_visible_name(&reach, self.next, name.as_str()));
         hidden.map_or(Ok(()), |name| Err(Denial::hidden(&ObjectId::Model(name))))
@@ -165,7 +168,8 @@ impl<'a> FieldRules<'a> {
     }
 
     fn budget(&self, tenant: &Tenant, old: Option<&Budget>, new: &Budget) -> Result<(), Denial> {
-        let (next, reach) = (self.next, only(tenant));
+        let next = self.next;
+        let reach = only(tenant);
         for threshold in &new.thresholds {
             let keys = threshold.except_keys.iter().map(|key: &Name| ObjectId::Key(key.clone()));
             let mut named = keys.chain(threshold.except_tenants.iter().cloned().map(ObjectId::Tenant));

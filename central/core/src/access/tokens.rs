@@ -112,7 +112,8 @@ impl AdminTokens {
         if self.0.contains_key(&hash) {
             return Ok(());
         }
-        let (name, creator) = (&new.identity.name, &new.identity.creator);
+        let name = &new.identity.name;
+        let creator = &new.identity.creator;
         let valid = || self.0.values().filter(|token| token.is_valid(now));
         if valid().any(|token| token.identity.name == *name) {
             return Err(AdminTokenRejection::NameTaken);
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_name_is_free_again_once_its_token_has_ended_and_a_repetition_revives_nothing() {
-        let (mut tokens, first) = (AdminTokens::default(), KeyHash([1; 32]));
+        let mut tokens = AdminTokens::default();
+        let first = KeyHash([1; 32]);
         tokens.apply(at(1), &create(1, "ci", "ann")).unwrap();
         assert_eq!(tokens.apply(at(2), &create(2, "ci", "bob")), Err(AdminTokenRejection::NameTaken));
         assert_eq!([999, 1_000].map(|ms| tokens.get(&first).unwrap().is_valid(at(ms))), [true, false]);

@@ -163,7 +163,8 @@ impl WiderAccess {
             [Some(&now.policy.caller), None, None],
             [Some(&then.policy.caller), None, None],
         );
-        let (listed, listed_then) = (&now.policy.models, &then.policy.models);
+        let listed = &now.policy.models;
+        let listed_then = &then.policy.models;
         let has_more_models = listed_then.is_empty() || !are_covered(listed_then, listed);
         self.confirm_if(!listed.is_empty() && has_more_models, "models", id);
         self.confirm_if(are_wider_scenarios(&now.policy.scenarios, &then.policy.scenarios), "scenarios", id);
@@ -192,7 +193,8 @@ impl WiderAccess {
         self.confirm_if(redacts_less, "content_log.redact", id);
         let has_more_grants = then.storage.grants.iter().any(|grant| !now.storage.grants.contains(grant));
         self.confirm_if(has_more_grants, "provider_ids", id);
-        let (now, then) = (&now.steering, &then.steering);
+        let now = &now.steering;
+        let then = &then.steering;
         let has_more_regions = is_wider_residency(&now.residency, &then.residency)
             || now
                 .countries
@@ -250,7 +252,8 @@ fn has_more_tenants((latest, now): (&Catalog, &Model), (next, then): (&Catalog, 
 
 /// Whether a call of `model` can reach the upstream model of `private`, which is in `catalog`.
 fn leads_to(model: &Model, private: &Model, catalog: &Catalog) -> bool {
-    let (own, wanted) = (model.upstream_name(), private.upstream_name());
+    let own = model.upstream_name();
+    let wanted = private.upstream_name();
     let has_name = match own.split_once(wildcard::WILDCARD).filter(|_parts| model.name.is_pattern()) {
         Some((before, after)) => wanted.starts_with(before) && wanted.ends_with(after),
         None => own == wanted,

@@ -48,7 +48,8 @@ impl AuditCheckpoint {
     #[must_use]
     pub fn new(mesh: &str, head: AuditHead, time: u64, seed: Option<&[u8; 32]>) -> Self {
         let AuditHead { era, size, root, expired } = head;
-        let (mesh, root) = (mesh.to_owned(), HEXLOWER.encode(&root));
+        let mesh = mesh.to_owned();
+        let root = HEXLOWER.encode(&root);
         let unsigned = Self { mesh, era, size, root, expired, time, key: None, signature: None };
         let Some(pair) = seed.and_then(key_pair) else { return unsigned };
         let signature = HEXLOWER.encode(pair.sign(unsigned.message().as_bytes()).as_ref());

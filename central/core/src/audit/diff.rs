@@ -32,7 +32,8 @@ pub(crate) fn between(old: &Catalog, new: &Catalog) -> TenantDiffs {
     let ids = old.changes_to(new).iter().map(Change::id).collect_set();
     let mut diffs = TenantDiffs::new();
     for (index, id) in ids.iter().enumerate() {
-        let (before, after) = (old.object(id), new.object(id));
+        let before = old.object(id);
+        let after = new.object(id);
         let mut add = |tenant: Option<TenantName>, versions: [Option<&CatalogObject>; 2]| {
             let mut diff = object_diff(id, versions, index < MAX_DETAILED_OBJECTS);
             if diff.operation == DiffOperation::Update {
@@ -56,7 +57,9 @@ pub(crate) fn between(old: &Catalog, new: &Catalog) -> TenantDiffs {
 
 /// Divides objects among as few records as their size allows; there is at least one.
 pub(crate) fn split(diffs: Vec<ObjectDiff>) -> Vec<Vec<ObjectDiff>> {
-    let (mut records, mut current, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    let mut records = Vec::new();
+    let mut current = Vec::new();
+    let mut bytes = 0_usize;
     for diff in diffs {
         if bytes >= MAX_RECORD_BYTES {
             records.push(std::mem::take(&mut current));

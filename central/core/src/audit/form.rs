@@ -26,7 +26,9 @@ pub(super) fn of(object: &CatalogObject) -> Value {
 }
 
 fn model_state(model: &Model) -> Value {
-    let (mut tokens, mut replicas, mut rollouts) = (Map::new(), Map::new(), Map::new());
+    let mut tokens = Map::new();
+    let mut replicas = Map::new();
+    let mut rollouts = Map::new();
     for token in model.policy.registration.iter().flat_map(|terms| &terms.tokens) {
         let terms = json!({ "regions": token.regions, "networks": token.networks, "domains": token.domains });
         tokens.insert(token.name.to_string(), terms);

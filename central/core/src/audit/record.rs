@@ -55,7 +55,9 @@ impl AuditActor {
 
     /// A caller of the admin API who authenticated by `method`.
     pub fn new(name: &str, method: &str, roles: impl Iterator<Item = String>, peer: SocketAddr) -> Self {
-        let (name, method, roles) = (clip(name), method.to_owned(), roles.take(MAX_ROLES).collect());
+        let name = clip(name);
+        let method = method.to_owned();
+        let roles = roles.take(MAX_ROLES).collect();
         Self { name, method, roles, ..Self::anonymous(Some(peer)) }
     }
 
@@ -134,7 +136,8 @@ impl AuditEvent {
     /// One successful `action`.
     #[must_use]
     pub fn new(category: AuditCategory, actor: AuditActor, request: &str, action: &str) -> Self {
-        let (request, action) = (redacted(request), action.to_owned());
+        let request = redacted(request);
+        let action = action.to_owned();
         Self { category, actor, request, action, count: 1, ..Self::default() }
     }
 
@@ -298,7 +301,8 @@ impl AuditEntry {
             }
             AuditContent::First(hash, earlier) => {
                 let subtrees: Value = earlier.subtrees().iter().map(|root| HEXLOWER.encode(root)).collect();
-                let (seq, hash) = (self.seq, HEXLOWER.encode(hash));
+                let seq = self.seq;
+                let hash = HEXLOWER.encode(hash);
                 Cow::Owned(format!(r#"{{"seq":{seq},"hash":"{hash}","subtrees":{subtrees}}}"#))
             }
         }

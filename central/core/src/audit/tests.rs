@@ -113,7 +113,8 @@ fn a_hash_stands_for_a_record_only_after_its_retention() {
 #[test]
 fn tampering_is_found_after_the_oldest_hashes_are_pruned() {
     let pruned = |notes: &[&str], first: usize, expired: u64| {
-        let (mut whole, earlier) = (log(notes), log(&notes[..first]).state.tree);
+        let mut whole = log(notes);
+        let earlier = log(&notes[..first]).state.tree;
         whole.state.apply(&AuditCommand::Expire(expired));
         let entry = AuditEntry::parse(&whole.lines[first]).unwrap();
         let entry = AuditEntry { seq: entry.seq, content: AuditContent::First(entry.hash(), earlier) };
@@ -155,7 +156,8 @@ fn the_public_key_is_that_of_rfc_8032() {
 #[test]
 fn sign_ins_and_other_records_are_of_their_ocsf_classes() {
     let actor = AuditActor::new("ana", "oidc", ["admin".to_owned()].into_iter(), ([10, 0, 0, 1], 9).into());
-    let (object, operation) = ("key ci".to_owned(), DiffOperation::Delete);
+    let object = "key ci".to_owned();
+    let operation = DiffOperation::Delete;
     let changes = vec![ObjectDiff { object, operation, fields: Vec::new(), truncated: false }];
     let record = AuditRecord { actor, changes, action: "config.change".to_owned(), ..AuditRecord::default() };
     let event = to_ocsf("mesh", &record);

@@ -318,7 +318,8 @@ impl Checker<'_> {
                     self.add(&id, "provider", format!("no provider {provider:?}; add it under `providers`"));
                 }
                 Some(found) if found.dialect != model.dialect => {
-                    let (theirs, ours) = (found.dialect.as_str(), model.dialect.as_str());
+                    let theirs = found.dialect.as_str();
+                    let ours = model.dialect.as_str();
                     let message = format!(
                         "provider {provider} uses dialect {theirs}, but the model's `dialect` is {ours}; they must match"
                     );
@@ -509,7 +510,8 @@ impl Checker<'_> {
     /// Checks replicas from DNS.
     fn discovery(&mut self, id: &ObjectId, model: &Model) {
         for (at, replica) in model.replicas.iter().enumerate().filter(|(_at, one)| one.is_discovering()) {
-            let (url, name) = (format!("replicas[{at}].url"), format!("replicas[{at}].name"));
+            let url = format!("replicas[{at}].url");
+            let name = format!("replicas[{at}].name");
             let authority = replica.url.split('/').nth(2).unwrap_or_default();
             let host = authority.split(':').next().unwrap_or_default();
             if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {

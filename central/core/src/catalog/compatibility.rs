@@ -17,7 +17,8 @@ pub(super) fn problems(model: &Model, provider: Option<&Provider>) -> Vec<FieldP
     let mut problems: Vec<_> = unsupported
         .map(|one| {
             let can_map = one.takes_audio() && model.dialect.supports(Operation::Infer);
-            let (one, or_map) = (one.as_str(), if can_map { ", or add `tensors`" } else { "" });
+            let one = one.as_str();
+            let or_map = if can_map { ", or add `tensors`" } else { "" };
             ("operations".to_owned(), format!("`dialect: {dialect}` has no {one}; leave `{one}` out{or_map}"))
         })
         .collect();
@@ -52,7 +53,8 @@ fn violated<const N: usize>(rules: [Rule; N]) -> impl Iterator<Item = FieldProbl
 }
 
 fn model_rules(model: &Model) -> [Rule; 4] {
-    let (schema, infers) = (&model.schema, model.operations.contains(&Operation::Infer));
+    let schema = &model.schema;
+    let infers = model.operations.contains(&Operation::Infer);
     let by_token =
         model.price.iter().flat_map(|price| &price.versions).any(|price| !price.is_free_by_token());
     let transcribes = model.operations.iter().any(|one| one.takes_audio());
@@ -113,7 +115,8 @@ fn registration_rules(model: &Model) -> [Rule; 2] {
 }
 
 fn mapping_rules(model: &Model, provider: Option<&Provider>) -> [Rule; 6] {
-    let (is_mapped, has_mapping) = (model.dialect == Dialect::Mapped, model.mapping.is_some());
+    let is_mapped = model.dialect == Dialect::Mapped;
+    let has_mapping = model.mapping.is_some();
     let mut requests = provider.map(|of| &of.request).into_iter().chain([&*model.request]);
     let streams = model.mapping.as_ref().is_some_and(|mapping| mapping.stream.is_some());
     let raw_socket = provider
@@ -152,8 +155,8 @@ fn upstream_problems(
 ) -> Vec<FieldProblem> {
     let Some((transport, _tls)) = Transport::from_url(url) else { return Vec::new() };
     if !model.dialect.supports_transport(transport) {
-        let (dialect, scheme) =
-            (model.dialect.as_str(), if model.dialect.is_grpc() { "grpc" } else { "http" });
+        let dialect = model.dialect.as_str();
+        let scheme = if model.dialect.is_grpc() { "grpc" } else { "http" };
         return vec![(
             field,
             format!("`dialect: {dialect}` needs a URL that begins with {scheme}:// or {scheme}s://"),
@@ -177,8 +180,8 @@ fn upstream_problems(
 }
 
 fn transport_rules(mapping: &Mapping, transport: Transport) -> [Rule; 3] {
-    let (framing, is_http) =
-        (mapping.stream.as_ref().map(|stream| stream.framing), transport == Transport::Http);
+    let framing = mapping.stream.as_ref().map(|stream| stream.framing);
+    let is_http = transport == Transport::Http;
     [
         (
             framing.is_some_and(|framing| (framing == MappedFraming::Messages) == is_http),

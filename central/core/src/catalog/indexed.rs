@@ -162,7 +162,9 @@ impl IndexedCatalog {
         prefix: &'a str,
         first: &str,
     ) -> impl Iterator<Item = &'a Key> + use<'a> {
-        let (keys, index, first) = (&self.catalog.keys, &self.tenant_index.keys, first.max(prefix));
+        let keys = &self.catalog.keys;
+        let index = &self.tenant_index.keys;
+        let first = first.max(prefix);
         // Looking up a name costs more than passing over a key.
         let candidates: Box<dyn Iterator<Item = &Key>> = match tenant {
             Some(tenant) if index.count(tenant) <= keys.len() / 3 => {
@@ -182,7 +184,8 @@ impl IndexedCatalog {
         prefix: &'a str,
         first: &str,
     ) -> impl Iterator<Item = &'a Budget> + use<'a> {
-        let (budgets, first) = (&self.catalog.budgets, first.max(prefix));
+        let budgets = &self.catalog.budgets;
+        let first = first.max(prefix);
         let candidates: Box<dyn Iterator<Item = &Budget>> = match tenant {
             Some(tenant) => Box::new(self.tenant_index.budgets.values(budgets, tenant, first)),
             None => Box::new(budgets.iter_from(first).map(|(_name, budget)| budget)),

@@ -5,7 +5,8 @@ use wire::catalog::{Model, Operation};
 
 /// Returns the field and the message of each problem.
 pub(super) fn problems(model: &Model) -> Vec<(String, String)> {
-    let (policy, mut problems) = (&model.policy.inference, Vec::new());
+    let policy = &model.policy.inference;
+    let mut problems = Vec::new();
     let mut add = |field: &str, message: &str| problems.push((field.to_owned(), message.to_owned()));
     if policy.max_audio_ms.is_some() && model.schema.wav.is_none() {
         add("max_audio_s", "applies to a model with `schema.wav`; add that, or leave this out");
@@ -27,7 +28,8 @@ pub(super) fn problems(model: &Model) -> Vec<(String, String)> {
 }
 
 fn batching_problem(model: &Model) -> Option<&'static str> {
-    let (schema, has) = (&model.schema, |operation| model.operations.contains(&operation));
+    let schema = &model.schema;
+    let has = |operation| model.operations.contains(&operation);
     if has(Operation::Embeddings) {
         let needs = "of embeddings needs `dialect: openai`, `cohere` or `ollama`; leave it out";
         return model.dialect.embeddings_field().is_none().then_some(needs);

@@ -61,7 +61,8 @@ pub fn check_size(
     next: &IndexedCatalog,
     level: u16,
 ) -> Result<(), CatalogSizeError> {
-    let (objects, size) = (next.object_count(), next.size());
+    let objects = next.object_count();
+    let size = next.size();
     if level == FIRST_LEVEL && size > MAX_SIZE_AT_LEVEL_1.max(current.size()) {
         return Err(CatalogSizeError::SizeAtLevel1(size));
     }

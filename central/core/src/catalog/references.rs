@@ -115,7 +115,8 @@ fn of_audience(object: &CatalogObject) -> impl Iterator<Item = ObjectId> {
 pub(super) fn of_tenant(tenant: &Tenant) -> Vec<ObjectId> {
     let grants = tenant.storage.grants.iter();
     let providers = grants.clone().filter_map(|grant| grant.provider.clone()).map(ObjectId::Provider);
-    let (substitutes, scenarios) = (&tenant.policy.substitutes, &tenant.policy.scenarios);
+    let substitutes = &tenant.policy.substitutes;
+    let scenarios = &tenant.policy.scenarios;
     let substituted = substitutes.iter().flat_map(|(name, with)| with.models.iter().chain([name]));
     let named = substituted.chain(scenarios.listed.values().flatten()).chain(&scenarios.others);
     let named = named.chain(&tenant.policy.models).cloned();

@@ -28,7 +28,9 @@ struct Model {
 proptest! {
     #[test]
     fn the_table_answers_as_a_plain_list_does_in_any_order_of_messages(steps in prop::collection::vec(step(), 0..120)) {
-        let (mut table, mut model, mut boot) = (ClaimTable::<2, 3>::default(), Model::default(), 0);
+        let mut table = ClaimTable::<2, 3>::default();
+        let mut model = Model::default();
+        let mut boot = 0;
         for step in steps {
             let mut ask = |now, ask| table.apply(LogMs(now), &edge(), &ask, |_| Some(boot));
             match step {

@@ -52,7 +52,8 @@ pub(super) fn merge_tenant_epochs(
 ) -> Vec<RetainedEpoch> {
     let (older, newer) = records.split_at(records.len().saturating_sub(spared));
     let is_of_tenants = |retained: &RetainedEpoch| retained.record.kind.0 != EpochKind::Operator;
-    let (mut spans, mut merged) = (None, Vec::new());
+    let mut spans = None;
+    let mut merged = Vec::new();
     for sequence in older.chunk_by(|one, next| is_of_tenants(one) && is_of_tenants(next)) {
         if let [first, .., last] = sequence {
             let spans: &VersionSpans = spans.get_or_insert_with(|| version_spans(records));

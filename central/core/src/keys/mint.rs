@@ -67,7 +67,8 @@ pub fn mint(
     let source = SourceFile { name: "request".to_owned(), text };
     let parsed = yaml::read(&[source], current, &BTreeSet::<KeyHash>::new(), &|_placeholder| secret.hash)
         .map_err(|faults| faults.into_iter().map(in_request).collect::<Vec<_>>())?;
-    let (mut changes, mut owners) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut owners = Vec::new();
     for mut object in parsed.objects {
         let id = object.id();
         if current.object(&id).is_some() {

@@ -61,7 +61,8 @@ pub fn with_owners(
 }
 
 fn document(tenant: &TenantName, app: &Name, new_tenant: Option<TenantDefinition>) -> Value {
-    let (mut tenants, mut budgets) = (Vec::new(), Vec::new());
+    let mut tenants = Vec::new();
+    let mut budgets = Vec::new();
     if let Some(TenantDefinition { mut fields, budget }) = new_tenant {
         fields.insert("name".to_owned(), json!(tenant));
         tenants.push(fields);

@@ -169,7 +169,8 @@ impl LedgerAccount {
 
     /// Refills a rolling budget up to `clock`. `abandoned` credit counts as spent long ago.
     pub(super) fn refill(&mut self, roll: RollingLimit, is_sliding: bool, abandoned: u128, clock: LogMs) {
-        let (spent, is_new) = (self.totals.settled(&self.holders), self.bucket.is_none());
+        let spent = self.totals.settled(&self.holders);
+        let is_new = self.bucket.is_none();
         if is_sliding && self.recent.is_none() {
             self.recent.0 = Some(Box::new(RecentSpending::new(is_new)));
         }
@@ -281,7 +282,8 @@ impl LedgerAccount {
         returned: Amount,
     ) -> Option<&mut Lease> {
         let holder = self.holders.get_mut(holder_id)?;
-        let (spent, mut returned) = (spent.max(holder.spent), returned.max(holder.returned));
+        let spent = spent.max(holder.spent);
+        let mut returned = returned.max(holder.returned);
         if base::mutant!(ReturnsSummed) {
             returned = returned.saturating_add(holder.returned);
         }

@@ -123,8 +123,10 @@ impl Ledger {
 
     /// Advances the cursor. Returns the users' accounts without a lease, and the removed budgets, that it passed.
     fn next_candidates(&self, cursor: &mut ScanCursor) -> (Vec<ScanCursor>, Vec<BudgetId>) {
-        let ((first, mut from), mut left) = (std::mem::take(cursor), STEP);
-        let (mut unleased, mut removed) = (Vec::new(), Vec::new());
+        let (first, mut from) = std::mem::take(cursor);
+        let mut left = STEP;
+        let mut unleased = Vec::new();
+        let mut removed = Vec::new();
         for (id, of) in self.budgets.iter_from(&first) {
             let start = Bound::Included(std::mem::take(&mut from));
             for (slot, account) in of.accounts.range((start, Bound::Unbounded)) {
@@ -170,7 +172,8 @@ impl BudgetAccounts {
     /// Whether a removed budget has nothing to settle, and no spending that could count again.
     fn is_obsolete(&mut self, now: WallMs, clock: LogMs) -> bool {
         let since = *self.removal.since.get_or_insert(clock);
-        let (open, is_final) = (self.budget.window_at(now), self.removal.is_final);
+        let open = self.budget.window_at(now);
+        let is_final = self.removal.is_final;
         clock.0.saturating_sub(since.0) >= REMOVED_RETENTION_MS
             && (is_final || !self.versions.is_counted(now))
             && self.accounts.iter().all(|(slot, account)| account.is_settled() && (is_final || slot.1 < open))

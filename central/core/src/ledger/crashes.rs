@@ -55,7 +55,8 @@ impl Ledger {
     pub(crate) fn record_crash(&mut self, at: WallMs, of: &IncarnationId, receipt: &Receipt) {
         let crashes = &mut self.crashes.0;
         if !crashes.iter().rev().any(|crash| crash.of == *of) {
-            let (of, charges) = (of.clone(), BTreeMap::new());
+            let of = of.clone();
+            let charges = BTreeMap::new();
             crashes.push_back(CrashRecord { of, at, receipts: 0, cost: NanoUsd(0), refunded: None, charges });
         }
         let Some(crash) = crashes.iter_mut().rev().find(|crash| crash.of == *of) else { return };
@@ -96,7 +97,9 @@ impl Ledger {
     ) -> Result<Vec<DecisionEntry>, DecisionError> {
         let crash = self.crashes.0.iter_mut().find(|crash| crash.of == *of);
         let crash = crash.ok_or_else(|| DecisionError::NoIncarnation(of.edge.clone(), of.incarnation))?;
-        let (charges, charged_at, now) = (std::mem::take(&mut crash.charges), crash.at, self.now);
+        let charges = std::mem::take(&mut crash.charges);
+        let charged_at = crash.at;
+        let now = self.now;
         if !charges.is_empty() {
             crash.refunded = Some(at);
         }

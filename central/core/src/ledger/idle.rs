@@ -92,7 +92,8 @@ impl BudgetAccounts {
         if stays {
             return;
         }
-        let (totals, own) = (account.totals, account.own_amounts());
+        let totals = account.totals;
+        let own = account.own_amounts();
         let compacted = IdleUser { spent: saturating_amount(own.spent.unsigned_abs()), reserved: own.held };
         let idle = self.accounts.entry((0, window)).or_default().idle.get_or_insert_default();
         if idle.users.len() >= MAX_IDLE_USERS {

@@ -68,7 +68,8 @@ impl Ledger {
 
     /// The leases of one account, in all windows.
     pub fn leases_of(&self, account: BudgetId) -> impl Iterator<Item = LeaseRow> {
-        let (id, user) = (account.budget(), account.user());
+        let id = account.budget();
+        let user = account.user();
         let budget_accounts = self.budgets.get(&id).into_iter();
         let accounts = budget_accounts.flat_map(move |budget_accounts| {
             let windows = budget_accounts
@@ -84,7 +85,8 @@ impl Ledger {
 
     /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_leases(&self, listing: &mut LeaseScan, max_accounts: usize) -> bool {
-        let (mut visited, mut after) = (0, listing.after);
+        let mut visited = 0;
+        let mut after = listing.after;
         for (cursor, budget_accounts, account) in
             self.accounts_after(listing.only, listing.after).take(max_accounts)
         {

@@ -148,7 +148,8 @@ impl Ledger {
         for lease in leases {
             self.refresh_inherited(lease.budget);
             self.index_lease(&HolderId::new(edge, lease.incarnation), lease.budget, lease.window);
-            let (key, slot) = ((lease.budget, lease.window), (lease.budget.user(), lease.window));
+            let key = (lease.budget, lease.window);
+            let slot = (lease.budget.user(), lease.window);
             let is_open = self.edges.get(edge).is_some_and(|of| of.is_open(lease.incarnation));
             let unattributed = self.recovery.unattributed.get(&key).copied().unwrap_or_default();
             let Some(of) = self.accounts_of(lease.budget).filter(|of| is_open && of.has_capacity(slot))

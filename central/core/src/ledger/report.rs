@@ -83,7 +83,8 @@ impl Ledger {
         let rows = responses.entry((edge.clone(), report.incarnation)).or_default();
         let named: BTreeSet<_> = report.rows.iter().map(|row| (row.budget, row.window)).collect();
         for row in &report.rows {
-            let (user, now) = (row.budget.user(), self.now);
+            let user = row.budget.user();
+            let now = self.now;
             let Some(budget_accounts) = self.accounts_of(row.budget) else {
                 // The budget may have been dropped, and the edge repeats a row until it is answered.
                 rows.extend((self.compaction.is_some() && !row.evicted).then_some((row.budget, row.window)));
@@ -277,8 +278,9 @@ impl BudgetAccounts {
             .filter(|(holder_id, _holder)| is_live(holder_id, edges))
             .map(|(holder_id, holder)| {
                 let fresh = now.as_millis() <= holder.last_seen.as_millis().saturating_add(STALE_MS);
-                let (demand, shortfall, last_shortfall) =
-                    (holder.demand, holder.shortfall, holder.last_shortfall);
+                let demand = holder.demand;
+                let shortfall = holder.shortfall;
+                let last_shortfall = holder.last_shortfall;
                 (
                     holder_id.clone(),
                     CreditClaim { unspent: holder.unspent(), demand, shortfall, last_shortfall, fresh },

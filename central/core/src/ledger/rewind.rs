@@ -36,7 +36,8 @@ impl Ledger {
 impl BudgetAccounts {
     fn rewind(&mut self, now: WallMs) {
         self.versions.rewind(now);
-        let (present, mut moved) = (self.budget.window_at(now), Vec::<(u64, i128)>::new());
+        let present = self.budget.window_at(now);
+        let mut moved = Vec::<(u64, i128)>::new();
         for ((user, window), account) in self.accounts.iter_mut().filter(|(slot, _account)| slot.1 >= present)
         {
             account.unseal();

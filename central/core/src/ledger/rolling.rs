@@ -96,7 +96,8 @@ impl RollingBucket {
         };
         let elapsed_ms = u128::from(clock.0.saturating_sub(before.at.0));
         let parts = u128::from(per_span) * elapsed_ms + before.remainder;
-        let (more, remainder) = (parts / u128::from(roll.span_ms()), parts % u128::from(roll.span_ms()));
+        let more = parts / u128::from(roll.span_ms());
+        let remainder = parts % u128::from(roll.span_ms());
         let total = before.total.saturating_add(more);
         // A full bucket carries no fraction over. Lowering the limit does not take back minted credit.
         let (total, remainder) =
@@ -164,7 +165,8 @@ mod tests {
         let roll = RollingLimit { limit: Amount(6_000), seconds: 60 };
         let first = RollingBucket::next_sliding(None, roll, 0, 0, LogMs(0));
         assert_eq!(RollingBucket::next_sliding(Some(first), roll, 1_200, 0, LogMs(10_000)).total, 2_200);
-        let (mut bucket, mut recent) = (first, RecentSpending::new(true));
+        let mut bucket = first;
+        let mut recent = RecentSpending::new(true);
         for clock in (0..600_000).step_by(250).map(LogMs) {
             let before = recent.record(roll, bucket.total, clock).unwrap();
             bucket = RollingBucket::next_sliding(Some(bucket), roll, bucket.total, before, clock);
@@ -180,8 +182,12 @@ mod tests {
             steps in prop::collection::vec((0u64..20_000, 0u64..3_000, any::<bool>()), 1..80),
         ) {
             let roll = RollingLimit { limit: Amount(limit), seconds: 60 };
-            let (mut bucket, mut recent, mut now) = (None, RecentSpending::new(true), 0u64);
-            let (mut granted, mut spent, mut history) = (0u128, 0u128, Vec::new());
+            let mut bucket = None;
+            let mut recent = RecentSpending::new(true);
+            let mut now = 0u64;
+            let mut granted = 0u128;
+            let mut spent = 0u128;
+            let mut history = Vec::new();
             for (pause, wish, spends) in steps {
                 now += pause;
                 let before = recent.record(roll, spent, LogMs(now)).unwrap();
@@ -202,7 +208,9 @@ mod tests {
             steps in prop::collection::vec((0u64..20_000, 0u64..3_000), 1..80),
         ) {
             let roll = RollingLimit { limit: Amount(limit), seconds };
-            let (mut minted, mut now, mut spent) = (None, 0, 0u128);
+            let mut minted = None;
+            let mut now = 0;
+            let mut spent = 0u128;
             let mut history: Vec<(u64, u128, u128)> = Vec::new();
             for (pause, wish) in steps {
                 now += pause;

@@ -104,7 +104,8 @@ impl Ledger {
 
     /// Scans up to `max_accounts` more accounts. Returns whether the scan is complete.
     pub fn scan_balances(&self, check: &mut BalanceScan, max_accounts: usize) -> bool {
-        let (mut visited, mut after) = (0, check.after);
+        let mut visited = 0;
+        let mut after = check.after;
         for (cursor, budget_accounts, account) in
             self.accounts_after(check.only, check.after).take(max_accounts)
         {
@@ -194,8 +195,10 @@ fn row(
     clock: LogMs,
 ) -> LedgerRow {
     let totals = account.idle.as_ref().map_or(account.totals, |idle| idle.totals);
-    let (mut settling, mut outstanding, mut orphaned, mut written_off) =
-        (0u128, 0u128, totals.unsettled, 0u128);
+    let mut settling = 0u128;
+    let mut outstanding = 0u128;
+    let mut orphaned = totals.unsettled;
+    let mut written_off = 0u128;
     for (holder_id, holder) in &account.holders {
         settling += u128::from(holder.spent.0 - holder.receipts.0);
         let unspent = u128::from(holder.unspent().0);

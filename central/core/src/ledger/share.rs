@@ -139,7 +139,9 @@ mod tests {
     use super::*;
 
     fn claim(unspent: u64, demand: u64, shortfall: u64) -> CreditClaim {
-        let (unspent, demand, shortfall) = (Amount(unspent), Amount(demand), Amount(shortfall));
+        let unspent = Amount(unspent);
+        let demand = Amount(demand);
+        let shortfall = Amount(shortfall);
         CreditClaim { unspent, demand, shortfall, last_shortfall: shortfall, fresh: true }
     }
 

@@ -272,10 +272,12 @@ fn accounts_looked_at_a_few_at_a_time_are_those_looked_at_at_once() {
     }
     let asked = CreditReportRow { budget: other, sequence: 1, shortfall: Amount(2), ..row(0, 0, 2) };
     ledger.report(when(NOON), &[(name("a"), report(FIRST, asked))]);
-    let (all, leases): (_, Vec<_>) = (ledger.check(), ledger.leases().collect());
+    let all = ledger.check();
+    let leases: Vec<_> = ledger.leases().collect();
     assert_eq!((all.len(), all.iter().map(|row| row.accounts).sum::<u64>(), leases.len()), (2, 8, 8));
     for most in 1..=9 {
-        let (mut check, mut listing) = (BalanceScan::default(), LeaseScan::default());
+        let mut check = BalanceScan::default();
+        let mut listing = LeaseScan::default();
         while !ledger.scan_balances(&mut check, most) {}
         while !ledger.scan_leases(&mut listing, most) {}
         assert_eq!((check.rows(), listing.rows), (all.clone(), leases.clone()), "{most}");
@@ -410,7 +412,8 @@ proptest! {
         const SPAN_MS: u64 = 10_000;
         let mut ledger = ledger_with(LIMIT, Window::Rolling { seconds: 10 });
         ledger.register(&name("b"), 1, None, None);
-        let (mut now, mut edges) = (NOON, [(0u64, 0u64); 2]);
+        let mut now = NOON;
+        let mut edges = [(0u64, 0u64); 2];
         let mut spent: Vec<(u64, u64)> = Vec::new();
         for (pause, which, wish, spends, tells) in steps {
             now += pause;

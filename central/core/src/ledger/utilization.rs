@@ -153,7 +153,8 @@ mod tests {
         for user in 1..=5 {
             spend(&mut ledger, BUDGET.of_user(user), user * 10);
         }
-        let (mut found, mut next) = (Vec::new(), Some((0, WindowId(0))));
+        let mut found = Vec::new();
+        let mut next = Some((0, WindowId(0)));
         while let Some(from) = next {
             let (page, rest) = ledger.user_utilizations(BUDGET, from, 2, WallMs::from_millis(NOON));
             found.extend(page.iter().map(|one| (one.account.user(), one.spent.0)));

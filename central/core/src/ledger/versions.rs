@@ -114,7 +114,8 @@ impl Ledger {
     /// Updates what the newest version of an account counts of earlier ones. Returns that version's account, if it has
     /// any.
     pub(super) fn refresh_inherited(&mut self, account: BudgetId) -> Option<BudgetId> {
-        let (user, named) = (account.user(), self.budgets.get(&account.budget())?);
+        let user = account.user();
+        let named = self.budgets.get(&account.budget())?;
         let newest = match named.versions.successor {
             Some((id, _until)) if named.removed => self.budgets.get(&id)?,
             _current => named,
@@ -122,7 +123,8 @@ impl Ledger {
         if newest.versions.earlier.is_empty() || matches!(newest.budget.window, Window::Rolling { .. }) {
             return None;
         }
-        let (id, slot) = (newest.budget.id.of_user(user), (user, newest.open_window(self.now)?));
+        let id = newest.budget.id.of_user(user);
+        let slot = (user, newest.open_window(self.now)?);
         let amounts = self.inherited(newest, slot);
         let of = self.accounts_of(id).filter(|of| of.has_capacity(slot))?;
         if amounts != InheritedAmounts::default() {
@@ -166,8 +168,11 @@ impl Ledger {
 
     /// Takes the spending of the version `old` out of a rolling account's burst.
     fn drain_bucket(&mut self, old: BudgetId, account: BudgetId, roll: RollingLimit) -> Option<()> {
-        let (user, clock, of) = (account.user(), self.clock, self.budgets.get(&old)?);
-        let (unit, before) = (of.budget.unit, of.read((user, of.budget.window_at(self.now)))?.into_owned());
+        let user = account.user();
+        let clock = self.clock;
+        let of = self.budgets.get(&old)?;
+        let unit = of.budget.unit;
+        let before = of.read((user, of.budget.window_at(self.now)))?.into_owned();
         let used = match of.budget.window {
             Window::Rolling { seconds } => {
                 before.unrefilled(RollingLimit { limit: of.budget.limit, seconds }, clock)
@@ -209,7 +214,8 @@ mod tests {
         let versions = [Window::Month, Window::Day, Window::Total, Window::Hour];
         let versions: Vec<_> =
             versions.into_iter().zip(10..).map(|(window, id)| version(id, window)).collect();
-        let (mut ledger, mut last) = (start(&versions[0]), &versions[0]);
+        let mut ledger = start(&versions[0]);
+        let mut last = &versions[0];
         for (next, turn) in versions.iter().cycle().skip(1).zip(1..=8) {
             spend(&mut ledger, last.id, NOON, 10);
             edit(&mut ledger, last, next);
@@ -224,7 +230,8 @@ mod tests {
 
     #[test]
     fn credit_of_an_earlier_version_is_granted_again_only_once_it_is_returned() {
-        let (old, new) = (version(10, Window::Total), version(11, Window::Day));
+        let old = version(10, Window::Total);
+        let new = version(11, Window::Day);
         let mut ledger = start(&old);
         send(&mut ledger, old.id, NOON, CreditReportRow { shortfall: Amount(100), ..row(0, 0, 100) });
         edit(&mut ledger, &old, &new);

@@ -46,7 +46,8 @@ type Entries<'a> = Box<dyn Iterator<Item = Entry<'a>> + 'a>;
 /// The objects that `query` selects and that a caller with `reach` may see.
 #[must_use]
 pub fn page(catalog: &IndexedCatalog, reach: &Reach, kind: ObjectKind, query: &PageQuery) -> ObjectPage {
-    let (mut items, mut last) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut last = None;
     for (id, tenant) in entries(catalog, reach, kind, query) {
         let is_selected = tenant.is_none_or(|tenant| reach.includes(tenant))
             && query.tenant.as_ref().is_none_or(|wanted| tenant == Some(wanted))
@@ -124,7 +125,8 @@ fn named<'a, K: Borrow<str>, V>(
     map: &'a SharedMap<K, V>,
     query: &'a PageQuery,
 ) -> impl Iterator<Item = &'a V> {
-    let (after, prefix) = (query.after.as_deref(), query.prefix.as_str());
+    let after = query.after.as_deref();
+    let prefix = query.prefix.as_str();
     let first: &str = after.unwrap_or_default().max(prefix);
     map.iter_from(first)
         .map(|(name, value)| (<K as Borrow<str>>::borrow(name), value))

@@ -38,7 +38,8 @@ fn catalog() -> Catalog {
 
 /// The names on each page of two.
 fn pages(catalog: &Catalog, reach: &Reach, kind: ObjectKind, query: PageQuery) -> Vec<String> {
-    let (mut query, mut pages) = (PageQuery { limit: 2, ..query }, Vec::new());
+    let mut query = PageQuery { limit: 2, ..query };
+    let mut pages = Vec::new();
     let catalog = IndexedCatalog::default().successor(catalog.clone());
     loop {
         let ObjectPage { items, next } = page(&catalog, reach, kind, &query);
@@ -70,7 +71,8 @@ fn pages_list_each_selected_object_once() {
 
 #[test]
 fn a_tenant_gets_no_item_and_no_cursor_of_another() {
-    let (catalog, reach) = (catalog(), Reach::Tenants(BTreeSet::from(["a-b".parse().unwrap()])));
+    let catalog = catalog();
+    let reach = Reach::Tenants(BTreeSet::from(["a-b".parse().unwrap()]));
     assert_eq!(pages(&catalog, &reach, ObjectKind::Key, PageQuery::default()), ["ci-2"]);
     assert_eq!(pages(&catalog, &reach, ObjectKind::Provider, PageQuery::default()), [""]);
     assert_eq!(export(&catalog, &reach, &ObjectKind::Key.id("web").unwrap()), None);
@@ -112,7 +114,8 @@ fn writing_an_exported_object_back_changes_nothing() {
 
 #[test]
 fn a_patch_merges_maps_removes_nulls_and_keeps_or_replaces_the_secret() {
-    let (catalog, id) = (catalog(), ObjectKind::Key.id("ci-1").unwrap());
+    let catalog = catalog();
+    let id = ObjectKind::Key.id("ci-1").unwrap();
     let key_after = |patch: Value| {
         let file =
             file(ObjectKind::Key, &id, patched(&catalog, &Reach::Mesh, &id, patch.as_object().unwrap()));
@@ -143,7 +146,8 @@ fn no_mutated_body_defines_a_second_object() {
         let Ok(fields) = serde_json::from_slice::<Map<String, Value>>(body) else { return };
         let Ok(id) = id_in(ObjectKind::Tenant, &fields) else { return };
         let files = [file(ObjectKind::Tenant, &id, fields)];
-        let (revoked, hash) = (BTreeSet::<KeyHash>::new(), KeyHash([0; 32]));
+        let revoked = BTreeSet::<KeyHash>::new();
+        let hash = KeyHash([0; 32]);
         if let Ok(parsed) = yaml::read(&files, &Catalog::default(), &revoked, &|_secret| hash) {
             assert_eq!(parsed.objects.len(), 1);
         }

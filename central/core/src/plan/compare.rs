@@ -26,7 +26,8 @@ impl CatalogDiff {
         changes.retain(|change| owners::has_step(change, before, after));
         let step = |change: &Change| {
             let id = change.id();
-            let (old, new) = (before.object(&id), after.object(&id));
+            let old = before.object(&id);
+            let new = after.object(&id);
             let mut changed = fields(old.as_ref(), new.as_ref());
             changed.extend(owners::field(&id, before, after).filter(|_owner| new.is_some()));
             let action = match (old, new) {

@@ -92,7 +92,8 @@ fn rewritten_version(old: &Prompt, new: &Prompt) -> Option<CatalogProblem> {
     let newest = *old.versions.keys().next_back()?;
     let (number, _text) =
         new.versions.range(..=newest).find(|(number, text)| old.versions.get(*number) != Some(*text))?;
-    let (field, free) = (format!("versions.{number}"), u64::from(newest) + 1);
+    let field = format!("versions.{number}");
+    let free = u64::from(newest) + 1;
     let message =
         format!("versions up to {newest} are published and cannot change; add the text as version {free}");
     Some(CatalogProblem { object: ObjectId::Prompt(Only(new.name.clone())), field, message })

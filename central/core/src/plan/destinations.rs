@@ -26,7 +26,8 @@ pub(super) struct DestinationWarnings<'a> {
 
 /// The warnings of a whole configuration, so that unchanged files show them too.
 pub(super) fn notes(catalog: &Catalog) -> Vec<String> {
-    let (all, mut of_keys) = (DestinationWarnings::new(catalog), RuleWarnings::default());
+    let all = DestinationWarnings::new(catalog);
+    let mut of_keys = RuleWarnings::default();
     let routes = catalog.routes.values().flat_map(|route| {
         let mut found = all.of_route(route);
         if !route.policy.rules.rules.is_empty() {
@@ -127,7 +128,8 @@ impl<'a> DestinationWarnings<'a> {
     }
 
     fn of_tenant(&self, tenant: &Tenant) -> Vec<String> {
-        let (policy, mut warnings) = (&tenant.policy, Vec::new());
+        let policy = &tenant.policy;
+        let mut warnings = Vec::new();
         let tools = forbidden_tools(tenant).map(ProviderTool::as_str).collect::<Vec<_>>().join(", ");
         if policy.provider_tools.is_none() && !tools.is_empty() && !self.catalog.providers.is_empty() {
             warnings.push(format!(
@@ -243,7 +245,8 @@ impl<'a> DestinationWarnings<'a> {
 
     /// Whether the tenant's `models` have the name, or lead to the model of that name.
     fn lists(&self, tenant: &Tenant, name: &ModelName) -> bool {
-        let (listed, routes) = (&tenant.policy.models, &self.catalog.routes);
+        let listed = &tenant.policy.models;
+        let routes = &self.catalog.routes;
         let leads_to_it = |listed: &ModelName| {
             let own = [RouteTarget { model: listed.clone(), weight: 1 }];
             let route =

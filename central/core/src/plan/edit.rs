@@ -134,7 +134,8 @@ fn removal_faults(next: &crate::catalog::IndexedCatalog, ids: &BTreeSet<ObjectId
     // A route may share its name with a model, which then takes over the references to that name.
     let is_gone = |id: &&ObjectId| !matches!(id, ObjectId::Route(name) if next.models.get(name).is_some());
     let referrers = references::referrers(next, ids.iter().filter(is_gone).map(references::target));
-    let (mut faults, mut reported) = (Vec::new(), BTreeSet::new());
+    let mut faults = Vec::new();
+    let mut reported = BTreeSet::new();
     for id in ids {
         let Some(users) = referrers.get(&references::target(id)).filter(|users| !users.is_empty()) else {
             continue;

@@ -35,7 +35,8 @@ pub(super) fn fill(next: &mut Catalog, current: &Catalog, parsed: &ParsedConfig,
         if !parsed.owners.contains_key(&id) && !is_moved {
             continue;
         }
-        let (old, mut model) = (current.models.get(&model.name), model.clone());
+        let old = current.models.get(&model.name);
+        let mut model = model.clone();
         fill_regions(&mut model, old, context);
         let stated = store(&mut model, None);
         let is_first = stated.is_none() && old.and_then(Model::stored_facts).is_none();

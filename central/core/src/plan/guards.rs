@@ -52,7 +52,8 @@ fn unreachable(guardrail: &Guardrail, next: &Catalog, regions: &BTreeSet<RegionN
     };
     let mut excluded = regions.iter().filter(|region| !can_call(region)).map(RegionName::as_str).peekable();
     excluded.peek()?;
-    let (excluded, name) = (list_names("region", excluded), &guardrail.name);
+    let excluded = list_names("region", excluded);
+    let name = &guardrail.name;
     Some(format!("edges in {excluded} cannot call guardrail {name}; add them to its provider's `direct`"))
 }
 

@@ -122,7 +122,8 @@ pub(super) fn step(id: &ObjectId, current: &Catalog, next: &Catalog) -> PlanStep
 
 /// The change of an object's owner, if there is one.
 pub(super) fn field(id: &ObjectId, current: &Catalog, next: &Catalog) -> Option<FieldChange> {
-    let (before, after) = (current.owner(id), next.owner(id));
+    let before = current.owner(id);
+    let after = next.owner(id);
     (before != after).then(|| FieldChange {
         field: "owner".to_owned(),
         before: current.object(id).map(|_existing| before.as_str().to_owned()),

@@ -125,7 +125,8 @@ fn late_price_warning(model: &Model) -> Option<String> {
 
 /// Warns if a price version changes or is removed, because existing receipts were computed with its rates.
 pub(super) fn repricing_warning(old: &Model, new: &Model) -> Option<String> {
-    let (old, new) = (old.price.as_ref()?, new.price.as_ref()?);
+    let old = old.price.as_ref()?;
+    let new = new.price.as_ref()?;
     let listed = old.versions.len().max(new.versions.len()) > 1;
     let is_retained = |version: &&PriceVersion| {
         new.versions.iter().all(|next| next.from != version.from || next == *version)

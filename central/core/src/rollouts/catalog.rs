@@ -165,7 +165,8 @@ fn obstacle(catalog: &Catalog, baseline: &ModelName, rollout: &CanaryRollout) ->
 fn mismatch(baseline: &Model, canary: &Model) -> Option<String> {
     let is_common =
         |operation| baseline.operations.contains(operation) && canary.operations.contains(operation);
-    let (old, new) = (&baseline.name, &canary.name);
+    let old = &baseline.name;
+    let new = &canary.name;
     if !baseline.operations.iter().any(is_common) {
         return Some(format!("{new} has no operation in common with {old}"));
     }

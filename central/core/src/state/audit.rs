@@ -151,7 +151,9 @@ impl ReplicatedState {
     /// A record that has no sequence number yet.
     fn new_record(&self, revision: Revision, at: WallMs, event: AuditEvent) -> AuditRecord {
         let AuditEvent { category, actor, request, action, target, tenant, result, note, count } = event;
-        let (time, era, entry) = (at.as_millis(), self.era.0, revision.0);
+        let time = at.as_millis();
+        let era = self.era.0;
+        let entry = revision.0;
         let position = AuditRecord { time, era, entry, ..AuditRecord::default() };
         AuditRecord { category, actor, request, action, target, tenant, result, note, count, ..position }
     }

@@ -281,7 +281,8 @@ impl ReplicatedState {
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
         let CandidateCatalog { catalog: next, budget_ids } = next;
-        let (from, epoch) = (self.catalog.epoch, next.epoch);
+        let from = self.catalog.epoch;
+        let epoch = next.epoch;
         let record = EpochRecord {
             epoch,
             stamp: now.stamp,
@@ -343,7 +344,8 @@ impl ReplicatedState {
     /// Drops credentials that neither the configuration nor a retained epoch uses.
     fn drop_unused_credentials(&mut self, effects: &mut Vec<StateEffect>) {
         let before = self.credentials.len();
-        let (catalog, history) = (&self.catalog, &self.history);
+        let catalog = &self.catalog;
+        let history = &self.history;
         self.credentials.retain(|of, _sealed| {
             of.is_used_in(catalog) || history.provider_with(of).is_some() || history.has_replica_with(of)
         });
@@ -372,7 +374,8 @@ impl ReplicatedState {
             Ok(author) => author,
             Err(refusal) => return refused(refusal),
         };
-        let (next, credential) = (self.candidate(next), command.credential());
+        let next = self.candidate(next);
+        let credential = command.credential();
         // Only a new replica can make the configuration invalid, and nothing may prevent a removal.
         if matches!(command, RegistrationCommand::Add { .. })
             && let Some(fault) = self.validate(&next.catalog, credential.as_slice()).first()

@@ -106,7 +106,8 @@ impl ReplicatedState {
 
     fn join(&mut self, at: WallMs, hash: KeyHash, name: &Name, key: KeyHash) -> Changed {
         let JoinPlan { token, issued, replaces } = self.plan_join(at, hash, name, key)?;
-        let (role, region) = (token.terms.role, token.terms.region.clone());
+        let role = token.terms.role;
+        let region = token.terms.region.clone();
         let joined = Some(JoinRecord { token: hash, key, issued });
         self.identities.record_name(name, NameRecord { role, region, joined, released: None })?;
         if replaces && self.registry.edges.get(name).is_some_and(|former| former.expiry.is_some()) {
@@ -129,7 +130,8 @@ impl ReplicatedState {
         key: KeyHash,
     ) -> Result<JoinPlan, IdentityRejection> {
         let token = self.identities.tokens.get(&hash).ok_or(IdentityRejection::UnknownToken)?.clone();
-        let (role, region) = (token.terms.role, token.terms.region.clone());
+        let role = token.terms.role;
+        let region = token.terms.region.clone();
         if at >= token.expires() {
             return Err(IdentityRejection::ExpiredToken);
         }
@@ -225,7 +227,8 @@ impl ReplicatedState {
         if !self.ledger.is_settled(edge) {
             return Err(IdentityRejection::Unsettled(edge.clone()));
         }
-        let (region, is_expired) = (node.region.clone(), node.expiry.is_some());
+        let region = node.region.clone();
+        let is_expired = node.expiry.is_some();
         self.release_registered(at, edge, region)?;
         if is_expired {
             self.ledger.stop_awaiting(edge);

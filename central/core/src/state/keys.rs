@@ -27,7 +27,8 @@ impl ReplicatedState {
         let Some(mut next) = change.applied_to(&self.catalog) else {
             return CommandReply::Refused(CommandRejection::Conflict { base: epoch, now: epoch });
         };
-        let (touched, mut budget_ids) = (change.touched(), self.budgets.clone());
+        let touched = change.touched();
+        let mut budget_ids = self.budgets.clone();
         for id in &touched {
             self.complete_minted(now, id, &mut next, &mut budget_ids);
         }

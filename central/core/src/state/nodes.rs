@@ -20,7 +20,8 @@ impl ReplicatedState {
         registration: &Registration,
         effects: &mut Vec<StateEffect>,
     ) -> CommandReply {
-        let (edge, hello) = (&registration.edge, &registration.hello);
+        let edge = &registration.edge;
+        let hello = &registration.hello;
         if let Err(why) = self.admit_edge(edge, registration.issued.0) {
             return CommandReply::Refused(CommandRejection::Identity(Only(why)));
         }

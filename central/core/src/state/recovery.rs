@@ -172,9 +172,11 @@ impl ReplicatedState {
             self.admin_tokens.0.revoke_all(at);
             crate::registration::revoke_all(&mut next);
         }
-        let (forward, back) = (Arc::new(self.catalog.changes_to(&next)), next.changes_to(&self.catalog));
+        let forward = Arc::new(self.catalog.changes_to(&next));
+        let back = next.changes_to(&self.catalog);
         self.catalog = self.catalog.successor(next);
-        let (by, kind) = (by.to_owned(), base::Since::default());
+        let by = by.to_owned();
+        let kind = base::Since::default();
         self.history.push(EpochRecord { epoch, stamp, at, by, note, forward, back, kind }, self.level());
         self.uploads.clear();
         (self.catalog_stamp, self.nodes_stamp) = (stamp, stamp);

@@ -63,7 +63,8 @@ impl ReplicatedState {
         match self.rollouts.get(&spec.name) {
             Some(known) if known.spec.seed == spec.seed => return Ok(None),
             Some(known) => {
-                let (name, phase) = (&spec.name, known.phase.as_str());
+                let name = &spec.name;
+                let phase = known.phase.as_str();
                 return Err(format!("name: rollout {name} exists and is {phase}; choose another name"));
             }
             None => {}
@@ -115,7 +116,8 @@ impl ReplicatedState {
                     .to_owned(),
             );
         }
-        let (by, note) = (change.by.clone(), change.note.clone());
+        let by = change.by.clone();
+        let note = change.note.clone();
         let mut next = RolloutRecord { phase: *phase, by, note, ..RolloutRecord::clone(record) };
         if !phase.is_judged() {
             next.since = now.at;

@@ -70,7 +70,8 @@ impl ReplicatedState {
 
     /// The budget IDs for a rollback to `old`, with which the `returning` tenants have their spending again.
     pub(super) fn budget_ids_with(&self, returning: &[TenantId], old: &Catalog) -> BudgetIds {
-        let (mut ids, names) = (self.budgets.clone(), returning.iter().map(|id| &id.name).collect_set());
+        let mut ids = self.budgets.clone();
+        let names = returning.iter().map(|id| &id.name).collect_set();
         for budget in self.catalog.budgets.diff(&old.budgets).filter_map(|budget| budget.new) {
             if tenant_of_budget(old, budget).is_some_and(|tenant| names.contains(tenant)) {
                 ids.given.insert(BudgetIds::identity(budget), budget.id);

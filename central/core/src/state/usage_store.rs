@@ -47,8 +47,10 @@ impl ReplicatedState {
     /// Sums cannot be divided, so a batch counts only if it starts exactly at the next expected receipt. Otherwise the
     /// edge sends it again from there.
     fn apply_staged(&mut self, now: ApplyTime, batch: &StagedBatch, effects: &mut Vec<StateEffect>) {
-        let (range, revision) = (&batch.range, now.stamp.revision);
-        let (edge, incarnation) = (&range.edge, range.incarnation);
+        let range = &batch.range;
+        let revision = now.stamp.revision;
+        let edge = &range.edge;
+        let incarnation = range.incarnation;
         let Some(mut next) = self.ledger.next_receipt(edge, incarnation) else { return };
         let mut closed = None;
         if next == range.first

@@ -61,7 +61,8 @@ pub fn read_document(body: &[u8], feed: &StatusFeed, now: WallMs) -> Result<Opti
         let status = overall_status(&document)?;
         return Ok((status >= feed.demote_at).then(|| status.as_str().to_owned()));
     }
-    let (mut outages, mut error) = (Vec::new(), None);
+    let mut outages = Vec::new();
+    let mut error = None;
     for name in &feed.components {
         match component_status(&document, name) {
             Ok(status) if status >= feed.demote_at => outages.push(format!("{name}: {}", status.as_str())),

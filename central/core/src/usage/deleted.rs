@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn the_totals_of_ever_new_deleted_keys_stay_few_and_keep_their_sum() {
-        let (catalog, mut totals) = (Catalog::default(), UsageTotals::default());
+        let catalog = Catalog::default();
+        let mut totals = UsageTotals::default();
         let blank = Receipt::blank(ReceiptKind::Call, RequestId(1), WallMs::default(), "eu".parse().unwrap());
         for number in 1..=5_000 {
             let key = format!("k{number}").parse().unwrap();

@@ -45,8 +45,8 @@ impl Log {
     }
 
     fn plan(&self, text: &str) -> Result<ResolvedChange, String> {
-        let (files, current) =
-            ([SourceFile { name: "f".to_owned(), text: text.to_owned() }], self.state.catalog());
+        let files = [SourceFile { name: "f".to_owned(), text: text.to_owned() }];
+        let current = self.state.catalog();
         let parsed = yaml::read(&files, current, &BTreeSet::new(), &|_| KeyHash([0; 32]));
         Ok(resolve(
             current,
@@ -57,7 +57,8 @@ impl Log {
     }
 
     fn apply(&mut self, text: &str) -> Epoch {
-        let (base, changes) = (self.state.epoch(), self.plan(text).unwrap().changes);
+        let base = self.state.epoch();
+        let changes = self.plan(text).unwrap().changes;
         let change =
             CatalogChange { base, changes, credentials: Vec::new(), by: String::new(), note: String::new() };
         let reply = self.commit(Command::ChangeCatalog(change));
@@ -99,8 +100,8 @@ impl Log {
     /// Returns whether anything was proposed.
     fn poll(&mut self, polled: Result<Option<&str>, FeedError>) -> bool {
         let provider = &self.state.catalog().providers["p"];
-        let (feed, polled) =
-            (provider.policy.status_feed.as_ref().unwrap(), polled.map(|text| text.map(str::to_owned)));
+        let feed = provider.policy.status_feed.as_ref().unwrap();
+        let polled = polled.map(|text| text.map(str::to_owned));
         let reading = self.state.feed_readings().after_poll(&provider.name, feed, polled, self.now());
         reading.map(|reading| self.commit(Command::FeedRead(Only(Box::new(reading))))).is_some()
     }
@@ -134,7 +135,8 @@ fn another_upstream_voids_a_pass_until_a_rollback_and_other_settings_only_cause_
     let passed = log.apply(&FILE.replace("context: 100", "context: 200"));
     assert_eq!((log.is_live(), log.due_in_s()), (true, Some(0)));
     for (old, new) in [("http://p", "http://q"), ("context: 100", "upstream_model: other")] {
-        let (outdated, text) = (log.run(CheckStatus::Pass), FILE.replace(old, new));
+        let outdated = log.run(CheckStatus::Pass);
+        let text = FILE.replace(old, new);
         let steps = log.plan(&text).unwrap().plan.steps;
         assert!(
             steps.iter().flat_map(|step| &step.warnings).any(|text| text.contains("takes no traffic")),
@@ -182,7 +184,8 @@ fn one_log_entry_begins_at_most_one_epoch() {
 #[test]
 fn an_outage_survives_an_apply_and_an_unreadable_feed_but_not_for_ever() {
     let mut log = Log::with(FILE);
-    let (before, down) = (log.state.epoch(), || Err(FeedErrorKind::Unreachable.because("down")));
+    let before = log.state.epoch();
+    let down = || Err(FeedErrorKind::Unreachable.because("down"));
     assert_eq!(
         [log.poll(Ok(None)), log.poll(Ok(None)), log.poll(down()), log.poll(down())],
         [true, false, true, false]

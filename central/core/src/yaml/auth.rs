@@ -111,10 +111,8 @@ fn settings_of(fields: &mut FieldReader<'_, '_>, scheme: &AuthSchemeName) -> Opt
     Some(match scheme {
         AuthSchemeName::Bearer => Auth::Bearer,
         AuthSchemeName::Header => {
-            let (name, prefix) = (
-                fields.required("name", header_name),
-                fields.or("prefix", fixed_header_value, String::new()),
-            );
+            let name = fields.required("name", header_name);
+            let prefix = fields.or("prefix", fixed_header_value, String::new());
             Auth::Header { name: name?, prefix: prefix? }
         }
         AuthSchemeName::Query => Auth::Query { name: fields.required("name", token)? },
@@ -126,8 +124,8 @@ fn settings_of(fields: &mut FieldReader<'_, '_>, scheme: &AuthSchemeName) -> Opt
         }
         AuthSchemeName::Jwt => Auth::Jwt(jwt(fields)?),
         AuthSchemeName::AwsIdentity => {
-            let (region, service) =
-                (fields.required("region", token), fields.or("service", token, "bedrock".to_owned()));
+            let region = fields.required("region", token);
+            let service = fields.or("service", token, "bedrock".to_owned());
             Auth::Identity(CloudIdentity::Aws(Sigv4 { region: region?, service: service? }).into())
         }
         AuthSchemeName::GoogleIdentity => Auth::Identity(CloudIdentity::Google.into()),

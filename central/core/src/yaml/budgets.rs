@@ -94,11 +94,18 @@ pub(super) fn budget(
     let thresholds = fields.mappings("thresholds", threshold);
     // Without these, the budget would cover other calls, or never act.
     fields.reject_blank(&["tenant", "app", "key", "scenario", "model", "provider", "each", "thresholds"]);
-    let (unit, limit) = (unit?, limit?);
+    let unit = unit?;
+    let limit = limit?;
     // The ID is assigned when the change is applied.
     let id = BudgetId(0);
-    let (name, scope, window, zone, horizon_ms) = (name?, scope?, window?, zone?, horizon_ms?);
-    let (mode, thresholds, credit) = (mode?, thresholds?, Since(credit?));
+    let name = name?;
+    let scope = scope?;
+    let window = window?;
+    let zone = zone?;
+    let horizon_ms = horizon_ms?;
+    let mode = mode?;
+    let thresholds = thresholds?;
+    let credit = Since(credit?);
     if zone != BudgetTimeZone::default() && !matches!(window, Window::Day | Window::Week | Window::Month) {
         fields.invalid("time_zone", "only applies to `day`, `week` and `month` windows".to_owned());
         return None;
@@ -218,8 +225,11 @@ fn is_user(value: &SettingValue) -> Result<bool, String> {
 
 /// Parses `strict`, or `soft` with the overdraft that one edge may use while central is unreachable.
 fn mode(fields: &mut FieldReader<'_, '_>, unit: Option<Unit>) -> Option<BudgetMode> {
-    let (soft, given) = (fields.or("mode", is_soft, false), fields.optional("overdraft", number));
-    let (soft, given, unit) = (soft?, given?, unit?);
+    let soft = fields.or("mode", is_soft, false);
+    let given = fields.optional("overdraft", number);
+    let soft = soft?;
+    let given = given?;
+    let unit = unit?;
     let overdraft = match given.as_deref().map(|digits| amount(unit, digits)) {
         None => Amount::ZERO,
         Some(Ok(overdraft)) => overdraft,
@@ -251,7 +261,9 @@ fn threshold(fields: &mut FieldReader<'_, '_>) -> Option<Threshold> {
     let off = fields.list("features_off", FEATURE.parse);
     let except_keys = fields.list("except_keys", word);
     let except_tenants = fields.list("except_tenants", word);
-    let (output_cap, cheapest, off) = (output_cap?, cheapest?, off?.unwrap_or_default());
+    let output_cap = output_cap?;
+    let cheapest = cheapest?;
+    let off = off?.unwrap_or_default();
     let is_cheaper = output_cap.is_some() || cheapest || !off.is_empty();
     let action = match action? {
         ActionName::Warn => ThresholdAction::Warn,

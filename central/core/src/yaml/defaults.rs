@@ -19,7 +19,8 @@ pub(super) fn trim_versions(object: &mut CatalogObject) {
     } else if let CatalogObject::Model(model) = object
         && model.policy.is_inference()
     {
-        let (dialect, request) = (model.dialect, model.request.clone());
+        let dialect = model.dialect;
+        let request = model.request.clone();
         for replica in &mut model.replicas {
             replica.url = without_version(&replica.url, dialect, &request);
         }

@@ -31,7 +31,9 @@ section! {
     /// The meaning.
     means: required(Scalar { shape: names_of!(ErrorMeaning), parse: meaning, export: |one| one.as_str().into() });
     {
-        let (conditions, phrases, _valid) = ((status?, code.as_ref()?), message.as_ref()?, means?);
+        let conditions = (status?, code.as_ref()?);
+        let phrases = message.as_ref()?;
+        let _valid = means?;
         if phrases.len() > MAX_PHRASES {
             fields.invalid("message", format!("has too many phrases; keep at most {MAX_PHRASES}"));
         }

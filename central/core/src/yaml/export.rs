@@ -86,7 +86,8 @@ fn budget_json(budget: &Budget) -> Value {
         Window::Total => "total".to_owned(),
         Window::Rolling { seconds } => format!("rolling {seconds}s"),
     };
-    let (zone, when_short) = (&budget.zone.name, budget.credit.when_short);
+    let zone = &budget.zone.name;
+    let when_short = budget.credit.when_short;
     let (mode, overdraft) = match budget.mode {
         BudgetMode::Strict => (None, None),
         BudgetMode::Soft { overdraft } => (Some("soft"), Some(amount(budget.unit, overdraft))),

@@ -76,7 +76,8 @@ pub(super) fn read(
     fields: &mut FieldReader<'_, '_>,
     _context: &mut ReadContext<'_>,
 ) -> Option<CatalogObject> {
-    let (name, emphasis) = (fields.required("name", word), score_weights(fields));
+    let name = fields.required("name", word);
+    let emphasis = score_weights(fields);
     let audience = super::access::audience(fields);
     let members = routes::named_items(fields, "models", ModelRating::default(), rating);
     let ratings = members
@@ -122,8 +123,8 @@ pub(super) fn score_weights(fields: &mut FieldReader<'_, '_>) -> Option<Option<S
 
 fn rating(fields: &mut FieldReader<'_, '_>) -> Option<ModelRating> {
     let default = ModelRating::default();
-    let (quality, weight) =
-        (fields.or("quality", QUALITY.parse, default.quality), fields.or("weight", positive, default.weight));
+    let quality = fields.or("quality", QUALITY.parse, default.quality);
+    let weight = fields.or("weight", positive, default.weight);
     Some(ModelRating { quality: quality?, weight: weight? })
 }
 

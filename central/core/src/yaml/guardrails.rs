@@ -81,7 +81,8 @@ pub(super) fn read(
     fields: &mut FieldReader<'_, '_>,
     _context: &mut ReadContext<'_>,
 ) -> Option<CatalogObject> {
-    let (name, stages) = (fields.required("name", word), fields.list("stages", variant::<Stage>));
+    let name = fields.required("name", word);
+    let stages = fields.list("stages", variant::<Stage>);
     let mode = fields.or("mode", variant, GuardrailMode::default());
     let kind = kind(fields);
     let options = options(fields, kind.as_ref())?;
@@ -107,8 +108,8 @@ pub(super) fn read(
 }
 
 fn options(fields: &mut FieldReader<'_, '_>, kind: Option<&GuardrailKind>) -> Option<GuardrailOptions> {
-    let (reversible, rechecks) =
-        (fields.or("reversible", flag, false), fields.or("recheck_history", flag, false));
+    let reversible = fields.or("reversible", flag, false);
+    let rechecks = fields.or("recheck_history", flag, false);
     let history = fields.or("blocked_history", variant, BlockedHistory::Refuse);
     let options = GuardrailOptions {
         blocks_unread: fields.or("on_unread", variant, OnGuardError::Allow)? == OnGuardError::Block,
@@ -146,7 +147,8 @@ fn kind(fields: &mut FieldReader<'_, '_>) -> Option<GuardrailKind> {
 }
 
 fn rule(fields: &mut FieldReader<'_, '_>) -> Option<GuardrailRule> {
-    let (name, detector) = (fields.required("name", word), detector(fields));
+    let name = fields.required("name", word);
+    let detector = detector(fields);
     let (action, replacement) =
         fields.required("action", variant).zip(fields.optional("replacement", text))?;
     if replacement.is_some() && action != GuardAction::Mask {
@@ -156,7 +158,8 @@ fn rule(fields: &mut FieldReader<'_, '_>) -> Option<GuardrailRule> {
 }
 
 fn detector(fields: &mut FieldReader<'_, '_>) -> Option<RuleDetector> {
-    let (builtin, words) = (fields.optional("detect", variant), fields.list("words", text));
+    let builtin = fields.optional("detect", variant);
+    let words = fields.list("words", text);
     match (fields.optional("pattern", text)?, builtin?, words?) {
         (Some(pattern), None, None) => Some(RuleDetector::Pattern(pattern)),
         (None, Some(builtin), None) => Some(RuleDetector::Builtin(builtin)),

@@ -83,8 +83,8 @@ const TENSORS: Shape = Object(fields! {
 });
 
 fn tensors(fields: &mut FieldReader<'_, '_>) -> Option<TensorMapping> {
-    let (inputs, outputs) =
-        (fields.entries("inputs", text, source), fields.entries("outputs", token, output));
+    let inputs = fields.entries("inputs", text, source);
+    let outputs = fields.entries("outputs", token, output);
     if inputs.as_ref().is_some_and(|inputs| inputs.is_empty()) {
         fields.missing("inputs", "is required; give each input tensor a source, as {IMAGE: bytes}");
         return None;

@@ -85,7 +85,8 @@ section! {
 }
 
 fn key_source(fields: &mut FieldReader<'_, '_>) -> Option<KeySource> {
-    let (url, keys) = (fields.optional("jwks_url", text), fields.optional("jwks", key_set));
+    let url = fields.optional("jwks_url", text);
+    let keys = fields.optional("jwks", key_set);
     match (url?, keys?) {
         (None, None) => Some(KeySource::Discovery),
         (Some(url), None) => Some(KeySource::Url(url)),
@@ -167,7 +168,8 @@ fn tenants(fields: &mut FieldReader<'_, '_>) -> Option<(BTreeSet<TenantName>, Op
 }
 
 fn app(fields: &mut FieldReader<'_, '_>) -> Option<AppChoice> {
-    let (fixed, by_claim) = (fields.optional("app", word), fields.optional("app_claim", claim));
+    let fixed = fields.optional("app", word);
+    let by_claim = fields.optional("app_claim", claim);
     match (fixed?, by_claim?) {
         (Some(app), None) => Some(AppChoice::Fixed(app)),
         (None, Some(by_claim)) => Some(AppChoice::Claim(by_claim)),

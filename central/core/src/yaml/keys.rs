@@ -75,8 +75,10 @@ fn lifecycle(
     certificate: Option<String>,
 ) -> Option<Option<Arc<KeyLifecycle>>> {
     fields.reject_blank(&["expires", "paused"]);
-    let (expires, paused) = (fields.optional("expires", prices::instant), fields.optional("paused", flag));
-    let (expires, paused) = (expires?, Since(paused?.unwrap_or_else(|| known.is_some_and(Key::is_paused))));
+    let expires = fields.optional("expires", prices::instant);
+    let paused = fields.optional("paused", flag);
+    let expires = expires?;
+    let paused = Since(paused?.unwrap_or_else(|| known.is_some_and(Key::is_paused)));
     let same_secret = known.filter(|key| Some(key.hash) == hash);
     let known = same_secret.and_then(|key| key.lifecycle.as_deref().cloned()).unwrap_or_default();
     let lifecycle = KeyLifecycle { expires, paused, certificate: certificate.or(known.certificate), ..known };
@@ -86,8 +88,10 @@ fn lifecycle(
 /// The key's tenant and app. Those that it does not name are added to the implied objects.
 fn owner(fields: &mut FieldReader<'_, '_>, context: &mut ReadContext<'_>) -> Option<(TenantName, Name)> {
     fields.reject_blank(&["tenant", "app"]);
-    let (tenant, app) = (fields.optional("tenant", word::<TenantName>), fields.optional("app", word::<Name>));
-    let (given_tenant, given_app) = (tenant?, app?);
+    let tenant = fields.optional("tenant", word::<TenantName>);
+    let app = fields.optional("app", word::<Name>);
+    let given_tenant = tenant?;
+    let given_app = app?;
     let tenant = given_tenant.clone().or_else(|| DEFAULT_OWNER.parse().ok())?;
     let app = given_app.clone().or_else(|| DEFAULT_OWNER.parse().ok())?;
     if given_tenant.is_none() {

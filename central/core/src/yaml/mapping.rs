@@ -108,7 +108,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Op
             .missing("answer", "is required; point to the text in the response, as in {text: /result/text}");
         return None;
     };
-    let (stream, finish) = (stream?, finish?);
+    let stream = stream?;
+    let finish = finish?;
     if finish.is_empty() && stream.iter().map(|of| &of.event).chain([&answer]).any(|at| at.finish.is_some()) {
         fields.missing(
             "finish",
@@ -194,7 +195,9 @@ fn pointers(fields: &mut FieldReader<'_, '_>, operation: Operation) -> Option<Re
     let [thought, finish, input, cached, output] =
         ["thought", "finish", "input_tokens", "cached_tokens", "output_tokens"]
             .map(|name| fields.optional(name, pointer));
-    let (input_tokens, cached_tokens, output_tokens) = (input?, cached?, output?);
+    let input_tokens = input?;
+    let cached_tokens = cached?;
+    let output_tokens = output?;
     let counts = input_tokens.is_some() || cached_tokens.is_some() || output_tokens.is_some();
     if counts && operation != Operation::Embeddings && output_tokens.is_none() {
         fields
@@ -220,7 +223,9 @@ fn stream(fields: &mut FieldReader<'_, '_>) -> Option<StreamMapping> {
     let end_mark = fields.optional("end_mark", text);
     let [cumulative, ends_with_body, always] =
         ["cumulative", "ends_with_body", "always"].map(|name| fields.or(name, flag, false));
-    let (event, end_mark, ends_with_body) = (event?, end_mark?, ends_with_body?);
+    let event = event?;
+    let end_mark = end_mark?;
+    let ends_with_body = ends_with_body?;
     if event.finish.is_none() && end_mark.is_none() && !ends_with_body {
         fields.missing(
             "finish",

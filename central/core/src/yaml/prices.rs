@@ -168,7 +168,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, generates_text: bool) -> Op
 
 /// Parses the YAML of a price in the model catalogue.
 pub(crate) fn parse(price: &str) -> Option<Price> {
-    let (value, mut faults) = (settings::yaml(&format!("price: {price}")).ok()?, Vec::new());
+    let value = settings::yaml(&format!("price: {price}")).ok()?;
+    let mut faults = Vec::new();
     let node = settings::SettingNode { file: "", path: String::new(), value: &value };
     let price = read(&mut FieldReader::open(&node, &mut faults)?, false)?;
     price.filter(|_price| faults.is_empty())

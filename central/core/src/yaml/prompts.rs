@@ -34,7 +34,8 @@ pub(super) fn read(
     _context: &mut ReadContext<'_>,
 ) -> Option<CatalogObject> {
     fields.reject_blank(&["current"]);
-    let (name, current) = (fields.required("name", word), fields.optional("current", positive));
+    let name = fields.required("name", word);
+    let current = fields.optional("current", positive);
     let versions = fields.entries("versions", |key| Ok(version(&text(key)?)?.to_string()), prompt_text)?;
     let versions: BTreeMap<u32, _> =
         versions.into_iter().filter_map(|(number, text)| Some((number.parse().ok()?, text))).collect_map();

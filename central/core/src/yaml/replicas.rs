@@ -35,7 +35,8 @@ pub(super) fn read(
         let mut secret = None;
         replica(one, file.secrets, file.level, current, &mut secret).zip(secret)
     });
-    let (given, model) = (given?, model?);
+    let given = given?;
+    let model = model?;
     let mut replicas = Vec::new();
     for (replica, secret) in given {
         file.credentials
@@ -116,7 +117,10 @@ fn authenticated(
     has_secret: Option<bool>,
     current: &[Replica],
 ) -> Option<bool> {
-    let (given, name, url, has_secret) = (fields.optional("authenticated", flag)?, name?, url?, has_secret?);
+    let given = fields.optional("authenticated", flag)?;
+    let name = name?;
+    let url = url?;
+    let has_secret = has_secret?;
     let was = current.iter().any(|one| one.name == *name && *one.authenticated && !one.is_registered());
     let authenticated = given.unwrap_or(was || has_secret);
     if has_secret && !authenticated {

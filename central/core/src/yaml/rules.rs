@@ -90,7 +90,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, source: &str) -> Option<Rou
         names: RefCell::default(),
         cost: Cell::new(0),
     };
-    let (time_zone, rules) = (fields.optional("time_zone", budgets::zone), reader.list(fields, 1));
+    let time_zone = fields.optional("time_zone", budgets::zone);
+    let rules = reader.list(fields, 1);
     let rules = time_zone.zip(rules).map(|(time_zone, rules)| RouteRules {
         rules,
         time_zone: time_zone.unwrap_or_default(),
@@ -168,14 +169,17 @@ impl RuleReader<'_> {
         for name in ["when", "deny", "max_cost", "min_quality", "replica_tags"] {
             fields.reject_empty(name);
         }
-        let (when, time_zone) =
-            (fields.optional("when", condition), fields.optional("time_zone", budgets::zone));
-        let (deny, targets) = (fields.optional("deny", message), targets(fields));
-        let (parameters, replica_tags) = (parameters(fields), callers::labels(fields, "replica_tags"));
+        let when = fields.optional("when", condition);
+        let time_zone = fields.optional("time_zone", budgets::zone);
+        let deny = fields.optional("deny", message);
+        let targets = targets(fields);
+        let parameters = parameters(fields);
+        let replica_tags = callers::labels(fields, "replica_tags");
         let max_cost = fields.optional("max_cost", dollars);
         let min_quality = fields.optional("min_quality", groups::QUALITY.parse);
         let exceptions = fields.list("exceptions", EXCEPTION.parse);
-        let (rules, (strategy, targets, target_parameters)) = (self.list(fields, level + 1), targets?);
+        let rules = self.list(fields, level + 1);
+        let (strategy, targets, target_parameters) = targets?;
         let rule = Rule {
             name: name?,
             when: when?,
@@ -256,7 +260,8 @@ fn targets(
         (None, false) => Ok(RouteStrategy::Ordered),
     };
     let strategy = strategy.map_err(|message| fields.invalid("strategy", message)).ok()?;
-    let (mut targets, mut overrides) = (Vec::new(), BTreeMap::new());
+    let mut targets = Vec::new();
+    let mut overrides = BTreeMap::new();
     for (model, (weight, own)) in named {
         if !own.is_empty() {
             overrides.insert(model.clone(), own);

@@ -42,7 +42,8 @@ section! {
 fn callers(fields: &mut FieldReader<'_, '_>) -> Option<BTreeMap<String, Residency>> {
     fields.reject_blank(&["callers"]);
     let rules = fields.mappings("callers", |rule| {
-        let (from, residency) = (rule.list("from", country), rule.list("residency", word));
+        let from = rule.list("from", country);
+        let residency = rule.list("residency", word);
         let both = from?.zip(residency?);
         if both.is_none() {
             rule.missing(

@@ -80,7 +80,8 @@ impl Field {
 /// The JSON Schema of a configuration file.
 #[must_use]
 pub fn json_schema() -> Value {
-    let (mut writer, mut lists) = (SchemaWriter::default(), Map::new());
+    let mut writer = SchemaWriter::default();
+    let mut lists = Map::new();
     for kind in ObjectKind::ALL {
         let (fields, _read) = super::declaration(kind);
         let object = writer.object(&[Field::Flattened(fields), Field::Flattened(COMMON_FIELDS)]);
@@ -130,7 +131,8 @@ impl SchemaWriter {
     }
 
     fn object(&mut self, fields: &[Field]) -> Value {
-        let (mut properties, mut required) = (Map::new(), Vec::new());
+        let mut properties = Map::new();
+        let mut required = Vec::new();
         let mut pending: Vec<&Field> = fields.iter().rev().collect();
         while let Some(field) = pending.pop() {
             match field {

@@ -43,9 +43,10 @@ pub(super) fn of_route(fields: &mut FieldReader<'_, '_>) -> Option<(RouteStrateg
 }
 
 fn read(fields: &mut FieldReader<'_, '_>) -> Option<Selection> {
-    let (strategy, budget) =
-        (fields.optional("strategy", STRATEGY.parse), fields.optional("latency_budget_ms", positive));
-    let (strategy, latency_budget_ms) = (strategy?, budget?);
+    let strategy = fields.optional("strategy", STRATEGY.parse);
+    let budget = fields.optional("latency_budget_ms", positive);
+    let strategy = strategy?;
+    let latency_budget_ms = budget?;
     if latency_budget_ms.is_some() && strategy != Some(Strategy::Cheapest) {
         fields.invalid(
             "latency_budget_ms",

@@ -44,7 +44,8 @@ pub(super) fn substitutes(fields: &mut FieldReader<'_, '_>) -> Option<BTreeMap<M
 }
 
 fn substitute(fields: &mut FieldReader<'_, '_>) -> Option<(ModelName, Substitutes)> {
-    let (model, models) = (fields.required("model", word), names(fields, "with", MAX_SUBSTITUTES));
+    let model = fields.required("model", word);
+    let models = names(fields, "with", MAX_SUBSTITUTES);
     let default = [SubstituteWhen::Failing, SubstituteWhen::Limited, SubstituteWhen::OutOfBudget];
     let when = fields.list("when", variant)?.unwrap_or_else(|| default.to_vec()).into_iter().collect_set();
     if when.is_empty() || (when.contains(&SubstituteWhen::Always) && when.len() > 1) {
@@ -63,8 +64,10 @@ pub(super) fn scenarios(fields: &mut FieldReader<'_, '_>) -> Option<ScenarioMode
         let name: Option<Name> = fields.required("name", word);
         name.zip(names(fields, "models", MAX_SCENARIO_MODELS))
     };
-    let (listed, others) = (fields.mappings("scenarios", scenario), fields.list("other_scenarios", word));
-    let (listed, others) = (by_name(fields, "scenarios", listed?)?, others?);
+    let listed = fields.mappings("scenarios", scenario);
+    let others = fields.list("other_scenarios", word);
+    let listed = by_name(fields, "scenarios", listed?)?;
+    let others = others?;
     if listed.is_empty() && others.is_some() {
         fields.invalid("other_scenarios", "applies only beside `scenarios`; add them, or remove this");
         return None;

@@ -113,7 +113,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ModelTraits> {
 }
 
 fn traits(fields: &mut FieldReader<'_, '_>) -> Option<ModelTraits> {
-    let (mut traits, mut is_valid) = (ModelTraits::default(), true);
+    let mut traits = ModelTraits::default();
+    let mut is_valid = true;
     for &(name, kind) in ModelTraits::FIELDS {
         let given = match kind {
             TraitKind::Flag => fields.optional(name, |value| flag(value).map(|flag| flag.to_string())),

@@ -40,7 +40,9 @@ section! {
     sample_request: optional(SAMPLE_REQUEST);
     is_verified: computed(Some(false));
     {
-        let (is_required, is_periodic, sample) = (required?, every_s?.is_some(), sample_model?);
+        let is_required = required?;
+        let is_periodic = every_s?.is_some();
+        let sample = sample_model?;
         if suspend_after?.is_some() && !is_required {
             fields.invalid("suspend_after", "needs `required: true`");
         }

@@ -88,7 +88,8 @@ fn wider(now: &str, then: &str) -> WiderAccess {
 
 #[test]
 fn a_rollback_needs_a_confirmation_exactly_if_it_lifts_a_restriction() {
-    let (model, key) = ("{name: tuned, provider: p, tenants: [acme]}", "app: web, certificate");
+    let model = "{name: tuned, provider: p, tenants: [acme]}";
+    let key = "app: web, certificate";
     for (narrow, wide, setting) in [
         (model, "{name: tuned, provider: p}", "`tenants` of model tuned"),
         (model, "{name: tuned, provider: p, tenants: [acme, small]}", "`tenants` of model tuned"),
@@ -127,7 +128,8 @@ fn a_rollback_must_not_open_a_private_model_under_another_name() {
         )
     };
     let private = "{name: own, upstream_model: tuned, provider: p, tenants: [acme]}";
-    let (wildcard, renamed) = ("{name: '*', provider: p}", "{name: tuned, provider: p}");
+    let wildcard = "{name: '*', provider: p}";
+    let renamed = "{name: tuned, provider: p}";
     let both = file(&format!("{private}, {wildcard}"));
     assert_eq!(wider(&both, &file(wildcard)).to_confirm, ["private model own through model *"]);
     assert_eq!(wider(&both, &file(renamed)).to_confirm, ["private model own through model tuned"]);

@@ -65,7 +65,8 @@ proptest! {
     ) {
         static POOL: std::sync::LazyLock<Vec<CatalogObject>> =
             std::sync::LazyLock::new(|| VARIANTS.into_iter().chain([BASE]).flat_map(objects).collect());
-        let (mut state, mut revoked) = (ReplicatedState::default(), BTreeSet::new());
+        let mut state = ReplicatedState::default();
+        let mut revoked = BTreeSet::new();
         prop_assert_eq!(change(&mut state, puts(BASE)), CommandReply::Changed(Epoch(1)));
         for round in rounds {
             let changes: Vec<_> = round.iter().map(|(at, kind)| match (at.get(&POOL), kind) {
@@ -74,7 +75,8 @@ proptest! {
             }).collect();
             let mut next = state.catalog().clone();
             changes.iter().cloned().for_each(|change| next.apply(change));
-            let (problems, indexed) = (check(&next), state.indexed_catalog().successor(next.clone()));
+            let problems = check(&next);
+            let indexed = state.indexed_catalog().successor(next.clone());
             prop_assert_eq!(indexed.problems(), &problems[..]);
             prop_assert_eq!(&indexed, &IndexedCatalog::default().successor(next.clone()));
 
@@ -89,7 +91,8 @@ proptest! {
 
 #[test]
 fn parts_take_effect_together_at_their_commit_and_survive_a_snapshot() {
-    let (mut state, mut whole) = (ReplicatedState::default(), ReplicatedState::default());
+    let mut state = ReplicatedState::default();
+    let mut whole = ReplicatedState::default();
     let all = puts(BASE);
     let (first, second) = all.split_at(4);
     for (index, changes) in [(1, second), (0, first), (1, second)] {
@@ -104,7 +107,8 @@ fn parts_take_effect_together_at_their_commit_and_survive_a_snapshot() {
 
 #[test]
 fn a_commit_that_lacks_a_part_changes_nothing() {
-    let (mut state, tenant) = (ReplicatedState::default(), puts("tenants: [{name: t}]"));
+    let mut state = ReplicatedState::default();
+    let tenant = puts("tenants: [{name: t}]");
     for upload in 1..=3 {
         apply(&mut state, part(upload, 0, &tenant));
     }
@@ -115,7 +119,8 @@ fn a_commit_that_lacks_a_part_changes_nothing() {
 
 #[test]
 fn placement_needs_a_configured_speed_only_below_level_3() {
-    let (empty, mut catalog) = (IndexedCatalog::default(), Catalog::default());
+    let empty = IndexedCatalog::default();
+    let mut catalog = Catalog::default();
     puts("models: [{name: m, serving: {placement: {weights_gb: 5}}}]")
         .into_iter()
         .for_each(|put| catalog.apply(put));
@@ -132,7 +137,8 @@ fn level_1_refuses_what_the_first_release_cannot_decode_and_lets_it_shrink() {
         catalog.providers.get_mut("p").unwrap().base_url = " ".repeat(length);
         IndexedCatalog::default().successor(catalog)
     };
-    let (small, large) = (with_url(0), with_url(MAX_SIZE_AT_LEVEL_1));
+    let small = with_url(0);
+    let large = with_url(MAX_SIZE_AT_LEVEL_1);
     let objects: Vec<_> = large.objects().collect();
     assert_eq!(large.size() + 8, codec::decoded_size(&objects));
     let refused = check_size(&small, &large, 1).unwrap_err();

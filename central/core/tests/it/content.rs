@@ -140,8 +140,8 @@ fn a_published_version_of_a_prompt_keeps_its_text() {
 fn an_older_file_keeps_the_later_versions_of_a_prompt() {
     let numbers =
         |catalog: &Catalog| Vec::from_iter(catalog.prompts.get("p").unwrap().versions.keys().copied());
-    let (older, newer) =
-        ("prompts: [{name: p, versions: {1: A}}]", "prompts: [{name: p, versions: {1: A, 2: B, 3: C}}]");
+    let older = "prompts: [{name: p, versions: {1: A}}]";
+    let newer = "prompts: [{name: p, versions: {1: A, 2: B, 3: C}}]";
     let reverted = applied(&applied(&mesh(), newer), older);
     assert_eq!(numbers(&reverted), [1, 2, 3]);
     assert_eq!(applied(&reverted, newer).prompts.get("p").unwrap().current, 3);
@@ -285,8 +285,8 @@ fn lists_are_filtered_by_the_settings_that_the_caller_sees() {
 #[test]
 fn the_mcp_dialect_needs_format_level_2() {
     let read = |text: &str| {
-        let (files, revoked) =
-            ([yaml::SourceFile { name: "f".into(), text: text.into() }], std::collections::BTreeSet::new());
+        let files = [yaml::SourceFile { name: "f".into(), text: text.into() }];
+        let revoked = std::collections::BTreeSet::new();
         yaml::read_at(1, &files, &Catalog::default(), &revoked, &|_secret| base::KeyHash([0; 32]))
     };
     let errors = read("providers: [{name: p, dialect: mcp, base_url: 'http://s'}]").unwrap_err();

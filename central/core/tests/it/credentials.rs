@@ -64,7 +64,8 @@ fn proxies_and_cloud_identities_need_level_2_and_no_credential_and_survive_an_ex
         ("preset: azure, auth: {scheme: azure_identity}", 2),
         ("auth: {scheme: azure_identity, scope: \"https://ai.azure.com/.default\"}", 2),
     ] {
-        let (mut mesh, mut copy) = (Mesh::default(), Mesh::default());
+        let mut mesh = Mesh::default();
+        let mut copy = Mesh::default();
         mesh.apply(&provider_at("https://p", more)).unwrap();
         assert_eq!(required_level(&mesh.catalog).unwrap(), level, "{more}");
         copy.apply(&yaml::export(&mesh.catalog).to_string()).unwrap();

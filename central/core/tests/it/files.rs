@@ -480,7 +480,8 @@ fn a_model_inherits_default_prices_and_the_policy_that_it_does_not_give() {
             [Flex, Priority].map(|tier| Some(price.service_price(tier)?.rates.output.0 / 1_000_000_000));
         (outputs, ["models", "web_search"].map(|field| model.request.unpriced.action_for(field)))
     };
-    let (plain, policy) = ("price: {input: 1, output: 10}", [UnpricedAction::Refuse, UnpricedAction::Allow]);
+    let plain = "price: {input: 1, output: 10}";
+    let policy = [UnpricedAction::Refuse, UnpricedAction::Allow];
     assert_eq!(inherited(plain), ([Some(5), Some(18)], policy));
     let own =
         "price: {input: 1, output: 10, service_tiers: {priority: {times: 2.5}}}, request: {unpriced: drop}";

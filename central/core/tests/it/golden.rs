@@ -47,7 +47,8 @@ fn more_commands() -> Vec<Command> {
     let name = |text: &str| text.parse::<base::Name>().unwrap();
     let decide =
         |kind| Command::Decide(Decision { id: "d".into(), by: "op".into(), reason: "why".into(), kind });
-    let (window, amount) = (Some(WindowId(5)), Amount(700));
+    let window = Some(WindowId(5));
+    let amount = Amount(700);
     vec![
         Command::Joined([NodeId(1), NodeId(2)].into()),
         decide(DecisionKind::Lost { edge: name("e1"), incarnation: Some(Incarnation(3)), refund: true }),

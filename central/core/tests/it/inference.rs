@@ -32,7 +32,8 @@ const TEXT: &str = "models:
 
 /// The errors of the parser, or else the problems that `plan` finds.
 fn problems(text: &str) -> String {
-    let (source, mut catalog) = (SourceFile { name: "f".into(), text: text.to_owned() }, Catalog::default());
+    let source = SourceFile { name: "f".into(), text: text.to_owned() };
+    let mut catalog = Catalog::default();
     match yaml::read(&[source], &catalog, &BTreeSet::new(), &|_secret| base::KeyHash([0; 32])) {
         Ok(parsed) => parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object))),
         Err(errors) => return format!("{errors:?}"),
@@ -45,7 +46,8 @@ fn the_settings_are_read_and_exported_and_need_level_2() {
     assert_eq!(problems(TEXT), "[]");
     let catalog = applied(&Catalog::default(), TEXT);
     assert_eq!(applied(&Catalog::default(), &yaml::export(&catalog).to_string()), catalog);
-    let (asr, embeddings) = (&catalog.models["asr"], &catalog.models["e"]);
+    let asr = &catalog.models["asr"];
+    let embeddings = &catalog.models["e"];
     assert_eq!(asr.policy.inference.max_audio_ms, Some(600_000));
     assert_eq!(
         embeddings.policy.inference.batching,

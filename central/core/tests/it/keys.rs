@@ -45,13 +45,16 @@ impl Mesh {
 
     /// The command that the admin API proposes for `changes`.
     fn command(&self, changes: Vec<Change>) -> Command {
-        let (base, by, note) = (self.state.epoch(), "ops".to_owned(), String::new());
+        let base = self.state.epoch();
+        let by = "ops".to_owned();
+        let note = String::new();
         let change = CatalogChange { base, changes, credentials: Vec::new(), by, note };
         keys::without_epoch(Command::ChangeCatalog(change), self.state.catalog())
     }
 
     fn plan(&self, text: &str, prune: bool) -> ResolvedChange {
-        let (source, current) = (SourceFile { name: "f".into(), text: text.into() }, self.state.catalog());
+        let source = SourceFile { name: "f".into(), text: text.into() };
+        let current = self.state.catalog();
         let hash = |secret: &[u8]| KeyHash([*secret.first().unwrap(); 32]);
         let parsed = yaml::read(&[source], current, &self.state.revoked(), &hash).unwrap();
         resolve(current, parsed, prune, &PlanContext::default())
@@ -86,7 +89,8 @@ impl Mesh {
     }
 
     fn rotating(&self, name: &str, number: u8) -> Command {
-        let (at, overlap) = (WallMs::default(), Duration::from_secs(9));
+        let at = WallMs::default();
+        let overlap = Duration::from_secs(9);
         let rotated = keys::rotate(
             self.key(name),
             &secret(number),
@@ -158,7 +162,8 @@ fn is_conflict(reply: &CommandReply) -> bool {
 #[test]
 fn mints_and_an_apply_share_an_entry_and_reach_edges_as_one_delta() {
     let mut mesh = Mesh::with(ACME);
-    let (before, apply) = (mesh.state.catalog_stamp(), mesh.plan("tenants: [{name: other}]", false).changes);
+    let before = mesh.state.catalog_stamp();
+    let apply = mesh.plan("tenants: [{name: other}]", false).changes;
     let batch = vec![mesh.minting("a", 1), mesh.command(apply), mesh.minting("b", 2), mesh.minting("b", 3)];
     let ApplyOutcome { reply: CommandReply::Batch(replies), effects, .. } = mesh.run(Command::Batch(batch))
     else {
@@ -204,7 +209,8 @@ fn a_key_that_comes_with_its_app_has_the_position_of_its_epoch_or_none() {
             expires: None,
             record: MintRecord { at: WallMs::default(), by: "ops".into(), request: None },
         };
-        let (current, app) = (mesh.state.catalog(), "default".parse::<Name>().unwrap());
+        let current = mesh.state.catalog();
+        let app = "default".parse::<Name>().unwrap();
         let complete = |tenant: &str, minted: Vec<Change>| {
             let tenant: base::TenantName = tenant.parse().unwrap();
             keys::with_owners(current, (&tenant, &app), None, minted, level).unwrap()
@@ -340,7 +346,8 @@ fn a_rollback_keeps_minted_keys_and_revives_no_secret() {
 fn a_replaced_secret_does_not_outlive_its_expiry_and_a_key_minted_again_has_a_new_budget() {
     let mut mesh = Mesh::with(ACME);
     mesh.mint("a", 1);
-    let (at, mut key) = (WallMs::from_millis, mesh.key("a").clone());
+    let at = WallMs::from_millis;
+    let mut key = mesh.key("a").clone();
     key.edit_lifecycle(|lifecycle| lifecycle.expires = Some(at(5_000)));
     let until = |now, overlap_s| {
         let overlap = Duration::from_secs(overlap_s);
@@ -386,8 +393,10 @@ fn recovery_revokes_a_minted_secret_that_an_edge_dropped_but_none_that_it_never_
 fn the_last_use_follows_receipts_by_the_minute_and_ends_with_the_key() {
     let mut mesh = Mesh::with(ACME);
     mesh.mint("a", 1);
-    let (edge, name): (Name, Name) = ("e1".parse().unwrap(), "a".parse().unwrap());
-    let (region, hello) = ("eu".parse().unwrap(), mesh.hello());
+    let edge: Name = "e1".parse().unwrap();
+    let name: Name = "a".parse().unwrap();
+    let region = "eu".parse().unwrap();
+    let hello = mesh.hello();
     mesh.run(Command::Register(Registration { edge: edge.clone(), region, hello, issued: None.into() }));
     for (first, (at, expected)) in (0..).zip([(1_000, 1_000), (60_999, 1_000), (61_000, 61_000), (5, 61_000)])
     {
@@ -452,7 +461,8 @@ fn recovery_takes_an_earlier_expiry_from_an_edge_unless_the_key_changed_since() 
     mesh.apply(&expiring("earlier", 2), false);
     let stamp = mesh.state.catalog_stamp();
     mesh.apply(&expiring("extended", 9), false);
-    let (day, state) = (|number: u64| WallMs::from_millis((number - 1) * 86_400_000), &mesh.state);
+    let day = |number: u64| WallMs::from_millis((number - 1) * 86_400_000);
+    let state = &mesh.state;
     let reported = std::collections::BTreeMap::from([1, 2, 3].map(|number| (secret(number).hash, day(5))));
     let lost = keys::lost_expiries((stamp, &reported), state.catalog(), state.history(), state.key_records());
     assert_eq!(lost, [(secret(1).hash, day(5))]);
@@ -485,7 +495,8 @@ fn a_rotation_records_its_overlap_and_an_older_export_is_told_the_fix() {
     assert_eq!((&overlap.old, &overlap.new), (&json!(null), &json!("1970-01-01T00:00:09Z")));
 
     mesh.run(mesh.rotating("ci", 3));
-    let (source, hash) = (SourceFile { name: "f".into(), text }, |_secret: &[u8]| KeyHash([0; 32]));
+    let source = SourceFile { name: "f".into(), text };
+    let hash = |_secret: &[u8]| KeyHash([0; 32]);
     let faults = yaml::read(&[source], mesh.state.catalog(), &mesh.state.revoked(), &hash).unwrap_err();
     assert!(faults[0].to_string().contains("to keep the key's current secret"), "{}", faults[0]);
 }

@@ -20,9 +20,11 @@ models:
 fn the_settings_are_read_and_exported_and_need_level_2() {
     let catalog = applied(&Catalog::default(), TEXT);
     assert_eq!(applied(&catalog, &yaml::export(&catalog).to_string()), catalog);
-    let (model, key) = (&catalog.models["m"], catalog.providers["vendor"].keys[0].extra_limits);
+    let model = &catalog.models["m"];
+    let key = catalog.providers["vendor"].keys[0].extra_limits;
     assert_eq!((key.requests_per_s, key.streams, key.tokens_per_day), (Some(2), Some(3), Some(4)));
-    let (replica, queue) = (&model.replicas[0].policy, model.policy.queue);
+    let replica = &model.replicas[0].policy;
+    let queue = model.policy.queue;
     assert_eq!(
         (replica.weight, replica.standby, replica.streams, replica.tokens_per_day),
         (3, true, Some(6), Some(7))

@@ -68,7 +68,8 @@ fn an_error_points_into_the_expression_in_every_style_of_string() {
             let text =
                 route(&format!("    rules:\n      - name: x\n        when: {when}")).replace('\n', ending);
             let before = &text[..text.find('§').unwrap()];
-            let (line, column) = (before.lines().count(), before.lines().last().unwrap().chars().count() + 1);
+            let line = before.lines().count();
+            let column = before.lines().last().unwrap().chars().count() + 1;
             let found = faults(&Catalog::default(), &text.replace('§', ""));
             let place = format!(":{line}:{column}: routes[0].rules[0].when: ");
             assert!(matches!(found.as_slice(), [only] if only.contains(&place)), "{when}: {place} {found:?}");

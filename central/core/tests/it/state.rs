@@ -226,7 +226,8 @@ fn a_budget_keeps_its_number_while_it_means_the_same() {
 fn an_edge_is_brought_forward_by_a_delta_or_gets_the_whole() {
     let mut log = Log::new();
     log.change(base_objects());
-    let (stamp, mut edge) = (log.state.catalog_stamp(), log.state.catalog().clone());
+    let stamp = log.state.catalog_stamp();
+    let mut edge = log.state.catalog().clone();
     log.change(vec![Change::Put(tenant("beta"))]);
     log.change(vec![Change::Put(key(true)), Change::Remove(ObjectId::Tenant("beta".parse().unwrap()))]);
     let steps = log.state.delta(stamp, Epoch(1)).unwrap();
@@ -398,7 +399,8 @@ fn a_key_that_goes_takes_its_credential_along_and_none_comes_without() {
     let sealed = SealedSecret { key: 1, nonce: [0; 12], ciphertext: vec![1], vault: None.into() };
     let put = |log: &mut Log, keys: &[&str], given: &[&str]| {
         let credentials = given.iter().map(|key| (of(key), sealed.clone())).collect();
-        let (base, changes) = (log.state.epoch(), vec![provider(keys)]);
+        let base = log.state.epoch();
+        let changes = vec![provider(keys)];
         let change = CatalogChange { base, changes, credentials, by: "ops".into(), note: String::new() };
         log.apply(Command::ChangeCatalog(change)).reply
     };
@@ -434,7 +436,8 @@ proptest! {
     fn equal_logs_give_equal_states_and_every_kept_epoch_can_be_made_again(
         steps in proptest::collection::vec((0u8..6, 0u8..4), 1..40),
     ) {
-        let (mut one, mut two) = (Log::new(), Log::new());
+        let mut one = Log::new();
+        let mut two = Log::new();
         let mut contents: Vec<Catalog> = vec![one.state.catalog().clone()];
         for (kind, name) in steps {
             let name = format!("t{name}");

@@ -12,7 +12,8 @@ fn an_explicit_minute_differs_from_the_default_and_both_survive_an_export() {
 models: [{name: m, provider: p, timeouts: {first_byte_ms: 60000}, response: {embedding_space: s}}]";
     let none = Catalog::default();
     let catalog = applied(&none, text);
-    let (timeouts, unset) = (catalog.models.get("m").unwrap().timeouts, Timeouts::default());
+    let timeouts = catalog.models.get("m").unwrap().timeouts;
+    let unset = Timeouts::default();
     assert_eq!((timeouts.first_byte_ms, timeouts.idle_ms), (unset.first_byte_ms - 1, unset.idle_ms));
     let exported = yaml::export(&catalog);
     assert_eq!(

@@ -10,7 +10,8 @@ use super::{PlacementProblem, ReplicaCounts};
 /// The node of each replica, given the `free` GPUs of each node and the replicas' `sizes`; `None` if they do not fit.
 #[must_use]
 pub fn pack(free: &[u8], sizes: &[u8]) -> Option<Vec<usize>> {
-    let (mut free, mut nodes) = (free.to_vec(), vec![0; sizes.len()]);
+    let mut free = free.to_vec();
+    let mut nodes = vec![0; sizes.len()];
     let mut order: Vec<_> = (0..sizes.len()).collect();
     order.sort_by_key(|replica| Reverse(sizes[*replica]));
     for replica in order {

@@ -69,7 +69,8 @@ impl PlacementProposal {
         goal: &ReplicaCounts,
     ) -> Self {
         let mut packing = GpuPacking::new(problem, &problem.running(|_| true));
-        let (before, after) = (effect(costs, &packing.counts), effect(costs, goal));
+        let before = effect(costs, &packing.counts);
+        let after = effect(costs, goal);
         let name =
             |(model, region): (usize, usize)| (problem.models[model].pool, problem.regions[region].site);
         let replicas =

@@ -71,7 +71,8 @@ proptest! {
 }
 
 fn solve(problem: &PlacementProblem, steps: u32) -> PlacementProposal {
-    let (mut search, mut rng) = (PlacementSearch::new(problem), Rng::with_seed(1));
+    let mut search = PlacementSearch::new(problem);
+    let mut rng = Rng::with_seed(1);
     (0..steps).for_each(|step| search.step(f64::from(step) / f64::from(steps), &mut || rng.u64(..)));
     search.finish()
 }

@@ -71,7 +71,8 @@ pub(crate) fn authenticate(
 ) -> Router {
     router.layer(middleware::from_fn(move |mut request: Request, next: Next| {
         request.extensions_mut().insert(CertificateIssued(issued));
-        let (admin, principal) = (Arc::clone(&admin), Principal::Certificate(certificate.clone()));
+        let admin = Arc::clone(&admin);
+        let principal = Principal::Certificate(certificate.clone());
         async move { run_as(&admin, principal, address, request, next).await }
     }))
 }

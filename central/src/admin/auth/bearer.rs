@@ -90,7 +90,8 @@ impl BearerState {
     }
 
     fn is_new_sign_in(&self, credential: KeyHash, peer: SocketAddr, now: Mono) -> bool {
-        let (mut known, key) = (self.sign_ins.lock(), (credential, peer.ip()));
+        let mut known = self.sign_ins.lock();
+        let key = (credential, peer.ip());
         if known.get(&key).is_some_and(|at| now.since(at) < SIGN_IN_INTERVAL) {
             return false;
         }
@@ -146,7 +147,8 @@ pub(crate) fn authenticate(
     peer: SocketAddr,
 ) -> Router {
     router.layer(middleware::from_fn(move |request: Request, next: Next| {
-        let (admin, slot) = (Arc::clone(&admin), Arc::clone(&slot));
+        let admin = Arc::clone(&admin);
+        let slot = Arc::clone(&slot);
         async move { run(&admin, &slot, peer, request, next).await }
     }))
 }
@@ -266,7 +268,8 @@ impl AdminState {
     pub(crate) async fn refresh_keys(&self, name: &Name, known: &Catalog) {
         self.overview.sessions.key_set_requests().add(name.clone());
         let fetched = |catalog: &Catalog| Some(catalog.issuers.get(name)?.fetched.as_ref()?.at);
-        let (before, until) = (fetched(known), self.host.now() + KEY_TIMEOUT);
+        let before = fetched(known);
+        let until = self.host.now() + KEY_TIMEOUT;
         while self.consensus.read(|state| fetched(state.catalog())) == before && self.host.now() < until {
             self.host.sleep(KEY_POLL_INTERVAL).await;
         }

@@ -118,8 +118,8 @@ models: [{name: m, provider: p}, {name: next, provider: p, status: draft}]
 budgets:
   - {name: own, tenant: acme, unit: tokens, window: day, limit: 1}
   - {name: shared, provider: p, unit: tokens, window: day, limit: 1}";
-        let (file, mut catalog) =
-            (SourceFile { name: "f".to_owned(), text: text.to_owned() }, Catalog::default());
+        let file = SourceFile { name: "f".to_owned(), text: text.to_owned() };
+        let mut catalog = Catalog::default();
         let parsed = yaml::read(&[file], &catalog, &BTreeSet::<KeyHash>::new(), &|_secret| KeyHash([0; 32]));
         parsed.unwrap().objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
         catalog

@@ -53,7 +53,8 @@ impl AdminState {
             allowed_hosts: Arc::clone(&self.allowed_hosts),
         };
         let discovery = client.discover(&issuer.url, None).await.map_err(failed)?;
-        let (settings, verifier) = (issuer.sign_in.clone().unwrap_or_default(), verifier.to_owned());
+        let settings = issuer.sign_in.clone().unwrap_or_default();
+        let verifier = verifier.to_owned();
         Ok((SignInFlow { client, issuer, settings, secret, discovery, verifier, redirect_uri }, permit))
     }
 

@@ -79,7 +79,8 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
 pub(crate) async fn serve(admin: Arc<AdminState>, listener: Option<ConsoleListener>, stop: StopToken) {
     let Some(ConsoleListener { socket, tls, site, assets }) = listener else { return };
     tracing::info!(address = %site.bound, url = %site.url, "serving the console");
-    let (host, (config, certificate)) = (admin.host.clone(), tls.unzip());
+    let host = admin.host.clone();
+    let (config, certificate) = tls.unzip();
     let _reloading = certificate.map(|certificate| {
         host.spawn("console-certificate", certificate.watch(admin.metrics.certificates())).abort_on_drop()
     });
@@ -93,10 +94,12 @@ pub(crate) async fn serve(admin: Arc<AdminState>, listener: Option<ConsoleListen
         tls: config.map(TlsAcceptor::from),
         stop: stop.clone(),
     });
-    let (table, (running, mut ended)) = (ConnectionTable::default(), mpsc::channel::<()>(1));
+    let table = ConnectionTable::default();
+    let (running, mut ended) = mpsc::channel::<()>(1);
     while let Some((stream, peer)) = accept_next(&host, &*socket, &stop).await {
-        let ((slot, evicted), server, running) =
-            (table.admit(peer.ip()), Arc::clone(&server), running.clone());
+        let (slot, evicted) = table.admit(peer.ip());
+        let server = Arc::clone(&server);
+        let running = running.clone();
         drop(host.spawn("console-connection", async move {
             tokio::select! {
                 biased;
@@ -118,7 +121,8 @@ impl ConsoleServer {
         peer: SocketAddr,
         slot: Arc<ConnectionSlot>,
     ) {
-        let (server, header_bytes) = (Arc::clone(&self), Arc::new(Semaphore::new(MAX_WAITING_HEADER_BYTES)));
+        let server = Arc::clone(&self);
+        let header_bytes = Arc::new(Semaphore::new(MAX_WAITING_HEADER_BYTES));
         let router: Router = Router::new().fallback(move |request: Request| async move {
             let mut response = server.respond(request, peer, slot, &header_bytes).await.into_response();
             for (name, value) in SECURITY_HEADERS {

@@ -52,7 +52,8 @@ async fn start(
     JsonBody(request): JsonBody<api::StartLoginRequest>,
 ) -> ApiResult<api::StartedLogin> {
     admin.admit_login(caller)?;
-    let (state, verifier) = (new_secret(&admin.host).0, new_secret(&admin.host).0);
+    let state = new_secret(&admin.host).0;
+    let verifier = new_secret(&admin.host).0;
     let (flow, _permit) =
         admin.sign_in_flow(&request.issuer, &verifier, request.port.map(redirect_uri)).await?;
     let (url, device) = match request.port {

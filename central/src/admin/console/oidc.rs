@@ -70,10 +70,12 @@ async fn start(
 ) -> Result<Response, AdminError> {
     admin.limit_sign_ins_from(&browser)?;
     let mut query = QueryReader::new(pairs)?;
-    let (issuer, next) = (query.take::<Name>("issuer")?, query.take::<String>("next")?);
+    let issuer = query.take::<Name>("issuer")?;
+    let next = query.take::<String>("next")?;
     query.finish()?;
     let issuer = admin.sign_in_issuer(issuer.as_ref())?.name;
-    let (state, verifier) = (new_secret(&admin.host).0, new_secret(&admin.host).0);
+    let state = new_secret(&admin.host).0;
+    let verifier = new_secret(&admin.host).0;
     let pending = PendingSignIn { issuer, state, verifier, next: page(next.as_deref()) };
     Ok(match Box::pin(admin.authorization_url(&browser, &pending)).await {
         Ok(url) => {

@@ -49,7 +49,8 @@ async fn own_key(
     admin.consensus.read_index().await?;
     let (catalog, records) =
         admin.consensus.read(|state| (state.shared_catalog(), state.key_records().clone()));
-    let (key, now) = (catalog.keys.get(name).ok_or_else(no_key)?, admin.consensus.wall());
+    let key = catalog.keys.get(name).ok_or_else(no_key)?;
+    let now = admin.consensus.wall();
     let since = WallMs::from_millis((now.as_millis() / DAY_MS + 1).saturating_sub(days) * DAY_MS);
     let by_day = key_usage(&admin, &by, key, since, "day").await?;
     let by_model = key_usage(&admin, &by, key, since, "model").await?;

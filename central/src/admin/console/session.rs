@@ -43,7 +43,8 @@ pub(super) async fn authenticate(
         return Ok(next.run(request).await);
     }
     check_fetch_site(request.headers())?;
-    let (hash, is_read) = (browser.session.ok_or_else(signed_out)?, actor::is_read(&request));
+    let hash = browser.session.ok_or_else(signed_out)?;
+    let is_read = actor::is_read(&request);
     let principal = admin.find_session(&hash, is_read).await?.ok_or_else(signed_out)?.principal;
     if !browser.slot.promote_caller(&principal, &admin.consensus.read(ReplicatedState::shared_catalog)) {
         return Err(AdminError::unavailable("the caller has too many connections to this node"));

@@ -84,10 +84,11 @@ async fn create_link(
     if !(1..=MAX_LINK_S).contains(&seconds) {
         return Err(AdminError::bad_request(format!("expires_in_s: must be 1 to {MAX_LINK_S} (one day)")));
     }
-    let (catalog, now) = (admin.current().await?, admin.consensus.wall());
+    let catalog = admin.current().await?;
+    let now = admin.consensus.wall();
     let source = admin.consensus.read(|state| token_hash(state, &by.principal, now));
-    let (principal, expires) =
-        (by.principal.with_bound_groups(&catalog), now.plus(Duration::from_secs(seconds)));
+    let principal = by.principal.with_bound_groups(&catalog);
+    let expires = now.plus(Duration::from_secs(seconds));
     let (code, hash) = new_secret(&admin.host);
     let scope = ConsoleCredential::scope_of(&principal, &catalog);
     let link = ConsoleCredential { principal, scope, source, is_link: true, expires };
@@ -207,7 +208,8 @@ impl AdminState {
     ) -> Result<Option<StartedSession>, AdminError> {
         self.require_majority().await?;
         let catalog = self.consensus.read(|state| state.indexed_catalog().clone());
-        let (now, address) = (self.consensus.wall(), browser.peer.ip().to_canonical());
+        let now = self.consensus.wall();
+        let address = browser.peer.ip().to_canonical();
         let find = move || {
             let key = catalog.key_with_secret(&secret)?;
             (key.accepts(&secret, now) && allows_address(&catalog, key, address)).then(|| key.name.clone())
@@ -242,7 +244,8 @@ impl AdminState {
         browser: &Browser,
         command: impl FnOnce(KeyHash, WallMs) -> ConsoleCommand,
     ) -> Result<Option<StartedSession>, AdminError> {
-        let ((secret, hash), lifetime) = (new_secret(&self.host), browser.site.session);
+        let (secret, hash) = new_secret(&self.host);
+        let lifetime = browser.site.session;
         let expires = self.consensus.wall().plus(lifetime);
         self.change_sessions(command(hash, expires)).await?;
         let Some(session) = self.find_session(&hash, true).await? else { return Ok(None) };

@@ -72,8 +72,10 @@ pub(crate) struct ConnectionSlot {
 impl ConnectionTable {
     /// Adds a new connection, which must close when the token says so.
     pub(crate) fn admit(&self, peer: IpAddr) -> (ConnectionSlot, StopToken) {
-        let ((closer, evicted), mut table) = (StopHandle::new(), self.0.lock());
-        let (id, holder) = (table.next_id, Holder::Stranger(network(peer)));
+        let (closer, evicted) = StopHandle::new();
+        let mut table = self.0.lock();
+        let id = table.next_id;
+        let holder = Holder::Stranger(network(peer));
         table.next_id += 1;
         // Also among its own group, because a load balancer gives a flood and an operator the same address.
         if let Some((victim, _has_more)) = table.victim(&holder) {
@@ -191,13 +193,14 @@ mod tests {
 
     #[test]
     fn tenants_and_strangers_behind_one_proxy_close_no_connection_of_an_operator_or_a_key() {
-        let (table, catalog) = (ConnectionTable::default(), Catalog::default());
+        let table = ConnectionTable::default();
+        let catalog = Catalog::default();
         let join = |principal: &Principal| {
             let connection = connect(&table, "192.0.2.1");
             connection.0.promote_caller(principal, &catalog).then_some(connection)
         };
-        let (operator, key) =
-            (Principal::Certificate("root".parse().unwrap()), Principal::Key("k".parse().unwrap()));
+        let operator = Principal::Certificate("root".parse().unwrap());
+        let key = Principal::Key("k".parse().unwrap());
         let good: Vec<_> = [&operator, &operator, &key].into_iter().filter_map(join).collect();
         let user = |number: u32| Principal::User {
             issuer: "sso".parse().unwrap(),
@@ -214,7 +217,8 @@ mod tests {
     fn a_tenant_with_many_callers_closes_no_connection_of_another() {
         let table = ConnectionTable::default();
         let join = |tenant: &str, caller: u32| {
-            let (connection, tenant) = (connect(&table, "192.0.2.1"), tenant.parse::<TenantName>().unwrap());
+            let connection = connect(&table, "192.0.2.1");
+            let tenant = tenant.parse::<TenantName>().unwrap();
             assert!(connection.0.promote(Holder::Member(BTreeSet::from([tenant]), caller.to_string())));
             connection
         };

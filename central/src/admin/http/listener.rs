@@ -61,10 +61,12 @@ pub(crate) async fn serve(
         host.spawn("admin-certificate", certificate.watch(server.admin.metrics.certificates()))
             .abort_on_drop()
     });
-    let (table, (running, mut ended)) = (ConnectionTable::default(), mpsc::channel::<()>(1));
+    let table = ConnectionTable::default();
+    let (running, mut ended) = mpsc::channel::<()>(1);
     while let Some((stream, peer)) = accept_next(&host, &*listener, &stop).await {
-        let ((slot, evicted), server, running) =
-            (table.admit(peer.ip()), Arc::clone(&server), running.clone());
+        let (slot, evicted) = table.admit(peer.ip());
+        let server = Arc::clone(&server);
+        let running = running.clone();
         drop(host.spawn("admin-connection", async move {
             tokio::select! {
                 biased;
@@ -82,7 +84,8 @@ pub(crate) async fn serve(
 
 impl AdminServer {
     async fn serve_connection(&self, stream: ByteStream, peer: SocketAddr, slot: ConnectionSlot) {
-        let (admin, router) = (Arc::clone(&self.admin), self.router.clone());
+        let admin = Arc::clone(&self.admin);
+        let router = self.router.clone();
         let is_open = admin.accepts_bearers();
         let acceptor = if is_open { &self.with_optional_certificate } else { &self.with_certificate };
         let stream = match admin.host.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {

@@ -193,7 +193,8 @@ impl Route {
         schema: SchemaSource,
         description: &str,
     ) -> &mut Self {
-        let (name, description) = (name.to_owned(), description.to_owned());
+        let name = name.to_owned();
+        let description = description.to_owned();
         self.params.push(Parameter { location, name, description, schema });
         self
     }

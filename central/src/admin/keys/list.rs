@@ -48,7 +48,8 @@ async fn list(
     Extension(by): ActorExtension,
     QueryParams(parameters): QueryParams,
 ) -> ApiResult<KeyPage> {
-    let (query, reach) = (KeyQuery::parse(parameters)?, by.grants.reach(Permission::ReadConfig));
+    let query = KeyQuery::parse(parameters)?;
+    let reach = by.grants.reach(Permission::ReadConfig);
     admin.consensus.read_index().await?;
     let (catalog, records) =
         admin.consensus.read(|state| (state.indexed_catalog().clone(), state.key_records().clone()));
@@ -187,8 +188,8 @@ mod tests {
 
     /// The names on a page, then `>` and the cursor; `None` for an invalid query.
     fn page(query: &str, reach: &Reach) -> Option<String> {
-        let (source, mut catalog) =
-            (yaml::SourceFile { name: "t".into(), text: KEYS.into() }, Catalog::default());
+        let source = yaml::SourceFile { name: "t".into(), text: KEYS.into() };
+        let mut catalog = Catalog::default();
         let parsed = yaml::read(&[source], &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
         catalog.apply(Change::set_owner(ObjectId::Key("b1".parse().unwrap()), Owner::Api));

@@ -31,7 +31,8 @@ mod tests {
     #[test]
     fn only_the_current_strong_tag_or_a_star_matches() {
         let object = json!({"name": "acme", "weight": 1});
-        let (tag, older) = (etag(&object), etag(&json!({"name": "acme", "weight": 2})));
+        let tag = etag(&object);
+        let older = etag(&json!({"name": "acme", "weight": 2}));
         let meets =
             |value: &str| is_met(&HeaderMap::from_iter([(IF_MATCH, value.parse().unwrap())]), &object);
         assert!(is_met(&HeaderMap::new(), &object));

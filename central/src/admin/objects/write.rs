@@ -262,7 +262,8 @@ impl AdminState {
             self.plan_object(by, write, &current, level).await?;
         let credentials = self.new_credentials(&credentials)?;
         plan.credentials = credentials.iter().map(|credential| credential.of.clone()).collect();
-        let (text, object) = (plan.to_string(), objects::export(&next, &write.reach, &write.id));
+        let text = plan.to_string();
+        let object = objects::export(&next, &write.reach, &write.id);
         if plan.is_empty() {
             // The plan of an earlier proposal stays, because that proposal may be the reason.
             let mut outcome = outcome.lock();

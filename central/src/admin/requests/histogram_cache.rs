@@ -43,7 +43,8 @@ impl HistogramCache {
         now: WallMs,
         mut store: impl FnMut(ReceiptSearch) -> F,
     ) -> Result<ReceiptMatches, E> {
-        let (histogram, mut counted) = (self.get(&search, now), None);
+        let histogram = self.get(&search, now);
+        let mut counted = None;
         let count = async {
             let found = store(search.clone()).await?;
             let found = counted.insert(found);
@@ -136,7 +137,8 @@ mod tests {
 
     /// The histogram's total when the store has `stored` matches.
     fn total(cache: &HistogramCache, search: ReceiptSearch, second: u64, stored: u64) -> u64 {
-        let (searched_to, mut counted) = (Some((at(second), RequestId(0))), false);
+        let searched_to = Some((at(second), RequestId(0)));
+        let mut counted = false;
         let store = |search: ReceiptSearch| {
             counted = !search.skips_counts;
             let counts = counted.then_some((search.to, MatchCounts { complete: stored, failed: 0 }));
@@ -162,7 +164,8 @@ mod tests {
 
     #[test]
     fn pages_share_a_histogram_but_other_readers_filters_and_ranges_do_not() {
-        let (cache, first) = (HistogramCache::default(), last_minute(100));
+        let cache = HistogramCache::default();
+        let first = last_minute(100);
         total(&cache, first.clone(), 100, 5_000);
         let next_page = ReceiptSearch { before: Some((at(90), RequestId(7))), limit: 9, ..first.clone() };
         assert_eq!(total(&cache, next_page, 103, 1), 5_000);
@@ -182,7 +185,8 @@ mod tests {
     #[tokio::test]
     async fn concurrent_searches_share_the_first_count_that_succeeds() {
         for failures in [0, 1] {
-            let (cache, counts_begun) = (HistogramCache::default(), &Cell::new(0));
+            let cache = HistogramCache::default();
+            let counts_begun = &Cell::new(0);
             let store = |search: ReceiptSearch| async move {
                 if search.skips_counts {
                     return Ok(ReceiptMatches::default());

@@ -139,7 +139,8 @@ mod tests {
     }
 
     fn edge(name: &str) -> NodeAddr {
-        let (name, region) = (name.parse().unwrap(), "eu".parse().unwrap());
+        let name = name.parse().unwrap();
+        let region = "eu".parse().unwrap();
         NodeAddr { name, role: Role::Edge, region, mesh: ([127, 0, 0, 1], 1).into() }
     }
 
@@ -161,7 +162,8 @@ mod tests {
 
     fn receipts(ends: &[u64]) -> ReceiptMatches {
         let receipt = |end: &u64| {
-            let (request, at) = (RequestId((*end).into()), WallMs::from_millis(*end));
+            let request = RequestId((*end).into());
+            let at = WallMs::from_millis(*end);
             (edge("e").name, Receipt::blank(ReceiptKind::Call, request, at, edge("e").region))
         };
         let counts = [(WallMs::default(), MatchCounts { complete: 0, failed: ends.len() as u64 })].into();
@@ -188,7 +190,8 @@ mod tests {
     #[test]
     fn a_request_with_a_receipt_appears_once_with_the_details_of_its_edge() {
         let mut merged = MergedSearch::new(&query());
-        let (kept_from, logged_from) = (WallMs::from_millis(8), Some(WallMs::default()));
+        let kept_from = WallMs::from_millis(8);
+        let logged_from = Some(WallMs::default());
         merged.add_edge(edge("a"), Some(SearchReply { kept_from, logged_from, ..reply(&[9]) }));
         let response = merged.finish(Ok(receipts(&[9, 5])), &Reach::Mesh);
 

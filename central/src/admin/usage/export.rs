@@ -59,7 +59,8 @@ async fn export(
              the oldest retained receipt",
         ));
     }
-    let (mut end, mut more) = (batch.upto.max(batch.pruned_upto), batch.receipts.len() >= scanned);
+    let mut end = batch.upto.max(batch.pruned_upto);
+    let mut more = batch.receipts.len() >= scanned;
     let is_wanted = |stored: &PositionedReceipt| {
         let of = stored.receipt.tenant_id();
         reach.includes_id(&of, &catalog) && tenant.as_ref().is_none_or(|tenant| *tenant == of.name)
@@ -104,7 +105,8 @@ fn resume_after(
         return Ok(place);
     }
     // Eras never decrease along the log, so bisection finds the last entry that is not of a later one.
-    let (mut kept, mut later) = (0, entry.min(head).0);
+    let mut kept = 0;
+    let mut later = entry.min(head).0;
     while kept + 1 < later {
         let middle = kept.midpoint(later);
         if era_of(Revision(middle)) > era {

@@ -23,7 +23,8 @@ pub(super) async fn unknown(
 ) -> Result<Vec<UnknownFilter>, AdminError> {
     let mut unknown = Vec::new();
     for (dimension, value) in filters.into_iter().filter(|(_dimension, value)| !value.is_empty()) {
-        let (catalog, reach) = (admin.consensus.read(ReplicatedState::shared_catalog), reach.clone());
+        let catalog = admin.consensus.read(ReplicatedState::shared_catalog);
+        let reach = reach.clone();
         let visible = UsageParams::default().within(&reach, &catalog).filter;
         let listing = admin.host.compute(move || configured(&access::view(&reach, &catalog), dimension));
         let Some(mut known) = listing.await.map_err(|_gone| UsageError::Stopping)? else { continue };

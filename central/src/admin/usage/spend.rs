@@ -197,7 +197,8 @@ fn csv(report: &api::SpendReport, currency: Option<&DisplayCurrency>) -> String 
         let ReceiptTotal { calls, attempts, estimated, input, cached_input, output, cost, saved, .. } = row.total.sums;
         let caching = if has_caching { prompt_cache_cells(&row.total) } else { String::new() };
         let saved = if has_savings { format!(",{}", decimal::text(NanoUsd(saved.0))) } else { String::new() };
-        let (value, dollars) = (text_cell(row.value.as_deref().unwrap_or_default()), decimal::text(NanoUsd(cost)));
+        let value = text_cell(row.value.as_deref().unwrap_or_default());
+        let dollars = decimal::text(NanoUsd(cost));
         let previous = row.previous.map(|total| decimal::text(NanoUsd(total.sums.cost))).unwrap_or_default();
         let converted = currency.map(|to| format!(",{}", convert(cost, to))).unwrap_or_default();
         format!(

@@ -9,7 +9,8 @@ use super::*;
 #[tokio::test]
 async fn a_member_that_the_first_order_never_reached_hears_the_next() {
     let members = MemberPair::new();
-    let (network, heard) = (members.network(), members.ignore_requests(1));
+    let network = members.network();
+    let heard = members.ignore_requests(1);
     let request = TransferLeaderRequest::new(Vote::new(3, 1), 2, None);
     let mut peer = network.peer(2, &MemberAddr(members.second.clone()), StreamClass::Log);
     let agreed = peer.transfer_leader(request.clone(), RPCOption::new(Duration::from_secs(1))).await;
@@ -28,7 +29,8 @@ struct MemberPair {
 
 impl MemberPair {
     fn new() -> Self {
-        let (host, day) = (Host::real(), Duration::from_secs(24 * 3_600));
+        let host = Host::real();
+        let day = Duration::from_secs(24 * 3_600);
         let authority = pki::create_authority(&host, &"test".parse().unwrap(), day).unwrap();
         let endpoint = |node: &str| {
             let who = format!("portolan://test/central/eu/{node}").parse().unwrap();
@@ -37,7 +39,8 @@ impl MemberPair {
                 NodeCredentials::from_pem(&host, &issued.certificate, &issued.key, &authority.certificate);
             MeshEndpoint::bind(&host, "127.0.0.1:0".parse().unwrap(), credentials.unwrap()).unwrap()
         };
-        let (first, listening) = (endpoint("c1"), endpoint("c2"));
+        let first = endpoint("c1");
+        let listening = endpoint("c2");
         let second = NodeAddr {
             name: "c2".parse().unwrap(),
             role: Role::Central,

@@ -138,7 +138,8 @@ impl LogWriter {
 
     /// The number of changes that fit in one append. A purge ends the batch.
     fn batch_len(&self, writes: &[QueuedWrite]) -> usize {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for write in writes {
             bytes += write.size();
             if count > 0 && bytes > self.wal.max_append() {

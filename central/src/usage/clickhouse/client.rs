@@ -167,7 +167,8 @@ impl ClickHouseClient {
         let days = export.receipts.iter().map(|placed| row::day(placed.receipt.at));
         let (Some(first), Some(last)) = (days.clone().min(), days.max()) else { return Ok(0) };
         let table = self.table("");
-        let (after, upto) = (export.after, export.upto);
+        let after = export.after;
+        let upto = export.upto;
         self.query_number(format!(
             "SELECT uniqExact(place) FROM {table} WHERE day >= '{first}' AND day <= '{last}' AND era = {era} \
              AND place > {after} AND place <= {upto} FORMAT TabSeparated"

@@ -82,7 +82,8 @@ pub(super) fn write(
     batch: &str,
     placed: &PositionedReceipt,
 ) -> Result<(), serde_json::Error> {
-    let (receipt, usage) = (&placed.receipt, &placed.receipt.usage);
+    let receipt = &placed.receipt;
+    let usage = &placed.receipt.usage;
     let dimensions = Dimensions::of(receipt);
     let of = |dimension| dimensions.text(dimension);
     let charges: Vec<ChargeColumn> = receipt.charges.iter().map(charge_column).collect();

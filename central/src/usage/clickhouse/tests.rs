@@ -176,7 +176,9 @@ impl Server {
             let digits = query.split(behind).nth(1).unwrap();
             digits.split(' ').next().unwrap().parse().unwrap()
         };
-        let (after, upto, era) = (number("place > "), number("place <= "), number("era = "));
+        let after = number("place > ");
+        let upto = number("place <= ");
+        let era = number("era = ");
         let table = self.table.lock();
         let places =
             table.rows.iter().filter(|row| row["era"] == era).map(|row| row["place"].as_u64().unwrap());
@@ -268,7 +270,8 @@ async fn over_tls_a_server_of_the_named_authority_gets_receipts_and_no_other_hea
     bill(consensus.clone(), "edge".parse().unwrap(), 2, 10).await;
     let authority =
         |mesh: &str| pki::create_listener_authority(&one.host, &mesh.parse().unwrap(), DAY).unwrap();
-    let (ours, another) = (authority("ours"), authority("another"));
+    let ours = authority("ours");
+    let another = authority("another");
     let trusted = one.dir.path().join("rows.pem");
     let pem = ours.certificate.clone();
     runtime::write_atomic(one.host.disk().as_ref(), &trusted, pem.into()).await.unwrap();

@@ -62,7 +62,8 @@ impl ClickHouseStore {
         edge: &Name,
         batch: ReceiptBatch,
     ) -> Result<Option<ReceiptBatch>, ProposeError> {
-        let (began, is_large) = (self.host.now(), batch.receipts.len() >= LARGE_BATCH);
+        let began = self.host.now();
+        let is_large = batch.receipts.len() >= LARGE_BATCH;
         let command = self.stage(consensus, edge, batch).await?;
         if let Command::Receipts { batch, .. } = command {
             return Ok(Some(batch));
@@ -102,7 +103,8 @@ impl ClickHouseStore {
         }
         batch.receipts.drain(..known);
         batch.first += known as u64;
-        let (name, day) = (edge.clone(), consensus.wall().as_millis() / DAY_MS);
+        let name = edge.clone();
+        let day = consensus.wall().as_millis() / DAY_MS;
         let encoding = self.host.compute(move || {
             let staged = StagedBatch::of(era, &name, &batch);
             let encoded =
@@ -135,7 +137,8 @@ impl ClickHouseStore {
             if was_failing {
                 rows.push(probe_row(consensus.wall().as_millis() / DAY_MS));
             }
-            let (owner, rows) = (consensus.read(|state| state.usage_store().progress.owner), rows.concat());
+            let owner = consensus.read(|state| state.usage_store().progress.owner);
+            let rows = rows.concat();
             let failure = match self.host.timeout(INSERT_TIMEOUT, self.insert_staged(owner, &rows)).await {
                 Ok(inserted) => inserted.err().map(|error| error.to_string()),
                 Err(_late) => {

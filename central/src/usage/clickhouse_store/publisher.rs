@@ -72,9 +72,11 @@ impl Publisher {
 
     /// Never returns.
     pub(super) async fn run(mut self) {
-        let (host, mut failures) = (self.store.host.clone(), 0_u32);
+        let host = self.store.host.clone();
+        let mut failures = 0_u32;
         loop {
-            let (began, is_leader) = (host.now(), self.consensus.is_leader());
+            let began = host.now();
+            let is_leader = self.consensus.is_leader();
             let stepped = if is_leader { Box::pin(self.step()).await } else { Ok(self.follow()) };
             let behind = if is_leader { self.usage.unpublished(&self.consensus).await } else { 0 };
             self.report(stepped.as_ref().err(), behind);
@@ -154,7 +156,8 @@ impl Publisher {
             Ok((staged, totals, upto))
         });
         let (receipts, totals, upto) = summing.await?;
-        let (count, is_caught_up) = (receipts.len() as u64, upto == progress.head);
+        let count = receipts.len() as u64;
+        let is_caught_up = upto == progress.head;
         let (cache, cached_upto) = std::mem::take(&mut self.totals);
         let cache = if cached_upto == progress.published { cache } else { TotalCache::default() };
         let step = PublishedStep { after: progress.published, upto, count, is_caught_up, totals };
@@ -177,7 +180,8 @@ impl Publisher {
 
     /// The next unpublished receipts of the embedded store. It has no others up to the batch's end.
     async fn read_logged(&self, progress: &StoreProgress) -> Result<ExportBatch, UsageError> {
-        let (after, last) = (progress.published, usage_store::entry(progress.logged_head));
+        let after = progress.published;
+        let last = usage_store::entry(progress.logged_head);
         if after >= progress.logged_head {
             return Ok(ExportBatch { upto: u64::MAX, ..ExportBatch::default() });
         }
@@ -246,9 +250,11 @@ impl Tables<'_> {
     ) -> Result<TotalCache, UsageError> {
         let receipts = self.without_redelivered(&scope, receipts).await?;
         let encoding = self.compute(move || {
-            let (mut rows, mut groups) = (Vec::with_capacity(receipts.len() * ROW_BYTES), BTreeMap::new());
+            let mut rows = Vec::with_capacity(receipts.len() * ROW_BYTES);
+            let mut groups = BTreeMap::new();
             for one in receipts {
-                let (era, dimensions) = (scope.era_of(one.place), Dimensions::of(&one.receipt));
+                let era = scope.era_of(one.place);
+                let dimensions = Dimensions::of(&one.receipt);
                 let columns = dimension_columns(&dimensions, false);
                 put_receipt(&mut rows, era, &one, &columns)?;
                 // The checksum only makes comparisons short.

@@ -57,7 +57,8 @@ impl Tables<'_> {
         request: RequestId,
         limit: usize,
     ) -> Result<Vec<(Name, Receipt)>, UsageError> {
-        let (is_request, arrival) = (format!("request = '{request}'"), arrival_ms(request));
+        let is_request = format!("request = '{request}'");
+        let arrival = arrival_ms(request);
         let nearby = ended(arrival.saturating_sub(DAY_MS), arrival.saturating_add(2 * DAY_MS));
         let mut found = self.first(&format!("{is_request} AND {nearby}"), "era, place", limit).await?;
         // The id has the time of the edge's clock, which may have been wrong.
@@ -68,7 +69,8 @@ impl Tables<'_> {
     }
 
     pub(in crate::usage) async fn list(&self, query: &ReceiptQuery) -> Result<ReceiptPage, UsageError> {
-        let (filter, mut conditions) = (&query.filter, sql::and_filter(&query.filter));
+        let filter = &query.filter;
+        let mut conditions = sql::and_filter(&query.filter);
         let mut end = filter.until.map_or(u64::MAX, WallMs::as_millis);
         if let Some(ListingCursor { at, place }) = query.after {
             end = end.min(at.as_millis().saturating_add(1));
@@ -90,7 +92,8 @@ impl Tables<'_> {
     ) -> Result<ReceiptMatches, UsageError> {
         let mut conditions = format!(" AND calls = 1{}", sql::and_tenants(search.tenants.as_ref()));
         conditions.extend(search.terms.iter().map(sql::and_term));
-        let (from, mut end) = (search.from.as_millis(), search.to.as_millis().saturating_add(1));
+        let from = search.from.as_millis();
+        let mut end = search.to.as_millis().saturating_add(1);
         let counting = format!(
             "SELECT intDiv(at_ms, {length}) * {length} AS v, sum(outcome = 'complete'), sum(outcome != 'complete') \
              FROM {} FINAL WHERE {}{conditions} GROUP BY v",
@@ -147,7 +150,8 @@ impl Tables<'_> {
         if after >= scope.progress.published {
             return Ok(0);
         }
-        let (table, rows) = (self.name(Table::Receipts), scope.between(after, scope.progress.published));
+        let table = self.name(Table::Receipts);
+        let rows = scope.between(after, scope.progress.published);
         let query =
             format!("SELECT count() FROM (SELECT DISTINCT place FROM {table} WHERE {rows} LIMIT {max})");
         self.select(query).await?.number()
@@ -168,8 +172,9 @@ impl Tables<'_> {
         after: u64,
         limit: usize,
     ) -> Result<Vec<PositionedReceipt>, UsageError> {
-        let (mut after, mut span, mut found) =
-            (after.max(scope.progress.pruned), FIRST_LOOK_AHEAD, Vec::new());
+        let mut after = after.max(scope.progress.pruned);
+        let mut span = FIRST_LOOK_AHEAD;
+        let mut found = Vec::new();
         while found.len() < limit && after < scope.progress.published {
             let upto = after.saturating_add(span).min(scope.progress.published);
             let more = self.first(&scope.between(after, upto), "place", limit - found.len()).await?;
@@ -187,7 +192,8 @@ impl Tables<'_> {
         ties: &str,
         limit: usize,
     ) -> Result<Vec<PositionedReceipt>, UsageError> {
-        let (latest, order) = (end.min(self.store.host.wall().as_millis()), format!("at_ms DESC, {ties}"));
+        let latest = end.min(self.store.host.wall().as_millis());
+        let order = format!("at_ms DESC, {ties}");
         let mut found = Vec::new();
         for span in LOOK_BACK_MS {
             let start = latest.saturating_sub(span).max(from);
@@ -207,7 +213,8 @@ impl Tables<'_> {
         order: &str,
         limit: usize,
     ) -> Result<Vec<PositionedReceipt>, UsageError> {
-        let (table, mut fetched) = (self.name(Table::Receipts), limit.max(1));
+        let table = self.name(Table::Receipts);
+        let mut fetched = limit.max(1);
         loop {
             let query = format!(
                 "SELECT {RECEIPT_COLUMNS} FROM {table} WHERE {condition} ORDER BY {order} LIMIT {fetched}"

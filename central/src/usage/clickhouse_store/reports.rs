@@ -26,7 +26,8 @@ impl Tables<'_> {
         scope: &ReadScope,
         query: UsageQuery,
     ) -> Result<TotalsPage, UsageError> {
-        let (filter, by) = (&query.filter, &query.by);
+        let filter = &query.filter;
+        let by = &query.by;
         let first = filter.since.map_or(0, |since| since.as_millis() / HOUR_MS);
         let end = filter.until.map_or(ALL_HOURS.end, |until| until.as_millis().div_ceil(HOUR_MS));
         let source = self.source(by, filter, &[(first..end, Grain::Day)]);
@@ -45,7 +46,8 @@ impl Tables<'_> {
                     false => rows.text(),
                 };
                 let values = query.by.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-                let (count, total) = (rows.number()?, read_total(&mut rows)?);
+                let count = rows.number()?;
+                let total = read_total(&mut rows)?;
                 groups.extend((count > 0).then_some((values, total)));
             }
             if groups.len() > MAX_GROUPS {
@@ -116,7 +118,8 @@ impl Tables<'_> {
         let mut rows = self.select(format!("SELECT hour, {} {source} GROUP BY hour", sql::sums(""))).await?;
         let mut steps = vec![PeriodTotals::default(); starts.len()];
         while rows.has_more() {
-            let (hour, total) = (rows.number()?, read_total(&mut rows)?);
+            let hour = rows.number()?;
+            let total = read_total(&mut rows)?;
             let is_previous = hour < query.hours.start;
             let hour = if is_previous { hour.saturating_add(length) } else { hour };
             if let Some(step) = steps.get_mut(step_of(starts, hour)) {
@@ -130,10 +133,12 @@ impl Tables<'_> {
     /// The groups of the requested ranks, and the number of all groups.
     async fn spend_groups(&self, query: &SpendQuery) -> Result<(Vec<SpendGroup>, usize), UsageError> {
         let periods = [(previous(query), Grain::Day), (query.hours.clone(), Grain::Day)];
-        let (value, source) = (sql::value(query.by), self.source(&[query.by], &query.filter, &periods));
+        let value = sql::value(query.by);
+        let source = self.source(&[query.by], &query.filter, &periods);
         let [now, before] = [">=", "<"].map(|is| format!(" * (hour {is} {})", query.hours.start));
         let order = [format!("cost_nano{now}"), format!("calls{now}"), format!("cost_nano{before}")];
-        let (skipped, wanted) = (query.ranks.start.min(MAX_RANK), query.ranks.len().min(MAX_RANK));
+        let skipped = query.ranks.start.min(MAX_RANK);
+        let wanted = query.ranks.len().min(MAX_RANK);
         let select = format!(
             "SELECT {value} AS v, {}, {} {source} GROUP BY v ORDER BY {}, v LIMIT {skipped}, {}",
             sql::sums(&now),
@@ -141,7 +146,8 @@ impl Tables<'_> {
             sql::list(order.map(|of| sql::sum(&of) + " DESC")),
             wanted.saturating_add(1),
         );
-        let (mut rows, mut groups) = (self.select(select).await?, Vec::new());
+        let mut rows = self.select(select).await?;
+        let mut groups = Vec::new();
         while rows.has_more() {
             let value = rows.text()?;
             let totals = PeriodTotals { current: read_total(&mut rows)?, previous: read_total(&mut rows)? };
@@ -176,7 +182,9 @@ impl Tables<'_> {
         let mut rows = self.select(select).await?;
         groups.iter_mut().for_each(|group| group.costs = vec![0; starts.len()]);
         while rows.has_more() {
-            let (value, hour, cost) = (rows.text()?, rows.number()?, rows.number()?);
+            let value = rows.text()?;
+            let hour = rows.number()?;
+            let cost = rows.number()?;
             let group = groups.iter_mut().find(|group| group.value == value);
             if let Some(sum) = group.and_then(|group| group.costs.get_mut(step_of(starts, hour))) {
                 *sum = sum.saturating_add(cost);

@@ -77,7 +77,8 @@ impl Tables<'_> {
             self.name(table),
             crate::usage::clickhouse::day(time)
         );
-        let (mut rows, mut days) = (self.select(query).await?, Vec::new());
+        let mut rows = self.select(query).await?;
+        let mut days = Vec::new();
         while rows.has_more() {
             days.push((rows.number()?, rows.number()?));
         }

@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn values_are_read_back_and_a_cut_row_is_an_error() {
         for length in [0, 1, 127, 128, 16_383, 16_384] {
-            let (text, mut row) = ("x".repeat(length), Vec::new());
+            let text = "x".repeat(length);
+            let mut row = Vec::new();
             put_bytes(&mut row, text.as_bytes());
             put_number(&mut row, u64::MAX - 1);
             let read = |end: usize| -> Result<_, UsageError> {
@@ -103,7 +104,8 @@ mod tests {
     #[test]
     fn no_response_yields_more_bytes_than_it_has() {
         fuzzing::check_text(&["\x03abc\x00\x01é", "<html>Bad gateway</html>"], |text| {
-            let (mut rows, mut total) = (RowReader::new(text.as_bytes().to_vec().into()), 0);
+            let mut rows = RowReader::new(text.as_bytes().to_vec().into());
+            let mut total = 0;
             while let Ok(bytes) = rows.bytes() {
                 total += bytes.len() + 1;
             }

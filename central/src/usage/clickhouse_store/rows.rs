@@ -102,7 +102,8 @@ pub(super) fn put_receipt(
     stored: &PositionedReceipt,
     dimensions: &[u8],
 ) -> Result<(), UsageError> {
-    let (receipt, taken) = (&stored.receipt, stored.taken.as_millis());
+    let receipt = &stored.receipt;
+    let taken = stored.taken.as_millis();
     let at = receipt.at.as_millis();
     put_date(out, taken / DAY_MS);
     let duration = at.saturating_sub(arrival_ms(receipt.request));
@@ -119,7 +120,8 @@ pub(super) fn put_receipt(
 }
 
 pub(super) fn read_receipt(rows: &mut RowReader) -> Result<PositionedReceipt, UsageError> {
-    let (place, taken) = (rows.number()?, base::WallMs::from_millis(rows.number()?));
+    let place = rows.number()?;
+    let taken = base::WallMs::from_millis(rows.number()?);
     let edge = rows.text()?.parse().map_err(|_invalid| malformed())?;
     let mut receipt = read_encoded(rows)?;
     // As in `Dimensions::of`: no provider bills a cache hit.

@@ -184,7 +184,8 @@ impl ClickHouseStore {
         let is_shared = engine.starts_with("Replicated") || engine.starts_with("Shared");
         let mut quorum = 0;
         if is_shared && !is_modern {
-            let (database, table) = (quote(&self.config.database), quote(&Table::Totals.name(&self.config)));
+            let database = quote(&self.config.database);
+            let table = quote(&Table::Totals.name(&self.config));
             let replicas = format!(
                 "SELECT toUInt64(total_replicas) FROM system.replicas WHERE database = {database} AND table = {table}"
             );
@@ -245,7 +246,8 @@ impl ClickHouseStore {
                 .select(format!("SELECT {} FROM {} LIMIT 1", table.column_names(), tables.name(table)))
                 .await?;
         }
-        let (tables, mut row) = (self.inspect().await?, Vec::new());
+        let tables = self.inspect().await?;
+        let mut row = Vec::new();
         tables.check_unclaimed(owner).await?;
         put_number(&mut row, owner);
         tables.insert(Table::Owner, &row).await
@@ -255,7 +257,8 @@ impl ClickHouseStore {
 impl Tables<'_> {
     /// `None` if the table does not exist.
     async fn engine(&self, table: Table) -> Result<Option<String>, UsageError> {
-        let (database, name) = (quote(&self.store.config.database), quote(&table.name(&self.store.config)));
+        let database = quote(&self.store.config.database);
+        let name = quote(&table.name(&self.store.config));
         let query = format!("SELECT engine FROM system.tables WHERE database = {database} AND name = {name}");
         let mut rows = self.select(query).await?;
         if rows.has_more() { rows.text().map(Some) } else { Ok(None) }
@@ -285,7 +288,8 @@ impl Tables<'_> {
 
     async fn marks(&self) -> Result<Vec<u64>, UsageError> {
         let query = format!("SELECT DISTINCT owner FROM {} LIMIT 2", self.name(Table::Owner));
-        let (mut rows, mut marks) = (self.select(query).await?, Vec::new());
+        let mut rows = self.select(query).await?;
+        let mut marks = Vec::new();
         while rows.has_more() {
             marks.push(rows.number()?);
         }

@@ -124,7 +124,8 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
         handler,
     );
     let url = format!("http://{}", other.address());
-    let (node, plain) = (TestNode::start(&url, None).await, TestNode::start(&url, None).await);
+    let node = TestNode::start(&url, None).await;
+    let plain = TestNode::start(&url, None).await;
     assert!(node.publish().await.unwrap_err().to_string().contains("HTTP interface"));
     node.propose(UsageStoreCommand::Begin { history: 0 }).await;
     let after = node.progress().head;
@@ -148,8 +149,8 @@ async fn totals_count_once_and_receipts_take_the_log_while_the_server_fails() {
     assert_eq!((node.progress().staged_count, node.progress().logged_head), (300, node.progress().head));
 
     // The first step ends within a batch, and a deposed leader's step overlaps it.
-    let (cut, head) =
-        (node.consensus.read(|state| state.usage_store().staged[0].place + 69), node.progress().head);
+    let cut = node.consensus.read(|state| state.usage_store().staged[0].place + 69);
+    let head = node.progress().head;
     for (after, upto, positions, left) in
         [(after, cut, 0..70, 230), (after, head, 0..300, 230), (cut, head, 70..300, 0)]
     {
@@ -256,7 +257,8 @@ async fn at_clickhouse_a_receipt_that_is_delivered_again_after_a_restore_counts_
     node.publish().await.unwrap();
     let era = Era((receipt(15).at.as_millis() / 1_000 + 1).try_into().unwrap());
     let eras = vec![base::Stamp { era, revision: base::Revision(0) }];
-    let (scope, taken) = (ReadScope { eras, progress: node.progress() }, node.store.host.wall());
+    let scope = ReadScope { eras, progress: node.progress() };
+    let taken = node.store.host.wall();
     let tables = node.store.open(scope.progress.owner).await.unwrap();
     for _leader in 0..2 {
         let again = (5..15).map(|place| usage_store::PositionedReceipt {
@@ -317,7 +319,8 @@ macro_rules! assert_same {
 }
 
 async fn compare_reports(node: &TestNode, rng: &mut Rng) {
-    let (totals, spend) = (random::totals(rng), random::spend(rng));
+    let totals = random::totals(rng);
+    let spend = random::spend(rng);
     assert_same!(node, totals, |view, asked| view.totals(&asked), view.totals(asked));
     assert_same!(node, spend, |view, asked| view.spend(&asked), view.spend(asked));
     let of = [Dimension::Tenant, Dimension::Key, Dimension::Tag][rng.usize(..3)];
@@ -328,7 +331,8 @@ async fn compare_reports(node: &TestNode, rng: &mut Rng) {
 async fn compare_receipts(node: &TestNode, rng: &mut Rng, sample: &usage_store::PositionedReceipt) {
     let search = random::search(rng, &sample.receipt);
     assert_same!(node, search, |view, asked| view.search(&asked), view.search(asked));
-    let (request, after) = (sample.receipt.request, if rng.u8(..8) == 0 { 0 } else { sample.place });
+    let request = sample.receipt.request;
+    let after = if rng.u8(..8) == 0 { 0 } else { sample.place };
     assert_same!(node, sample, |view, _asked| view.receipts_of(request, 5), view.receipts_of(request, 5));
     let limits = ExportLimits { receipts: rng.usize(1..200), bytes: rng.usize(..400_000) };
     assert_same!(

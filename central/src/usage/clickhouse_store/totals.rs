@@ -105,7 +105,8 @@ impl TotalUpdates {
     /// Removes the totals whose period ends before `hour`, and returns rows that replace what is stored of them.
     pub(super) fn take_rows_before(&mut self, hour: u64) -> Vec<u8> {
         let first_kept = TotalKey { last_hour: hour, grain: Grain::Detail, era: Era(0), columns: Vec::new() };
-        let (kept, mut rows) = (self.0.split_off(&first_kept), Vec::new());
+        let kept = self.0.split_off(&first_kept);
+        let mut rows = Vec::new();
         for (key, parts) in std::mem::replace(&mut self.0, kept) {
             put_row(&mut rows, &key, key.id(), &advance(Placed::default(), &parts));
         }

@@ -63,7 +63,8 @@ pub(crate) fn read_config(fields: &mut FieldReader<'_, '_>) -> Option<KafkaConfi
     let authorities = fields.optional("authorities", path);
     let login = fields.mapping("sasl", |sasl| {
         let mechanism = sasl.required("mechanism", mechanism);
-        let (user, password_file) = (sasl.required("user", text), sasl.required("password_file", path));
+        let user = sasl.required("user", text);
+        let password_file = sasl.required("password_file", path);
         Some(KafkaLogin { mechanism: mechanism?, user: user?, password_file: password_file? })
     });
     let days = fields.or("keep_untaken_days", whole::<u32>, 7);

@@ -262,8 +262,8 @@ fn record_batch(messages: &[&KafkaMessage], timestamp: i64) -> Result<Bytes, Kaf
         headers: IndexMap::new(),
     };
     let all: Vec<Record> = (0..).zip(messages).map(record).collect();
-    let (mut batch, options) =
-        (BytesMut::new(), RecordEncodeOptions { version: 2, compression: Compression::None });
+    let mut batch = BytesMut::new();
+    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
     RecordBatchEncoder::encode(&mut batch, &all, &options)
         .map_err(|error| KafkaError::Encode(error.to_string()))?;
     Ok(batch.freeze())

@@ -74,18 +74,25 @@ pub(super) fn metadata(response: Bytes) -> Result<Vec<HostPort>, KafkaError> {
     let mut reader = ResponseReader(response);
     let _throttle_ms = reader.int32()?;
     let brokers = reader.array(|broker| {
-        let (id, host, port, _rack) = (broker.int32()?, broker.string()?, broker.int32()?, broker.string()?);
+        let id = broker.int32()?;
+        let host = broker.string()?;
+        let port = broker.int32()?;
+        let _rack = broker.string()?;
         let port = u16::try_from(port).map_err(|_range| KafkaError::Malformed)?;
         Ok((id, HostPort { host: String::from_utf8_lossy(&host).into_owned(), port }))
     })?;
     let brokers: BTreeMap<i32, HostPort> = brokers.into_iter().collect();
-    let (_cluster, _controller) = (reader.string()?, reader.int32()?);
+    let _cluster = reader.string()?;
+    let _controller = reader.int32()?;
     let topics = reader.array(|topic| {
         topic.success("the topic")?;
-        let (_name, _is_internal) = (topic.string()?, topic.take(1)?);
+        let _name = topic.string()?;
+        let _is_internal = topic.take(1)?;
         topic.array(|partition| {
             // The error may concern a replica other than the leader.
-            let (_error, index, leader) = (partition.int16()?, partition.int32()?, partition.int32()?);
+            let _error = partition.int16()?;
+            let index = partition.int32()?;
+            let leader = partition.int32()?;
             let _replicas = partition.array(ResponseReader::int32)?;
             let _in_sync = partition.array(ResponseReader::int32)?;
             Ok((index, leader))

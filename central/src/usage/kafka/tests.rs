@@ -66,7 +66,8 @@ fn metadata(port: u16) -> Vec<u8> {
 
 impl Broker {
     fn respond(&mut self, mut request: Bytes) -> Option<Vec<u8>> {
-        let (api, mut response) = ((request.get_i16(), request.get_i16()), request.split_to(4).to_vec());
+        let api = (request.get_i16(), request.get_i16());
+        let mut response = request.split_to(4).to_vec();
         assert_eq!(string(&mut request), "portolan");
         match api {
             (18, 0) => {
@@ -89,13 +90,17 @@ impl Broker {
     }
 
     fn produce(&mut self, mut request: Bytes) -> Option<Vec<u8>> {
-        let (_transaction, acks, _timeout) = (string(&mut request), request.get_i16(), request.get_i32());
+        let _transaction = string(&mut request);
+        let acks = request.get_i16();
+        let _timeout = request.get_i32();
         assert_eq!((acks, request.get_i32(), string(&mut request)), (-1, 1, Bytes::from("t")));
-        let (fault, mut response) = (self.faults.pop_front(), b"\0\0\0\x01\0\x01t".to_vec());
+        let fault = self.faults.pop_front();
+        let mut response = b"\0\0\0\x01\0\x01t".to_vec();
         let count = if fault == Some(Fault::Omitted) { 0 } else { request.get_i32() };
         response.put_i32(count);
         for _partition in 0..count {
-            let (index, size) = (request.get_i32(), usize::try_from(request.get_i32()).unwrap());
+            let index = request.get_i32();
+            let size = usize::try_from(request.get_i32()).unwrap();
             self.largest_batch = self.largest_batch.max(size);
             let mut batch = request.split_to(size);
             let records = RecordBatchDecoder::decode(&mut batch).unwrap().records;
@@ -135,7 +140,8 @@ async fn start_broker(host: &Host) -> (Arc<Lock<Broker>>, KafkaConfig, AbortOnDr
     let listener = host.listen(LOOPBACK).await.unwrap();
     let at = listener.local_addr().unwrap();
     let broker = Arc::new(Lock::new(Broker { port: at.port(), ..Broker::default() }));
-    let (shared, spawner) = (Arc::clone(&broker), host.clone());
+    let shared = Arc::clone(&broker);
+    let spawner = host.clone();
     let accepting = host.spawn("broker", async move {
         while let Ok((stream, _peer)) = listener.accept().await {
             drop(spawner.spawn("connection", serve(Arc::clone(&shared), stream)));
@@ -194,7 +200,8 @@ async fn every_receipt_arrives_under_one_id_despite_failures_and_new_leaders() {
 
 #[tokio::test]
 async fn the_password_is_read_for_each_connection_and_is_in_no_error() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let (broker, config, _accepting) = start_broker(&host).await;
     let file = dir.path().join("password");
     let login =
@@ -278,7 +285,8 @@ async fn the_next_request_waits_for_the_pause_of_a_quota() {
     let host = Host::real();
     let (broker, config, _accepting) = start_broker(&host).await;
     broker.lock().throttle_ms = 300;
-    let (mut producer, start) = (KafkaProducer::new(&host, config, None), host.now());
+    let mut producer = KafkaProducer::new(&host, config, None);
+    let start = host.now();
     for _request in 0..2 {
         producer.send(&messages(1)).await.unwrap();
     }

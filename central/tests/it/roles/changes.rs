@@ -150,7 +150,8 @@ async fn a_tenant_admin_edits_mints_and_rolls_back_within_its_tenant(world: &Tes
         ("/v1/keys/a/revoke", Value::Null, 200, "is revoked"),
     ];
     for (path, body, status, part) in requests {
-        let (request, response) = (format!("{path} {body}"), caller.post(path, body).await);
+        let request = format!("{path} {body}");
+        let response = caller.post(path, body).await;
         assert!(!response.1.contains(OTHER), "{request}: {response:?}");
         assert_response(response, status, part, &request);
     }
@@ -205,7 +206,8 @@ async fn a_tenants_admin_only_narrows_what_the_files_own() {
 #[tokio::test]
 async fn a_tenants_admin_cannot_push_every_epoch_out_of_the_history() {
     let world = start().await;
-    let (mut tenant, mut admin) = (Caller::new(&world, "acme-admin"), Caller::new(&world, "admin"));
+    let mut tenant = Caller::new(&world, "acme-admin");
+    let mut admin = Caller::new(&world, "admin");
     let app = |number: u32| files(&format!("apps: [{{tenant: acme, name: app-{number}}}]"));
     // Epoch 1 made the tenant, and so counts too.
     for number in 2..=48 {

@@ -104,8 +104,10 @@ async fn a_content_log_is_paged_audited_and_kept_in_its_regions() {
     let world = configured().await;
     let _edges =
         [scripted_edge(&world, 0).await.abort_on_drop(), scripted_edge(&world, 1).await.abort_on_drop()];
-    let (mut own, mut admin) = (Caller::new(&world, "acme-admin"), Caller::new(&world, "admin"));
-    let (mut times, mut until) = (Vec::new(), json!(100));
+    let mut own = Caller::new(&world, "acme-admin");
+    let mut admin = Caller::new(&world, "admin");
+    let mut times = Vec::new();
+    let mut until = json!(100);
     while !until.is_null() {
         let page = own.get(&format!("/v1/content/acme?limit=3&until={until}")).await;
         times.extend(column(&page["entries"], "at"));
@@ -125,7 +127,8 @@ async fn a_content_log_is_paged_audited_and_kept_in_its_regions() {
 #[tokio::test]
 async fn a_tenant_admin_narrows_tools_but_drops_no_guardrail() {
     let world = configured().await;
-    let (mut own, mut admin) = (Caller::new(&world, "acme-admin"), Caller::new(&world, "admin"));
+    let mut own = Caller::new(&world, "acme-admin");
+    let mut admin = Caller::new(&world, "admin");
     let edit =
         |kind: &str, name: &str, field: &str| json!({"kind": kind, "names": [name], "fields": [field]});
     for (request, expected, part) in [

@@ -105,7 +105,8 @@ fn every_route_declares_a_permission_and_none_that_writes_is_open_to_readers() {
 
 #[tokio::test]
 async fn every_route_admits_exactly_its_roles_and_hides_the_other_tenant() {
-    let (world, routes) = (start().await, routes());
+    let world = start().await;
+    let routes = routes();
     let before = Caller::new(&world, "admin").get("/v1/catalog").await;
     // No handler accepts a string as its body, so an admitted request changes nothing.
     for (name, more) in ROLES {

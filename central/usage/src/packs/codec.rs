@@ -21,7 +21,8 @@ pub(crate) struct UsageRow([u64; COLUMNS]);
 impl UsageRow {
     /// Reads a row that starts with [`super::Source::columns`].
     pub(crate) fn read(row: &Row<'_>) -> Result<Self, UsageStoreError> {
-        let (dims, user): (i64, Option<i64>) = (row.get(1)?, row.get(2)?);
+        let dims: i64 = row.get(1)?;
+        let user: Option<i64> = row.get(2)?;
         let total = ReceiptTotal::read(row, 3)?;
         Ok(Self([
             dims.cast_unsigned(),

@@ -79,7 +79,8 @@ impl<'a> TotalsScan<'a> {
 
     /// Reads the totals of some hours.
     pub(super) fn read_hours(&mut self, hours: &Range<i64>) -> Result<(), UsageStoreError> {
-        let (mut next, mut rows) = (hours.start, Vec::new());
+        let mut next = hours.start;
+        let mut rows = Vec::new();
         for hour in packs::packed_hours(self.connection, Source::Totals, hours)? {
             let blobs = packs::blobs(self.connection, Source::Totals, hour)?;
             let parts: Option<Vec<Part<'_>>> = blobs.iter().map(|blob| Part::parse(blob)).collect();

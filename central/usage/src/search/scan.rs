@@ -145,7 +145,8 @@ impl<'a> Scan<'a> {
     }
 
     fn count(&mut self, found: &mut ReceiptMatches) -> Result<(), UsageStoreError> {
-        let (bucket_ms, mut upto) = (self.search.bucket_ms.max(1), Some(self.search.to.as_millis()));
+        let bucket_ms = self.search.bucket_ms.max(1);
+        let mut upto = Some(self.search.to.as_millis());
         let mut add = |at: u64, is_complete: bool, number: u64| {
             let counts = found.counts.entry(WallMs::from_millis(at - at % bucket_ms)).or_default();
             let count = if is_complete { &mut counts.complete } else { &mut counts.failed };
@@ -198,7 +199,8 @@ impl<'a> Scan<'a> {
     fn totals(&mut self, at: u64, limit: usize) -> Result<Vec<(Rc<Candidate<'a>>, u64)>, UsageStoreError> {
         let reader = self.reader;
         let mut select = reader.0.prepare_cached("SELECT dims, calls FROM hours WHERE hour = ?")?;
-        let (mut rows, mut totals) = (select.query([to_sql_int(at / HOUR_MS)])?, Vec::new());
+        let mut rows = select.query([to_sql_int(at / HOUR_MS)])?;
+        let mut totals = Vec::new();
         while totals.len() < limit
             && let Some(row) = rows.next()?
         {
@@ -225,7 +227,8 @@ impl<'a> Scan<'a> {
              WHERE at >= ? AND at <= ? ORDER BY at DESC",
         )?;
         let mut rows = select.query([to_sql_int(first), to_sql_int(last)])?;
-        let (mut reached, mut wants_more) = (last, true);
+        let mut reached = last;
+        let mut wants_more = true;
         while let Some(row) = rows.next()? {
             let at = row.get::<_, i64>(0)?.unsigned_abs();
             if at < reached && (!wants_more || self.rows_left == 0) {

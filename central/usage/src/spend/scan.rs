@@ -54,7 +54,8 @@ impl<'a> SpendScan<'a> {
     /// Reads every hour in order: from its pack if that is valid, and otherwise from its rows. Both have the same
     /// contents and order, so neither the sums nor the limits depend on what is packed.
     pub(super) fn read_all(&mut self, hours: &Range<i64>) -> Result<(), UsageStoreError> {
-        let (mut next, mut rows) = (hours.start, Vec::new());
+        let mut next = hours.start;
+        let mut rows = Vec::new();
         for hour in packs::packed_hours(self.connection, self.source, hours)? {
             let blobs = packs::blobs(self.connection, self.source, hour)?;
             let parts: Option<Vec<Part<'_>>> = blobs.iter().map(|blob| Part::parse(blob)).collect();
@@ -176,7 +177,8 @@ impl<'a> SpendScan<'a> {
             ranked.truncate(query.ranks.end);
         }
         ranked.sort_unstable();
-        let (mut groups, mut rank_of_group) = (Vec::new(), vec![usize::MAX; self.groups.values.len()]);
+        let mut groups = Vec::new();
+        let mut rank_of_group = vec![usize::MAX; self.groups.values.len()];
         for (_cost, value, group) in ranked.into_iter().skip(query.ranks.start) {
             let mut costs = Vec::new();
             if let Some(rank) = rank_of_group.get_mut(group).filter(|_rank| groups.len() < query.charted) {

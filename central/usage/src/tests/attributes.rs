@@ -40,7 +40,8 @@ fn costs(by: &str, equal: &[(&str, &str)]) -> String {
     let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
     store.append(span(0, 1), &[EntryReceipts { receipts: Arc::new(receipts.to_vec()), ..batch(1) }]).unwrap();
     let equal = equal.iter().map(|(name, value)| (word(name), (*value).to_owned())).collect();
-    let (by, filter): (Dimension, _) = (word(by), UsageFilter { equal, ..UsageFilter::default() });
+    let by: Dimension = word(by);
+    let filter = UsageFilter { equal, ..UsageFilter::default() };
 
     let totals =
         store.view().totals(&UsageQuery { by: vec![by], filter: filter.clone(), ..everything() }).unwrap();

@@ -5,7 +5,8 @@ use super::*;
 /// Copies a store's files as they are, as a crash leaves them.
 fn crashed(path: &std::path::Path, to: &std::path::Path) {
     for end in ["", "-wal"] {
-        let (mut from, mut into) = (path.as_os_str().to_owned(), to.as_os_str().to_owned());
+        let mut from = path.as_os_str().to_owned();
+        let mut into = to.as_os_str().to_owned();
         from.push(end);
         into.push(end);
         std::fs::copy(from, into).unwrap();

@@ -6,7 +6,8 @@ const SMALL: ExportLimits = ExportLimits { receipts: 7, bytes: 1 << 20 };
 
 /// Reads all export batches from the beginning.
 fn parcels(store: &UsageStore, bounds: ExportLimits) -> Vec<ExportBatch> {
-    let (mut found, mut after) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut after = 0;
     loop {
         let parcel = store.view().export_batch(after, None, bounds).unwrap();
         if parcel.receipts.is_empty() {
@@ -23,10 +24,8 @@ fn receipts(parcels: &[ExportBatch]) -> Vec<Receipt> {
 
 #[test]
 fn every_store_cuts_the_same_parcels_and_together_they_are_all_receipts_once() {
-    let (mut store, mut other) = (
-        UsageStore::open(&StoreLocation::Memory).unwrap(),
-        UsageStore::open(&StoreLocation::Memory).unwrap(),
-    );
+    let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
+    let mut other = UsageStore::open(&StoreLocation::Memory).unwrap();
     store.append(span(0, 90), &batches(span(0, 90))).unwrap();
     other.append(span(40, 90), &batches(span(40, 90))).unwrap();
     assert_eq!(
@@ -67,7 +66,8 @@ fn every_store_cuts_the_same_parcels_and_together_they_are_all_receipts_once() {
 fn what_nobody_took_is_kept_longer_but_not_for_ever() {
     let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
     store.append(span(0, 90), &batches(span(0, 90))).unwrap();
-    let (taken, from) = (batch(30).taken, batch(60).taken);
+    let taken = batch(30).taken;
+    let from = batch(60).taken;
     let after =
         parcels(&store, SMALL).iter().map(|parcel| parcel.upto).find(|upto| entry(*upto).0 >= 20).unwrap();
     let hours_from = WallMs::from_millis(0);

@@ -86,7 +86,8 @@ impl ModelNode {
     }
 
     fn prune(&mut self, before: u64) {
-        let (receipts_from, earlier) = (batch(before).taken, self.store.pruned().0);
+        let receipts_from = batch(before).taken;
+        let earlier = self.store.pruned().0;
         let keep = PrunePolicy { receipts_from, hours_from: WallMs::from_millis(0), unexported: None };
         while self.store.prune(&keep).unwrap() {}
         let pruned = self.store.pruned().0;

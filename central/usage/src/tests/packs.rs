@@ -21,7 +21,8 @@ fn taken(entry: u64) -> WallMs {
 fn log(seeds: &[Vec<u32>]) -> Vec<EntryReceipts> {
     let entry = |(entry, seeds): (u64, &Vec<u32>)| {
         let vary = |seed: &u32| {
-            let (mut receipt, seed) = (receipt(u64::from(seed % 60)), u64::from(seed / 60));
+            let mut receipt = receipt(u64::from(seed % 60));
+            let seed = u64::from(seed / 60);
             let late = if seed.is_multiple_of(4) { seed / 4 % 16 } else { 2 };
             receipt.at = taken((entry + 2).saturating_sub(late));
             let kinds = [ReceiptKind::Crash, ReceiptKind::Overhead, ReceiptKind::Shadow];
@@ -100,7 +101,8 @@ fn from_log(store: &UsageStore, log: &[EntryReceipts], query: &SpendQuery) -> Sp
     let mut groups: BTreeMap<String, SpendGroup> = BTreeMap::new();
     for (_edge, receipt) in log.iter().filter(|batch| has(batch.revision)).flat_map(|batch| &*batch.receipts)
     {
-        let (dims, hour) = (Dimensions::of(receipt), receipt.at.as_millis() / HOUR_MS);
+        let dims = Dimensions::of(receipt);
+        let hour = receipt.at.as_millis() / HOUR_MS;
         let is_of_user = query.filter.user.is_none_or(|user| receipt.user == Some(user));
         let is_in_range = (query.hours.start - length..query.hours.end).contains(&hour);
         if !(is_of_user && is_in_range && query.filter.matches(&dims)) {
@@ -112,7 +114,8 @@ fn from_log(store: &UsageStore, log: &[EntryReceipts], query: &SpendQuery) -> Sp
             groups.entry(value.clone()).or_insert_with(|| SpendGroup { value, ..SpendGroup::default() });
         group.costs.resize(page.steps.len(), 0);
         let step = usize::try_from((hour + length - query.hours.start) % length).unwrap();
-        let (total, is_current) = (ReceiptTotal::of(receipt), query.hours.contains(&hour));
+        let total = ReceiptTotal::of(receipt);
+        let is_current = query.hours.contains(&hour);
         for totals in [&mut page.totals, &mut page.steps[step].1, &mut group.totals] {
             if is_current { &mut totals.current } else { &mut totals.previous }.add(&total);
         }
@@ -187,7 +190,8 @@ proptest! {
         part_rows in 1u16..12,
         step_rows in 1usize..400,
     ) {
-        let (log, mut store) = (log(&seeds), open(Packer { part_rows, step_rows }));
+        let log = log(&seeds);
+        let mut store = open(Packer { part_rows, step_rows });
         // Totals before this hour may be pruned, which `from_log` does not model.
         let mut kept_hour = 0;
         for (change, query) in changes {
@@ -223,7 +227,8 @@ proptest! {
 
 #[test]
 fn packed_hours_are_reported_without_their_rows() {
-    let (log, all) = (fixed_log(), whole(Dimension::Key));
+    let log = fixed_log();
+    let all = whole(Dimension::Key);
     let store = packed(&log);
     let offsets = packed_offsets(&store, Source::Totals);
     assert!(offsets.len() >= 9 && !offsets.contains(&HOURS), "{offsets:?}");
@@ -291,14 +296,16 @@ fn a_large_hour_is_packed_in_steps_and_an_oversized_one_is_not_packed() {
 
 #[test]
 fn a_selective_filter_over_a_long_period_gives_the_same_report() {
-    let (log, like) = (fixed_log(), Dimensions::of(&receipt(1)));
+    let log = fixed_log();
+    let like = Dimensions::of(&receipt(1));
     let store = packed(&log);
     let equal =
         [Dimension::Key, Dimension::Tenant, Dimension::Model].map(|by| (by, like.text(by).to_owned()));
     let filter = UsageFilter { equal: equal.into(), ..UsageFilter::default() };
     // The short period uses the index, and the long one the packs.
     let [short, long] = [24, 24_000].map(|length| {
-        let (hours, step) = (FIRST_HOUR..FIRST_HOUR + length, Dimension::Month);
+        let hours = FIRST_HOUR..FIRST_HOUR + length;
+        let step = Dimension::Month;
         let query = SpendQuery { hours, step, filter: filter.clone(), charted: 0, ..whole(Dimension::Kind) };
         store.view().spend(&query).unwrap().groups
     });

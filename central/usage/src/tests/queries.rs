@@ -17,7 +17,8 @@ fn groups_add_up_and_pages_follow_each_other() {
         let question = UsageQuery { by: vec![*by], limit: 1_000, ..UsageQuery::default() };
         let totals = store.view().totals(&question).unwrap();
         assert_eq!(sum(&totals.groups), whole, "{by}");
-        let (mut paged, mut after) = (Vec::new(), None);
+        let mut paged = Vec::new();
+        let mut after = None;
         loop {
             let question = UsageQuery { limit: 2, after: after.clone(), ..question.clone() };
             let page = store.view().totals(&question).unwrap();
@@ -45,7 +46,8 @@ fn filters_and_times_choose_what_counts() {
         equal: vec![(Dimension::Tenant, name.to_owned())],
         ..UsageFilter::default()
     };
-    let (acme, globex) = (of(tenant("acme")), of(tenant("globex")));
+    let acme = of(tenant("acme"));
+    let globex = of(tenant("globex"));
     assert_eq!(acme.cost + globex.cost, whole.cost);
     assert!(acme.calls > 0 && globex.calls > 0);
     let of_acme =

@@ -36,7 +36,8 @@ fn cases() -> [Case; 8] {
 }
 
 fn filled() -> (UsageStore, Vec<(Name, Receipt)>) {
-    let (mut store, all) = (UsageStore::open(&StoreLocation::Memory).unwrap(), batches(span(0, 150)));
+    let mut store = UsageStore::open(&StoreLocation::Memory).unwrap();
+    let all = batches(span(0, 150));
     store.append(span(0, 150), &all).unwrap();
     let mut receipts: Vec<_> = all.iter().flat_map(|batch| batch.receipts.iter().cloned()).collect();
     receipts.sort_by_key(|(_edge, one)| Reverse((one.at, one.request)));
@@ -67,7 +68,8 @@ fn pages_and_counts_have_every_match_once_however_early_a_scan_stops() {
     for (terms, holds) in cases() {
         for (bucket_ms, max_rows) in [(900_000, 1), (6 * HOUR_MS, 100_000)] {
             let search = search_for(terms.clone(), bucket_ms);
-            let (mut expected, mut counts) = (Vec::new(), BTreeMap::<WallMs, MatchCounts>::new());
+            let mut expected = Vec::new();
+            let mut counts = BTreeMap::<WallMs, MatchCounts>::new();
             for (edge, one) in &receipts {
                 if holds(edge, one) && (search.from..=search.to).contains(&one.at) {
                     expected.push(one.request);
@@ -86,7 +88,8 @@ fn pages_and_counts_have_every_match_once_however_early_a_scan_stops() {
 
 #[test]
 fn a_search_without_counts_has_the_same_page() {
-    let ((store, _receipts), search) = (filled(), search_for(Vec::new(), 1_000));
+    let (store, _receipts) = filled();
+    let search = search_for(Vec::new(), 1_000);
     let expected = ReceiptMatches { counts: BTreeMap::new(), ..store.view().search(&search).unwrap() };
     assert_eq!(store.view().search(&ReceiptSearch { skips_counts: true, ..search }).unwrap(), expected);
 }

@@ -57,7 +57,8 @@ fn both_periods_equal_the_totals_for_every_dimension_and_filter() {
                 let all = page.groups.iter().map(|group| (group.value.clone(), period(&group.totals)));
                 all.filter(|(_value, total)| total.calls > 0).collect()
             };
-            let (current, previous) = (of(|both| both.current), of(|both| both.previous));
+            let current = of(|both| both.current);
+            let previous = of(|both| both.previous);
             assert!(!current.is_empty(), "{by} {filter:?}");
             assert_eq!(current, totals(&store, &query, query.hours.clone()), "{by} {filter:?}");
             assert_eq!(previous, totals(&store, &query, FIRST_HOUR + 2..FIRST_HOUR + 22), "{by} {filter:?}");
@@ -80,7 +81,8 @@ fn a_reader_without_tenants_sees_nothing() {
 
 #[test]
 fn pages_follow_the_ranking() {
-    let (store, all) = (filled(), query(Dimension::Model, &UsageFilter::default()));
+    let store = filled();
+    let all = query(Dimension::Model, &UsageFilter::default());
     let whole = store.view().spend(&all).unwrap();
     let page = store.view().spend(&SpendQuery { ranks: 1..2, ..all }).unwrap();
     assert_eq!((page.group_count, page.groups.as_slice()), (4, &whole.groups[1..2]));

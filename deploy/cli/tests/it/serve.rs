@@ -322,7 +322,8 @@ fn acme_uses_the_sealing_key_of_the_data_directory() {
 
 #[test]
 fn doctor_finds_a_taken_port_and_missing_credentials_in_a_node_file() {
-    let (site, taken) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let site = Site::new();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let node =
         "data = \"d\"\nid = 1\n[mesh]\nlisten = \"127.0.0.1:0\"\ncredentials = \"none\"\n[admin]\nlisten";
     site.write("central.toml", &format!("{node} = \"{}\"", taken.local_addr().unwrap()));
@@ -366,7 +367,8 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        let (listener, (arrived, waiting)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (arrived, waiting) = mpsc::channel();
         let provider = format!("http://{}", listener.local_addr().unwrap());
         let (seen, prompts) = mpsc::channel();
         std::thread::spawn(move || {

@@ -183,10 +183,12 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
 
 #[test]
 fn nodes_inherit_the_proxy_and_the_cloud_identity_of_the_environment() {
-    let (dir, imitation) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let imitation = TcpListener::bind("127.0.0.1:0").unwrap();
     // Nothing answers here, so the provider is reached only through the proxy.
     let silent = TcpListener::bind("127.0.0.2:0").unwrap();
-    let (data, address) = (dir.path().join("mesh"), imitation.local_addr().unwrap().to_string());
+    let data = dir.path().join("mesh");
+    let address = imitation.local_addr().unwrap().to_string();
     let provider = format!("http://{}", silent.local_addr().unwrap());
     std::thread::spawn(move || {
         for stream in imitation.incoming().flatten() {
@@ -309,7 +311,8 @@ impl RunningMesh {
         let body = format!(
             r#"{{"model": "{model}", "messages": [{{"role": "user", "content": "Where are you?"}}]}}"#
         );
-        let (key, len) = (self.facts["key"].as_str().unwrap(), body.len());
+        let key = self.facts["key"].as_str().unwrap();
+        let len = body.len();
         let call = format!(
             "POST /v1/chat/completions HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {key}\r\n\
              connection: close\r\nx-portolan-debug: true\r\n\

@@ -44,8 +44,9 @@ impl AcmeArgs {
         let mut line = String::new();
         if let Some(directory) = &self.acme_directory {
             // JSON's strings and lists are valid in TOML.
-            let (directory, domains, accepted) =
-                (json!(directory), json!(self.acme_domain), self.acme_accept_terms);
+            let directory = json!(directory);
+            let domains = json!(self.acme_domain);
+            let accepted = self.acme_accept_terms;
             let _infallible = writeln!(
                 line,
                 "acme = {{ directory = {directory}, accept_terms = {accepted}, certificates = [\

@@ -133,7 +133,9 @@ impl Noun {
     }
 
     fn verb(&self, verb: &'static str) -> Command {
-        let (command, one, [example, created, edited]) = (Command::new(verb), self.one, self.example);
+        let command = Command::new(verb);
+        let one = self.one;
+        let [example, created, edited] = self.example;
         let value_name = if self.kind == ObjectKind::App { "TENANT/APP" } else { "NAME" };
         let name = Arg::new("name").value_name(value_name).required(true).help(format!("Name of {one}"));
         let (command, about, rest) = match verb {

@@ -32,7 +32,8 @@ impl AdminClient {
         ca: Option<&Path>,
         bearer: Bearer,
     ) -> Result<Self, CliError> {
-        let (mut roots, mut trust) = (RootCertStore::empty(), Vec::new());
+        let mut roots = RootCertStore::empty();
+        let mut trust = Vec::new();
         if let Some(path) = ca {
             let text = files::read(path)?;
             roots.add_parsable_certificates(

@@ -44,14 +44,16 @@ async fn a_refusal_is_final_and_keeps_its_message() {
 
 /// A client of nodes on loopback, each of which always responds with one status and body.
 async fn cluster(responses: &[(u16, &'static str)]) -> (AdminClient, Vec<AbortOnDrop<()>>) {
-    let (host, day) = (Host::real(), Duration::from_secs(86_400));
+    let host = Host::real();
+    let day = Duration::from_secs(86_400);
     let authority = pki::create_authority(&host, &"test".parse().unwrap(), day * 2).unwrap();
     let identity = "portolan://test/central/eu/one".parse().unwrap();
     let issued = pki::issue(&host, &authority, &identity, day).unwrap();
     let credentials =
         NodeCredentials::from_pem(&host, &issued.certificate, &issued.key, &authority.certificate).unwrap();
     let config = Arc::new(tls::server_config(&credentials, &[Role::Central], ALPN).unwrap());
-    let (mut addresses, mut nodes) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut nodes = Vec::new();
     for &(status, body) in responses {
         let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         addresses.push(listener.local_addr().unwrap().to_string());

@@ -57,7 +57,8 @@ async fn list(admin: &AdminClient, options: &ListAuditArgs) -> CliResult {
         ("until", &options.until),
     ];
     let wanted = usize::try_from(options.limit).unwrap_or(usize::MAX);
-    let (mut records, mut cursor) = (Vec::<AuditRecord>::new(), None);
+    let mut records = Vec::<AuditRecord>::new();
+    let mut cursor = None;
     let missing = loop {
         let mut query = QueryString::default();
         let limit = Some(wanted.saturating_sub(records.len()).min(PAGE_LIMIT).to_string());
@@ -172,7 +173,8 @@ async fn download(
     format: &str,
 ) -> Result<(usize, u64), CliError> {
     let mut body = admin.download(&format!("{EXPORT_PATH}?format={format}")).await?;
-    let (mut lines, mut size) = (0, 0);
+    let mut lines = 0;
+    let mut size = 0;
     while let Some(chunk) = body.chunk().await? {
         let length = chunk.len() as u64;
         lines += chunk.iter().filter(|byte| **byte == b'\n').count();

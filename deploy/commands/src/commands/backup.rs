@@ -66,7 +66,8 @@ async fn save(admin: &AdminClient, file: &Path, local: bool) -> Result<BackupSum
     let host = Host::real();
     let mut partial = file.as_os_str().to_owned();
     partial.push(format!(".{:08x}.partial", host.random_u64() >> 32));
-    let (partial, stop) = (PathBuf::from(partial), node::signals(&host, false)?.stop);
+    let partial = PathBuf::from(partial);
+    let stop = node::signals(&host, false)?.stop;
     let saving = async {
         download(admin, &host, (file, &partial), local).await?;
         let backup = verify_with_progress(&host, &partial).await.map_err(|error| {
@@ -98,7 +99,8 @@ async fn download(
     let failed = |error: io::Error| write_failure(file, &error);
     let written = host.disk().open(partial, OpenMode::Create).await.map_err(failed)?;
     let mut body = admin.download(if local { "/v1/backup?local=true" } else { "/v1/backup" }).await?;
-    let (mut size, mut progress) = (0, ProgressLine::new(host, "downloading"));
+    let mut size = 0;
+    let mut progress = ProgressLine::new(host, "downloading");
     while let Some(chunk) = body.chunk().await? {
         let length = chunk.len() as u64;
         written.write_at(size, chunk).await.map_err(failed)?;

@@ -127,8 +127,8 @@ async fn compare(
 ) -> Result<BillComparison, CliError> {
     let read = |text: &Option<String>| text.as_deref().map(|text| bill.granularity.parse(text)).transpose();
     let usage_error = |message| CliError::new(ExitReason::Usage, message);
-    let (since, until) =
-        (read(&options.since).map_err(usage_error)?, read(&options.until).map_err(usage_error)?);
+    let since = read(&options.since).map_err(usage_error)?;
+    let until = read(&options.until).map_err(usage_error)?;
     let first = bill.lines.first_key_value().map(|(subject, _billed)| subject.period);
     let last = bill.lines.last_key_value().map(|(subject, _billed)| subject.period.saturating_add(1));
     let (Some(since), Some(until)) = (since.or(first), until.or(last)) else {
@@ -164,7 +164,8 @@ async fn counted(
         Granularity::Hour => grain.format(at),
         Granularity::Day => format!("{}T00:00:00Z", grain.format(at)),
     };
-    let (mut counted, mut from) = (BTreeMap::<LineKey, RecordedUsage>::new(), since);
+    let mut counted = BTreeMap::<LineKey, RecordedUsage>::new();
+    let mut from = since;
     let per_day = if grain == Granularity::Day { 1 } else { 24 };
     let days = days_with_usage(admin, &options.provider, (instant(since), instant(until))).await;
     for day in days {

@@ -50,7 +50,9 @@ pub(super) fn request(
     fields: Vec<String>,
     options: &EditArgs,
 ) -> EditRequest {
-    let (note, base, dry_run) = (options.note.clone(), options.base.map(Epoch), options.dry_run);
+    let note = options.note.clone();
+    let base = options.base.map(Epoch);
+    let dry_run = options.dry_run;
     EditRequest { kind: kind.to_owned(), names, fields, note, base, dry_run }
 }
 

@@ -66,7 +66,8 @@ impl Explanation {
         // Only an admitted call has a receipt, and only its record has attempts.
         let expects_receipt =
             refusal.is_none() && failure.as_ref().is_none_or(|failure| !failure.attempts.is_empty());
-        let (host, path) = (Host::real(), format!("/v1/receipts?request={request}&partial=true"));
+        let host = Host::real();
+        let path = format!("/v1/receipts?request={request}&partial=true");
         let mut retries = if expects_receipt { RECEIPT_RETRIES } else { 0 };
         let (receipts, receipts_error) = loop {
             match admin.get::<ReceiptsResponse>(&path).await {
@@ -201,7 +202,8 @@ fn receipt_summary(receipt: &ReceiptRow) -> Option<String> {
     ]
     .map(|dimension| value(receipt, dimension));
     let ended = if outcome == "complete" { "succeeded".to_owned() } else { format!("ended as {outcome}") };
-    let (at, edge) = (utc(receipt.at.as_millis()), &receipt.edge);
+    let at = utc(receipt.at.as_millis());
+    let edge = &receipt.edge;
     (kind != "overhead")
         .then(|| format!("{at}: at {edge} ({region}), a request from {tenant}/{app}, key {key}, {ended}"))
 }

@@ -79,7 +79,8 @@ fn token_id(text: &str) -> Result<String, CliError> {
 }
 
 async fn create_token(admin: &AdminClient, options: &CreateTokenArgs) -> CliResult {
-    let (region, name) = (options.region.clone(), options.name.clone());
+    let region = options.region.clone();
+    let name = options.name.clone();
     let request = TokenRequest { role: options.role, region, name, ttl_s: options.ttl, uses: options.uses };
     let created: CreatedToken = admin.post("/v1/tokens", &request).await?;
     if options.report.json {

@@ -201,7 +201,8 @@ async fn list(admin: &AdminClient, options: &ListKeysArgs) -> CliResult {
     ];
     let labels = options.labels.iter().map(|(name, value)| ("label", Some(format!("{name}={value}"))));
     let filters: Vec<(&str, Option<String>)> = named.into_iter().chain(labels).collect();
-    let (mut keys, mut cursor) = (Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut cursor = None;
     loop {
         let mut query = QueryString::default();
         let paging = [("limit", Some(PAGE_LIMIT.to_owned())), ("cursor", cursor)];

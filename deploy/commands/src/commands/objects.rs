@@ -107,7 +107,8 @@ fn is_mcp(model: &Value) -> bool {
 
 /// The objects of a kind whose names begin with `prefix`.
 pub(crate) async fn all(admin: &AdminClient, kind: ObjectKind, prefix: &str) -> Result<Vec<Value>, CliError> {
-    let (mut objects, mut cursor) = (Vec::new(), None::<String>);
+    let mut objects = Vec::new();
+    let mut cursor = None::<String>;
     loop {
         let mut query = QueryString::default();
         query.put("limit", "1000");
@@ -171,7 +172,8 @@ pub(super) async fn resolve_name(
         (Some(_), Some(_)) => "more than one",
         (None, _) => "no",
     };
-    let (kind, shown) = (kind.as_str(), settings::redact(given));
+    let kind = kind.as_str();
+    let shown = settings::redact(given);
     Err(CliError::new(ExitReason::Refused, format!("{count} {kind} has the display name {shown:?}"))
         .hint(format!("give a name from `portolan {kind}s list`")))
 }

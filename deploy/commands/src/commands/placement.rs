@@ -154,10 +154,8 @@ fn status(now: &PlacementResponse, as_json: bool) -> CliResult {
     if as_json {
         return print_json(now);
     }
-    let (mut pools, mut replicas) = (
-        Table::new(&["REGION", "GPUS", "DESIRED"]),
-        Table::new(&["REPLICA", "MODEL", "VERSION", "STAGE", "URL"]),
-    );
+    let mut pools = Table::new(&["REGION", "GPUS", "DESIRED"]);
+    let mut replicas = Table::new(&["REPLICA", "MODEL", "VERSION", "STAGE", "URL"]);
     for (region, fleet) in &now.fleets {
         let wanted = now
             .goals

@@ -94,7 +94,8 @@ fn list(report: &ReportArgs) -> CliResult {
 }
 
 async fn status(admin: &AdminClient, name: &Name, wait_s: Option<u64>, json: bool) -> CliResult {
-    let (host, path) = (Host::real(), format!("/v1/rollouts/{name}"));
+    let host = Host::real();
+    let path = format!("/v1/rollouts/{name}");
     let started = host.now();
     let may_wait = || wait_s.is_some_and(|seconds| host.now().since(started).as_secs() < seconds);
     let mut rollout: RolloutStatus = admin.get(&path).await?;

@@ -143,7 +143,8 @@ fn budgets(reports: &[BudgetReport]) -> Table {
             }
             LeaseDecision::NotHeld => "would hold nothing".to_owned(),
         };
-        let (hold, free) = (report.unit.show(report.hold), report.unit.show(report.free.unwrap_or_default()));
+        let hold = report.unit.show(report.hold);
+        let free = report.unit.show(report.free.unwrap_or_default());
         table.row(vec![report.budget.clone(), hold, free, decision]);
     }
     table

@@ -15,7 +15,8 @@ pub(super) async fn show(admin: &AdminClient, options: &Usage, period: &str) -> 
     query.put("by", &if options.by.is_empty() { "tenant".to_owned() } else { options.by.join(",") });
     options.time_zone.iter().for_each(|zone| query.put("time_zone", zone));
     query.put("format", "statement");
-    let (mut download, mut bytes) = (admin.download(&query.path("/v1/spend")).await?, Vec::new());
+    let mut download = admin.download(&query.path("/v1/spend")).await?;
+    let mut bytes = Vec::new();
     while let Some(chunk) = download.chunk().await? {
         bytes.extend_from_slice(&chunk);
     }

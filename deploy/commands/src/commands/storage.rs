@@ -46,7 +46,8 @@ async fn accept(
 fn print(storage: &StorageResponse) {
     let mut table = Table::new(&["NODE", "DISK", "FREE", "FULL IN", "STORE", "LIMIT", "RECEIPTS FROM"]);
     let mut add = |name: &Name, disk: Option<DiskOutlook>, store: [Option<String>; 3]| {
-        let (size, free) = (disk.map(|disk| mib(disk.size_bytes)), disk.map(|disk| mib(disk.free_bytes)));
+        let size = disk.map(|disk| mib(disk.size_bytes));
+        let free = disk.map(|disk| mib(disk.free_bytes));
         let days = disk
             .filter(|disk| disk.full_in_s.is_some())
             .map(|disk| format!("{:.1} days", disk.full_in_days()));
@@ -81,7 +82,8 @@ pub(crate) fn describe_gap(gap: &GapRow) -> String {
     let time = |word: &str, at: Option<WallMs>| {
         at.map(|at| format!(" {word} {}", utc(at.as_millis()))).unwrap_or_default()
     };
-    let (since, until) = (time("from", gap.since), time("until", gap.until));
+    let since = time("from", gap.since);
+    let until = time("until", gap.until);
     format!("the receipts{since}{until} (log entries {} to {})", gap.first_entry, gap.last_entry)
 }
 

@@ -39,7 +39,9 @@ pub(crate) fn run(command: &UsageStoreCommand) -> CliResult {
 async fn migrate(admin: &AdminClient) -> Result<UsageStoreResponse, CliError> {
     let host = runtime::current().unwrap_or_else(Host::real);
     let mut store: UsageStoreResponse = admin.post(MIGRATION_PATH, &serde_json::json!({})).await?;
-    let (mut shown, mut idle, mut failed) = (String::new(), 0, 0);
+    let mut shown = String::new();
+    let mut idle = 0;
+    let mut failed = 0;
     while store.migration != MigrationState::Done {
         if summary(&store) != shown {
             (shown, idle) = (summary(&store), 0);

@@ -112,7 +112,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("portolan/contexts.toml");
         let add = |name: &str, admin: &str| {
-            let (name, admin) = (name.parse().unwrap(), vec![admin.to_owned()]);
+            let name = name.parse().unwrap();
+            let admin = vec![admin.to_owned()];
             let credentials = Some(PathBuf::from("."));
             apply(&path, ContextCommand::Add { name, mesh: None, admin, credentials, select: false })
         };

@@ -33,14 +33,17 @@ impl LoginTarget {
     ) -> Result<Self, CliError> {
         let path = super::required_file_path(variables)?;
         let file = ContextFile::read(&path)?;
-        let (mut name, mut context) = (name.map(ToString::to_string), reach.context.clone());
+        let mut name = name.map(ToString::to_string);
+        let mut context = reach.context.clone();
         if reach.mesh.is_some() || !reach.admin.is_empty() {
             (name, context) = (name.or(context), None);
         } else if context.is_none() {
             context = name.clone().filter(|name| file.contexts.contains_key(name));
         }
-        let (mesh, admin, credentials, ca) =
-            (reach.mesh.clone(), reach.admin.clone(), reach.credentials.clone(), reach.ca.clone());
+        let mesh = reach.mesh.clone();
+        let admin = reach.admin.clone();
+        let credentials = reach.credentials.clone();
+        let ca = reach.ca.clone();
         let (found, source) =
             super::locate(&AdminArgs { mesh, admin, credentials, ca, context }, variables, false)?;
         if found.admin.is_empty() {
@@ -95,7 +98,8 @@ pub(crate) fn remove(
             CliError::new(ExitReason::Usage, "no context is current").hint("add --context NAME")
         })?;
         let context = file.get(&name)?;
-        let (admin, ca) = (context.admin.clone(), context.ca.clone());
+        let admin = context.admin.clone();
+        let ca = context.ca.clone();
         let session = file.contexts.get_mut(&name).and_then(|context| context.session.take());
         removed = (LoginTarget { path: path.clone(), name, admin, ca }, session);
         Ok(())
@@ -172,7 +176,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_session_is_private_is_renewed_once_and_outlasts_a_failed_renewal() {
-        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let home = tempfile::tempdir().unwrap();
         let tokens =
             json!({"access_token": "a2", "refresh_token": "r2", "token_type": "Bearer", "expires_in": 600});
         let issuer =

@@ -98,8 +98,9 @@ pub(super) async fn credentials(
     renew: &str,
     findings: &mut Findings,
 ) -> Option<NodeCredentials> {
-    let (before, ca_file, file) =
-        (findings.problems(), dir.join(mesh::CA_FILE), dir.join(mesh::CERTIFICATE_FILE));
+    let before = findings.problems();
+    let ca_file = dir.join(mesh::CA_FILE);
+    let file = dir.join(mesh::CERTIFICATE_FILE);
     if let Some(ca) = describe(&ca_file).ok().filter(|ca| ca.expires.since(host.wall()) < EXPIRY_WARNING) {
         validity(&ca_file, &ca, host.wall(), "run `portolan nodes pki rotate --authority`", findings);
     }
@@ -134,9 +135,12 @@ fn describe(path: &Path) -> Result<CertificateInfo, String> {
 }
 
 fn validity(path: &Path, info: &CertificateInfo, now: WallMs, renew: &str, findings: &mut Findings) {
-    let (path, until, left) = (path.display(), utc(info.expires.as_millis()), info.expires.since(now));
+    let path = path.display();
+    let until = utc(info.expires.as_millis());
+    let left = info.expires.since(now);
     if now < info.begins {
-        let (begins, now) = (utc(info.begins.as_millis()), utc(now.as_millis()));
+        let begins = utc(info.begins.as_millis());
+        let now = utc(now.as_millis());
         let message = format!("{path} is valid only from {begins}, and this machine's clock says {now}");
         findings.problem(
             Area::Clocks,

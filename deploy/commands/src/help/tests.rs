@@ -43,7 +43,9 @@ fn examples(command: &Command) -> Vec<Vec<String>> {
 }
 
 fn shell_words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     for character in line.chars().chain([' ']) {
         match (quote, character) {
             (None, '#') if word.is_empty() => break,
@@ -80,7 +82,8 @@ fn the_top_level_help_lists_every_command_once_in_one_paragraph() {
 
 #[test]
 fn every_command_has_an_example_and_every_example_parses() {
-    let (mut faults, mut parser) = (Vec::new(), tree());
+    let mut faults = Vec::new();
+    let mut parser = tree();
     for (path, command) in runnable() {
         let examples = examples(&command);
         if !examples.iter().any(|words| words.join(" ").starts_with(&format!("portolan {path}"))) {

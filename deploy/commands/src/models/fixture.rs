@@ -57,7 +57,8 @@ enum FixtureInput {
 
 impl MappingFixture {
     pub(super) fn read(fields: &mut FieldReader<'_, '_>, catalog: &Catalog) -> Option<Self> {
-        let (name, model) = (fields.required("name", text), fields.required("model", word::<ModelName>));
+        let name = fields.required("name", text);
+        let model = fields.required("model", word::<ModelName>);
         let given = given(fields);
         let expect = fields.entries("expect", result, json)?;
         if expect.is_empty() {
@@ -102,7 +103,8 @@ impl MappingFixture {
             return vec![format!("unexpected error: {actual}")];
         }
         let difference = |(name, pointer): (&str, &str)| {
-            let (expected, got) = (self.expect.get(name)?, actual.pointer(pointer).unwrap_or(&Value::Null));
+            let expected = self.expect.get(name)?;
+            let got = actual.pointer(pointer).unwrap_or(&Value::Null);
             (expected != got).then(|| format!("{name}: expected {expected}, got {got}"))
         };
         EXPECTATIONS.into_iter().filter_map(difference).collect()
@@ -185,7 +187,8 @@ impl MappingFixture {
 
 fn given(fields: &mut FieldReader<'_, '_>) -> Option<FixtureInput> {
     let [call, answer] = ["call", "answer"].map(|name| fields.optional(name, json));
-    let (stream, status) = (fields.optional("stream", text), fields.optional("status", whole));
+    let stream = fields.optional("stream", text);
+    let status = fields.optional("status", whole);
     match (call?, answer?, stream?, status?) {
         (Some(call), None, None, None) => Some(FixtureInput::Request(call)),
         (None, Some(answer), None, status) => Some(FixtureInput::Response(status.unwrap_or(200), answer)),

@@ -70,7 +70,8 @@ fn is_set(root: &SettingValue, field: &str) -> bool {
 impl PathContext<'_> {
     /// The error lists fields with their problems.
     fn resolve(&self, mut fields: PathFields<'_>) -> Result<ResolvedPaths, Vec<(String, String)>> {
-        let (mut resolved, mut faults) = (ResolvedPaths::default(), Vec::new());
+        let mut resolved = ResolvedPaths::default();
+        let mut faults = Vec::new();
         let written: Vec<PathBuf> = fields.iter().map(|(_field, path)| path.to_path_buf()).collect();
         for (field, path) in &mut fields {
             match self.expand(&path.to_string_lossy()) {
@@ -103,7 +104,8 @@ impl PathContext<'_> {
 
     /// Checks a relative data directory against the other place that it could mean, and returns a warning.
     fn check_data(&self, chosen: &Path, beside_file: &Path) -> Result<Option<String>, String> {
-        let (shown, fix) = (chosen.display(), "write an absolute path");
+        let shown = chosen.display();
+        let fix = "write an absolute path";
         match (files::has_content(chosen), files::has_content(beside_file)) {
             (false, true) => Err(format!("{shown} is empty, but {} has data; {fix}", beside_file.display())),
             _same if chosen == beside_file => Ok(None),
@@ -137,7 +139,8 @@ impl PathContext<'_> {
             None => written.to_owned(),
         };
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let (mut expanded, mut rest) = (String::new(), text.as_str());
+        let mut expanded = String::new();
+        let mut rest = text.as_str();
         while let Some((before, after)) = rest.split_once('$') {
             let parts = match after.split_at_checked(1) {
                 Some(("{", inside)) => inside.split_once('}'),
@@ -294,8 +297,10 @@ mod tests {
         }
         let shown = |text: String| text.replace(&*root.path().to_string_lossy(), "");
         let variable = |name: &str| (name != "UNSET").then(|| format!("/{}", name.to_lowercase()));
-        let (working_dir, file_dir) = (&root.path().join("run"), &root.path().join("etc"));
-        let (mut data, mut pki) = (PathBuf::from(data), PathBuf::from("pki"));
+        let working_dir = &root.path().join("run");
+        let file_dir = &root.path().join("etc");
+        let mut data = PathBuf::from(data);
+        let mut pki = PathBuf::from("pki");
         let fields = named([("data", Some(&mut data)), ("mesh.credentials", Some(&mut pki))]);
         let outcome = PathContext { working_dir, file_dir, variable: &variable }.resolve(fields);
         let warnings = outcome.map_err(|faults| shown(faults[0].1.clone()))?.warnings;

@@ -20,7 +20,8 @@ impl ScriptedIssuer {
     pub(crate) async fn start(host: &Host, script: impl FnOnce(&str) -> Vec<Value>) -> Self {
         let listener = listen(host).await;
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (responses, forms) = (script(&url), Arc::<Lock<Vec<String>>>::default());
+        let responses = script(&url);
+        let forms = Arc::<Lock<Vec<String>>>::default();
         let seen = Arc::clone(&forms);
         let handler = Handler::new(move |request| {
             let mut seen = seen.lock();
@@ -93,7 +94,8 @@ async fn a_sign_in_asks_for_the_audience_and_sends_nothing_to_an_endpoint_withou
 async fn polling_backs_off_and_ends_with_a_verdict_or_with_the_code() {
     // The result, and the seconds that it took. The last response repeats.
     async fn outcome(script: &[(u16, &str)]) -> (String, u64) {
-        let (host, mut polls) = (Host::real(), 0_usize);
+        let host = Host::real();
+        let mut polls = 0_usize;
         let ask = || {
             let (status, error) = script[polls.min(script.len() - 1)];
             polls += 1;

@@ -106,7 +106,8 @@ fn the_minimal_example_is_valid_within_ten_lines() {
 /// The path and the field names of every object with fixed fields. `[]` in a path is a list.
 fn objects(kind: SchemaKind) -> Vec<(Vec<String>, Vec<String>)> {
     let root: Value = text(kind).parse().unwrap();
-    let (mut found, mut pending) = (Vec::new(), vec![(Vec::new(), &root)]);
+    let mut found = Vec::new();
+    let mut pending = vec![(Vec::new(), &root)];
     while let Some((path, schema)) = pending.pop() {
         let below = |step: &str| [path.clone(), vec![step.to_owned()]].concat();
         match schema["$ref"].as_str() {
@@ -147,7 +148,8 @@ fn parse(kind: SchemaKind, path: &[String], value: Value) -> String {
 
 /// The fenced blocks of the documentation whose info string begins with `info`.
 fn blocks(info: &str) -> Vec<String> {
-    let (mut found, mut pending) = (Vec::new(), vec![root().join("docs"), root().join("README.md")]);
+    let mut found = Vec::new();
+    let mut pending = vec![root().join("docs"), root().join("README.md")];
     while let Some(path) = pending.pop() {
         if files::is_dir(&path) {
             pending.extend(files::list(&path).unwrap().iter().map(|name| path.join(name)));

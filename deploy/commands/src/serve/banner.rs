@@ -46,8 +46,8 @@ pub(super) fn print(info: &RunningInfo, data: &Path, setup: Option<&SetupSummary
             }),
         );
     }
-    let (command, shows_link) =
-        (format!("`portolan console{mesh}`"), is_terminal || is_console_local || secret.is_some());
+    let command = format!("`portolan console{mesh}`");
+    let shows_link = is_terminal || is_console_local || secret.is_some();
     lines.push(match info.console.as_deref() {
         Some(link) if shows_secrets && shows_link => {
             format!("Console: {link} ({STARTUP_LINK_NOTE}; {command} prints another)")

@@ -100,7 +100,8 @@ impl ServeDirectory {
     /// Creates the directory if necessary, locks it and makes it private. A directory with other files is refused,
     /// unless they are hidden or are the command's own inputs.
     pub(super) async fn claim(&self, host: &Host, arguments: &Serve) -> Result<Box<dyn DiskLock>, CliError> {
-        let (shown, hint) = (arguments.data().display(), "choose an empty or new directory with --data");
+        let shown = arguments.data().display();
+        let hint = "choose an empty or new directory with --data";
         let Serve { tls_cert, tls_key, edge_config, central_config, .. } = arguments;
         let inputs =
             [tls_cert, tls_key, edge_config, central_config].into_iter().flatten().chain(&arguments.files);
@@ -159,7 +160,8 @@ impl ServeDirectory {
             pki::init(host, &ca, &MESH.parse().map_err(CliError::local)?, VALIDITY)?;
             changed.extend([ca.clone(), self.0.clone()]);
         }
-        let (mesh, trusted) = (pki::read_mesh_name(&ca)?, files::read(&ca.join(mesh::CA_FILE))?);
+        let mesh = pki::read_mesh_name(&ca)?;
+        let trusted = files::read(&ca.join(mesh::CA_FILE))?;
         for role in [Role::Central, Role::Edge, Role::Operator] {
             let dir = self.credentials(role);
             let identity =

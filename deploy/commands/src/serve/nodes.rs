@@ -50,8 +50,8 @@ impl NodeConfigs {
         state: &ServeState,
         arguments: &Serve,
     ) -> Result<Self, CliError> {
-        let (edge, mut central) =
-            (edge_config(dir, state, arguments)?, central_config(dir, state, arguments)?);
+        let edge = edge_config(dir, state, arguments)?;
+        let mut central = central_config(dir, state, arguments)?;
         if arguments.metrics_listen.is_some() && central.metrics.is_none() {
             let free = host.listen(ANY_LOCAL_PORT).await.and_then(|listener| listener.local_addr());
             central.metrics =
@@ -71,7 +71,8 @@ impl NodeConfigs {
         state: &mut ServeState,
     ) -> Result<CentralNode, CentralNodeError> {
         for port in &self.console_ports {
-            let (mut config, wanted) = (self.central.clone(), SocketAddr::from((Ipv4Addr::LOCALHOST, *port)));
+            let mut config = self.central.clone();
+            let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
             config.console.iter_mut().for_each(|console| console.listen = wanted);
             match host.scope(CentralNode::start(host, config)).await {
                 Err(CentralNodeError::Listen { at, .. }) if at == wanted => {}

@@ -47,7 +47,8 @@ pub(super) struct ConfigFiles {
 
 impl ConfigFiles {
     pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
-        let (files, note) = (catalog::read_sources(paths)?, EPOCH_NOTE.to_owned());
+        let files = catalog::read_sources(paths)?;
+        let note = EPOCH_NOTE.to_owned();
         let request =
             ApplyRequest { files, prune: false, note, base: None, secrets: ResolvedSecrets::default() };
         let mut config = Self { request: (!paths.is_empty()).then_some(request), unresolved: Vec::new() };
@@ -223,8 +224,9 @@ impl FileChange {
                 .map(|step| step.object.clone())
                 .collect()
         };
-        let (undefined, mut defined, mut removed) =
-            (named(PlanAction::Remove), named(PlanAction::Add), ObjectNames::new());
+        let undefined = named(PlanAction::Remove);
+        let mut defined = named(PlanAction::Add);
+        let mut removed = ObjectNames::new();
         retain(&mut catalog, |name| {
             let names = match (undefined.contains(&name), owned.contains(&name)) {
                 (true, false) => return true,
@@ -256,7 +258,8 @@ impl FileChange {
     fn log(&self, done: &ChangeResponse) {
         if !self.removed.is_empty() {
             let names: Vec<_> = self.removed.iter().take(MAX_LOGGED_NAMES).map(String::as_str).collect();
-            let (count, names) = (self.removed.len(), names.join(", "));
+            let count = self.removed.len();
+            let names = names.join(", ");
             tracing::info!(count, names, "removed the objects that the files no longer define");
         }
         for step in done.text.split("~ ").filter(|step| step.contains(BUDGET_RESTART_WARNING)) {

@@ -86,7 +86,8 @@ impl<'a> Reloader<'a> {
 
     /// Reads the files again at each request, and retries those that are not applied.
     pub(super) async fn run(mut self, mut hangups: Signal, mut info: RunningInfo) -> Infallible {
-        let (gateway, mut delay) = (self.gateway, RETRIES.first);
+        let gateway = self.gateway;
+        let mut delay = RETRIES.first;
         loop {
             let mut began = None;
             let is_due = tokio::select! {

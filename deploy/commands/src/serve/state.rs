@@ -196,7 +196,8 @@ fn private_address(host: &Host) -> Result<MeshAddress, CliError> {
 /// Two different UDP ports that are free at the address `at`, whose port is 0.
 fn free_ports(host: &Host, at: SocketAddr) -> Result<[SocketAddr; 2], CliError> {
     let find = || -> std::io::Result<_> {
-        let (first, second) = (host.datagram(at)?, host.datagram(at)?);
+        let first = host.datagram(at)?;
+        let second = host.datagram(at)?;
         Ok([first.local_addr()?, second.local_addr()?])
     };
     find().map_err(|error| CliError::local(format!("cannot find a free UDP port on {}: {error}", at.ip())))

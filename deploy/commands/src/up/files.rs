@@ -248,7 +248,8 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_written_is_what_nodes_read_and_a_second_start_keeps_the_secrets() {
-        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let home = tempfile::tempdir().unwrap();
         let layout = LocalMeshLayout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
         let first = write(&host, &layout, None, None, Some("http://127.0.0.1:4318")).unwrap();
         let centrals = layout.centrals.iter().map(|node| &node.name);

@@ -344,7 +344,8 @@ mod tests {
 
     #[tokio::test]
     async fn meshes_that_have_not_started_yet_share_no_port() {
-        let (host, mut layouts) = (Host::real(), Vec::new());
+        let host = Host::real();
+        let mut layouts = Vec::new();
         for _mesh in 0..100 {
             layouts.push(
                 LocalMeshLayout::choose(&host, tempfile::tempdir().unwrap().path(), Some(0), &[])
@@ -381,7 +382,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_mesh_keeps_its_regions_and_names_that_cannot_be_used_are_refused() {
-        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let home = tempfile::tempdir().unwrap();
         let choose = async |names: &str| {
             let requested: Vec<_> = names.split_whitespace().map(|name| name.parse().unwrap()).collect();
             LocalMeshLayout::choose(&host, home.path(), Some(0), &requested).await

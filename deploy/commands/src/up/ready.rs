@@ -82,7 +82,8 @@ async fn apply(
     layout: &LocalMeshLayout,
     generated: &GeneratedFiles,
 ) -> CliResult {
-    let (mut text, regions) = (generated.catalog.clone(), wan::regions_document(&layout.regions));
+    let mut text = generated.catalog.clone();
+    let regions = wan::regions_document(&layout.regions);
     loop {
         match catalog::apply_text(admin, "demo.yaml", &text).await {
             Err(failure) if failure.has_reason(ExitReason::Unreachable) => host.sleep(POLL_INTERVAL).await,

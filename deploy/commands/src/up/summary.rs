@@ -99,7 +99,8 @@ pub(super) fn print_next_steps(
     }
     let plain = layout.edges.iter().map(|edge| edge.plain).next_back();
     let (Some(far), Some(near)) = (plain, layout.edges.first()) else { return };
-    let (ca, key) = (shell_quote(&generated.ca), &generated.key);
+    let ca = shell_quote(&generated.ca);
+    let key = &generated.key;
     out::line("Send a request (the x-portolan-debug header shows which node served it, and how):\n");
     let body =
         "{\"model\": \"demo-small\", \"messages\": [{\"role\": \"user\", \"content\": \"Where are you?\"}]}";
@@ -127,7 +128,8 @@ pub(super) fn print_next_steps(
             "To enforce a budget, give them a `price` with `portolan config apply`, or use `portolan serve`.\n",
         );
     }
-    let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
+    let portolan = shell_quote(children.executable());
+    let mesh = shell_quote(layout.home());
     out::line(format_args!(
         "Inspect the mesh:\n\n  {portolan} status --mesh {mesh}\n  {portolan} regions list --mesh {mesh}\n  \
          {portolan} config show --mesh {mesh}\n  {portolan} budgets ledger check --mesh {mesh}\n"
@@ -136,7 +138,8 @@ pub(super) fn print_next_steps(
 }
 
 pub(super) fn print_console(layout: &LocalMeshLayout, children: &ChildProcesses, link: Option<&str>) {
-    let (portolan, mesh) = (shell_quote(children.executable()), shell_quote(layout.home()));
+    let portolan = shell_quote(children.executable());
+    let mesh = shell_quote(layout.home());
     let command = format!("`{portolan} console --mesh {mesh}`");
     match link {
         Some(link) => out::line(format_args!(

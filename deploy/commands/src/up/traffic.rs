@@ -96,7 +96,8 @@ impl TrafficGenerator {
             let Some(request) = customers::request(region, &self.key, || self.host.random_u64()) else {
                 continue;
             };
-            let (host, origin) = (self.host.clone(), edge.origin.clone());
+            let host = self.host.clone();
+            let origin = edge.origin.clone();
             drop(self.host.spawn("traffic-request", async move {
                 // The mesh records how the request ended.
                 drop(probe::status(&host, None, &origin, request, REQUEST_TIMEOUT).await);

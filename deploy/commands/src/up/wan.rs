@@ -84,11 +84,13 @@ pub(super) fn describe_locations(regions: &[RegionName]) -> String {
 
 /// A YAML document with the coordinates of each region. Regions in one location are set apart, so that a map shows each.
 pub(super) fn regions_document(regions: &[RegionName]) -> String {
-    let (mut text, mut taken) = ("---\nregions:\n".to_owned(), Vec::new());
+    let mut text = "---\nregions:\n".to_owned();
+    let mut taken = Vec::new();
     for RegionLocation { region, location } in sites(regions) {
         let earlier = taken.iter().filter(|other| **other == location).count() as f64;
         let [north, east] = COORDINATES.get(location).copied().unwrap_or_default();
-        let (north, east) = (north + 3.0 * earlier, east - 9.0 * earlier);
+        let north = north + 3.0 * earlier;
+        let east = east - 9.0 * earlier;
         text.push_str(&format!("  - {{name: \"{region}\", at: [{north:.1}, {east:.1}]}}\n"));
         taken.push(location);
     }
@@ -114,7 +116,8 @@ impl RegionLocation {
         if self.region == to.region {
             return Duration::ZERO;
         }
-        let (above, below) = (self.location.min(to.location), self.location.max(to.location));
+        let above = self.location.min(to.location);
+        let below = self.location.max(to.location);
         let measured = LOCATIONS.get(below).and_then(|(.., trips)| trips.get(above));
         Duration::from_millis(measured.copied().unwrap_or(SAME_LOCATION_RTT_MS))
     }

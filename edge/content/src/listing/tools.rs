@@ -8,7 +8,8 @@ const GROUPS: [&str; 3] = ["functionDeclarations", "function_declarations", "too
 const SCHEMAS: [&str; 4] = ["parameters", "input_schema", "parametersJsonSchema", "parameters_json_schema"];
 
 pub(super) fn definitions(request: &[u8]) -> Vec<Value> {
-    let (mut index, mut all) = (JsonIndex::default(), Vec::new());
+    let mut index = JsonIndex::default();
+    let mut all = Vec::new();
     for (key, list) in index.parse(request).into_iter().flat_map(|root| root.members()) {
         for item in items_of(Some(list)) {
             // An item of the Responses API can add tools.

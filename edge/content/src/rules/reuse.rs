@@ -189,7 +189,8 @@ impl TextEditor for ReusingScanner<'_> {
             self.cache.spend(text.len())?;
             return self.scanner.edit(text, traits);
         }
-        let (scan, mut edits) = (self.scan(text, None, traits)?, Edits::default());
+        let scan = self.scan(text, None, traits)?;
+        let mut edits = Edits::default();
         let Some(splices) = &scan.splices else { return Ok(None) };
         splices.add_to(&mut edits, 0);
         Ok(edits.apply_to_text(text).or_else(|| Some(text.to_owned())))
@@ -249,7 +250,8 @@ fn reporting(set: &RuleSet, index: usize, sender: Sender<(Assignment, String)>) 
 
 /// Finds each value in `written`, most often after the one before it. `None` if one is not found within the limits.
 fn locate(assigned: Vec<(Assignment, String)>, written: &str) -> Option<Vec<MaskedValue>> {
-    let (mut previous_end, mut allowance) = (0, written.len().saturating_mul(MAX_SEARCH_PASSES));
+    let mut previous_end = 0;
+    let mut allowance = written.len().saturating_mul(MAX_SEARCH_PASSES);
     let mut find = |spelling: &str| {
         let start = [previous_end, 0].into_iter().find_map(|from: usize| {
             let rest = written.as_bytes().get(from..).filter(|_rest| allowance > 0)?;

@@ -18,14 +18,16 @@ pub(super) struct Splices(Vec<(Range<usize>, Box<str>)>);
 impl Splices {
     /// The splices that turn `old` into `new`. They are found in linear time, and need not be the shortest.
     pub(super) fn between(mut old: &str, mut new: &str) -> Self {
-        let (mut splices, len) = (Vec::new(), old.len());
+        let mut splices = Vec::new();
+        let len = old.len();
         loop {
             let same = common_start(old, new);
             (old, new) = (old.split_at(same).1, new.split_at(same).1);
             if old.is_empty() && new.is_empty() {
                 return Self(splices);
             }
-            let ((removed, added), start) = (first_difference(old, new), len - old.len());
+            let (removed, added) = first_difference(old, new);
+            let start = len - old.len();
             splices.push((start..start + removed.len(), added.into()));
             (old, new) = (old.split_at(removed.len()).1, new.split_at(added.len()).1);
         }
@@ -33,7 +35,8 @@ impl Splices {
 
     /// Converts the splices of a text to those of the JSON string in which it is `written`, without the quotes.
     pub(super) fn in_string(mut self, written: &str) -> Self {
-        let (mut decoded, mut encoded) = (0, 0);
+        let mut decoded = 0;
+        let mut encoded = 0;
         let mut convert = |offset: usize| {
             encoded += encoded_len(written.get(encoded..).unwrap_or_default(), offset - decoded);
             decoded = offset;
@@ -101,7 +104,8 @@ mod tests {
         fn splices_rebuild_any_edit(parts in prop::collection::vec((WRITTEN, WRITTEN, WRITTEN), 0..5)) {
             let written: String = parts.iter().flat_map(|(kept, old, _new)| [kept.as_str(), old]).collect();
             let new: String = parts.iter().flat_map(|(kept, _old, new)| [kept.as_str(), new]).collect();
-            let (new, mut edits) = (unescape_all(&new), Edits::default());
+            let new = unescape_all(&new);
+            let mut edits = Edits::default();
             Splices::between(&unescape_all(&written), &new).in_string(&written).add_to(&mut edits, 0);
             prop_assert_eq!(unescape_all(&edits.apply_to_text(&written).unwrap_or(written)), new);
         }

@@ -101,7 +101,8 @@ impl<E: DeltaEditor> Choice<'_, '_, E> {
     }
 
     fn reasoning(&mut self, delta: Value<'_>) -> Result<()> {
-        let (group, mut signature) = (self.group, None);
+        let group = self.group;
+        let mut signature = None;
         for detail in items_of(delta.field("reasoning_details")?) {
             self.event.sign(group, signature)?;
             let [index, text, summary, data, own_signature] =

@@ -216,7 +216,8 @@ impl<E: DeltaEditor> EventEdit<'_, E> {
         }
         let OpenTexts { open, deltas, released, handled, buffer, skipped, .. } = &mut *self.texts;
         let Some(text) = open.iter_mut().find(|text| text.key == key) else { return Ok(()) };
-        let (piece, start) = (value.decode(buffer), released.len());
+        let piece = value.decode(buffer);
+        let start = released.len();
         let moved = if key.field == Field::Text { piece.len().min(*skipped) } else { 0 };
         *skipped -= moved;
         let result = self.editor.push(&mut text.state, piece.get(moved..).unwrap_or(piece), released);

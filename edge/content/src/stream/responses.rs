@@ -12,7 +12,9 @@ use crate::text::DeltaEditor;
 pub(super) fn read(root: Value<'_>, event: &mut EventEdit<'_, impl DeltaEditor>) -> Result<()> {
     let [name, delta, item, content, summary, command] =
         root.fields(["type", "delta", "output_index", "content_index", "summary_index", "command_index"])?;
-    let (name, group, index) = (text_of(name), number_of(item), number_of(content.or(summary).or(command)));
+    let name = text_of(name);
+    let group = number_of(item);
+    let index = number_of(content.or(summary).or(command));
     match name.rsplit_once('.').unwrap_or(("", &name)) {
         ("response.audio" | "response.output_audio", _step) => {
             event.texts.skip(delta);

@@ -126,7 +126,8 @@ impl EventWriter {
     /// Writes one of the gateway's own events, whose JSON comes last.
     fn write_renumbered(&mut self, event: &[u8], out: &mut Vec<u8>) {
         let (before, json) = event.split_at(memchr::memchr(b'{', event).unwrap_or_default());
-        let (mut index, mut edits) = (JsonIndex::default(), Edits::default());
+        let mut index = JsonIndex::default();
+        let mut edits = Edits::default();
         let number = index.parse(json).and_then(|root| root.field("sequence_number"));
         self.renumber(number.unwrap_or_default(), &mut edits);
         out.extend_from_slice(before);

@@ -213,7 +213,8 @@ impl<'a> Part<'a> {
     /// The URL of the image in the member `key`, if it holds one.
     pub(super) fn image_url(&self, key: &str, value: Value<'_>, is_in_image: bool) -> Option<String> {
         let media_types = self.object.fields(["media_type", "mimeType", "mime_type"]).ok()?;
-        let (media_type, text) = (text_of(media_types.into_iter().flatten().next()), value.text());
+        let media_type = text_of(media_types.into_iter().flatten().next());
+        let text = value.text();
         let is_image = is_in_image || media_type.starts_with("image/") || text.starts_with("data:image/");
         match key {
             "b64_json" | "partial_image_b64" | "result" => Some(format!("data:image/png;base64,{text}")),

@@ -143,7 +143,8 @@ fn a_body_without_matches_is_not_copied() {
 
 #[test]
 fn an_mcp_message_keeps_the_fields_of_the_protocol() {
-    let (request, response) = (BodyKind::Request(Operation::Mcp), BodyKind::Response(Operation::Mcp));
+    let request = BodyKind::Request(Operation::Mcp);
+    let response = BodyKind::Response(Operation::Mcp);
     check(
         request,
         r#"{"id":"%","params":{"uri":"%","requestState":"%","arguments":{"blob":"$"},"argument":{"value":"$"}}}"#,

@@ -33,7 +33,8 @@ fn a_value_is_masked_whole_wherever_calls_interrupt_it() {
     for (format, cut) in
         FORMATS.into_iter().flat_map(|format| (1..text.len() - 2).map(move |cut| (format, cut)))
     {
-        let (part, call) = (|text| Part::Text(pieces(text, &[3])), || Part::Call(pieces("{}", &[1])));
+        let part = |text| Part::Text(pieces(text, &[3]));
+        let call = || Part::Call(pieces("{}", &[1]));
         let parts = [part(&text[..cut]), call(), part(&text[cut..cut + 2]), call(), part(&text[cut + 2..])];
         let events = client_events(format, &parts);
         let output = filter(format, &[builtins(Mask)], &events).output;
@@ -58,7 +59,8 @@ fn a_long_call_after_an_ordinary_word_still_streams() {
         format,
         &[Part::Text(pieces("I will write.", &[4])), Part::Call(pieces(&"[1,".repeat(100), &[1]))],
     );
-    let (mut filter, mut out) = (StreamFilter::new(format, vec![builtins(Mask)]), Vec::new());
+    let mut filter = StreamFilter::new(format, vec![builtins(Mask)]);
+    let mut out = Vec::new();
     events[..200].iter().for_each(|event| filter.push(event, &mut out).unwrap());
     let sent = String::from_utf8(out).unwrap();
     assert!(sent.find("write.").unwrap() < sent.find("tool_calls").unwrap());

@@ -72,8 +72,8 @@ fn a_whole_stream_lists_only_its_joined_texts() {
 fn a_window_is_released_without_its_overlap_which_is_checked_again() {
     for format in FORMATS {
         let events = client_events(format, &[Part::Text(pieces("one two Ada Lovelace wrote", &[7]))]);
-        let (mut gate, mut out) =
-            (StreamGate::new(format, GateMode::Window { chars: 10, overlap_chars: 5 }, 1 << 20), Vec::new());
+        let mut gate = StreamGate::new(format, GateMode::Window { chars: 10, overlap_chars: 5 }, 1 << 20);
+        let mut out = Vec::new();
         gate.push(&events[0], &mut out).unwrap();
         gate.push(&format.keep_alive(), &mut out).unwrap();
         assert!(!gate.is_due() && out == format.keep_alive());

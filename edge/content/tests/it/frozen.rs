@@ -11,7 +11,8 @@ use crate::{MAIL, REQUEST, bodies, bytes};
 
 #[test]
 fn requests_have_their_frozen_outputs() {
-    let (set, mut outputs) = (builtins(Mask), FrozenOutputs::default());
+    let set = builtins(Mask);
+    let mut outputs = FrozenOutputs::default();
     for (nth, template) in bodies::REQUESTS.iter().enumerate() {
         let sample = template.replace('$', MAIL);
         outputs.record(&format!("mask/{nth}"), &sample, |body| {

@@ -43,7 +43,8 @@ fn bytes_after_the_end_of_a_stream_have_one_outcome_however_they_are_read() {
     for format in FORMATS {
         let reads =
             [joined(&client_events(format, &[Part::Text(pieces(MAIL, &[8]))])), "x".to_owned()].map(bytes);
-        let (whole, split) = (filter(format, &sets, &[bytes(reads.concat())]), filter(format, &sets, &reads));
+        let whole = filter(format, &sets, &[bytes(reads.concat())]);
+        let split = filter(format, &sets, &reads);
         assert_eq!((whole.result, whole.output), (split.result, split.output));
     }
 }
@@ -59,7 +60,8 @@ fn a_mutated_stream_has_one_outcome_however_it_is_read() {
     for format in FORMATS {
         fuzzing::check(&[joined(&client_events(format, &parts))], |input| {
             let reads: Vec<_> = input.chunks(97).map(bytes).collect();
-            let (whole, split) = (filter(format, &sets, &[bytes(input)]), filter(format, &sets, &reads));
+            let whole = filter(format, &sets, &[bytes(input)]);
+            let split = filter(format, &sets, &reads);
             assert_eq!((whole.result, whole.findings), (split.result, split.findings));
             let gated = gate(format, GateMode::Window { chars: 4, overlap_chars: 3 }, &reads, str::to_owned);
             assert!(gated.is_ok() || whole.result.is_err());

@@ -39,7 +39,8 @@ struct Filtered {
 
 /// Filters a stream as the edge does.
 fn filter(format: ClientFormat, sets: &[RuleSet], reads: &[Bytes]) -> Filtered {
-    let (mut filter, mut out) = (StreamFilter::new(format, sets.to_vec()), Vec::new());
+    let mut filter = StreamFilter::new(format, sets.to_vec());
+    let mut out = Vec::new();
     let result =
         reads.iter().try_for_each(|read| filter.push(read, &mut out)).and_then(|()| filter.finish(&mut out));
     if result.is_err() {
@@ -59,7 +60,8 @@ fn gate(
     reads: &[Bytes],
     mut rewrite: impl FnMut(&str) -> String,
 ) -> Result<String, ContentError> {
-    let (mut gate, mut out) = (StreamGate::new(format, mode, 1 << 20), Vec::new());
+    let mut gate = StreamGate::new(format, mode, 1 << 20);
+    let mut out = Vec::new();
     for read in reads.iter().map(Some).chain([None]) {
         match read {
             Some(read) => gate.push(read, &mut out)?,
@@ -93,7 +95,8 @@ fn payloads(format: ClientFormat, stream: &str) -> Vec<Value> {
 
 /// Assembles a stream up to its end or its error.
 fn assemble(format: ClientFormat, stream: &str) -> ChatResponse {
-    let (mut reader, mut events) = (UpstreamStreamReader::new(upstream(format.api)), Vec::new());
+    let mut reader = UpstreamStreamReader::new(upstream(format.api));
+    let mut events = Vec::new();
     let payloads = payloads(format, stream);
     let error = payloads.iter().position(|payload| payload["error"].is_object());
     for payload in &payloads[..error.unwrap_or(payloads.len())] {

@@ -81,8 +81,8 @@ fn a_response_repeats_only_the_clients_instructions() {
         let event = |response| {
             bytes(format!("id: 1\ndata: {}\n\n", json!({"type": "response.created", "response": response})))
         };
-        let (mut filter, mut out) =
-            (StreamFilter::new(sse(Responses), Vec::new()).hiding_prompt(PROMPT), Vec::new());
+        let mut filter = StreamFilter::new(sse(Responses), Vec::new()).hiding_prompt(PROMPT);
+        let mut out = Vec::new();
         filter.push(&event(json(&echo)), &mut out).unwrap();
         assert_eq!(out, event(request));
     }

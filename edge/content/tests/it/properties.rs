@@ -146,7 +146,8 @@ fn keys_that_a_call_repeats_are_numbered_alike_in_every_split() {
 
 #[test]
 fn a_short_text_is_masked_in_each_of_its_splits() {
-    let (text, sets) = ("é a@b.cd", [builtins(Mask)]);
+    let text = "é a@b.cd";
+    let sets = [builtins(Mask)];
     for cuts in 0..1_u32 << (text.chars().count() - 1) {
         let marked = text
             .chars()

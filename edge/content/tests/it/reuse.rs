@@ -52,11 +52,14 @@ proptest! {
         is_ascii: bool,
     ) {
         let texts: Vec<_> = texts.into_iter().map(|(text, blocks)| text + if blocks { " zebra" } else { "" }).collect();
-        let (sets, mut cache) = (sets(), ExactCache::default());
+        let sets = sets();
+        let mut cache = ExactCache::default();
         for (turns, key) in requests.iter().chain(&requests) {
             let turns: Vec<_> = turns.iter().map(|(text, form)| forms(&texts[*text])[*form].clone()).collect();
-            let (body, key) = (request(&turns, is_ascii), is_reversible.then_some(*key));
-            let (reused, plain) = (scan(&sets, key, &body, Some(&mut cache)), scan(&sets, key, &body, None));
+            let body = request(&turns, is_ascii);
+            let key = is_reversible.then_some(*key);
+            let reused = scan(&sets, key, &body, Some(&mut cache));
+            let plain = scan(&sets, key, &body, None);
             prop_assert_eq!(&reused, &scan(&sets, key, &body, Some(&mut ExactCache::default())));
             prop_assert_eq!(reused.0.map(|body| body.map(crate::json)), plain.0.map(|body| body.map(crate::json)));
             prop_assert_eq!(reused.1, plain.1);
@@ -66,7 +69,9 @@ proptest! {
 
 #[test]
 fn a_turn_scans_only_its_new_text_in_each_form() {
-    let (sets, mut cache, mut turns) = (sets(), ExactCache::default(), Vec::new());
+    let sets = sets();
+    let mut cache = ExactCache::default();
+    let mut turns = Vec::new();
     for turn in 0..18 {
         let text = format!("{turn} {} Zoë\n{MAIL}", "boats ".repeat(200));
         turns.push(forms(&text)[turn % 9].clone());
@@ -83,7 +88,8 @@ fn a_turn_scans_only_its_new_text_in_each_form() {
 
 #[test]
 fn a_text_that_was_withheld_from_history_is_refused_as_the_newest() {
-    let (sets, mut cache) = (sets(), ExactCache::default());
+    let sets = sets();
+    let mut cache = ExactCache::default();
     let turns = ["zebra ".repeat(100), "go on".to_owned()].map(|text| forms(&text)[0].clone());
     for (count, error) in [(2, None), (1, Some(ContentError::Blocked)), (2, None)] {
         assert_eq!(scan(&sets, None, &request(&turns[..count], false), Some(&mut cache)).0.err(), error);

@@ -140,7 +140,8 @@ fn answered(text: &str, placeholders: &Arc<Placeholders>) -> String {
 }
 
 fn restore(format: ClientFormat, events: &[Bytes], placeholders: &Arc<Placeholders>) -> String {
-    let (mut restorer, mut out) = (StreamRestorer::new(format, Arc::clone(placeholders)), Vec::new());
+    let mut restorer = StreamRestorer::new(format, Arc::clone(placeholders));
+    let mut out = Vec::new();
     events.iter().map(Some).chain([None]).for_each(|event| restorer.push(event, &mut out).unwrap());
     let output = String::from_utf8(out).unwrap();
     check_responses_stream(format, &output);

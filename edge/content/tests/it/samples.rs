@@ -42,7 +42,8 @@ pub(crate) fn pieces(text: &str, lengths: &[usize]) -> Vec<String> {
 }
 
 pub(crate) fn defaults() -> ResponseDefaults {
-    let (id, model) = ("resp_gw0123456789abcdef01234567".to_owned(), "demo-large-2026-01-01".to_owned());
+    let id = "resp_gw0123456789abcdef01234567".to_owned();
+    let model = "demo-large-2026-01-01".to_owned();
     ResponseDefaults { id, created: 1_800_000_000, model, echo: Default::default() }
 }
 

@@ -132,7 +132,8 @@ fn a_guard_of_whole_streams_and_the_log_see_an_interrupted_text_joined() {
 fn masked_reasoning_loses_its_signature() {
     for api in [Openai, Anthropic, Responses] {
         let run = |text| mask(api, &client_events(sse(api), &[Part::Reasoning(pieces(text, &[3]), "EqQB")]));
-        let (masked, clean) = (run(MAIL), run("no address"));
+        let masked = run(MAIL);
+        let clean = run("no address");
         assert_eq!((masked.result, clean.result), (Ok(()), Ok(())), "{api:?}");
         assert!(!masked.output.contains("EqQB") && !masked.output.contains("ada@"), "{}", masked.output);
         assert!(clean.output.contains("EqQB"));
@@ -146,7 +147,8 @@ fn keep_alives_pass_while_text_is_held_back() {
     for (format, keep_alive) in
         FORMATS.map(|format| (format, format.keep_alive())).into_iter().chain([bare_comment])
     {
-        let (mut filter, mut out) = (StreamFilter::new(format, vec![builtins(Mask)]), Vec::new());
+        let mut filter = StreamFilter::new(format, vec![builtins(Mask)]);
+        let mut out = Vec::new();
         filter.push(&client_events(format, &[Part::Text(pieces(MAIL, &[5]))])[0], &mut Vec::new()).unwrap();
         filter.push(&keep_alive, &mut out).unwrap();
         assert_eq!(out, keep_alive);
@@ -237,8 +239,8 @@ fn a_delta_that_cannot_be_joined_follows_the_policy_for_unread_content() {
 fn a_text_delta_allocates_nothing_once_the_buffers_have_grown() {
     for format in FORMATS {
         let events = client_events(format, &[Part::Text(pieces(&"some words ".repeat(300), &[4]))]);
-        let (mut filter, mut out) =
-            (StreamFilter::new(format, vec![builtins(Mask)]), Vec::with_capacity(1 << 20));
+        let mut filter = StreamFilter::new(format, vec![builtins(Mask)]);
+        let mut out = Vec::with_capacity(1 << 20);
         let mut push =
             |events: &[Bytes]| events.iter().for_each(|event| filter.push(event, &mut out).unwrap());
         push(&events[..400]);

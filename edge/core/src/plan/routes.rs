@@ -135,8 +135,10 @@ impl ModelCandidate {
         regions.retain(|region| region != home);
         let local = regions.len() < everywhere;
         let ModelUse { is_scored, is_measured } = usage;
-        let (relayed, other_apis) = (model.provider.is_some(), Vec::new());
-        let (not_live, matched) = (model.not_live(), None);
+        let relayed = model.provider.is_some();
+        let other_apis = Vec::new();
+        let not_live = model.not_live();
+        let matched = None;
         let main = Self {
             index,
             model,
@@ -461,7 +463,8 @@ impl RouteTable {
     /// Compiles a validated catalog for one region. A route shadows a group or model of the same name.
     #[must_use]
     pub fn compile(catalog: &Catalog, home: &RegionName) -> Self {
-        let (mut table, uses) = (Self::default(), ModelUse::of_all(catalog));
+        let mut table = Self::default();
+        let uses = ModelUse::of_all(catalog);
         let private = PrivateModels::of(catalog);
         for (index, model) in catalog.models.values().enumerate() {
             let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
@@ -544,7 +547,8 @@ impl RouteTable {
         strategy: RouteStrategy,
         targets: &[RouteTarget],
     ) -> ResolvedRoute {
-        let (selection, targets) = (Selection::default(), self.resolve_targets(targets));
+        let selection = Selection::default();
+        let targets = self.resolve_targets(targets);
         ResolvedRoute { strategy, selection, targets, ..route.clone() }
     }
 

@@ -28,7 +28,8 @@ fn a_model_is_tried_here_then_at_the_nearest_region_then_through_central() {
 
 #[test]
 fn the_next_model_is_that_of_the_next_attempt_and_the_leading_one_is_first_in_order() {
-    let (offers, links) = (offers(), links());
+    let offers = offers();
+    let links = links();
     for (name, random) in offers.names().flat_map(|name| (0..8).map(move |random| (name, random))) {
         let route = offers.find(name.as_str()).unwrap();
         let first = route.in_order(random).next().unwrap().index;
@@ -62,7 +63,8 @@ fn an_unreachable_node_is_skipped_for_every_model_and_its_twin_is_asked() {
 
 #[test]
 fn a_node_that_does_not_know_a_model_yet_leaves_it_to_its_twin_and_is_asked_for_others() {
-    let (offers, links) = (offers(), links());
+    let offers = offers();
+    let links = links();
     let mut plan = FailoverPlan::new(Arc::clone(offers.find("relayed").unwrap()), Operation::Chat, 0);
     let first = plan.next(&links, |_| true).unwrap();
     plan.record_failure(&first, FailureCause::Configuration);
@@ -211,7 +213,8 @@ fn detours(all: &[(&str, &str, u64)]) -> Detours {
 fn tags_exclude_regions_and_providers_and_standby_regions_come_after_the_others() {
     let gpu: ReplicaTags = [("gpu".to_owned(), "h100".to_owned())].into();
     let walk = |standby: [bool; 3], tagged: [bool; 3], required: &ReplicaTags| {
-        let (mut catalog, mut big) = (Catalog::default(), model("big", &["here", "north", "south"], true));
+        let mut catalog = Catalog::default();
+        let mut big = model("big", &["here", "north", "south"], true);
         for (at, replica) in big.replicas.iter_mut().enumerate() {
             let policy = Arc::make_mut(&mut replica.policy.0);
             policy.standby = standby[at];

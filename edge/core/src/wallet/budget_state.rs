@@ -303,7 +303,9 @@ impl BudgetState {
     /// Returns credit above the target, or above the standing credit when idle. Called only during a session: without
     /// central, returned credit cannot be replaced.
     pub(super) fn return_surplus(&mut self) {
-        let (idle, target, standing) = (self.idle, self.target, self.standing);
+        let idle = self.idle;
+        let target = self.target;
+        let standing = self.standing;
         let waits = self.waiting.smallest().is_some();
         let Some((_window, account)) = &mut self.open else { return };
         let available = account.available();
@@ -401,7 +403,8 @@ impl BudgetState {
         let acks = |number: u64| row.acked_sequence >= number || row.granted == Amount::ZERO;
         let kept = open && self.account(row.window).is_none();
         self.unacked = self.unacked.filter(|number| kept || !acks(*number));
-        let (mut recall_began, mut raised) = (false, false);
+        let mut recall_began = false;
+        let mut raised = false;
         if let Some(account) = self.account(row.window) {
             raised = row.granted > account.granted();
             account.grant(row.granted);
@@ -567,7 +570,8 @@ fn row(
     demand: Amount,
     shortfall: Amount,
 ) -> CreditReportRow {
-    let (spent, returned) = (account.spent(), account.returned_durably());
+    let spent = account.spent();
+    let returned = account.returned_durably();
     CreditReportRow { budget, window, spent, returned, demand, shortfall, sequence: 0, evicted: false }
 }
 

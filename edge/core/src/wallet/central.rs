@@ -392,6 +392,7 @@ fn record(
     (budget, window): (BudgetId, WindowId),
     account: &LeaseAccount,
 ) -> LeaseRecord {
-    let (leased, spent) = (account.granted().saturating_sub(account.returned_durably()), account.spent());
+    let leased = account.granted().saturating_sub(account.returned_durably());
+    let spent = account.spent();
     LeaseRecord { incarnation, budget, window, leased, spent, receipted: spent, mesh_spent: Amount::ZERO }
 }

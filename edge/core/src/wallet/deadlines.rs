@@ -135,7 +135,8 @@ impl Wallet {
         (since, queue): (Mono, Duration),
         now: Mono,
     ) -> (Mono, HoldRejectReason) {
-        let (queued, latest) = (since + queue, since + queue.max(MAX_WAIT));
+        let queued = since + queue;
+        let latest = since + queue.max(MAX_WAIT);
         if !state.is_configured() {
             return (since, HoldRejectReason::Unavailable);
         }

@@ -516,7 +516,8 @@ pub(super) fn wallet() -> Wallet {
 }
 
 fn without_standing() -> Wallet {
-    let (mut wallet, mut one) = (wallet(), budget(ONE));
+    let mut wallet = wallet();
+    let mut one = budget(ONE);
     one.credit.0.standing_ms = Some(0);
     wallet.update_budgets([&one], []);
     wallet

@@ -109,7 +109,8 @@ impl Wallet {
         let Some(mut state) = self.budgets.remove(&account) else { return false };
         state.remove_entry(account, &self.fast);
         self.activity.remove(account);
-        let (users, (eviction_row, next)) = (&mut self.users, state.eviction_row(account));
+        let users = &mut self.users;
+        let (eviction_row, next) = state.eviction_row(account);
         users.eviction_rows.extend(eviction_row);
         state.recalls.add_to(account, &mut users.recalls);
         users.first_row_number = users.first_row_number.max(next);

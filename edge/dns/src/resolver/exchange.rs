@@ -18,7 +18,8 @@ const MAX_UDP_PAYLOAD: u16 = 1_232;
 
 /// Returns a whole response with the code `NOERROR` or `NXDOMAIN`.
 pub(super) async fn ask(host: &Host, server: SocketAddr, query: Query) -> io::Result<Message> {
-    let (mut id, mut edns) = ([0; 2], Edns::new());
+    let mut id = [0; 2];
+    let mut edns = Edns::new();
     host.fill_random(&mut id);
     edns.set_max_payload(MAX_UDP_PAYLOAD);
     let mut request = Message::new(u16::from_be_bytes(id), MessageType::Query, OpCode::Query);
@@ -59,7 +60,8 @@ async fn over_udp(host: &Host, server: SocketAddr, request: &[u8]) -> io::Result
         segment_size: None,
         src_ip: None,
     })?;
-    let (mut buffer, mut arrivals) = (vec![0; MAX_UDP_PAYLOAD.into()], [RecvMeta::default()]);
+    let mut buffer = vec![0; MAX_UDP_PAYLOAD.into()];
+    let mut arrivals = [RecvMeta::default()];
     loop {
         poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut arrivals)).await?;
         let [arrival] = arrivals;

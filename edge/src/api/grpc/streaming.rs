@@ -44,7 +44,9 @@ pub(super) fn serve(endpoint: EndpointRequest, requests: Streaming<Bytes>) -> Me
 async fn run(endpoint: EndpointRequest, mut requests: Streaming<Bytes>, sender: BodySender) -> BodyEnd {
     let (out, mut responses) = mpsc::channel(1);
     let shared = InferStream { endpoint, out, sequence: Mutex::new(()) };
-    let (mut calls, mut reads, mut end) = (FuturesUnordered::new(), true, BodyEnd::Complete);
+    let mut calls = FuturesUnordered::new();
+    let mut reads = true;
+    let mut end = BodyEnd::Complete;
     while reads || !calls.is_empty() || !responses.is_empty() {
         tokio::select! {
             biased;
@@ -98,8 +100,8 @@ impl InferStream {
             self.send(grpc::final_message(envelope.id(), &only, String::new())).await;
             return Ok(());
         }
-        let (mut body, mut frames) =
-            (answered.into_body(), PrefixedSplitter::new(LengthPrefix::Grpc, MAX_TRANSLATED_BYTES));
+        let mut body = answered.into_body();
+        let mut frames = PrefixedSplitter::new(LengthPrefix::Grpc, MAX_TRANSLATED_BYTES);
         while let Some(chunk) = body.next_chunk().await? {
             frames.push(&chunk);
             while let Some(frame) = frames.pop().map_err(|_too_long| BodyAbortedError)? {

@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_mutated_announcement_is_refused_or_within_the_limits() {
-        let (model, home): (Model, RegionName) =
-            (fixtures::model("m", "http://127.0.0.1:9"), "eu".parse().unwrap());
+        let model: Model = fixtures::model("m", "http://127.0.0.1:9");
+        let home: RegionName = "eu".parse().unwrap();
         let token = RegistrationToken {
             name: "t".parse().unwrap(),
             hash: fixtures::hash("t"),

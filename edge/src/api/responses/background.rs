@@ -33,7 +33,8 @@ pub(super) struct ResponseQuery<'a> {
 
 impl ResponseQuery<'_> {
     pub(super) async fn respond(&self, action: BackgroundAction) -> HandlerResult {
-        let (mut response, mut kind) = (Response::new(self.find(action).await?), "application/json");
+        let mut response = Response::new(self.find(action).await?);
+        let mut kind = "application/json";
         if matches!(action, BackgroundAction::Stream(_)) {
             disable_buffering(response.headers_mut());
             kind = "text/event-stream";
@@ -114,7 +115,8 @@ impl ResponseQuery<'_> {
 
     /// The response's runner and the time at which it started.
     async fn runner(&self) -> Result<(BackgroundRunner, WallMs), LookupError> {
-        let (mut lookup, id) = (self.lookup(), locator_id(self.id));
+        let mut lookup = self.lookup();
+        let id = locator_id(self.id);
         if self.endpoint.edge.host.formats().supports(Feature::BackgroundResponses) {
             lookup.find(vec![id.clone()]).await?;
         }

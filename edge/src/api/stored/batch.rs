@@ -120,8 +120,8 @@ impl BatchRequest {
             "",
             json.ok_or_else(|| ConversionError::new("", "the body must be a JSON object of at most 16 KiB"))?,
         )?;
-        let (input_file_id, endpoint) =
-            (fields.require_string("input_file_id")?, fields.require_string("endpoint")?);
+        let input_file_id = fields.require_string("input_file_id")?;
+        let endpoint = fields.require_string("endpoint")?;
         let hours = fields
             .require_string("completion_window")?
             .strip_suffix('h')
@@ -135,10 +135,8 @@ impl BatchRequest {
             .map(|mut after| after.count("seconds"))
             .transpose()?
             .flatten();
-        let (retention_s, metadata) = (
-            files::retention_secs("output_expires_after.seconds", seconds)?,
-            fields.object("metadata")?.map(ObjectReader::into_remaining),
-        );
+        let retention_s = files::retention_secs("output_expires_after.seconds", seconds)?;
+        let metadata = fields.object("metadata")?.map(ObjectReader::into_remaining);
         if metadata.iter().flat_map(Map::values).any(|note| !note.is_string()) {
             return Err(ConversionError::new("metadata", "must hold strings only"));
         }
@@ -178,8 +176,8 @@ impl BatchJob {
     }
 
     pub(super) fn to_json(&self, entry: &StoredEntry) -> Value {
-        let (Self { order, progress: BatchProgress { results: [successes, failures], .. }, .. }, at) =
-            (self, |status| self.history.get(&status));
+        let Self { order, progress: BatchProgress { results: [successes, failures], .. }, .. } = self;
+        let at = |status| self.history.get(&status);
         let file =
             |results: &ResultFile| (self.is_finished() && results.lines > 0).then(|| results.id.clone());
         json!({

@@ -106,7 +106,8 @@ impl ObjectStore {
             }
             return Ok(());
         }
-        let (file, mut chunks) = (self.create_file(content).await?, source.read(range, CHUNK_BYTES));
+        let file = self.create_file(content).await?;
+        let mut chunks = source.read(range, CHUNK_BYTES);
         while let Some(chunk) = chunks.try_next().await? {
             file.write_at(at, chunk).await?;
             at += CHUNK_BYTES as u64;
@@ -122,7 +123,8 @@ impl ObjectStore {
         let first = content.get(&bucket, 0..WINDOW_BYTES as u64).await?;
         let offsets = (WINDOW_BYTES as u64..content.bytes).step_by(WINDOW_BYTES);
         let rest = stream::iter(offsets).then(move |at| {
-            let (bucket, content) = (Arc::clone(&bucket), content.clone());
+            let bucket = Arc::clone(&bucket);
+            let content = content.clone();
             async move { content.get(&bucket, at..at + WINDOW_BYTES as u64).await }
         });
         Ok(stream::iter([Ok(first)]).chain(rest).boxed())
@@ -147,7 +149,8 @@ impl ObjectStore {
 
     /// Creates an empty file on disk.
     pub(super) async fn create_file(&self, content: &Content) -> io::Result<Box<dyn DiskFile>> {
-        let (disk, path) = (self.host.disk(), self.data_path(&content.id));
+        let disk = self.host.disk();
+        let path = self.data_path(&content.id);
         disk.create_dir_all(&self.dir).await?;
         ignore_not_found(disk.remove(&path).await)?;
         disk.open(&path, OpenMode::Create).await
@@ -162,7 +165,8 @@ impl ContentReader {
             Self::Bucket(..) if range.is_empty() => return Ok(Bytes::new()),
             Self::Bucket(host, bucket, content, cache) => (host, bucket, content, cache),
         };
-        let (start, end) = (range.start, range.end.min(range.start + limit as u64));
+        let start = range.start;
+        let end = range.end.min(range.start + limit as u64);
         let (mut at, mut data) = cache.lock().clone();
         if start < at || end > at + data.len() as u64 {
             at = start - start % content.part_bytes as u64;

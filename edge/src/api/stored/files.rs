@@ -59,8 +59,10 @@ pub(crate) async fn upload(
     let part = form.file("file")?;
     let filename = part.head.filename.iter().flat_map(|name| name.chars()).take(255).collect();
     let file = StoredFile { filename, purpose: purpose.to_owned(), bytes: part.size() };
-    let (source, range) = (form.stored.clone(), part.range.clone());
-    let (owner, own) = (caller.owner(), Arc::clone(objects));
+    let source = form.stored.clone();
+    let range = part.range.clone();
+    let owner = caller.owner();
+    let own = Arc::clone(objects);
     let storing = async move {
         ObjectStore::open(&own).await?;
         let store = own.primary();

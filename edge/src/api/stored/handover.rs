@@ -74,7 +74,8 @@ impl Handover {
 }
 
 async fn run(objects: Arc<StoredObjects>) {
-    let (host, drained) = (&objects.edge.host, objects.drained.subscribe());
+    let host = &objects.edge.host;
+    let drained = objects.drained.subscribe();
     while host.timeout(PASS_INTERVAL, drained.requested()).await.is_err() {
         join(Box::pin(give_objects(&objects)), Box::pin(give_records(&objects))).await;
     }

@@ -57,12 +57,16 @@ impl BatchInput {
 
     /// Returns the number of calls to `endpoint`, and the validation errors.
     pub(super) async fn validate(&self, host: &Host, endpoint: &str) -> io::Result<(usize, Vec<Value>)> {
-        let (mut ids, mut errors, mut at, mut number) = (BTreeSet::new(), Vec::new(), 0, 1);
+        let mut ids = BTreeSet::new();
+        let mut errors = Vec::new();
+        let mut at = 0;
+        let mut number = 1;
         let breaks = |text: &[u8]| memchr::memchr_iter(b'\n', text).count();
         while at < self.size && errors.len() < MAX_REPORTED_ERRORS {
             let text = self.text(at).await?;
             let is_end = at > 0 && content(&text).is_empty() && text.len() < MAX_LINE_BYTES;
-            let (line, endpoint) = (text.clone(), endpoint.to_owned());
+            let line = text.clone();
+            let endpoint = endpoint.to_owned();
             let validating =
                 host.compute_if_large(text.len(), move || (validate_line(&line, &endpoint, &mut ids), ids));
             let fault;

@@ -30,7 +30,8 @@ type FirstSeen = BTreeMap<(String, String), Mono>;
 
 /// Takes over batches until the node stops.
 pub(super) async fn watch(objects: Arc<StoredObjects>) {
-    let (edge, mut seen) = (&objects.edge, FirstSeen::new());
+    let edge = &objects.edge;
+    let mut seen = FirstSeen::new();
     let Some(bucket) = &edge.responses.bucket else { return };
     while edge.host.timeout(INTERVAL, edge.node.draining.requested()).await.is_err() {
         let taken = Box::pin(take_expired(&objects, bucket, &seen)).await;
@@ -45,8 +46,10 @@ pub(super) async fn run(
     bucket: &Bucket,
     entry: &StoredEntry,
 ) -> io::Result<()> {
-    let (store, drained) = (objects.primary(), objects.drained.subscribe());
-    let (token, is_cancelled) = (store.host.random_u64(), AtomicBool::new(false));
+    let store = objects.primary();
+    let drained = objects.drained.subscribe();
+    let token = store.host.random_u64();
+    let is_cancelled = AtomicBool::new(false);
     let claim = |batch: &mut BatchJob| batch.runner = token;
     // A claim that is retried for long could displace a later runner, so the lease is left to expire instead.
     store.update(&entry.id, None, &claim).await?;
@@ -108,7 +111,8 @@ async fn take_expired(
     // Time in which the bucket does not answer is not the runner's fault.
     let asked = objects.edge.host.now();
     let leases = bucket.list(LEASES).await?;
-    let (now, mut seen) = (objects.edge.host.now(), FirstSeen::new());
+    let now = objects.edge.host.now();
+    let mut seen = FirstSeen::new();
     for lease in leases {
         let version = (lease.key.clone(), lease.etag.clone());
         let since = before.get(&version).copied().unwrap_or(now);
@@ -121,7 +125,8 @@ async fn take_expired(
 }
 
 async fn take(objects: &Arc<StoredObjects>, bucket: &Bucket, lease: &ListedObject) -> io::Result<()> {
-    let (edge, store) = (&objects.edge, objects.primary());
+    let edge = &objects.edge;
+    let store = objects.primary();
     let Some((tenant, id)) = split_key(&lease.key) else { return Ok(()) };
     if objects.is_stopping() || !edge.warm.load(Ordering::Relaxed) || objects.running.lock().contains(id) {
         return Ok(());

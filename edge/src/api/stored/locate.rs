@@ -53,7 +53,8 @@ pub(crate) async fn query(
     id: &str,
     operation: StoredOperation,
 ) -> Result<ResponseBody, Rejection> {
-    let (edge, request) = (&endpoint.edge, StoredRequest { api_key: endpoint.key?, operation });
+    let edge = &endpoint.edge;
+    let request = StoredRequest { api_key: endpoint.key?, operation };
     // A change is sent to one edge only, so a read must find that edge first.
     let read = match &request.operation {
         StoredOperation::Delete(_) | StoredOperation::Submit(..) => StoredOperation::File(id.to_owned()),
@@ -61,7 +62,8 @@ pub(crate) async fn query(
         read => read.clone(),
     };
     let read = StoredRequest { api_key: request.api_key, operation: read };
-    let (deadline, mut patience) = (edge.host.now() + TIMEOUT, Duration::ZERO);
+    let deadline = edge.host.now() + TIMEOUT;
+    let mut patience = Duration::ZERO;
     loop {
         let result = match Box::pin(find(endpoint, id, &read, patience)).await {
             Ok((_holder, body)) if read == request => Ok(body),
@@ -88,7 +90,8 @@ pub(crate) async fn query_edge(
     name: &str,
     operation: StoredOperation,
 ) -> Result<ResponseBody, Rejection> {
-    let (edges, request) = (allowed_edges(endpoint)?, StoredRequest { api_key: endpoint.key?, operation });
+    let edges = allowed_edges(endpoint)?;
+    let request = StoredRequest { api_key: endpoint.key?, operation };
     let other = edges.into_iter().find(|one| one.name.as_str() == name);
     match other {
         Some(other) => ask(&endpoint.edge, &other, &request, GONE_AFTER).await,
@@ -101,8 +104,10 @@ pub(crate) async fn list(
     endpoint: &EndpointRequest,
     operation: StoredOperation,
 ) -> Result<(Vec<Value>, usize), Rejection> {
-    let (edges, request) = (allowed_edges(endpoint)?, StoredRequest { api_key: endpoint.key?, operation });
-    let (edge, request) = (&*endpoint.edge, &request);
+    let edges = allowed_edges(endpoint)?;
+    let request = StoredRequest { api_key: endpoint.key?, operation };
+    let edge = &*endpoint.edge;
+    let request = &request;
     let mut others = Vec::new();
     for other in &edges {
         others.push(
@@ -110,7 +115,8 @@ pub(crate) async fn list(
         );
     }
     let (own, others) = join(Box::pin(execute(&endpoint.objects, request.clone())), join_all(others)).await;
-    let (mut all, mut unreached) = (read_list(edge, own?).await.unwrap_or_default(), 0);
+    let mut all = read_list(edge, own?).await.unwrap_or_default();
+    let mut unreached = 0;
     for (other, list) in edges.iter().zip(others) {
         unreached += usize::from(list.is_none() && !shares_bucket(edge, other));
         all.extend(list.unwrap_or_default());
@@ -129,7 +135,8 @@ async fn find(
     read: &StoredRequest,
     patience: Duration,
 ) -> Result<(Option<NodeAddr>, ResponseBody), Rejection> {
-    let (edge, peers) = (&*endpoint.edge, &endpoint.edge.responses.peers);
+    let edge = &*endpoint.edge;
+    let peers = &endpoint.edge.responses.peers;
     let is_batch = matches!(read.operation, StoredOperation::Batch(_));
     let mut failure = store::not_found(if is_batch { batch::PREFIX } else { files::PREFIX });
     let Some((number, creator)) = parse_id(id) else { return Err(failure) };
@@ -176,7 +183,8 @@ fn shares_bucket(edge: &Edge, other: &NodeAddr) -> bool {
 /// The other edges from which residency allows a client to fetch objects.
 fn allowed_edges(endpoint: &EndpointRequest) -> Result<Vec<NodeAddr>, Rejection> {
     // Authentication checks residency, so nothing is brought into a region where it is not allowed.
-    let (edge, caller) = (&endpoint.edge, endpoint.caller()?);
+    let edge = &endpoint.edge;
+    let caller = endpoint.caller()?;
     let mut edges = edge.responses.peers.listed();
     edges.retain(|from| {
         caller.residency().allows(&from.region)

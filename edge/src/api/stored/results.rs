@@ -26,7 +26,8 @@ impl ResultWriter {
         if store.bucket.is_some() {
             return Ok(Self { file: None, is_dirty: false });
         }
-        let (disk, path) = (store.host.disk(), store.data_path(&results.id));
+        let disk = store.host.disk();
+        let path = store.data_path(&results.id);
         let file = match disk.open(&path, OpenMode::Write).await {
             Err(absent) if absent.kind() == io::ErrorKind::NotFound && results.bytes == 0 => {
                 disk.open(&path, OpenMode::Create).await?
@@ -78,7 +79,8 @@ pub(super) async fn flush(
     let length = results.tail.len();
     let due = if is_final { length } else { length - length % RESULT_PART_BYTES };
     let Some(bucket) = store.bucket.as_ref().filter(|_bucket| due > 0) else { return Ok(()) };
-    let (content, at) = (Content::of_results(tenant, results), results.bytes.saturating_sub(length as u64));
+    let content = Content::of_results(tenant, results);
+    let at = results.bytes.saturating_sub(length as u64);
     let data = results.tail.split_to(due);
     until_available(&store.host, || content.put(bucket, at, &data)).await
 }

@@ -134,7 +134,8 @@ pub(crate) fn resumable(
 /// The key's tenant, a stream slot for it, and its share of event memory.
 fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(TenantId, BodyBuffer, MemoryBudget)> {
     let caller = objects.edge.identify(Ok(api_key)).ok()?;
-    let (streams, tenant) = (&objects.streams, &caller.principal().tenant);
+    let streams = &objects.streams;
+    let tenant = &caller.principal().tenant;
     Some((
         caller.principal().tenant_id.clone(),
         streams.slots.for_tenant(tenant).reserve(1).ok()?,
@@ -144,7 +145,8 @@ fn shares(objects: &StoredObjects, api_key: KeyHash) -> Option<(TenantId, BodyBu
 
 /// Resumes the stream named by a request's `Last-Event-ID`.
 pub(crate) async fn resume(endpoint: &EndpointRequest) -> HandlerResult {
-    let (admission, caller) = (&endpoint.edge.admission, endpoint.caller()?);
+    let admission = &endpoint.edge.admission;
+    let caller = endpoint.caller()?;
     admission.count_repeat(&caller).await.map_err(|denied| admission.reject(denied, ClientApi::Openai))?;
     let named = endpoint.head.headers.get("last-event-id").and_then(|id| {
         let mut parts = id.to_str().ok()?.splitn(3, '/');
@@ -192,8 +194,9 @@ pub(super) fn attach(
 /// until its call is settled.
 async fn expire(objects: Arc<StoredObjects>, key: StreamKey, stream: Arc<Lock<ResumableStream>>) {
     let edge = &objects.edge;
-    let (host, timeout, mut awaited) =
-        (&edge.host, edge.node.limits.resume_timeout, edge.settlement.pending.try_enter());
+    let host = &edge.host;
+    let timeout = edge.node.limits.resume_timeout;
+    let mut awaited = edge.settlement.pending.try_enter();
     let source = loop {
         host.sleep((timeout / 8).min(Duration::from_secs(1))).await;
         let mut stream = stream.lock();
@@ -225,7 +228,8 @@ impl ResumableStream {
 
     /// Adds ids to the events of a chunk, buffers them and returns them. Comments get no id, and no blank line.
     fn buffer_events(&mut self, chunk: &Bytes) -> Bytes {
-        let (events, mut out) = (sse::split_events(chunk), Vec::new());
+        let events = sse::split_events(chunk);
+        let mut out = Vec::new();
         if events.is_empty() {
             return chunk.clone();
         }
@@ -238,7 +242,8 @@ impl ResumableStream {
             // An id of the upstream would replace this one.
             let lines = event.trim_ascii_start().split_inclusive(|byte| *byte == b'\n');
             let lines = [id.as_bytes()].into_iter().chain(lines.filter(|line| !line.starts_with(b"id:")));
-            let (event, mut held) = (lines.collect::<Vec<_>>().concat(), self.memory.buffer());
+            let event = lines.collect::<Vec<_>>().concat();
+            let mut held = self.memory.buffer();
             out.extend_from_slice(&event);
             let fits = held.push(event.into()).is_ok();
             self.bytes += held.len();

@@ -84,8 +84,9 @@ pub(super) fn start(objects: &Arc<StoredObjects>, entry: &StoredEntry) {
     if !is_runnable || !objects.running.lock().insert(entry.id.clone()) {
         return;
     }
-    let (own, entry, awaited) =
-        (Arc::clone(objects), entry.clone(), objects.edge.settlement.pending.try_enter());
+    let own = Arc::clone(objects);
+    let entry = entry.clone();
+    let awaited = objects.edge.settlement.pending.try_enter();
     drop(objects.edge.host.spawn("batch", async move {
         match &own.edge.responses.bucket {
             Some(bucket) => {
@@ -109,7 +110,8 @@ pub(super) fn can_adopt(edge: &Edge, entry: &StoredEntry) -> bool {
 }
 
 async fn run_on_disk(objects: &Arc<StoredObjects>, id: &str) {
-    let (edge, is_cancelled) = (&objects.edge, AtomicBool::new(false));
+    let edge = &objects.edge;
+    let is_cancelled = AtomicBool::new(false);
     while let Err(error) = Box::pin(run(objects, id, 0, &is_cancelled)).await
         && objects.local.get(id).is_some()
     {
@@ -202,9 +204,11 @@ pub(super) async fn run(
     let Some((batch, entry)) = store.get(id).and_then(|entry| Some((entry.running()?.clone(), entry))) else {
         return Ok(());
     };
-    let ([successes, failures], progress) = (&batch.progress.results, batch.progress.clone());
+    let [successes, failures] = &batch.progress.results;
+    let progress = batch.progress.clone();
     let results = [ResultWriter::open(store, successes).await?, ResultWriter::open(store, failures).await?];
-    let (endpoint, backoff) = (batch_endpoint(objects, &batch), (Mono::ZERO, Duration::ZERO));
+    let endpoint = batch_endpoint(objects, &batch);
+    let backoff = (Mono::ZERO, Duration::ZERO);
     BatchRunner {
         store,
         endpoint,
@@ -226,7 +230,8 @@ pub(super) async fn run(
 
 impl BatchRunner<'_> {
     async fn run(mut self) -> io::Result<()> {
-        let (edge, mut calls) = (Arc::clone(&self.endpoint.edge), FuturesUnordered::new());
+        let edge = Arc::clone(&self.endpoint.edge);
+        let mut calls = FuturesUnordered::new();
         let drained = self.endpoint.objects.drained.subscribe();
         for (at, request) in std::mem::take(&mut self.progress.open) {
             let Some((line, _next)) = self.line(at).await? else { continue };
@@ -237,7 +242,8 @@ impl BatchRunner<'_> {
                 // The batch was erased with its tenant, or another edge has finished it.
                 return Ok(());
             }
-            let (final_status, mut due) = (self.final_status(), Vec::new());
+            let final_status = self.final_status();
+            let mut due = Vec::new();
             while final_status.is_none()
                 && self.may_begin()
                 && let Some((at, line)) = self.take_line().await?
@@ -279,8 +285,8 @@ impl BatchRunner<'_> {
     /// The batch's final status, once no more calls are to be made.
     fn final_status(&self) -> Option<BatchStatus> {
         let entry = self.store.get(&self.entry.id)?;
-        let (batch, done) =
-            (entry.running()?, self.progress.results.iter().map(|file| file.lines).sum::<u64>());
+        let batch = entry.running()?;
+        let done = self.progress.results.iter().map(|file| file.lines).sum::<u64>();
         let ends = [
             (
                 batch.status() == BatchStatus::Cancelling || self.is_cancelled.load(Ordering::Relaxed),
@@ -293,8 +299,9 @@ impl BatchRunner<'_> {
     }
 
     fn may_begin(&self) -> bool {
-        let (edge, config, hour) =
-            (&self.endpoint.edge, &self.endpoint.objects.config, self.store.now() / 3_600 % 24);
+        let edge = &self.endpoint.edge;
+        let config = &self.endpoint.objects.config;
+        let hour = self.store.now() / 3_600 % 24;
         self.progress.open.len() < self.concurrency
             && edge.host.now() >= self.backoff.0
             && !edge.node.draining.is_requested()
@@ -341,7 +348,8 @@ impl BatchRunner<'_> {
             self.batch.order.call_target().unwrap_or_default(),
             line.body.get().to_owned().into(),
         );
-        let (memory, custom_id) = (self.endpoint.edge.dispatcher.response_memory().clone(), line.custom_id);
+        let memory = self.endpoint.edge.dispatcher.response_memory().clone();
+        let custom_id = line.custom_id;
         async move { (at, custom_id, async { Ok(calling.await?.into_body().read_to_end(&memory).await?) }.await) }
     }
 
@@ -398,8 +406,8 @@ impl BatchRunner<'_> {
     }
 
     async fn append(&mut self, is_success: bool, line: Bytes) -> io::Result<()> {
-        let ([successes, failures], [successes_writer, failures_writer]) =
-            (&mut self.progress.results, &mut self.results);
+        let [successes, failures] = &mut self.progress.results;
+        let [successes_writer, failures_writer] = &mut self.results;
         let (results, writer) =
             if is_success { (successes, successes_writer) } else { (failures, failures_writer) };
         writer.append(results, line).await
@@ -447,7 +455,8 @@ impl BatchRunner<'_> {
 
     /// Makes committed results a file of their own.
     async fn publish(&self, mut written: ResultFile, kind: &str) -> io::Result<()> {
-        let (store, owner) = (self.store, &self.entry.owner);
+        let store = self.store;
+        let owner = &self.entry.owner;
         if written.bytes == 0 {
             return store.remove(&owner.tenant, &written.id).await;
         }

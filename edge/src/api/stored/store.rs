@@ -244,7 +244,8 @@ impl ObjectStore {
         config: &FilesConfig,
         first: impl Future<Output = io::Result<()>>,
     ) -> Result<Value, Rejection> {
-        let (id, tenant) = (&entry.id, &entry.owner.tenant);
+        let id = &entry.id;
+        let tenant = &entry.owner.tenant;
         self.entries.lock().insert(id.clone(), (entry.clone(), false));
         let adding = async {
             self.check_quota(tenant, config)?;

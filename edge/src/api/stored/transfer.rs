@@ -106,7 +106,8 @@ impl Drop for Transfer<'_> {
 
 /// Moves into the bucket what the disk has from before it, or gets from an edge without it, until the node drains.
 pub(super) async fn migrate(objects: Arc<StoredObjects>) {
-    let (edge, mut has_warned) = (&objects.edge, false);
+    let edge = &objects.edge;
+    let mut has_warned = false;
     let Some((shared, bucket)) = objects.shared.as_ref().zip(edge.responses.bucket.as_ref()) else { return };
     while edge.host.timeout(MIGRATION_INTERVAL, edge.node.draining.requested()).await.is_err() {
         if ObjectStore::open(&objects).await.is_err() {

@@ -69,7 +69,8 @@ pub(super) fn check(caller: &ModelCaller<'_>) -> Checked {
 
 fn check_call(call: &BilledCall, price: &PriceVersion, operation: Operation) -> Result<(), Verdict> {
     let BilledCall { receipt, bound, .. } = call;
-    let (usage, kind) = (&receipt.usage, if call.is_streamed { "streamed call" } else { "call" });
+    let usage = &receipt.usage;
+    let kind = if call.is_streamed { "streamed call" } else { "call" };
     let counts_text = operation.is_capped() || operation == Operation::Embeddings;
     let lacks_output = call.has_text && usage.output == Tokens(0) && !price.is_free_by_output();
     let must_report = counts_text || operation == Operation::Rerank;
@@ -109,7 +110,8 @@ fn check_call(call: &BilledCall, price: &PriceVersion, operation: Operation) -> 
 /// Compares the billed tokens with those in the response.
 fn check_usage(billed: &Usage, reported: &Value) -> Result<(), Verdict> {
     let count = |pointer: &str| reported.pointer(pointer).and_then(Value::as_u64);
-    let (input, reasoning) = (count("/prompt_tokens"), count("/completion_tokens_details/reasoning_tokens"));
+    let input = count("/prompt_tokens");
+    let reasoning = count("/completion_tokens_details/reasoning_tokens");
     // Some providers count reasoning beside `completion_tokens`, and only their total shows it.
     let rest = count("/total_tokens").zip(input).and_then(|(total, input)| total.checked_sub(input));
     let output = rest.filter(|rest| *rest == billed.output.0).or_else(|| count("/completion_tokens"));
@@ -189,7 +191,9 @@ mod tests {
 
     #[test]
     fn a_receipt_that_differs_from_the_response_or_the_price_fails() {
-        let (input, cached_input, output) = (NanoUsd(2_000_000), Some(NanoUsd(500_000)), NanoUsd(7_000_000));
+        let input = NanoUsd(2_000_000);
+        let cached_input = Some(NanoUsd(500_000));
+        let output = NanoUsd(7_000_000);
         let rates = Rates { input, cached_input, output, call: NanoUsd(100), ..Rates::default() };
         let mut model = fixtures::model("m", "http://127.0.0.1:1");
         model.price = Some(base::Price::flat(rates));

@@ -18,7 +18,8 @@ pub(super) async fn streaming(caller: &mut ModelCaller<'_>) -> Checked {
         "check that the server streams, and that no proxy before it cuts or rewrites event streams";
     let sent = caller.send(&json!({"stream": true, "stream_options": {"include_usage": true}})).await;
     let answer = sent.map_err(|problem| problem.verdict(FIX))?;
-    let (completion, request) = (answer.completion(), answer.receipt.request);
+    let completion = answer.completion();
+    let request = answer.receipt.request;
     completion.check().map_err(|why| Verdict::fail(format!("the stream {why}"), FIX).of(request))?;
     Ok(Verdict::pass(format!("a complete stream of {} events", answer.documents().len())).of(request))
 }
@@ -32,7 +33,8 @@ pub(super) async fn output_cap_holds(caller: &mut ModelCaller<'_>) -> Checked {
     let cap = json!({"max_tokens": output_cap(caller.model, SMALL_CAP)});
     let sent = caller.send(&merged(with_text(caller.operation, prompt), cap)).await;
     let answer = sent.map_err(|problem| problem.verdict(FIX))?;
-    let (completion, receipt) = (answer.completion(), &answer.receipt);
+    let completion = answer.completion();
+    let receipt = &answer.receipt;
     let cap = answer.bound.output.map_or(SMALL_CAP, |cap| cap.0);
     // A word has at least one token, whatever the upstream reports.
     let words = completion.text.split_whitespace().count() as u64;
@@ -71,7 +73,8 @@ pub(super) async fn tools(caller: &mut ModelCaller<'_>) -> Checked {
     let request =
         json!({"messages": [question], "tools": tools, "tool_choice": "required", "max_tokens": cap});
     let answer = caller.send(&request).await.map_err(|problem| problem.verdict(FIX))?;
-    let (completion, request) = (answer.completion(), answer.receipt.request);
+    let completion = answer.completion();
+    let request = answer.receipt.request;
     let call = match completion.tool_calls.first() {
         None if completion.is_capped => Err(format!("wrote {cap} tokens without a tool call")),
         None => Err("called no tool although one was required".to_owned()),

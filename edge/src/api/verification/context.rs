@@ -34,9 +34,10 @@ fn prompt(caller: &ModelCaller<'_>, text: &str) -> Value {
 /// Sends two prompts that differ by `text`, and returns their responses.
 async fn compare(caller: &mut ModelCaller<'_>, text: &str) -> Result<(Answer, Answer), Verdict> {
     let failed = |problem: CallProblem| problem.verdict("check the server's log");
-    let (short, long) = (prompt(caller, FILLER), prompt(caller, &format!("{FILLER}{text}")));
-    let (short, long) =
-        (caller.send(&short).await.map_err(failed)?, caller.send(&long).await.map_err(failed)?);
+    let short = prompt(caller, FILLER);
+    let long = prompt(caller, &format!("{FILLER}{text}"));
+    let short = caller.send(&short).await.map_err(failed)?;
+    let long = caller.send(&long).await.map_err(failed)?;
     if short.receipt.estimated
         || long.receipt.estimated
         || long.receipt.usage.input <= short.receipt.usage.input
@@ -81,8 +82,8 @@ pub(super) async fn check(caller: &mut ModelCaller<'_>) -> Checked {
     };
     let is_free = last.bound.cost == Some(NanoUsd(0));
     let (short, long) = compare(caller, FILLER).await?;
-    let (base, per_filler) =
-        (short.receipt.usage.input.0, long.receipt.usage.input.0 - short.receipt.usage.input.0);
+    let base = short.receipt.usage.input.0;
+    let per_filler = long.receipt.usage.input.0 - short.receipt.usage.input.0;
     let filled = |tokens: u64| {
         FILLER.repeat(usize::try_from(tokens.saturating_sub(base) / per_filler + 1).unwrap_or(0))
     };
@@ -143,7 +144,8 @@ async fn accepts(caller: &mut ModelCaller<'_>, text: &str, tokens: u64) -> Check
             Verdict { detail: format!("a prompt of about {tokens} tokens got {}", verdict.detail), ..verdict }
         }
     })?;
-    let (read, request) = (answer.receipt.usage.input.0, answer.receipt.request);
+    let read = answer.receipt.usage.input.0;
+    let request = answer.receipt.request;
     if read < tokens / 4 * 3 {
         return Err(Verdict::fail(
             format!("the upstream read only {read} tokens of a prompt of about {tokens}"),

@@ -28,7 +28,8 @@ pub(super) struct CallProblem {
 
 impl CallProblem {
     pub(super) fn new(request: RequestId, rejection: &Rejection, observed: &TapObservations) -> Self {
-        let (code, attempt) = (rejection.code(), observed.attempts.last());
+        let code = rejection.code();
+        let attempt = observed.attempts.last();
         let upstream_status = attempt.and_then(|attempt| attempt.status);
         let description = match attempt {
             Some(attempt) => {
@@ -39,7 +40,8 @@ impl CallProblem {
             None if observed.is_over_allowance => rejection.message().to_owned(),
             None => format!("{}: {}", code.as_str(), rejection.message()),
         };
-        let (is_over_allowance, retry_after) = (observed.is_over_allowance, rejection.retry_delay());
+        let is_over_allowance = observed.is_over_allowance;
+        let retry_after = rejection.retry_delay();
         Self {
             request,
             code,

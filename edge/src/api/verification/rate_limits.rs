@@ -17,7 +17,8 @@ use super::verdict::{Checked, Verdict};
 const MAX_FILLED_CALLS: u32 = 100_000;
 
 pub(super) async fn check(caller: &mut ModelCaller<'_>, first: &Answer) -> Checked {
-    let (limits, mut findings) = (caller.model.limits, Vec::new());
+    let limits = caller.model.limits;
+    let mut findings = Vec::new();
     let per_min =
         [limits.requests_per_min.map(u64::from), limits.requests_per_s.map(|rate| u64::from(rate) * 60)];
     for (unit, configured, header) in [
@@ -62,7 +63,8 @@ fn filled(limits: Limits, now: Mono) -> Option<Limiter> {
         (calls, None) => (calls?, 0),
     };
     // Capacity that is taken in the future does not refill during the check.
-    let (mut limiter, later) = (Limiter::new(limits), now + Duration::from_secs(60));
+    let mut limiter = Limiter::new(limits);
+    let later = now + Duration::from_secs(60);
     for _call in 0..calls {
         let _permit = limiter.acquire(later, Cost { is_new_call: true, stream: false, tokens });
     }
@@ -72,7 +74,8 @@ fn filled(limits: Limits, now: Mono) -> Option<Limiter> {
 /// Checks that a call is refused at `limiter`, before it reaches an upstream.
 async fn refuses(caller: &mut ModelCaller<'_>, limiter: Limiter) -> Result<String, Verdict> {
     const FIX: &str = "report this as a fault of the gateway";
-    let (edge, limiter) = (caller.edge, Arc::new(Lock::new(limiter)));
+    let edge = caller.edge;
+    let limiter = Arc::new(Lock::new(limiter));
     let limited =
         caller.store.load().with_limiter(&caller.model.name, limiter, &edge.node.region, edge.host.now());
     let usual = std::mem::replace(&mut caller.store, limited);

@@ -109,7 +109,8 @@ pub(super) fn invalid(caller: &ModelCaller<'_>) -> Vec<Value> {
 
 /// The media type and the body of a request: the usual fields, then the operator's sample, then `fields`.
 pub(super) fn encode(caller: &ModelCaller<'_>, fields: &Value) -> (&'static str, Bytes) {
-    let (model, operation) = (caller.model, caller.operation);
+    let model = caller.model;
+    let operation = caller.operation;
     let is_mapped = is_mapped(caller);
     let given =
         if is_mapped { mapped(model) } else { merged(usual(model, operation), Value::Object(sample(model))) };
@@ -151,7 +152,8 @@ fn usual(model: &Model, operation: Operation) -> Value {
 /// A request to the generic endpoint. The sample's `data` replaces the tone, and its other fields replace the defaults
 /// and zeros of the mapping's parameters. A field that the mapping lacks may be meant for transcriptions.
 fn mapped(model: &Model) -> Value {
-    let (sample, zeros) = (sample(model), tensors(model).unwrap_or_default());
+    let sample = sample(model);
+    let zeros = tensors(model).unwrap_or_default();
     let parameter = |binding: &InputBinding| {
         let InputSource::Parameter { name, default } = &binding.source else { return None };
         let is_own =
@@ -211,7 +213,8 @@ fn form(fields: &Value, model: &Model) -> Bytes {
 fn tone(model: &Model) -> Vec<u8> {
     let rate = model.schema.wav.and_then(|wav| wav.rate).unwrap_or(16_000).min(192_000);
     let channels = model.schema.wav.and_then(|wav| wav.channels).unwrap_or(1).min(8);
-    let (frame, length) = (2 * channels, rate * 2 * u32::from(channels));
+    let frame = 2 * channels;
+    let length = rate * 2 * u32::from(channels);
     let header: [&[u8]; 12] = [
         b"RIFF",
         &(36 + length).to_le_bytes(),

@@ -116,10 +116,8 @@ pub(super) fn check(caller: &ModelCaller<'_>, answer: &Answer) -> Checked {
         }
         Operation::Infer => tensors(caller, answer),
     };
-    let (request, fix) = (
-        answer.receipt.request,
-        "check the model's `dialect`, `operations` and `schema`, and the server's log",
-    );
+    let request = answer.receipt.request;
+    let fix = "check the model's `dialect`, `operations` and `schema`, and the server's log";
     let found = found.map_err(|why| {
         Verdict::fail(format!("the response of upstream {} {why}", answer.upstream), fix).of(request)
     })?;

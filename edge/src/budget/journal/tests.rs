@@ -10,7 +10,8 @@ const ACCOUNTS: u64 = 100_000;
 
 #[tokio::test]
 async fn a_journal_of_100_000_accounts_is_rewritten_once_per_image_of_growth_and_loses_nothing() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let (mut journal, _empty) = Journal::open(&host, dir.path()).await.unwrap();
     let mut rewrites = 0;
     for round in 1..=3 {
@@ -34,7 +35,8 @@ async fn a_journal_of_100_000_accounts_is_rewritten_once_per_image_of_growth_and
 
 #[tokio::test]
 async fn a_long_journal_that_was_never_rewritten_opens_and_is_rewritten() {
-    let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+    let host = Host::real();
+    let dir = tempfile::tempdir().unwrap();
     let (mut journal, _empty) = Journal::open(&host, dir.path()).await.unwrap();
     let mut round = 0;
     while !journal.needs_rewrite() {

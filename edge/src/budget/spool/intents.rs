@@ -90,7 +90,8 @@ impl IntentLog {
     /// Records an attempt in place of the request's previous one. Returns whether it may be dispatched.
     pub(crate) fn begin(&self, intent: AttemptIntent) -> bool {
         let Some(log) = &self.0 else { return true };
-        let (request, holds_credit) = (intent.receipt.request, intent.holds_credit());
+        let request = intent.receipt.request;
+        let holds_credit = intent.holds_credit();
         let mut log = log.lock();
         log.record(IntentRecord::Attempt(Box::new(intent)));
         let refused = holds_credit && !log.in_sync;

@@ -71,7 +71,8 @@ async fn a_log_that_forgot_what_was_acknowledged_reads_back_with_the_same_positi
 async fn receipts_with_thousands_of_charges_are_written_and_sent_in_batches_that_fit_a_message() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, mut spool) = SpoolLog::open(&Host::real(), dir.path()).await.unwrap();
-    let (window, amount) = (WindowId(1_800_000_000_000), Amount(1_000_000));
+    let window = WindowId(1_800_000_000_000);
+    let amount = Amount(1_000_000);
     let charge = Charge { budget: BudgetId(1).of_user(1 << 63), window, amount, overrun: Amount::ZERO };
     let wide = Arc::new(Receipt { charges: vec![charge; 5_000], ..receipt(1) });
     for _call in 0..10 {

@@ -67,7 +67,8 @@ impl SnapshotAppender {
 
     /// Makes the file hold `contents`.
     pub(super) async fn append(self, host: &Host, path: &Path, contents: SavedSnapshot) -> io::Result<Self> {
-        let (old, new) = (self.catalog.clone(), contents.clone());
+        let old = self.catalog.clone();
+        let new = contents.clone();
         let record = super::encode_on_compute_pool(host, move || {
             encode(&[], &new, RecordBody::Changes(old.changes_to(&new.catalog)))
         })
@@ -149,7 +150,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_is_appended_a_torn_one_is_ignored_and_a_large_one_replaces_the_file() {
-        let (host, dir) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("snapshot");
         let read = async || host.disk().read(&path).await.unwrap();
         let catalog = fixtures::catalog();

@@ -82,8 +82,8 @@ async fn a_token_leads_to_an_existing_app_and_shares_its_limiters_with_keys() {
     let mut setup = Setup::new();
     let caller = setup.resolve(&setup.token(1, "ann", "web")).await.unwrap();
     let snapshot = setup.verifier.snapshots.load();
-    let (principal, of_key) =
-        (snapshot.principal(&caller).unwrap(), snapshot.principal(&hash(b"sk-test")).unwrap());
+    let principal = snapshot.principal(&caller).unwrap();
+    let of_key = snapshot.principal(&hash(b"sk-test")).unwrap();
     assert_eq!((principal.key.as_str(), principal.app.as_str()), ("jwt.corp", "web"));
     assert!(Arc::ptr_eq(&principal.app_limiter, &of_key.app_limiter));
     assert!(principal.may_use_model("tiny") && !principal.may_use_model("other"));
@@ -128,7 +128,8 @@ async fn a_remembered_token_ends_with_its_expiry_its_key_its_subject_and_its_iss
 #[tokio::test(start_paused = true)]
 async fn an_unknown_key_is_requested_once_and_its_token_waits_for_it() {
     let setup = Setup::new();
-    let (rotated, invented) = (setup.token(2, "ann", "web"), setup.token(3, "ann", "web"));
+    let rotated = setup.token(2, "ann", "web");
+    let invented = setup.token(3, "ann", "web");
     let central = async {
         assert_eq!(setup.verifier.snapshots.key_requests().take_unsent(), ["corp".parse::<Name>().unwrap()]);
         setup.publish(setup.with_key(2, 60_000));
@@ -143,7 +144,8 @@ async fn an_unknown_key_is_requested_once_and_its_token_waits_for_it() {
 #[tokio::test]
 async fn a_flood_delays_only_refusals_and_a_full_queue_only_refuses_new_tokens() {
     let setup = Setup::new();
-    let (known, bad) = (setup.token(1, "ann", "web"), SentToken(b"ey.bad.token".as_slice().into()));
+    let known = setup.token(1, "ann", "web");
+    let bad = SentToken(b"ey.bad.token".as_slice().into());
     setup.resolve(&known).await.unwrap();
     let mut detector = FloodDetector::default();
     (0..FLOOD_FAILURES).for_each(|_failure| detector.record_failure(Mono::ZERO));
@@ -157,14 +159,16 @@ async fn a_flood_delays_only_refusals_and_a_full_queue_only_refuses_new_tokens()
     assert!(setup.resolve(&setup.token(1, "bob", "web")).await.is_ok());
     setup.verifier.queue(None).unwrap().forget_permits(MAX_QUEUED);
     assert_eq!(setup.resolve(&setup.token(1, "cy", "web")).await, Err(AuthError::TooManyTokens));
-    let (token, elsewhere) = (setup.token(1, "cy", "web"), Some(IpAddr::from([192, 0, 2, 1])));
+    let token = setup.token(1, "cy", "web");
+    let elsewhere = Some(IpAddr::from([192, 0, 2, 1]));
     assert!(setup.verifier.resolve(&token, elsewhere, &setup.metrics).await.is_ok());
     assert!(setup.resolve(&known).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_api_key_that_looks_like_a_token_stays_a_key() {
-    let (setup, secret) = (Setup::new(), b"eyJhbGciOi.chosen-by.an-operator");
+    let setup = Setup::new();
+    let secret = b"eyJhbGciOi.chosen-by.an-operator";
     let mut catalog = setup.catalog.clone();
     catalog.keys.get_mut("k1").unwrap().hash = hash(secret);
     setup.publish(catalog);

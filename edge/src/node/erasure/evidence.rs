@@ -39,7 +39,8 @@ impl SeenTenants {
 
     /// Adds the tenants of `current`, given that those of `previous` were added.
     pub(super) fn add(&mut self, previous: &ConfigSnapshot, current: &ConfigSnapshot) {
-        let (era, catalog) = (current.stamp().era, current.catalog());
+        let era = current.stamp().era;
+        let catalog = current.catalog();
         if era > self.era {
             *self = Self { era, names: catalog.tenants.keys().cloned().collect(), is_unsaved: true };
         } else if era == self.era && era != Era(0) {

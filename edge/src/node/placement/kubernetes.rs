@@ -52,7 +52,8 @@ impl PlacementAgent {
                 cluster.namespace
             ));
         }
-        let (host, began) = (&self.edge.host, self.edge.host.now());
+        let host = &self.edge.host;
+        let began = self.edge.host.now();
         loop {
             let waited = host.now().since(began);
             let obstacle = self.deployment(cluster, &name).await.obstacle(entry).await?;
@@ -97,7 +98,8 @@ impl PlacementAgent {
         cluster: &KubernetesConfig,
         entry: &RosterEntry,
     ) -> Result<(), String> {
-        let (host, name) = (&self.edge.host, self.deployment_name(cluster, entry));
+        let host = &self.edge.host;
+        let name = self.deployment_name(cluster, entry);
         let own = self.roster.lock().get(&entry.placed.name).and_then(|entry| entry.pod.clone());
         let until = host.now() + UNREADY_WAIT;
         while !self.deployment(cluster, &name).await.shrink(entry, own.as_deref(), host.now() < until).await?
@@ -149,7 +151,8 @@ impl Deployment<'_> {
     /// The reason why no pod has started for `entry`, if so. Older entries get the first pods.
     async fn obstacle(&mut self, entry: &RosterEntry) -> Result<Option<String>, String> {
         let pods = self.pods().await?.ok_or("its Deployment was removed")?;
-        let (owned, entries) = (self.owned(), self.entries());
+        let owned = self.owned();
+        let entries = self.entries();
         let older = entries.iter().take_while(|other| other.placed.name != entry.placed.name);
         let ahead = older.filter(|other| other.pod.is_none() && other.placed.stage == ReplicaStage::Starting);
         let missing = || format!("Deployment {} has created no pod; see its events", self.name);

@@ -95,7 +95,8 @@ impl ReplicaRoster {
             self.entries().map(|entry| &entry.placed.model).chain(wanted.keys()).cloned().collect();
         let mut lacking = Vec::new();
         for name in names {
-            let (model, is_changing) = (catalog.models.get(&name), self.is_changing(&name));
+            let model = catalog.models.get(&name);
+            let is_changing = self.is_changing(&name);
             let version =
                 model.and_then(|model| model.serving.placement.as_ref()).map(|needs| &needs.version);
             let wanted = usize::from(version.and_then(|_| wanted.get(&name)).copied().unwrap_or(0));

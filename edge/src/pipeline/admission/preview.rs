@@ -22,10 +22,13 @@ pub(super) fn check_limits(
     route: &CallRoute,
     candidates: impl Iterator<Item = ModelLimitRequest>,
 ) -> Result<LimitGrant, Box<LimitRefusal>> {
-    let (now, mut limited_models, mut refusal) = (admission.node.host.now(), Vec::new(), None);
+    let now = admission.node.host.now();
+    let mut limited_models = Vec::new();
+    let mut refusal = None;
     let sharing = admission.limit_queue.shared_limits();
     for candidate in candidates {
-        let (mut model, mut others) = (None, None);
+        let mut model = None;
+        let mut others = None;
         for request in &candidate.limit_requests {
             match (
                 crate::limits::shared::check(sharing, &request.limiter.lock(), request.cost, now),
@@ -71,7 +74,8 @@ pub(super) fn check_budgets(
         let balance = arrival.origin.central_balance(budget);
         let Some(balance) = balance.filter(|_| is_strict) else { continue };
         if amount > capacity(admission, arrival, budget).payable {
-            let (limit, spent) = (balance.limit, balance.spent);
+            let limit = balance.limit;
+            let spent = balance.spent;
             return Err(if amount <= limit.saturating_sub(spent) && !admission.budgets.is_attached() {
                 BudgetError::Unavailable { budget }
             } else {

@@ -69,7 +69,8 @@ impl Admission {
     }
 
     fn count_locally(&self, caller: &Caller, model: Option<&ModelName>) -> Result<(), AdmissionError> {
-        let (now, cost) = (self.node.host.now(), Cost { is_new_call: true, ..Cost::default() });
+        let now = self.node.host.now();
+        let cost = Cost { is_new_call: true, ..Cost::default() };
         let mut locked: Vec<_> =
             limiters(caller, model).map(|(level, limiter)| (level, limiter.lock())).collect();
         let exceeded = locked.iter().flat_map(|(level, limiter)| {

@@ -175,7 +175,8 @@ fn threshold_message(
     if is_shared(budget) {
         return format!("The budget {name} has reached a threshold at which it refuses {calls}. {reset}");
     }
-    let (limit, spent) = (budget.unit.show(limit), budget.unit.show(spent));
+    let limit = budget.unit.show(limit);
+    let spent = budget.unit.show(spent);
     format!(
         "The budget {name} has reached a threshold at which it refuses {calls}: {spent} of {limit}. {reset}"
     )
@@ -213,7 +214,8 @@ fn exceeded_message(
     cheaper: Option<&str>,
 ) -> String {
     let Some((budget, most)) = short else { return "A budget of this request is exhausted.".to_owned() };
-    let (name, left) = (&budget.name, limit.saturating_sub(spent));
+    let name = &budget.name;
+    let left = limit.saturating_sub(spent);
     let show = |amount| budget.unit.show(amount);
     let reset = reset_message(budget, wall);
     if is_shared(budget) {
@@ -230,7 +232,8 @@ fn exceeded_message(
         Window::Total => "in total".to_owned(),
         Window::Rolling { seconds } => format!("in any {seconds} s"),
     };
-    let (limit, spent) = (show(limit), show(spent));
+    let limit = show(limit);
+    let spent = show(spent);
     // A rolling budget's spend is a sum over all spans, so it is not shown.
     if matches!(budget.window, Window::Rolling { .. }) {
         let most = show(*most);
@@ -259,16 +262,20 @@ fn exceeded_message(
 /// Formats a UTC date and time, to the second.
 fn utc(at: WallMs) -> String {
     let seconds = at.as_millis() / 1_000;
-    let (days, of_day) = (seconds / 86_400, seconds % 86_400);
+    let days = seconds / 86_400;
+    let of_day = seconds % 86_400;
     // Days to civil date: years begin in March, eras of 400 years have 146,097 days.
     let shifted = days + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
+    let era = shifted / 146_097;
+    let of_era = shifted % 146_097;
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let from_march = (5 * of_year + 2) / 153;
     let day = of_year - (153 * from_march + 2) / 5 + 1;
     let (year, month) =
         if from_march < 10 { (year_of_era, from_march + 3) } else { (year_of_era + 1, from_march - 9) };
-    let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
+    let hour = of_day / 3_600;
+    let minute = of_day / 60 % 60;
+    let second = of_day % 60;
     format!("{:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}", year + era * 400)
 }

@@ -73,7 +73,8 @@ impl Admission {
         call: &mut ParsedCall,
         route: &mut CallRoute,
     ) -> Result<AdmissionPermit, Rejection> {
-        let (host, routed) = (&self.node.host, self.node.host.now());
+        let host = &self.node.host;
+        let routed = self.node.host.now();
         request.details.routed = Some(routed);
         let admitted = match request.arrival.overrides.time_left(routed.since(request.arrival.started)) {
             None => super::acquire(self, request, call, route, routed).await,

@@ -38,7 +38,8 @@ impl Admission {
             LimitPermits::acquire(&self.limit_queue, limit_request.as_slice(), self.node.host.now())
                 .map_err(|_limited| ShadowRefusal::Busy)?;
         model_limits.confirm(&mut allowance).await.map_err(|_limited| ShadowRefusal::Busy)?;
-        let (hold_amounts, identity) = (route.hold_amounts(), billing_identity(self, request));
+        let hold_amounts = route.hold_amounts();
+        let identity = billing_identity(self, request);
         let hold = self
             .budgets
             .hold(arrival.request, identity, &hold_amounts)

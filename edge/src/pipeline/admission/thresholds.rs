@@ -47,7 +47,8 @@ pub(crate) fn evaluate(
                 && !threshold.except_keys.contains(&principal.key)
                 && !threshold.except_tenants.contains(&principal.tenant)
         };
-        let (mut did, mut off) = (None, BTreeSet::new());
+        let mut did = None;
+        let mut off = BTreeSet::new();
         let mut refuse = |feature| {
             let refused = ThresholdRefusal { budget: payer.id(), limit, spent, feature };
             effects.refused = effects.refused.or(Some(refused));

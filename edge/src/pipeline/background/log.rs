@@ -105,7 +105,8 @@ impl fmt::Debug for EventLog {
 
 /// A stream of the events from the number `next` on.
 pub(super) fn read(node: &NodeContext, mut log: watch::Receiver<EventLog>, mut next: u64) -> ResponseBody {
-    let (host, keep_alive) = (node.host.clone(), node.limits.keep_alive);
+    let host = node.host.clone();
+    let keep_alive = node.limits.keep_alive;
     ResponseBody::streaming(&node.stall_monitor, move |sender| async move {
         loop {
             let waiting = async { log.wait_for(|log| log.event(next).is_some()).await.ok()?.event(next) };

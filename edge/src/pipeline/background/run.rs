@@ -68,7 +68,8 @@ impl BackgroundResponses {
         call: &ParsedCall,
         route: &CallRoute,
     ) -> Option<Box<BackgroundRun>> {
-        let (mode, model) = (arrival.background?, call.model().to_owned());
+        let mode = arrival.background?;
+        let model = call.model().to_owned();
         let log = EventLog::new(mode, &self.running_memory.for_tenant(&caller.principal().tenant));
         let clearance = Clearance::of(caller, Some(&model));
         let job = Arc::new(Job { clearance, cancel: StopHandle::new().0, log: watch::Sender::new(log) });
@@ -100,7 +101,8 @@ impl BackgroundResponses {
         while let Ok(Some(events)) = body.next_chunk().await {
             job.log.send_modify(|log| log.push(&events));
         }
-        let (mut fits, memory) = (false, self.ended_memory.for_tenant(&key.0.tenant.name));
+        let mut fits = false;
+        let memory = self.ended_memory.for_tenant(&key.0.tenant.name);
         job.log.send_modify(|log| fits = log.close(TRUNCATED, &memory));
         drop((body, job, awaited));
         let is_stored = self.store.get(&key.0, &key.1).is_some_and(|record| record.turn.is_some());
@@ -142,7 +144,9 @@ impl BackgroundRun {
         let events = body.next_chunk().await?.unwrap_or_default();
         let (id, first) =
             first_response(&events).ok_or_else(|| Rejection::truncated(Code::UpstreamInvalid))?;
-        let (service, store, locator) = (&self.service, &self.service.store, self.locator(&id));
+        let service = &self.service;
+        let store = &self.service.store;
+        let locator = self.locator(&id);
         // Until the task has the stream, a client that leaves cancels the call.
         if store.insert(Arc::clone(&locator)) {
             store.persist(locator).await;
@@ -163,7 +167,8 @@ impl BackgroundRun {
 
     /// The record has no content, so it is kept even for a tenant whose responses are not stored.
     fn locator(&self, id: &str) -> Arc<StoreRecord> {
-        let (node, caller) = (&self.service.store.node, &self.caller);
+        let node = &self.service.store.node;
+        let caller = &self.caller;
         let process = *self.service.process.get_or_init(|| node.host.random_u64());
         let runner = BackgroundRunner { edge: node.name.clone(), process, model: self.model.clone() };
         Arc::new(StoreRecord {
@@ -181,7 +186,8 @@ impl BackgroundRun {
 
 impl Supervisor {
     async fn run(mut self, mut call: BoxStream<'static, Bytes>, sender: BodySender) -> BodyEnd {
-        let (store, interrupted) = (Arc::clone(&self.service.store), self.service.interrupted.subscribe());
+        let store = Arc::clone(&self.service.store);
+        let interrupted = self.service.interrupted.subscribe();
         let last = loop {
             let events = tokio::select! {
                 biased;

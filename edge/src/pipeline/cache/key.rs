@@ -56,7 +56,8 @@ impl KeyInputs<'_> {
         models: &[Arc<ModelCandidate>],
     ) -> Option<Digest> {
         let Self { arrival, caller, call, .. } = self;
-        let (mut hasher, target) = (self.begin("exact", models.iter().map(AsRef::as_ref))?, &arrival.target);
+        let mut hasher = self.begin("exact", models.iter().map(AsRef::as_ref))?;
+        let target = &arrival.target;
         match (scope, arrival.attribution.named_user()) {
             (CacheScope::Tenant, _) => hasher.add(b"tenant"),
             (CacheScope::User, Some(user)) => hasher.add_value(&("user", &caller.principal().app, user))?,
@@ -76,7 +77,8 @@ impl KeyInputs<'_> {
             hasher.add(&values.iter().count().to_le_bytes());
             values.iter().for_each(|value| hasher.add(value.as_bytes()));
         }
-        let (json, ignored) = (call.client_json().clone(), ignored_members(target.form.api));
+        let json = call.client_json().clone();
+        let ignored = ignored_members(target.form.api);
         let hashing = node.host.compute_if_large(json.body().len(), move || {
             let root = json.root().filter(|root| root.is_object() && !root.repeats_own_key())?;
             let mut kept: Vec<_> =
@@ -132,7 +134,8 @@ pub(crate) async fn stale_digest(
         return None;
     }
     request.caller.routes().find(call.model())?.stale_if_error()?;
-    let (target, mut hasher) = (&request.arrival.target, KeyHasher::new());
+    let target = &request.arrival.target;
+    let mut hasher = KeyHasher::new();
     hasher.add(&[target.form.api as u8, target.form.framing as u8, target.verb.fingerprint_byte()]);
     hasher.add(target.model.as_bytes());
     let hash = node.host.compute_if_large(body.len(), move || {
@@ -145,7 +148,8 @@ pub(crate) async fn stale_digest(
 /// The digest of the settings that decide a model's responses; `None` if the model is not configured. Replicas are left
 /// out, because placement and registration change them.
 pub(super) fn model_version(catalog: &Catalog, name: &str) -> Option<Digest> {
-    let (model, mut hasher) = (catalog.models.get(name)?, KeyHasher::new());
+    let model = catalog.models.get(name)?;
+    let mut hasher = KeyHasher::new();
     let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
     hasher.add_value(&(
         (model.upstream_name(), &model.policy.registry.build_version, &model.policy.lora),

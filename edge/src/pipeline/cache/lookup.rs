@@ -161,8 +161,10 @@ enum Found {
 impl Lookup<'_> {
     async fn run(&self) -> Result<Found, Rejection> {
         let EntryTerms { tenant, key, form, directives, ttl, .. } = self.terms;
-        let (cache, serving) = (self.cache, self.inputs.caller.snapshot().serving_stamp());
-        let (mut waits, mut may_wait) = (0, directives.accepts(Duration::ZERO, *ttl));
+        let cache = self.cache;
+        let serving = self.inputs.caller.snapshot().serving_stamp();
+        let mut waits = 0;
+        let mut may_wait = directives.accepts(Duration::ZERO, *ttl);
         if may_wait && !cache.state.lock().in_flight.contains_key(&(*key, *form)) {
             cache.copy_from_sibling(self.terms, *ttl, self.inputs.caller.snapshot().catalog()).await;
         }
@@ -209,7 +211,8 @@ impl Lookup<'_> {
     }
 
     fn use_entry(&self, entry: &Arc<CacheEntry>, has_waited: bool) -> Result<HitSource, Forwarded> {
-        let (age, ttl) = (entry.age(self.cache.node.host.now()), self.terms.ttl);
+        let age = entry.age(self.cache.node.host.now());
+        let ttl = self.terms.ttl;
         if age >= ttl || !key::is_current(&entry.origin, self.inputs.caller.snapshot().catalog()) {
             return Err(Forwarded::Stale);
         }
@@ -224,7 +227,8 @@ impl Lookup<'_> {
     /// Waits for an identical request, whose own timeouts bound the wait. A stream's headers are due within the
     /// keep-alive interval after its admission.
     async fn wait(&self, mut first: watch::Receiver<Option<StreamHandle>>) -> Result<Waited, Rejection> {
-        let (host, arrival) = (&self.cache.node.host, self.inputs.arrival);
+        let host = &self.cache.node.host;
+        let arrival = self.inputs.arrival;
         let waiting = async {
             let handle = first.wait_for(Option::is_some).await.ok().and_then(|handle| handle.clone());
             handle.map_or(Waited::Ended, Waited::Started)

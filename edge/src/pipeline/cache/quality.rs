@@ -106,7 +106,8 @@ impl ExpectedAnswer {
 
     fn is_usable(self, choice: &ChatChoice, is_at_cap: bool) -> bool {
         let is_json = |text: &str| serde_json::from_str::<IgnoredAny>(text).is_ok();
-        let (mut answer, mut has_other_output) = (String::new(), false);
+        let mut answer = String::new();
+        let mut has_other_output = false;
         for part in &choice.parts {
             match part {
                 ContentPart::Text { text, .. } => answer.push_str(text),
@@ -187,10 +188,8 @@ mod tests {
     fn a_chat_answer_must_be_whole_and_of_the_requested_form() {
         let text = |text: &str| json!({"content": text});
         let call = |arguments: &str| json!({"tool_calls": [{"id": "c", "type": "function", "function": {"name": "f", "arguments": arguments}}]});
-        let (capped, as_json) = (
-            |cap| ExpectedAnswer { cap: Some(Tokens(cap)), ..CHAT },
-            ExpectedAnswer { is_json: true, ..CHAT },
-        );
+        let capped = |cap| ExpectedAnswer { cap: Some(Tokens(cap)), ..CHAT };
+        let as_json = ExpectedAnswer { is_json: true, ..CHAT };
         for (expected, message, finish, is_usable) in [
             (CHAT, text("a"), "stop", true),
             (CHAT, text(" "), "stop", false),

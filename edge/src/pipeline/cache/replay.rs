@@ -68,7 +68,8 @@ impl CacheHit {
         call: ParsedCall,
         mut hooks: CallHooks,
     ) -> Response<ResponseBody> {
-        let (Self { source, permit, route }, node) = (self, &settlement.node);
+        let Self { source, permit, route } = self;
+        let node = &settlement.node;
         let (original, result) = match &source {
             HitSource::Stored { entry, result, .. } => (OriginalState::Stored(Arc::clone(entry)), *result),
             HitSource::Stream(reader) => {
@@ -110,7 +111,8 @@ impl CacheHit {
 fn follow(node: &Arc<NodeContext>, reader: StreamReader, state: CallState) -> Response<ResponseBody> {
     let head = CachedResponse { request: reader.slot.request, stored: reader.head.as_ref().clone() };
     let mut response = head.into_response([(CACHE_STATUS, COLLAPSED)]);
-    let (has_events, own) = (is_event_stream(response.headers()), Arc::clone(node));
+    let has_events = is_event_stream(response.headers());
+    let own = Arc::clone(node);
     if has_events {
         disable_buffering(response.headers_mut());
     }

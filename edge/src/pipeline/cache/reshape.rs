@@ -48,11 +48,13 @@ pub(super) fn without_own_comments(form: ResponseForm, bytes: Bytes) -> Bytes {
 
 /// The entry's response in the form that `call` asks for, if it can have that form.
 pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<CachedResponse> {
-    let (form, mut response) = (requested_form(call), entry.response.clone());
+    let form = requested_form(call);
+    let mut response = entry.response.clone();
     if form == entry.form {
         return Some(response);
     }
-    let (api, stored) = (call.form().api, &mut response.stored);
+    let api = call.form().api;
+    let stored = &mut response.stored;
     if !is_convertible(call, &stored.body) {
         return None;
     }
@@ -60,7 +62,8 @@ pub(super) fn response_for(entry: &CacheEntry, call: &ParsedCall) -> Option<Cach
     let whole = match entry.form {
         ResponseForm::Whole => stored.body.clone(),
         ResponseForm::Events { has_usage: false } => {
-            let (whole, usage) = (reader.stream_to_response(&stored.body).ok()?, &entry.origin.usage);
+            let whole = reader.stream_to_response(&stored.body).ok()?;
+            let usage = &entry.origin.usage;
             if entry.origin.is_estimated {
                 estimated::response_with_usage(api, &whole, usage)?
             } else {

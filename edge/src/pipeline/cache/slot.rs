@@ -120,7 +120,8 @@ impl CacheSlot {
 
     /// Passes the response through, and stores it if it completes.
     pub(super) async fn tee(self: Arc<Self>, response: Response<ResponseBody>) -> HandlerResult {
-        let (host, len) = (self.cache.node.host.clone(), response.body().as_buffered().map_or(0, Bytes::len));
+        let host = self.cache.node.host.clone();
+        let len = response.body().as_buffered().map_or(0, Bytes::len);
         Ok(host.compute_if_large(len, move || self.pass(response)).await?)
     }
 
@@ -140,7 +141,8 @@ impl CacheSlot {
         response.map(|body| {
             let reader = SharedReader::first(body, cache.streaming.for_tenant(&self.terms.tenant).buffer());
             if let Some(announcer) = &*self.announcer.lock() {
-                let (slot, body) = (Arc::downgrade(&self), Arc::downgrade(&reader.body));
+                let slot = Arc::downgrade(&self);
+                let body = Arc::downgrade(&reader.body);
                 announcer.send_replace(Some(StreamHandle { slot, head: Arc::clone(&head), body }));
             }
             let mut reader = StreamReader { slot: self, head, reader };
@@ -165,7 +167,8 @@ impl CacheSlot {
 
     /// The response to serve because every target has failed, and its age.
     pub(crate) fn stale(&self, call: &ParsedCall, catalog: &Catalog) -> Option<StaleResponse> {
-        let (terms, now) = (&self.terms, self.cache.node.host.now());
+        let terms = &self.terms;
+        let now = self.cache.node.host.now();
         let entry = self.cache.state.lock().store.get(&terms.tenant, &terms.key, now)?;
         let age = entry.age(now);
         // The route's lifetime may have been shortened since the response was stored.
@@ -183,7 +186,8 @@ impl CacheSlot {
             && let Some(body) = body()
             && self.expected.is_met_by(self.terms.form, &body, origin.usage.output)
         {
-            let (terms, now) = (&self.terms, self.cache.node.host.now());
+            let terms = &self.terms;
+            let now = self.cache.node.host.now();
             let stored =
                 ReplayedResponse { body: reshape::without_own_comments(terms.form, body), ..head.clone() };
             let entry = CacheEntry {

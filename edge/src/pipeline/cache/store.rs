@@ -131,10 +131,8 @@ mod tests {
     }
 
     fn entry() -> CacheEntry {
-        let (stored, name) = (
-            ReplayedResponse { status: 200, headers: Vec::new(), body: "{}".into() },
-            "m".parse::<ModelName>().unwrap(),
-        );
+        let stored = ReplayedResponse { status: 200, headers: Vec::new(), body: "{}".into() };
+        let name = "m".parse::<ModelName>().unwrap();
         CacheEntry {
             response: CachedResponse { request: base::RequestId(1), stored },
             form: ResponseForm::Whole,

@@ -22,7 +22,8 @@ impl MaskingKeys {
 
     /// A tenant's keys, newest first. There is an older one after a rotation.
     pub(crate) fn derive(&self, purpose: &'static str, tenant: &TenantId) -> Vec<[u8; 32]> {
-        let (generation, name) = (tenant.generation.to_be_bytes(), tenant.name.as_str().as_bytes());
+        let generation = tenant.generation.to_be_bytes();
+        let name = tenant.name.as_str().as_bytes();
         let derive =
             |secret: &[u8; 32]| blake3::derive_key(purpose, &[secret.as_slice(), &generation, name].concat());
         self.0.borrow().iter().map(derive).collect()

@@ -14,7 +14,8 @@ use super::ParsedCall;
 impl ParsedCall {
     /// Whether the model may accept the call's images and tools.
     pub(crate) fn is_supported_by(&self, model: &Model) -> bool {
-        let (uses, traits) = (&self.scanned.uses, &model.profile.traits);
+        let uses = &self.scanned.uses;
+        let traits = &model.profile.traits;
         (!uses.images || traits.accepts_images()) && (!uses.tools || traits.accepts_tools())
     }
 

@@ -66,7 +66,8 @@ pub(super) fn add_to_body(body: Bytes, api: ClientApi, model: &Model) -> Bytes {
 }
 
 fn completed(body: &[u8], api: ClientApi, defaults: &Defaults) -> Option<Bytes> {
-    let (own, mut defaults) = (RawObject::parse(body)?, defaults.clone());
+    let own = RawObject::parse(body)?;
+    let mut defaults = defaults.clone();
     let config =
         own.get("generationConfig").or_else(|| own.get("generation_config")).and_then(RawObject::parse);
     let decides = |name: &&str| config.as_ref().unwrap_or(&own).get(name).is_some();
@@ -116,7 +117,8 @@ pub(super) fn add_to_call(call: &mut ChatCall, model: &Model) {
     if call.stops.is_empty() {
         call.stops = read.stops;
     }
-    let (own, given) = (&mut call.sampling, read.sampling);
+    let own = &mut call.sampling;
+    let given = read.sampling;
     for (own, given) in [
         (&mut own.temperature, given.temperature),
         (&mut own.top_p, given.top_p),

@@ -83,7 +83,8 @@ impl ForeignCall {
         let measured = MeasuredRequest::of(target.form.api, json);
         scanned.facts = measured.size;
         scanned.uses = UsedFeatures { choices: scanned.choices > 1, ..measured.uses() };
-        let (target, json) = (target.clone(), json.clone());
+        let target = target.clone();
+        let json = json.clone();
         Ok((Self { target, json, nonce: None, measured, passthrough, priced, canonical }, scanned))
     }
 
@@ -165,7 +166,8 @@ impl ForeignCall {
         let passthrough = scanned_again.as_ref().map_or(self.passthrough.as_deref(), Option::as_ref);
         let passthrough = passthrough
             .ok_or_else(|| ConversionError::new("", "the body has no single model and output cap"))?;
-        let (body, cap) = (edited.unwrap_or(&self.json).body(), bound.wire_cap.map(|cap| cap.0));
+        let body = edited.unwrap_or(&self.json).body();
+        let cap = bound.wire_cap.map(|cap| cap.0);
         passthrough.add_patch(body, model.upstream_name(), cap, edits);
         Ok(())
     }
@@ -257,7 +259,8 @@ impl ForeignCall {
 
 impl CanonicalRequest {
     fn read(target: &CallTarget, body: &[u8]) -> Result<ParsedRequest, ConversionError> {
-        let (api, mut report) = (target.form.api, target.form.api.losses());
+        let api = target.form.api;
+        let mut report = target.form.api.losses();
         let losses = &mut report;
         let request = match target.verb {
             CallKind::CountTokens => Self::Chat(Box::new(api.read_count(&target.model, body, losses)?)),

@@ -82,7 +82,9 @@ pub(crate) async fn read_tensors(
     if json.body().len() <= MAX_CONVERTED_BYTES {
         return Ok(Box::new(super::read_buffered(&arrival.target, &arrival.headers, json.body().clone())?));
     }
-    let (target, headers, json) = (arrival.target.clone(), arrival.headers.clone(), json.clone());
+    let target = arrival.target.clone();
+    let headers = arrival.headers.clone();
+    let json = json.clone();
     let reading = host.compute_if_large(json.body().len(), move || {
         // The search for the user would otherwise index the body on a worker.
         if end_user::is_mentioned(json.body()) {

@@ -193,7 +193,8 @@ impl ParsedCall {
             }
             Some(Attachment::Tensors(_)) | None => return Ok(outbound),
         };
-        let (policy, is_grpc) = (Arc::clone(&model.policy), model.dialect.is_grpc());
+        let policy = Arc::clone(&model.policy);
+        let is_grpc = model.dialect.is_grpc();
         let tensors = TensorTranslator { policy, is_grpc, transcript, json_length: None };
         let target = egress::target_of(model.dialect, false);
         outbound.translation = Some(
@@ -221,7 +222,8 @@ impl TensorTranslator {
             let json_length = self.json_length.as_ref().map(HeaderValue::as_bytes);
             rest::read(InferDirection::Response, body, json_length, &mut ClientApi::Openai.losses())
         };
-        let (mapping, response) = (self.policy.inference.tensors.as_ref()?, response.ok()?);
+        let mapping = self.policy.inference.tensors.as_ref()?;
+        let response = response.ok()?;
         match &self.transcript {
             Some(transcript) => transcript.write(mapping, &response),
             None => mapping::write_outputs(model, mapping, &response).map(Bytes::from),

@@ -59,7 +59,8 @@ impl McpMessage<'_> {
         elapsed: Duration,
         queue_timeout: Duration,
     ) -> Option<CallHead> {
-        let (Self { sender, kind, request }, model) = (self, &attempt.candidate.model);
+        let Self { sender, kind, request } = self;
+        let model = &attempt.candidate.model;
         let configured = match kind {
             McpCallKind::Listen => {
                 Timeouts { total_ms: LISTEN_MS, connect_ms: model.timeouts.connect_ms, ..Timeouts::default() }

@@ -96,7 +96,8 @@ impl UploadedFiles {
 
     /// Takes the texts that differ in an edited copy of [`Self::fields`].
     pub(super) fn replace_fields(&mut self, edited: &[u8]) {
-        let (before, after) = (self.fields(), serde_json::from_slice::<Value>(edited).unwrap_or_default());
+        let before = self.fields();
+        let after = serde_json::from_slice::<Value>(edited).unwrap_or_default();
         for (key, FormPart { head, text, .. }) in self.field_keys().into_iter().zip(&mut self.form.parts) {
             let Some(new) = after.get(&key).filter(|new| before.get(&key) != Some(new)) else { continue };
             let new = new.as_str().unwrap_or_default();
@@ -126,7 +127,8 @@ impl UploadedFiles {
         if let Some(mapping) = &model.mapping {
             return self.mapped(model, mapping);
         }
-        let (boundary, mut chunks) = (&self.form.boundary, Vec::new());
+        let boundary = &self.form.boundary;
+        let mut chunks = Vec::new();
         for part in &self.form.parts {
             chunks.push(self.header(part, model).write(boundary, chunks.is_empty()).into());
             chunks.push(self.content(part, model)?);
@@ -141,7 +143,8 @@ impl UploadedFiles {
 
     /// Serializes for a mapped API. The boundary, which occurs nowhere else, is the audio's placeholder in the JSON.
     fn mapped(&self, model: &Model, mapping: &Mapping) -> Result<SerializedCall, ParseError> {
-        let (mut fields, mut losses) = (self.fields(), ClientApi::Openai.losses());
+        let mut fields = self.fields();
+        let mut losses = ClientApi::Openai.losses();
         if let Some(members) = fields.as_object_mut() {
             members.retain(|key, _value| !key.contains(REPEAT_SEPARATOR));
             members.extend([
@@ -188,8 +191,9 @@ impl UploadedFiles {
             return Ok(text(field));
         }
         let Some(conversion) = conversion else { return Ok(self.form.stored.payload(part.range.clone())) };
-        let (stored, start, header) =
-            (self.form.stored.clone(), part.range.start, Bytes::from(conversion.header()));
+        let stored = self.form.stored.clone();
+        let start = part.range.start;
+        let header = Bytes::from(conversion.header());
         let samples = Payload::stored(conversion.data_len(), move || {
             let conversion = conversion.clone();
             let frames = stored.read(

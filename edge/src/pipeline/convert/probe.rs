@@ -47,7 +47,8 @@ pub(crate) fn probe(model: &Model) -> Option<HealthProbe> {
 
 /// The smallest call of an operation that takes text and returns little.
 fn text_call(model: &Model, operation: Operation) -> Option<ParsedCall> {
-    let (name, other) = (&model.name, CallKind::Other(operation));
+    let name = &model.name;
+    let other = CallKind::Other(operation);
     let (verb, body) = match operation {
         Operation::Chat => (
             CallKind::Chat,

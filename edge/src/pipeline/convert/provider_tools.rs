@@ -39,7 +39,9 @@ fn filter_value<'a>(
     removes: &mut dyn FnMut(ProviderTool) -> bool,
 ) -> Option<Cow<'a, str>> {
     let json = whole.raw();
-    let (mut edited, mut kept, mut is_removed) = (None::<String>, 0..0, false);
+    let mut edited = None::<String>;
+    let mut kept = 0..0;
+    let mut is_removed = false;
     // Nothing is copied before the first change. Until then, `kept` is the text of the parts so far.
     let mut add = |key: Option<&str>, old: &str, new: Option<Cow<'_, str>>| {
         if edited.is_none() && matches!(new, Some(Cow::Borrowed(_))) {

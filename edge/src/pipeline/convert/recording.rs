@@ -32,8 +32,8 @@ pub(super) struct UploadedFile {
 
 impl UploadedFile {
     pub(super) async fn read(stored: StoredBytes, range: Range<u64>) -> io::Result<Self> {
-        let (head, size) =
-            (stored.read_prefix(range.clone(), wav::MAX_HEADER_BYTES).await?, range.end - range.start);
+        let head = stored.read_prefix(range.clone(), wav::MAX_HEADER_BYTES).await?;
+        let size = range.end - range.start;
         let start = range.start + wav::trailer_range(&head, size).start;
         let trailer = (stored.read_prefix(start..range.end, wav::MAX_HEADER_BYTES).await?, range.end - start);
         let recording = Recording::from_wav(&head, size, (&trailer.0, trailer.1));
@@ -102,7 +102,8 @@ impl UploadedFile {
 /// Converts `source` as it is read: on the compute threads of `host`, or in place without one.
 fn transcode(source: ChunkStream, plan: Transcoding, host: Option<Host>) -> ChunkStream {
     let next = move |(mut source, mut started): (ChunkStream, Option<Transcoder>)| {
-        let (plan, host) = (plan.clone(), host.clone());
+        let plan = plan.clone();
+        let host = host.clone();
         async move {
             let mut input = Bytes::new();
             loop {

@@ -54,7 +54,8 @@ impl HistoryRepairs {
         if !is_refusal || call.operation != Operation::Chat || self.0.len() >= MAX_REPAIRS {
             return false;
         }
-        let (done, failure) = (self.at(candidate), failure.clone());
+        let done = self.at(candidate);
+        let failure = failure.clone();
         let finding =
             call.convert_with(host, candidate, bound, move |call, target| done.next(call, target, &failure));
         let repair = finding.await.flatten();
@@ -142,7 +143,8 @@ impl ParsedCall {
 
     /// Returns whether `written` had any reasoning.
     fn remove_reasoning(&self, written: &mut SerializedCall, model: &Model) -> bool {
-        let (target, losses) = (history::target(self.form.api, model), &mut written.losses);
+        let target = history::target(self.form.api, model);
+        let losses = &mut written.losses;
         let edited = written.body.as_bytes().and_then(|body| without_reasoning(body, target, losses));
         let Some(edited) = edited else { return false };
         written.body = edited.into();

@@ -39,8 +39,8 @@ impl TensorRequest {
         headers: &HeaderMap,
         body: Bytes,
     ) -> Result<(Self, Bytes), ConversionError> {
-        let (is_grpc, mut losses) =
-            (matches!(target.verb, CallKind::Grpc | CallKind::GrpcStream), ClientApi::Openai.losses());
+        let is_grpc = matches!(target.verb, CallKind::Grpc | CallKind::GrpcStream);
+        let mut losses = ClientApi::Openai.losses();
         let length_header = headers.get(rest::JSON_LENGTH_HEADER);
         let request = if is_grpc {
             grpc::read(InferDirection::Request, &body)?

@@ -90,8 +90,8 @@ impl ParsedCall {
         target @ BoundedModel { model, bound }: BoundedModel<'_>,
     ) -> Result<SerializedCall, ParseError> {
         let passthrough = self.passes_through(target);
-        let (to, mut losses) =
-            (DestinationModel { model, price: bound.price(model), passthrough }, self.form.api.losses());
+        let to = DestinationModel { model, price: bound.price(model), passthrough };
+        let mut losses = self.form.api.losses();
         let filtered = self.priced().filter(self.client_body(), to, &mut losses)?;
         let mut json = filtered.map_or_else(|| self.json.clone(), IndexedJson::new);
         let mut written = match &self.foreign {
@@ -365,8 +365,9 @@ impl OutboundCall {
         host: &Host,
         prefill: &Prefill,
     ) -> Result<Box<Self>, OutboundError> {
-        let (len, body, prefill) =
-            (usize::try_from(self.body.size()).unwrap_or(usize::MAX), self.body.clone(), prefill.clone());
+        let len = usize::try_from(self.body.size()).unwrap_or(usize::MAX);
+        let body = self.body.clone();
+        let prefill = prefill.clone();
         let writing = host.compute_if_large(len, move || prefill.apply(body.as_bytes()?, Tokens(0)).ok());
         let body = writing.await.ok().flatten();
         let unfit =
@@ -411,7 +412,8 @@ mod tests {
             let function = json!({"name": "f", "arguments": arguments});
             json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]})
         };
-        let (user, valid) = (json!({"role": "user", "content": text}), json!({"text": text}).to_string());
+        let user = json!({"role": "user", "content": text});
+        let valid = json!({"text": text}).to_string();
         let result = json!({"role": "tool", "tool_call_id": "c", "content": text});
         let url = format!("data:image/jpeg;base64,iVBORw0KGgo{}", "A".repeat(9_001));
         vec![

@@ -13,7 +13,8 @@ use crate::snapshot::guardrails::CompiledGuardrail;
 
 /// The guardrails of the tenant, the app, the key, the route `name` and its models, in that order, each once.
 pub(crate) fn guardrails(caller: &Caller, name: Option<&str>) -> Vec<Arc<CompiledGuardrail>> {
-    let (snapshot, mut all) = (caller.snapshot(), Vec::new());
+    let snapshot = caller.snapshot();
+    let mut all = Vec::new();
     if snapshot.catalog().guardrails.is_empty() {
         return all;
     }
@@ -38,7 +39,8 @@ fn route_guardrails(caller: &Caller, name: &str) -> Vec<Arc<CompiledGuardrail>> 
 
 /// The prompts of a call and their texts. The route's come first, so that its tenants share a cached prefix.
 pub(crate) fn prompts(caller: &Caller, name: &str) -> (Vec<PromptRef>, Vec<Arc<str>>) {
-    let (mut versions, mut texts) = (Vec::<PromptRef>::new(), Vec::new());
+    let mut versions = Vec::<PromptRef>::new();
+    let mut texts = Vec::new();
     if caller.snapshot().catalog().prompts.is_empty() {
         return (versions, texts);
     }
@@ -56,8 +58,9 @@ pub(crate) fn prompts(caller: &Caller, name: &str) -> (Vec<PromptRef>, Vec<Arc<s
 
 /// The routes with guardrails, prompts or rules that wrap a model for the caller's tenant.
 pub(super) fn wrappers<'a>(caller: &'a Caller, candidate: &ModelCandidate) -> Vec<&'a Route> {
-    let (catalog, wrapped, model) =
-        (caller.snapshot().catalog(), caller.snapshot().wrapped_models(), &candidate.model);
+    let catalog = caller.snapshot().catalog();
+    let wrapped = caller.snapshot().wrapped_models();
+    let model = &candidate.model;
     if wrapped.is_empty() {
         return Vec::new();
     }

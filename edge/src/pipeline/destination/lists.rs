@@ -50,7 +50,8 @@ pub(super) fn is_within_tenant_list(caller: &Caller, model: &ModelCandidate) -> 
 
 /// Whether the caller's key and its tenant each reach a model without rules, through any name on their lists.
 pub(super) fn is_reachable(caller: &Caller, model: &ModelCandidate) -> bool {
-    let (routes, principal) = (caller.routes(), caller.principal());
+    let routes = caller.routes();
+    let principal = caller.principal();
     let leads_to_it =
         |name: &ModelName| routes.find_unlisted(name.as_str()).is_some_and(|route| has_model(route, model));
     let listed = || principal.definition(caller.snapshot().catalog()).and_then(|key| key.models.as_ref());

@@ -72,7 +72,8 @@ pub(super) async fn read_start(
 ) -> Result<StartedResponse, Box<CallError>> {
     let UpstreamResponse { status, headers, body, .. } = reply;
     let tensors = translation.and_then(|translation| translation.for_tensors(headers));
-    let (stream, translation) = (stream && tensors.is_none(), tensors.as_deref().or(translation));
+    let stream = stream && tensors.is_none();
+    let translation = tensors.as_deref().or(translation);
     // Events without usage are relayed as a stream even if all have arrived, because the relay counts their text.
     let lacks_usage = |tail: CallTail| tail.usage.is_none_or(|usage| usage.input == Tokens(0));
     let is_counted = stream && body.is_final() && is_event_stream(headers) && lacks_usage(body.tail());

@@ -70,7 +70,8 @@ impl Dispatcher {
     /// Waits until the path is broken and the call has a working alternative. Returns the broken link.
     async fn wait_for_broken_path<'a>(&self, path: &'a UpstreamPath, route: &mut CallRoute) -> &'a NodeLink {
         let Some(link) = path.node() else { return pending().await };
-        let (sent, mut detour_lost) = (self.host.now(), None::<Mono>);
+        let sent = self.host.now();
+        let mut detour_lost = None::<Mono>;
         let mut silences = self.regions.watch_silent_nodes();
         loop {
             let silent = silences.borrow_and_update().clone();
@@ -125,7 +126,8 @@ impl Dispatcher {
                 .filter(|_| self.retry_budget.lock().try_withdraw(self.host.now()));
             second = sooner.inspect(|_| self.regions.metrics.record_move("overdue"));
         }
-        let (second, elapsed_ms) = (second?, u32::try_from(self.host.now().since(began).as_millis()).ok()?);
+        let second = second?;
+        let elapsed_ms = u32::try_from(self.host.now().since(began).as_millis()).ok()?;
         head.timeouts.total_ms = head.timeouts.total_ms.checked_sub(elapsed_ms)?;
         let mut in_flight = self.regions.begin(&second, &head);
         let sent = self.send(&second.attempt.path, (head, body), None).await;

@@ -52,7 +52,8 @@ impl Dispatcher {
     ) -> Result<(UpstreamResponse, UpstreamPath), Box<CallError>> {
         self.retry_budget.lock().deposit();
         let started = self.host.now();
-        let (mut tries, mut full) = (RetryState::default(), None);
+        let mut tries = RetryState::default();
+        let mut full = None;
         let (mut planned, mut queue_timeout) = self.next(route).ok_or_else(no_target)?;
         loop {
             let head = head(&planned.attempt, self.host.now().since(started), queue_timeout);

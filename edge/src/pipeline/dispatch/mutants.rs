@@ -8,7 +8,8 @@ use crate::pipeline::convert::OutboundCall;
 impl Dispatcher {
     /// Injected bug for mutation testing: a retry timer that the first response did not cancel.
     pub(super) fn send_duplicate(&self, outbound: OutboundCall) {
-        let (host, egress) = (self.host.clone(), self.egress.clone());
+        let host = self.host.clone();
+        let egress = self.egress.clone();
         drop(self.host.spawn("duplicate", async move {
             host.sleep(Duration::from_millis(200)).await;
             drop(egress.serve(outbound.head, outbound.body, None).await);

@@ -61,9 +61,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_the_upstreams_of_the_configuration_in_force_but_not_for_ever() {
-        let (host, snapshots) = (Host::real(), SnapshotStore::new("here".parse().unwrap()));
-        let (sync, stamp) =
-            (PoolSync::new(&host, &snapshots), Stamp { revision: Revision(2), ..Stamp::default() });
+        let host = Host::real();
+        let snapshots = SnapshotStore::new("here".parse().unwrap());
+        let sync = PoolSync::new(&host, &snapshots);
+        let stamp = Stamp { revision: Revision(2), ..Stamp::default() };
         snapshots.install(stamp, fixtures::catalog(), host.now());
         let started = host.now();
         sync.wait().await;

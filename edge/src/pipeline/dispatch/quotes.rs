@@ -119,7 +119,8 @@ fn without_quotes(message: &str, body: &[u8]) -> String {
     for (at, _run) in runs(message.bytes()).enumerate().filter(|(_at, run)| !unmatched.contains(run)) {
         mark(at, RUN_BYTES);
     }
-    let (mut cleaned, mut in_quote) = (String::new(), false);
+    let mut cleaned = String::new();
+    let mut in_quote = false;
     for (at, character) in message.char_indices() {
         let is_quoted = quoted.get(at) == Some(&true);
         if !is_quoted {
@@ -155,7 +156,8 @@ fn runs(bytes: impl Iterator<Item = u8>) -> impl Iterator<Item = u128> {
 
 /// The string values of a JSON text, each with the field name that last preceded it. Both keep their quotes.
 fn string_values(json: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let (mut rest, mut field) = (json, b"\"\"".as_slice());
+    let mut rest = json;
+    let mut field = b"\"\"".as_slice();
     std::iter::from_fn(move || {
         loop {
             rest = rest.get(memchr::memchr(b'"', rest)?..)?;

@@ -94,8 +94,9 @@ impl Dispatcher {
         attempt: &TargetAttempt,
         route: &CallRoute,
     ) -> Option<(Option<Mono>, Arc<NodeLink>)> {
-        let (links, residency, now) =
-            (self.view.load(), &route.steering_context().residency, self.host.now());
+        let links = self.view.load();
+        let residency = &route.steering_context().residency;
+        let now = self.host.now();
         let usable = links.routes(Role::Central).filter(|relay| {
             residency.allows(&relay.region)
                 && relay.via.as_ref().is_none_or(|via| residency.allows(&via.region))

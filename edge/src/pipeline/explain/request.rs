@@ -166,8 +166,8 @@ fn json_body(given: Option<String>, target: &CallTarget, model: &str) -> Bytes {
 }
 
 fn minimal_body(target: &CallTarget) -> serde_json::Value {
-    let (messages, content) =
-        (json!([{"role": "user", "content": PROMPT}]), json!({"parts": [{"text": PROMPT}]}));
+    let messages = json!([{"role": "user", "content": PROMPT}]);
+    let content = json!({"parts": [{"text": PROMPT}]});
     match (target.form.api, target.verb.operation()) {
         (ClientApi::Gemini, _) if target.verb == CallKind::EmbedBatch => {
             json!({"requests": [{"content": content}]})

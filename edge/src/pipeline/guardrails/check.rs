@@ -77,7 +77,8 @@ impl CallPolicy {
         &self,
         kind: BodyKind,
     ) -> impl FnOnce(Bytes) -> Result<IndexedJson, Rejection> + Send + use<> {
-        let (node, caller) = (Arc::clone(&self.services.node), self.caller.clone());
+        let node = Arc::clone(&self.services.node);
+        let caller = self.caller.clone();
         move |copy| {
             let json = IndexedJson::new(hold_copy(&node, &caller, copy)?);
             if matches!(kind, BodyKind::Request(_)) {
@@ -93,7 +94,9 @@ impl CallPolicy {
         kind: BodyKind,
         json: &IndexedJson,
     ) -> impl FnOnce(Edits) -> Result<Option<IndexedJson>, Rejection> + Send + use<> {
-        let (node, caller, json) = (Arc::clone(&self.services.node), self.caller.clone(), json.clone());
+        let node = Arc::clone(&self.services.node);
+        let caller = self.caller.clone();
+        let json = json.clone();
         move |edits: Edits| match kind {
             _unchanged if edits.is_empty() => Ok(None),
             BodyKind::Request(_) => {
@@ -138,7 +141,8 @@ impl CallPolicy {
         let (scanned, scanner) = if let Some((scanned, scanner)) = inline {
             (scanned.map(apply), scanner)
         } else {
-            let (json, mut scanner) = (json.clone(), new_scanner());
+            let json = json.clone();
+            let mut scanner = new_scanner();
             let scanning = self.compute(json.body().len(), move || {
                 let cache = known.as_mut().map(|known| known as &mut dyn ScanCache);
                 (scanner.scan_indexed(kind, &json, cache).map(apply), scanner)
@@ -156,7 +160,9 @@ impl CallPolicy {
         body: &Bytes,
         masking: Option<&Masking>,
     ) -> Result<Option<IndexedJson>, Rejection> {
-        let (checks, size, body) = ((guards, stage_of(kind)), body.len(), body.clone());
+        let checks = (guards, stage_of(kind));
+        let size = body.len();
+        let body = body.clone();
         let (listing, body) = match self.compute(size, move || (Listing::of(kind, &body), body)).await? {
             (Ok(listing), body) => (listing, body),
             (Err(error), _body) => return self.record_content_error(checks, error).map(|()| None),

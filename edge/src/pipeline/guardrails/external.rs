@@ -108,7 +108,9 @@ impl CallPolicy {
         if size <= runtime::MAX_INLINE_BYTES {
             return self.ask_in_order((guards, stage), listing, masking).await;
         }
-        let (policy, guards, masking) = (Arc::clone(self), guards.to_vec(), masking.cloned());
+        let policy = Arc::clone(self);
+        let guards = guards.to_vec();
+        let masking = masking.cloned();
         let asking = Box::pin(async move {
             policy.ask_in_order((guards.as_slice(), stage), listing, masking.as_ref()).await
         });
@@ -121,7 +123,8 @@ impl CallPolicy {
         mut listing: Listing,
         masking: Option<&Masking>,
     ) -> Result<Approval, Rejection> {
-        let (mut listed, mut holdback_chars) = (None, 0);
+        let mut listed = None;
+        let mut holdback_chars = 0;
         for guardrail in guards {
             let Some(guard) = guardrail.definition.external() else { continue };
             let fingerprints = self.verdict_fingerprints(guardrail.options().rechecks_history);
@@ -177,7 +180,8 @@ impl GuardCheck<'_> {
 
     /// Waits until the guard has room for another call. Being shed counts as the timeout that it forestalls.
     async fn acquire_slot(&self) -> Result<FairPermit, GuardError> {
-        let (node, principal) = (&self.policy.services.node, self.policy.caller.principal());
+        let node = &self.policy.services.node;
+        let principal = self.policy.caller.principal();
         let create =
             || FairSemaphore::new(&node.host, self.guard.concurrency as usize, node.metrics.queue("guard"));
         let waiter = QueueRequest {
@@ -206,7 +210,8 @@ impl GuardCheck<'_> {
 
     /// Turns the blocks of history into notices, if the guardrail says so. Returns whether there were any.
     fn replace_blocked_history(&self, verdict: &mut Verdict, listing: &Listing) -> bool {
-        let (replaces, before) = (self.guardrail.options().replaces_blocked_history, verdict.blocked.len());
+        let replaces = self.guardrail.options().replaces_blocked_history;
+        let before = verdict.blocked.len();
         let is_replaced =
             |at: &mut usize| replaces && listing.origins.get(*at).is_some_and(|origin| origin.is_history);
         verdict
@@ -218,7 +223,8 @@ impl GuardCheck<'_> {
     /// Records a verdict, and returns the texts that replace the checked ones.
     fn apply(&self, verdict: Verdict, listing: &Listing) -> Result<Option<Vec<String>>, Rejection> {
         let Verdict { blocked, blocked_at, mut rewritten, mut unread, matches, .. } = verdict;
-        let (check, is_enforced) = ((self.guardrail, self.stage), self.guardrail.is_enforced());
+        let check = (self.guardrail, self.stage);
+        let is_enforced = self.guardrail.is_enforced();
         let blocked_at = blocked
             .iter()
             .min()

@@ -84,7 +84,9 @@ impl ContentLogger {
         metrics: &GuardrailMetrics,
         stop: &StopToken,
     ) -> Self {
-        let (host, snapshots, metrics) = (host.clone(), snapshots.clone(), metrics.clone());
+        let host = host.clone();
+        let snapshots = snapshots.clone();
+        let metrics = metrics.clone();
         let (commands, queue) = mpsc::channel(QUEUE_CAPACITY);
         let store = SegmentStore::new(Arc::clone(host.disk()), dir);
         let writer = LogWriter {
@@ -96,7 +98,8 @@ impl ContentLogger {
             is_failing: false,
         };
         drop(host.spawn("content-log", writer.run(queue, stop.clone())));
-        let (places, searches) = (MemoryBudget::new(QUEUE_CAPACITY), Semaphore::new(CONCURRENT_SEARCHES));
+        let places = MemoryBudget::new(QUEUE_CAPACITY);
+        let searches = Semaphore::new(CONCURRENT_SEARCHES);
         Self { host, snapshots, metrics, commands, places, searches }
     }
 
@@ -208,7 +211,8 @@ impl LogWriter {
         if self.snapshots.age(self.host.now()) == Duration::MAX {
             return;
         }
-        let (now, snapshot) = (self.host.now(), self.snapshots.load());
+        let now = self.host.now();
+        let snapshot = self.snapshots.load();
         self.last_settings.retain(|tenant, (_settings, seen)| {
             let is_omitted =
                 snapshot.catalog().tenant(tenant).is_some_and(|one| one.policy.content_log.is_none());

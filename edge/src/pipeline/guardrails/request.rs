@@ -68,7 +68,8 @@ async fn apply(
     call: &mut ParsedCall,
     references: &mut References,
 ) -> Result<(), Rejection> {
-    let (CallRequest { arrival, caller, details }, admission) = (&mut *request, &policy.services.admission);
+    let CallRequest { arrival, caller, details } = &mut *request;
+    let admission = &policy.services.admission;
     (details.requested_model, details.stream) = (call.model().parse().ok(), call.stream());
     policy.trace(&details.route_trace);
     // A token count has passed the limits already, and is not logged.
@@ -155,7 +156,8 @@ impl CallPolicy {
         let mut edited = masked;
         if let Some(prompt) = self.prompt_text.clone() {
             let body = edited.as_ref().unwrap_or_else(|| call.client_json()).clone();
-            let (api, operation) = (target.form.api, call.operation());
+            let api = target.form.api;
+            let operation = call.operation();
             let apply = self.editor(BodyKind::Request(operation), &body);
             let inserting = self.compute(body.body().len(), move || {
                 let root = body.root().unwrap_or(Value::ABSENT);

@@ -34,7 +34,8 @@ pub(crate) struct ResponseGuard {
 
 impl ResponseGuard {
     pub(crate) fn of(policy: Option<&Arc<CallPolicy>>, arrival: &Arrival) -> Option<Self> {
-        let (policy, operation) = (Arc::clone(policy?), arrival.operation);
+        let policy = Arc::clone(policy?);
+        let operation = arrival.operation;
         let guard = Self { policy, form: arrival.target.form, operation };
         let is_needed =
             guard.policy.at(GuardrailStage::Response).next().is_some() || guard.hidden_prompt().is_some();

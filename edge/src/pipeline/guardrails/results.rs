@@ -159,7 +159,8 @@ impl CallPolicy {
         result: GuardrailResult,
         change: impl FnOnce(&mut GuardrailRecord),
     ) {
-        let (name, mut results) = (guardrail.name(), self.results.lock());
+        let name = guardrail.name();
+        let mut results = self.results.lock();
         if let Some(record) = results.iter_mut().find(|one| one.name == *name && one.stage == stage) {
             record.result = record.result.max(result);
             return change(record);
@@ -175,7 +176,8 @@ pub(super) fn unavailable(
     (guardrail, stage): (&CompiledGuardrail, GuardrailStage),
     why: impl std::fmt::Display,
 ) -> Rejection {
-    let (name, stage) = (guardrail.name(), stage.as_str());
+    let name = guardrail.name();
+    let stage = stage.as_str();
     let message = format!(
         "The guardrail {name} could not check the {stage}: {why}. Tell your operator if it persists."
     );

@@ -76,7 +76,8 @@ impl CallPolicy {
         masked: Option<IndexedJson>,
     ) -> Result<Option<IndexedJson>, Rejection> {
         let Some((masking, json)) = masking.zip(masked.clone()) else { return Ok(masked) };
-        let (placeholders, apply) = (Arc::clone(&masking.placeholders), self.editor(kind, &json));
+        let placeholders = Arc::clone(&masking.placeholders);
+        let apply = self.editor(kind, &json);
         let searching = self.compute(json.body().len(), move || {
             let placeholders = placeholders.lock();
             if placeholders.has_overflowed() {
@@ -102,7 +103,8 @@ impl CallPolicy {
     /// Returns a whole response with the request's values, or `None` if it has no placeholder.
     pub(crate) async fn restore_body(&self, body: &Bytes) -> Result<Option<Bytes>, Rejection> {
         let Some(placeholders) = self.placeholders.get().cloned() else { return Ok(None) };
-        let (kind, body) = (BodyKind::Response(self.origin.operation), body.clone());
+        let kind = BodyKind::Response(self.origin.operation);
+        let body = body.clone();
         match self.compute(body.len(), move || content::restore_body(kind, &body, &placeholders)).await? {
             Ok(restored) => restored.map(|restored| self.hold(restored)).transpose(),
             Err(error) => Err(Rejection::new(
@@ -116,7 +118,9 @@ impl CallPolicy {
     pub(crate) async fn restore_response(&self, result: HandlerResult) -> HandlerResult {
         let placeholders = self.placeholders.get().filter(|_all| response::has_text(self.origin.operation));
         let Some(placeholders) = placeholders else { return result };
-        let (node, form, (mut head, body)) = (&self.services.node, self.origin.form, result?.into_parts());
+        let node = &self.services.node;
+        let form = self.origin.form;
+        let (mut head, body) = result?.into_parts();
         head.headers.remove(CONTENT_LENGTH);
         if is_event_stream(&head.headers) || form.framing == ResponseFraming::Array {
             let restorer = Box::new(StreamRestorer::new(form, Arc::clone(placeholders)));

@@ -87,8 +87,8 @@ impl ScanCache for KnownScans {
     }
 
     fn insert(&mut self, context: &[u8], text: &[u8], scan: Arc<TextScan>) {
-        let (key, bytes) =
-            (self.request.key(&[self.definitions.as_bytes(), context, text]), scan.memory_bytes());
+        let key = self.request.key(&[self.definitions.as_bytes(), context, text]);
+        let bytes = scan.memory_bytes();
         self.services.scans.insert(&self.request, key, scan, bytes);
     }
 

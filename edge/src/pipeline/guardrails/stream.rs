@@ -58,7 +58,9 @@ struct ExternalStage {
 
 impl StreamGuard {
     pub(crate) fn new(guard: &ResponseGuard) -> Self {
-        let (guardrails, prompt, form) = (guard.policy.built_in(Response), guard.hidden_prompt(), guard.form);
+        let guardrails = guard.policy.built_in(Response);
+        let prompt = guard.hidden_prompt();
+        let form = guard.form;
         let rules = (!guardrails.is_empty() || prompt.is_some()).then(|| {
             let filter = prompt.into_iter().fold(
                 StreamFilter::new(form, rule_sets(&guardrails, None)).with_options(scan_options(&guardrails)),
@@ -72,8 +74,8 @@ impl StreamGuard {
             let gate = (!guards.is_empty()).then(|| Box::new(StreamGate::new(form, mode, MAX_HELD_BYTES)))?;
             Some(ExternalStage { guards, gate: Some(gate), held: 0, memory: None })
         };
-        let (enforcing, observing) =
-            (stage(common_mode(&enforcing), enforcing), stage(GateMode::Whole, observing));
+        let enforcing = stage(common_mode(&enforcing), enforcing);
+        let observing = stage(GateMode::Whole, observing);
         Self { policy: Arc::clone(&guard.policy), form, rules, enforcing, observing }
     }
 
@@ -115,7 +117,9 @@ impl StreamGuard {
     /// Ends the stream, and drops what is held back. Returns the error event, unless no stage writes the events.
     pub(crate) fn fail(&mut self, rejection: &Rejection) -> Option<Bytes> {
         self.record_findings();
-        let (code, message, mut event) = (rejection.code(), rejection.message(), Vec::new());
+        let code = rejection.code();
+        let message = rejection.message();
+        let mut event = Vec::new();
         match &mut self.enforcing {
             Some(stage) => stage.gate.as_mut()?.fail(code, message, &mut event),
             None => self.rules.as_mut()?.filter.as_mut()?.fail(code, message, &mut event),
@@ -198,7 +202,8 @@ impl ExternalStage {
         let checks = (self.guards.as_slice(), Response);
         let refuse =
             |error| policy.record_content_error(checks, error).err().unwrap_or_else(results::interrupted);
-        let (gate, mut output) = (self.gate.as_mut().ok_or_else(results::interrupted)?, Vec::new());
+        let gate = self.gate.as_mut().ok_or_else(results::interrupted)?;
+        let mut output = Vec::new();
         self.held += events.len();
         let buffer =
             || policy.services.node.body_memory.for_tenant(&policy.caller.principal().tenant).buffer();

@@ -75,7 +75,8 @@ impl ClaimGuard {
             return result.map(|response| self.tee(response));
         }
         if !self.is_local {
-            let (host, (reporting, reported)) = (self.store.node.host.clone(), StopHandle::new());
+            let host = self.store.node.host.clone();
+            let (reporting, reported) = StopHandle::new();
             *self.reported.lock() = Some(reporting);
             drop(self);
             let (Ok(()) | Err(Elapsed)) = host.timeout(RELEASE_TIMEOUT, reported.requested()).await;
@@ -120,7 +121,8 @@ impl CallHook for ClaimGuard {
 
 impl Drop for ClaimGuard {
     fn drop(&mut self) {
-        let (store, conclusion) = (&self.store, *self.conclusion.lock());
+        let store = &self.store;
+        let conclusion = *self.conclusion.lock();
         if let (ClaimConclusion::Keep(Outcome::Complete), Some((stored, clearance))) =
             (conclusion, self.response.lock().take())
         {

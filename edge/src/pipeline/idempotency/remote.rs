@@ -57,7 +57,8 @@ impl IdempotencyClient {
     /// `is_sent` before the claim is first sent.
     pub(super) async fn claim(&self, claim: &KeyClaim, is_sent: &mut bool) -> Option<ClaimResponse> {
         let asking = async {
-            let (ask, mut turn) = (ClaimRequest::Claim(claim.clone()), 0);
+            let ask = ClaimRequest::Claim(claim.clone());
+            let mut turn = 0;
             loop {
                 // Central attributes a claim to the process that is currently registered.
                 if self.budgets.is_attached() {
@@ -89,7 +90,8 @@ impl IdempotencyClient {
 
     /// Reports conclusions in batches, for ever.
     pub(super) async fn report(&self) {
-        let (mut changes, mut turn) = (self.outbox.subscribe(), 0_usize);
+        let mut changes = self.outbox.subscribe();
+        let mut turn = 0_usize;
         while changes.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
             let batch = self.outbox.borrow().batch();
             let request = ClaimRequest::Conclude(batch.clone());

@@ -56,7 +56,8 @@ impl McpRequest<'_> {
         forward: &Forward<'_>,
         parsed: &mut ParsedCall,
     ) -> McpResult<(CallRoute, AdmissionPermit)> {
-        let (edge, caller) = (self.edge, &self.request.caller);
+        let edge = self.edge;
+        let caller = &self.request.caller;
         let server =
             super::destination(caller, forward.server(), forward.billable_tool()).ok_or_else(removed)?;
         let payers = payers(caller, &self.request.arrival.attribution, std::iter::once(server));
@@ -85,7 +86,9 @@ impl RunningCall {
         user: SessionUser,
     ) -> McpResult<ServerAnswer> {
         let masked = self.guard.check_input(body).await?;
-        let (mut forward, mut may_reopen, mut lost) = (forward, true, Vec::new());
+        let mut forward = forward;
+        let mut may_reopen = true;
+        let mut lost = Vec::new();
         if let Some(masked) = &masked {
             forward.replace_input(masked)?;
         }
@@ -149,7 +152,8 @@ impl RunningCall {
             failed.failure.code,
             Code::NoTarget | Code::UpstreamUnreachable | Code::MeshUnreachable | Code::UpstreamAuth
         );
-        let (snapshot, server) = (node.snapshots.load(), &self.link.server);
+        let snapshot = node.snapshots.load();
+        let server = &self.link.server;
         match request
             .owner
             .filter(|owner| is_unreachable && has_other_upstream(snapshot.catalog(), server.as_str(), owner))

@@ -55,7 +55,8 @@ impl McpRequest<'_> {
             connecting.push(stream.connect());
         }
         drop(edge.host.timeout(SERVER_WAIT, join_all(connecting)).await);
-        let (mut events, guard) = (stream::select_all(opened.into_iter().map(events_of)), self.guard(""));
+        let mut events = stream::select_all(opened.into_iter().map(events_of));
+        let guard = self.guard("");
         let mut lists = ListWatcher {
             caller: self.request.caller.clone(),
             endpoint: endpoint.clone(),
@@ -66,7 +67,8 @@ impl McpRequest<'_> {
         Ok(reply::event_stream(ResponseBody::streaming(
             &self.edge.node.stall_monitor,
             move |sender| async move {
-                let (_slots, mut due) = (slots, edge.host.now() + edge.node.limits.keep_alive);
+                let _slots = slots;
+                let mut due = edge.host.now() + edge.node.limits.keep_alive;
                 sender.send(first.unwrap_or(KEEP_ALIVE)).await;
                 loop {
                     let next = tokio::select! {
@@ -113,12 +115,11 @@ impl McpRequest<'_> {
 
     /// Returns a test of whether the caller still has the permissions that it has now.
     fn permission_check(&self, servers: Vec<ServerName>) -> impl Fn() -> bool + use<> {
-        let (edge, before, connection) = (
-            Arc::clone(self.edge),
-            self.request.caller.clone(),
-            Arc::clone(&self.request.arrival.connection),
-        );
-        let (key, token) = (self.request.arrival.key, self.request.arrival.token.clone());
+        let edge = Arc::clone(self.edge);
+        let before = self.request.caller.clone();
+        let connection = Arc::clone(&self.request.arrival.connection);
+        let key = self.request.arrival.key;
+        let token = self.request.arrival.token.clone();
         let clearance = Clearance::of(&before, None);
         move || {
             edge.authenticate(edge.token_verifier.confirm(key, token.as_ref()), &connection).is_ok_and(
@@ -148,7 +149,8 @@ struct ListWatcher {
 impl ListWatcher {
     /// A keep-alive, followed by a notification for each list that has changed since the last call.
     fn changes(&mut self, edge: &Edge) -> Bytes {
-        let (current, mut events) = (self.fingerprints(edge), KEEP_ALIVE.to_vec());
+        let current = self.fingerprints(edge);
+        let mut events = KEEP_ALIVE.to_vec();
         for ((known, current), event) in self.known.iter_mut().zip(current).zip(&self.on_change) {
             if std::mem::replace(known, current) != current {
                 events.extend_from_slice(event.as_deref().unwrap_or_default());
@@ -158,7 +160,8 @@ impl ListWatcher {
     }
 
     fn fingerprints(&self, edge: &Edge) -> [u64; 3] {
-        let (servers, session_keys) = (edge.mcp.catalogs(), edge.mcp.session_keys());
+        let servers = edge.mcp.catalogs();
+        let session_keys = edge.mcp.session_keys();
         let gateway = Gateway {
             endpoint: &self.endpoint,
             servers: &servers,

@@ -25,7 +25,8 @@ impl McpRequest<'_> {
         gateway: Gateway<'_>,
         lookups: Vec<Lookup>,
     ) -> McpResult<Catalogs> {
-        let (edge, mut tasks) = (self.edge, Vec::new());
+        let edge = self.edge;
+        let mut tasks = Vec::new();
         // The use of an item that is known to exist is counted when it is admitted.
         let is_admitted_later = lookups.iter().all(|lookup| {
             let known = lookup.item.as_ref().zip(edge.mcp.state(&lookup.server));
@@ -46,7 +47,8 @@ impl McpRequest<'_> {
                 });
             }
         }
-        let (count, mut running) = (tasks.len(), Vec::new());
+        let count = tasks.len();
+        let mut running = Vec::new();
         for task in &mut tasks {
             // No copy stands in for such a server, and a user's first request includes a token exchange.
             let is_irreplaceable = task.catalog.is_personal && edge.mcp.is_up(&task.lookup.server);
@@ -174,8 +176,8 @@ impl ServerLookup {
     /// Whether a new session of the gateway's own sees no tasks. A server may list all tasks of a credential, which here
     /// would be those of all tenants.
     async fn has_private_tasks(&self) -> bool {
-        let (link, mut step) =
-            (ServerLink::of_mesh(&self.link.mcp, &self.link.server), Handshake::initialize());
+        let link = ServerLink::of_mesh(&self.link.mcp, &self.link.server);
+        let mut step = Handshake::initialize();
         if let HandshakeStep::Send(_handshake, request) = &mut step {
             request.owner = self.lookup.session.as_ref().and_then(|session| session.owner.clone());
         }

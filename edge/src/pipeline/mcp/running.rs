@@ -110,7 +110,8 @@ impl RunningCall {
         outcome: Outcome,
         tail: CallTail,
     ) -> Response<ResponseBody> {
-        let (node, body) = (&self.link.mcp.node, reply.body.to_bytes());
+        let node = &self.link.mcp.node;
+        let body = reply.body.to_bytes();
         self.state.on_response_started(reply.status, node.host.now());
         let (withheld, response) = match self.guard.check_output(&body).await {
             Ok(masked) => {
@@ -147,7 +148,8 @@ impl RunningCall {
 
     /// The next event or keep-alive. The call is settled before its last event is returned.
     async fn next_event(&mut self, stream: &mut ServerStream) -> Bytes {
-        let (host, keep_alive) = (&self.link.mcp.node.host, self.link.mcp.node.limits.keep_alive);
+        let host = &self.link.mcp.node.host;
+        let keep_alive = self.link.mcp.node.limits.keep_alive;
         let event = host.timeout(keep_alive, stream.next(&self.link)).await;
         let Ok(event) = event else { return stream.keep_alive() };
         let (event, withheld) = match self.guard.filter_event(event.unwrap_or_default()).await {

@@ -27,7 +27,8 @@ pub(super) const fn server_wait(count: usize) -> Duration {
 impl McpRequest<'_> {
     /// A server whose handshake fails stays usable through a shared session.
     pub(super) async fn initialize(&self, opening: Initialization<'_>) -> McpResult<Response<ResponseBody>> {
-        let (edge, catalogs) = (self.edge, self.edge.mcp.catalogs());
+        let edge = self.edge;
+        let catalogs = self.edge.mcp.catalogs();
         let mut handshakes = Vec::new();
         let steps: Vec<_> = opening.handshakes().collect();
         let wait = server_wait(steps.len());
@@ -63,7 +64,8 @@ impl McpRequest<'_> {
 
     /// Waits briefly for the servers, so that they usually get a client's messages in order.
     pub(super) async fn notify(&mut self, requests: Vec<(ServerName, UpstreamRequest)>) -> McpResult<()> {
-        let (guard, mut sending) = (self.guard(""), Vec::new());
+        let guard = self.guard("");
+        let mut sending = Vec::new();
         for (server, mut request) in requests {
             if let Some(masked) = guard.check_input(&request.body.to_bytes()).await? {
                 request.body = masked.into();

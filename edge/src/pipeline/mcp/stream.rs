@@ -87,7 +87,8 @@ impl ServerStream {
     }
 
     fn new(link: &ServerLink, connection: Connection, relay: StreamRelay, is_response: bool) -> Self {
-        let (snapshot, opened) = (link.mcp.node.snapshots.load(), link.mcp.node.host.now());
+        let snapshot = link.mcp.node.snapshots.load();
+        let opened = link.mcp.node.host.now();
         let total_ms =
             snapshot.catalog().models.get(link.server.as_str()).map_or(0, |model| model.timeouts.total_ms);
         let deadline = is_response.then(|| opened + Duration::from_millis(total_ms.into()));

@@ -178,7 +178,8 @@ impl ServerLink {
         request: &UpstreamRequest,
         response: &mut UpstreamResponse,
     ) -> Result<Bytes, Code> {
-        let (host, mut scanner) = (&self.mcp.node.host, AnswerScanner::default());
+        let host = &self.mcp.node.host;
+        let mut scanner = AnswerScanner::default();
         let opens_session = request.owner.is_none() && response.headers.contains_key(SESSION_ID);
         while response.status == 200 {
             while let Some(read) = response.body.next().await {

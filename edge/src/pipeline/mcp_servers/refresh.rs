@@ -120,7 +120,8 @@ impl CatalogRefresher {
     }
 
     async fn run(mut self) {
-        let (host, mut retry_pause) = (self.link.mcp.node.host.clone(), MIN_PAUSE);
+        let host = self.link.mcp.node.host.clone();
+        let mut retry_pause = MIN_PAUSE;
         loop {
             let started = host.now();
             self.link = ServerLink::of_mesh(&self.link.mcp, &self.link.server);
@@ -206,7 +207,8 @@ impl CatalogRefresher {
     /// Finds the tools that need a client's capability, so that they can be approved before a client asks. A server may
     /// wait in vain for such a client's answers, so this has a session of its own and its failure is not reported.
     async fn survey(&mut self) -> Option<()> {
-        let (link, node) = (&self.link, &self.link.mcp.node);
+        let link = &self.link;
+        let node = &self.link.mcp.node;
         self.state.seen.lock().expire(node.host.wall());
         let catalog = link.mcp.catalogs().get(&link.server)?.clone();
         let tools = catalog.listing(ListKind::Tools).map(Listing::fingerprint)?;

@@ -153,7 +153,8 @@ impl SharedSessions {
         user: SessionUser,
         now: Mono,
     ) -> Option<(SharedSession, Option<ServerConnection>)> {
-        let (mut entries, mut evicted) = (self.0.lock(), None);
+        let mut entries = self.0.lock();
+        let mut evicted = None;
         if entries.len() >= MAX_SESSIONS && !entries.contains_key(&user) {
             let mut counts = BTreeMap::<_, usize>::new();
             entries.values().for_each(|entry| *counts.entry(&entry.tenant).or_default() += 1);
@@ -175,7 +176,8 @@ mod tests {
 
     #[test]
     fn the_largest_tenant_makes_room_and_a_session_in_use_stays() {
-        let (sessions, key) = (SharedSessions::default(), KeyHash([1; 32]));
+        let sessions = SharedSessions::default();
+        let key = KeyHash([1; 32]);
         let enter = |tenant: &str, user| {
             sessions
                 .entry(&tenant.parse().unwrap(), (key, user), Mono::ZERO + Duration::from_millis(user))

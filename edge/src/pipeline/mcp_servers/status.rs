@@ -37,7 +37,8 @@ pub(crate) async fn status(mcp: &McpServers, query: McpStatusQuery) -> McpStatus
 /// Waits for the server's first fetch, or with `refresh` for one that starts from now on.
 async fn wait_for_fetch(mcp: &McpServers, server: &ServerName, refresh: bool) {
     let Some(state) = mcp.state(server) else { return };
-    let (mut since, mut reports) = (Mono::ZERO, state.last_fetch.subscribe());
+    let mut since = Mono::ZERO;
+    let mut reports = state.last_fetch.subscribe();
     if refresh {
         since = mcp.node.host.now();
         state.refresh.notify_one();

@@ -32,7 +32,8 @@ fn call_record<'a>(
     attributes: &'a Attributes,
     weight: f64,
 ) -> CallRecord<'a> {
-    let (CallSummary { arrival, details, response, .. }, settled) = (*summary, summary.settled());
+    let CallSummary { arrival, details, response, .. } = *summary;
+    let settled = summary.settled();
     let (receipt, attempts) = settled.map(|settled| (settled.receipt, settled.attempts)).unzip();
     let permit = settled.map(|settled| settled.permit);
     let times = settled.map(|settled| *settled.times).unwrap_or_default();

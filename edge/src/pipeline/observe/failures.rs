@@ -15,7 +15,8 @@ const MAX_MESSAGE_CHARS: usize = 300;
 
 /// Logs a request, unless it succeeded at once. Instalments and shadow copies are left out.
 pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal: Option<&RefusalRecord>) {
-    let (CallSummary { arrival, details, response, .. }, node) = (*summary, &reporter.node);
+    let CallSummary { arrival, details, response, .. } = *summary;
+    let node = &reporter.node;
     log_failure(summary);
     let class = match summary.end {
         CallEnd::Rejected(rejection) if summary.caller.is_none() => {
@@ -59,7 +60,8 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>, refusal
 /// Writes one line about a failed request, for someone who watches the node's log.
 fn log_failure(summary: &CallSummary<'_>) {
     if let Some(code) = summary.code() {
-        let (status, request) = (summary.response.status, summary.arrival.request);
+        let status = summary.response.status;
+        let request = summary.arrival.request;
         tracing::debug!(target: "requests", "{status} {}; see `portolan explain {request}`", code.as_str());
     }
 }

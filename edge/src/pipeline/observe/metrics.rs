@@ -131,7 +131,8 @@ impl CallMetrics {
         let (budgets, receipts) = admission.budgets.balances();
         self.edge.disk.set(admission.budgets.disk());
         self.edge.spool_pending.set(signed(receipts as u64));
-        let (recalls, mut shown) = (admission.budgets.take_recalls(), self.budgets.lock());
+        let recalls = admission.budgets.take_recalls();
+        let mut shown = self.budgets.lock();
         shown.extend(
             budgets.iter().filter(|(_id, amounts)| *amounts != [Amount::ZERO; 3]).map(|(id, _amounts)| *id),
         );
@@ -221,7 +222,8 @@ impl CallMetrics {
         receipt: &Receipt,
         now: Mono,
     ) {
-        let (likely, billed) = (bound.likely, receipt.usage.input);
+        let likely = bound.likely;
+        let billed = receipt.usage.input;
         if receipt.estimated || !bound.predicts_input() || billed == Tokens(0) {
             return;
         }

@@ -51,7 +51,9 @@ async fn answer(reporter: &CallReporter, reader: RegionName, json: &str) -> Opti
 
 /// Searches the recent requests, and the failure log for the time before them.
 async fn search(reporter: &CallReporter, query: SearchQuery, reader: RegionName) -> Option<SearchReply> {
-    let (recent, sought, region) = (reporter.recent.clone(), query.clone(), reader.clone());
+    let recent = reporter.recent.clone();
+    let sought = query.clone();
+    let region = reader.clone();
     let searching = move || (recent.search(&sought, &region), recent.coverage());
     let in_memory = reporter.node.host.compute(searching).await.ok()?;
     let node = Arc::clone(&reporter.node);
@@ -73,7 +75,9 @@ fn may_leave(node: &NodeContext, tenant: &TenantName, reader: &RegionName) -> bo
 
 /// Looks a request up among the recent ones, and else in the failure log, which also has the reason for a rejection.
 pub(crate) async fn find(reporter: &CallReporter, query: &FindQuery, reader: &RegionName) -> FindReply {
-    let (recent, sought, region) = (reporter.recent.clone(), query.clone(), reader.clone());
+    let recent = reporter.recent.clone();
+    let sought = query.clone();
+    let region = reader.clone();
     let mut reply =
         reporter.node.host.compute(move || recent.find(&sought, &region)).await.unwrap_or_default();
     if let Some((row, _timeline)) = &reply.recent {

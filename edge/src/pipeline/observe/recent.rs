@@ -49,7 +49,8 @@ pub(super) fn record(reporter: &CallReporter, summary: &CallSummary<'_>) {
     if reporter.has_outlived_tenant(summary) {
         return;
     }
-    let (row, timeline) = (row(&reporter.node, summary, weight), timeline(summary));
+    let row = row(&reporter.node, summary, weight);
+    let timeline = timeline(summary);
     let residency = summary.caller.map(Caller::residency).cloned().unwrap_or_default();
     reporter.recent.record(class, row, timeline, summary.details.route_trace.to_json(), residency);
 }
@@ -73,7 +74,8 @@ fn class_and_weight(reporter: &CallReporter, summary: &CallSummary<'_>) -> Optio
 }
 
 pub(super) fn row(node: &NodeContext, summary: &CallSummary<'_>, weight: u32) -> RequestRow {
-    let (CallSummary { arrival, details, .. }, principal) = (*summary, summary.caller.map(Caller::principal));
+    let CallSummary { arrival, details, .. } = *summary;
+    let principal = summary.caller.map(Caller::principal);
     let row = match summary.settled() {
         Some(SettledCall { receipt, attempts, times, .. }) => {
             let row = RequestRow::from_receipt(receipt, arrival.at, node.name.clone());
@@ -193,7 +195,8 @@ fn attempt(
     times: AttemptTimes,
     hops: Vec<AttemptRecord>,
 ) -> TimelineAttempt {
-    let (start_us, end_us) = (offset(arrival, times.started), offset(arrival, times.ended));
+    let start_us = offset(arrival, times.started);
+    let end_us = offset(arrival, times.ended);
     let busy: u64 = hops.iter().map(|hop| u64::from(hop.total_us)).sum();
     let round_trip = target.path.node().and_then(|link| link.rtt).map_or(0, micros);
     let way_back = round_trip.min(end_us.saturating_sub(start_us).saturating_sub(busy)) / 2;
@@ -202,7 +205,8 @@ fn attempt(
     // The timer of a hedge starts only when it has won.
     let start_us = start_us.min(next);
     let place = |hop: AttemptRecord| {
-        let (start, end) = (next, (next + u64::from(hop.total_us)).min(end_us));
+        let start = next;
+        let end = (next + u64::from(hop.total_us)).min(end_us);
         next = end;
         TimelineHop {
             node: hop.node,

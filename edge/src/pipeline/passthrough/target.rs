@@ -103,7 +103,8 @@ mod tests {
     /// Decodes twice, takes backslashes for slashes, strips parameters and verbs, and resolves dot segments.
     fn as_a_lenient_server_reads(target: &str) -> Vec<String> {
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().replace('+', " ");
-        let (path, mut segments) = (decode(&decode(target)), Vec::new());
+        let path = decode(&decode(target));
+        let mut segments = Vec::new();
         for segment in path.split(['?', '#', '\0']).next().unwrap().split(['/', '\\']) {
             match segment.split([';', ':']).next().unwrap().trim() {
                 "" | "." => {}

@@ -141,7 +141,8 @@ impl RealtimeRelay {
         if !is_due && Arc::ptr_eq(caller.snapshot(), policy.caller.snapshot()) {
             return Ok(());
         }
-        let (now, before) = (caller.principal(), policy.caller.principal());
+        let now = caller.principal();
+        let before = policy.caller.principal();
         if now.tenant_id != before.tenant_id {
             return Err(AuthError::NoSuchKey.into());
         }
@@ -155,7 +156,8 @@ impl RealtimeRelay {
         if std::mem::take(&mut self.policy.is_first_turn) {
             return Ok(());
         }
-        let (admission, model) = (&self.edge.admission, &self.policy.upstream.attempt.candidate.model.name);
+        let admission = &self.edge.admission;
+        let model = &self.policy.upstream.attempt.candidate.model.name;
         admission
             .count_turn(&self.policy.caller, model)
             .await

@@ -163,7 +163,8 @@ impl Request {
             return Ok((json, expansion));
         }
         let size = json.body().len() + expansion.input_bytes() + stored_bytes(&expansion.chain);
-        let (node, caller) = (Arc::clone(&store.node), caller.clone());
+        let node = Arc::clone(&store.node);
+        let caller = caller.clone();
         let writing = store.node.host.compute_if_large(size, move || {
             let expanded = expansion.write(&node, &caller, json.body(), is_changed);
             expanded.map(|expanded| (IndexedJson::new(expanded), expansion))
@@ -228,8 +229,10 @@ impl Expansion {
         edited: &Bytes,
     ) -> Result<Bytes, Rejection> {
         let previous = json::quoted(self.previous().ok_or_else(malformed)?);
-        let (own, caller, body, input) =
-            (Arc::clone(node), caller.clone(), edited.clone(), self.input.clone());
+        let own = Arc::clone(node);
+        let caller = caller.clone();
+        let body = edited.clone();
+        let input = self.input.clone();
         let writing = node.host.compute_if_large(edited.len(), move || {
             let mut members = RawObject::parse_unique(&body).ok_or_else(malformed)?;
             members.set(PREVIOUS, previous);
@@ -277,7 +280,8 @@ impl Expansion {
         if !ids.is_empty() {
             lookup.find(ids).await?;
         }
-        let (mut is_changed, mut outputs) = (false, BTreeMap::new());
+        let mut is_changed = false;
+        let mut outputs = BTreeMap::new();
         for (index, InputItem { json, id, is_bare }) in items.into_iter().enumerate() {
             let resolved = match id.as_ref().map(|id| (id, lookup.get(id))) {
                 None => Some(json.clone()),
@@ -421,7 +425,8 @@ fn no_previous(error: LookupError) -> Rejection {
     match error {
         // The body is the one that OpenAI would send. Records and metrics keep the gateway's code.
         LookupError::NotFound => {
-            let (code, kind) = ("previous_response_not_found", "invalid_request_error");
+            let code = "previous_response_not_found";
+            let kind = "invalid_request_error";
             let body = json!({"error": {"message": message, "type": kind, "param": PREVIOUS, "code": code}});
             let failure = Rejection::new(Code::InvalidRequest, message).into_failure();
             CallFailure { upstream_status: Some(400), body: Some(body.to_string().into()), ..failure }.into()

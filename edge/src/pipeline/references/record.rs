@@ -53,7 +53,8 @@ impl ResponseRecorder {
             unstored.input = Vec::new();
         }
         (ids.creates || expansion.is_some()).then(|| {
-            let (store, caller) = (Arc::clone(store), caller.clone());
+            let store = Arc::clone(store);
+            let caller = caller.clone();
             Arc::new(Self {
                 store,
                 caller,
@@ -76,7 +77,8 @@ impl ResponseRecorder {
         }
         if let Some(body) = response.body().as_buffered() {
             let size = body.len() + self.expansion.as_deref().map_or(0, Expansion::input_bytes);
-            let (recorder, body) = (Arc::clone(&self), body.clone());
+            let recorder = Arc::clone(&self);
+            let body = body.clone();
             let recording = self.store.node.host.compute_if_large(size, move || {
                 recorder.record_ids(&body);
                 recorder.on_response(&body, true)
@@ -131,7 +133,8 @@ impl ResponseRecorder {
         if memmem::find(&events, mark).is_none() {
             return events;
         }
-        let (mut out, mut read) = (Vec::with_capacity(events.len()), 0);
+        let mut out = Vec::with_capacity(events.len());
+        let mut read = 0;
         for event in sse::split_events(&events) {
             read += event.len();
             out.extend_from_slice(self.on_event(&event).as_deref().unwrap_or(&event));
@@ -163,9 +166,11 @@ impl ResponseRecorder {
     /// Stores a final response object. Returns a replacement if it does not repeat the request's
     /// `previous_response_id`, or has the wrong `store`.
     fn on_response(&self, json: &[u8], is_final: bool) -> Option<Bytes> {
-        let (expansion, mut response) = (self.expansion.as_deref()?, RawObject::parse_unique(json)?);
+        let expansion = self.expansion.as_deref()?;
+        let mut response = RawObject::parse_unique(json)?;
         let id = response.string("id").filter(|id| (1..=MAX_ID_BYTES).contains(&id.len()))?;
-        let (echoed, mut is_patched) = (response.get("store"), false);
+        let echoed = response.get("store");
+        let mut is_patched = false;
         if let Some(previous) =
             expansion.previous().filter(|id| response.string(PREVIOUS).as_ref() != Some(id))
         {
@@ -247,7 +252,8 @@ impl ResponseRecorder {
     }
 
     fn store(&self, ids: Vec<String>, turn: Option<StoredTurn>) -> bool {
-        let (tenant, residency) = (self.caller.principal().tenant.clone(), self.caller.residency().clone());
+        let tenant = self.caller.principal().tenant.clone();
+        let residency = self.caller.residency().clone();
         let owner = self.caller.owner();
         // Edges of earlier releases could not read the record.
         let has_owner = self.store.node.host.formats().supports(Feature::TenantGenerations)

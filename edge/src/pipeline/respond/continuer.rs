@@ -63,8 +63,8 @@ impl StreamContinuer {
         let shape = StreamShape::of(model.dialect, call.operation())
             .filter(|_shape| open.caller.principal().tenant != TenantName::mesh())?;
         let max_bytes = usize::try_from(settings.max_text_bytes).unwrap_or(usize::MAX);
-        let (splicer, max_attempts) =
-            (StreamSplicer::new(shape, settings.prefill, max_bytes), settings.attempts.into());
+        let splicer = StreamSplicer::new(shape, settings.prefill, max_bytes);
+        let max_attempts = settings.attempts.into();
         state.allow_continuation();
         let dispatcher = Arc::clone(dispatcher);
         Some(Box::new(Self {

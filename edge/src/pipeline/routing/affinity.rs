@@ -28,7 +28,8 @@ pub(super) fn among_models(
         if bounds.len() > 1 { router.look_up(model_scope(route), prompt) } else { PrefixMatches::default() };
     if trace.is_recording() && !prompt.prefixes.is_empty() {
         for (candidate, bound) in route.candidates().filter_map(|one| Some((one, bound_at(bounds, one)?))) {
-            let (model, input) = (&candidate.model.name, bound.likely);
+            let model = &candidate.model.name;
+            let input = bound.likely;
             let longest = |scope| router.look_up(scope, prompt).longest(input);
             // Clients read the trace, so it names no key or replica.
             let (tokens, place) = (matches.cached(model_id(candidate), input), "")
@@ -89,7 +90,8 @@ impl CallRoute {
         call: &ParsedCall,
         attempt: &TargetAttempt,
     ) -> KeyChoice {
-        let (candidate, prompt) = (&attempt.candidate, &self.steering_context.prompt);
+        let candidate = &attempt.candidate;
+        let prompt = &self.steering_context.prompt;
         let keys = provider_keys(caller, candidate);
         let has_prompt = matches!(call.operation(), Operation::Chat | Operation::Completions);
         let last_failure = |key: &ProviderKey| {
@@ -108,8 +110,8 @@ impl CallRoute {
             .filter(|key| !excluded.contains(&key.name) && (is_retry || !prompt.is_empty() || is_issuer(key)))
             .collect();
         if ranked.len() > 1 {
-            let (matches, random) =
-                (router.look_up(key_scope(candidate), prompt), router.node.rng.next_u64());
+            let matches = router.look_up(key_scope(candidate), prompt);
+            let random = router.node.rng.next_u64();
             ranked.sort_by_cached_key(|key| {
                 (
                     !is_issuer(key),

@@ -338,7 +338,8 @@ impl CallRoute {
 
     /// The largest output cap at which `payer` holds no more than `most`; zero if there is none.
     pub(crate) fn largest_cap(&self, call: &ParsedCall, payer: &PayingBudget, most: Amount) -> Tokens {
-        let (mut fits, mut too_large) = (0, self.max_output(call).0.saturating_add(1));
+        let mut fits = 0;
+        let mut too_large = self.max_output(call).0.saturating_add(1);
         while too_large - fits > 1 {
             let middle = fits + (too_large - fits) / 2;
             if self.hold_at(call, payer, Tokens(middle)).is_some_and(|hold| hold <= most) {
@@ -409,10 +410,8 @@ impl CallRoute {
     /// Adds the headers that describe `served`: its name, its build and its deprecation. A model without these features adds
     /// none.
     pub(crate) fn announce(&self, served: &ModelCandidate, routes: &RouteTable, headers: &mut HeaderMap) {
-        let (name, is_substitute) = (
-            self.resolved_route.name(),
-            self.resolved_route.is_substitute(self.resolved_route.original_of(served)),
-        );
+        let name = self.resolved_route.name();
+        let is_substitute = self.resolved_route.is_substitute(self.resolved_route.original_of(served));
         if is_substitute || name.is_pattern() {
             set_header(headers, headers::MODEL, served.served_name().as_str());
         }

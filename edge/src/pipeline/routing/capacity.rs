@@ -37,7 +37,8 @@ pub(super) fn retain_suitable(
         (call.certain_input(&candidate.model) > room(&candidate.model)).then(|| too_small(candidate))
     });
     if !may_fit && let Some(largest) = largest {
-        let (input, context) = (call.certain_input(&largest.model), room(&largest.model));
+        let input = call.certain_input(&largest.model);
+        let context = room(&largest.model);
         return Err(RouteError::ContextTooLong { input, context });
     }
     let is_likely_to_fit = left.prefer(|candidate, bound| {

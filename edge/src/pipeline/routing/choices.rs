@@ -48,7 +48,8 @@ impl CallRoute {
     /// Records an attempt that is being sent.
     pub(crate) fn trace_attempt(&self, planned: &PlannedAttempt) {
         self.trace.record(|decision| {
-            let (candidate, path) = (&planned.attempt.candidate, &planned.attempt.path);
+            let candidate = &planned.attempt.candidate;
+            let path = &planned.attempt.path;
             let model = candidate.model.name.to_string();
             let is_retry = decision.choices.iter().any(|earlier| earlier.model == model);
             // A model that had no path at first can be reached later in the call.
@@ -81,7 +82,8 @@ impl CallRoute {
     }
 
     fn path_reason(&self, planned: &PlannedAttempt, is_retry: bool) -> Reason {
-        let (candidate, path) = (&planned.attempt.candidate, &planned.attempt.path);
+        let candidate = &planned.attempt.candidate;
+        let path = &planned.attempt.path;
         let reason = |code: &str, detail: &str| Reason { code: code.to_owned(), detail: detail.to_owned() };
         if self.pin.is_some() {
             reason("pinned", "the request pins this region")

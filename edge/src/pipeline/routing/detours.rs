@@ -29,7 +29,8 @@ const MAX_DETOURS: usize = 16;
 
 /// Keeps the detours in `view` up to date until `stop`.
 pub(crate) async fn maintain(router: Arc<Router>, links: PeerLinks, stop: StopToken) {
-    let (host, view) = (&router.node.host, &router.view);
+    let host = &router.node.host;
+    let view = &router.view;
     let mut silences = router.regions.watch_silent_nodes();
     let mut pingers: BTreeMap<Detour, AbortOnDrop<()>> = BTreeMap::new();
     let _early_stop = host.timeout(STARTUP_DELAY, stop.requested()).await;
@@ -99,7 +100,8 @@ async fn ping(host: Host, links: PeerLinks, view: LinkView, detour: Detour) {
 }
 
 async fn round_trip(host: &Host, links: &PeerLinks, detour: &Detour) -> Option<Duration> {
-    let (connection, sent) = (links.live(&detour.via)?.toward(detour.to.clone()), host.now());
+    let connection = links.live(&detour.via)?.toward(detour.to.clone());
+    let sent = host.now();
     host.timeout(PING_TIMEOUT, connection.ping()).await.ok()?.ok()?;
     Some(host.now().since(sent))
 }

@@ -139,8 +139,12 @@ fn permitted<'a>(
     role: ModelRole,
     context: &RoutingContext<'a>,
 ) -> Result<Candidates<'a>, RouteError> {
-    let (sender, trace, gate) = (context.sender(), context.trace, resolved_route.substitute_gate());
-    let (mut left, mut furthest, mut is_in_scenario) = (SmallVec::<[_; 1]>::new(), None::<Denial>, false);
+    let sender = context.sender();
+    let trace = context.trace;
+    let gate = resolved_route.substitute_gate();
+    let mut left = SmallVec::<[_; 1]>::new();
+    let mut furthest = None::<Denial>;
+    let mut is_in_scenario = false;
     for model in resolved_route.candidates() {
         let checked = sender.check(model, Approach::new(resolved_route, role, model));
         is_in_scenario |= checked.err() != Some(Denial::Scenario) && !gate.is_conditional(model.index);
@@ -191,7 +195,8 @@ pub(super) fn capable<'a>(
         return Err(RouteError::Refused(Code::Unsupported, message.to_owned()));
     }
     if let Some(first) = first_embedding_model(context) {
-        let (space, residency) = (first.model.embedding_space(), context.caller.residency());
+        let space = first.model.embedding_space();
+        let residency = context.caller.residency();
         if !left.require(|one, ()| {
             (one.model.embedding_space() != space).then_some(ExclusionReason::EmbeddingSpace)
         }) {
@@ -219,7 +224,8 @@ pub(super) fn affordable<'a>(
     let payers = destination::payers(caller, &arrival.attribution, destinations.clone());
     let bounded = destinations.map(|destination| {
         let candidate = destination.model();
-        let (model, is_paid) = (&candidate.model, payers.iter().any(|payer| payer.pays_for(candidate.index)));
+        let model = &candidate.model;
+        let is_paid = payers.iter().any(|payer| payer.pays_for(candidate.index));
         (
             destination,
             CostBound::of(
@@ -260,7 +266,8 @@ fn retain_bounded(left: &mut Candidates<'_, CostBound>, payers: &[PayingBudget])
         let budget = unpayable(candidate.index, bound, payers)?;
         let (budget, lacks) = (budget.name.clone(), bound.missing_bounds(budget.unit));
         first.get_or_insert_with(|| {
-            let (budget, model) = (budget.clone(), candidate.model.name.clone());
+            let budget = budget.clone();
+            let model = candidate.model.name.clone();
             RouteError::Unbounded { budget, model, lacks }
         });
         Some(ExclusionReason::Unbounded { budget, lacks })

@@ -125,7 +125,8 @@ impl CallRoute {
         candidate: &ModelCandidate,
         key: Option<&Name>,
     ) -> Option<bool> {
-        let (issuers, refusal) = (&mut self.issuers, (candidate.index, key.cloned()));
+        let issuers = &mut self.issuers;
+        let refusal = (candidate.index, key.cloned());
         if !issuers.has_several_accounts
             || issuers.is_issuer(candidate, key.map_or(DEFAULT_KEY, Name::as_str))
             || issuers.refusals.len() >= MAX_REFUSALS
@@ -151,7 +152,8 @@ fn has_other_accounts(
     call: &ParsedCall,
     candidate: &ModelCandidate,
 ) -> bool {
-    let (provider, family) = (&candidate.model.provider, call.signature_family(&candidate.model));
+    let provider = &candidate.model.provider;
+    let family = call.signature_family(&candidate.model);
     let mut others = route.candidates().filter(|other| other.relayed && other.model.provider != *provider);
     provider.is_some()
         && family.is_some()

@@ -40,7 +40,8 @@ impl CallRoute {
         residency: &Residency,
         payers: Vec<PayingBudget>,
     ) -> Self {
-        let (size, at) = (CallSize { input: Some(Tokens(0)), ..CallSize::default() }, node.host.wall());
+        let size = CallSize { input: Some(Tokens(0)), ..CallSize::default() };
+        let at = node.host.wall();
         let resolved_route = &Arc::new(ResolvedRoute::of_model(Arc::clone(server.model())));
         let bound = CostBound::of(&size, operation, &server.model().model, true, at);
         Self {

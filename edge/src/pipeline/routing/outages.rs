@@ -14,7 +14,9 @@ pub(super) fn demoted<'a>(
     candidates: impl Iterator<Item = &'a Arc<ModelCandidate>> + Clone,
     context: &RoutingContext<'_>,
 ) -> Vec<usize> {
-    let (snapshot, trace, mut demoted) = (context.caller.snapshot(), context.trace, Vec::new());
+    let snapshot = context.caller.snapshot();
+    let trace = context.trace;
+    let mut demoted = Vec::new();
     if !snapshot.has_outages() {
         return demoted;
     }

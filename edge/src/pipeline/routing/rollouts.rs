@@ -75,8 +75,8 @@ pub(crate) fn with_canaries(resolved_route: &ResolvedRoute, models: &RouteTable)
     }
     let extended =
         applicable(resolved_route).fold(None, |extended: Option<ResolvedRoute>, (baseline, rollout)| {
-            let (route, canary) =
-                (extended.as_ref().unwrap_or(resolved_route), models.model(rollout.canary.as_str()));
+            let route = extended.as_ref().unwrap_or(resolved_route);
+            let canary = models.model(rollout.canary.as_str());
             canary.and_then(|canary| route.with_model_before(canary, &baseline.model.name)).or(extended)
         });
     match resolved_route.last_resort().and_then(|fallback| with_canaries(fallback, models)) {
@@ -111,8 +111,10 @@ pub(super) fn assign(
     if !has_rollouts(resolved_route) {
         return (None, Vec::new());
     }
-    let (snapshot, trace) = (context.caller.snapshot(), context.trace);
-    let (mut extended, mut calls) = (None::<ResolvedRoute>, Vec::<RolloutCall>::new());
+    let snapshot = context.caller.snapshot();
+    let trace = context.trace;
+    let mut extended = None::<ResolvedRoute>;
+    let mut calls = Vec::<RolloutCall>::new();
     for (baseline, rollout) in applicable(resolved_route) {
         let found =
             snapshot.rollouts().of(rollout).zip(context.caller.routes().model(rollout.canary.as_str()));
@@ -144,7 +146,8 @@ pub(super) fn assign(
             decision.rollout.get_or_insert_with(|| rollout.name.to_string());
             decision.arm.get_or_insert_with(|| assignment.arm.as_str().to_owned());
         });
-        let (tracker, rollout) = (Arc::clone(tracker), Arc::clone(rollout));
+        let tracker = Arc::clone(tracker);
+        let rollout = Arc::clone(rollout);
         calls.push(RolloutCall {
             tracker,
             rollout,
@@ -170,7 +173,9 @@ fn describe(
         Subject::Conversation(_) => "for this conversation",
         Subject::Request(_) => "for this request",
     };
-    let (name, canary, baseline) = (&rollout.name, &rollout.canary, &baseline.model.name);
+    let name = &rollout.name;
+    let canary = &rollout.canary;
+    let baseline = &baseline.model.name;
     match assignment.arm {
         Arm::Canary => format!("Rollout {name} tries {canary} before {baseline} {why}."),
         Arm::Baseline => format!("Rollout {name} keeps {baseline} {why}."),

@@ -112,7 +112,8 @@ pub(super) fn select(
 
 /// The rules of the requested route, if the caller may request it.
 fn rules_of<'a>(caller: &'a Caller, call: &ParsedCall) -> Option<&'a Arc<ResolvedRules>> {
-    let (routes, rules) = (caller.routes(), Some(caller.rules()).filter(|rules| !rules.is_empty())?);
+    let routes = caller.routes();
+    let rules = Some(caller.rules()).filter(|rules| !rules.is_empty())?;
     let name = routes.resolve(call.model());
     let route = rules.find(routes.pattern_of(name).map_or(name, base::ModelName::as_str))?;
     destination::find_name(caller, name).ok()?;
@@ -129,7 +130,8 @@ fn choose(
     verdicts: Option<&[Verdict]>,
 ) -> Option<RuleOutcome> {
     let route = rules_of(caller, call)?;
-    let (is_counted, untraced) = (trace.is_some() && !arrival.is_dry_run(), RouteTrace::default());
+    let is_counted = trace.is_some() && !arrival.is_dry_run();
+    let untraced = RouteTrace::default();
     let trace = trace.unwrap_or(&untraced);
     let choice = RuleChoice {
         router,
@@ -207,7 +209,9 @@ struct RuleChoice<'a, 'r> {
 
 impl<'r> RuleChoice<'_, 'r> {
     fn select(&self, verdicts: Option<&[Verdict]>) -> Option<(&'r ResolvedRule, Arc<ResolvedRoute>)> {
-        let (trace, unmatched, failed) = (self.trace, Cell::new(0_usize), Cell::new(None));
+        let trace = self.trace;
+        let unmatched = Cell::new(0_usize);
+        let failed = Cell::new(None);
         let observe = |index: usize, verdict: Verdict| match verdict {
             Ok(is_match) => unmatched.set(unmatched.get() + usize::from(!is_match)),
             Err(error) => {
@@ -240,7 +244,8 @@ impl<'r> RuleChoice<'_, 'r> {
             None => format!("no rule applies; false conditions: {}", unmatched.get()),
         });
         let (resolved, resolved_route) = chosen?;
-        let (route, rule) = (resolved_route.name().as_str(), resolved.rule.name.as_str());
+        let route = resolved_route.name().as_str();
+        let rule = resolved.rule.name.as_str();
         trace.record(|decision| {
             (decision.route, decision.rule) = (Some(route.to_owned()), Some(rule.to_owned()));
         });
@@ -256,7 +261,8 @@ impl<'r> RuleChoice<'_, 'r> {
         else {
             return;
         };
-        let (route, rule) = (resolved.resolved_route.name().as_str(), resolved.rule.name.as_str());
+        let route = resolved.resolved_route.name().as_str();
+        let rule = resolved.rule.name.as_str();
         self.trace.step("rule", || format!("{rule} has no result: {}", compiled.describe(error)));
         let counter = resolved.errors.iter().zip(EvalError::REASONS).nth(error.reason());
         if let Some((counter, reason)) = counter.filter(|_counter| self.is_counted) {

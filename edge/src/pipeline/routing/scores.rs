@@ -100,7 +100,8 @@ impl ModelScores {
             trace.step("learn", || "the score's terms are estimates for this kind of request".to_owned());
         }
         let drawn = matches.key().unwrap_or_else(|| self.rng.next_u64());
-        let (emphasis, random) = (own.unwrap_or(&scoring.score_weights), (drawn >> 32) as u32);
+        let emphasis = own.unwrap_or(&scoring.score_weights);
+        let random = (drawn >> 32) as u32;
         trace.record(|decision| {
             let reports = score::explain(&entrants, emphasis, context.stream, now);
             for ((candidate, _), (score, terms)) in models.iter().zip(reports) {
@@ -129,7 +130,8 @@ impl ModelScores {
     ) -> Option<ScoredAttempt<'_>> {
         let model = (candidate.is_scored || is_measured(candidate, head, context))
             .then(|| candidate.model.name.clone())?;
-        let (began, mut seen) = (self.host.now(), self.seen.lock());
+        let began = self.host.now();
+        let mut seen = self.seen.lock();
         if !seen.contains_key(&model) {
             // This also removes models that are no longer configured.
             seen.retain(|_, (seen, _)| !seen.is_expired(began));
@@ -159,7 +161,8 @@ impl ModelScores {
     /// The observations of a model for a strategy, without a cost.
     pub(super) fn figures(&self, model: &ModelName, stream: bool) -> ModelFigures {
         let stats = self.seen.lock().get(model).map(|(seen, _)| *seen).unwrap_or_default();
-        let (now, outstanding) = (self.host.now(), self.outstanding.at(model));
+        let now = self.host.now();
+        let outstanding = self.outstanding.at(model);
         ModelFigures {
             cost: None,
             latency: stats.expected_latency(stream, now),
@@ -211,7 +214,8 @@ impl Drop for ScoredAttempt<'_> {
     fn drop(&mut self) {
         let Self { scores, model, tenant, request, context, began, ending } = &*self;
         let mut outcome = *ending;
-        let (now, is_answered) = (scores.host.now(), matches!(ending, WaitOutcome::Responded(_)));
+        let now = scores.host.now();
+        let is_answered = matches!(ending, WaitOutcome::Responded(_));
         if let Some((seen, witnesses)) = scores.seen.lock().get_mut(model) {
             if is_answered {
                 witnesses.served(tenant, now);
@@ -222,7 +226,8 @@ impl Drop for ScoredAttempt<'_> {
             seen.end(context.stream, outcome, *began, now);
         }
         if let Some(learning) = context.learning {
-            let (mut state, model) = (scores.learning.lock(), hash(model));
+            let mut state = scores.learning.lock();
+            let model = hash(model);
             state.learner.record_attempt((&learning, model), (context.stream, outcome), *began, now);
             if is_answered {
                 let tenant = tenant.clone();

@@ -71,8 +71,11 @@ impl ModelStandings {
         candidates: impl Iterator<Item = &'a Arc<ModelCandidate>>,
         tenant: &TenantName,
     ) -> Vec<usize> {
-        let (now, models) = (self.host.now(), self.models.lock());
-        let (mut demoted, mut has_cause, mut has_healthy) = (Vec::new(), false, false);
+        let now = self.host.now();
+        let models = self.models.lock();
+        let mut demoted = Vec::new();
+        let mut has_cause = false;
+        let mut has_healthy = false;
         for candidate in candidates {
             let standing = models.peek(&candidate.model.name);
             let is_avoided = standing.is_some_and(|of| of.breaker.is_open(now) || of.refuses(tenant, now));
@@ -93,7 +96,8 @@ impl ModelStandings {
         call: &ParsedCall,
         head: &CallHead,
     ) -> ObservedAttempt {
-        let (model, began) = (&candidate.model, self.host.now());
+        let model = &candidate.model;
+        let began = self.host.now();
         let prefill = is_timed(model, call, head).then(|| prefill(model, head.input));
         if prefill.is_some() {
             self.update(model, |standing| standing.breaker.begin(began, self.rng.next_u64()));
@@ -104,7 +108,8 @@ impl ModelStandings {
     /// Records the attempt's first content, or its `failure`.
     pub(crate) fn end(&self, attempt: ObservedAttempt, failure: Option<&CallFailure>) {
         let ObservedAttempt { candidate, tenant, began, prefill } = attempt;
-        let (model, now) = (&candidate.model, self.host.now());
+        let model = &candidate.model;
+        let now = self.host.now();
         self.update(model, |standing| match failure {
             Some(failure) if is_refusal(failure) => standing.record_refusal(tenant, now),
             Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => standing.failed_until = now + FAILED_FOR,

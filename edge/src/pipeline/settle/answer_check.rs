@@ -38,7 +38,8 @@ impl AnswerCheck {
             return;
         }
         let reader = self.reader.get_or_insert_with(|| UpstreamStreamReader::new(api));
-        let (mut read, mut is_broken) = (Vec::new(), false);
+        let mut read = Vec::new();
+        let mut is_broken = false;
         let inspect = |event: &[u8]| {
             let event = read_event(event);
             let lines = event.data.lines();
@@ -144,7 +145,8 @@ mod tests {
 
     /// The findings (empty, truncated, malformed) about a message, which are the same whole and as a stream.
     fn findings(message: &Value, finish: &str) -> [Option<bool>; 3] {
-        let (mut whole, mut streamed) = (AnswerCheck::default(), AnswerCheck::default());
+        let mut whole = AnswerCheck::default();
+        let mut streamed = AnswerCheck::default();
         let body = json!({"choices": [{"index": 0, "message": message, "finish_reason": finish}]});
         whole.add_body(ClientApi::Openai, body.to_string().as_bytes());
         for choice in
@@ -162,7 +164,8 @@ mod tests {
     #[test]
     fn empty_truncated_and_malformed_answers_are_told_apart() {
         let call = |arguments: &str| json!({"tool_calls": [{"index": 0, "id": "c", "type": "function", "function": {"name": "f", "arguments": arguments}}]});
-        let (yes, no) = (Some(true), Some(false));
+        let yes = Some(true);
+        let no = Some(false);
         assert_eq!(findings(&json!({"content": "Hello"}), "stop"), [no, no, None]);
         assert_eq!(findings(&json!({"content": " \n"}), "stop"), [yes, no, None]);
         assert_eq!(findings(&json!({"reasoning_content": "Hm"}), "length"), [yes, yes, None]);

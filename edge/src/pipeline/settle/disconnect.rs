@@ -77,7 +77,8 @@ impl CallState {
     /// Settles, as of `disconnected_at`, with the tail that follows. The outcome stays the `known` one: a response that
     /// finished after its client disconnected did not reach that client.
     async fn await_tail(&mut self, progress: CallProgress, known: CallTail, disconnected_at: Mono) {
-        let (outcome, code) = (known.outcome, known.code);
+        let outcome = known.outcome;
+        let code = known.code;
         let tail = match progress {
             CallProgress::Pending(pending) => pending.wait().await.unwrap_or(known),
             CallProgress::Responding(body) => self.drain(*body).await,

@@ -56,7 +56,8 @@ impl OpenCall {
     }
 
     fn intent(&self, queued: bool) -> Option<AttemptIntent> {
-        let ((attempt, bound), held) = (self.attempts.last.as_ref()?, self.permit.hold.as_ref()?.held()?);
+        let (attempt, bound) = self.attempts.last.as_ref()?;
+        let held = self.permit.hold.as_ref()?.held()?;
         let carried = self.carried_usage();
         let held_budget = |part: &HoldPart| {
             let payer = self.permit.payers.iter().find(|payer| payer.id() == part.budget)?;
@@ -69,7 +70,8 @@ impl OpenCall {
                 of_provider: payer.pays_overhead(attempt) && self.current.timer.is_some(),
             })
         };
-        let (now, price) = (self.services.now(), self.price());
+        let now = self.services.now();
+        let price = self.price();
         let calibration = self.services.node.token_counter.calibration(&attempt.candidate.model.name);
         let bill = CallBill {
             usage: carried.unwrap_or_else(|| {

@@ -91,7 +91,8 @@ impl CostMeter {
         };
         token_counter.build(&open.services.node.host, &tokenizer);
         let spending = HoldLimits::new(open.price().cloned(), held);
-        let (counted, uncounted) = (Tokens(0), String::new());
+        let counted = Tokens(0);
+        let uncounted = String::new();
         Some(Self { spending, token_counter, tokenizer, certain_per_mille, counted, uncounted, deferred: 0 })
     }
 

@@ -35,7 +35,8 @@ impl ModelNameLimiter {
 impl OpenCall {
     /// The scenario name for receipts.
     pub(super) fn scenario(&self) -> Option<Name> {
-        let (services, requested) = (&self.services, self.arrival.attribution.scenario.as_ref()?);
+        let services = &self.services;
+        let requested = self.arrival.attribution.scenario.as_ref()?;
         services.admission.scenarios.receipt_name(
             &self.caller.principal().tenant,
             Some(requested),
@@ -45,7 +46,8 @@ impl OpenCall {
 
     /// The environment, labels and tags for receipts.
     pub(super) fn attributes(&self) -> Attributes {
-        let (tenant, sent) = (&self.caller.principal().tenant, &self.arrival.attribution.tags);
+        let tenant = &self.caller.principal().tenant;
+        let sent = &self.arrival.attribution.tags;
         if sent.is_empty() {
             return self.caller.attributes();
         }
@@ -60,7 +62,8 @@ impl OpenCall {
         let candidate = self.attempts.last.as_ref().map(|(attempt, _bound)| &attempt.candidate);
         let overflow = self.details.requested_model.as_ref().and_then(|name| {
             let pattern = self.caller.routes().pattern_of(name.as_str())?;
-            let (tenant, now) = (&self.caller.principal().tenant, self.services.now());
+            let tenant = &self.caller.principal().tenant;
+            let now = self.services.now();
             (self.times.head.is_none() || !self.services.model_names.admits(tenant, name, now))
                 .then_some(pattern)
         });
@@ -77,7 +80,8 @@ mod tests {
 
     #[test]
     fn each_tenant_has_a_limited_number_of_names_in_each_hour() {
-        let (limiter, start) = (ModelNameLimiter::default(), Mono::ZERO + HOUR);
+        let limiter = ModelNameLimiter::default();
+        let start = Mono::ZERO + HOUR;
         let admits = |tenant: &str, number: usize, now| {
             limiter.admits(&tenant.parse().unwrap(), &format!("p/m{number}").parse().unwrap(), now)
         };

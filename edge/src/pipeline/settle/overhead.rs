@@ -56,7 +56,8 @@ impl OpenCall {
         receipt.routing.attributes = base::Since::default();
         self.services.reporter.metrics.charged_at_provider(&receipt);
         let tokens = bill.usage.input.saturating_add(bill.usage.output);
-        let (cost, remainder) = (bill.cost, outcome != Outcome::Failed);
+        let cost = bill.cost;
+        let remainder = outcome != Outcome::Failed;
         self.attempts.overhead.extend(self.attempts.provider().map(|provider| OverheadRecord {
             provider,
             tokens,

@@ -21,7 +21,8 @@ impl CallState {
     /// Bills one response, by estimate if it reported no `usage`. Returns whether the budgets hold for another.
     pub(crate) async fn settle_instalment(&mut self, call: &ParsedCall, usage: Option<Usage>) -> bool {
         let Some(open) = self.0.as_deref_mut() else { return false };
-        let (services, ended) = (&open.services, open.services.now());
+        let services = &open.services;
+        let ended = open.services.now();
         let tail = CallTail { usage, ..CallTail::without_usage(Outcome::Complete, None, true, Vec::new()) };
         let mut bill = CallBill::of(open, &tail, ended);
         // Overhead-only budgets hold once for the whole session, so only budgets that pay for responses take the risk.

@@ -121,7 +121,8 @@ impl OpenCall {
         if self.arrival.overrides.region().is_some() || self.arrival.overrides.has_timeouts() {
             return;
         }
-        let (services, now) = (&self.services, self.services.now());
+        let services = &self.services;
+        let now = self.services.now();
         let Some(outcome) = self.rollout_outcome(probe, receipt, now) else { return };
         // The serving node may have tried other replicas first.
         let hops =

@@ -51,8 +51,10 @@ impl CallState {
     /// The usage that the client owes if the current segment ends with `tail`.
     pub(crate) fn usage_until_cut(&self, tail: &CallTail, splicer: &StreamSplicer) -> Option<CarriedUsage> {
         let open = self.view()?;
-        let ((_attempt, bound), now) = (open.attempts.last.as_ref()?, open.services.now());
-        let (estimate, text_bytes) = (open.estimated_usage(tail, now), splicer.text_bytes());
+        let (_attempt, bound) = open.attempts.last.as_ref()?;
+        let now = open.services.now();
+        let estimate = open.estimated_usage(tail, now);
+        let text_bytes = splicer.text_bytes();
         let output = open.segment_output(tail, estimate.output, splicer.deltas());
         let reported = splicer.prompt().or(tail.usage).filter(|usage| usage.input > Tokens(0));
         let segment = open.complete_usage(
@@ -103,7 +105,8 @@ impl CallState {
         let size = with_prefill(call.size(model), &carried);
         let next_bound = CostBound::of(&size, call.operation(), model, true, open.arrival.at);
         open.resize_provider_holds(&attempt, &next_bound);
-        let (prefill, served) = (Some(prefill), (attempt, open.attempts.provider_key.clone()));
+        let prefill = Some(prefill);
+        let served = (attempt, open.attempts.provider_key.clone());
         let closed = ClosedSegments { carried, prefill, failed_replicas, first_bound, next_bound, served };
         (open.segments, open.billing.output) = (Some(Box::new(closed)), Some(open.new_output()));
         (open.current.in_flight, open.current.progress) = (None, CallProgress::Unknown);
@@ -148,7 +151,8 @@ impl CallState {
 }
 
 fn with_prefill(size: CallSize, carried: &CarriedUsage) -> CallSize {
-    let (resent, most) = (carried.usage.output, Tokens(carried.text_bytes.saturating_add(PREFILL_FRAMING)));
+    let resent = carried.usage.output;
+    let most = Tokens(carried.text_bytes.saturating_add(PREFILL_FRAMING));
     CallSize {
         input: size.input.map(|input| input.saturating_add(most)),
         likely: size.likely.saturating_add(resent),
@@ -202,7 +206,8 @@ impl OpenCall {
     /// The client's bill for a stream with closed segments, and the overhead of its last segment.
     pub(super) fn bill_segments(&self, tail: &CallTail, ended: Mono) -> Option<(CallBill, Option<CallBill>)> {
         let ((attempt, _bound), closed) = self.attempts.last.as_ref().zip(self.segments.as_ref())?;
-        let (carried, has_segment) = (&closed.carried, self.current.timer.is_some() && tail.reached_upstream);
+        let carried = &closed.carried;
+        let has_segment = self.current.timer.is_some() && tail.reached_upstream;
         let reported = self.final_usage(tail).filter(|_usage| has_segment);
         let mut usage = match reported.map(|usage| self.complete_usage(usage, ended)) {
             Some(last) if base::mutant!(ResentTextBilled) => {
@@ -256,8 +261,8 @@ impl OpenCall {
             None => self.worst_case(tail, true, ended)?,
         };
         let earlier = self.carried_usage();
-        let (before, before_cost) =
-            (earlier.unwrap_or_default(), earlier.as_ref().map_or(NanoUsd(0), cost_of));
+        let before = earlier.unwrap_or_default();
+        let before_cost = earlier.as_ref().map_or(NanoUsd(0), cost_of);
         let beyond = |whole: u64, before: u64, total: u64| whole.saturating_add(before).saturating_sub(total);
         let usage = Usage::of_text(
             Tokens(beyond(whole.input.0, before.input.0, total.input.0)),

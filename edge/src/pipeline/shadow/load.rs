@@ -78,7 +78,8 @@ mod tests {
         let fill = |settings: &ShadowTraffic, bytes| -> Vec<ShadowSlot> {
             std::iter::from_fn(|| load.acquire(settings, bytes).ok()).collect()
         };
-        let (few, many) = (fill(&to("a", 2), 1), fill(&to("b", 256), 1));
+        let few = fill(&to("a", 2), 1);
+        let many = fill(&to("b", 256), 1);
         assert_eq!((few.len(), many.len()), (2, 254));
         drop((few, many));
         assert_eq!(fill(&to("a", 256), MAX_BODY_BYTES).len(), 16);

@@ -195,7 +195,8 @@ impl Bucket {
     }
 
     pub(crate) async fn list(&self, prefix: &str) -> io::Result<Vec<ListedObject>> {
-        let (mut all, mut token) = (Vec::new(), None::<String>);
+        let mut all = Vec::new();
+        let mut token = None::<String>;
         for _page in 0..MAX_PAGES {
             let response = self.request(prefix, Action::List(token.as_deref())).await?;
             token = parse_page(&self.root, response.unwrap_or_default().body(), &mut all)?;
@@ -244,7 +245,8 @@ impl Bucket {
     /// Tries each permission, and both preconditions: without them, two edges could run one batch.
     async fn probe(&self) -> io::Result<()> {
         self.check_layout().await?;
-        let (key, body) = (format!("probes/{}", self.node.name), Bytes::from_static(b"probe"));
+        let key = format!("probes/{}", self.node.name);
+        let body = Bytes::from_static(b"probe");
         let written = self.send(&key, Action::Put(&body, Precondition::None)).await?.unwrap_or_default();
         let version = etag(&written);
         for (only_if, holds) in [
@@ -330,8 +332,9 @@ impl Bucket {
     ) -> Option<Request<Bytes>> {
         let from = (self.node.host.wall().as_millis() / 1_000).saturating_sub(MAX_SKEW_S);
         let from = Timestamp::from_second(i64::try_from(from).ok()?).ok()?;
-        let (s3, signer, valid) =
-            (&self.config.location.0, Some(credentials), Duration::from_secs(2 * MAX_SKEW_S));
+        let s3 = &self.config.location.0;
+        let signer = Some(credentials);
+        let valid = Duration::from_secs(2 * MAX_SKEW_S);
         let head = match action {
             Action::Get => Request::get(s3.get_object(signer, key).sign_with_time(valid, &from).as_str()),
             Action::Delete => {

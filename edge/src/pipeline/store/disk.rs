@@ -47,7 +47,8 @@ impl RecordFiles {
     /// Removes and writes files, in that order. Continues after an error, and returns the first. The next call repeats
     /// failed removals.
     pub(super) async fn apply(&mut self, changes: Vec<(u128, Option<Arc<StoreRecord>>)>) -> io::Result<()> {
-        let (disk, mut result) = (self.host.disk(), Ok(()));
+        let disk = self.host.disk();
+        let mut result = Ok(());
         let (removed, added): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|(_, record)| record.is_none());
         self.removing.extend(removed.into_iter().map(|(number, _none)| number));
@@ -69,7 +70,8 @@ impl RecordFiles {
     }
 
     async fn write(&self, number: u128, record: &StoreRecord) -> io::Result<()> {
-        let (disk, path) = (self.host.disk(), self.path(number));
+        let disk = self.host.disk();
+        let path = self.path(number);
         let file = match disk.open(&path, OpenMode::Create).await {
             Err(absent) if absent.kind() == ErrorKind::NotFound => {
                 disk.create_dir_all(&self.dir).await?;

@@ -49,7 +49,8 @@ impl ResponseStore {
     pub(crate) async fn upload_local(&self, min_age: Duration) -> io::Result<()> {
         let Some(shared) = &self.shared else { return Ok(()) };
         shared.bucket.check()?;
-        let (now, mut due) = (self.node.host.wall(), self.local_records(usize::MAX).await);
+        let now = self.node.host.wall();
+        let mut due = self.local_records(usize::MAX).await;
         due.retain(|(record, _used)| now.since(record.created) >= min_age);
         for window in due.chunks(WINDOW) {
             let uploads: Vec<_> = window.iter().map(|one| self.upload(shared, one.clone())).collect();
@@ -61,7 +62,8 @@ impl ResponseStore {
     /// Local records of existing tenants, until they have `max_bytes`.
     pub(crate) async fn local_records(&self, max_bytes: usize) -> Vec<UsedRecord> {
         self.loaded().await;
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         for one in [&self.turns, &self.ids] {
             let locked = one.lock();
             for (record, used) in locked.local() {
@@ -114,7 +116,8 @@ impl ResponseStore {
         query: &StoreQuery,
         max_bytes: usize,
     ) -> io::Result<Vec<Arc<StoreRecord>>> {
-        let (tenant, mut found) = (&owner.tenant, Vec::new());
+        let tenant = &owner.tenant;
+        let mut found = Vec::new();
         if let StoreQuery::Find(ids) = query {
             found = shared.find(tenant, &self.uncached(owner, ids), max_bytes).await?;
             shared.drop_expired(tenant, &mut found).await?;
@@ -127,7 +130,8 @@ impl ResponseStore {
         let mut records: Vec<_> = found.into_iter().map(|one| one.record).collect();
         records.retain(|record| record.belongs_to(owner) && !self.is_deleted(record));
         for record in &records {
-            let (number, now) = (self.node.host.random_u128(), self.node.host.wall());
+            let number = self.node.host.random_u128();
+            let now = self.node.host.wall();
             shared.record_use(record, now);
             self.metrics.count("fetched");
             if self.config.store || record.turn.is_none() {
@@ -173,7 +177,8 @@ impl ResponseStore {
     }
 
     async fn sweep_bucket(&self, bucket: &Bucket, is_due: bool) -> io::Result<()> {
-        let (tenants, mut result) = (bucket.sweep_tenants().await?, Ok(()));
+        let tenants = bucket.sweep_tenants().await?;
+        let mut result = Ok(());
         let Some(shared) = &self.shared else { return result };
         for tenant in tenants {
             let swept =

@@ -97,8 +97,10 @@ impl<'a> Lookup<'a> {
     /// has stored it.
     pub(crate) async fn chain(&mut self, id: &str) -> Result<Vec<Arc<StoreRecord>>, LookupError> {
         self.store.loaded().await;
-        let (limit, mut has_fetched) = (self.store.config.chain_length, false);
-        let (mut chain, mut next) = (Vec::new(), Some(id.to_owned()));
+        let limit = self.store.config.chain_length;
+        let mut has_fetched = false;
+        let mut chain = Vec::new();
+        let mut next = Some(id.to_owned());
         while let Some(id) = next {
             if chain.len() >= limit as usize {
                 return Err(LookupError::TooLong(limit));
@@ -131,7 +133,8 @@ impl<'a> Lookup<'a> {
         ids: &[String],
         certain: impl Fn(&str) -> bool,
     ) -> Result<Option<String>, LookupError> {
-        let (store, owner) = (self.store, &self.caller.owner());
+        let store = self.store;
+        let owner = &self.caller.owner();
         store.loaded().await;
         if let Some(id) = store.foreign(owner, ids) {
             return Ok(Some(id.clone()));
@@ -163,7 +166,8 @@ impl<'a> Lookup<'a> {
     /// One of `ids`, none of which this edge has for the caller, that it or its bucket knows as someone else's. An
     /// unavailable bucket knows none.
     pub(crate) async fn foreign_nearby(&self, mut ids: Vec<String>) -> Option<String> {
-        let (store, owner) = (self.store, &self.caller.owner());
+        let store = self.store;
+        let owner = &self.caller.owner();
         if let Some(id) = ids.iter().find(|id| store.contains(&owner.tenant, id)) {
             return Some(id.clone());
         }
@@ -189,10 +193,12 @@ impl<'a> Lookup<'a> {
 
     /// Deletes a response wherever it may have a copy. Edges that are away get the deletion when they return.
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LookupError> {
-        let (store, owner, residency) =
-            (self.store, self.caller.owner(), &self.caller.principal().steering.residency);
+        let store = self.store;
+        let owner = self.caller.owner();
+        let residency = &self.caller.principal().steering.residency;
         let mut replies = Replies::new(store, &owner, residency, StoreQuery::Delete(id.to_owned()));
-        let (charge, mut existed) = (self.charge(&replies, 1)?, false);
+        let charge = self.charge(&replies, 1)?;
+        let mut existed = false;
         if let Some(shared) = &store.shared {
             existed = shared.delete(&owner, id).await?;
         }
@@ -211,7 +217,8 @@ impl<'a> Lookup<'a> {
     /// Counts a query about `ids` ids against the tenant's quota, before it is sent. It is free if there is nowhere to
     /// send it.
     fn charge(&self, replies: &Replies<'_>, ids: usize) -> Result<Option<LookupCharge>, LookupError> {
-        let (tenant, now) = (&self.caller.principal().tenant, self.store.node.host.now());
+        let tenant = &self.caller.principal().tenant;
+        let now = self.store.node.host.now();
         let has_bucket = self.store.shared.is_some();
         let ids = if has_bucket { ids * BUCKET_WEIGHT } else { ids };
         let charge =
@@ -245,7 +252,8 @@ impl<'a> Lookup<'a> {
 
     /// Asks the bucket and then other edges, until all `wanted` ids are found.
     async fn fetch(&mut self, query: StoreQuery, wanted: &[String]) -> Result<(), LookupError> {
-        let (store, owner) = (self.store, &self.caller.owner());
+        let store = self.store;
+        let owner = &self.caller.owner();
         let mut replies = Replies::new(store, owner, self.caller.residency(), query.clone());
         let charge = self.charge(&replies, wanted.len())?;
         if let Some(shared) = &store.shared {

@@ -83,7 +83,8 @@ impl PeerEdges {
 
     /// Notes and returns the edges that are not silent.
     pub(super) fn observe(&self) -> Vec<NodeAddr> {
-        let (now, mut heard) = (self.node.host.now(), self.listed());
+        let now = self.node.host.now();
+        let mut heard = self.listed();
         heard.retain(|one| !self.is_silent(&one.name, Duration::ZERO));
         let mut last_heard = self.last_heard.lock();
         last_heard.retain(|_edge, at| now.since(*at) < MEMORY);

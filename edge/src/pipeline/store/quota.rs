@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn each_tenant_has_its_own_quota_and_misses_use_it_ten_times_as_fast() {
-        let (mut quota, now) = (LookupQuota::default(), Mono::ZERO);
+        let mut quota = LookupQuota::default();
+        let now = Mono::ZERO;
         let [missing, finding] = ["a", "b"].map(|name| name.parse::<TenantName>().unwrap());
         assert_eq!((0..500).filter(|_lookup| quota.take(&missing, 1, now).is_ok()).count(), 100);
         assert_eq!(quota.take(&missing, 1, now).unwrap_err(), Duration::from_millis(10));

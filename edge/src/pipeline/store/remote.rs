@@ -52,7 +52,8 @@ impl<'a> Replies<'a> {
         residency: &Residency,
         query: StoreQuery,
     ) -> Self {
-        let (home, is_deletion) = (&store.node.region, matches!(query, StoreQuery::Delete(_)));
+        let home = &store.node.region;
+        let is_deletion = matches!(query, StoreQuery::Delete(_));
         let mut edges = store.peers.listed();
         edges.retain(|edge| {
             store.node.host.formats().supports(Feature::SharedResponses) && residency.allows(&edge.region)
@@ -62,9 +63,11 @@ impl<'a> Replies<'a> {
         }
         let is_staged =
             !is_deletion && store.shared.is_none() && edges.iter().any(|edge| edge.region == *home);
-        let (request, pending) = (Arc::new(request(store, owner, query)), FuturesUnordered::new());
+        let request = Arc::new(request(store, owner, query));
+        let pending = FuturesUnordered::new();
         for edge in edges {
-            let (request, is_sibling) = (Arc::clone(&request), edge.region == *home);
+            let request = Arc::clone(&request);
+            let is_sibling = edge.region == *home;
             let has_bucket = if is_sibling {
                 store.shared.is_some()
             } else {
@@ -170,7 +173,8 @@ async fn repeat_deletions(store: &ResponseStore, edge: &NodeAddr) {
 }
 
 fn request(store: &ResponseStore, owner: &ObjectOwner, query: StoreQuery) -> StoreRequest {
-    let (caller, has_bucket) = (Since(Some(owner.clone())), Since(store.shared.is_some()));
+    let caller = Since(Some(owner.clone()));
+    let has_bucket = Since(store.shared.is_some());
     StoreRequest { tenant: owner.tenant.name.clone(), query, caller, has_bucket }
 }
 
@@ -231,7 +235,8 @@ async fn answer(
     peer: &NodeIdentity,
     StoreRequest { tenant, query, caller, has_bucket }: StoreRequest,
 ) -> StoreReply {
-    let (snapshot, mut reply) = (store.node.snapshots.load(), StoreReply::default());
+    let snapshot = store.node.snapshots.load();
+    let mut reply = StoreReply::default();
     // Below level 3 neither requests nor records name an app.
     let owner =
         caller.0.unwrap_or_else(|| ObjectOwner { tenant: tenant.into(), app: Name::mesh(), user: None });
@@ -280,7 +285,9 @@ async fn query_bucket(
 
 /// The first records, each once.
 fn within_limit(records: impl Iterator<Item = Arc<StoreRecord>>) -> Vec<StoreRecord> {
-    let (mut taken, mut seen, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let mut taken = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut bytes = 0;
     for record in records.filter(|record| seen.insert(record.ids.first().cloned())) {
         bytes += table::size(&record);
         taken.push(StoreRecord::clone(&record));

@@ -57,7 +57,8 @@ pub(super) fn open(
             key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut text).ok()?.len();
         Some(Bytes::from(text).slice(..len))
     })?;
-    let (members, mut opened) = (RawObject::parse_unique(&text)?, StoreRecord::clone(&record));
+    let members = RawObject::parse_unique(&text)?;
+    let mut opened = StoreRecord::clone(&record);
     let turn = opened.turn.as_mut()?;
     turn.input = members.elements("input")?.into_iter().map(|item| text.slice_ref(item)).collect();
     turn.response = text.slice_ref(members.get("response")?);

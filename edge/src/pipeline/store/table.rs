@@ -170,7 +170,8 @@ impl RecordTable {
     /// Removes expired records, and all of each tenant that is not allowed any.
     pub(super) fn sweep(&mut self, now: WallMs, is_allowed: impl Fn(&TenantName) -> bool) {
         for tenant in self.records.tenants() {
-            let (is_allowed, retention) = (is_allowed(&tenant), self.limits.retention);
+            let is_allowed = is_allowed(&tenant);
+            let retention = self.limits.retention;
             let is_due = |(_number, used): &(u128, WallMs)| !is_allowed || now.since(*used) >= retention;
             let due: Vec<_> = self.records.by_use(&tenant).take_while(is_due).collect();
             for (number, _used) in due {
@@ -184,7 +185,8 @@ impl RecordTable {
     }
 
     fn add(&mut self, number: u128, record: Arc<StoreRecord>, used: WallMs) -> bool {
-        let (size, tenant) = (size(&record), record.tenant.clone());
+        let size = size(&record);
+        let tenant = record.tenant.clone();
         let same = record.ids.first().and_then(|id| self.identified(&tenant, id));
         if !self.records.can_hold(size) || same.is_some_and(|(_number, created)| created > record.created) {
             return false;

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn each_api_names_its_user_in_its_own_field() {
-        let (ann, nobody) = (headers::user_hash(b"ann"), None);
+        let ann = headers::user_hash(b"ann");
+        let nobody = None;
         for (api, body, expected) in [
             (ClientApi::Openai, r#"{"messages":[{"role":"user"}], "user" : " \u0061nn "}"#, ann),
             (ClientApi::Responses, r#"{"user":"bob","safety_identifier":"ann"}"#, ann),

@@ -62,7 +62,8 @@ impl InferUpload {
         let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let mut upload = if media_type.is_some() && media_type::check_json_headers(headers).is_ok() {
             let json = json_text::without_mark(body::read_body(&uploads.node, caller, headers, body).await?);
-            let (node, caller) = (Arc::clone(&uploads.node), caller.clone());
+            let node = Arc::clone(&uploads.node);
+            let caller = caller.clone();
             uploads
                 .node
                 .host
@@ -101,8 +102,9 @@ impl InferUpload {
             return Err(ConversionError::new("file", "is given more than once; send one file"));
         };
         let file = file.filter(|part| part.size() > 0).map(|part| part.range.clone());
-        let (fields, size, identity) =
-            (form.text_fields(), form.size(), Bytes::copy_from_slice(form.digest()));
+        let fields = form.text_fields();
+        let size = form.size();
+        let identity = Bytes::copy_from_slice(form.digest());
         Ok(Self { fields, file: file.map(|range| (form.stored, range)), size, identity })
     }
 

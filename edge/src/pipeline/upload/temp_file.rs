@@ -52,7 +52,8 @@ impl TempStorage {
 
     /// Creates an unlinked file. Runs in its own task, so that cancellation cannot come between creating and unlinking.
     async fn create(&self) -> io::Result<Box<dyn DiskFile>> {
-        let (disk, dir) = (Arc::clone(self.host.disk()), self.dir.clone());
+        let disk = Arc::clone(self.host.disk());
+        let dir = self.dir.clone();
         let path = dir.join(format!("upload-{:032x}", self.host.random_u128()));
         let creating = self.host.spawn("scratch", async move {
             disk.create_dir_all(&dir).await?;
@@ -114,7 +115,8 @@ impl StoredBytes {
 
     /// Reads a range in chunks of exactly `step` bytes, except for the last.
     pub(crate) fn read(&self, range: Range<u64>, step: usize) -> ChunkStream {
-        let (stored, end) = (self.clone(), range.end);
+        let stored = self.clone();
+        let end = range.end;
         stream::iter(range.step_by(step))
             .then(move |at| {
                 stored.clone().read_exact(at, (end - at).try_into().map_or(step, |left| step.min(left)))

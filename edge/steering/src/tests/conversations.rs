@@ -18,7 +18,8 @@ fn with_learned_speeds_every_call_stays_near_until_there_is_a_queue() {
 #[test]
 fn a_far_slower_near_site_keeps_a_few_calls_to_learn_its_speed_again() {
     let near_calls = |times: u32| {
-        let (mut edge, mut slow) = (Edge::new(), profile(0));
+        let mut edge = Edge::new();
+        let mut slow = profile(0);
         slow.speed.token_ns *= times;
         edge.router.configure(&[(site(0), slow), (site(1), profile(1))].into());
         edge.near_calls(0)
@@ -54,7 +55,9 @@ fn a_conversation_stays_at_a_distant_site_unless_its_queue_is_long() {
 
 #[test]
 fn a_long_prefix_that_all_calls_share_does_not_keep_them_in_a_queue() {
-    let (mut edge, mut index, scope) = (Edge::new(), PrefixIndex::default(), AffinityId::default());
+    let mut edge = Edge::new();
+    let mut index = PrefixIndex::default();
+    let scope = AffinityId::default();
     let prompt = |question| PromptChain {
         prefixes: vec![PrefixHash { hash: 1, bytes: 39_000 }, PrefixHash { hash: question, bytes: 40_000 }],
         opening: Some(question),
@@ -116,7 +119,8 @@ fn a_suspect_site_keeps_its_conversations_while_it_is_only_slow() {
 
 /// A conversation whose whole input is cached at `holder`, if there is one.
 pub(super) fn held_at(holder: Option<Site>, conversation: u64, input: Tokens) -> CachedInput {
-    let (mut index, scope) = (PrefixIndex::default(), AffinityId::default());
+    let mut index = PrefixIndex::default();
+    let scope = AffinityId::default();
     let prompt = PromptChain::of_session(Some(conversation));
     if let Some(site) = holder {
         index.record(scope, CachedInput::target(site), &prompt, Mono::ZERO);

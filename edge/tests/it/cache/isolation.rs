@@ -22,7 +22,9 @@ async fn no_response_crosses_tenants_scopes_models_guardrails_prompts_or_purges(
     let mut runner = TestRunner::default();
     for scope in ["tenant", "key", "user"] {
         let (world, server) = start(CACHE, Behaviour::Complete).await;
-        let (mut versions, mut origins, mut hits) = ([0; 6], BTreeMap::new(), 0);
+        let mut versions = [0; 6];
+        let mut origins = BTreeMap::new();
+        let mut hits = 0;
         for revision in 2..9 {
             versions[revision % 6] += 1;
             world.install(revision as u64, versioned(&server, scope, versions)).await;

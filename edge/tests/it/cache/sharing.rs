@@ -39,7 +39,8 @@ async fn a_waiting_request_takes_over_when_the_first_client_disconnects() {
 async fn a_stream_is_shared_from_its_start_and_outlives_its_first_client() {
     let rest = [word("two")].into_iter().chain(LAST.map(str::to_owned)).collect();
     let (world, server) = start(CACHE, Behaviour::Paused(vec![word("one")], rest)).await;
-    let (first, second) = (open(&world).await, open(&world).await);
+    let first = open(&world).await;
+    let second = open(&world).await;
     assert_eq!(second.0.headers()["cache-status"], "portolan; fwd=miss; collapsed");
     drop(first);
     server.go_on();

@@ -15,7 +15,9 @@ const WORDS: Behaviour = Behaviour::Words(&["hello"]);
 /// An edge with the models `m0`, `m1`, …, which have these fields, the route `all` over them, and the route `first` over
 /// `m0` with `m1` as its last resort.
 async fn start<const N: usize>(models: [(&str, Behaviour); N]) -> (TestEdge, Vec<MockServer>) {
-    let (mut servers, mut yaml, mut names) = (Vec::new(), "models:\n".to_owned(), Vec::new());
+    let mut servers = Vec::new();
+    let mut yaml = "models:\n".to_owned();
+    let mut names = Vec::new();
     for (nth, (fields, behaviour)) in models.into_iter().enumerate() {
         let server = MockServer::start(&Host::real(), behaviour).await;
         let serving = if fields.contains("serving") { "" } else { "serving: {probe: false}," };

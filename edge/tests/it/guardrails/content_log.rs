@@ -136,8 +136,9 @@ async fn entry_of(setup: &GuardedEdge, response: &TestResponse) -> ContentEntry 
 }
 
 async fn on_disk(setup: &GuardedEdge) -> String {
-    let (disk, dir, mut all) =
-        (setup.world.host.disk(), setup.world.dir.path().join("data/content"), String::new());
+    let disk = setup.world.host.disk();
+    let dir = setup.world.dir.path().join("data/content");
+    let mut all = String::new();
     // The first write creates the directory.
     for name in disk.list(&dir).await.unwrap_or_default() {
         all += &String::from_utf8_lossy(&disk.read(&dir.join(name)).await.unwrap_or_default());

@@ -54,7 +54,8 @@ async fn a_guard_that_fails_follows_on_error_and_the_record_says_why() {
                     "mode: {mode}, stages: [request], external: {{{guard}{on_error}}}"
                 )))
                 .await;
-            let (before, response) = (setup.model.requests().len(), setup.chat("hi").await);
+            let before = setup.model.requests().len();
+            let response = setup.chat("hi").await;
             assert_eq!(
                 (response.status.as_u16(), setup.model.requests().len() > before),
                 (status, status == 200)
@@ -226,7 +227,8 @@ async fn calls_have_the_providers_key_and_a_signature_and_share_a_connection() {
     let upstreams = [(UpstreamId::Provider("p".parse().unwrap()), issued)].into();
     setup.world.install_credentials(upstreams).await;
     assert_eq!(setup.chat("hi").await.status, 200);
-    let (headers, body) = (&setup.guard.headers()[1], &setup.guard.request_bytes()[1]);
+    let headers = &setup.guard.headers()[1];
+    let body = &setup.guard.request_bytes()[1];
     let signed =
         [headers["webhook-id"].as_bytes(), headers["webhook-timestamp"].as_bytes(), body].join(&b'.');
     let signature = BASE64_STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), &signed));

@@ -42,7 +42,8 @@ async fn a_scan_that_moves_to_the_compute_pool_counts_each_text_and_match_once()
     let setup = GuardedEdge::with(&yaml, |config| config.node_limits.body_bytes = 1 << 20).await;
     let texts = ["boats ", "piers ", "tides "].map(|word| format!("{}{MAIL}", word.repeat(7_000)));
     let messages = texts.each_ref().map(|text| json!({"role": "user", "content": text}));
-    let (body, total) = (json!({"model": "m", "max_tokens": 50, "messages": messages}), texts.concat().len());
+    let body = json!({"model": "m", "max_tokens": 50, "messages": messages});
+    let total = texts.concat().len();
     for turn in 0..2 {
         let response = setup.post(CHAT, &body).await;
         assert_masked(&setup.sent().to_string());
@@ -55,7 +56,8 @@ async fn a_scan_that_moves_to_the_compute_pool_counts_each_text_and_match_once()
 #[tokio::test]
 async fn the_findings_of_a_request_with_no_store_are_not_kept() {
     let setup = GuardedEdge::guarding(&format!("stages: [request], {RULES}")).await;
-    let (caller, text) = (setup.world.caller(), format!("{}{MAIL}", "boats ".repeat(100)));
+    let caller = setup.world.caller();
+    let text = format!("{}{MAIL}", "boats ".repeat(100));
     let mut request = caller.post(CHAT, chat("m", &text, false).to_string());
     request.headers_mut().insert("cache-control", "no-store".parse().unwrap());
     assert_eq!(caller.over(Transport::Plain1, request).await.status, 200);

@@ -7,7 +7,8 @@ use crate::server::Behaviour;
 #[tokio::test]
 async fn a_caller_lists_and_calls_only_what_its_tenant_app_and_key_allow() {
     let gateway = TestGateway::start(|_catalog| {}).await;
-    let (client, stranger) = (gateway.client.in_new_session().await, gateway.client.with_key("sk-other"));
+    let client = gateway.client.in_new_session().await;
+    let stranger = gateway.client.with_key("sk-other");
     gateway
         .reconfigure(|catalog| {
             let app = catalog.apps.get_mut(&("acme".parse().unwrap(), "web".parse().unwrap())).unwrap();

@@ -7,7 +7,8 @@ use super::*;
 #[tokio::test]
 async fn only_a_server_that_asks_learns_the_caller_and_its_refusal_of_one_harms_no_other() {
     let gateway = TestGateway::start(|_catalog| {}).await;
-    let (client, headers) = (&gateway.client, [("x-grant".to_owned(), "x-wiki-token".to_owned())].into());
+    let client = &gateway.client;
+    let headers = [("x-grant".to_owned(), "x-wiki-token".to_owned())].into();
     let forward = McpForwarding { identity: true, headers, ..McpForwarding::default() };
     gateway.world.host.formats().raise(3);
     gateway.reconfigure(|catalog| settings(catalog, "old").forward.0 = Some(forward)).await;

@@ -5,7 +5,8 @@ use crate::large_bodies::{counting_edge, large_text};
 
 #[tokio::test]
 async fn only_large_calls_and_results_become_jobs() {
-    let (old, new) = (MockMcpServer::start(true).await, MockMcpServer::start(false).await);
+    let old = MockMcpServer::start(true).await;
+    let new = MockMcpServer::start(false).await;
     let mut catalog = stage::catalog("");
     add_server(&mut catalog, "old", &old);
     add_server(&mut catalog, "new", &new);

@@ -116,7 +116,8 @@ async fn serve(state: Arc<Lock<MockState>>, request: Request<Bytes>) -> io::Resu
 impl MockState {
     #[expect(clippy::unwrap_in_result, reason = "an error stands for a broken connection")]
     fn answer(&mut self, headers: &HeaderMap, message: Value) -> io::Result<Response<Body>> {
-        let (id, capabilities) = (&message["id"], json!({"tools": {}}));
+        let id = &message["id"];
+        let capabilities = json!({"tools": {}});
         Ok(match message["method"].as_str() {
             Some("server/discover") => {
                 self.reply(id, &json!({"supportedVersions": ["2026-07-28"], "capabilities": capabilities}))

@@ -75,7 +75,8 @@ async fn a_session_belongs_to_one_key_and_ends_at_its_server() {
 
 #[tokio::test]
 async fn a_session_whose_replica_was_replaced_ends() {
-    let (gateway, other) = (TestGateway::start(|_catalog| {}).await, MockMcpServer::start(true).await);
+    let gateway = TestGateway::start(|_catalog| {}).await;
+    let other = MockMcpServer::start(true).await;
     let client = gateway.client.in_new_session().await;
 
     gateway

@@ -98,10 +98,8 @@ fn deny_content(config: &mut Value) {
 async fn rules_read_content_that_no_other_api_can_express() {
     let edge = PolicyEdge::start(Family::Responses, Path::Named).await;
     edge.apply(Policy::DenyRule, deny_content).await;
-    let (compaction, text) = (
-        json!({"type": "compaction", "encrypted_content": "AAAA"}),
-        json!({"role": "user", "content": "hi"}),
-    );
+    let compaction = json!({"type": "compaction", "encrypted_content": "AAAA"});
+    let text = json!({"role": "user", "content": "hi"});
     let image = json!([{"type": "input_image", "image_url": "data:image/png;base64,AAAA"}]);
     for (input, tools, status) in [
         (json!([compaction, text]), json!([]), 200),

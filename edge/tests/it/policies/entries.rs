@@ -215,8 +215,10 @@ impl PolicyEdge {
         text: &str,
         socket: Option<UpgradedSocket>,
     ) -> String {
-        let (model, operation) = (self.path.requested_name(), entry.operation());
-        let (path, mut body) = (entry.path(model), entry.body(model, text));
+        let model = self.path.requested_name();
+        let operation = entry.operation();
+        let path = entry.path(model);
+        let mut body = entry.body(model, text);
         if self.path == Path::Continuation {
             body = entry.body(model, &format!("{text} {CUT}"));
             if entry != Entry::GeminiStream {

@@ -34,7 +34,8 @@ impl PolicyEdge {
     pub(super) async fn start(family: Family, path: Path) -> Self {
         let host = Host::real();
         host.formats().raise(base::level::NEWEST_LEVEL);
-        let (own, other) = (RecordingServer::start().await, RecordingServer::start().await);
+        let own = RecordingServer::start().await;
+        let other = RecordingServer::start().await;
         let world = TestEdge::start_on(host, &own.url, |_config, _catalog| {}).await;
         let edge =
             Self { _central: world.fund_all(&budgets()), world, own, other, path, family, abroad: None };
@@ -60,8 +61,11 @@ impl PolicyEdge {
             one.host.formats().raise(base::level::NEWEST_LEVEL);
             one.edge.snapshots.install_nodes(vec![world.address.clone(), abroad.address.clone()]);
         }
-        let (own, other) = (RecordingServer::start().await, RecordingServer::start().await);
-        let (path, family, abroad) = (Path::Named, Family::Openai, Some(abroad));
+        let own = RecordingServer::start().await;
+        let other = RecordingServer::start().await;
+        let path = Path::Named;
+        let family = Family::Openai;
+        let abroad = Some(abroad);
         let edge = Self { _central: world.fund_all(&budgets()), world, own, other, path, family, abroad };
         edge.apply(Policy::None, |_config| {}).await;
         until(async || edge.world.reaches("abroad").then_some(())).await;
@@ -94,7 +98,8 @@ impl PolicyEdge {
 
     /// The objects that paths and policies edit.
     fn objects(&self) -> Value {
-        let (mut own, mut other) = (self.model("own", "0.000001"), self.model("other", "0.000002"));
+        let mut own = self.model("own", "0.000001");
+        let mut other = self.model("other", "0.000002");
         own["replicas"] =
             json!([{"name": "a", "region": "here", "url": self.own.url, "tags": {"zone": "safe"}}]);
         own["quality"] = json!(90);
@@ -165,8 +170,8 @@ impl PolicyEdge {
             "guardrails": guardrails,
             "prompts": [{"name": "house", "current": 1, "versions": {"1": PROMPT}}],
         });
-        let (files, mut catalog) =
-            ([SourceFile { name: "test".into(), text: file.to_string() }], Catalog::default());
+        let files = [SourceFile { name: "test".into(), text: file.to_string() }];
+        let mut catalog = Catalog::default();
         let parsed =
             yaml::read(&files, &catalog, &BTreeSet::new(), &|_secret| fixtures::hash("sk-test")).unwrap();
         parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));

@@ -25,7 +25,8 @@ const ROWS: [(Policy, Outcome); 5] = [
 async fn check((policy, expected): (Policy, Outcome), marker: &str, adjust: fn(&mut Value)) {
     let edge = Box::pin(PolicyEdge::start_in_two_regions()).await;
     edge.apply(policy, adjust).await;
-    let (handle, mut plan) = (&edge.world.edge, PlanMetadata::default());
+    let handle = &edge.world.edge;
+    let mut plan = PlanMetadata::default();
     let stamp = handle.snapshots.load().stamp();
     plan.ids.reassign(handle.snapshots.load().catalog(), std::iter::empty(), base::level::NEWEST_LEVEL);
     handle.install_plan(&TrafficTable { stamp, ..TrafficTable::default() }, plan);

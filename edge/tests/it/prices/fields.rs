@@ -46,8 +46,8 @@ async fn a_field_without_a_price_is_dropped_and_reported() {
 #[tokio::test]
 async fn anthropics_and_geminis_own_fields_without_a_price_are_dropped_too() {
     let mut rig = Rig::start(&format!("{PRICE}, dialect: anthropic")).await;
-    let (search, bash) =
-        (json!({"type": "web_search_20250305", "name": "s"}), json!({"type": "bash_20250124"}));
+    let search = json!({"type": "web_search_20250305", "name": "s"});
+    let bash = json!({"type": "bash_20250124"});
     let forced = json!({"tools": [bash, search], "tool_choice": {"type": "tool", "name": "s"}});
     for (fields, lost, left) in [
         (json!({"speed": "fast"}), "speed", json!({})),

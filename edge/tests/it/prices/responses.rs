@@ -184,7 +184,8 @@ async fn each_request_takes_the_api_that_suits_it() {
         2,
     )
     .await;
-    let (chat, messages) = ("/v1/chat/completions", json!([{"role": "user", "content": "hi"}]));
+    let chat = "/v1/chat/completions";
+    let messages = json!([{"role": "user", "content": "hi"}]);
     let tools = json!([{"type": "function", "function": {"name": "f"}}]);
     let answer = json!({"status": "completed", "output": [{"type": "message", "content": [{"text": "a"}]}],
         "choices": [{"index": 0, "message": {"content": "a"}, "finish_reason": "stop"}],

@@ -133,7 +133,8 @@ fn tag_len(bytes: &[u8]) -> Option<u64> {
         [b'I', b'D', b'3', ..] => Some(nanomp3::id3v2_len(bytes) as u64).filter(|len| *len > 0),
         [b'T', b'A', b'G', ..] => Some(ID3_V1_BYTES),
         [b'A', b'P', b'E', b'T', b'A', b'G', b'E', b'X', fields @ ..] => {
-            let (size, flags) = (fields.get(4..)?.first_chunk()?, fields.get(12..)?.first_chunk()?);
+            let size = fields.get(4..)?.first_chunk()?;
+            let flags = fields.get(12..)?.first_chunk()?;
             let is_header = u32::from_le_bytes(*flags) & (1 << 29) != 0;
             Some(APE_HEADER_BYTES + if is_header { u32::from_le_bytes(*size).into() } else { 0 })
         }

@@ -16,7 +16,8 @@ fn scan(file: &[u8], chunk: usize) -> Result<Mp3Info, Mp3Error> {
 
 fn decode(file: &[u8], chunk: usize) -> Vec<f32> {
     let info = scan(file, chunk).unwrap();
-    let (mut decoder, mut samples) = (Mp3Decoder::new(info, file.len() as u64), Vec::new());
+    let mut decoder = Mp3Decoder::new(info, file.len() as u64);
+    let mut samples = Vec::new();
     for bytes in file.chunks(chunk) {
         decoder.push(bytes);
         samples.extend(std::iter::from_fn(|| decoder.pop()).flatten());

@@ -19,7 +19,8 @@ pub struct Difference<'a, K, V> {
 impl<K: Ord, V: PartialEq> SharedMap<K, V> {
     /// The keys whose values differ in `new`, in order.
     pub fn diff<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = Difference<'a, K, V>> {
-        let (mut old, mut new) = (Cursor::new(&self.root), Cursor::new(&new.root));
+        let mut old = Cursor::new(&self.root);
+        let mut new = Cursor::new(&new.root);
         std::iter::from_fn(move || {
             loop {
                 old.skip_shared(&mut new);
@@ -32,7 +33,8 @@ impl<K: Ord, V: PartialEq> SharedMap<K, V> {
                 let before = if order.is_le() { old.entries.split_off_first() } else { None };
                 let after = if order.is_ge() { new.entries.split_off_first() } else { None };
                 let (key, _value) = before.or(after)?;
-                let (old, new) = (before.map(|entry| &entry.1), after.map(|entry| &entry.1));
+                let old = before.map(|entry| &entry.1);
+                let new = after.map(|entry| &entry.1);
                 if old != new {
                     return Some(Difference { key, old, new });
                 }

@@ -26,7 +26,8 @@ impl<'a, K, V> Iter<'a, K, V> {
     where
         K: Borrow<Q>,
     {
-        let (mut path, mut node) = ([0; MAX_DEPTH], root);
+        let mut path = [0; MAX_DEPTH];
+        let mut node = root;
         for step in &mut path {
             let Node::Branch(branch) = node else { break };
             *step = u8::try_from(branch.child_index(first)).unwrap_or(u8::MAX);

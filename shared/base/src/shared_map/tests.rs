@@ -15,9 +15,11 @@ proptest! {
     fn it_behaves_as_a_btree_map_and_clones_do_not_change(
         rounds in prop::collection::vec((0u16..900, 0u16..300, prop::option::of(0u8..3)), 1..25),
     ) {
-        let (mut map, mut model) = (SharedMap::new(), BTreeMap::new());
+        let mut map = SharedMap::new();
+        let mut model = BTreeMap::new();
         for (first, count, value) in rounds {
-            let (old_map, old_model) = (map.clone(), model.clone());
+            let old_map = map.clone();
+            let old_model = model.clone();
             for key in first..first + count {
                 match value {
                     Some(value) => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),

@@ -126,17 +126,21 @@ struct Run {
 /// Runs all steps, whether or not their gates open. The canary fails `factor` times as often as the baseline.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a small positive rank")]
 fn simulate(workload: &Workload, seed: u64, factor: f64) -> Run {
-    let (mut random, tenant) = (Random(mix(seed)), acme());
+    let mut random = Random(mix(seed));
+    let tenant = acme();
     let users: Vec<_> = (0..workload.users).map(|_| User::draw(&mut random)).collect();
     let mut monitors: Vec<_> = (0..REGIONS * EDGES_PER_REGION).map(|_| ArmMonitor::default()).collect();
-    let (mut rollout, mut canary_calls, mut run) = (rollout(random.next(), 0), 0, Run::default());
+    let mut rollout = rollout(random.next(), 0);
+    let mut canary_calls = 0;
+    let mut run = Run::default();
     for share in STEPS {
         rollout.share = share;
         run.is_promotable = false;
         monitors.iter_mut().for_each(ArmMonitor::begin_period);
         for call in 1..=CALLS_PER_STEP {
             let rank = ((workload.rank)(random.uniform()) as usize).min(workload.users - 1);
-            let (user, subject) = (&users[rank], Subject::EndUser(rank as u64));
+            let user = &users[rank];
+            let subject = Subject::EndUser(rank as u64);
             let assignment = Assignment::of(&rollout, &tenant, subject);
             let is_canary = assignment.arm == Arm::Canary;
             let is_incident = user.region == 1 && (6_000..6_500).contains(&call);
@@ -168,7 +172,8 @@ fn simulate(workload: &Workload, seed: u64, factor: f64) -> Run {
 /// The canary's calls until each abort, sorted.
 #[expect(clippy::print_stdout, reason = "the figures of the documentation")]
 fn study(workload: &Workload, seeds: Range<u64>, factor: f64) -> Vec<u32> {
-    let (name, first) = (workload.name, seeds.start);
+    let name = workload.name;
+    let first = seeds.start;
     let runs: Vec<_> = seeds.map(|seed| simulate(workload, seed, factor)).collect();
     let mut calls: Vec<_> = runs.iter().filter_map(|run| Some(run.abort?.0)).collect();
     calls.sort_unstable();

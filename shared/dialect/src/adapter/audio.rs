@@ -37,7 +37,8 @@ impl Base64Decoder {
 }
 
 pub(super) fn decode_audio(answer: &ChatResponse) -> Result<Bytes, BadResponseError> {
-    let (mut decoder, mut out) = (Base64Decoder::default(), Vec::new());
+    let mut decoder = Base64Decoder::default();
+    let mut out = Vec::new();
     texts(answer).try_for_each(|text| decoder.push(text, &mut out))?;
     decoder.finish(&mut out)?;
     Ok(out.into())

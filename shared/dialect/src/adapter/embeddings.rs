@@ -29,7 +29,8 @@ impl ApiAdapter {
                 losses.drop(name, "");
             }
         }
-        let (model, dimensions) = (("model", json!(embed.model)), ("dimensions", json!(embed.dimensions)));
+        let model = ("model", json!(embed.model));
+        let dimensions = ("dimensions", json!(embed.dimensions));
         let body = match self {
             Self::Cohere => cohere::write_embed(embed, texts),
             Self::Ollama => object([model, ("input", texts), dimensions, ("truncate", json!(false))]),

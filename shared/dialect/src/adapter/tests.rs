@@ -88,7 +88,8 @@ fn text_that_is_repeated_is_told_once_and_never_taken_back() {
 fn the_end_of_a_body_ends_an_answer_only_in_good_order() {
     let adapter = mapped(|stream| stream.ends_with_body = true);
     let ends = |stream: &[u8], in_order| transcoded(&adapter, &[stream], in_order).0.contains("[DONE]");
-    let (line, half) = (b"{\"t\":\"a\"}\n", b"{\"t\":\"a\"}\n{\"t");
+    let line = b"{\"t\":\"a\"}\n";
+    let half = b"{\"t\":\"a\"}\n{\"t";
     assert_eq!(
         [ends(line, true), ends(line, false), ends(half, true), ends(b"{}", true)],
         [true, false, false, false]
@@ -195,8 +196,9 @@ fn transcoded(adapter: &ApiAdapter, reads: &[&[u8]], in_order: bool) -> (String,
 
 /// Returns the response as a client of another API receives it.
 fn answer(adapter: &ApiAdapter, stream: &[u8]) -> ChatResponse {
-    let (mut reader, mut events, mut gather) =
-        (crate::UpstreamStreamReader::new(UpstreamApi::Openai), Vec::new(), ResponseAssembler::default());
+    let mut reader = crate::UpstreamStreamReader::new(UpstreamApi::Openai);
+    let mut events = Vec::new();
+    let mut gather = ResponseAssembler::default();
     for data in transcoded(adapter, &[stream], true).0.lines().filter_map(|line| line.strip_prefix("data: "))
     {
         reader.read(None, data.as_bytes(), &mut events).unwrap();
@@ -297,7 +299,8 @@ fn aws_message(headers: &[u8], payload: &[u8]) -> Vec<u8> {
 
 fn response() -> Vec<Value> {
     let event = |kind: &str, index: u8, name: &str, value: Value| json!({"type": format!("response.{kind}"), "output_index": index, name: value});
-    let (message, all) = (json!({"type": "message", "content": [{"text": "Köln"}]}), r#"{"dir":"/"}"#);
+    let message = json!({"type": "message", "content": [{"text": "Köln"}]});
+    let all = r#"{"dir":"/"}"#;
     let call = |arguments: &str| json!({"type": "function_call", "call_id": "k1", "name": "ls", "arguments": arguments});
     vec![
         event("output_text.delta", 0, "delta", json!("Köln")),

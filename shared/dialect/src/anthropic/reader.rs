@@ -124,7 +124,8 @@ impl AnthropicStreamReader {
         }
         let mut message =
             payload.object("message")?.ok_or_else(|| ConversionError::new("message", "is missing"))?;
-        let (id, model) = (message.string("id")?, message.string("model")?);
+        let id = message.string("id")?;
+        let model = message.string("model")?;
         events.push(ChatEvent::Start {
             id: id.unwrap_or_default(),
             model: model.unwrap_or_default(),

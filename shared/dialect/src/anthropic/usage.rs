@@ -176,7 +176,8 @@ fn priced_details(usage: &ReportedUsage) -> impl Iterator<Item = (&'static str, 
         let short = usage.cache_written.unwrap_or(0).saturating_sub(long);
         ("cache_creation", json!({"ephemeral_5m_input_tokens": short, "ephemeral_1h_input_tokens": long}))
     });
-    let (searches, fetches) = (usage.web_searches.unwrap_or(0), usage.tools.get(HostedTool::WebFetch));
+    let searches = usage.web_searches.unwrap_or(0);
+    let fetches = usage.tools.get(HostedTool::WebFetch);
     let searches = (searches > 0 || fetches > 0).then(|| {
         ("server_tool_use", json!({"web_search_requests": searches, "web_fetch_requests": fetches}))
     });

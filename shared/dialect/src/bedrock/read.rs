@@ -91,8 +91,8 @@ fn stop(body: &Value) -> Result<StopReason, StreamReadError> {
 
 /// `inputTokens` excludes cache reads and writes.
 fn usage(body: &Value) -> Option<ReportedUsage> {
-    let (cached, cache_written) =
-        (count(body, "/usage/cacheReadInputTokens"), count(body, "/usage/cacheWriteInputTokens"));
+    let cached = count(body, "/usage/cacheReadInputTokens");
+    let cache_written = count(body, "/usage/cacheWriteInputTokens");
     let input =
         cached.into_iter().chain(cache_written).fold(count(body, "/usage/inputTokens")?, u64::saturating_add);
     let written_1h = items(body, "/usage/cacheDetails").iter().filter(|detail| text(detail, "/ttl") == "1h");

@@ -40,7 +40,8 @@ fn conversation(
     call: &ChatCall,
     blocks: &mut BedrockBlockWriter<'_>,
 ) -> Result<(Value, Value), ConversionError> {
-    let (system, mut turns) = (blocks.write_parts(&call.system)?, Vec::<(ChatRole, Vec<Value>)>::new());
+    let system = blocks.write_parts(&call.system)?;
+    let mut turns = Vec::<(ChatRole, Vec<Value>)>::new();
     for turn in &call.turns {
         let content = blocks.write_parts(&turn.parts)?;
         // A later system message stays in its place, so that the start of the prompt does not change.

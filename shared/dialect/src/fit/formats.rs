@@ -85,8 +85,8 @@ fn fit_output(
 
 /// Returns whether the schema can be sent as the output format.
 fn fit_output_schema(wanted: &mut Schema, fitter: &mut SchemaFitter, losses: &mut LossReport) -> bool {
-    let (path, is_always_strict) =
-        (losses.field_path(ApiFeature::JsonSchema), fitter.has(SchemaRule::AlwaysStrict));
+    let path = losses.field_path(ApiFeature::JsonSchema);
+    let is_always_strict = fitter.has(SchemaRule::AlwaysStrict);
     if fitter.has(SchemaRule::ObjectOutput) && !schema::is_object(&wanted.schema) {
         return false;
     }
@@ -115,7 +115,8 @@ fn fit_tool(tool: &mut ToolDefinition, fitter: &mut SchemaFitter, losses: &mut L
         None if is_strict => serde_json::json!({"type": "object", "properties": {}}),
         Some(_) | None => return,
     };
-    let (tools, strict) = (losses.field_path(ApiFeature::Tools), losses.field_path(ApiFeature::ToolStrict));
+    let tools = losses.field_path(ApiFeature::Tools);
+    let strict = losses.field_path(ApiFeature::ToolStrict);
     if fitter.has(SchemaRule::ObjectTools) && schema::merge_root(&mut fitted) {
         losses.drop(tools, "the alternatives at the top of a schema are merged into one object");
     }

@@ -202,7 +202,8 @@ impl ReplacedNames {
         if self.is_empty() {
             return json.clone();
         }
-        let (mut edits, mut opening) = (Edits::default(), None);
+        let mut edits = Edits::default();
+        let mut opening = None;
         for quote in memchr::memchr_iter(b'"', json) {
             let between = opening.and_then(|start: usize| json.get(start + 1..quote));
             let original = between.and_then(|text| self.originals.get(str::from_utf8(text).ok()?));

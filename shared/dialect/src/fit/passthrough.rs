@@ -42,7 +42,8 @@ pub fn fit_passthrough(
     if *target.traits == ModelTraits::default() {
         return Ok(PassthroughFit::Unchanged);
     }
-    let (body, found) = (json.text(), locate::locate(json, paths::of(target.client)));
+    let body = json.text();
+    let found = locate::locate(json, paths::of(target.client));
     let mut request = RequestFitter { body, found: &found, target, edits: Edits::default(), losses };
     if target.client == ClientApi::Openai && request.needs_conversion() {
         return Ok(PassthroughFit::NeedsConversion);
@@ -133,7 +134,9 @@ impl<'a> RequestFitter<'a> {
     fn roles(&mut self) {
         let traits = self.target.traits;
         let is_restricted = traits.system_messages.is_some_and(|allowed| allowed != SystemMessages::Anywhere);
-        let (mut role, mut previous, mut end) = ("", None, 0);
+        let mut role = "";
+        let mut previous = None;
+        let mut end = 0;
         for found in self.found {
             if found.what == Field::Role {
                 role = self.word(found);
@@ -221,7 +224,8 @@ impl<'a> RequestFitter<'a> {
     }
 
     fn names(&mut self) -> Result<ReplacedNames, ConversionError> {
-        let (names, ids) = (NameRule::for_names(self.target.traits), NameRule::for_ids(self.target.traits));
+        let names = NameRule::for_names(self.target.traits);
+        let ids = NameRule::for_ids(self.target.traits);
         let mut replaced = ReplacedNames::default();
         for found in self.found {
             let rule = match found.what {

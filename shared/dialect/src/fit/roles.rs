@@ -122,7 +122,8 @@ fn separate_results(turns: &mut Vec<ChatTurn>) -> bool {
     if !turns.iter().flat_map(|turn| &turn.parts).any(is_result) {
         return false;
     }
-    let (mut is_after_result, mut is_changed) = (false, false);
+    let mut is_after_result = false;
+    let mut is_changed = false;
     for mut turn in mem::take(turns) {
         if turn.role == ChatRole::User && turn.parts.iter().any(is_result) {
             let (mut results, rest): (Vec<_>, Vec<_>) = turn.parts.into_iter().partition(is_result);

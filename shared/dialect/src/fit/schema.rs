@@ -86,7 +86,8 @@ impl SchemaFitter {
 
     /// Returns the schema in a form that the model enforces; `None` if there is none that keeps its meaning.
     pub(super) fn enforceable(&mut self, schema: &Value, is_tool: bool) -> Option<Value> {
-        let (mut next, mut fitted) = (*self, schema.clone());
+        let mut next = *self;
+        let mut fitted = schema.clone();
         next.strict_tools += usize::from(is_tool);
         next.fit_node(&mut fitted)?;
         let is_large = next.strict_tools > MAX_STRICT_TOOLS

@@ -49,7 +49,8 @@ pub(super) fn fit(
 /// The reason why the target cannot run the search as the client has restricted it.
 fn obstacle(search: &WebSearch, call: &ChatCall, target: FitTarget<'_>) -> Option<&'static str> {
     const NO_SEARCH: &str = "the model has no web search";
-    let (allows, blocks) = (!search.allowed_domains.is_empty(), !search.blocked_domains.is_empty());
+    let allows = !search.allowed_domains.is_empty();
+    let blocks = !search.blocked_domains.is_empty();
     let has_functions = !search.is_forced && !call.tools.is_empty();
     let (lacks_filter, conflicts) = match target.dialect {
         _any if target.traits.web_search.0 != Some(true) => return Some(NO_SEARCH),

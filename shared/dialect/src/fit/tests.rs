@@ -47,7 +47,8 @@ fn try_convert(
     dialect: Dialect,
     model: &str,
 ) -> Result<Sent, ConversionError> {
-    let (body, mut losses) = (request(client, fields).to_string(), client.losses());
+    let body = request(client, fields).to_string();
+    let mut losses = client.losses();
     let mut call = client.read_call(UrlParams { model: "m", stream: false }, body.as_bytes(), &mut losses)?;
     let names = fit_call(&mut call, FitTarget { client, dialect, traits: &traits(model) }, &mut losses)?;
     let body = match (ApiAdapter::for_dialect(dialect, None), dialect) {

@@ -45,8 +45,11 @@ impl CharacterJoiner {
         if self.halves.is_empty() && is_whole(event) {
             return Ok(None);
         }
-        let (indexes, has_logprobs) = (indexes(event), memmem::find(event, b"\"logprobs").is_some());
-        let (mut out, mut copied, mut field) = (Vec::with_capacity(event.len() + ESCAPE_LEN), 0, &b""[..]);
+        let indexes = indexes(event);
+        let has_logprobs = memmem::find(event, b"\"logprobs").is_some();
+        let mut out = Vec::with_capacity(event.len() + ESCAPE_LEN);
+        let mut copied = 0;
+        let mut field = &b""[..];
         for range in strings(event) {
             let text = event.get(range.clone()).unwrap_or_default();
             out.extend_from_slice(event.get(copied..range.start).unwrap_or_default());

@@ -122,7 +122,8 @@ impl PartHeader {
             self.filename.as_ref().map(|name| format!("; filename=\"{name}\"")).unwrap_or_default();
         let kind =
             self.media_type.as_ref().map(|kind| format!("\r\nContent-Type: {kind}")).unwrap_or_default();
-        let (before, name) = (if first { "" } else { "\r\n" }, &self.name);
+        let before = if first { "" } else { "\r\n" };
+        let name = &self.name;
         format!(
             "{before}--{boundary}\r\nContent-Disposition: form-data; name=\"{name}\"{filename}{kind}\r\n\r\n"
         )
@@ -170,7 +171,8 @@ pub fn closing_boundary(boundary: &str) -> Bytes {
 
 /// A parameter of a header whose value is `kind` (RFC 9110 §5.6.6).
 fn parameter(header: &str, kind: &str, wanted: &str) -> Option<String> {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     let mut members = header.split(|one| {
         quoted ^= one == '"' && !escaped;
         escaped = quoted && one == '\\' && !escaped;

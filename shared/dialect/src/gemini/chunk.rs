@@ -69,7 +69,8 @@ pub(super) fn is_error(payload: &Json<'_>) -> bool {
 /// Reads a response.
 pub(super) fn read(payload: Json<'_>) -> Result<GeminiChunk, ConversionError> {
     let mut body = names::open("", payload)?;
-    let (mut candidates, mut searches) = (Vec::new(), 0);
+    let mut candidates = Vec::new();
+    let mut searches = 0;
     for (position, mut item) in (0_u64..).zip(names::objects(&mut body, "candidates")?) {
         searches += item.take_json("groundingMetadata").as_ref().map_or(0, ToolTally::queries);
         candidates.push(candidate(item, position)?);

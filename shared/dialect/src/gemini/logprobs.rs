@@ -46,8 +46,8 @@ mod tests {
 
     #[test]
     fn the_likeliest_stand_with_their_token() {
-        let (yes, no) =
-            (json!({"token": "Yes", "logProbability": -0.1}), json!({"token": "No", "logProbability": -2.5}));
+        let yes = json!({"token": "Yes", "logProbability": -0.1});
+        let no = json!({"token": "No", "logProbability": -2.5});
         let result = json!({"chosenCandidates": [yes], "topCandidates": [{"candidates": [yes, no]}]});
         let read = read(&result).unwrap();
         assert_eq!(read["content"][0]["token"], "Yes");

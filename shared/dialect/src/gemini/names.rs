@@ -18,7 +18,8 @@ pub(super) fn open<'a>(
     path: impl Into<JsonPath>,
     value: impl Into<Json<'a>>,
 ) -> Result<ObjectReader<'a>, ConversionError> {
-    let (path, mut value) = (path.into(), value.into());
+    let path = path.into();
+    let mut value = value.into();
     normalize(&mut value, || path.clone())?;
     ObjectReader::new(path, value)
 }

@@ -148,7 +148,8 @@ pub(super) fn add_finish<'a>(
 
 /// Returns the written parts, and the arguments of any tool call that are not a JSON object.
 fn written_parts(parts: &[ContentPart]) -> (Vec<Json<'_>>, Option<&str>) {
-    let (mut written_parts, mut malformed) = (Vec::new(), None);
+    let mut written_parts = Vec::new();
+    let mut malformed = None;
     for part in parts {
         match part {
             ContentPart::Text { text, cache: _ } | ContentPart::Refusal { text } => {

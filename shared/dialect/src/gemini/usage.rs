@@ -15,8 +15,10 @@ struct InvalidCountError;
 pub(crate) fn read(value: &Value) -> Option<ReportedUsage> {
     let fields = value.as_object()?;
     let counted = |name| count(fields, name).ok();
-    let (prompt, total) = (counted("promptTokenCount")?, counted("totalTokenCount")?);
-    let (candidates, thoughts) = (counted("candidatesTokenCount")?, counted("thoughtsTokenCount")?);
+    let prompt = counted("promptTokenCount")?;
+    let total = counted("totalTokenCount")?;
+    let candidates = counted("candidatesTokenCount")?;
+    let thoughts = counted("thoughtsTokenCount")?;
     let tool_input = counted("toolUsePromptTokenCount")?.unwrap_or(0);
     if prompt.is_none() && candidates.is_none() && total.is_none() {
         return None;

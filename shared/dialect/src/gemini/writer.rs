@@ -114,7 +114,9 @@ impl GeminiStreamWriter {
             PartStart::Text | PartStart::Refusal => GeminiOpenPart::Text,
             PartStart::Reasoning => GeminiOpenPart::Reasoning { said: false, proof: String::new() },
             PartStart::ToolCall { id, name, signature } => {
-                let (id, name, signature) = (id.clone(), name.clone(), signature.clone());
+                let id = id.clone();
+                let name = name.clone();
+                let signature = signature.clone();
                 GeminiOpenPart::PendingToolCall(PendingToolCall {
                     id,
                     name,

@@ -26,7 +26,8 @@ pub(super) fn keep_own_parts(
     losses: &mut LossReport,
 ) {
     let has_unsigned_call = matches!(first_call(parts), Some(None));
-    let (mut has_own, mut has_other) = (false, false);
+    let mut has_own = false;
+    let mut has_other = false;
     let mut claim = |value: &mut String, untagged: &str, feature| {
         let is_own = untag_if_own(value, untagged, target);
         has_own |= is_own;

@@ -187,7 +187,9 @@ impl Repair<'_> {
             if let ContentPart::ToolCall(ToolCall { id, name, .. }) = part
                 && missing.contains(id)
             {
-                let (id, name, parts) = (id.clone(), name.clone(), vec![ContentPart::text(NO_RESULT)]);
+                let id = id.clone();
+                let name = name.clone();
+                let parts = vec![ContentPart::text(NO_RESULT)];
                 results.push(ContentPart::ToolResult(ToolResult {
                     id,
                     name,

@@ -215,7 +215,8 @@ mod tests {
     fn a_tensor_with_typed_and_raw_contents_is_refused() {
         let read = |fp32s| {
             let contents = Some(proto::TensorContents { fp32s, ..proto::TensorContents::default() });
-            let (name, datatype) = ("x".to_owned(), "FP32".to_owned());
+            let name = "x".to_owned();
+            let datatype = "FP32".to_owned();
             let given = proto::ProtoTensor { name, datatype, shape: vec![1], contents, ..Default::default() };
             tensor(given, Some(&Bytes::from_static(&[0; 4]))).map(|tensor| tensor.data.len())
         };

@@ -55,7 +55,8 @@ pub fn read(
             format!("must be the length of the JSON within the body's {} bytes", body.len()),
         )
     })?;
-    let (json, mut binary) = (body.slice(..split), body.slice(split..));
+    let json = body.slice(..split);
+    let mut binary = body.slice(split..);
     if side == InferDirection::Request {
         shape::check(&json, ShapeCheck::Tensors)?;
     }
@@ -215,11 +216,9 @@ fn envelope(members: &mut RawJsonObject<'_>, losses: &mut LossReport) -> Result<
 
 fn tensor(json: &RawValue, binary: &mut Bytes, losses: &mut LossReport) -> Result<InferTensor, String> {
     let mut members = RawJsonObject::parse(json.get().as_bytes())?;
-    let (name, shape, datatype) = (
-        members.require("name")?,
-        members.require("shape")?,
-        datatype(&members.require::<String>("datatype")?)?,
-    );
+    let name = members.require("name")?;
+    let shape = members.require("shape")?;
+    let datatype = datatype(&members.require::<String>("datatype")?)?;
     let mut parameters = members.parameters(losses)?;
     let data = match (
         parameters.remove(BINARY_SIZE_PARAM).and_then(|size| size.choice),
@@ -258,7 +257,8 @@ fn write(
     following: u64,
     is_binary: impl Fn(&str) -> bool,
 ) -> Result<RestBody, ConversionError> {
-    let (mut tensors, mut pieces) = (Vec::new(), Vec::new());
+    let mut tensors = Vec::new();
+    let mut pieces = Vec::new();
     for (at, (tensor, len)) in message.tensors.iter().zip(message.data_lens(following)).enumerate() {
         let binary = is_binary(&tensor.name);
         let why =

@@ -80,7 +80,8 @@ fn tool(walk: &mut RequestWalk, tool: Value<'_>) {
 
 fn content(walk: &mut RequestWalk, content: Value<'_>, author: Option<ChatRole>) {
     let [role, parts] = walk.pick(content, ["role", "parts"]);
-    let (role, mut has_own_content) = (author.unwrap_or_else(|| parse_role(role)), false);
+    let role = author.unwrap_or_else(|| parse_role(role));
+    let mut has_own_content = false;
     for_each_item(parts, |part| {
         let [text, thought, signature, call, result, inline, file, hosted @ ..] =
             walk.pick(part, PART_FIELDS);

@@ -12,7 +12,8 @@ fn measure(api: ClientApi, body: &[u8]) -> MeasuredRequest {
 
 /// The same conversation in each API: instructions, a question with an image, a tool call and its result.
 fn samples() -> [(ClientApi, String); 3] {
-    let (text, data) = ("word ".repeat(200), "A".repeat(4_000));
+    let text = "word ".repeat(200);
+    let data = "A".repeat(4_000);
     let image =
         json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": data}});
     let messages = json!({"model": "m", "max_tokens": 9, "system": "be brief", "output_config": {"effort": "high"},
@@ -95,8 +96,8 @@ fn the_functions_that_stand_for_defined_tools_are_covered() {
         (ClientApi::Responses, "custom local_shell shell apply_patch computer computer_use_preview"),
     ] {
         for kind in kinds.split(' ') {
-            let (tools, turns) =
-                (json!([{"type": kind, "name": "t"}]), json!([{"role": "user", "content": "x"}]));
+            let tools = json!([{"type": kind, "name": "t"}]);
+            let turns = json!([{"role": "user", "content": "x"}]);
             let body =
                 json!({"model": "m", "max_tokens": 1, "tools": tools, "messages": turns, "input": "x"})
                     .to_string();

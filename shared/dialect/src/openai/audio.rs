@@ -82,7 +82,8 @@ impl AudioInput {
     }
 
     pub(crate) const fn combine(self, other: Self) -> Self {
-        let ((parts, bytes), (more_parts, more_bytes)) = (self.compressed, other.compressed);
+        let (parts, bytes) = self.compressed;
+        let (more_parts, more_bytes) = other.compressed;
         Self {
             parts: self.parts.saturating_add(other.parts),
             known_ms: self.known_ms.saturating_add(other.known_ms),
@@ -141,7 +142,11 @@ fn rate(format: &[u8]) -> Option<u64> {
     if !UNCOMPRESSED_FORMAT_TAGS.contains(&tag) {
         return None;
     }
-    let (channels, per_s, declared, block, bits) = (short(2)?, long(4)?, long(8)?, short(12)?, short(14)?);
+    let channels = short(2)?;
+    let per_s = long(4)?;
+    let declared = long(8)?;
+    let block = short(12)?;
+    let bits = short(14)?;
     let sample = u64::from(bits.div_ceil(8));
     let rates =
         [declared, per_s.saturating_mul(block.into()), per_s.saturating_mul(sample * u64::from(channels))];
@@ -172,7 +177,8 @@ mod tests {
         let adpcm = wav(2, 1, 8_000, 4, 4_000);
         for bytes in [mp3, adpcm] {
             let part = part(&bytes);
-            let (sounds, held) = (measure_part(&part), (bytes.len() as u64).next_multiple_of(3));
+            let sounds = measure_part(&part);
+            let held = (bytes.len() as u64).next_multiple_of(3);
             assert_eq!(sounds.max_duration_ms(None), None);
             assert_eq!(
                 sounds.max_duration_ms(Some(8)),

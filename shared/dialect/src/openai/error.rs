@@ -45,7 +45,8 @@ pub fn upstream_error(body: &[u8]) -> Option<UpstreamError> {
         .pointer("/innererror/code")
         .and_then(Value::as_str)
         .filter(|code| known::KNOWN.iter().any(|known| known.codes.contains(code)));
-    let (message, code) = (text("message"), deeper.map_or_else(|| text("code"), str::to_owned));
+    let message = text("message");
+    let code = deeper.map_or_else(|| text("code"), str::to_owned);
     let status = code.parse().ok().filter(|status| (400..600).contains(status));
     let message = if message.is_empty() { text("detail") } else { message };
     Some(UpstreamError { message, kind: text("type"), code, status })

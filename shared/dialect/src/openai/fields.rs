@@ -25,7 +25,8 @@ pub(super) struct ResponseFields<'a> {
 impl<'a> ResponseFields<'a> {
     /// Returns `None` unless `body` is one JSON object that repeats none of the fields.
     pub(super) fn read(body: &'a [u8]) -> Option<Self> {
-        let (mut fields, mut cursor) = (Self::default(), Cursor::new(body));
+        let mut fields = Self::default();
+        let mut cursor = Cursor::new(body);
         cursor.members(|cursor, key| {
             let name = unquoted(body.get(key)?);
             let start = cursor.peek().map(|_first| cursor.offset())?;

@@ -116,7 +116,8 @@ pub(super) fn measure_messages(bytes: usize, messages: Value<'_>) -> Result<Inpu
         return Err(wrong_type("messages", "an array of messages", messages));
     }
     let invalid = |what: &str| BadRequestError::field("messages", what.to_owned());
-    let (mut facts, mut is_readable) = (InputSize { bytes, ..InputSize::default() }, true);
+    let mut facts = InputSize { bytes, ..InputSize::default() };
+    let mut is_readable = true;
     for message in messages.elements() {
         let [content, cache] = content_and_cache(message).ok_or_else(|| invalid("must hold objects only"))?;
         facts.messages += 1;

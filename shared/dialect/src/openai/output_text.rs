@@ -79,8 +79,8 @@ impl<'a> ChoiceTexts<'a> {
     }
 
     fn pass(&self, take: &mut dyn FnMut(&str)) {
-        let (text, reasoning) =
-            (self.text.filter(|_text| !self.has_delta), self.reasoning_content.or(self.reasoning));
+        let text = self.text.filter(|_text| !self.has_delta);
+        let reasoning = self.reasoning_content.or(self.reasoning);
         pass_strings(&[text, reasoning, self.content, self.refusal], take);
         if let Some(calls) = self.tool_calls {
             Cursor::new(calls).elements(|cursor| read_tool_call(cursor, calls, take));
@@ -90,7 +90,8 @@ impl<'a> ChoiceTexts<'a> {
 
 /// Passes the fragments of a tool call's name and arguments to `take`.
 fn read_tool_call(cursor: &mut Cursor<'_>, calls: &[u8], take: &mut dyn FnMut(&str)) -> Option<()> {
-    let (mut name, mut arguments) = (None, None);
+    let mut name = None;
+    let mut arguments = None;
     for_each_field(cursor, calls, &mut |cursor, outer| {
         for_each_field(cursor, calls, &mut |cursor, inner| {
             let value = calls.get(cursor.skip_value()?);
@@ -121,8 +122,8 @@ mod tests {
     #[test]
     fn only_the_choices_at_the_top_level_count() {
         for before in [r#""id":"a""#, r#""id":"[{""#, r#""x":{"a":1,"choices":[{"text":"no"}]}"#] {
-            let (event, mut all) =
-                (format!(r#"data: {{{before},"choices":[{{"text":"A"}}]}}"#), String::new());
+            let event = format!(r#"data: {{{before},"choices":[{{"text":"A"}}]}}"#);
+            let mut all = String::new();
             for_each_output_text(event.as_bytes(), |text| all.push_str(text));
             assert_eq!(all, "A", "{event}");
         }

@@ -132,7 +132,8 @@ impl RealtimeSession {
     /// Handles a server event. Returns `None` if it is invalid, after which the session cannot be metered.
     pub fn on_server_event(&mut self, event: &Bytes) -> Option<MeteredServerEvent> {
         let RealtimeEvent { r#type, usage, response, item_id, .. } = serde_json::from_slice(event).ok()?;
-        let (response, item) = (response.unwrap_or_default(), item_id.unwrap_or_default());
+        let response = response.unwrap_or_default();
+        let item = item_id.unwrap_or_default();
         let usage = response.usage.or(usage).and_then(|raw| results::usage(raw, self.tokens_per_s));
         let mut metered = MeteredServerEvent {
             event: event.clone(),
@@ -163,10 +164,8 @@ impl RealtimeSession {
                 (metered.is_billed, metered.has_final_text) = (usage.is_some(), true);
             }
             "error" if memchr::memmem::find(event, self.request_marker.as_bytes()).is_some() => {
-                let (ours, theirs) = (
-                    json!(self.request_marker).to_string(),
-                    self.pending_request.take().unwrap_or_default().to_string(),
-                );
+                let ours = json!(self.request_marker).to_string();
+                let theirs = self.pending_request.take().unwrap_or_default().to_string();
                 metered.event = String::from_utf8_lossy(event)
                     .replace(&ours, &theirs)
                     .replace(&self.request_marker, "")

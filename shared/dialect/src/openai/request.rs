@@ -210,7 +210,9 @@ impl ScannedRequest {
     /// The settings of a request of another API, whose streams always report usage. The result cannot patch a body.
     #[must_use]
     pub fn of_settings(model: &str, stream: bool, cap: Option<u64>, choices: u32) -> Self {
-        let (model, cap, choices) = (model.to_owned(), cap.map(Tokens), choices.max(1));
+        let model = model.to_owned();
+        let cap = cap.map(Tokens);
+        let choices = choices.max(1);
         Self { model, stream, include_usage: stream, cap, choices, ..Self::default() }
     }
 

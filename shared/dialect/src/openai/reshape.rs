@@ -173,7 +173,8 @@ data: [DONE]"#;
         let merged = br#"{"id":"c","object":"chat.completion","choices":[{"index":0,"finish_reason":"stop","message":{"role":"assistant","content":"hi","tool_calls":[{"id":"t"}]}}],"usage":{"prompt_tokens":9,"completion_tokens":2}}"#;
         for with_usage in [true, false] {
             let stream = response_to_stream(merged, with_usage).unwrap();
-            let (mut meter, mut splitter) = (ChatChunkMeter::new(false), SseSplitter::new(1 << 20));
+            let mut meter = ChatChunkMeter::new(false);
+            let mut splitter = SseSplitter::new(1 << 20);
             splitter.push(&stream, |event| meter.inspect(event), drop).unwrap();
             assert!(meter.done() && meter.is_complete() && meter.fault().is_none());
             assert_eq!(meter.usage().is_some(), with_usage);

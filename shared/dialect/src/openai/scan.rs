@@ -113,7 +113,8 @@ pub(crate) fn fields<'a, const N: usize, const M: usize>(
     names: &'static [&'static str; N],
     more: &'static [&'static str; M],
 ) -> Result<(ScannedFields<'a, N>, ScannedFields<'a, M>), BadRequestError> {
-    let (mut found, mut repeated) = (([None; N], [None; M]), None);
+    let mut found = ([None; N], [None; M]);
+    let mut repeated = None;
     for (key, value) in object.members() {
         let Some((index, is_exact)) = find_name(names, more, &key) else { continue };
         let slot = found.0.iter_mut().chain(&mut found.1).nth(index);
@@ -166,6 +167,7 @@ pub(crate) fn span(whole: &[u8], part: &RawValue) -> Range<usize> {
 /// accept two non-ASCII letters for `s` and `k`.
 fn find_name(names: &[&str], more: &[&str], key: &str) -> Option<(usize, bool)> {
     let folded = (!key.is_ascii()).then(|| key.replace('\u{17f}', "s").replace('\u{212a}', "k"));
-    let (mut all, wanted) = (names.iter().chain(more).enumerate(), folded.as_deref().unwrap_or(key));
+    let mut all = names.iter().chain(more).enumerate();
+    let wanted = folded.as_deref().unwrap_or(key);
     all.find(|(_at, name)| name.eq_ignore_ascii_case(wanted)).map(|(at, name)| (at, *name == key))
 }

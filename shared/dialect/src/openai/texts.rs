@@ -44,8 +44,8 @@ pub fn chat_texts(json: &IndexedJson) -> InputTexts<'_> {
 }
 
 fn read_chat(request: Value<'_>) -> Option<InputTexts<'_>> {
-    let (mut texts, [messages, tools]) =
-        (InputTexts::default(), unique_fields(request, ["messages", "tools"])?);
+    let mut texts = InputTexts::default();
+    let [messages, tools] = unique_fields(request, ["messages", "tools"])?;
     texts.templated_json.extend(tools.map(Value::raw));
     for message in messages?.elements() {
         let [role, content, calls] = unique_fields(message, ["role", "content", "tool_calls"])?;

@@ -91,7 +91,9 @@ fn rewrite_choice(choice: &mut Value, seam: &mut Seam) -> bool {
 }
 
 fn write_usage(usage: &mut Map<String, Value>, total: &Usage, is_estimated: bool) {
-    let (input, output, cached) = (total.input.0, total.output.0, total.cached_input.0);
+    let input = total.input.0;
+    let output = total.output.0;
+    let cached = total.cached_input.0;
     let counts = [
         ("prompt_tokens", input),
         ("completion_tokens", output),

@@ -101,7 +101,8 @@ fn write_event(event: &Value, out: &mut Vec<u8>) {
 
 /// This API's `input_tokens` excludes the tokens that were read from or written to the cache.
 fn write_usage(usage: &mut Map<String, Value>, total: &Usage) {
-    let (read, written) = (total.cached_input.0, total.cache_write.0);
+    let read = total.cached_input.0;
+    let written = total.cache_write.0;
     let counts = [
         ("input_tokens", total.input.0.saturating_sub(read).saturating_sub(written)),
         ("cache_read_input_tokens", read),

@@ -119,7 +119,8 @@ impl StreamSplicer {
 
     /// Starts the segment of an upstream that was sent [`Self::prefill`].
     pub fn begin_segment(&mut self, carried: CarriedUsage) {
-        let (text, prefill) = (&self.answer.text, self.answer.text.trim_end());
+        let text = &self.answer.text;
+        let prefill = self.answer.text.trim_end();
         let may_echo = (self.shape, self.style) == (StreamShape::Chat, PrefillStyle::LlamaCpp);
         self.seam = Some(Seam {
             carried,

@@ -80,8 +80,8 @@ fn joined(shape: StreamShape, style: PrefillStyle, first: &[&str], second: &[&st
 }
 
 fn text(shape: StreamShape, stream: &Bytes) -> String {
-    let (api, mut text) =
-        (if shape == Messages { UpstreamApi::Anthropic } else { UpstreamApi::Openai }, String::new());
+    let api = if shape == Messages { UpstreamApi::Anthropic } else { UpstreamApi::Openai };
+    let mut text = String::new();
     api.for_each_output_text(stream, |more| text.push_str(more));
     text
 }
@@ -92,8 +92,8 @@ fn a_joined_stream_has_one_start_one_id_and_one_usage_in_every_client_api() {
         [(Chat, Vllm, UpstreamApi::Openai), (Messages, Anthropic, UpstreamApi::Anthropic)]
     {
         let (stream, _prefill) = joined(shape, style, &["One", " two"], &[" three", " four", "."]);
-        let (whole, id) =
-            (segment(shape, "first", 10, &["One", " two", " three", " four", "."], true), "id".to_owned());
+        let whole = segment(shape, "first", 10, &["One", " two", " three", " four", "."], true);
+        let id = "id".to_owned();
         assert_eq!(payloads(&stream).len(), payloads(&whole).len());
         assert!(!String::from_utf8_lossy(&stream).contains("second"));
         let stamp = ResponseDefaults {
@@ -186,7 +186,9 @@ fn applied(shape: StreamShape, style: PrefillStyle, request: &Value) -> Result<V
 #[test]
 fn each_upstream_gets_the_prefill_in_its_own_form_with_a_lower_cap() {
     let said = |role: &str, text: &str| json!({"role": role, "content": text});
-    let (user, own, new) = (said("user", "Hi"), said("assistant", "Well"), said("assistant", " so \"far\""));
+    let user = said("user", "Hi");
+    let own = said("assistant", "Well");
+    let new = said("assistant", " so \"far\"");
     let chat = |messages: Value| json!({"messages": messages, "max_completion_tokens": 7, "continue_final_message": true, "add_generation_prompt": false});
     let asked = |messages: Value| json!({"messages": messages, "max_completion_tokens": 10});
     let merged = said("assistant", "Well so \"far\"");

@@ -120,7 +120,8 @@ fn apply_edits<'a>(mut object: RawObject<'a>, edits: &FieldEdits<'_>) -> RawObje
 
 /// Whether `choice` demands this tool, by its name or its type.
 fn forces_tool(choice: Option<&[u8]>, tool: &[u8]) -> bool {
-    let (choice, tool) = (members(choice), members(Some(tool)));
+    let choice = members(choice);
+    let tool = members(Some(tool));
     ["name", "type"]
         .into_iter()
         .any(|key| choice.original(key).is_some_and(|value| tool.original(key) == Some(value)))

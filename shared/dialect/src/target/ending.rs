@@ -27,7 +27,8 @@ impl UpstreamApi {
     /// Whether these complete events, the last received of a stream, show that the response finished.
     #[must_use]
     pub fn has_stop_reason(self, events: &Bytes) -> bool {
-        let (mut meter, mut ended) = (UpstreamStreamMeter::new(self, false), false);
+        let mut meter = UpstreamStreamMeter::new(self, false);
+        let mut ended = false;
         let inspect = |event: &[u8]| match self {
             // Most of Anthropic's events cannot be read without the preceding ones.
             Self::Anthropic => {

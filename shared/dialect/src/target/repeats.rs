@@ -42,7 +42,8 @@ impl SeenCalls {
             return false;
         }
         let text = |name: &str| call.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        let (id, name) = (text("id"), text("name"));
+        let id = text("id");
+        let name = text("name");
         if id.is_empty() || name.is_empty() || id.len() + name.len() > MAX_CALL_BYTES {
             return false;
         }

@@ -67,7 +67,8 @@ impl UpstreamApi {
     }
 
     fn assemble(self, stream: &[u8]) -> Result<ChatResponse, BadResponseError> {
-        let (mut reader, mut events) = (UpstreamStreamReader::new(self), Vec::new());
+        let mut reader = UpstreamStreamReader::new(self);
+        let mut events = Vec::new();
         let mut read = |kind: Option<&[u8]>, data: &[u8]| reader.read(kind, data, &mut events);
         let mut fault = Ok(());
         if openai::is_stream(stream) {

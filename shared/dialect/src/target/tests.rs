@@ -33,8 +33,9 @@ fn billed(cached: u64, written: u64) -> Usage {
 
 /// Meters a stream that arrives in pieces. Returns the meter and the forwarded text.
 fn follow(target: UpstreamApi, pieces: &[&str]) -> (UpstreamStreamMeter, String) {
-    let (mut meter, mut splitter, mut on) =
-        (UpstreamStreamMeter::new(target, true), SseSplitter::new(1 << 20), Vec::new());
+    let mut meter = UpstreamStreamMeter::new(target, true);
+    let mut splitter = SseSplitter::new(1 << 20);
+    let mut on = Vec::new();
     for piece in pieces {
         let read = bytes::Bytes::copy_from_slice(piece.as_bytes());
         splitter.push(&read, |event| meter.inspect(event), |events| on.extend_from_slice(&events)).unwrap();
@@ -178,7 +179,8 @@ fn a_function_call_that_gemini_repeats_is_forwarded_once() {
         let candidate = json!({"content": {"parts": [part, call("b")]}, "finishReason": "STOP"});
         format!("data: {}\n\n", json!({"candidates": [candidate]}))
     };
-    let (repeating, expected) = (last(call("a")), format!("{first}{}", last(json!({"text": ""}))));
+    let repeating = last(call("a"));
+    let expected = format!("{first}{}", last(json!({"text": ""})));
     for ending in [repeating.as_str(), repeating.trim_end()] {
         let (meter, forwarded) = follow(UpstreamApi::Gemini, &[first.as_str(), ending]);
         assert_eq!(forwarded, expected);

@@ -191,7 +191,8 @@ impl ResponseTracker {
 
     /// Reads a response or an event of Gemini's API, and returns whether it has content or a finish reason.
     fn read_generation(&mut self, response: &Json<'_>) -> bool {
-        let (candidates, mut has_content) = (items(response, "/candidates"), false);
+        let candidates = items(response, "/candidates");
+        let mut has_content = false;
         self.tools.add_candidates(candidates);
         for (position, candidate) in (0_u64..).zip(candidates) {
             let bit = 1_u128 << candidate.get("index").and_then(Json::as_u64).unwrap_or(position).min(127);

@@ -58,7 +58,8 @@ impl UsageCounts {
 
     /// The usage, with each part clamped to its total; `None` if a total is missing or invalid, since a guess would be billed.
     pub(crate) fn usage(&self) -> Option<ReportedUsage> {
-        let (prompt, completion) = (self.input.filter(|_input| !self.is_invalid)?, self.output.unwrap_or(0));
+        let prompt = self.input.filter(|_input| !self.is_invalid)?;
+        let completion = self.output.unwrap_or(0);
         let cache = self.outer_cached.unwrap_or(0) + self.outer_written.unwrap_or(0);
         let is_cache_outside = cache > prompt || self.total == Some(prompt + cache + completion);
         let input = prompt + if is_cache_outside { cache } else { 0 } + self.citations.unwrap_or(0);

@@ -70,7 +70,8 @@ impl ToolTally {
 
     /// Adds the candidates of a Gemini response or event. A later event repeats the queries of earlier ones.
     pub(crate) fn add_candidates(&mut self, candidates: &[Json<'_>]) {
-        let (mut searches, mut maps) = (0, 0);
+        let mut searches = 0;
+        let mut maps = 0;
         for candidate in candidates {
             let has = |list: &str, member: &str| {
                 candidate.pointer(list).is_some_and(|list| list.items().iter().any(|item| item.has(member)))

@@ -28,7 +28,9 @@ impl UnknownCounters {
         else {
             return;
         };
-        let (before, mut counts, mut is_report) = (self.0.len(), UsageCounts::default(), false);
+        let before = self.0.len();
+        let mut counts = UsageCounts::default();
+        let mut is_report = false;
         for_each_value(usage, &mut |parent, name, value| {
             if value == "0" || !value.starts_with(|first: char| first.is_ascii_digit()) {
                 return;

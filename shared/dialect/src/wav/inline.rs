@@ -24,7 +24,10 @@ pub fn convert_inline_audio(
     recordings: usize,
     wanted: Option<WavSpec>,
 ) -> Result<Bytes, BadAudioError> {
-    let (mut out, mut copied, mut found, mut remaining) = (Vec::new(), 0, 0, MAX_CONVERTED_BYTES);
+    let mut out = Vec::new();
+    let mut copied = 0;
+    let mut found = 0;
+    let mut remaining = MAX_CONVERTED_BYTES;
     for start in memmem::find_iter(json, BASE64_RIFF_PREFIX) {
         let Some((end, file)) = decode_wav_string(json, start) else { continue };
         found += 1;

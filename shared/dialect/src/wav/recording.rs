@@ -127,7 +127,8 @@ impl Recording {
         }
         let max_ms = max_ms.or_else(|| plan.is_expensive().then_some(InferencePolicy::DEFAULT_MAX_AUDIO_MS));
         if let Some(max_ms) = max_ms.filter(|max_ms| self.duration_ms() > u64::from(*max_ms)) {
-            let (has, max) = (self.duration_ms().div_ceil(1_000), max_ms / 1_000);
+            let has = self.duration_ms().div_ceil(1_000);
+            let max = max_ms / 1_000;
             return Err(bad(format!("lasts {has} s, and must be split into parts of at most {max} s")));
         }
         if plan.data_len() >= UNKNOWN_SIZE.into() {
@@ -183,7 +184,9 @@ impl Transcoding {
     /// Starts the conversion.
     #[must_use]
     pub fn start(&self) -> Transcoder {
-        let (from, to, unread) = (self.source.format, self.to, self.source.data.end - self.source.data.start);
+        let from = self.source.format;
+        let to = self.to;
+        let unread = self.source.data.end - self.source.data.start;
         let resamplers = if from.rate == to.rate {
             Vec::new()
         } else {
@@ -292,7 +295,8 @@ mod tests {
 
     fn convert(file: &[u8], wanted: WavSpec) -> Vec<i16> {
         let plan = recording(file).plan(wanted, None).unwrap();
-        let (mut transcoder, mut out) = (plan.start(), Vec::new());
+        let mut transcoder = plan.start();
+        let mut out = Vec::new();
         for chunk in file[44..].chunks(1_001) {
             transcoder.push(chunk);
             out.extend(

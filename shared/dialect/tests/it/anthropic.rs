@@ -121,7 +121,9 @@ fn written(events: &[ChatEvent], fails: bool) -> String {
 
 /// Returns the events of a stream that arrives in pieces, and the error that ended it.
 fn followed<const N: usize>(pieces: [&[u8]; N]) -> (Vec<ChatEvent>, Option<StreamReadError>) {
-    let (mut reader, mut events, mut fault) = (AnthropicStreamReader::default(), Vec::new(), None);
+    let mut reader = AnthropicStreamReader::default();
+    let mut events = Vec::new();
+    let mut fault = None;
     let mut splitter = SseSplitter::new(1 << 20);
     for piece in pieces {
         let read = |event: &[u8]| {

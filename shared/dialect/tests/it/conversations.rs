@@ -84,7 +84,8 @@ impl Target {
     }
 
     fn receive_held(&self, client: ClientApi, body: &Value, one_hour_held: bool) -> Sent {
-        let (body, mut losses) = (Bytes::from(body.to_string()), client.losses());
+        let body = Bytes::from(body.to_string());
+        let mut losses = client.losses();
         let bytes = if self.speaks(client) {
             dialect::history::patch(&body.into(), self.history(client), &mut losses).body().to_vec()
         } else {
@@ -113,7 +114,8 @@ impl Target {
 
     /// The model reasons and calls a tool. Its secret, which it needs back, is `SECRET` and the step.
     fn step(&self, step: usize) -> ChatResponse {
-        let (secret, thought) = (format!("SECRET{step}"), format!("thought {step}"));
+        let secret = format!("SECRET{step}");
+        let thought = format!("thought {step}");
         let (text, signature, call_signature) = match self.dialect {
             Dialect::Anthropic | Dialect::Bedrock => (thought, Some(secret), None),
             Dialect::Responses => (thought, Some(signature::join_item("rs_1", &secret)), None),
@@ -170,7 +172,8 @@ struct Agent {
 
 impl Agent {
     fn new(api: ClientApi) -> Self {
-        let (system, ask) = ("Follow the rules. ".repeat(120), json!([{"role": "user", "content": "go"}]));
+        let system = "Follow the rules. ".repeat(120);
+        let ask = json!([{"role": "user", "content": "go"}]);
         let schema = json!({"type": "object", "properties": {"path": {"type": "string"}, "lines": {"type": "integer"}}});
         let body = match api {
             ClientApi::Openai => json!({
@@ -201,8 +204,8 @@ impl Agent {
 
     /// Lets the target answer with a tool call, and appends that and the tool's result.
     fn run(&mut self, target: &Target, step: usize) {
-        let (mut answer, result) =
-            (target.deliver(self.api, target.step(step)), format!("line {step} ").repeat(60));
+        let mut answer = target.deliver(self.api, target.step(step));
+        let result = format!("line {step} ").repeat(60);
         let items = match self.api {
             ClientApi::Openai => {
                 let mut message = answer["choices"][0]["message"].take();

@@ -50,8 +50,9 @@ fn frames_are_the_same_split_at_every_byte() {
     let frames = |input: &Bytes, step| {
         let mut splitters = [LengthPrefix::Length, LengthPrefix::Grpc, LengthPrefix::Zmtp]
             .map(|prefix| (prefixed::PrefixedSplitter::new(prefix, 99), Vec::new()));
-        let (mut by_line, mut by_element, mut texts) =
-            (lines::LineSplitter::new(9_999), array::JsonArraySplitter::new(9_999), [vec![], vec![]]);
+        let mut by_line = lines::LineSplitter::new(9_999);
+        let mut by_element = array::JsonArraySplitter::new(9_999);
+        let mut texts = [vec![], vec![]];
         for read in input.chunks(step) {
             by_line.push(read, |line| texts[0].push(line.to_vec())).unwrap();
             for (splitter, frames) in &mut splitters {
@@ -114,8 +115,8 @@ fn tensors_survive_every_form() {
         else {
             return;
         };
-        let (by_grpc, said) =
-            (grpc::write(InferDirection::Request, &request).concat().into(), request.to_json_by_name());
+        let by_grpc = grpc::write(InferDirection::Request, &request).concat().into();
+        let said = request.to_json_by_name();
         assert_eq!(grpc::read(InferDirection::Request, &by_grpc).unwrap().to_json_by_name(), said);
         for written in [true, false].into_iter().flat_map(|binary| rest::write_request(&request, binary)) {
             assert_eq!(
@@ -188,8 +189,8 @@ fn a_patched_call_has_its_cap_however_it_is_spelt() {
 #[test]
 fn nothing_that_is_read_reports_senseless_usage() {
     fuzz(|input| {
-        let (mut meter, mut session) =
-            (UpstreamStreamMeter::typed(Some(u32::MAX)), RealtimeSession::new(1, None));
+        let mut meter = UpstreamStreamMeter::typed(Some(u32::MAX));
+        let mut session = RealtimeSession::new(1, None);
         sse::split_events(input).iter().for_each(|event| drop(meter.inspect(event)));
         drop((
             session.on_client_event(input.clone()),
@@ -271,10 +272,8 @@ fn sample(start: &str) -> Bytes {
 }
 
 fn parts(form: &[u8], boundary: &str, step: usize) -> Option<Vec<(PartHeader, Vec<u8>)>> {
-    let (mut parser, mut parts) = (
-        MultipartParser::new(&format!("Multipart/Form-Data; boundary=\"{boundary}\""))?,
-        Vec::<(PartHeader, Vec<u8>)>::new(),
-    );
+    let mut parser = MultipartParser::new(&format!("Multipart/Form-Data; boundary=\"{boundary}\""))?;
+    let mut parts = Vec::<(PartHeader, Vec<u8>)>::new();
     for read in form.chunks(step) {
         parser.push(read);
         while let Some(item) = parser.pop().ok()? {

@@ -49,7 +49,8 @@ fn a_mutated_first_segment_passes_unchanged_and_its_text_is_bounded() {
         (StreamShape::Messages, PrefillStyle::Anthropic, DELTA),
     ] {
         fuzzing::check(&[sample], |input| {
-            let (mut splicer, events) = (StreamSplicer::new(shape, style, 16), Bytes::copy_from_slice(input));
+            let mut splicer = StreamSplicer::new(shape, style, 16);
+            let events = Bytes::copy_from_slice(input);
             assert_eq!(splicer.pass(events.clone()), events);
             assert!(splicer.text_bytes() <= 16);
             splicer.begin_segment(CarriedUsage::default());

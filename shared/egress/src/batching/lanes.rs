@@ -101,7 +101,8 @@ impl BatchLanes {
     ) -> Option<Joined> {
         let model = member.call.model.clone();
         let mut due = egress.shared.host.now() + Duration::from_millis(limits.max_wait_ms.into());
-        let (mut table, mut ready) = (self.0.lock(), Vec::new());
+        let mut table = self.0.lock();
+        let mut ready = Vec::new();
         table.last_id += 1;
         let id = table.last_id;
         let lane = table.lanes.entry(model.clone()).or_default();

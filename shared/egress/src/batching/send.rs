@@ -23,7 +23,8 @@ use crate::{CallError, Egress, Payload, UpstreamResponse};
 
 /// Runs a batch until it has a result or none of its calls waits for one.
 pub(super) async fn send(egress: Egress, members: Vec<BatchMember>, slot: LaneSlot) {
-    let (host, bytes) = (&egress.shared.host, members.iter().map(|member| member.bytes).sum());
+    let host = &egress.shared.host;
+    let bytes = members.iter().map(|member| member.bytes).sum();
     let joining = host.compute_if_large(bytes, move || {
         let body = batch::join(&items(&members));
         (body, members)
@@ -48,7 +49,8 @@ pub(super) async fn send(egress: Egress, members: Vec<BatchMember>, slot: LaneSl
         Ok(response) => response,
         Err(failed) => return deliver(split_failure(&members, &failed), members),
     };
-    let (own, body) = (egress.clone(), response.body.take_buffered().unwrap_or_default());
+    let own = egress.clone();
+    let body = response.body.take_buffered().unwrap_or_default();
     let splitting = host.compute_if_large(body.len(), move || {
         deliver(split_response(&own, &members, response, &body), members);
     });
@@ -112,7 +114,8 @@ fn split_response(
     body: &Bytes,
 ) -> Vec<BatchReply> {
     let tail = response.body.tail();
-    let (shares, json_length) = (shares(members, &tail), response.headers.remove(JSON_LENGTH_HEADER));
+    let shares = shares(members, &tail);
+    let json_length = response.headers.remove(JSON_LENGTH_HEADER);
     let parts =
         batch::split(&items(members), (body, json_length.as_ref().map(HeaderValue::as_bytes)), &shares);
     let Some(parts) = parts else {
@@ -149,7 +152,8 @@ fn own_response(
         (failed.tail.usage, failed.tail.hops) = (tail.usage, tail.hops);
         return Err(failed);
     }
-    let (status, provider_key) = (response.status, response.provider_key.clone());
+    let status = response.status;
+    let provider_key = response.provider_key.clone();
     Ok(Box::new(BatchPart { status, headers, body: held.finish(), provider_key, tail }))
 }
 
@@ -165,7 +169,8 @@ fn split_failure(members: &[BatchMember], failed: &CallError) -> Vec<BatchReply>
     let hop = u16::try_from(tail.hops.len().saturating_sub(1)).unwrap_or(u16::MAX);
     let own_failure = |usage: Option<Usage>| {
         let message = "the model's provider failed to answer a batch that included the request".to_owned();
-        let (status, request_id) = (failure.upstream_status, Since(None));
+        let status = failure.upstream_status;
+        let request_id = Since(None);
         BatchReply::Done(Err(Box::new(CallError {
             failure: CallFailure { code, message, body: None, ..failure.clone() },
             tail: CallTail { outcome: Outcome::Failed, code: Some(code), usage, ..tail.clone() },

@@ -48,8 +48,8 @@ fn apportion(total: u64, weights: &[u64], caps: &[u64]) -> Vec<u64> {
         .zip(caps)
         .map(|((share, weight), cap)| (share, (*weight).into(), *cap))
         .collect();
-    let (mut remaining, mut all_weight) =
-        (u128::from(total), weights.iter().copied().map(u128::from).sum::<u128>());
+    let mut remaining = u128::from(total);
+    let mut all_weight = weights.iter().copied().map(u128::from).sum::<u128>();
     while let Some(at) =
         open.iter().position(|(_share, weight, cap)| remaining * weight / all_weight >= u128::from(*cap))
     {
@@ -84,7 +84,8 @@ mod tests {
     fn shares_sum_to_the_total_or_to_the_caps_and_none_exceeds_its_cap() {
         for case in 0..4_096_u64 {
             let digit = |at: u64| (case >> (2 * at)) & 3;
-            let (weights, caps) = ([0, 1, 2].map(|at| 1 + 3 * digit(at)), [3, 4, 5].map(|at| 2 * digit(at)));
+            let weights = [0, 1, 2].map(|at| 1 + 3 * digit(at));
+            let caps = [3, 4, 5].map(|at| 2 * digit(at));
             for total in [0, 1, 5, 7, 11, 19] {
                 let shares = apportion(total, &weights, &caps);
                 assert_eq!(shares.iter().sum::<u64>(), total.min(caps.iter().sum()), "{weights:?} {caps:?}");

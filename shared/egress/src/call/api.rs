@@ -100,7 +100,8 @@ impl Upstream {
 
 /// Returns the request path relative to the upstream's base URL, or `None` if the API lacks the operation.
 pub(crate) fn path(call: &CallHead, upstream: &Upstream) -> Option<Cow<'static, str>> {
-    let (overrides, model) = (upstream.request_for(call), &upstream.model_for(call)?);
+    let overrides = upstream.request_for(call);
+    let model = &upstream.model_for(call)?;
     let streams = upstream.streams(call);
     if upstream.origin.transport() == Transport::Grpc {
         return Some(

@@ -86,7 +86,8 @@ impl UpstreamAttempt<'_> {
         if !response.status().is_success() && !is_invalid {
             return Ok((response, sent, auth));
         }
-        let (shared, options) = (self.shared, &self.shared.options);
+        let shared = self.shared;
+        let options = &self.shared.options;
         let client = Arc::new(AccountClient {
             id: Lock::default(),
             usage: Lock::default(),
@@ -144,7 +145,8 @@ fn is_running(response: &[u8]) -> bool {
 impl Follower {
     /// Replaces the body of the provider's first response, unless that is the whole answer.
     async fn start(mut self, response: Response<RawBody>) -> Result<Response<RawBody>, UpstreamFault> {
-        let ((mut head, body), mut first) = (response.into_parts(), Bytes::new());
+        let (mut head, body) = response.into_parts();
+        let mut first = Bytes::new();
         if starts_with(media_type(&head.headers), EVENT_STREAM) {
             self.events = Some((body, SseSplitter::new(self.client.max_bytes)));
         } else {
@@ -209,7 +211,8 @@ impl Follower {
 
     /// Waits, and then resumes the events or polls once. Returns the events of a response that has ended.
     async fn reconnect(&mut self, id: &str) -> Result<Bytes, UpstreamFault> {
-        let (client, (shortest, longest)) = (Arc::clone(&self.client), POLL_INTERVAL);
+        let client = Arc::clone(&self.client);
+        let (shortest, longest) = POLL_INTERVAL;
         let host = &client.host;
         host.sleep((host.now().since(self.started) / 10).clamp(shortest, longest)).await;
         let failing_for = host.now().since(*self.failing_since.get_or_insert_with(|| host.now()));
@@ -331,7 +334,9 @@ impl AccountClient {
     }
 
     async fn exchange(&self, call: &CallHead) -> Option<Response<RawBody>> {
-        let (host, tls, upstream) = (&self.host, self.tls.as_ref(), &self.instance.spec);
+        let host = &self.host;
+        let tls = self.tls.as_ref();
+        let upstream = &self.instance.spec;
         let auth = match &self.credential {
             Some(credential) => Some(credential.authenticate(host, tls, &upstream.origin).await.ok()?),
             None => None,

@@ -207,7 +207,8 @@ impl UpstreamEvents {
 
     fn process(&mut self, read: &Bytes) {
         let Self { source, splitter, meter, inspector, pending, .. } = self;
-        let (was_done, was_committed) = (meter.done(), inspector.is_committed());
+        let was_done = meter.done();
+        let was_committed = inspector.is_committed();
         let seeks_content = !was_committed || source.as_ref().is_some_and(BodySource::awaits_content);
         inspector.seeks_content = seeks_content;
         // A slice that is held back would keep its whole read buffer alive.

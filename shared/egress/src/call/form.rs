@@ -10,7 +10,8 @@ pub(super) async fn read_fields(
     mut parser: MultipartParser,
     body: &Payload,
 ) -> Option<Vec<(String, String)>> {
-    let (mut chunks, mut parts) = (body.chunks(), Vec::new());
+    let mut chunks = body.chunks();
+    let mut parts = Vec::new();
     while !parser.is_complete() {
         parser.push(&chunks.try_next().await.ok()??);
         while let Some(item) = parser.pop().ok()? {

@@ -109,7 +109,8 @@ pub(crate) fn set_secret(headers: &mut HeaderMap, name: &str, value: String) -> 
 pub(crate) fn request_id(headers: &HeaderMap, ours: RequestId) -> Option<&str> {
     let ids = headers.iter().filter_map(|(name, value)| {
         let name = name.as_str();
-        let (rank, id) = (REQUEST_IDS.iter().position(|known| *known == name)?, value.to_str().ok()?);
+        let rank = REQUEST_IDS.iter().position(|known| *known == name)?;
+        let id = value.to_str().ok()?;
         ((1..=MAX_REQUEST_ID).contains(&id.len()) && id.parse().ok() != Some(ours)).then_some((rank, id))
     });
     ids.min_by_key(|(rank, _id)| *rank).map(|(_rank, id)| id)

@@ -48,7 +48,8 @@ impl UpstreamAttempt<'_> {
         if !is_large(self.body) {
             return Ok(with_overrides(parts, overrides));
         }
-        let (parts, overrides) = (parts.to_vec(), overrides.clone());
+        let parts = parts.to_vec();
+        let overrides = overrides.clone();
         self.shared
             .host
             .compute_for_request(move || with_overrides(&parts, &overrides))
@@ -78,10 +79,14 @@ impl UpstreamAttempt<'_> {
         };
         let mut guard = UsageGuard { usage: &mut progress.usage, read: Some(read) };
         let counters = &mut progress.unknown_counters;
-        let (shared, call, body) = (Arc::clone(self.shared), self.call.clone(), self.body.clone());
-        let (timeouts, is_retry) = (self.timeouts, self.is_retry);
-        let (instance, headers, mut found) =
-            (Arc::clone(instance), headers.clone(), std::mem::take(counters));
+        let shared = Arc::clone(self.shared);
+        let call = self.call.clone();
+        let body = self.body.clone();
+        let timeouts = self.timeouts;
+        let is_retry = self.is_retry;
+        let instance = Arc::clone(instance);
+        let headers = headers.clone();
+        let mut found = std::mem::take(counters);
         let check = move || {
             let attempt = UpstreamAttempt { shared: &shared, call: &call, body: &body, timeouts, is_retry };
             (attempt.check_response(&instance, &headers, &raw, is_transcoded, &mut found), found)
@@ -101,8 +106,11 @@ impl UpstreamAttempt<'_> {
         absolute: bool,
         span: Option<TraceContext>,
     ) -> Result<Request<()>, ExchangeError> {
-        let (host, instance, auth) = (self.shared.host.clone(), Arc::clone(permit.instance()), auth.cloned());
-        let (call, body) = (self.call.clone(), body.clone());
+        let host = self.shared.host.clone();
+        let instance = Arc::clone(permit.instance());
+        let auth = auth.cloned();
+        let call = self.call.clone();
+        let body = body.clone();
         let build = move || {
             let recipient = Recipient { instance: &instance, auth: auth.as_ref() };
             request::build(&host, recipient, &call, body.as_bytes()?, absolute, span)

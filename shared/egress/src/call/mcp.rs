@@ -159,7 +159,8 @@ impl UpstreamAttempt<'_> {
             }
         };
         let Some(credential) = credential else { return Ok(None) };
-        let (host, tls) = (&self.shared.host, self.shared.options.tls.as_ref());
+        let host = &self.shared.host;
+        let tls = self.shared.options.tls.as_ref();
         let proof = credential.authenticate(host, tls, &permit.instance().spec.origin).await;
         proof.map(Some).map_err(|why| match why {
             AccessTokenError::Rejected(_status, "invalid_client") => refusal(
@@ -189,7 +190,8 @@ impl UpstreamAttempt<'_> {
         if head.headers.get(CONTENT_ENCODING).is_some_and(|value| value != "identity") {
             return Err(ExchangeError::from_fault(UpstreamFault::Malformed));
         }
-        let (status, mut reader) = (head.status.as_u16(), BodyReader::new(source, None));
+        let status = head.status.as_u16();
+        let mut reader = BodyReader::new(source, None);
         let content = if status == 200 && starts_with(media_type(&head.headers), EVENT_STREAM) {
             let mut stream = Box::new(OpaqueStream::new(reader, None, None, None));
             stream.masker = auth

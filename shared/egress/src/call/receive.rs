@@ -56,13 +56,13 @@ impl UpstreamAttempt<'_> {
             source.permit.set_health(HealthSignal::Failed);
             return Err(ExchangeError::from_fault(UpstreamFault::Malformed));
         }
-        let (kind, upstream) = (media_type(&head.headers), &source.permit.instance().spec);
-        let (transcoder, adapted, is_events) = (
-            self.transcoder(upstream, kind),
-            upstream.adapter_for(self.call).is_some(),
-            starts_with(kind, EVENT_STREAM),
-        );
-        let (operation, stream) = (self.call.operation, self.call.stream);
+        let kind = media_type(&head.headers);
+        let upstream = &source.permit.instance().spec;
+        let transcoder = self.transcoder(upstream, kind);
+        let adapted = upstream.adapter_for(self.call).is_some();
+        let is_events = starts_with(kind, EVENT_STREAM);
+        let operation = self.call.operation;
+        let stream = self.call.stream;
         let is_streamed = |unadapted| if adapted { transcoder.is_some() } else { unadapted };
         let content = match operation {
             Operation::Realtime => ResponseContent::Opaque(Box::new(OpaqueStream::new(
@@ -113,8 +113,8 @@ impl UpstreamAttempt<'_> {
 
     /// Calls `make` with the id, creation time and model name for an adapted response.
     fn with_stamp<T>(&self, upstream: &Upstream, make: impl FnOnce(&OpenaiResponseDefaults<'_>) -> T) -> T {
-        let (id, created) =
-            (format!("chatcmpl-{}", self.call.request), self.shared.host.wall().as_millis() / 1_000);
+        let id = format!("chatcmpl-{}", self.call.request);
+        let created = self.shared.host.wall().as_millis() / 1_000;
         let matched = upstream.model.wildcard_prefix().zip(self.call.wildcard_match.as_deref());
         let matched = matched.map(|(prefix, part)| [prefix, part].concat());
         let model = matched.as_deref().unwrap_or_else(|| upstream.model.as_str());
@@ -159,7 +159,8 @@ impl UpstreamAttempt<'_> {
         let read = self.read_all(&mut reader, self.shared.options.max_reply).await;
         let BodyReader { mut source, transcoder, .. } = reader;
         progress.first_byte = source.first_byte();
-        let (instance, is_transcoded) = (source.permit.instance(), transcoder.is_some());
+        let instance = source.permit.instance();
+        let is_transcoded = transcoder.is_some();
         let checked = match read {
             Ok(raw) if raw.len() > runtime::MAX_INLINE_BYTES => {
                 Box::pin(self.check_large(instance, headers, raw, is_transcoded, progress)).await
@@ -221,7 +222,8 @@ impl UpstreamAttempt<'_> {
     /// Converts a non-streaming response of an adapted API to OpenAI's format, and validates it against the model's
     /// schema.
     fn adapt_and_validate(&self, instance: &UpstreamInstance, body: Bytes) -> Result<Bytes, ExchangeError> {
-        let (upstream, operation) = (&instance.spec, self.call.operation);
+        let upstream = &instance.spec;
+        let operation = self.call.operation;
         let body = decode_msgpack(upstream, body);
         let converted = match upstream.adapter_for(self.call) {
             Some(adapter) => self
@@ -255,7 +257,9 @@ impl UpstreamAttempt<'_> {
         mut body: Bytes,
         findings: &mut ResponseFindings,
     ) -> Result<(Bytes, Option<Usage>), ExchangeError> {
-        let (target, operation, with_usage) = (self.target(), self.call.operation, !self.call.hide_usage);
+        let target = self.target();
+        let operation = self.call.operation;
+        let with_usage = !self.call.hide_usage;
         if operation == Operation::Chat && target.is_stream(&body) {
             let joined = CharacterJoiner::default().join(&body);
             body = joined
@@ -343,7 +347,8 @@ impl UpstreamAttempt<'_> {
         let read = self.read_all(&mut reader, MAX_ERROR_BODY).await;
         let mut source = reader.source;
         let read = read.map(|body| decode_msgpack(&source.permit.instance().spec, body));
-        let (upstream_message, target) = (read.as_ref().ok(), self.target());
+        let upstream_message = read.as_ref().ok();
+        let target = self.target();
         let adapter = source.permit.instance().spec.adapter_for(self.call).cloned();
         let error = upstream_message.and_then(|body| match &adapter {
             Some(adapter) => adapter.upstream_error(body),
@@ -429,7 +434,8 @@ async fn start_events(
 
 /// Parses the tensors only if the model declares its outputs.
 fn check_tensors(upstream: &Upstream, headers: &HeaderMap, body: &Bytes) -> Result<(), ExchangeError> {
-    let (declared, is_grpc) = (&upstream.schema.outputs, upstream.dialect.is_grpc());
+    let declared = &upstream.schema.outputs;
+    let is_grpc = upstream.dialect.is_grpc();
     if !is_grpc && memchr::memmem::find(body, b"\"outputs\"").is_none() {
         return Err(ExchangeError::from_fault(UpstreamFault::Empty));
     }

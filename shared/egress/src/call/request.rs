@@ -32,7 +32,8 @@ pub(crate) fn build(
     absolute: bool,
     span: Option<TraceContext>,
 ) -> Option<Request<()>> {
-    let (upstream, mut request) = (&instance.spec, Request::new(()));
+    let upstream = &instance.spec;
+    let mut request = Request::new(());
     let (method, uri) = request_line(instance, call, auth.and_then(RequestAuth::query), absolute)?;
     let headers = request.headers_mut();
     headers.try_reserve(OWN_HEADERS + call.headers.len()).ok()?;
@@ -66,7 +67,8 @@ pub(crate) fn build(
     if let Some((name, value)) = auth.and_then(|auth| auth.header(call.dialect)) {
         headers::set_secret(headers, name, value)?;
     } else if let Some(auth) = auth {
-        let (name, target) = (upstream.origin.host_header().to_str().ok()?, uri.path_and_query()?.as_str());
+        let name = upstream.origin.host_header().to_str().ok()?;
+        let target = uri.path_and_query()?.as_str();
         let signed =
             signing::SignableRequest { method: method.as_str(), host: name, target, body, at: host.wall() };
         auth.sign(host, call.dialect, &signed, headers)?;

@@ -69,7 +69,8 @@ impl UpstreamAttempt<'_> {
         } else {
             None
         };
-        let (body, mut replaced) = (prepared.as_ref().unwrap_or(self.body), false);
+        let body = prepared.as_ref().unwrap_or(self.body);
+        let mut replaced = false;
         let is_pooled = permit.instance().spec.origin.transport().is_pooled()
             && self.call.operation != Operation::Realtime;
         loop {
@@ -95,7 +96,8 @@ impl UpstreamAttempt<'_> {
 
     /// Whether the body may have to be buffered, checked or changed.
     fn needs_preparation(&self, permit: &InstancePermit) -> bool {
-        let (instance, upstream) = (permit.instance(), &permit.instance().spec);
+        let instance = permit.instance();
+        let upstream = &permit.instance().spec;
         instance.validators.request.is_some()
             || upstream.origin.transport() != Transport::Http
             || upstream.uses_msgpack()
@@ -107,7 +109,8 @@ impl UpstreamAttempt<'_> {
 
     /// Converts the body to the instance's format and validates it against the model's schema.
     async fn prepare_body(&self, permit: &InstancePermit) -> Result<Payload, ExchangeError> {
-        let (upstream, operation) = (&permit.instance().spec, self.call.operation);
+        let upstream = &permit.instance().spec;
+        let operation = self.call.operation;
         let is_json = upstream.adapter.is_some() || (operation.uses_sse() && !operation.is_multipart());
         let validator = permit.instance().validators.request.as_ref();
         if let Some(validator) = validator
@@ -174,7 +177,8 @@ impl UpstreamAttempt<'_> {
     }
 
     pub(super) async fn buffer_body(&self) -> Result<Bytes, ExchangeError> {
-        let (options, mut pieces) = (&self.shared.options, self.body.chunks());
+        let options = &self.shared.options;
+        let mut pieces = self.body.chunks();
         let too_large = || {
             ExchangeError::without_health_signal(
                 Code::BodyTooLarge,
@@ -199,7 +203,8 @@ impl UpstreamAttempt<'_> {
             return Box::pin(self.authenticate_caller(permit, caller)).await;
         }
         let Some(credential) = permit.credential() else { return Ok(None) };
-        let (host, remaining) = (&self.shared.host, self.timeouts.deadline.since(self.now()));
+        let host = &self.shared.host;
+        let remaining = self.timeouts.deadline.since(self.now());
         let proof = host
             .timeout(
                 remaining.min(self.timeouts.first_byte),
@@ -219,7 +224,8 @@ impl UpstreamAttempt<'_> {
         let proof =
             proof.unwrap_or_else(|_elapsed| Err(AccessTokenError::unavailable("the request timed out")));
         proof.map(Some).map_err(|why| {
-            let (provider, key) = (&permit.instance().spec.name, permit.key().map(Name::as_str));
+            let provider = &permit.instance().spec.name;
+            let key = permit.key().map(Name::as_str);
             tracing::warn!(%provider, key, %why, "failed to authenticate to the upstream");
             ExchangeError::from_token_error(&why).unless_local(&self.shared.host)
         })
@@ -233,7 +239,8 @@ impl UpstreamAttempt<'_> {
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono), ExchangeError> {
-        let (instance, mut now) = (outgoing.permit.instance(), self.now());
+        let instance = outgoing.permit.instance();
+        let mut now = self.now();
         let may_reuse = !(self.is_retry && instance.had_stale_connection(now));
         let mut pooled = may_reuse
             .then(|| instance.reuse(now, self.shared.keep_alive))
@@ -251,7 +258,8 @@ impl UpstreamAttempt<'_> {
                 *timer = armed;
             }
             let (responding, progress) = {
-                let (absolute, sender) = (connection.is_shared(), (outgoing.permit, outgoing.auth));
+                let absolute = connection.is_shared();
+                let sender = (outgoing.permit, outgoing.auth);
                 let head =
                     if large::is_large(outgoing.body) && outgoing.is_signed() && attempt.capture.is_none() {
                         let signing =
@@ -344,7 +352,8 @@ impl UpstreamAttempt<'_> {
         timer: &mut DeadlineTimer,
         attempt: &mut AttemptProgress,
     ) -> Result<(Response<RawBody>, Mono), ExchangeError> {
-        let (host, tls) = (&self.shared.host, self.shared.options.tls.as_ref().map(UpstreamTls::http1_only));
+        let host = &self.shared.host;
+        let tls = self.shared.options.tls.as_ref().map(UpstreamTls::http1_only);
         let instance = outgoing.permit.instance();
         let (stream, _h2) =
             self.with_connect_timeout(instance.connect(host, tls.as_ref()), &instance.spec.name).await?;
@@ -361,12 +370,11 @@ impl UpstreamAttempt<'_> {
         outgoing: OutgoingRequest<'_>,
         attempt: &AttemptProgress,
     ) -> Result<Response<RawBody>, UpstreamFault> {
-        let (host, upstream) = (&self.shared.host, &outgoing.permit.instance().spec);
-        let (body, packed, streams) = (
-            outgoing.body.as_bytes().cloned().unwrap_or_default(),
-            upstream.uses_msgpack(),
-            upstream.streams(self.call),
-        );
+        let host = &self.shared.host;
+        let upstream = &outgoing.permit.instance().spec;
+        let body = outgoing.body.as_bytes().cloned().unwrap_or_default();
+        let packed = upstream.uses_msgpack();
+        let streams = upstream.streams(self.call);
         let socket = match upstream.origin.transport() {
             Transport::Tcp => {
                 return Ok(Response::new(tcp_zmq::feed(tcp_zmq::tcp(stream, &body).await?, packed, streams)));
@@ -431,7 +439,9 @@ impl UpstreamAttempt<'_> {
     }
 
     async fn dial(&self, permit: &InstancePermit) -> Result<UpstreamConnection, ExchangeError> {
-        let (host, tls, instance) = (&self.shared.host, self.shared.options.tls.as_ref(), permit.instance());
+        let host = &self.shared.host;
+        let tls = self.shared.options.tls.as_ref();
+        let instance = permit.instance();
         self.with_connect_timeout(instance.dial(host, tls, self.shared.keep_alive), &instance.spec.name).await
     }
 
@@ -441,7 +451,8 @@ impl UpstreamAttempt<'_> {
         connecting: impl Future<Output = Result<T, DialError>>,
         upstream: &Name,
     ) -> Result<T, ExchangeError> {
-        let (remaining, shortened) = (self.timeouts.deadline.since(self.now()), &self.call.shortened);
+        let remaining = self.timeouts.deadline.since(self.now());
+        let shortened = &self.call.shortened;
         let is_callers = shortened.connect || (shortened.total && remaining < self.timeouts.connect);
         match self.shared.host.timeout(self.timeouts.connect.min(remaining), Box::pin(connecting)).await {
             Err(_elapsed) if is_callers => Err(ExchangeError::from_fault(UpstreamFault::Deadline)),

@@ -209,7 +209,8 @@ impl MessageDraft {
 }
 
 fn list_headers(headers: &HeaderMap, is_shown: impl Fn(&str) -> bool) -> Vec<(String, String)> {
-    let (mut listed, mut bytes) = (Vec::new(), 0);
+    let mut listed = Vec::new();
+    let mut bytes = 0;
     for (name, value) in headers {
         let value = match !value.is_sensitive() && is_shown(name.as_str()) {
             true => String::from_utf8_lossy(value.as_bytes()).into_owned(),

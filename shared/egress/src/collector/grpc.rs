@@ -22,7 +22,8 @@ pub(super) fn frame(mut request: Request<Bytes>) -> Request<Bytes> {
 /// The message of a response whose trailers are among its headers. An error leaves out the collector's text, which may
 /// quote a credential.
 pub(super) fn message(response: &Response<Bytes>) -> Result<Bytes, ExportError> {
-    let (headers, body) = (response.headers(), response.body());
+    let headers = response.headers();
+    let body = response.body();
     let code = headers.get("grpc-status").map_or(Code::Unknown, |code| Code::from_bytes(code.as_bytes()));
     // These are the codes that OTLP allows a retry for. A collector that can recover from exhaustion adds details.
     let is_temporary = match code {

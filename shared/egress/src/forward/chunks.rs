@@ -160,13 +160,15 @@ mod tests {
 
     #[tokio::test]
     async fn the_gauge_follows_eviction_expiry_and_erasure_at_once() {
-        let (host, metrics) = (Host::real(), CentralMetrics::new());
+        let host = Host::real();
+        let metrics = CentralMetrics::new();
         let options = EgressOptions {
             link: metrics.link.clone(),
             retained_bytes: 10_000,
             ..EgressOptions::new("n1".parse().unwrap())
         };
-        let (chunks, tenant) = (LinkChunks::new(&host, &options), "acme".parse::<TenantName>().unwrap());
+        let chunks = LinkChunks::new(&host, &options);
+        let tenant = "acme".parse::<TenantName>().unwrap();
         chunks.set_tenants(&fixtures::catalog().tenants);
         let insert = |id: u64, len: usize| {
             chunks

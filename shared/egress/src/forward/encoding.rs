@@ -78,7 +78,8 @@ impl<'a> BlockSender<'a> {
         let referenced = self.referenced.values().sum();
         self.shared.options.link.record_request(self.len, referenced, self.sent_bytes, !resend.is_empty());
         if let Some(horizon) = horizon {
-            let (receiver, tenant) = (self.destination.clone(), self.call.tenant.clone());
+            let receiver = self.destination.clone();
+            let tenant = self.call.tenant.clone();
             self.shared.chunks.learn_and_share(ChunkNote { receiver, tenant, horizon, ids: self.ids });
         }
         Ok(None)
@@ -111,7 +112,8 @@ impl<'a> BlockSender<'a> {
         sender: &mut FrameSender,
         block: PlannedBlock<'_>,
     ) -> Result<(), MeshError> {
-        let (is_last, encoded) = (block.end() == self.len, block.encode());
+        let is_last = block.end() == self.len;
+        let encoded = block.encode();
         self.sent_bytes += encoded.len();
         sender.send_frame(FrameKind::BLOCK, encoded).await?;
         if !is_last {

@@ -160,7 +160,8 @@ impl MemoryReservation {
 
     /// Keeps the buffer of a large body for a later one.
     fn keep_spare(&self, buffer: Vec<u8>) {
-        let (budget, max_bytes) = (&self.budget.inner, self.budget.inner.limit / SPARE_DIVISOR);
+        let budget = &self.budget.inner;
+        let max_bytes = self.budget.inner.limit / SPARE_DIVISOR;
         if (MIN_SPARE_BYTES..=max_bytes).contains(&buffer.capacity()) {
             let excess = budget.spare.lock().put(buffer, max_bytes);
             drop(excess);
@@ -325,7 +326,8 @@ mod tests {
 
     #[test]
     fn a_growing_conversation_reuses_its_buffers_and_none_grows() {
-        let (budget, frame) = (MemoryBudget::new(1024 * MIB), Bytes::from(vec![0; 64 * 1024]));
+        let budget = MemoryBudget::new(1024 * MIB);
+        let frame = Bytes::from(vec![0; 64 * 1024]);
         let mut new_buffers = 0;
         for len in (530_000..1_000_000).step_by(10_000) {
             let mut body = budget.buffer();
@@ -367,7 +369,8 @@ mod tests {
         let fill = |tenant: &str| -> Vec<_> {
             std::iter::from_fn(|| room.for_tenant(&tenant.parse().unwrap()).reserve(1).ok()).collect()
         };
-        let (first, second) = (fill("first"), fill("second"));
+        let first = fill("first");
+        let second = fill("second");
         assert_eq!((first.len(), second.len()), (750, 188));
         for idle in 0..3 * MIN_TENANTS_TO_PRUNE {
             assert!(room.for_tenant(&format!("t{idle}").parse().unwrap()).reserve(1).is_ok());

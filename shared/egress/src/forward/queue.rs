@@ -87,7 +87,9 @@ impl<T, S> FairQueue<T, S> {
     /// because nothing else hands over a resource that was freed just before. Cancel safe: dropping the future dequeues
     /// the call.
     pub async fn wait(&self, waiter: QueueRequest, request: T, dispatch: impl FnOnce()) -> WaitResult<S> {
-        let (priority, until, now) = (waiter.priority, waiter.until, self.host.now());
+        let priority = waiter.priority;
+        let until = waiter.until;
+        let now = self.host.now();
         let (sender, receiver) = oneshot::channel();
         let guard = match self.enqueue(waiter, QueuedCall { request, sender }, now) {
             Ok(guard) => guard,
@@ -152,7 +154,8 @@ impl<T, S> FairQueue<T, S> {
         now: Mono,
     ) -> Result<QueueGuard<'_, T, S>, QueueFullError> {
         let mut state = self.state.lock();
-        let (shed, entered) = (state.queue.shed(&waiter, now), state.queue.enqueue(waiter, waiting, now));
+        let shed = state.queue.shed(&waiter, now);
+        let entered = state.queue.enqueue(waiter, waiting, now);
         drop(state);
         // A shed call wakes when its channel is dropped.
         self.metrics.record_shed(shed.len() + usize::from(entered.is_err()));

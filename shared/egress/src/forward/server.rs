@@ -159,8 +159,8 @@ async fn body(
     sender: &mut FrameSender,
     receiver: &mut FrameReceiver,
 ) -> Result<Result<ReceivedBody, Box<CallError>>, MeshError> {
-    let (mut body, max_len) =
-        (shared.options.bodies.for_tenant(&call.tenant).buffer(), shared.options.max_request);
+    let mut body = shared.options.bodies.for_tenant(&call.tenant).buffer();
+    let max_len = shared.options.max_request;
     let was_encoded = loop {
         let frame = receiver.recv().await?.ok_or(MeshError::Reset)?;
         let data = match frame.kind {

@@ -27,7 +27,8 @@ impl SpareBuffers {
     pub(super) fn put(&mut self, mut buffer: Vec<u8>, max_bytes: usize) -> Vec<Vec<u8>> {
         buffer.clear();
         self.0.push_back(buffer);
-        let (mut bytes, mut excess) = (self.0.iter().map(Vec::capacity).sum::<usize>(), Vec::new());
+        let mut bytes = self.0.iter().map(Vec::capacity).sum::<usize>();
+        let mut excess = Vec::new();
         while bytes > max_bytes
             && let Some(oldest) = self.0.pop_front()
         {

@@ -52,7 +52,8 @@ pub(crate) fn requested(call: &CallHead) -> Option<&str> {
 impl UpstreamInstance {
     /// `None` if the adapter is not configured.
     pub(super) fn adapter_state(&self, name: &str) -> Option<AdapterState> {
-        let (path, server) = (self.spec.lora_adapters.get(name)?, self.server().lock());
+        let path = self.spec.lora_adapters.get(name)?;
+        let server = self.server().lock();
         let known = server.adapters.known.get(name).filter(|(known, _state)| known == path);
         Some(known.map_or(AdapterState::Loading, |(_path, state)| state.clone()))
     }
@@ -75,7 +76,8 @@ impl UpstreamInstance {
 impl EgressState {
     /// Brings the server's adapters in line with the configuration.
     pub(super) async fn sync_adapters(self: Arc<Self>, member: Arc<UpstreamInstance>) {
-        let (wanted, loader) = (&member.spec.lora_adapters, AdapterLoader { shared: &self, member: &member });
+        let wanted = &member.spec.lora_adapters;
+        let loader = AdapterLoader { shared: &self, member: &member };
         match loader.list().await {
             Ok(listed) => loader.reconcile(&listed).await,
             // A busy server that misses one poll still has its adapters.
@@ -117,8 +119,8 @@ impl AdapterLoader<'_> {
     }
 
     async fn reconcile(&self, listed: &LoraAdapters) {
-        let (wanted, known) =
-            (&self.member.spec.lora_adapters, self.member.server().lock().adapters.known.clone());
+        let wanted = &self.member.spec.lora_adapters;
+        let known = self.member.server().lock().adapters.known.clone();
         let mut missing = Vec::new();
         for (name, path) in wanted.iter() {
             let state = self.member.adapter_state(name);
@@ -171,7 +173,8 @@ impl AdapterLoader<'_> {
     }
 
     async fn change(&self, action: &str, body: Value) -> Result<(), String> {
-        let (spec, adapter) = (&self.member.spec, text(&body, "lora_name").to_owned());
+        let spec = &self.member.spec;
+        let adapter = text(&body, "lora_name").to_owned();
         let prefix = if self.member.server().lock().adapters.is_sglang { "" } else { "/v1" };
         let path = format!("{prefix}/{action}_lora_adapter");
         self.shared

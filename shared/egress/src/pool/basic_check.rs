@@ -56,8 +56,8 @@ impl EgressState {
             return;
         }
         member.set_problem(ReplicaProblemKind::Probe, failure.as_ref().map(|(_outcome, why)| why.as_str()));
-        let (outcome, now) =
-            (failure.map_or(CheckOutcome::Passed, |(outcome, _why)| outcome), self.host.now());
+        let outcome = failure.map_or(CheckOutcome::Passed, |(outcome, _why)| outcome);
+        let now = self.host.now();
         if let Some(breaker) = member.balancer().lock().breaker(member.index()) {
             member.server().lock().check.record(outcome, breaker, now, jitter(now));
         }
@@ -123,7 +123,8 @@ impl EgressState {
         };
         let name = spec.upstream_model.as_str();
         let has_name = |model: &Value| {
-            let (id, aliases) = (text(model, "id"), model.get("aliases").and_then(Value::as_array));
+            let id = text(model, "id");
+            let aliases = model.get("aliases").and_then(Value::as_array);
             id == name
                 || id.strip_suffix(":latest") == Some(name)
                 || aliases.into_iter().flatten().any(|one| one == name)

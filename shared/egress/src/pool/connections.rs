@@ -71,7 +71,8 @@ impl crate::Egress {
     #[must_use]
     pub fn connect_errors(&self) -> BTreeMap<Name, String> {
         const RECENT: Duration = Duration::from_secs(300);
-        let (groups, now) = (self.shared.groups.load(), self.shared.host.now());
+        let groups = self.shared.groups.load();
+        let now = self.shared.host.now();
         let errors = groups.values().flat_map(|group| &group.instances).filter_map(|instance| {
             let (at, error) = instance.connections().lock().connect_error.clone()?;
             (now < at + RECENT).then(|| (instance.spec.name.clone(), error))
@@ -151,7 +152,8 @@ impl UpstreamInstance {
     /// Opens an idle connection in advance.
     pub(crate) async fn prewarm(&self, host: &Host, tls: Option<&UpstreamTls>) {
         let opened = host.timeout(PREWARM_TIMEOUT, self.open(host, tls, None)).await;
-        let (now, mut pool) = (host.now(), self.connections().lock());
+        let now = host.now();
+        let mut pool = self.connections().lock();
         pool.not_before = now;
         match opened {
             Ok(Ok(UpstreamConnection::Http1(mut connection))) => {

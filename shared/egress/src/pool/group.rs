@@ -108,13 +108,12 @@ impl InstanceGroup {
         now: Mono,
     ) -> Option<SlotResult> {
         let mut replicas = self.replicas.lock();
-        let (mut free, mut best, mut blocked, mut due) = (
-            SmallVec::<[_; 8]>::new(),
-            None::<Availability>,
-            None::<KeyBlock>,
-            None::<&Arc<UpstreamInstance>>,
-        );
-        let (mut slow, limits) = (None, &shared.options.limits);
+        let mut free = SmallVec::<[_; 8]>::new();
+        let mut best = None::<Availability>;
+        let mut blocked = None::<KeyBlock>;
+        let mut due = None::<&Arc<UpstreamInstance>>;
+        let mut slow = None;
+        let limits = &shared.options.limits;
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
             let has_probe = member.has_probe();
             let is_untested = !has_probe

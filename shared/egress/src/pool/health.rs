@@ -117,7 +117,8 @@ impl Egress {
     /// Returns the highest memory utilization, in percent, of each model whose replicas report it.
     #[must_use]
     pub fn replica_memory(&self) -> Vec<(ModelName, u8)> {
-        let (now, groups) = (self.shared.host.now(), self.shared.groups.load());
+        let now = self.shared.host.now();
+        let groups = self.shared.groups.load();
         let percent = |group: &InstanceGroup| group.replicas.lock().occupancy(now).memory_percent;
         groups.iter().filter_map(|(model, group)| Some((model.clone(), percent(group)?))).collect()
     }
@@ -228,7 +229,8 @@ impl EgressState {
     }
 
     fn check_health(self: &Arc<Self>, group: &InstanceGroup, member: &Arc<UpstreamInstance>, now: Mono) {
-        let (mut tasks, is_busy) = (member.health_checks().lock(), member.outstanding() > 0);
+        let mut tasks = member.health_checks().lock();
+        let is_busy = member.outstanding() > 0;
         if !tasks.probe.is_due(now) {
             return;
         }
@@ -249,7 +251,8 @@ impl EgressState {
             tasks.identify.1 = now + IDENTIFY_DELAY;
         } else if member.spec.basic_check.is_some() && tasks.identify.is_due(now) {
             let wait = member.server().lock().kind.map_or(IDENTIFY_DELAY, |_known| IDENTIFY_INTERVAL);
-            let (shared, member) = (Arc::clone(self), Arc::clone(member));
+            let shared = Arc::clone(self);
+            let member = Arc::clone(member);
             let task = self.host.spawn("egress-identify", async move { shared.identify(&member).await });
             tasks.identify = RepeatedTask(Some(task), now + wait);
         }
@@ -270,8 +273,9 @@ impl EgressState {
         let probe = member.spec.probe.as_ref()?;
         let mut replicas = group.replicas.lock();
         let ticket = replicas.probe(member.index(), Tokens(1), now)?;
-        let (shared, mut call, body) =
-            (Arc::clone(self), probe_head(&member.spec, probe), probe.body.clone());
+        let shared = Arc::clone(self);
+        let mut call = probe_head(&member.spec, probe);
+        let body = probe.body.clone();
         // An idle server may need to load its model first. At a busy one, clients are waiting for the result, so
         // shorten the timeout.
         if member.outstanding() > 0 {

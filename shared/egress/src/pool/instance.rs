@@ -299,7 +299,9 @@ impl InstancePermit {
         if !is_prompt {
             replicas.mark_non_streaming(&mut replica_ticket, now);
         }
-        let (instance, queue, shared) = (Arc::clone(instance), Arc::clone(queue), Arc::clone(shared));
+        let instance = Arc::clone(instance);
+        let queue = Arc::clone(queue);
+        let shared = Arc::clone(shared);
         Some(Box::new(Self {
             instance,
             queue,
@@ -399,10 +401,12 @@ impl InstancePermit {
         replicas: &mut ReplicaBalancer,
         now: Mono,
     ) -> Option<BreakerOutcome> {
-        let (spec, index) = (&self.instance.spec, self.instance.index());
+        let spec = &self.instance.spec;
+        let index = self.instance.index();
         let was_abandoned =
             !self.has_response && now >= self.started + Duration::from_millis(spec.serving.slow_ms.into());
-        let (failures, has_probe) = (&mut replicas.tenant_failures, self.instance.has_probe());
+        let failures = &mut replicas.tenant_failures;
+        let has_probe = self.instance.has_probe();
         match outcome {
             Some(failure @ (BreakerOutcome::Failed | BreakerOutcome::TimedOut)) => {
                 failures.record_witness(index, self.is_sent.then_some(&self.tenant));

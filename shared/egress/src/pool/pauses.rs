@@ -56,7 +56,8 @@ impl Egress {
     /// Keeps an exchange of pauses open with the node `central`, whenever this node has provider keys and a link to it.
     /// Never returns.
     pub async fn share_pauses(self, links: PeerLinks, central: Name) {
-        let (host, role) = (&self.shared.host, links.endpoint().identity().role);
+        let host = &self.shared.host;
+        let role = links.endpoint().identity().role;
         loop {
             if host.formats().supports(Feature::KeyPauses)
                 && !self.shared.accounts.load().is_empty()
@@ -124,7 +125,8 @@ impl Egress {
 
     /// Returns whether the pause was news.
     fn adopt_pause(&self, pause: &KeyPause) -> bool {
-        let (accounts, now) = (self.shared.accounts.load(), self.shared.host.now());
+        let accounts = self.shared.accounts.load();
+        let now = self.shared.host.now();
         let account = accounts.iter().find(|((_at, provider), _account)| *provider == pause.provider);
         account.is_some_and(|(_id, account)| account.adopt_pause(pause, now))
     }

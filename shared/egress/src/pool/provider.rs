@@ -235,7 +235,9 @@ impl KeyPermit {
     /// Releases the slot, updates the key's health and metrics, and tells other nodes of a new pause.
     pub(crate) fn end(&self, health: HealthSignal, now: Mono, random: u64, shared: &EgressState) {
         let cooldown = self.account.shared.state.lock().end(&self.ticket, health, now, random);
-        let (provider, key, model) = (&self.account.name, self.name(), self.ticket.model());
+        let provider = &self.account.name;
+        let key = self.name();
+        let model = self.ticket.model();
         self.count_cooldown(cooldown, &shared.options.keys);
         shared.options.keys.record_call(provider, key, result(health));
         match cooldown {

@@ -29,7 +29,8 @@ impl UpstreamInstance {
 
 impl EgressState {
     pub(super) async fn scrape(self: Arc<Self>, member: Arc<UpstreamInstance>) {
-        let (spec, calls_before) = (&member.spec, member.outstanding());
+        let spec = &member.spec;
+        let calls_before = member.outstanding();
         let (Some(root), configured) =
             (spec.origin.root(spec.serving.metrics_port), &spec.serving.metrics_path)
         else {

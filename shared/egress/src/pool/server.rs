@@ -107,7 +107,9 @@ impl UpstreamInstance {
 
     /// Sets or clears a problem, and logs its start and its end.
     pub(super) fn set_problem(&self, kind: ReplicaProblemKind, message: Option<&str>) {
-        let (model, replica, what) = (&self.spec.model, &self.spec.name, kind.describe());
+        let model = &self.spec.model;
+        let replica = &self.spec.name;
+        let what = kind.describe();
         let Some(why) = message.map(|message| message.replace(char::is_control, " ")) else {
             if self.server().lock().problems.remove(&kind).is_some() {
                 tracing::info!(%model, %replica, ?kind, "a replica's problem has ended");
@@ -166,7 +168,8 @@ impl EgressState {
         body: Option<Value>,
         timeout: Duration,
     ) -> Result<Bytes, ServerError> {
-        let (host, tls) = (&self.host, self.options.tls.as_ref());
+        let host = &self.host;
+        let tls = self.options.tls.as_ref();
         let failed = |why: &dyn std::fmt::Display| ServerError::without_response(&format!("{path}: {why}"));
         // A credential is stored for one port, and reaches no other.
         let is_own_port = origin.is_same_server(&spec.origin);
@@ -225,8 +228,8 @@ pub(super) fn text<'a>(object: &'a Value, name: &str) -> &'a str {
 }
 
 fn error_text(body: &[u8]) -> Box<str> {
-    let (json, raw) =
-        (serde_json::from_slice::<Value>(body).unwrap_or_default(), String::from_utf8_lossy(body));
+    let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
+    let raw = String::from_utf8_lossy(body);
     let places = ["/error/message", "/error", "/message", "/error_message", "/detail"];
     redact_message(places.iter().find_map(|at| json.pointer(at)?.as_str()).unwrap_or(&raw).trim())
 }

@@ -47,7 +47,8 @@ impl InstanceShares {
         tried: &'a [Name],
         now: Mono,
     ) -> (Cow<'a, [Name]>, Option<Availability>) {
-        let (mut excluded, mut best) = (Cow::Borrowed(tried), None::<Availability>);
+        let mut excluded = Cow::Borrowed(tried);
+        let mut best = None::<Availability>;
         for key in self.keys.iter().filter(|key| !tried.contains(&key.0)) {
             if let Err(refusal) = limits.check(&key_request(key, request), now) {
                 excluded.to_mut().push(key.0.clone());

@@ -48,7 +48,8 @@ impl<'a> SlotRequest<'a> {
     }
 
     pub(crate) fn may_use(self, instance: &Arc<UpstreamInstance>) -> bool {
-        let (spec, call) = (&instance.spec, self.call);
+        let spec = &instance.spec;
+        let call = self.call;
         spec.at == call.serve_at
             && spec.speaks(call)
             && spec.policy.has_tags(&call.replica_tags)
@@ -119,8 +120,8 @@ impl EgressState {
         start: Mono,
         deadline: Mono,
     ) -> SlotResult {
-        let (mut now, until) =
-            (start, (start + Duration::from_millis(call.queue_timeout_ms.into())).min(deadline));
+        let mut now = start;
+        let until = (start + Duration::from_millis(call.queue_timeout_ms.into())).min(deadline);
         loop {
             let ready = match self.acquire(call, tried, now) {
                 SlotResult::Full { .. } if call.queue_timeout_ms > 0 => {
@@ -156,7 +157,9 @@ impl EgressState {
         until: Mono,
     ) -> SlotResult {
         let Some(queue) = self.queue(&call.model) else { return SlotResult::None };
-        let (tenant, weight, priority) = (call.tenant.clone(), call.weight, call.priority);
+        let tenant = call.tenant.clone();
+        let weight = call.weight;
+        let priority = call.priority;
         let waiter = QueueRequest { tenant, weight, priority, until, resource: ResourceId::default() };
         let waiting = QueuedSlotRequest { call: call.clone(), tried: tried.clone() };
         match queue.wait(waiter, waiting, || self.dispatch_queue(&queue)).await {
@@ -174,7 +177,9 @@ impl EgressState {
             decided => Ok(decided),
         });
         let Some(retry_at) = retry_at else { return };
-        let (host, shared, queue) = (self.host.clone(), Arc::downgrade(self), Arc::clone(queue));
+        let host = self.host.clone();
+        let shared = Arc::downgrade(self);
+        let queue = Arc::clone(queue);
         drop(self.host.spawn("egress-line", async move {
             host.sleep_until(retry_at).await;
             if let Some(shared) = shared.upgrade() {

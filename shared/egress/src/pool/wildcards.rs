@@ -20,7 +20,8 @@ pub(crate) struct MatchedName(u64);
 impl MatchedName {
     /// `None` unless the call is for a wildcard model.
     pub(crate) fn of(call: &CallHead) -> Option<Self> {
-        let (part, mut hasher) = (call.wildcard_match.as_deref()?, DefaultHasher::new());
+        let part = call.wildcard_match.as_deref()?;
+        let mut hasher = DefaultHasher::new();
         (&call.model, part).hash(&mut hasher);
         Some(Self(hasher.finish()))
     }
@@ -61,7 +62,8 @@ mod tests {
 
     #[test]
     fn only_failures_of_a_name_that_was_served_count_and_the_names_are_bounded() {
-        let (names, name) = (ServedNames::default(), MatchedName(0));
+        let names = ServedNames::default();
+        let name = MatchedName(0);
         let counts = |health| names.shared_signal(name, health) == health;
         let failures = [HealthSignal::Failed, HealthSignal::AuthRejected, HealthSignal::TimedOut];
         assert_eq!(failures.map(counts), [false; 3]);

@@ -105,7 +105,8 @@ impl SharingNode {
         nodes: &(dyn Fn() -> Vec<NodeAddr> + Send + Sync),
         wake: &(dyn Fn() + Send + Sync),
     ) {
-        let (directory, started) = (links.endpoint().directory(), self.host.now());
+        let directory = links.endpoint().directory();
+        let started = self.host.now();
         while directory.stamp() == Stamp::default() && self.host.now() < started + START_PERIOD {
             self.host.sleep(START_INTERVAL).await;
         }
@@ -152,7 +153,8 @@ impl SharingNode {
     }
 
     async fn exchange(&self, peer: &NodeIdentity, (sender, receiver): (FrameSender, FrameReceiver)) {
-        let ((outbox, unsent), (open, closed)) = (mpsc::channel(MAX_UNSENT), oneshot::channel());
+        let (outbox, unsent) = mpsc::channel(MAX_UNSENT);
+        let (open, closed) = oneshot::channel();
         let guard = StreamGuard { node: self, peer: member(peer), outbox: outbox.clone() };
         self.update(|state, now| {
             state.sharing.disconnect(&guard.peer, now);

@@ -64,7 +64,8 @@ impl SharePermit {
 
     /// Whether other calls have left at least half of every request rate that nodes share.
     pub(crate) fn has_spare_requests(&self) -> bool {
-        let (state, now) = (self.node.state.lock(), self.node.host.now());
+        let state = self.node.state.lock();
+        let now = self.node.host.now();
         let ids = self.parts.iter().map(|part| &part.claim.id);
         let rates = ids.filter(|id| id.kind.period().is_some() && !id.kind.counts_tokens());
         rates
@@ -106,7 +107,8 @@ impl Drop for SharePermit {
 
 impl PermitPart {
     async fn ask(&mut self, node: &SharingNode) -> Result<(), ShareRefusal> {
-        let (kind, (sender, receiver)) = (self.claim.id.kind, oneshot::channel());
+        let kind = self.claim.id.kind;
+        let (sender, receiver) = oneshot::channel();
         node.update(|state, now| {
             let ticket = state.sharing.ask(&self.claim, now);
             state.asking.insert(ticket, (self.claim.clone(), sender));
@@ -135,7 +137,8 @@ impl PermitPart {
         {
             self.refilled_at = Some(refilled_at);
         }
-        let (kind, amount) = (self.claim.id.kind, self.claim.amount);
+        let kind = self.claim.id.kind;
+        let amount = self.claim.amount;
         let actual = used_tokens.map_or(0, |tokens| if kind.counts_tokens() { tokens } else { amount });
         match self.refilled_at {
             Some(refilled_at) => sharing.settle(&self.claim, actual, refilled_at, now),

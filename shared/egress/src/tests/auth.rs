@@ -125,10 +125,8 @@ impl AuthFixture {
         model: fn(usize) -> Step,
     ) -> Self {
         let net = MemoryNetwork::new();
-        let (issuer, model) = (
-            FakeUpstream::start(&net, issuer).await,
-            FakeUpstream::start(&net, move |nth| vec![model(nth)]).await,
-        );
+        let issuer = FakeUpstream::start(&net, issuer).await;
+        let model = FakeUpstream::start(&net, move |nth| vec![model(nth)]).await;
         let scheme = Oauth2 {
             token_url: format!("{}/token/?realm=a", issuer.url()),
             params: [].into(),

@@ -43,7 +43,8 @@ impl Setup {
             vec![Step::Wait(cost), answer]
         })
         .await;
-        let (host, mut server) = (net.host(), upstream("a", &fake));
+        let host = net.host();
+        let mut server = upstream("a", &fake);
         let egress = Egress::new(&host, options());
         adjust(&mut server);
         egress.install(vec![server]);
@@ -79,7 +80,8 @@ fn batched() -> CallHead {
 /// The vector and the usage of a call, which its body and its tail must agree on.
 async fn result(exchange: CallResult) -> (u64, Usage) {
     let (body, tail) = read(exchange.unwrap()).await;
-    let (body, usage): (Value, _) = (body.parse().unwrap(), tail.usage.unwrap());
+    let body: Value = body.parse().unwrap();
+    let usage = tail.usage.unwrap();
     assert_eq!(
         (&body["usage"]["prompt_tokens"], &body["data"][0]["index"]),
         (&json!(usage.input.0), &json!(0))
@@ -198,12 +200,14 @@ async fn batching_multiplies_the_throughput_of_a_server_with_a_fixed_cost_per_ca
 /// Runs 16 clients of 10 calls each, which start further apart than a call waits for others. Returns the time that all
 /// took, and the longest call.
 async fn staggered_clients(setup: &Setup) -> (Duration, Duration) {
-    let (host, began) = (&setup.host, setup.host.now());
+    let host = &setup.host;
+    let began = setup.host.now();
     let client = async |text: u64| {
         host.sleep(Duration::from_millis(60 * text)).await;
         let mut longest = Duration::ZERO;
         for _call in 0..10 {
-            let (call, sent) = (CallHead { queue_timeout_ms: 20_000, ..batched() }, host.now());
+            let call = CallHead { queue_timeout_ms: 20_000, ..batched() };
+            let sent = host.now();
             assert_eq!(result(setup.embed(call, text, None).await).await.0, text);
             longest = longest.max(host.now().since(sent));
         }

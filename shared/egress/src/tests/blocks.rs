@@ -19,7 +19,8 @@ async fn announce(connection: &MeshConnection, len: usize) -> (FrameSender, Fram
 
 #[tokio::test]
 async fn a_body_counts_at_its_full_length_and_reaches_no_upstream_while_a_block_is_missing() {
-    let (host, bodies) = (Host::real(), MemoryBudget::new(1 << 20));
+    let host = Host::real();
+    let bodies = MemoryBudget::new(1 << 20);
     let serving = Egress::new(&host, EgressOptions { bodies: bodies.clone(), ..options() });
     let connection = reached(&host, &serving).await;
     for (len, code) in [(usize::MAX, Code::BodyTooLarge), (2 << 20, Code::ModelOverloaded)] {

@@ -103,7 +103,8 @@ async fn a_long_body_is_cut_without_exposing_the_start_of_a_secret() {
 async fn a_capture_ends_by_its_count_its_time_or_a_command_and_expires_by_itself() {
     let net = MemoryNetwork::new();
     let fake = FakeUpstream::start(&net, |_nth| vec![ok(ANSWER)]).await;
-    let (host, egress) = (net.host(), egress(&net.host(), &[&fake]));
+    let host = net.host();
+    let egress = egress(&net.host(), &[&fake]);
     let state = || {
         let captures = run(&egress, &CaptureCommand::List).captures;
         captures.first().map(|(_spec, progress)| (progress.recording, progress.exchanges, progress.skipped))

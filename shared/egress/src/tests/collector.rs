@@ -59,7 +59,8 @@ async fn only_temporary_statuses_allow_a_retry() {
 
 #[tokio::test]
 async fn an_unusable_file_or_variable_is_named_without_its_content() {
-    let (host, dir) = (network::MemoryNetwork::new().host(), tempfile::tempdir().unwrap());
+    let host = network::MemoryNetwork::new().host();
+    let dir = tempfile::tempdir().unwrap();
     let header_files = [("authorization".to_owned(), dir.path().join("absent"))].into();
     let missing = CollectorConfig { header_files, ..config("http://127.0.0.1:4318") };
     let error = collector_transport(&host, &missing).await.err().unwrap().to_string();

@@ -24,11 +24,13 @@ fn repeated(text: &str) -> Vec<Step> {
 async fn serve(dialect: Dialect, steps: Vec<Step>) -> (Option<String>, CallTail, u128) {
     let net = network::MemoryNetwork::new();
     let fake = FakeUpstream::start(&net, move |_request| [vec![sent(STREAM)], steps.clone()].concat()).await;
-    let (host, adapter) = (net.host(), dialect::ApiAdapter::for_dialect(dialect, None));
+    let host = net.host();
+    let adapter = dialect::ApiAdapter::for_dialect(dialect, None);
     let egress = Egress::new(&host, options());
     egress.install(vec![Upstream { dialect, adapter, ..upstream("a", &fake) }]);
     let timeouts = Timeouts { first_byte_ms: 1_000, idle_ms: 500, ..Timeouts::default() };
-    let (head, begun) = (CallHead { dialect, timeouts, ..call(true) }, host.now());
+    let head = CallHead { dialect, timeouts, ..call(true) };
+    let begun = host.now();
     let (body, tail) = match egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await {
         Ok(reply) => {
             let (body, tail) = read(reply).await;
@@ -126,7 +128,9 @@ async fn a_client_that_leaves_during_the_preamble_is_settled_by_its_usage() {
     let net = network::MemoryNetwork::new();
     let fake =
         FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(MESSAGE_START), Step::Hang]).await;
-    let (host, dialect, mut progress) = (net.host(), Dialect::Anthropic, CallProgress::Unknown);
+    let host = net.host();
+    let dialect = Dialect::Anthropic;
+    let mut progress = CallProgress::Unknown;
     let egress = Egress::new(&host, options());
     egress.install(vec![Upstream { dialect, ..upstream("a", &fake) }]);
     let serving =
@@ -142,7 +146,9 @@ async fn a_providers_attempt_with_usage_goes_back_to_the_edge_before_another_key
     let net = network::MemoryNetwork::new();
     let fake =
         FakeUpstream::start(&net, |_request| vec![sent(STREAM), chunk(MESSAGE_START), chunk(limited)]).await;
-    let (at, dialect, keys) = (ServeAt::Provider, Dialect::Anthropic, vec![key("one", 1), key("two", 1)]);
+    let at = ServeAt::Provider;
+    let dialect = Dialect::Anthropic;
+    let keys = vec![key("one", 1), key("two", 1)];
     let egress = Egress::new(&net.host(), options());
     egress.install(vec![Upstream { at, dialect, keys, ..upstream("a", &fake) }]);
     let head = CallHead { serve_at: at, dialect, ..call(true) };

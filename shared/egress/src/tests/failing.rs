@@ -107,10 +107,8 @@ async fn a_full_context_keeps_the_upstreams_words() {
 async fn a_wait_that_upstreams_ask_for_is_told() {
     let net = network::MemoryNetwork::new();
     let slow = |wait: &'static str| move |_request| vec![with_status("429 Slow", wait, "{}")];
-    let (first, second) = (
-        FakeUpstream::start(&net, slow("retry-after: 30\r\n")).await,
-        FakeUpstream::start(&net, slow("retry-after: 20\r\n")).await,
-    );
+    let first = FakeUpstream::start(&net, slow("retry-after: 30\r\n")).await;
+    let second = FakeUpstream::start(&net, slow("retry-after: 20\r\n")).await;
     let egress = egress(&net.host(), &[&first, &second]);
     let failure = ask(&egress, false).await.unwrap_err().failure;
     assert_eq!((failure.code, failure.retry_after_ms), (Code::UpstreamRateLimited, Some(20_000)));

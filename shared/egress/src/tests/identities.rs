@@ -37,7 +37,8 @@ impl Fixture {
     /// In `variables`, `URL` and `HOST` stand for the identity endpoint and `DIR` for a directory with a file `token`.
     /// The endpoint gives `responses` in turn and repeats the last.
     async fn start(identity: CloudIdentity, variables: &[(&str, &str)], responses: Vec<Step>) -> Self {
-        let (net, dir) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+        let net = MemoryNetwork::new();
+        let dir = tempfile::tempdir().unwrap();
         let cloud =
             FakeUpstream::start(&net, move |nth| vec![responses[nth.min(responses.len() - 1)].clone()]).await;
         let model = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;

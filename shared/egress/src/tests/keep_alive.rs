@@ -68,7 +68,8 @@ async fn a_request_that_a_provider_may_have_worked_on_is_not_sent_again_unseen()
 async fn a_tool_call_avoids_a_connection_that_its_server_may_be_closing() {
     let net = network::MemoryNetwork::new();
     let fake = FakeUpstream::start(&net, |_request| vec![ok("{}")]).await;
-    let (egress, dialect) = (Egress::new(&net.host(), options()), Dialect::Mcp);
+    let egress = Egress::new(&net.host(), options());
+    let dialect = Dialect::Mcp;
     let mut server = Upstream { dialect, ..upstream("a", &fake) };
     server.request.paths.insert("mcp".to_owned(), "/mcp".to_owned());
     egress.install(vec![server]);

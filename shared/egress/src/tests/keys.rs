@@ -271,7 +271,8 @@ async fn a_key_with_nothing_left_is_not_asked_before_its_limit_is_whole_again() 
     }
     assert_eq!(served, ["sk-spent", "sk-good", "sk-good", "sk-good"]);
     let states = egress.keys();
-    let (spent, good) = (&state(&states, "sk-spent").models[0], &state(&states, "sk-good").models[0]);
+    let spent = &state(&states, "sk-spent").models[0];
+    let good = &state(&states, "sk-good").models[0];
     assert_eq!((spent.requests, good.requests, good.exhausted), (Some(0), Some(59), None));
     assert!(spent.exhausted.is_some_and(|left| left > Duration::from_secs(59)));
     assert_eq!(ask_broken(&egress).await.unwrap().provider_key, Some(node("sk-spent")));

@@ -40,11 +40,13 @@ pub(super) async fn reached(host: &Host, serving: &Egress) -> MeshConnection {
 async fn reached_on(host: &Host, far: &Host, serving: &Egress) -> MeshConnection {
     let [near, far] = pair(host, far);
     let at = far.local_addr().unwrap();
-    let (answering, spawner) = (serving.clone(), host.clone());
+    let answering = serving.clone();
+    let spawner = host.clone();
     drop(host.spawn("serving", async move {
         let connection = far.accept().await.unwrap();
         while let Ok((StreamPurpose::Call, sender, receiver)) = connection.accept_stream().await {
-            let (egress, connection) = (answering.clone(), connection.clone());
+            let egress = answering.clone();
+            let connection = connection.clone();
             drop(spawner.spawn("call", async move {
                 crate::serve_forwarded(&egress, &connection, sender, receiver).await
             }));
@@ -92,7 +94,8 @@ async fn calls_beyond_the_window_wait_until_the_peer_starts_earlier_ones() {
     )
     .await;
     let (connection, _serving) = connected(&host, &fake).await;
-    let (near, mut head) = (Egress::new(&host, options()), call(false));
+    let near = Egress::new(&host, options());
+    let mut head = call(false);
     let try_enter =
         || futures_util::FutureExt::now_or_never(near.enter_window(&connection, &mut call(false)));
     assert!((0..1_000).all(|_nth| matches!(try_enter(), Some(Ok(None)))), "an older peer confirms nothing");
@@ -127,14 +130,19 @@ async fn a_pause_that_one_edge_is_asked_for_reaches_central_and_the_other_edges(
     let limiting = |_request| vec![with_status("429 Slow", "retry-after: 50\r\n", "{}")];
     let fake = FakeUpstream::start_on(&host, limiting).await;
     let authority = pki::create_authority(&host, &node("test"), DAY).unwrap();
-    let (hub, central) = (endpoint(&host, &authority, "central/eu/c1"), egress(&host, &[&fake]));
-    let (edges, mut exchanges) = ([(); 2].map(|()| egress(&host, &[&fake])), Vec::new());
+    let hub = endpoint(&host, &authority, "central/eu/c1");
+    let central = egress(&host, &[&fake]);
+    let edges = [(); 2].map(|()| egress(&host, &[&fake]));
+    let mut exchanges = Vec::new();
     for (edge, name) in edges.iter().zip(["edge/eu/e1", "edge/us/e2"]) {
-        let (near, expect) = (endpoint(&host, &authority, name), ExpectedPeer::role(base::Role::Central));
+        let near = endpoint(&host, &authority, name);
+        let expect = ExpectedPeer::role(base::Role::Central);
         let dialling = near.connect(hub.local_addr().unwrap(), &expect, ConnectionPurpose::Calls);
         let (dialled, accepted) = futures_util::future::join(dialling, hub.accept()).await;
-        let (dialled, accepted, edge, central) =
-            (dialled.unwrap(), accepted.unwrap(), edge.clone(), central.clone());
+        let dialled = dialled.unwrap();
+        let accepted = accepted.unwrap();
+        let edge = edge.clone();
+        let central = central.clone();
         exchanges.push(host.spawn("edge", async move {
             let _endpoint = near;
             let stream = dialled.open(StreamPurpose::KeyPauses(base::Only(()))).await?;
@@ -166,7 +174,8 @@ async fn a_pause_that_one_edge_is_asked_for_reaches_central_and_the_other_edges(
 async fn a_node_that_closes_as_soon_as_it_has_answered_loses_nothing_of_the_answer() {
     let host = Host::real();
     let fake = FakeUpstream::start_on(&host, |_request| healthy_stream()).await;
-    let ([near, far], serving) = (pair(&host, &host), egress(&host, &[&fake]));
+    let [near, far] = pair(&host, &host);
+    let serving = egress(&host, &[&fake]);
     let at = far.local_addr().unwrap();
     let draining = host.spawn("serving", async move {
         let connection = far.accept().await.unwrap();
@@ -230,7 +239,8 @@ async fn a_node_without_room_for_a_body_or_an_answer_says_so_and_has_room_again(
         (BODY.len(), ANSWER.len() - 1, Some(Code::Overloaded)),
         (BODY.len(), ANSWER.len(), None),
     ] {
-        let (bodies, answers) = (MemoryBudget::new(bodies), MemoryBudget::new(answers));
+        let bodies = MemoryBudget::new(bodies);
+        let answers = MemoryBudget::new(answers);
         let serving = Egress::new(
             &host,
             EgressOptions { bodies: bodies.clone(), responses: answers.clone(), ..options() },
@@ -335,10 +345,12 @@ async fn the_other_node_says_how_far_a_call_came_that_was_left_in_its_line_or_be
 #[tokio::test]
 async fn a_node_that_says_nothing_leaves_it_open_how_far_a_call_came() {
     let host = Host::real();
-    let ([near, far], expect) = (pair(&host, &host), ExpectedPeer::role(base::Role::Edge));
+    let [near, far] = pair(&host, &host);
+    let expect = ExpectedPeer::role(base::Role::Edge);
     let at = far.local_addr().unwrap();
     let (connection, other) = tokio::join!(near.connect(at, &expect, ConnectionPurpose::Calls), far.accept());
-    let (connection, other) = (connection.unwrap(), other.unwrap());
+    let connection = connection.unwrap();
+    let other = other.unwrap();
     let read = AtomicU64::new(0);
     // Drops the stream once it is reset, as older releases do.
     let older = async {
@@ -368,7 +380,8 @@ async fn leave(
     queue_timeout_ms: u32,
     then: impl Fn() -> bool,
 ) -> CallProgress {
-    let (egress, mut left) = (Egress::new(host, options()), CallProgress::not_started());
+    let egress = Egress::new(host, options());
+    let mut left = CallProgress::not_started();
     let head = CallHead { queue_timeout_ms, ..call(true) };
     let forwarded =
         egress.forward(connection, head, Bytes::from_static(BODY.as_bytes()).into(), Some(&mut left));
@@ -415,10 +428,12 @@ async fn leaving_after_the_finish_still_learns_what_was_used() {
 #[tokio::test]
 async fn leaving_a_stream_at_a_node_that_sends_no_tail_ends_without_usage() {
     let host = Host::real();
-    let ([near, far], expect) = (pair(&host, &host), ExpectedPeer::role(base::Role::Edge));
+    let [near, far] = pair(&host, &host);
+    let expect = ExpectedPeer::role(base::Role::Edge);
     let at = far.local_addr().unwrap();
     let (connection, other) = tokio::join!(near.connect(at, &expect, ConnectionPurpose::Calls), far.accept());
-    let (connection, other) = (connection.unwrap(), other.unwrap());
+    let connection = connection.unwrap();
+    let other = other.unwrap();
     // Drops the stream once it is reset, as the first release does.
     let older = async {
         let (_opening, mut sender, mut receiver) = other.accept_stream().await.unwrap();

@@ -53,10 +53,13 @@ impl Fixture {
     /// The server allows `streams` per connection, and answers after `delay`.
     async fn start(streams: u32, delay: Duration) -> Self {
         let net = network::MemoryNetwork::new();
-        let (host, server) = (net.host(), Arc::new(Server::default()));
+        let host = net.host();
+        let server = Arc::new(Server::default());
         let (http, authority) = secured::tls_options(&host, "h2");
         let http = HttpOptions { allows_http2: true, max_streams: Some(streams), ..http };
-        let (own, clock, state) = (host.clone(), host.clone(), Arc::clone(&server));
+        let own = host.clone();
+        let clock = host.clone();
+        let state = Arc::clone(&server);
         let handler =
             Handler::new(move |_request| clock.sleep(delay).map(|()| Ok(Response::new(body::full(ANSWER)))));
         let serve = move |stream| {
@@ -75,7 +78,8 @@ impl Fixture {
 
     /// Makes a call that waits `patience` for its response, and returns how long it took.
     async fn call(&self, patience: Duration) -> Result<Duration, Code> {
-        let (begun, mut head) = (self.host.now(), call(false));
+        let begun = self.host.now();
+        let mut head = call(false);
         head.timeouts.total_ms = patience.as_millis().try_into().unwrap();
         let reply = self.egress.serve(head, Bytes::from_static(BODY.as_bytes()).into(), None).await;
         assert_eq!(read(reply.map_err(|failed| failed.failure.code)?).await.0, ANSWER);

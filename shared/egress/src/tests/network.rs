@@ -165,7 +165,8 @@ impl FakeUpstream {
 
     async fn start_with(host: &Host, script: Script) -> Self {
         let seen: Arc<ServerLog> = Arc::default();
-        let (log, own) = (Arc::clone(&seen), host.clone());
+        let log = Arc::clone(&seen);
+        let own = host.clone();
         let serve = move |stream| follow(own.clone(), stream, Arc::clone(&log), Arc::clone(&script)).boxed();
         Self {
             server: TestServer::per_connection(host, listen(host).await, Box::new(serve)).detached(),

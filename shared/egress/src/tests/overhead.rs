@@ -33,7 +33,8 @@ async fn a_call_has_its_own_deadline_on_a_connection_that_kept_a_timer() {
         let net = network::MemoryNetwork::new();
         let delayed =
             |request| vec![Step::Wait(Duration::from_secs(if request == 0 { 1 } else { 60 })), ok(ANSWER)];
-        let (fake, host) = (FakeUpstream::start(&net, delayed).await, net.host());
+        let fake = FakeUpstream::start(&net, delayed).await;
+        let host = net.host();
         let egress = egress(&host, &[&fake]);
         let ask = |total_ms| {
             let mut head = call(false);

@@ -41,7 +41,8 @@ impl Pair {
     async fn calls(&self, number: usize) -> usize {
         let calls: Vec<_> = (0..number)
             .map(|_call| {
-                let (host, egress) = (self.host.clone(), self.egress.clone());
+                let host = self.host.clone();
+                let egress = self.egress.clone();
                 self.host.spawn("call", async move {
                     let answered = host.timeout(Duration::from_millis(50), ask(&egress, false)).await;
                     answered.is_ok_and(|exchange| exchange.is_ok())
@@ -105,7 +106,8 @@ async fn a_caller_that_leaves_while_it_finds_out_lets_the_next_find_out() {
 
 /// A server with a health check, whose behaviour the test controls.
 async fn probed() -> (Host, FakeUpstream, Egress, Arc<Lock<Vec<Step>>>) {
-    let (net, does) = (network::MemoryNetwork::new(), Arc::new(Lock::new(vec![ok(ANSWER)])));
+    let net = network::MemoryNetwork::new();
+    let does = Arc::new(Lock::new(vec![ok(ANSWER)]));
     let shown = Arc::clone(&does);
     let fake = FakeUpstream::start(&net, move |_request| shown.lock().clone()).await;
     let egress = egress(&net.host(), &[]);

@@ -28,7 +28,9 @@ impl FakeProxy {
     async fn start(host: &Host, response: &str, tls: Option<TlsAcceptor>) -> Self {
         let listener = host.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
         let proxy = Self { address: listener.local_addr().unwrap().to_string(), requests: Arc::default() };
-        let (own, requests, response) = (host.clone(), Arc::clone(&proxy.requests), response.to_owned());
+        let own = host.clone();
+        let requests = Arc::clone(&proxy.requests);
+        let response = response.to_owned();
         drop(host.spawn("proxy", async move {
             while let Ok((mut near, _peer)) = listener.accept().await {
                 if let Some(tls) = &tls {
@@ -77,7 +79,8 @@ async fn model(net: &MemoryNetwork) -> FakeUpstream {
 #[tokio::test(start_paused = true)]
 async fn calls_and_token_requests_share_the_proxy_and_only_it_sees_its_password() {
     let net = MemoryNetwork::new();
-    let (fake, proxy) = (model(&net).await, FakeProxy::start(&net.host(), ESTABLISHED, None).await);
+    let fake = model(&net).await;
+    let proxy = FakeProxy::start(&net.host(), ESTABLISHED, None).await;
     let issuer = FakeUpstream::start(&net, |_request| vec![ok(r#"{"access_token":"t"}"#)]).await;
     let scheme = Oauth2 { token_url: remote(&issuer), params: [].into(), client_auth: ClientAuth::Post };
     let keys =
@@ -101,10 +104,8 @@ async fn tls_is_end_to_end_through_a_tls_proxy_and_trusts_the_systems_store() {
     let net = MemoryNetwork::new();
     let server = secured::secured(&net.host(), "h2", http::Version::HTTP_2).await;
     let (http, authority) = secured::tls_options(&net.host(), "http/1.1");
-    let (unused, proxy) = (
-        model(&net).await,
-        FakeProxy::start(&net.host(), ESTABLISHED, http.tls.map(TlsAcceptor::from)).await,
-    );
+    let unused = model(&net).await;
+    let proxy = FakeProxy::start(&net.host(), ESTABLISHED, http.tls.map(TlsAcceptor::from)).await;
     let store = [&authority, &server.authority].map(|pem| {
         use rustls_pki_types::pem::PemObject as _;
         Bytes::from(rustls_pki_types::CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec())
@@ -129,7 +130,8 @@ async fn tls_is_end_to_end_through_a_tls_proxy_and_trusts_the_systems_store() {
 #[tokio::test(start_paused = true)]
 async fn a_providers_proxy_overrides_the_environment_and_gets_only_its_own_password() {
     let net = MemoryNetwork::new();
-    let (fake, host) = (model(&net).await, net.host());
+    let fake = model(&net).await;
+    let host = net.host();
     let mut proxies = Vec::new();
     for _proxy in 0..3 {
         proxies.push(FakeProxy::start(&host, ESTABLISHED, None).await);
@@ -163,7 +165,8 @@ async fn a_refusal_by_the_proxy_is_explained_and_does_not_suspend_the_key() {
         ("http", &endless, "could not be reached"),
     ] {
         let net = MemoryNetwork::new();
-        let (fake, proxy) = (model(&net).await, FakeProxy::start(&net.host(), response, None).await);
+        let fake = model(&net).await;
+        let proxy = FakeProxy::start(&net.host(), response, None).await;
         let environment = Environment::new([("ALL_PROXY", format!("{USER_INFO}{}", proxy.address))]);
         let url = remote(&fake).replace("http", scheme);
         let egress = egress_in(&net, environment, provider(&fake, &url, ProxyChoice::Environment));
@@ -179,7 +182,8 @@ async fn a_refusal_by_the_proxy_is_explained_and_does_not_suspend_the_key() {
 #[tokio::test(start_paused = true)]
 async fn an_unusable_proxy_variable_fails_the_call_instead_of_being_bypassed() {
     let net = MemoryNetwork::new();
-    let (fake, environment) = (model(&net).await, Environment::new([("ALL_PROXY", "socks5://proxy:1080")]));
+    let fake = model(&net).await;
+    let environment = Environment::new([("ALL_PROXY", "socks5://proxy:1080")]);
     let egress = egress_in(&net, environment, provider(&fake, &remote(&fake), ProxyChoice::Environment));
     let failed = ask(&egress, false).await.unwrap_err();
     assert!(format!("{failed:?}").contains("ALL_PROXY is not a proxy URL"), "{failed:?}");
@@ -189,8 +193,8 @@ async fn an_unusable_proxy_variable_fails_the_call_instead_of_being_bypassed() {
 #[tokio::test(start_paused = true)]
 async fn pre_warming_does_not_keep_sending_a_refused_password() {
     let net = MemoryNetwork::new();
-    let (fake, proxy) =
-        (model(&net).await, FakeProxy::start(&net.host(), "HTTP/1.1 407 No\r\n\r\n", None).await);
+    let fake = model(&net).await;
+    let proxy = FakeProxy::start(&net.host(), "HTTP/1.1 407 No\r\n\r\n", None).await;
     let egress = Egress::new(&net.host(), EgressOptions { min_idle: 1, ..options() });
     egress.install(vec![provider(
         &fake,
@@ -209,8 +213,10 @@ fn client_behind(net: &MemoryNetwork, proxy: &str) -> HttpClient {
 #[tokio::test(start_paused = true)]
 async fn an_auxiliary_call_uses_the_proxy_by_default_and_its_errors_name_both_servers_but_no_secret() {
     let net = MemoryNetwork::new();
-    let (fake, proxy) = (model(&net).await, FakeProxy::start(&net.host(), ESTABLISHED, None).await);
-    let (client, url) = (client_behind(&net, &proxy.address), format!("{}/secret?a=b", remote(&fake)));
+    let fake = model(&net).await;
+    let proxy = FakeProxy::start(&net.host(), ESTABLISHED, None).await;
+    let client = client_behind(&net, &proxy.address);
+    let url = format!("{}/secret?a=b", remote(&fake));
     assert_eq!(client.get(&url).bearer("t\n").success().await.unwrap(), ANSWER);
     assert_eq!(client.get(&url).proxy(ProxyChoice::Direct).success().await.unwrap(), ANSWER);
     assert_eq!(proxy.requests().len(), 1);
@@ -258,7 +264,8 @@ async fn a_proxy_that_refuses_a_tunnel_forwards_a_cleartext_call() {
 #[tokio::test(start_paused = true)]
 async fn only_a_client_for_internal_servers_reaches_them_without_the_proxy() {
     let net = MemoryNetwork::new();
-    let (fake, proxy) = (model(&net).await, FakeProxy::start(&net.host(), ESTABLISHED, None).await);
+    let fake = model(&net).await;
+    let proxy = FakeProxy::start(&net.host(), ESTABLISHED, None).await;
     let plain = client_behind(&net, &proxy.address);
     let client = plain.clone().direct_if_internal();
     let url = |name: &str| fake.url().replace("127.0.0.1", name);

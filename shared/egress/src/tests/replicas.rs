@@ -24,7 +24,8 @@ async fn endless(net: &network::MemoryNetwork) -> FakeUpstream {
 
 /// Starts a call that may queue. It is queued when this returns.
 async fn queued(net: &network::MemoryNetwork, egress: &Egress, head: CallHead) -> runtime::Task<CallResult> {
-    let (egress, head) = (egress.clone(), CallHead { queue_timeout_ms: 60_000, ..head });
+    let egress = egress.clone();
+    let head = CallHead { queue_timeout_ms: 60_000, ..head };
     let task = net.host().spawn("waits", async move { serve(&egress, head).await });
     net.host().sleep(Duration::from_millis(1)).await;
     task
@@ -49,7 +50,8 @@ async fn a_call_is_neither_sent_nor_retried_at_a_replica_without_its_tags() {
 #[tokio::test(start_paused = true)]
 async fn calls_that_wait_for_a_tag_do_not_block_the_other_replicas() {
     let net = network::MemoryNetwork::new();
-    let (busy, idle) = (endless(&net).await, endless(&net).await);
+    let busy = endless(&net).await;
+    let idle = endless(&net).await;
     let egress = Egress::new(&net.host(), options());
     egress.install(vec![
         Upstream { limits: at_once(Some(1)), ..tagged("a", &busy, "h100") },
@@ -68,7 +70,8 @@ async fn calls_that_wait_for_a_tag_do_not_block_the_other_replicas() {
 #[tokio::test(start_paused = true)]
 async fn a_standby_takes_the_streams_beyond_a_replicas_limit() {
     let net = network::MemoryNetwork::new();
-    let (regular, standby) = (endless(&net).await, endless(&net).await);
+    let regular = endless(&net).await;
+    let standby = endless(&net).await;
     let egress = Egress::new(&net.host(), options());
     let policy = Arc::new(ReplicaPolicy { standby: true, ..ReplicaPolicy::default() });
     let limits = UpstreamLimits { streams: Some(2), ..UpstreamLimits::default() };
@@ -77,7 +80,8 @@ async fn a_standby_takes_the_streams_beyond_a_replicas_limit() {
         Upstream { limits, ..upstream("b", &regular) },
     ]);
     let counts = || (regular.requests().len(), standby.requests().len());
-    let (first, _second) = (ask(&egress, true).await.unwrap(), ask(&egress, true).await.unwrap());
+    let first = ask(&egress, true).await.unwrap();
+    let _second = ask(&egress, true).await.unwrap();
     assert_eq!(counts(), (2, 0));
     let _third = ask(&egress, true).await.unwrap();
     assert_eq!(counts(), (2, 1));
@@ -90,7 +94,8 @@ async fn a_standby_takes_the_streams_beyond_a_replicas_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_models_queue_depth_applies_and_can_be_changed() {
     let net = network::MemoryNetwork::new();
-    let (fake, egress) = (endless(&net).await, Egress::new(&net.host(), options()));
+    let fake = endless(&net).await;
+    let egress = Egress::new(&net.host(), options());
     let install = |depth| {
         let queue = QueueSettings { depth: Some(depth), ..QueueSettings::default() };
         egress.install(vec![Upstream { limits: at_once(Some(1)), queue, ..upstream("a", &fake) }]);
@@ -110,7 +115,8 @@ async fn a_models_queue_depth_applies_and_can_be_changed() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_does_not_queue_for_a_daily_limit() {
     let net = network::MemoryNetwork::new();
-    let (fake, egress) = (endless(&net).await, Egress::new(&net.host(), options()));
+    let fake = endless(&net).await;
+    let egress = Egress::new(&net.host(), options());
     let limits = UpstreamLimits { tokens_per_day: Some(100), ..UpstreamLimits::default() };
     egress.install(vec![Upstream { limits, ..upstream("a", &fake) }]);
     let _held = ask(&egress, true).await.unwrap();

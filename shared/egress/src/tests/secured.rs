@@ -36,7 +36,8 @@ pub(super) fn tls_options(host: &Host, protocol: &str) -> (HttpOptions, String) 
 
 /// Starts a TLS server that resets the second stream of a connection with `reason`.
 async fn resetting(host: &Host, protocol: &str, version: Version, reason: Option<h2::Reason>) -> TlsServer {
-    let ((options, authority), own) = (tls_options(host, protocol), host.clone());
+    let (options, authority) = tls_options(host, protocol);
+    let own = host.clone();
     let serve = move |stream| {
         let requests = AtomicUsize::new(0);
         let handler = Handler::new(move |request| {
@@ -67,7 +68,9 @@ async fn hops_of_two(server: &TlsServer, host: &Host, trusted: &str) -> Result<u
     let egress = Egress::new(host, EgressOptions { tls, ..options() });
     let origin = server.url.parse().unwrap();
 
-    let (at, model, name) = (ServeAt::Replicas, "m".parse().unwrap(), node("a"));
+    let at = ServeAt::Replicas;
+    let model = "m".parse().unwrap();
+    let name = node("a");
     egress.install(vec![Upstream {
         at,
         model,

@@ -152,7 +152,9 @@ struct Pool {
 
 impl Pool {
     async fn start(count: usize, adjust: impl Fn(&mut Upstream)) -> Self {
-        let (net, mut servers, mut specs) = (network::MemoryNetwork::new(), Vec::new(), Vec::new());
+        let net = network::MemoryNetwork::new();
+        let mut servers = Vec::new();
+        let mut specs = Vec::new();
         for number in 0..count {
             let routes: Routes =
                 Arc::new(Lock::new(vec![("", with_status("404 Not Found", "", "")), (CHAT, ok(ANSWER))]));

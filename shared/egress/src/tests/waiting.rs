@@ -29,7 +29,8 @@ async fn waits(
     egress: &Egress,
     queue_timeout_ms: u32,
 ) -> runtime::Task<CallResult> {
-    let (egress, head) = (egress.clone(), CallHead { queue_timeout_ms, ..call(true) });
+    let egress = egress.clone();
+    let head = CallHead { queue_timeout_ms, ..call(true) };
     let task = net
         .host()
         .spawn("waits", async move { egress.serve(head, Bytes::from_static(b"{}").into(), None).await });
@@ -100,8 +101,8 @@ async fn who_leaves_the_line_has_reached_what_was_tried_before_it_and_no_more() 
     for tried in [false, true] {
         let full = Upstream { limits: at_once(Some(1)), ..upstream("a", &full) };
         egress.install([full].into_iter().chain(tried.then(|| upstream("b", &bad))).collect());
-        let (head, mut left) =
-            (CallHead { queue_timeout_ms: 60_000, ..call(true) }, CallProgress::not_started());
+        let head = CallHead { queue_timeout_ms: 60_000, ..call(true) };
+        let mut left = CallProgress::not_started();
         let waiting = egress.serve(head, Bytes::from_static(b"{}").into(), Some(&mut left));
         net.host().timeout(Duration::from_millis(50), waiting).await.unwrap_err();
         let tail = told(left);
@@ -124,10 +125,8 @@ async fn more_room_is_noticed_without_a_call_that_ends() {
 #[tokio::test(start_paused = true)]
 async fn an_instance_over_its_rate_is_passed_over_and_else_waited_for_until_the_rate_lets_the_call_pass() {
     let net = network::MemoryNetwork::new();
-    let (slow, other) = (
-        FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await,
-        FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await,
-    );
+    let slow = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
+    let other = FakeUpstream::start(&net, |_request| vec![ok(ANSWER)]).await;
     let egress = Egress::new(&net.host(), options());
     // Each call reserves 100 tokens and uses 11.
     let limits =
@@ -163,7 +162,9 @@ async fn passes_by(
     head: CallHead,
     served: &Served,
 ) -> runtime::AbortOnDrop<()> {
-    let (egress, served, who) = (egress.clone(), Arc::clone(served), head.key.to_string());
+    let egress = egress.clone();
+    let served = Arc::clone(served);
+    let who = head.key.to_string();
     let task = net.host().spawn("passes by", async move {
         let answered = egress.serve(head, Bytes::from_static(b"{}").into(), None).await;
         if answered.is_ok() {
@@ -177,7 +178,8 @@ async fn passes_by(
 type Served = Arc<runtime::Lock<Vec<String>>>;
 
 fn patient(tenant: &str, who: &str, priority: Priority) -> CallHead {
-    let (tenant, key) = (tenant.parse().unwrap(), who.parse().unwrap());
+    let tenant = tenant.parse().unwrap();
+    let key = who.parse().unwrap();
     CallHead { tenant, key, priority, queue_timeout_ms: 60_000, ..call(true) }
 }
 
@@ -207,8 +209,10 @@ async fn no_place_is_lost_however_calls_leave() {
     for pattern in 0..3usize.pow(6) {
         let net = network::MemoryNetwork::new();
         let (_fake, egress, held) = held(&net, 8).await;
-        let (served, mut stayers, mut early, mut late) =
-            (Served::default(), Vec::new(), Vec::new(), Vec::new());
+        let served = Served::default();
+        let mut stayers = Vec::new();
+        let mut early = Vec::new();
+        let mut late = Vec::new();
         let mut expected = Vec::new();
         for nth in 0..6u32 {
             let who = format!("k{nth}");

@@ -76,7 +76,8 @@ pub(crate) async fn read_response(
     limit: usize,
 ) -> Result<Response<RawBody>, UpstreamFault> {
     let (head, incoming) = response.into_parts();
-    let (splitter, schema) = (PrefixedSplitter::new(LengthPrefix::Grpc, limit), Arc::clone(&upstream.schema));
+    let splitter = PrefixedSplitter::new(LengthPrefix::Grpc, limit);
+    let schema = Arc::clone(&upstream.schema);
     let responses = GrpcResponses {
         incoming,
         splitter,

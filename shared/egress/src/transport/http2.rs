@@ -175,7 +175,8 @@ impl Http2Stream {
 impl Drop for Http2Stream {
     fn drop(&mut self) {
         let Activity { host, state, .. } = &*self.connection.activity;
-        let (now, mut state) = (host.now(), state.lock());
+        let now = host.now();
+        let mut state = state.lock();
         state.calls = state.calls.saturating_sub(1);
         state.last_used = now;
         state.is_retired |=

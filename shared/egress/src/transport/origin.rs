@@ -158,10 +158,12 @@ impl Origin {
     pub fn at_address(&self, address: SocketAddr) -> Option<Self> {
         let labels: Vec<_> =
             self.host.split_terminator('.').skip_while(|label| label.starts_with('_')).collect();
-        let (host, port) = (labels.join("."), address.port());
+        let host = labels.join(".");
+        let port = address.port();
         let is_implied = self.authority.port().is_none() && port == self.port;
         let authority = if is_implied { host.clone() } else { format!("{host}:{port}") };
-        let (host_header, authority) = (authority.parse().ok()?, authority.parse().ok()?);
+        let host_header = authority.parse().ok()?;
+        let authority = authority.parse().ok()?;
         Some(Self {
             host,
             port,
@@ -247,8 +249,8 @@ mod tests {
 
     #[test]
     fn a_discovered_address_keeps_the_name_of_the_service() {
-        let (origin, address): (Origin, SocketAddr) =
-            ("https://_api._tcp.pods.ai./x".parse().unwrap(), "[::1]:8443".parse().unwrap());
+        let origin: Origin = "https://_api._tcp.pods.ai./x".parse().unwrap();
+        let address: SocketAddr = "[::1]:8443".parse().unwrap();
         let pod = origin.at_address(address).unwrap();
         assert_eq!((pod.host(), pod.host_header().as_bytes()), ("pods.ai", &b"pods.ai:8443"[..]));
         assert_eq!(pod.target("/v1", true).unwrap(), "https://pods.ai:8443/x/v1");

@@ -53,7 +53,8 @@ pub(crate) async fn tcp(
 
 /// Sends a request as a REQ socket (ZeroMQ RFC 28) and returns the reply's parts, concatenated.
 pub(crate) async fn zmq(stream: ByteStream, message: &[u8]) -> Result<Bytes, UpstreamFault> {
-    let (mut framed, mut greeting) = (FramedStream::new(stream, LengthPrefix::Zmtp), [0; 64]);
+    let mut framed = FramedStream::new(stream, LengthPrefix::Zmtp);
+    let mut greeting = [0; 64];
     framed.write(&[GREETING, &[0; 48]].concat()).await?;
     framed.stream.read_exact(&mut greeting).await.map_err(|_error| UpstreamFault::Closed)?;
     if !matches!(greeting, [0xff, _, _, _, _, _, _, _, _, 0x7f, 3..=255, _, b'N', b'U', b'L', b'L', ..]) {

@@ -67,7 +67,8 @@ pub(crate) async fn open(
     stream: ByteStream,
     mut request: Request<()>,
 ) -> Result<Result<UpgradedSocket, Response<RawBody>>, UpstreamFault> {
-    let (key, headers) = (STANDARD.encode(host.random_u128().to_le_bytes()), request.headers_mut());
+    let key = STANDARD.encode(host.random_u128().to_le_bytes());
+    let headers = request.headers_mut();
     headers.remove(CONTENT_TYPE);
     headers.extend(
         [(CONNECTION, "Upgrade"), (UPGRADE, "websocket"), (SEC_WEBSOCKET_VERSION, "13")]
@@ -101,8 +102,9 @@ pub(crate) fn start_session(
     socket: UpgradedSocket,
     first: Option<Message>,
 ) -> (Uplink, impl Stream<Item = Result<Bytes, UpstreamFault>> + use<>) {
-    let ((sink, messages), (uplink, outgoing), (reader_guard, reader_dropped)) =
-        (socket.split(), mpsc::channel(1), StopHandle::new());
+    let (sink, messages) = socket.split();
+    let (uplink, outgoing) = mpsc::channel(1);
+    let (reader_guard, reader_dropped) = StopHandle::new();
     drop(host.spawn("egress-socket", write(host.clone(), sink, first, outgoing, reader_dropped)));
     let messages = stream::try_unfold((messages, reader_guard), |(mut messages, reader_guard)| async {
         loop {
@@ -133,7 +135,8 @@ async fn write(
     reader_dropped: StopToken,
 ) {
     let writing = async {
-        let (mut splitter, mut pending) = (lines::LineSplitter::new(2 * MAX_EVENT), Vec::from_iter(first));
+        let mut splitter = lines::LineSplitter::new(2 * MAX_EVENT);
+        let mut pending = Vec::from_iter(first);
         loop {
             for message in pending.drain(..) {
                 sink.send(message).await.ok()?;

@@ -21,7 +21,8 @@ pub(super) const DEFINITION: Definition = Definition {
 };
 
 fn pattern() -> String {
-    let (gap, hyphen) = (format!("[{SPACES}{HYPHENS}]"), format!("[{HYPHENS}]"));
+    let gap = format!("[{SPACES}{HYPHENS}]");
+    let hyphen = format!("[{HYPHENS}]");
     let forms = [
         // International.
         format!(r"\+[1-9](?:(?:{gap}|\.|{gap}?\(|\){gap}?)?\d){{8,16}}"),

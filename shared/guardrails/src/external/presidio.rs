@@ -108,7 +108,8 @@ impl<'a> Analysis<'a> {
 
     /// Drops the parts of entities that are placeholders, which the analyzer may take for names.
     pub fn skip_placeholders(&mut self, placeholders: &Placeholders) {
-        let (text, mut places) = (self.text, Vec::<Range<usize>>::new());
+        let text = self.text;
+        let mut places = Vec::<Range<usize>>::new();
         while !self.spans.is_empty()
             && let Some((place, _value)) = placeholders.find(text, places.last().map_or(0, |last| last.end))
         {
@@ -137,7 +138,8 @@ impl<'a> Analysis<'a> {
     /// As [`Self::masked`], but reversibly if there are `placeholders`.
     #[must_use]
     pub fn masked_with(&self, placeholders: Option<PlaceholderSource>) -> Cow<'a, str> {
-        let (is_reversible, mut masked) = (placeholders.is_some(), MaskedText::new(self.text, placeholders));
+        let is_reversible = placeholders.is_some();
+        let mut masked = MaskedText::new(self.text, placeholders);
         let is_json =
             !self.spans.is_empty() && self.text.trim_start().starts_with(['{', '[']) && masked.is_json();
         // A number alone may be a member of JSON. Its caller quotes a mask, and keeps a placeholder a number.
@@ -161,7 +163,9 @@ impl<'a> Analysis<'a> {
 
 /// The parts of valid JSON that a mask may replace: all but its punctuation and escape sequences.
 fn scalar_contents(json: &str) -> Vec<Range<usize>> {
-    let (mut parts, mut is_in_string, mut escape_end) = (Vec::<Range<usize>>::new(), false, 0);
+    let mut parts = Vec::<Range<usize>>::new();
+    let mut is_in_string = false;
+    let mut escape_end = 0;
     for (at, byte) in json.bytes().enumerate() {
         match byte {
             _escaped if at < escape_end => {}

@@ -49,9 +49,10 @@ impl RuleSet {
         let mut searches: Vec<_> = (usize::from(skips_written)..forms.len())
             .filter_map(|last| Some(FormSearch::new(self, forms.get(..=last)?, is_complete)))
             .collect();
-        let (mut findings, mut masked) =
-            (Findings::default(), MaskedText::new(text, self.placeholders().cloned()));
-        let (mut end, mut rule_ends) = (0, [0; MAX_RULES]);
+        let mut findings = Findings::default();
+        let mut masked = MaskedText::new(text, self.placeholders().cloned());
+        let mut end = 0;
+        let mut rule_ends = [0; MAX_RULES];
         while let Some(first) = searches.iter_mut().min_by_key(|search| (search.offsets[0], search.next)) {
             end = first.offsets[0];
             let Some(found) = first.next else { break };
@@ -99,7 +100,8 @@ impl<'a> FormSearch<'a> {
 
     /// Maps an offset of the searched form, which must not precede `offsets`, to every form.
     fn offsets_of(&self, target: usize) -> [usize; MAX_FORMS] {
-        let (mut offsets, mut decoded_len) = (self.offsets, None);
+        let mut offsets = self.offsets;
+        let mut decoded_len = None;
         for (offset, form) in offsets.iter_mut().zip(self.forms).rev() {
             let len = match decoded_len {
                 None => target.saturating_sub(*offset),

@@ -51,7 +51,8 @@ pub(super) fn scan(scalar: &str, buffer: &mut ScanBuffer, out: &mut String) {
     if LITERALS.contains(&token) {
         return out.push_str(scalar);
     }
-    let (start, mut is_masked) = (out.len(), false);
+    let start = out.len();
+    let mut is_masked = false;
     buffer.append(token);
     buffer.end_text(|released| {
         is_masked |= matches!(released, Released::Replacement(_));

@@ -32,8 +32,10 @@ pub(super) fn scan<'a>(set: &RuleSet, json: &'a str) -> Option<ScannedText<'a>> 
             || LITERALS.contains(&token)
             || (is_number(token) && set.scan(token).findings.is_empty())
     };
-    let (mut scanner, mut writer) = (Scanner::default(), MaskWriter { json, ..MaskWriter::default() });
-    let (mut rest, mut decoded) = (json, String::new());
+    let mut scanner = Scanner::default();
+    let mut writer = MaskWriter { json, ..MaskWriter::default() };
+    let mut rest = json;
+    let mut decoded = String::new();
     while !rest.is_empty() {
         let (structure, raw) = rest.split_once('"').unwrap_or((rest, ""));
         if !structure.split(['{', '}', '[', ']', ',', ':']).all(is_clean_scalar) {

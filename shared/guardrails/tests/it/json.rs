@@ -45,7 +45,8 @@ fn a_masked_number_becomes_a_string() {
 
 #[test]
 fn a_number_too_long_to_hold_is_cut_off_at_its_masked_value() {
-    let (set, ones) = (compile(&[pattern("p", "77", Mask)]), "1".repeat(MAX_JSON_NUMBER_BYTES));
+    let set = compile(&[pattern("p", "77", Mask)]);
+    let ones = "1".repeat(MAX_JSON_NUMBER_BYTES);
     check(&set, &format!("[{ones}23,77]"), &format!("[{ones}23,\"<p>\"]"));
     check(&set, &format!("[{ones}2773,4]"), &format!("[{ones}2,4]"));
     check(&set, &format!("[{ones}.775]"), &format!("[{ones}.0]"));
@@ -73,7 +74,8 @@ fn a_block_releases_nothing_from_the_value_on() {
 
 #[test]
 fn a_string_is_released_before_it_ends() {
-    let (mut stream, mut out) = (JsonStream::new(&builtins(Mask)), String::new());
+    let mut stream = JsonStream::new(&builtins(Mask));
+    let mut out = String::new();
     assert_eq!(stream.push(r#"{"n":12,"text":"one\ntwo thr"#, &mut out), StreamStatus::Open);
     assert_eq!(out, r#"{"n":12,"text":"one\ntwo "#);
 }

@@ -45,7 +45,8 @@ fn counts(findings: &Findings) -> Vec<(&str, u64)> {
 }
 
 fn stream_text(set: &RuleSet, pieces: &[&str]) -> (String, Findings) {
-    let (mut stream, mut out) = (TextStream::new(set), String::new());
+    let mut stream = TextStream::new(set);
+    let mut out = String::new();
     for piece in pieces {
         let status = stream.push(piece, &mut out);
         assert_eq!(status == StreamStatus::Blocked, stream.findings().blocked_by().is_some());
@@ -55,7 +56,8 @@ fn stream_text(set: &RuleSet, pieces: &[&str]) -> (String, Findings) {
 }
 
 fn stream_json(set: &RuleSet, pieces: &[&str]) -> (String, Findings) {
-    let (mut stream, mut out) = (JsonStream::new(set), String::new());
+    let mut stream = JsonStream::new(set);
+    let mut out = String::new();
     for piece in pieces {
         let status = stream.push(piece, &mut out);
         assert_eq!(status == StreamStatus::Blocked, stream.findings().blocked_by().is_some());
@@ -66,7 +68,8 @@ fn stream_json(set: &RuleSet, pieces: &[&str]) -> (String, Findings) {
 
 /// Splits `text` into pieces with these numbers of characters, repeated. At least one number is above 0.
 fn split<'a>(mut text: &'a str, lengths: &[usize]) -> Vec<&'a str> {
-    let (mut pieces, mut lengths) = (Vec::new(), lengths.iter().cycle());
+    let mut pieces = Vec::new();
+    let mut lengths = lengths.iter().cycle();
     while !text.is_empty() {
         let end = text.char_indices().nth(*lengths.next().unwrap()).map_or(text.len(), |(offset, _)| offset);
         pieces.push(&text[..end]);

@@ -31,7 +31,8 @@ proptest! {
     ) {
         let reference = Reference::new(&specs);
         for text in &texts {
-            let (whole, (expected, names)) = (set.scan(text), reference.scan(text));
+            let whole = set.scan(text);
+            let (expected, names) = reference.scan(text);
             prop_assert_eq!(&whole.text, &expected);
             prop_assert_eq!(by_name(&whole.findings), tally(names));
             prop_assert_eq!(stream_text(&set, &split(text, &lengths)), (expected, whole.findings));
@@ -67,7 +68,9 @@ proptest! {
     ) {
         let specs = builtin_specs(Action::Mask).into_iter().zip(actions).map(|(spec, action)| RuleSpec { action, ..spec });
         let set = compile(&specs.collect::<Vec<_>>());
-        let (whole, json, pieces) = (set.scan(&text), set.scan_json(&text), split(&text, &lengths));
+        let whole = set.scan(&text);
+        let json = set.scan_json(&text);
+        let pieces = split(&text, &lengths);
         prop_assert_eq!(stream_text(&set, &pieces), (whole.text.into_owned(), whole.findings));
         prop_assert_eq!(stream_json(&set, &pieces), (json.text.into_owned(), json.findings));
     }
@@ -78,7 +81,8 @@ proptest! {
             Some(_string) => format!("\"{}\"", serde_json::from_str::<String>(json).unwrap()),
             None => json.to_owned(),
         };
-        let (scanned, decoded) = (set.scan_escaped(&value, true), decode(&value));
+        let scanned = set.scan_escaped(&value, true);
+        let decoded = decode(&value);
         let expected = set.scan(&decoded);
         let written = if value.starts_with('"') { &scanned.text } else { scanned.text.trim_matches('"') };
         // The quotes may be masked or cut off, so the pieces between them are decoded.
@@ -108,7 +112,9 @@ proptest! {
         let whole = set.scan_json(&json);
         prop_assert_eq!(stream_json(&set, &split(&json, &lengths)), (whole.text.to_string(), whole.findings.clone()));
 
-        let (reference, mut all_names, mut expected) = (Reference::new(&specs), Vec::new(), Vec::new());
+        let reference = Reference::new(&specs);
+        let mut all_names = Vec::new();
+        let mut expected = Vec::new();
         for raw in &values {
             let value: Value = serde_json::from_str(raw).unwrap();
             let text = value.as_str().unwrap_or(raw);
@@ -132,10 +138,12 @@ fn damaged_json_is_scanned_alike_in_pieces_and_stays_valid_if_it_was() {
         r#"{"to": ["alice\u0040example.com", "\ud83d\ude00\n+1 415 555 0132"], "card": 4111111111111111, "ok": true}"#,
         r#"[{"a":-1.5e+10,"b":null},"DE89 3704 0044 0532 0130 00\\","\"x\"", 378282246310005 ]"#,
     ];
-    let (masking, observing) = (builtins(Action::Mask), builtins(Action::Observe));
+    let masking = builtins(Action::Mask);
+    let observing = builtins(Action::Observe);
     let is_valid = |json: &str| serde_json::from_str::<serde::de::IgnoredAny>(json).is_ok();
     fuzzing::check_text(&documents, |json| {
-        let (whole, pieces) = (masking.scan_json(json), split(json, &[1]));
+        let whole = masking.scan_json(json);
+        let pieces = split(json, &[1]);
         assert!(is_valid(&whole.text) || !is_valid(json));
         assert_eq!(stream_json(&masking, &pieces), (whole.text.into_owned(), whole.findings));
         assert_eq!(stream_json(&observing, &pieces).0, json);

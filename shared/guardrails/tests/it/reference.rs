@@ -26,7 +26,9 @@ impl Reference {
 
     /// The output, and the name of the rule of each match that counts.
     pub(crate) fn scan(&self, text: &str) -> (String, Vec<&str>) {
-        let (mut out, mut names, mut masked_until) = (String::new(), Vec::new(), 0);
+        let mut out = String::new();
+        let mut names = Vec::new();
+        let mut masked_until = 0;
         let mut busy_until = vec![0; self.rules.len()];
         for (start, character) in text.char_indices() {
             for action in [Action::Block, Action::Mask, Action::Observe] {

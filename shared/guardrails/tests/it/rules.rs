@@ -204,7 +204,8 @@ fn sets_and_streams_can_cross_threads_and_print_no_text() {
         format!("{value:?}")
     }
     let set = compile(&[words("w", &["falcon"], Mask)]);
-    let (mut text, mut json) = (TextStream::new(&set), JsonStream::new(&set));
+    let mut text = TextStream::new(&set);
+    let mut json = JsonStream::new(&set);
     let _statuses = (text.push("falc", &mut String::new()), json.push("\"falc", &mut String::new()));
     assert!(![printed(&set), printed(&text), printed(&json)].concat().contains("falc"));
 }

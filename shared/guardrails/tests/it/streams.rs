@@ -33,7 +33,8 @@ fn rules_that_observe_hold_nothing_back() {
 
 #[test]
 fn a_block_ends_the_stream_before_the_value() {
-    let (mut stream, mut out) = (TextStream::new(&builtins(Block)), String::new());
+    let mut stream = TextStream::new(&builtins(Block));
+    let mut out = String::new();
     let statuses = ["Pay with 4111 1111", " 1111 1111", ", please", " and more"]
         .map(|piece| stream.push(piece, &mut out));
     assert_eq!(
@@ -53,7 +54,8 @@ fn a_value_at_the_very_end_blocks_at_the_flush() {
 #[test]
 fn values_are_found_throughout_a_long_text() {
     let set = builtins(Mask);
-    let (mut text, mut masked) = (String::new(), String::new());
+    let mut text = String::new();
+    let mut masked = String::new();
     for (round, (value, mask)) in samples::all().iter().cycle().take(2_000).enumerate() {
         let gap = format!(";{} ", "é".repeat(round % 7));
         text.extend([value, gap.as_str()]);
@@ -69,7 +71,8 @@ fn values_are_found_throughout_a_long_text() {
 
 #[test]
 fn a_token_is_masked_up_to_the_longest_match() {
-    let (set, token) = (builtins(Mask), format!("sk-{}", filler(2 * MAX_MATCH_BYTES)));
+    let set = builtins(Mask);
+    let token = format!("sk-{}", filler(2 * MAX_MATCH_BYTES));
     let expected = format!("[SECRET]{}", &token[MAX_MATCH_BYTES..]);
     assert!(set.scan(&token).text == expected);
     assert!(stream_text(&set, &split(&token, &[1])).0 == expected);
@@ -88,7 +91,8 @@ fn memory_does_not_grow_with_the_stream() {
         let piece = unit.repeat(1_000 / unit.len());
         let peak_bytes = |pieces: usize| {
             let usage = allocation_counter::measure(|| {
-                let (mut text, mut json) = (TextStream::new(&set), JsonStream::new(&set));
+                let mut text = TextStream::new(&set);
+                let mut json = JsonStream::new(&set);
                 for piece in [start].into_iter().chain(std::iter::repeat_n(piece.as_str(), pieces)) {
                     assert_eq!(text.push(piece, &mut String::new()), StreamStatus::Open);
                     assert_eq!(json.push(piece, &mut String::new()), StreamStatus::Open);

@@ -66,7 +66,8 @@ impl JsonArraySplitter {
     /// # Errors
     /// [`JsonArrayError`]. Earlier elements have already been passed on.
     pub fn push(&mut self, read: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), JsonArrayError> {
-        let (mut at, mut start) = (0, 0);
+        let mut at = 0;
+        let mut start = 0;
         while let Some(byte) = read.get(at) {
             if self.is_in_element() {
                 at = self.scan_element(read, at);

@@ -70,7 +70,8 @@ impl SseSplitter {
         mut out: impl FnMut(Bytes),
     ) -> Result<(), EventTooLongError> {
         // `read[run..start]` holds kept events not yet emitted; `read[start..]` begins the current event.
-        let (mut run, mut start) = (0, 0);
+        let mut run = 0;
+        let mut start = 0;
         while let Some(end) = self.event_end(read, start) {
             let action = if self.carry.is_empty() {
                 inspect(read.get(start..end).unwrap_or_default())
@@ -258,7 +259,9 @@ pub fn payloads(events: &Bytes) -> Vec<Vec<u8>> {
 /// Splits complete events into one buffer each.
 #[must_use]
 pub fn split_events(events: &Bytes) -> Vec<Bytes> {
-    let (mut splitter, mut start, mut all) = (SseSplitter::new(0), 0, Vec::new());
+    let mut splitter = SseSplitter::new(0);
+    let mut start = 0;
+    let mut all = Vec::new();
     while let Some(end) = splitter.event_end(events, start) {
         all.push(events.slice(mem::replace(&mut start, end)..end));
     }

@@ -69,7 +69,8 @@ impl JsonIndex {
 
 impl<'a> BodyIndex<'a> {
     pub(crate) fn of(text: &'a str, known: &[KnownString], max_values: usize) -> Option<Self> {
-        let (bytes, mut keys) = (text.as_bytes(), KeyFilter::default());
+        let bytes = text.as_bytes();
+        let mut keys = KeyFilter::default();
         let nodes = Vec::with_capacity(MIN_NODES + bytes.len() / BYTES_PER_NODE);
         let mut parser = Parser { bytes, nodes, max_values, known, keys: Some(&mut keys), excess: None };
         let is_complete = parser.first_value()? && parser.excess.is_none();
@@ -118,8 +119,8 @@ impl Parser<'_> {
     }
 
     fn container<const CLOSING: u8>(&mut self, start: usize, depth: usize) -> Option<usize> {
-        let (index, kind) =
-            (self.nodes.len(), if CLOSING == b'}' { JsonKind::Object } else { JsonKind::Array });
+        let index = self.nodes.len();
+        let kind = if CLOSING == b'}' { JsonKind::Object } else { JsonKind::Array };
         if depth >= MAX_DEPTH {
             return self.too_deep(start, kind);
         }
@@ -164,7 +165,8 @@ impl Parser<'_> {
     #[inline(always)]
     fn key(&mut self, start: usize) -> Option<usize> {
         let end = self.string(start)?;
-        let (node, written) = (self.nodes.last_mut()?, self.bytes.get(start + 1..end - 1)?);
+        let node = self.nodes.last_mut()?;
+        let written = self.bytes.get(start + 1..end - 1)?;
         node.key_hash = if node.has_escape { escaped_key_hash(written) } else { key_hash(written) };
         self.keys.iter_mut().for_each(|keys| keys.add(node.key_hash));
         Some(end)

@@ -61,7 +61,8 @@ impl<'a> Value<'a> {
     /// As [`Self::values_of`], with the keys.
     #[inline]
     pub(crate) fn members_named(self, name: &str) -> impl Iterator<Item = (Self, Self)> {
-        let (hash, mut rest) = (key_hash(name.as_bytes()), self.descendants);
+        let hash = key_hash(name.as_bytes());
+        let mut rest = self.descendants;
         iter::from_fn(move || {
             loop {
                 let key;
@@ -123,7 +124,8 @@ impl<'a> Value<'a> {
 
     /// Whether this is an object with two members of one name. All unpaired surrogates count as the same character.
     pub fn repeats_own_key(self) -> bool {
-        let (mut hashes, keys) = ([0; MAX_COMPARED_KEYS], || self.pairs().map(|(key, _value)| key));
+        let mut hashes = [0; MAX_COMPARED_KEYS];
+        let keys = || self.pairs().map(|(key, _value)| key);
         let differ_by_hash = keys().enumerate().all(|(nth, key)| {
             let Some([earlier @ .., own]) = hashes.get_mut(..=nth) else { return false };
             *own = key.node.key_hash;

@@ -40,7 +40,8 @@ impl IndexedJson {
         let mut buffer = new_buffer(parts.clone().map(|(kept, added)| kept.len() + added.len()).sum())?;
         let earlier = self.0.borrow_owner().copy.as_deref();
         let is_long = |value: &Value<'_>| value.is_string() && value.span().len() >= MIN_KNOWN_BYTES;
-        let (mut long, mut strings) = (root.flattened().filter(is_long).peekable(), Vec::new());
+        let mut long = root.flattened().filter(is_long).peekable();
+        let mut strings = Vec::new();
         for (kept, added) in parts {
             while let Some(string) = long.next_if(|string| string.span().end <= kept.end) {
                 let span = string.span();
@@ -125,7 +126,9 @@ mod tests {
 
     #[test]
     fn a_series_of_edits_keeps_the_strings_that_none_of_them_changes() {
-        let (original, mut first, mut second) = (sample(), Edits::default(), Edits::default());
+        let original = sample();
+        let mut first = Edits::default();
+        let mut second = Edits::default();
         first.replace(5..8, "[A]");
         second.replace(1..1, "null,");
         let copy = edited(&edited(&original, &mut first).unwrap(), &mut second).unwrap();

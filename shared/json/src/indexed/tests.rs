@@ -11,7 +11,8 @@ const SAMPLE: &str =
     r#" {"id":{"\u0069d":[0,-1.5e+2,true,null],"":"é\ud83d"},"a1a":{},"a2a":[{"id":"x","ie":" \n\u2003"}]} "#;
 
 fn assert_agrees_with_other_readers(body: &[u8]) {
-    let (json, shown) = (IndexedJson::from(body.to_vec()), body.escape_ascii());
+    let json = IndexedJson::from(body.to_vec());
+    let shown = body.escape_ascii();
     let is_within_limits = shape::check(body, ShapeCheck::Size).is_ok();
     let expected = serde_json::from_slice::<&RawValue>(body).ok().filter(|_value| is_within_limits);
     assert_eq!(json.root().map(Value::raw), expected.map(RawValue::get), "{shown}");
@@ -21,7 +22,8 @@ fn assert_agrees_with_other_readers(body: &[u8]) {
         assert_eq!(json.check_shape(mode), shape::check(body, mode), "{shown}");
     }
     let Some(root) = json.root() else { return };
-    let (mut indexed, mut scanned) = (Vec::new(), Vec::new());
+    let mut indexed = Vec::new();
+    let mut scanned = Vec::new();
     root.for_each_string(|keys, string| indexed.push((keys.to_vec(), string)));
     for_each_string(body, |keys, string| scanned.push((keys.to_vec(), string)));
     assert_eq!(indexed, scanned, "{shown}");

@@ -65,7 +65,8 @@ fn measure_long(text: &[u8]) -> Option<Contents> {
 /// Every function that takes a vector must be inlined into this one, or it is compiled without the instructions of `simd`.
 #[inline(always)]
 fn validate<S: Simd>(simd: S, text: &[u8]) -> Option<Contents> {
-    let (mut scan, mut rest) = (StringScan::default(), text);
+    let mut scan = StringScan::default();
+    let mut rest = text;
     let stops = loop {
         let Some((block, after)) = rest.split_first_chunk() else {
             // The padding consists of control characters, which end the string.
@@ -110,7 +111,8 @@ impl StringScan {
         let backslash = is_backslash.to_bitmask();
         let escaped;
         (escaped, self.first_escaped) = escaped_bytes(backslash, self.first_escaped);
-        let (stops, rare) = (is_stop(bytes).to_bitmask() & !escaped, escaped & !common.to_bitmask());
+        let stops = is_stop(bytes).to_bitmask() & !escaped;
+        let rare = escaped & !common.to_bitmask();
         if stops | rare | self.digits == 0 {
             self.escapes |= backslash;
             return Some(0);

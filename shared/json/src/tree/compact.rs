@@ -13,7 +13,8 @@ const MAX_DIGITS: usize = 18;
 
 /// Recognizes an object, after its opening brace. Arrays and objects may nest `levels` deep, including this one.
 pub(super) fn after_object(text: &[u8], levels: u8) -> Option<&[u8]> {
-    let (mut rest, levels) = (text, levels.checked_sub(1)?);
+    let mut rest = text;
+    let levels = levels.checked_sub(1)?;
     if let [b'}', after @ ..] = rest {
         return Some(after);
     }
@@ -34,7 +35,8 @@ pub(super) fn after_object(text: &[u8], levels: u8) -> Option<&[u8]> {
 }
 
 fn after_array(text: &[u8], levels: u8) -> Option<&[u8]> {
-    let (mut rest, levels) = (text, levels.checked_sub(1)?);
+    let mut rest = text;
+    let levels = levels.checked_sub(1)?;
     if let [b']', after @ ..] = rest {
         return Some(after);
     }

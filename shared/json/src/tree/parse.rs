@@ -80,7 +80,8 @@ impl<'a> Members<'a> {
     /// Returns the object, in which a repeated name has its first position and its last value.
     #[cold]
     pub fn merge_repeated(self) -> Object<'a> {
-        let (mut unique, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut unique = Vec::new();
+        let mut positions = BTreeMap::new();
         for member in self.0 {
             let at = *positions.entry(member.0.clone()).or_insert(unique.len());
             match unique.get_mut(at) {
@@ -177,9 +178,8 @@ impl<'a> Parser<'a> {
             b't' => self.literal(b"rue").map(|()| true.into()),
             b'f' => self.literal(b"alse").map(|()| false.into()),
             b'-' | b'0'..=b'9' => {
-                let (start, is_numeric) = (self.at - 1, |byte: &&u8| {
-                    matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E')
-                });
+                let start = self.at - 1;
+                let is_numeric = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E');
                 self.at += self.rest().iter().take_while(is_numeric).count();
                 (self.read_number)(self.text.get(start..self.at)?).map(Json::Number)
             }
@@ -236,11 +236,13 @@ impl<'a> Parser<'a> {
     #[inline(always)]
     fn items<T: ListItem<'a>>(&mut self) -> Option<(Vec<T>, u8)> {
         // Most lists have one or two items, and small blocks are the fastest to allocate.
-        let (first, next) = (T::read(self)?, self.next_token()?);
+        let first = T::read(self)?;
+        let next = self.next_token()?;
         if next != b',' {
             return Some((vec![first], next));
         }
-        let (second, mut next) = (T::read(self)?, self.next_token()?);
+        let second = T::read(self)?;
+        let mut next = self.next_token()?;
         if next != b',' {
             return Some((vec![first, second], next));
         }

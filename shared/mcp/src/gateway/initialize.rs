@@ -93,7 +93,8 @@ impl<'a> Initialization<'a> {
         nonce: [u8; NONCE_LEN],
     ) -> Result<(Vec<(ServerName, UpstreamRequest)>, Reply), McpError> {
         let Gateway { session_keys, caller, endpoint, now, .. } = self.gateway;
-        let (mut session, mut closing) = (ClientSession::new(now.plus(lifetime)), Vec::new());
+        let mut session = ClientSession::new(now.plus(lifetime));
+        let mut closing = Vec::new();
         for (server, ConnectedServer { connection, .. }) in connected {
             if !session.add(server, connection) {
                 closing.extend(connection.close().map(|request| (server.clone(), request)));
@@ -141,7 +142,8 @@ impl Gateway<'_> {
         opened: &'d BTreeMap<ServerName, ConnectedServer>,
         client: ProtocolVersion,
     ) -> Object<'d> {
-        let (mut texts, mut same_revision) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut same_revision = Vec::new();
         for (server, catalog) in self.visible_servers() {
             let Some(known) = opened.get(server).or(catalog.connected.as_ref()) else { continue };
             texts.extend(catalog.instructions(known).map(|text| match self.endpoint {

@@ -156,7 +156,9 @@ impl<'a> Gateway<'a> {
     }
 
     fn peers(&self, server: &ServerName, connection: ServerConnection, client: ProtocolVersion) -> Peers {
-        let (endpoint, server, signer) = (self.endpoint.clone(), server.clone(), self.signer());
+        let endpoint = self.endpoint.clone();
+        let server = server.clone();
+        let signer = self.signer();
         Peers { endpoint, server, connection, client, owns_session: true, min_log_severity: Some(0), signer }
     }
 }

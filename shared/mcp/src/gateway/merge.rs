@@ -62,7 +62,9 @@ impl<'a> Gateway<'a> {
             cursor.ok_or_else(|| McpError::invalid_params("The cursor is not one of this list."))
         });
         let cursor = cursor.transpose()?;
-        let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
         let mut result = Object::default();
         for (server, name, entry) in self.entries(kind, cursor.as_ref()) {
             if let Some((server, name)) =

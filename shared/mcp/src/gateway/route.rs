@@ -100,7 +100,8 @@ impl<'a> Gateway<'a> {
             Some(tool) => check_arguments(headers, tool, &request)?,
             None => Vec::new(),
         };
-        let (endpoint, known) = (self.endpoint, &connected.connection);
+        let endpoint = self.endpoint;
+        let known = &connected.connection;
         Ok(Decision::Forward(Box::new(Forward {
             endpoint,
             server,

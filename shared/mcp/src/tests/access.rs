@@ -7,8 +7,10 @@ use ItemKind::{Prompt, Resource, Tool};
 
 #[test]
 fn a_caller_may_use_what_all_its_lists_allow_and_nothing_without_a_tenants_list() {
-    let (all, reads) = (allow_list(&[(Tool, "*/*")]), allow_list(&[(Tool, "git/get_*")]));
-    let (some, none) = (allow_list(&[(Tool, "git/get_a"), (Tool, "git/put")]), McpAccess::default());
+    let all = allow_list(&[(Tool, "*/*")]);
+    let reads = allow_list(&[(Tool, "git/get_*")]);
+    let some = allow_list(&[(Tool, "git/get_a"), (Tool, "git/put")]);
+    let none = McpAccess::default();
     let allowed = |tenant, app, key| {
         let access = Access { tenant, app, key };
         ["get_a", "get_ab", "put"].map(|tool| access.allows(Tool, &name("git"), tool))
@@ -47,7 +49,8 @@ fn lists_have_only_what_is_allowed() {
 
 #[test]
 fn a_denied_name_gets_the_same_response_as_an_unknown_one() {
-    let (denying, mut lacking) = (restricted(), Fixture::new());
+    let denying = restricted();
+    let mut lacking = Fixture::new();
     lacking.servers.remove("new");
     lacking.catalog("old").set_listing(listing(ListKind::Tools, &json!({"tools": []})));
     lacking.catalog("old").set_listing(listing(ListKind::Prompts, &json!({"prompts": []})));
@@ -71,8 +74,8 @@ fn a_denied_name_gets_the_same_response_as_an_unknown_one() {
 
 #[test]
 fn a_denied_server_gets_the_same_response_as_an_unknown_one() {
-    let (denying, mut lacking) =
-        (Fixture { allowed: restricted().allowed, ..Fixture::single("new") }, Fixture::single("new"));
+    let denying = Fixture { allowed: restricted().allowed, ..Fixture::single("new") };
+    let mut lacking = Fixture::single("new");
     lacking.servers.remove("new");
     for post in [Post::call("echo"), Post::initialize("2025-11-25", json!({}))] {
         assert_eq!(denying.error(&post), (404, -32600));

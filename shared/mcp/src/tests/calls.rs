@@ -8,7 +8,9 @@ fn a_masked_argument_is_masked_in_its_header_too() {
     let call = |region| {
         Post::stateless("tools/call", json!({"name": "new__locate", "arguments": {"region": region}}))
     };
-    let (fixture, post, masked) = (Fixture::new(), call("eu").header("mcp-param-region", "eu"), call("[X]"));
+    let fixture = Fixture::new();
+    let post = call("eu").header("mcp-param-region", "eu");
+    let masked = call("[X]");
     let Ok(Decision::Forward(mut forward)) = fixture.decide(&post) else { panic!("not forwarded") };
 
     forward.replace_input(&masked.body).unwrap();
@@ -115,7 +117,8 @@ fn argument_headers_must_agree_with_the_body() {
     let call = |arguments: Value| {
         Post::stateless("tools/call", json!({"name": "old__locate", "arguments": arguments}))
     };
-    let (region, size) = (call(json!({"region": "eu"})), call(json!({"page": {"size": 2.0}})));
+    let region = call(json!({"region": "eu"}));
+    let size = call(json!({"page": {"size": 2.0}}));
 
     assert!(fixture.decide(&region.clone().header("mcp-param-region", "eu")).is_ok());
     assert!(fixture.decide(&size.header("mcp-param-size", "2")).is_ok());

@@ -25,11 +25,13 @@ fn only_the_caller_that_started_a_task_can_use_it() {
 
 #[test]
 fn a_client_resumes_a_response_at_another_node() {
-    let (first, second) = (Fixture::new(), Fixture::new());
+    let first = Fixture::new();
+    let second = Fixture::new();
     let post = first.in_session("tools/call", json!({"name": "old__echo"}));
     let before = Effects::of(first.forward(&post).1.into_stream(), &[b"id: e1\ndata: \n\n"]);
     let id = str::from_utf8(sse::last_field(&before.to_client, b"id").unwrap()).unwrap();
-    let (resuming, forged) = (post.clone().header("last-event-id", id), post.header("last-event-id", "e1"));
+    let resuming = post.clone().header("last-event-id", id);
+    let forged = post.header("last-event-id", "e1");
 
     let Ok(Decision::Listen(mut streams, _)) = second.gateway().get(&resuming.read_headers().unwrap()) else {
         panic!("not resumed")
@@ -99,7 +101,8 @@ fn a_tool_is_repaired_and_its_app_can_call_it_by_its_own_name() {
 
 #[test]
 fn instructions_and_each_form_of_a_tool_need_their_own_approval() {
-    let (mut fixture, mut seen) = (Fixture::single("new"), SeenTools::default());
+    let mut fixture = Fixture::single("new");
+    let mut seen = SeenTools::default();
     let discover = Post::stateless("server/discover", json!({}));
     let personal =
         listing(ListKind::Tools, &json!({"tools": [{"name": "echo", "inputSchema": {}}, tool("extra")]}));

@@ -6,7 +6,8 @@ use super::*;
 
 #[test]
 fn messages_have_their_frozen_outputs() {
-    let (fixture, mut outputs) = (Fixture::new(), FrozenOutputs::default());
+    let fixture = Fixture::new();
+    let mut outputs = FrozenOutputs::default();
     let call =
         json!({"name": "new__locate", "arguments": {"text": "a", "region": "eu", "page": {"size": 1}}});
     let call = fixture.in_session("tools/call", call);

@@ -141,7 +141,9 @@ fn a_handshake_ends_within_three_requests() {
     let result = r#"{"protocolVersion":"2025-11-25","supportedVersions":["2026-07-28"],"capabilities":{"resources":{}}}"#;
     let sample = format!(r#"{{"jsonrpc":"2.0","id":"portolan-handshake","result":{result}}}"#);
     fuzzing::check(&[format!("data: {sample}\n\n"), sample], |body| {
-        let (body, mut step, mut requests) = (Bytes::copy_from_slice(body), Ok(Handshake::discover()), 0);
+        let body = Bytes::copy_from_slice(body);
+        let mut step = Ok(Handshake::discover());
+        let mut requests = 0;
         while let Ok(HandshakeStep::Send(handshake, request)) = step {
             requests += 1;
             assert!(requests <= 3 && is_json(&request.body.to_bytes()));

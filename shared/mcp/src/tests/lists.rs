@@ -45,7 +45,9 @@ fn pages_of_servers_are_collected_and_pages_for_clients_cover_each_entry_once() 
     fixture.catalog("new").set_listing(fetched.clone().unwrap());
     fixture.catalog("old").set_listing(fetched.unwrap());
 
-    let (mut cursor, mut names, mut sizes) = (Value::Null, std::collections::BTreeSet::new(), Vec::new());
+    let mut cursor = Value::Null;
+    let mut names = std::collections::BTreeSet::new();
+    let mut sizes = Vec::new();
     while sizes.is_empty() || !cursor.is_null() {
         let (_status, body) = fixture.reply(&Post::stateless("prompts/list", json!({"cursor": cursor})));
         let prompts = body["result"]["prompts"].as_array().unwrap();

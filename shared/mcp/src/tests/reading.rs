@@ -62,8 +62,8 @@ fn a_body_beyond_a_limit_is_refused() {
 #[test]
 fn a_header_that_differs_from_the_body_is_refused() {
     let fixture = Fixture::new();
-    let (call, old_call) =
-        (Post::call("new__echo"), fixture.in_session("tools/call", json!({"name": "new__echo"})));
+    let call = Post::call("new__echo");
+    let old_call = fixture.in_session("tools/call", json!({"name": "new__echo"}));
     let mut repeated = call.clone();
     repeated.headers.push(("mcp-name".to_owned(), "new__echo".to_owned()));
     let posts = [
@@ -118,7 +118,8 @@ fn initialize_agrees_on_the_requested_version_or_offers_the_newest_with_a_handsh
     for (requested, agreed) in
         [("2025-06-18", "2025-06-18"), ("2024-11-05", "2024-11-05"), ("2026-07-28", "2025-11-25")]
     {
-        let (fixture, post) = (Fixture::new(), Post::initialize(requested, json!({})));
+        let fixture = Fixture::new();
+        let post = Post::initialize(requested, json!({}));
         let Ok(Decision::Initialize(opening)) = fixture.decide(&post) else { panic!() };
         let Ok((_, reply)) = opening.finish(&BTreeMap::new(), LIFETIME, [0; 12]) else { panic!() };
         assert_eq!(parsed(&reply.body)["result"]["protocolVersion"], agreed);
@@ -128,7 +129,8 @@ fn initialize_agrees_on_the_requested_version_or_offers_the_newest_with_a_handsh
 
 #[test]
 fn only_listed_origins_and_the_transports_media_types_are_accepted() {
-    let (fixture, post) = (Fixture::new(), Post::stateless("server/discover", json!({})));
+    let fixture = Fixture::new();
+    let post = Post::stateless("server/discover", json!({}));
     let cases = [
         ("origin", "https://APP.example", 200),
         ("origin", "https://app.example.test", 403),

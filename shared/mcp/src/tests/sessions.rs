@@ -40,10 +40,8 @@ fn a_session_is_valid_on_any_node_for_its_key_and_endpoint_until_it_expires() {
 #[test]
 fn a_session_id_with_any_byte_changed_is_unknown() {
     let fixture = Fixture::new();
-    let (ping, sealed) = (
-        fixture.in_session("ping", json!({})),
-        URL_SAFE_NO_PAD.decode(fixture.open_session().as_str()).unwrap(),
-    );
+    let ping = fixture.in_session("ping", json!({}));
+    let sealed = URL_SAFE_NO_PAD.decode(fixture.open_session().as_str()).unwrap();
     for position in 0..sealed.len() {
         let mut changed = sealed.clone();
         changed[position] ^= 1;
@@ -65,8 +63,9 @@ fn session_ids_and_arguments_appear_in_no_debug_output() {
     let headers = post.read_headers().unwrap();
 
     let message = ClientMessage::read(&headers, &post.body);
-    let (decision, forwarded, listening) =
-        (fixture.decide(&post), fixture.forward(&post), fixture.gateway().get(&headers));
+    let decision = fixture.decide(&post);
+    let forwarded = fixture.forward(&post);
+    let listening = fixture.gateway().get(&headers);
     let output =
         format!("{:?}", (reply, &headers, message, decision, &forwarded, listening, fixture.gateway()));
 
@@ -96,8 +95,8 @@ fn a_servers_session_that_does_not_fit_is_closed_and_the_server_stays_usable() {
 #[test]
 fn the_end_of_a_servers_session_ends_the_session_of_the_client_that_owns_it() {
     let fixture = Fixture::new();
-    let (own, shared) =
-        (fixture.in_session("tools/call", json!({"name": "old__echo"})), Post::call("old__echo"));
+    let own = fixture.in_session("tools/call", json!({"name": "old__echo"}));
+    let shared = Post::call("old__echo");
     let error =
         |text: &str| json!({"jsonrpc": "2.0", "error": {"code": -32000, "message": text}}).to_string().into();
     let ending = |post: &Post, status, body: Bytes| {
@@ -137,8 +136,10 @@ fn a_cancellation_and_a_log_level_reach_the_sessions_servers() {
 #[test]
 fn get_and_delete_need_a_session() {
     let fixture = Fixture::new();
-    let (old, new) = (fixture.in_session("ping", json!({})), Post::call("x"));
-    let (old, new) = (old.read_headers().unwrap(), new.read_headers().unwrap());
+    let old = fixture.in_session("ping", json!({}));
+    let new = Post::call("x");
+    let old = old.read_headers().unwrap();
+    let new = new.read_headers().unwrap();
 
     let Ok(Decision::Notify(closing, _reply)) = fixture.gateway().delete(&old) else { panic!() };
 

@@ -72,7 +72,8 @@ impl GrantingReader {
     }
 
     fn grant_if_due(&mut self) {
-        let (read, flow) = (self.chunks.offset(), &*self.flow);
+        let read = self.chunks.offset();
+        let flow = &*self.flow;
         if read >= self.window.as_ref().map_or(0, |window| window.read) + GRANT_INTERVAL {
             let now = flow.host.now();
             let window = self.window.get_or_insert_with(|| Box::new(ReceiveWindow::new(now)));

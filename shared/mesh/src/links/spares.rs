@@ -23,7 +23,8 @@ impl PeerLinks {
     #[must_use]
     pub fn calls(&self, node: &base::Name) -> usize {
         let Some(link) = self.shared.links.lock().get(node).cloned() else { return 0 };
-        let (live, spares) = (link.live(), link.open_spares());
+        let live = link.live();
+        let spares = link.open_spares();
         live.iter().chain(&spares).map(|connection| connection.liveness().calls()).sum()
     }
 
@@ -39,7 +40,8 @@ impl PeerLinks {
         if found.is_some() || has_room(first) || link.open_spares().len() >= MAX_SPARES {
             return found;
         }
-        let (endpoint, expected) = (&self.shared.endpoint, ExpectedPeer::node(&link.to));
+        let endpoint = &self.shared.endpoint;
+        let expected = ExpectedPeer::node(&link.to);
         let spare = endpoint.connect(first.remote(), &expected, self.shared.purpose).await.ok()?;
         link.add_spare(spare.clone());
         if endpoint.shares_with(link.to.role) {

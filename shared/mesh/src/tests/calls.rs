@@ -9,7 +9,8 @@ use crate::{ConnectionPurpose, MeshError};
 #[tokio::test]
 async fn a_call_goes_over_and_its_answer_comes_back() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/us/c1");
     let (near, far) = connect(&edge, &central, ConnectionPurpose::Calls).await;
     assert_eq!(near.peer(), &central.identity());
     assert_eq!(far.peer(), &edge.identity());
@@ -43,7 +44,8 @@ async fn a_call_goes_over_and_its_answer_comes_back() {
 #[tokio::test]
 async fn a_frame_that_lies_about_its_length_ends_the_session() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/us/c1");
     let (near, far) = connect(&edge, &central, ConnectionPurpose::Calls).await;
     let ((mut send, _receive), (_back, mut there)) = stream(&near, &far).await;
 
@@ -60,7 +62,8 @@ async fn a_frame_that_lies_about_its_length_ends_the_session() {
 #[tokio::test]
 async fn an_unknown_frame_is_skipped_unless_it_must_be_understood() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/us/c1");
     let (near, far) = connect(&edge, &central, ConnectionPurpose::Calls).await;
     let ((mut send, _receive), (_back, mut there)) = stream(&near, &far).await;
 
@@ -76,7 +79,8 @@ async fn an_unknown_frame_is_skipped_unless_it_must_be_understood() {
 #[tokio::test]
 async fn dropping_a_call_cancels_it_at_the_other_end() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/us/c1");
     let (near, far) = connect(&edge, &central, ConnectionPurpose::Calls).await;
     let ((send, receive), (back, mut there)) = stream(&near, &far).await;
     let stopped = back.stopped();
@@ -91,7 +95,8 @@ async fn dropping_a_call_cancels_it_at_the_other_end() {
 #[tokio::test]
 async fn a_stream_that_ends_within_a_frame_is_not_taken_for_whole() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/us/c1");
     let (near, far) = connect(&edge, &central, ConnectionPurpose::Calls).await;
     let ((mut send, _receive), (_back, mut there)) = stream(&near, &far).await;
     send.write_raw(Bytes::from_static(&[0x80, 0x21, 0, 0, 0, 9, b'h', b'a', b'l', b'f'])).await.unwrap();

@@ -67,13 +67,15 @@ impl Link {
     /// Creates both ends of the link.
     pub(super) fn sockets(self, host: &Host) -> [Arc<LinkSocket>; 2] {
         let [near, far] = [1, 2].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        let ((to_far, at_far), (to_near, at_near)) = (delay_line(host), delay_line(host));
+        let (to_far, at_far) = delay_line(host);
+        let (to_near, at_near) = delay_line(host);
         [(near, far, to_far, at_near), (far, near, to_near, at_far)].map(
             |(local, remote, outgoing, incoming)| {
                 let random = fastrand::Rng::with_seed(host.random_u64());
                 let bottleneck =
                     Lock::new(Bottleneck { idle_at: host.now(), random, counters: QueueCounters::default() });
-                let (host, incoming) = (host.clone(), Lock::new(incoming));
+                let host = host.clone();
+                let incoming = Lock::new(incoming);
                 Arc::new(LinkSocket { host, link: self, local, remote, bottleneck, outgoing, incoming })
             },
         )
@@ -115,7 +117,8 @@ impl AsyncUdpSocket for LinkSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let (now, link) = (self.host.now(), self.link);
+        let now = self.host.now();
+        let link = self.link;
         let mut bottleneck = self.bottleneck.lock();
         let wait = bottleneck.idle_at.since(now);
         bottleneck.counters.offered += 1;

@@ -11,7 +11,8 @@ use crate::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, MeshError, PeerCheck};
 
 #[tokio::test]
 async fn a_token_is_sent_only_to_a_central_node_of_its_ca() {
-    let (mesh, other) = (Mesh::new("acme"), Mesh::new("acme"));
+    let mesh = Mesh::new("acme");
+    let other = Mesh::new("acme");
     let host = &mesh.host;
     let token = JoinToken::generate(host, &pki::first_certificate(&mesh.authority.certificate).unwrap());
     let request =
@@ -19,14 +20,15 @@ async fn a_token_is_sent_only_to_a_central_node_of_its_ca() {
     let redeem = async |at: &MeshEndpoint| token.redeem(host, at.local_addr().unwrap(), &request).await;
 
     // The impostor presents the pinned CA along with a certificate of its own CA.
-    let (issued, both) =
-        (other.issue("central/eu/c1"), [&other, &mesh].map(|of| of.authority.certificate.as_str()).concat());
+    let issued = other.issue("central/eu/c1");
+    let both = [&other, &mesh].map(|of| of.authority.certificate.as_str()).concat();
     let impostor = NodeCredentials::from_pem(host, &issued.certificate, &issued.key, &both).unwrap();
     let refused = redeem(&MeshEndpoint::bind(host, LOOPBACK, impostor).unwrap()).await;
     assert!(matches!(refused, Err(MeshError::Refused { check: PeerCheck::Authority, .. })), "{refused:?}");
     assert!(redeem(&mesh.endpoint("edge/eu/e2")).await.is_err());
 
-    let (central, response) = (mesh.endpoint("central/eu/c1"), JoinResponse::Refused("no".to_owned()));
+    let central = mesh.endpoint("central/eu/c1");
+    let response = JoinResponse::Refused("no".to_owned());
     let answer = async {
         let attempt = central.accept_join().await.unwrap();
         assert_eq!(attempt.request.secret, token.secret());
@@ -38,10 +40,11 @@ async fn a_token_is_sent_only_to_a_central_node_of_its_ca() {
 #[tokio::test]
 async fn a_client_without_a_certificate_gets_no_connection_but_a_join() {
     let mesh = Mesh::new("acme");
-    let (central, host) = (mesh.endpoint("central/eu/c1"), &mesh.host);
+    let central = mesh.endpoint("central/eu/c1");
+    let host = &mesh.host;
     let runtime = Arc::new(runtime::QuicRuntime(host.clone()));
-    let (config, socket) =
-        (crate::transport::endpoint_config(host, b"key"), host.datagram(LOOPBACK).unwrap());
+    let config = crate::transport::endpoint_config(host, b"key");
+    let socket = host.datagram(LOOPBACK).unwrap();
     let client = quinn::Endpoint::new_with_abstract_socket(config, None, socket, runtime).unwrap();
     for purpose in ConnectionPurpose::ALL {
         let expected = ExpectedPeer::role(base::Role::Central);
@@ -63,8 +66,12 @@ async fn a_client_without_a_certificate_gets_no_connection_but_a_join() {
 
 #[tokio::test]
 async fn a_renewal_that_cannot_replace_the_certificate_is_kept_in_the_data_directory() {
-    let (mesh, dir, data) = (Mesh::new("acme"), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (host, dir, data) = (&mesh.host, dir.path(), data.path());
+    let mesh = Mesh::new("acme");
+    let dir = tempfile::tempdir().unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let host = &mesh.host;
+    let dir = dir.path();
+    let data = data.path();
     let store = async |dir: &Path, issued: IssuedCertificate| {
         let ca = mesh.authority.certificate.clone();
         for (name, text) in [(CERTIFICATE_FILE, issued.certificate), (KEY_FILE, issued.key), (CA_FILE, ca)] {
@@ -96,13 +103,15 @@ async fn a_renewal_that_cannot_replace_the_certificate_is_kept_in_the_data_direc
 #[tokio::test]
 async fn a_revoked_central_node_cannot_tell_an_edge_that_it_is_revoked() {
     let mesh = Mesh::new("acme");
-    let (central, edge) = (mesh.endpoint("central/eu/c1"), mesh.endpoint("edge/eu/e1"));
+    let central = mesh.endpoint("central/eu/c1");
+    let edge = mesh.endpoint("edge/eu/e1");
     let revoke = |at: &MeshEndpoint, whom: &MeshEndpoint| {
         let NodeIdentity { role, node, .. } = whom.identity();
         let revoked = vec![Revocation { role, node, readmitted: None }];
         at.directory().install(base::Stamp::default(), NodeDirectory { revoked, ..NodeDirectory::default() });
     };
-    let (at, expected) = (central.local_addr().unwrap(), ExpectedPeer::role(base::Role::Central));
+    let at = central.local_addr().unwrap();
+    let expected = ExpectedPeer::role(base::Role::Central);
     revoke(&central, &edge);
     assert!(edge.connect(at, &expected, ConnectionPurpose::Calls).await.unwrap_err().is_revocation());
     revoke(&edge, &central);

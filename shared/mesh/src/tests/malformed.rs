@@ -13,7 +13,8 @@ use crate::{ConnectionPurpose, NodeIdentity, pki};
 #[tokio::test]
 async fn a_node_accepts_a_peer_after_malformed_datagrams() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/us/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/us/c1");
     // An Initial packet, one of an unknown version, and a short header (RFC 9000, section 17).
     let headers: [&[u8]; 3] = [
         b"\xc3\0\0\0\x01\x08receiver\x08provider\0\x44\x96",

@@ -22,7 +22,8 @@ use crate::{
 #[tokio::test]
 async fn many_who_ask_at_once_share_one_connection() {
     let mesh = Mesh::new("demo");
-    let (links, central) = (PeerLinks::new(mesh.endpoint("edge/eu/e1")), mesh.endpoint("central/eu/c1"));
+    let links = PeerLinks::new(mesh.endpoint("edge/eu/e1"));
+    let central = mesh.endpoint("central/eu/c1");
     let to = address(&central, "eu");
     let asking = join_all((0..20).map(|_who| links.connect(&to)));
     let (found, _far) = tokio::join!(asking, central.accept());
@@ -53,8 +54,10 @@ async fn those_who_leave_before_a_silent_node_answers_leave_one_dial_behind() {
 #[tokio::test]
 async fn two_nodes_of_one_role_use_one_connection_both_ways() {
     let mesh = Mesh::new("demo");
-    let (one, two) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("edge/eu/e2"));
-    let (from_one, from_two) = (PeerLinks::new(one.clone()), PeerLinks::new(two.clone()));
+    let one = mesh.endpoint("edge/eu/e1");
+    let two = mesh.endpoint("edge/eu/e2");
+    let from_one = PeerLinks::new(one.clone());
+    let from_two = PeerLinks::new(two.clone());
     let (dialled, accepted) = tokio::join!(from_one.connect_to(&two), two.accept());
     let back = from_two.connect_to(&one).await;
     assert_eq!(back.remote(), one.local_addr().unwrap());
@@ -75,8 +78,9 @@ async fn the_node_whose_name_comes_later_leaves_it_to_the_other_to_dial() {
     let tasks = Arc::new(DialCounter { tasks: Arc::clone(&real.parts().tasks), dials: AtomicUsize::new(0) });
     let host = Host::from_parts(HostParts { tasks: tasks.clone(), ..real.parts().clone() });
     let mesh = Mesh { host, ..Mesh::new("demo") };
-    let (one, two, central) =
-        (mesh.endpoint("edge/eu/e1"), mesh.endpoint("edge/eu/e2"), mesh.endpoint("central/eu/c1"));
+    let one = mesh.endpoint("edge/eu/e1");
+    let two = mesh.endpoint("edge/eu/e2");
+    let central = mesh.endpoint("central/eu/c1");
     let dials = || tasks.dials.load(Ordering::Relaxed);
     PeerLinks::new(two.clone()).prepare(&address(&one, "eu"));
     assert_eq!(dials(), 0);
@@ -90,7 +94,8 @@ async fn the_node_whose_name_comes_later_leaves_it_to_the_other_to_dial() {
 async fn calls_beyond_the_streams_of_one_connection_get_a_second() {
     const CALLS: usize = 2_200;
     let mesh = Mesh::new("demo");
-    let (links, central) = (PeerLinks::new(mesh.endpoint("edge/eu/e1")), mesh.endpoint("central/eu/c1"));
+    let links = PeerLinks::new(mesh.endpoint("edge/eu/e1"));
+    let central = mesh.endpoint("central/eu/c1");
     let first = links.connect_to(&central).await;
     let opening = join_all((0..CALLS).map(|_call| async {
         links.with_room(first.clone()).await.open(StreamPurpose::Call).await.unwrap()
@@ -133,7 +138,8 @@ impl TaskSpawner for DialCounter {
 #[tokio::test]
 async fn after_a_failure_the_next_try_waits_its_turn() {
     let mesh = Mesh::new("demo");
-    let (links, central) = (PeerLinks::new(mesh.endpoint("edge/eu/e1")), mesh.endpoint("central/eu/c1"));
+    let links = PeerLinks::new(mesh.endpoint("edge/eu/e1"));
+    let central = mesh.endpoint("central/eu/c1");
     let elsewhere = address(&central, "us");
     let first = links.connect(&elsewhere).await.unwrap_err();
     assert!(matches!(first, MeshError::Refused { check: PeerCheck::Region, .. }), "{first}");

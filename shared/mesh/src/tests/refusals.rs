@@ -16,7 +16,8 @@ use crate::{
 
 #[tokio::test]
 async fn a_node_of_another_authority_is_refused() {
-    let (ours, theirs) = (Mesh::new("demo"), Mesh::new("demo"));
+    let ours = Mesh::new("demo");
+    let theirs = Mesh::new("demo");
     let refused =
         by_both(&ours.endpoint("edge/eu/e1"), &theirs.endpoint("central/eu/c1"), Role::Central).await;
     assert_eq!(refused, (PeerCheck::Authority, Side::Dialler));
@@ -99,7 +100,8 @@ async fn an_operator_is_no_node_and_an_edge_takes_no_part_in_consensus() {
 #[tokio::test]
 async fn another_region_or_node_than_expected_is_refused() {
     let mesh = Mesh::new("demo");
-    let (edge, central) = (mesh.endpoint("edge/eu/e1"), mesh.endpoint("central/eu/c1"));
+    let edge = mesh.endpoint("edge/eu/e1");
+    let central = mesh.endpoint("central/eu/c1");
     let mut expect = ExpectedPeer { role: Role::Central, region: "us".parse().ok(), node: "c1".parse().ok() };
     assert_eq!(
         refusal(&edge, &central, &expect, ConnectionPurpose::Calls).await,

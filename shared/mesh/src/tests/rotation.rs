@@ -16,7 +16,8 @@ use crate::{
 
 #[tokio::test]
 async fn new_certificates_of_a_new_authority_serve_the_next_handshake_without_a_restart() {
-    let (old, new) = (Mesh::new("demo"), Mesh::new("demo"));
+    let old = Mesh::new("demo");
+    let new = Mesh::new("demo");
     let dir = tempfile::tempdir().unwrap();
     let both = format!("{}{}", old.authority.certificate, new.authority.certificate);
     write(&old.host, dir.path(), &old.issue("central/eu/c1"), &both).await;
@@ -45,7 +46,8 @@ async fn broken_or_foreign_files_are_refused_whole_and_the_old_ones_stay() {
     let credentials = NodeCredentials::load(&mesh.host, dir.path()).await.unwrap();
     let central = MeshEndpoint::bind(&mesh.host, LOOPBACK, credentials.clone()).unwrap();
 
-    let (one, other) = (mesh.issue("central/eu/c1"), mesh.issue("central/eu/c1"));
+    let one = mesh.issue("central/eu/c1");
+    let other = mesh.issue("central/eu/c1");
     let mixed = IssuedCertificate { certificate: one.certificate.clone(), key: other.key };
     write(&mesh.host, dir.path(), &mixed, &trusted).await;
     assert!(matches!(credentials.reload().await, Err(CredentialsError::Key(_))));
@@ -63,12 +65,14 @@ async fn broken_or_foreign_files_are_refused_whole_and_the_old_ones_stay() {
 #[tokio::test(start_paused = true)]
 async fn files_are_taken_up_within_seconds_once_they_fit_and_rest() {
     let mesh = Mesh::new("demo");
-    let (host, dir) = (&mesh.host, tempfile::tempdir().unwrap());
+    let host = &mesh.host;
+    let dir = tempfile::tempdir().unwrap();
     let trusted = mesh.authority.certificate.clone();
     let old = mesh.issue("edge/eu/e1");
     write(host, dir.path(), &old, &trusted).await;
     let credentials = NodeCredentials::load(host, dir.path()).await.unwrap();
-    let (before, (stopper, stop)) = (credentials.expires(), StopHandle::new());
+    let before = credentials.expires();
+    let (stopper, stop) = StopHandle::new();
     let following = credentials.clone();
     let watching = host.spawn("watch", async move { following.watch(stop).await });
 

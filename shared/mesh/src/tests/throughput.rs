@@ -111,7 +111,8 @@ fn on_a_slow_link_the_jump_costs_one_burst_of_loss_and_no_time() {
         let [ours, cubic] = [Sender::Mesh, Sender::Cubic].map(|sender| {
             in_virtual_time(async {
                 let nodes = Nodes::new(link, 1);
-                let ((connection, _received), mut figures) = (nodes.connect(sender).await, Vec::new());
+                let (connection, _received) = nodes.connect(sender).await;
+                let mut figures = Vec::new();
                 for _request in 0..8 {
                     nodes.host.sleep(ms(6_000)).await;
                     let time = request(&nodes.host, &connection, 300_000).await;
@@ -138,7 +139,8 @@ fn acknowledgements_add_few_packets() {
         let nodes = Nodes::new(Link { round_trip: ms(1), ..CLEAN }, 1);
         let (connection, _received) = nodes.connect(Sender::Mesh).await;
         nodes.host.sleep(ms(100)).await;
-        let (_handshake, before) = (nodes.uplink.take_counters(), connection.received());
+        let _handshake = nodes.uplink.take_counters();
+        let before = connection.received();
         for _request in 0..200 {
             request(&nodes.host, &connection, 1_000).await;
         }
@@ -160,7 +162,8 @@ fn the_same_seeds_give_the_same_figures() {
 }
 
 fn measure_one_stream(name: &str, link: Link, sender: Sender) -> (RequestTimes, UploadFigures) {
-    let (times, bulk) = (request_times(link, sender), upload(link, &[sender], 1));
+    let times = request_times(link, sender);
+    let bulk = upload(link, &[sender], 1);
     println!("100 Mbit/s, {name:16} | {:13} | {bulk} | 1 MB: {times:.2?}", format!("{sender:?}"));
     (times, bulk)
 }
@@ -204,7 +207,9 @@ struct RequestTimes {
 }
 
 fn request_times(link: Link, sender: Sender) -> RequestTimes {
-    let (mut first, mut later, mut after_light_use) = (Vec::new(), Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut later = Vec::new();
+    let mut after_light_use = Vec::new();
     for seed in SEEDS {
         in_virtual_time(async {
             let nodes = Nodes::new(link, seed);
@@ -251,13 +256,18 @@ impl std::fmt::Display for UploadFigures {
 
 /// Measures one connection per sender, each with `streams` uploads, through the same bottleneck.
 fn upload(link: Link, senders: &[Sender], streams: usize) -> UploadFigures {
-    let (mut bytes, mut small, mut elapsed) = (vec![0; senders.len()], Vec::new(), Duration::ZERO);
+    let mut bytes = vec![0; senders.len()];
+    let mut small = Vec::new();
+    let mut elapsed = Duration::ZERO;
     let (warm_up, measured) = if link.mbit_per_second < 100 { SLOW_LINK_TIMES } else { FAST_LINK_TIMES };
-    let (mut offered, mut dropped, mut waited) = (0, 0, Duration::ZERO);
+    let mut offered = 0;
+    let mut dropped = 0;
+    let mut waited = Duration::ZERO;
     for seed in SEEDS {
         in_virtual_time(async {
             let nodes = Nodes::new(link, seed);
-            let (host, mut connections) = (&nodes.host, Vec::new());
+            let host = &nodes.host;
+            let mut connections = Vec::new();
             for &sender in senders {
                 connections.push(nodes.connect(sender).await);
             }
@@ -325,7 +335,8 @@ impl Nodes {
             Endpoint::new_with_abstract_socket(config, accepting, socket, runtime).unwrap()
         };
         let [uplink, downlink] = link.sockets(&host);
-        let (client, server) = (endpoint(Arc::clone(&uplink), None), endpoint(downlink, Some(accepting)));
+        let client = endpoint(Arc::clone(&uplink), None);
+        let server = endpoint(downlink, Some(accepting));
         Self { host, credentials, client, server, uplink }
     }
 

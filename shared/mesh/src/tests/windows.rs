@@ -33,7 +33,8 @@ async fn a_first_megabyte_crosses_in_one_flight_in_either_direction() {
 
 #[tokio::test(start_paused = true)]
 async fn bursts_become_faster_and_stay_so_while_the_connection_is_idle() {
-    let (pair, mut round_trips) = (Pair::connect(DISTANT, CURRENT).await, Vec::new());
+    let pair = Pair::connect(DISTANT, CURRENT).await;
+    let mut round_trips = Vec::new();
     for _request in 0..4 {
         round_trips.push(pair.request(1_000_000).await);
         pair.host.sleep(Duration::from_secs(60)).await;
@@ -162,7 +163,8 @@ impl Pair {
     /// Sends a body, checks its bytes, and returns the round trips until its arrival, which are at least 0.5.
     async fn transfer(&self, sender: &mut FrameSender, receiver: &mut FrameReceiver, size: usize) -> f64 {
         let body = Bytes::from(Vec::from_iter(0..251_u8).repeat(size / 251));
-        let (start, mut arrived) = (self.host.now(), Vec::new());
+        let start = self.host.now();
+        let mut arrived = Vec::new();
         let sending = async {
             sender.send_data(body.clone()).await.unwrap();
             sender.end(FrameKind::MESSAGE_END).await.unwrap();
@@ -182,9 +184,11 @@ impl Pair {
     /// Floods streams that are not read. Returns the bytes that were accepted, and the receivers.
     async fn stall(&self, streams: u64) -> (u64, Vec<FrameReceiver>) {
         static PART: [u8; 16_384] = [0; 16_384];
-        let (accepted, mut receivers) = (Arc::new(AtomicU64::new(0)), Vec::new());
+        let accepted = Arc::new(AtomicU64::new(0));
+        let mut receivers = Vec::new();
         for _stream in 0..streams {
-            let (((mut sender, _), (_, receiver)), accepted) = (self.stream().await, Arc::clone(&accepted));
+            let ((mut sender, _), (_, receiver)) = self.stream().await;
+            let accepted = Arc::clone(&accepted);
             receivers.push(receiver);
             drop(self.host.spawn("flood", async move {
                 while sender.send_data(Bytes::from_static(&PART)).await.is_ok() {

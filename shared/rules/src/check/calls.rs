@@ -64,7 +64,8 @@ impl<'a> Checker<'a> {
             }
             (_, [left, right]) => {
                 let operator = binary_operator(name, is_method).ok_or_else(|| unknown(name, offset))?;
-                let (left, right) = (self.value(left)?, self.value(right)?);
+                let left = self.value(left)?;
+                let right = self.value(right)?;
                 let value_type = binary_type(operator, &left, &right, offset)?;
                 let operands = Box::new([left.node, right.node]);
                 match operator {
@@ -85,7 +86,9 @@ impl<'a> Checker<'a> {
         then: &'a IdedExpr,
         otherwise: &'a IdedExpr,
     ) -> Checked<(Node, Type)> {
-        let (test, then, otherwise) = (self.boolean(test)?, self.value(then)?, self.value(otherwise)?);
+        let test = self.boolean(test)?;
+        let then = self.value(then)?;
+        let otherwise = self.value(otherwise)?;
         let (value_type, otherwise) = if [then.value_type, otherwise.value_type].contains(&Type::Json) {
             (Type::Json, otherwise.node)
         } else {
@@ -95,7 +98,8 @@ impl<'a> Checker<'a> {
     }
 
     fn index(&mut self, container: &'a IdedExpr, key: &'a IdedExpr, offset: usize) -> Checked<Typed> {
-        let (container, key) = (self.operand(container)?, self.value(key)?);
+        let container = self.operand(container)?;
+        let key = self.value(key)?;
         let container = match container {
             Operand::Value(container) => container,
             Operand::Namespace(name) => {
@@ -137,7 +141,8 @@ impl<'a> Checker<'a> {
     }
 
     fn membership(&mut self, wanted: &'a IdedExpr, container: &'a IdedExpr) -> Checked<Node> {
-        let (wanted, offset) = (self.value(wanted)?, self.offset(container));
+        let wanted = self.value(wanted)?;
+        let offset = self.offset(container);
         let container = match self.operand(container)? {
             Operand::Value(container) => container,
             Operand::Map(map) => return Ok(Node::Has(self.literal_entry(map, &wanted)?.0)),
@@ -152,7 +157,8 @@ impl<'a> Checker<'a> {
             Type::Json => {}
             Type::List(element_type) if are_comparable(wanted.value_type, *element_type) => {}
             Type::List(element_type) => {
-                let (wanted, held) = (wanted.value_type.describe(), element_type.describe());
+                let wanted = wanted.value_type.describe();
+                let held = element_type.describe();
                 return Err(container.error(format!("cannot look for {wanted} where each element is {held}")));
             }
             Type::Text => {
@@ -165,7 +171,8 @@ impl<'a> Checker<'a> {
     }
 
     fn matches(&mut self, text: &'a IdedExpr, pattern: &'a IdedExpr) -> Checked<Node> {
-        let (text, pattern) = (self.value(text)?.of_type(Type::Text)?, self.value(pattern)?);
+        let text = self.value(text)?.of_type(Type::Text)?;
+        let pattern = self.value(pattern)?;
         let source =
             pattern.literal_text().ok_or_else(|| pattern.error("a pattern must be a string in quotes"))?;
         self.add_cost(PATTERN_COST, pattern.offset)?;

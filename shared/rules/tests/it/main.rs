@@ -29,7 +29,8 @@ fn facts(given: &Json) -> ExampleFacts {
 }
 
 fn verdict(condition: &str, facts: &dyn rules::Facts) -> Verdict {
-    let (rules, mut verdict) = (compile(vec![rule("only", condition)]), None);
+    let rules = compile(vec![rule("only", condition)]);
+    let mut verdict = None;
     assert_eq!(rules.rules().first().unwrap().error(), None, "{condition}");
     rules.select(facts, |_index, seen| verdict = Some(seen), Some);
     verdict.unwrap()

@@ -264,8 +264,10 @@ mod tests {
     async fn new_files_are_private_and_older_ones_are_made_so() {
         let root = tempfile::tempdir().unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        let (dir, outside) = (root.path().join("data"), root.path().join("outside"));
-        let (file, lock) = (dir.join("file"), dir.join("lock"));
+        let dir = root.path().join("data");
+        let outside = root.path().join("outside");
+        let file = dir.join("file");
+        let lock = dir.join("lock");
         SystemDisk.create_dir_all(&dir).await.unwrap();
         SystemDisk.open(&file, OpenMode::Create).await.unwrap();
         SystemDisk.lock(&lock).await.unwrap();

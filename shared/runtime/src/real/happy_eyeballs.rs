@@ -21,7 +21,8 @@ pub(super) async fn connect<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
-    let (mut waiting, mut running) = (interleave(addresses), FuturesUnordered::new());
+    let mut waiting = interleave(addresses);
+    let mut running = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     loop {
         running.extend(waiting.pop_front().map(&attempt));
@@ -59,7 +60,8 @@ mod tests {
 
     /// Returns the winner, and the ports tried with their start times in milliseconds. No socket is opened.
     async fn race(addresses: &[&str]) -> (Result<u16, io::ErrorKind>, Vec<(u16, u128)>) {
-        let (begun, tried) = (tokio::time::Instant::now(), Lock::new(Vec::new()));
+        let begun = tokio::time::Instant::now();
+        let tried = Lock::new(Vec::new());
         let attempt = |at: SocketAddr| {
             tried.lock().push((at.port(), begun.elapsed().as_millis()));
             async move {

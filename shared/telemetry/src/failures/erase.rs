@@ -58,7 +58,8 @@ impl LogState {
     }
 
     async fn rewrite(&self, path: &Path, deleted: BTreeSet<TenantId>) -> io::Result<()> {
-        let (disk, _changing) = (&**self.host.disk(), self.failing.lock().await);
+        let disk = &**self.host.disk();
+        let _changing = self.failing.lock().await;
         let file = or_absent(disk.read(path).await)?;
         let filtering = self.host.compute(move || without(&String::from_utf8_lossy(&file), &deleted));
         let (rest, tenants) = filtering.await.map_err(|_stopped| io::ErrorKind::Interrupted)?;
@@ -115,7 +116,8 @@ mod tests {
             serde_json::to_string(&record).unwrap() + "\n"
         };
         let ids = |all: &[&str]| all.iter().map(|id| id.parse().unwrap()).collect::<BTreeSet<_>>();
-        let (former, others) = (line("acme", None), line("acme", Some(7)) + &line("beta", None));
+        let former = line("acme", None);
+        let others = line("acme", Some(7)) + &line("beta", None);
         let file = format!("{}{others}{former}", former.trim_end_matches("]}\n"));
 
         assert_eq!(without(&file, &ids(&["acme"])), (Some(others), ids(&["acme@7", "beta"])));

@@ -42,7 +42,8 @@ impl FailureLog {
         let mut scan = LogScan { query, memory, may_send, reply, parsed: 0 };
         scan.reply.logged_from = Some(WallMs::default());
         for class in FailureClass::ALL {
-            let (from, upto) = (scan.query.from, scan.query.to.min(scan.memory.kept_from(class)));
+            let from = scan.query.from;
+            let upto = scan.query.to.min(scan.memory.kept_from(class));
             if upto < from {
                 continue;
             }
@@ -144,7 +145,8 @@ mod tests {
         let blank =
             FailureRecord::new(RequestId(number.into()), at, "e".parse().unwrap(), "eu".parse().unwrap());
         let record = FailureRecord { tenant: tenant.parse().ok(), status: 402, ..blank };
-        let (country, marks) = (Some("DE".to_owned()), vec![RequestMark::Refused]);
+        let country = Some("DE".to_owned());
+        let marks = vec![RequestMark::Refused];
         let row = RequestRow { country, marks, ..record.row().unwrap() };
         (record, row)
     }
@@ -155,7 +157,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_search_has_each_record_once_and_none_of_a_deleted_tenant_or_another_residency() {
-        let (host, dir, (_stopper, stop)) = (Host::real(), tempfile::tempdir().unwrap(), StopHandle::new());
+        let host = Host::real();
+        let dir = tempfile::tempdir().unwrap();
+        let (_stopper, stop) = StopHandle::new();
         let log = FailureLog::start(&host, dir.path().join("failures"), 1 << 20, Counter::default(), stop);
         let start = host.wall();
         let memory = RecentRequests::new(RecentLimits::default(), WallMs::from_millis(start.as_millis() + 5));
@@ -183,7 +187,8 @@ mod tests {
         let line = |number| serde_json::to_string(&refusal(number, "acme", WallMs::default()).0).unwrap();
         let file = [1, 2, 3].map(line).join("\n");
         let read = |before, parsed| {
-            let (query, reply) = (SearchQuery { before, ..everything() }, SearchReply::default());
+            let query = SearchQuery { before, ..everything() };
+            let reply = SearchReply::default();
             let may_send: TenantCheck = Arc::new(|_id: &TenantId| Some(true));
             let mut scan = LogScan { query, memory: MemoryCoverage::default(), may_send, reply, parsed };
             scan.read(FailureClass::Refused, &file, everything().to);

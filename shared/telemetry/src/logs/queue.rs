@@ -62,7 +62,8 @@ impl LogQueue {
         out: impl Write + Send + 'static,
         report_dropped: impl Fn(u64) + Send + 'static,
     ) -> io::Result<Self> {
-        let ((entries, receiver), counters) = (mpsc::channel(), Arc::<QueueCounters>::default());
+        let (entries, receiver) = mpsc::channel();
+        let counters = Arc::<QueueCounters>::default();
         let shared = Arc::clone(&counters);
         std::thread::Builder::new()
             .name("logs".to_owned())
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn lines_that_nobody_reads_wait_within_a_bound_and_the_rest_are_counted() {
-        let ((mut reader, writer), (report_dropped, told)) = (io::pipe().unwrap(), mpsc::channel());
+        let (mut reader, writer) = io::pipe().unwrap();
+        let (report_dropped, told) = mpsc::channel();
         let queue = LogQueue::start(writer, move |dropped| report_dropped.send(dropped).unwrap()).unwrap();
         // Each line is larger than a pipe's buffer.
         let line = |letter| vec![letter; MAX_QUEUED_BYTES / 4];

@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn keys_show_in_the_exposition_while_they_are_there() {
         let metrics = CentralMetrics::new();
-        let (provider, key) = ("vendor".parse().unwrap(), "team-a".parse().unwrap());
+        let provider = "vendor".parse().unwrap();
+        let key = "team-a".parse().unwrap();
         metrics.keys.record_call(&provider, &key, KeyResult::Limited);
         metrics.keys.cooldowns(&provider, &key, KeyCooldownLabel::QuotaExhausted);
         let shown = || metrics.exporter().render(None).unwrap().text;

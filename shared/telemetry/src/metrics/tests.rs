@@ -37,7 +37,8 @@ async fn an_edge_keeps_every_released_series() {
 
 #[tokio::test]
 async fn a_central_node_keeps_every_released_series() {
-    let (central, (name, model)) = (CentralMetrics::new(), names());
+    let central = CentralMetrics::new();
+    let (name, model) = names();
     let [limit, spent, granted, debt, stranded] = [1, 2, 3, 4, 5].map(Amount);
     central
         .set_budget(&name, &BudgetLevels { limit, spent, granted, debt, stranded, window_end: Some(DATE) });
@@ -109,7 +110,8 @@ fn generated_metric_reference_is_current() {
 }
 
 fn record_calls(edge: &EdgeMetrics) {
-    let ((name, model), tenant) = (names(), "t".parse().unwrap());
+    let (name, model) = names();
+    let tenant = "t".parse().unwrap();
     let usage = Usage { input: Tokens(5), cached_input: Tokens(2), output: Tokens(3), ..Usage::default() };
     let handles = edge.model(&model, Operation::Chat);
     handles.record_end(Outcome::Complete, TIME * 4, Some(TIME * 2), Some(TIME));
@@ -178,7 +180,8 @@ fn record_features(edge: &EdgeMetrics) {
 }
 
 fn record_shared(files: &CertificateMetrics, recalls: &RecallMetrics, keys: &KeyMetrics, acme: &AcmeMetrics) {
-    let ((name, _model), key) = (names(), "k".parse().unwrap());
+    let (name, _model) = names();
+    let key = "k".parse().unwrap();
     files.set_expiry(Path::new("cert.pem"), DATE);
     recalls.record_recalls(("app", Unit::Tokens), 2, Amount(3));
     keys.record_call(&name, &key, KeyResult::Served);

@@ -201,7 +201,8 @@ mod tests {
         for (key, result) in
             [(None, Ok(200)), (Some(Name::mesh()), Ok(201)), (None, Err(Code::UpstreamError))]
         {
-            let (node, upstream) = ("edge-eu".parse().unwrap(), "tiny-1".parse().unwrap());
+            let node = "edge-eu".parse().unwrap();
+            let upstream = "tiny-1".parse().unwrap();
             let hops = [Hop {
                 node,
                 upstream,

@@ -68,7 +68,8 @@ impl SpanEncoder {
     }
 
     fn span_data(&self, span: FinishedSpan) -> SpanData {
-        let (ids, error_type) = (span.context, span.error.map(|code| ("error.type", code.into())));
+        let ids = span.context;
+        let error_type = span.error.map(|code| ("error.type", code.into()));
         let flags = TraceFlags::default().with_sampled(ids.sampled);
         let attributes = span.attributes.into_iter().chain(error_type);
         SpanData {
@@ -143,7 +144,8 @@ mod tests {
     #[test]
     fn a_request_has_the_released_bytes() {
         let node = node_resource("s", "1", "n", "eu", Vec::new());
-        let (now, wall) = (Mono::from_nanos(5_000), WallMs::from_millis(1_700_000_000_000));
+        let now = Mono::from_nanos(5_000);
+        let wall = WallMs::from_millis(1_700_000_000_000);
         let span = |role, parent, error| FinishedSpan {
             context: TraceContext { trace: 0x0102, span: 0x03, sampled: true },
             parent,
@@ -172,7 +174,8 @@ mod tests {
     #[test]
     fn a_failed_span_has_its_ids_times_status_and_error_type() {
         let node = node_resource("s", "1", "n", "eu", Vec::new());
-        let (now, wall) = (Mono::from_nanos(5_000), WallMs::from_millis(1));
+        let now = Mono::from_nanos(5_000);
+        let wall = WallMs::from_millis(1);
         let span = FinishedSpan {
             context: TraceContext { trace: 0x0102, span: 0x03, sampled: true },
             parent: Some(0x04),

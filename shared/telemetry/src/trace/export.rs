@@ -99,7 +99,8 @@ impl SpanExporter {
     ) {
         let mut due: Option<Mono> = None;
         while batch.len() < MAX_BATCH {
-            let (room, until) = (MAX_BATCH - batch.len(), due.unwrap_or_else(|| self.host.now()));
+            let room = MAX_BATCH - batch.len();
+            let until = due.unwrap_or_else(|| self.host.now());
             tokio::select! {
                 biased;
                 count = spans.recv_many(batch, room) => {
@@ -233,13 +234,16 @@ mod tests {
             latency: Duration,
             respond: impl Fn(usize) -> Result<Bytes, ExportError> + Send + Sync + 'static,
         ) -> Self {
-            let (host, received, requests) =
-                (Host::real(), Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
-            let (clock, counted) = (host.clone(), Arc::clone(&received));
+            let host = Host::real();
+            let received = Arc::new(AtomicUsize::new(0));
+            let requests = AtomicUsize::new(0);
+            let clock = host.clone();
+            let counted = Arc::clone(&received);
             let transport: SpanTransport = Box::new(move |body| {
                 let request = ExportTraceServiceRequest::decode(body).unwrap();
                 counted.fetch_add(request.resource_spans[0].scope_spans[0].spans.len(), Ordering::SeqCst);
-                let (response, clock) = (respond(requests.fetch_add(1, Ordering::SeqCst)), clock.clone());
+                let response = respond(requests.fetch_add(1, Ordering::SeqCst));
+                let clock = clock.clone();
                 Box::pin(async move {
                     clock.sleep(latency).await;
                     response

@@ -47,8 +47,10 @@ pub(super) fn milli_tokens(text: &[u8], has_escapes: bool) -> u64 {
 pub(super) fn count<S: Simd>(simd: S, text: &[u8], has_escapes: bool) -> u64 {
     // No byte of UTF-8 has the second value.
     let escape = if has_escapes { b'\\' } else { u8::MAX };
-    let (mut counter, mut batch) = (BlockCounter::default(), [0; BATCH_BYTES + 3 * BLOCK_BYTES]);
-    let (mut read, mut len) = (0, 0);
+    let mut counter = BlockCounter::default();
+    let mut batch = [0; BATCH_BYTES + 3 * BLOCK_BYTES];
+    let mut read = 0;
+    let mut len = 0;
     for start in (0..text.len()).step_by(BLOCK_BYTES) {
         let rest = text.get(start..).unwrap_or_default();
         let bytes = load(simd, rest);
@@ -232,7 +234,8 @@ impl BlockCounter {
         let blank = either(block, b' ', b'\t');
         let newline = either(block, b'\n', b'\r');
         let visible = within(block, b'!', b'~');
-        let (letter, space) = (lower | upper, blank | newline);
+        let letter = lower | upper;
+        let space = blank | newline;
         let punctuation = visible & !(letter | digit);
         let (cyrillic, other_letter) = match present & !(visible | space) {
             0 => (0, 0),
@@ -248,7 +251,8 @@ impl BlockCounter {
             | (newline & shifted(newline, before.newline, 1))
             | (punctuation & shifted(punctuation, before.punctuation, 1));
         let earlier = |by| shifted(from_second, before.from_second, by);
-        let (first, from_fourth) = (!from_second, from_second & earlier(1) & earlier(2));
+        let first = !from_second;
+        let from_fourth = from_second & earlier(1) & earlier(2);
         let from_sixth = from_fourth & shifted(from_fourth, before.from_fourth, 2);
         let from_twelfth = from_sixth & shifted(from_sixth, before.from_sixth, 5) & earlier(10);
         let mut digit_groups = digit & first;
@@ -291,8 +295,10 @@ impl BlockCounter {
         if others == wide {
             return (0, 0);
         }
-        let (han, syllable) = (equal(block, HAN), equal(block, SYLLABLE));
-        let (cyrillic, letter) = (equal(block, CYRILLIC), equal(block, LETTER));
+        let han = equal(block, HAN);
+        let syllable = equal(block, SYLLABLE);
+        let cyrillic = equal(block, CYRILLIC);
+        let letter = equal(block, LETTER);
         let words = |letters: u64, previous: u64, class| {
             let continuing = letters & shifted(letters, previous, 1);
             cost(letters & !continuing, class, 1) + cost(continuing, class, 2)

@@ -18,8 +18,8 @@ const TEXTS: [(&str, &str); 8] = [
 #[test]
 fn an_estimate_is_near_the_count_whatever_the_script() {
     for (name, text) in TEXTS {
-        let (counted, estimated) =
-            (Tokenizer::O200kBase.count(text).unwrap().0, TokenEstimator::estimate_text(text).0);
+        let counted = Tokenizer::O200kBase.count(text).unwrap().0;
+        let estimated = TokenEstimator::estimate_text(text).0;
         let error = counted.abs_diff(estimated) * 1_000;
         assert!(error <= counted * ERROR_PER_MILLE, "{name}: {estimated} for {counted}");
     }

@@ -20,7 +20,8 @@ pub(super) fn count(ranks: &Ranks, piece: &[u8]) -> usize {
 /// each two neighbours are the encoding of theirs. That holds inside a window, and across windows if each one starts
 /// with the last token kept from the one before. Returns `None` if one does not.
 fn windows(ranks: &Ranks, mut rest: &[u8]) -> Option<usize> {
-    let (mut count, mut shared) = (0, None);
+    let mut count = 0;
+    let mut shared = None;
     loop {
         let bounds = scan(ranks, rest.get(..WINDOW).unwrap_or(rest));
         if shared.is_some_and(|length| length != (bounds ^ 1).trailing_zeros()) {

@@ -83,7 +83,8 @@ impl ChainBuilder {
     /// The chain, without a session.
     #[must_use]
     pub fn finish(self) -> PromptChain {
-        let (whole, count) = (self.prefix(), self.blocks.len());
+        let whole = self.prefix();
+        let count = self.blocks.len();
         let is_selected = |number: usize| {
             let zeros = number.trailing_zeros();
             number >> zeros < 8 || number >> zeros == count >> zeros

@@ -75,7 +75,8 @@ impl PrefixMatches {
     /// The popular prefix of `input`, if fewer of `targets` targets use it than its share of calls needs.
     pub(crate) fn spreading(&self, input: Tokens, targets: usize) -> Tokens {
         let uses_it = |found: &&TargetMatch| found.bytes >= self.popular_bytes && found.age < IN_USE;
-        let (using, (uses, calls)) = (self.targets.iter().filter(uses_it).count(), self.popularity);
+        let using = self.targets.iter().filter(uses_it).count();
+        let (uses, calls) = self.popularity;
         let needed = SPREAD_MARGIN * targets as f64 * f64::from(uses) / f64::from(calls.max(1));
         self.share(if (using as f64) < needed && using > 0 { self.popular_bytes } else { 0 }, input)
     }

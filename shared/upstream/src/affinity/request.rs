@@ -29,7 +29,9 @@ pub fn tenant_seed(tenant: &TenantId) -> u64 {
 #[must_use]
 pub fn describe_prompt(json: &IndexedJson, seed: u64, session: Option<u64>) -> PromptChain {
     let mut reader = PromptReader { builder: ChainBuilder::new(seed), remaining_values: MAX_VALUES };
-    let (root, mut id, mut cache_key) = (json.root().unwrap_or(Value::ABSENT), None, None);
+    let root = json.root().unwrap_or(Value::ABSENT);
+    let mut id = None;
+    let mut cache_key = None;
     for (name, value) in members(root) {
         match name {
             "tools" | "functions" | "cachedContent" | "cached_content" | "cache_salt" => {

@@ -78,7 +78,9 @@ proptest! {
     /// Holds regardless of lost or late outcomes, and of how many probes overtake the successful one.
     #[test]
     fn half_open_is_never_stuck(steps in prop::collection::vec((0..5usize, 0..3_000u64, any::<u64>()), 0..60), takes in 0..60u64) {
-        let (mut breaker, mut now, mut passes) = (CircuitBreaker::new(BreakerOptions::default(), at(0)), 0, Vec::new());
+        let mut breaker = CircuitBreaker::new(BreakerOptions::default(), at(0));
+        let mut now = 0;
+        let mut passes = Vec::new();
         for (kind, gap, random) in steps {
             now += gap;
             breaker.take_probe(at(now));

@@ -186,7 +186,8 @@ impl PooledKey {
     pub(super) fn end(&mut self, end: CallEnd<'_>) -> Option<CooldownCause> {
         self.outstanding = self.outstanding.saturating_sub(1);
         self.streams = self.streams.saturating_sub(end.ticket.stream.into());
-        let (model, now) = (&end.ticket.model, end.now);
+        let model = &end.ticket.model;
+        let now = end.now;
         let before = self.known.cooldowns(model);
         self.known.end(end);
         let after = self.known.cooldowns(model).into_iter().zip(before);
@@ -272,7 +273,8 @@ impl KeyHealth {
 
     fn end(&mut self, end: CallEnd<'_>) {
         let CallEnd { ticket, health, now, random, .. } = end;
-        let (mut of_key, mut of_model) = (health, health);
+        let mut of_key = health;
+        let mut of_model = health;
         match health {
             HealthSignal::Good => self.record_success(ticket),
             HealthSignal::RateLimited(wait) => {

@@ -48,7 +48,8 @@ fn a_call_leaves_its_preferred_key_only_while_that_is_full_or_has_failed() {
     let limits = UpstreamLimits { concurrency: Some(2), ..UpstreamLimits::default() };
     let mut keys =
         KeyPool::new(&["a", "b", "c"].map(|key| KeySettings { name: name(key), weight: 1, limits }));
-    let (of, preferred) = (model("m"), ["removed", "c", "b"].map(name));
+    let of = model("m");
+    let preferred = ["removed", "c", "b"].map(name);
     let call = KeyRequest { preferred: &preferred, ..request(&of, &ACME, 0) };
     let tickets = [(); 5].map(|()| keys.acquire(call, &[], at(0), 0).unwrap());
     assert_eq!(tickets.each_ref().map(|ticket| ticket.name().as_str()), ["c", "c", "b", "b", "a"]);
@@ -296,7 +297,9 @@ fn a_limit_pauses_one_model_and_the_whole_key_only_with_a_second_or_for_the_acco
 
 #[test]
 fn another_nodes_pause_is_adopted_once() {
-    let (mut keys, key, of) = (one(), name("a"), model("m"));
+    let mut keys = one();
+    let key = name("a");
+    let of = model("m");
     let told = [0, 300, 2_000].map(|ms| keys.adopt_pause(&key, Some(&of), Duration::from_secs(50), at(ms)));
     assert_eq!(told, [true, false, true]);
     assert!(!keys.adopt_pause(&name("unknown"), None, Duration::from_secs(50), at(0)));
@@ -430,7 +433,9 @@ proptest! {
         let few = UpstreamLimits { concurrency: Some(3), ..UpstreamLimits::default() };
         let given: Vec<_> =
             ["a", "b", "c"].map(|key| KeySettings { name: name(key), weight: 1, limits: few }).into();
-        let (mut keys, mut now, mut open) = (KeyPool::new(&given), at(0), Vec::new());
+        let mut keys = KeyPool::new(&given);
+        let mut now = at(0);
+        let mut open = Vec::new();
         for (wait, step, random) in steps {
             now = now + Duration::from_millis(wait);
             let before = keys.status(now);

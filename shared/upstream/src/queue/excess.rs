@@ -27,8 +27,8 @@ impl<T> WeightedFairQueue<T> {
     pub fn refuse_excess(&mut self, arrival: &QueueRequest, now: Mono) -> Option<Vec<T>> {
         let TenantFlow { queues, detectors, .. } = self.flows.get_mut(&arrival.tenant)?;
         let queue = queues.get(arrival.priority as usize)?;
-        let (key, detector) =
-            ((arrival.tenant.clone(), arrival.priority), (arrival.resource, arrival.priority));
+        let key = (arrival.tenant.clone(), arrival.priority);
+        let detector = (arrival.resource, arrival.priority);
         if self.depth_limits.get(&key).is_none_or(|limit| limit.until <= now) {
             let rate = detectors.get(&detector)?.rate_if_behind(queue.len(), arrival.until.since(now))?;
             let limit = DepthLimit { depth: (rate / 2).max(MIN_DEPTH), until: now + LIMIT_MEMORY };

@@ -59,7 +59,8 @@ impl<T> WeightedFairQueue<T> {
     }
 
     fn late_of_tenant(&mut self, arrival: &QueueRequest, now: Mono) -> Vec<EntryKey> {
-        let (priority, resource) = (arrival.priority, arrival.resource);
+        let priority = arrival.priority;
+        let resource = arrival.resource;
         let is_only_resource = self.resources.keys().eq([&resource]);
         let Some(TenantFlow { queues, detectors, .. }) = self.flows.get_mut(&arrival.tenant) else {
             return Vec::new();
@@ -103,7 +104,8 @@ impl<T> WeightedFairQueue<T> {
     /// of its own tenant that has a lower priority or is stale.
     fn displaced_by(&self, arrival: &QueueRequest) -> Option<EntryKey> {
         let own = self.flows.get(&arrival.tenant);
-        let (length, weight) = (own.map_or(0, TenantFlow::len), arrival.weight.max(1));
+        let length = own.map_or(0, TenantFlow::len);
+        let weight = arrival.weight.max(1);
         let share = |length: usize, weight: u32| ((length as u64) << 32) / u64::from(weight);
         let last_of = |flow: &TenantFlow<T>, priority: Priority| {
             let last = flow.queues.get(priority as usize)?.back()?;

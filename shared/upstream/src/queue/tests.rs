@@ -90,7 +90,9 @@ proptest! {
     /// The reference picks the smallest servable call by class, tag, tenant and arrival.
     #[test]
     fn it_serves_whom_the_plain_list_says(steps in proptest::collection::vec(step(), 1..200)) {
-        let (mut queue, mut list, mut now) = (WeightedFairQueue::new(BOUNDS), ReferenceQueue::default(), at(0));
+        let mut queue = WeightedFairQueue::new(BOUNDS);
+        let mut list = ReferenceQueue::default();
+        let mut now = at(0);
         for step in steps {
             match step {
                 Step::Wait(ms) => now = now + Duration::from_millis(ms),
@@ -149,7 +151,8 @@ proptest! {
         }
         for (one, weight) in counts.iter().zip(&weights) {
             for (other, heavier) in counts.iter().zip(&weights) {
-                let (weight, heavier) = (u64::from(*weight), u64::from(*heavier));
+                let weight = u64::from(*weight);
+                let heavier = u64::from(*heavier);
                 let apart = (one * heavier).abs_diff(other * weight);
                 prop_assert!(apart <= weight + heavier, "{counts:?} of {weights:?}");
             }
@@ -162,7 +165,8 @@ proptest! {
         let mut queue = WeightedFairQueue::new(QueueLimits { total: 100, per_tenant: 20, ..BOUNDS });
         let poor = QueueRequest { priority: Priority::Batch, ..waiter("poor", weight) };
         queue.enqueue(poor, "poor", at(0)).unwrap();
-        let (mut now, mut turns) = (at(0), 0);
+        let mut now = at(0);
+        let mut turns = 0;
         loop {
             for (which, weight) in rivals.iter().enumerate() {
                 while queue.enqueue(waiter(&format!("t{which}"), *weight), "rival", now).is_ok() {}

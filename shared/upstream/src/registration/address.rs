@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_mutated_host_is_allowed_only_within_the_range_or_the_domain() {
-        let (networks, domains) = (["10.0.0.0/8".to_owned()], ["models.example".to_owned()]);
+        let networks = ["10.0.0.0/8".to_owned()];
+        let domains = ["models.example".to_owned()];
         fuzzing::check_text(&["10.1.2.3", "::ffff:10.1.2.3", "a.models.example."], |host| {
             let is_inside = match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
                 Ok(address) => address.to_string().starts_with("10."),

@@ -42,7 +42,8 @@ impl HeartbeatTracker {
         if now.since(std::mem::replace(&mut self.checked, now)) > MAX_CHECK_GAP {
             self.restart(now);
         }
-        let (before, mut missed) = (std::mem::take(&mut self.last), BTreeSet::new());
+        let before = std::mem::take(&mut self.last);
+        let mut missed = BTreeSet::new();
         for (id, timeout) in registered {
             let last = before.get(&id).copied().unwrap_or(Some(now));
             self.last.insert(id, last);
@@ -81,7 +82,8 @@ impl ExpiryTracker {
         all: impl Iterator<Item = (u64, HeartbeatEvidence)>,
         now: Mono,
     ) -> BTreeSet<u64> {
-        let (before, mut expired) = (std::mem::take(&mut self.unconfirmed_since), BTreeSet::new());
+        let before = std::mem::take(&mut self.unconfirmed_since);
+        let mut expired = BTreeSet::new();
         for (id, evidence) in all.filter(|(_id, evidence)| evidence.confirming == 0) {
             let since = before.get(&id).copied().unwrap_or(now);
             self.unconfirmed_since.insert(id, since);

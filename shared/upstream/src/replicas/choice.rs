@@ -139,7 +139,8 @@ impl ReplicaBalancer {
         scored.retain(|(score, ..)| *score <= limit);
         let count = scored.len();
         let order = |position, index, member: &ReplicaState| {
-            let (weight, unranked) = (member.weight, AffinityRank::default());
+            let weight = member.weight;
+            let unranked = AffinityRank::default();
             match self.balance {
                 BalancePolicy::RoundRobin(_) => (unranked, 0, weight.turn(self.turn)),
                 BalancePolicy::Weighted(_) => (unranked, 0, weight.draw(index, random)),
@@ -179,8 +180,8 @@ impl ReplicaBalancer {
     }
 
     fn cost(&self, member: &ReplicaState, inputs: &CostInputs<'_>, now: Mono) -> Duration {
-        let (CostInputs { input, matches, weights, common, .. }, speed) =
-            (*inputs, self.speed_of(member, now));
+        let CostInputs { input, matches, weights, common, .. } = *inputs;
+        let speed = self.speed_of(member, now);
         let age = matches.age(member.id).unwrap_or_default();
         let presumed = Tokens(if inputs.presumed_holder == Some(member.id) { input.0 / 2 } else { 0 });
         let cached = member

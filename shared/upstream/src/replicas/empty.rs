@@ -67,7 +67,10 @@ impl ReplicaBalancer {
         if !is_empty || !member.is_in_service(now) {
             return;
         }
-        let (mut serving, mut ejected, mut empty, mut count) = (0, 0, 0, 0);
+        let mut serving = 0;
+        let mut ejected = 0;
+        let mut empty = 0;
+        let mut count = 0;
         for (_index, peer) in self.members.iter().enumerate().filter(|(index, _peer)| *index != replica) {
             ejected += u32::from(peer.breaker.tripped() == Some(TripReason::Empty));
             // Peers that fail in the same way would hide this one.

@@ -15,8 +15,8 @@ const MIN_SAMPLES: u64 = 5;
 pub(super) fn find(members: &[ReplicaState], now: Mono) -> Option<(usize, TripReason)> {
     let regular = || members.iter().enumerate().filter(|(_, member)| !member.is_standby);
     let serving = || regular().filter(|(_, member)| member.is_in_service(now));
-    let (count, ejected) =
-        (serving().count(), regular().filter_map(|(_, member)| member.breaker.tripped()).count());
+    let count = serving().count();
+    let ejected = regular().filter_map(|(_, member)| member.breaker.tripped()).count();
     let is_pair = (count, ejected) == (2, 0);
     if (ejected + 1) * 3 > count + ejected && !is_pair {
         return None;

@@ -16,7 +16,8 @@ fn tokens_in_flight_count_rather_than_calls() {
 
 #[test]
 fn a_session_stays_until_its_replica_is_saturated() {
-    let (mut replicas, mut sessions) = (replicas(2), PrefixIndex::default());
+    let mut replicas = replicas(2);
+    let mut sessions = PrefixIndex::default();
     let [first, second] = [500, 510].map(|input| take(&mut replicas, input, Some(&mut sessions)).replica());
     assert_eq!(first, second);
     replicas.set_remote_load(first, (1, Duration::from_secs(2)), NOW);
@@ -132,7 +133,8 @@ fn a_whole_answer_that_takes_long_is_no_queue_and_keeps_its_index_taken() {
 #[test]
 fn every_policy_divides_calls_by_weight_whether_idle_or_busy() {
     for (balance, ends_calls) in BalancePolicy::ALL.into_iter().flat_map(|one| [(one, true), (one, false)]) {
-        let (mut all, mut counts) = (weighted(balance, &[1, 3, 6]), [0_u32; 3]);
+        let mut all = weighted(balance, &[1, 3, 6]);
+        let mut counts = [0_u32; 3];
         for random in 0..1_000 {
             let ticket = all.acquire(Tokens(10), &PrefixMatches::default(), |_| true, NOW, random).unwrap();
             counts[ticket.replica()] += 1;
@@ -162,7 +164,8 @@ fn round_robin_ignores_load_and_makes_up_for_no_missed_turns() {
 #[test]
 fn a_standby_serves_only_while_the_others_are_full_or_down() {
     for balance in BalancePolicy::ALL {
-        let (mut pair, mut sessions) = (weighted(balance, &[1, 1]), PrefixIndex::default());
+        let mut pair = weighted(balance, &[1, 1]);
+        let mut sessions = PrefixIndex::default();
         pair.set_role(0, 100, true);
         set_remote_load(&mut pair, [(0, Duration::ZERO), (998, Duration::from_secs(9))]);
         let tickets = [(); 3].map(|()| take(&mut pair, 1, Some(&mut sessions)));
@@ -196,7 +199,8 @@ fn a_standby_is_not_ejected_for_being_slower() {
 
 #[test]
 fn the_others_share_the_turns_of_an_ejected_replica_evenly() {
-    let (mut all, mut counts) = (replicas(3), [0_u32; 3]);
+    let mut all = replicas(3);
+    let mut counts = [0_u32; 3];
     all.breaker(1).unwrap().open(TripReason::Broken, NOW, 0);
     for turn in 0..30_u64 {
         let ticket = all.acquire(Tokens(10), &PrefixMatches::default(), |_| true, NOW, turn << 32).unwrap();
@@ -219,8 +223,8 @@ fn set_remote_load(replicas: &mut ReplicaBalancer, loads: impl IntoIterator<Item
 
 /// With `sessions`, the call belongs to one session.
 fn take(replicas: &mut ReplicaBalancer, input: u64, sessions: Option<&mut PrefixIndex>) -> ReplicaTicket {
-    let (chain, mut unused) =
-        (PromptChain::of_session(sessions.is_some().then_some(7)), PrefixIndex::default());
+    let chain = PromptChain::of_session(sessions.is_some().then_some(7));
+    let mut unused = PrefixIndex::default();
     let index = sessions.unwrap_or(&mut unused);
     let ticket =
         replicas.acquire(Tokens(input), &index.lookup(AffinityId(0), &chain, NOW), |_| true, NOW, 0).unwrap();

@@ -74,7 +74,8 @@ impl ReplicaBalancer {
             return member.total_backlog().saturating_add(member.unobserved_total);
         }
         let prefill = member.prefill_wait(now).mul_f64(self.serial_share(member, now));
-        let (speed, calls) = (self.speed_of(member, now), member.calls(now));
+        let speed = self.speed_of(member, now);
+        let calls = member.calls(now);
         // On average, half of the time until the next call ends has passed.
         prefill.max((speed.slot_wait(calls, 1) + speed.slot_wait(calls.saturating_sub(1), 1)) / 2)
     }
@@ -95,7 +96,9 @@ impl ReplicaBalancer {
         members: impl Iterator<Item = &'a ReplicaState>,
         now: Mono,
     ) -> Option<SpeedProfile> {
-        let (mut sums, mut count, uncached) = ([0.0; 4], 0.0, self.estimate.uncached.max(1.0));
+        let mut sums = [0.0; 4];
+        let mut count = 0.0;
+        let uncached = self.estimate.uncached.max(1.0);
         for member in members {
             let learned = member.estimate.coefficients(&self.estimate, now);
             let [fixed, input, output, _serial] = self.configured.map_or(learned, ModelSpeed::coefficients);
@@ -134,7 +137,8 @@ impl ReplicaState {
 
     /// The time that the calls without a first token need, one after another.
     pub(super) fn prefill_wait(&self, now: Mono) -> Duration {
-        let (backlog, elapsed) = (self.total_backlog(), now.since(self.head_started));
+        let backlog = self.total_backlog();
+        let elapsed = now.since(self.head_started);
         // If prefill is overdue, each waiting call is assumed to need that long again, so a hung replica scores ever worse.
         let overdue = elapsed.saturating_sub(backlog);
         let observed =
@@ -144,7 +148,8 @@ impl ReplicaState {
 
     /// Notes a stream's first token, after the call has left the backlog.
     pub(super) fn observe_first_token(&mut self, ticket: &mut ReplicaTicket, prefill: Duration, now: Mono) {
-        let (took, sample) = (now.since(ticket.started), &mut ticket.sample);
+        let took = now.since(ticket.started);
+        let sample = &mut ticket.sample;
         sample.first_token = Some(took);
         sample.blocked = self.head_started.since(ticket.started).max(ticket.unobserved_ahead).min(took);
         self.head_started = now;

@@ -67,7 +67,9 @@ pub(super) struct WeightSummary {
 
 impl WeightSummary {
     pub(super) fn of(members: &[ReplicaState]) -> Self {
-        let (mut lowest, mut highest, mut has_standby) = (u32::MAX, 0, false);
+        let mut lowest = u32::MAX;
+        let mut highest = 0;
+        let mut has_standby = false;
         for member in members.iter().filter(|member| !member.is_removed) {
             (lowest, highest) = (lowest.min(member.weight.weight), highest.max(member.weight.weight));
             has_standby |= member.is_standby;

@@ -222,7 +222,9 @@ impl Account {
     fn serve_waiters(&mut self, now: Mono) {
         let mut position = 0;
         while let Some(waiter) = self.waiters.get(position) {
-            let (amount, is_polled, free) = (waiter.amount, waiter.is_polled, self.free(now));
+            let amount = waiter.amount;
+            let is_polled = waiter.is_polled;
+            let free = self.free(now);
             let needed = amount.unwrap_or(1).min(self.bucket.limit()).max(1);
             if free < needed && amount.is_none() {
                 position += 1;
@@ -266,7 +268,8 @@ impl Account {
 
     /// A node gets at most an equal part of what is free, counting one more node than there are.
     fn lease_spare(&mut self, now: Mono) {
-        let (mut free, parts) = (self.free(now), self.leases.len() as u64 + 1);
+        let mut free = self.free(now);
+        let parts = self.leases.len() as u64 + 1;
         for lease in self.leases.values_mut() {
             let target = mem::take(&mut lease.wanted).min(free.saturating_add(lease.spare) / parts);
             if target > lease.spare && lease.seen >= lease.offered {
@@ -277,7 +280,8 @@ impl Account {
     }
 
     fn send_grants(&mut self, id: &LimitId, is_scarce: bool, now: Mono, effects: &mut VecDeque<Effect>) {
-        let (running, demand) = (self.sum(|lease| lease.running), self.sum(|lease| lease.demand));
+        let running = self.sum(|lease| lease.running);
+        let demand = self.sum(|lease| lease.demand);
         for (node, lease) in &mut self.leases {
             if is_scarce && !lease.knows_scarcity && (lease.spare > 0 || lease.running > 0) {
                 lease.grant();

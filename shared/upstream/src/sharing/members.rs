@@ -113,7 +113,9 @@ impl Members {
 
     /// Only nodes of this node's role count towards a majority.
     pub(super) fn support(&self, id: &LimitId) -> Support {
-        let (mut from, mut supporters, mut all) = (Mono::ZERO, 0, 0);
+        let mut from = Mono::ZERO;
+        let mut supporters = 0;
+        let mut all = 0;
         let peers = self.peers.iter().filter(|(peer, _view)| takes_part(id, peer));
         let choices = peers.map(|(peer, view)| (peer, choose(id, view.iter())));
         for (node, choice) in choices.chain([(&self.me, Some(self.coordinator(id)))]) {

@@ -267,7 +267,8 @@ impl Fleet {
     }
 
     fn start(&mut self, node: usize, can_queue: bool) {
-        let (claim, sharing) = (Claim { can_queue, ..self.claim.clone() }, &mut self.nodes[node]);
+        let claim = Claim { can_queue, ..self.claim.clone() };
+        let sharing = &mut self.nodes[node];
         if sharing.check(&claim, self.now).is_err() {
             self.refused += 1;
             self.queued.extend(can_queue.then_some(node));

@@ -54,7 +54,8 @@ impl LatencyFit {
     pub(crate) fn solve(&mut self, prior: Terms, samples: f64) {
         // Each equation is scaled once, so that the rounds need no division.
         let equations: [(Terms, f64); 4] = std::array::from_fn(|term| {
-            let (mut row, size) = (self.products[term], PRIOR_SIZES[term]);
+            let mut row = self.products[term];
+            let size = PRIOR_SIZES[term];
             let pull = samples * weight(size * ASSUMED[term]) * size * size;
             let scale = 1.0 / (std::mem::take(&mut row[term]) + pull);
             (row.map(|product| product * scale), (self.targets[term] + pull * prior[term]) * scale)

@@ -172,7 +172,8 @@ impl ReplicaEstimate {
         let Some(usage) = usage.filter(|usage| usage.cached_input.0 > 0 || self.retention.is_some()) else {
             return share(self.retained(known, age), call.input);
         };
-        let (reported, expected) = (share(usage.cached_input, usage.input), share(known, call.input));
+        let reported = share(usage.cached_input, usage.input);
+        let expected = share(known, call.input);
         let retention = self.retention.get_or_insert(ASSUMED_RETENTION).get_mut(age_class(age));
         if let Some(retention) = retention.filter(|_| expected >= 0.5) {
             *retention += ((reported / expected).min(1.0) - *retention) / 16.0;

@@ -25,7 +25,8 @@ fn weights_divide_conversations_that_share_a_long_prefix_an_opening_or_a_cache_k
     let system = Prompt::system(0, 30);
     let examples = system.clone().then(Speaker::User, 0, 1).reply(0, 1);
     for (start, session) in [(&system, None), (&examples, None), (&system, Some(7))] {
-        let (mut index, mut counts) = (PrefixIndex::default(), [0_u32; 2]);
+        let mut index = PrefixIndex::default();
+        let mut counts = [0_u32; 2];
         for id in 1..=400 {
             let mut send = |prompt: &Prompt, random| {
                 send(&mut index, &PromptChain { session, ..prompt.chain() }, &[1, 3], random)
@@ -56,8 +57,8 @@ fn weights_divide_conversations_that_share_a_short_opening_and_nodes_agree() {
 #[test]
 fn a_long_conversation_stays_where_a_failover_took_it() {
     for session in [None, Some(7)] {
-        let (mut index, mut prompt) =
-            (PrefixIndex::default(), Prompt::system(0, 4).then(Speaker::User, 0, 1));
+        let mut index = PrefixIndex::default();
+        let mut prompt = Prompt::system(0, 4).then(Speaker::User, 0, 1);
         for weights in [[1_000, 0], [0, 1]] {
             send(&mut index, &PromptChain { session, ..prompt.chain() }, &weights, 0);
         }
@@ -83,7 +84,9 @@ fn nodes_agree_without_notes_and_a_new_target_takes_only_its_share() {
 
 #[test]
 fn a_note_gives_another_edge_the_match_in_its_scope_for_an_hour() {
-    let (document, target, mut sibling) = (Prompt::system(0, 99), AffinityId(3), PrefixIndex::default());
+    let document = Prompt::system(0, 99);
+    let target = AffinityId(3);
+    let mut sibling = PrefixIndex::default();
     let [first, second] = [1, 2].map(|id| document.clone().then(Speaker::User, id, 1).chain());
     sibling.apply(&PrefixIndex::default().record(SCOPE, target, &first, NOW).unwrap(), NOW);
     let cached = |scope, seconds| {

@@ -93,7 +93,8 @@ struct Server<'a> {
 }
 
 fn common(one: &[u64], other: &[u64]) -> usize {
-    let (mut low, mut high) = (0, one.len().min(other.len()));
+    let mut low = 0;
+    let mut high = one.len().min(other.len());
     while low < high {
         let middle = low.midpoint(high);
         (low, high) = if one[middle] == other[middle] { (middle + 1, high) } else { (low, middle) };
@@ -149,8 +150,9 @@ pub(crate) fn simulate(setup: Setup, workload: &Workload) -> Outcome {
         index: PrefixIndex::default(),
         announced: vec![Default::default(); 6],
     };
-    let (edges, events, outcome) =
-        ((0..setup.edges).map(edge).collect(), BTreeMap::new(), Outcome::default());
+    let edges = (0..setup.edges).map(edge).collect();
+    let events = BTreeMap::new();
+    let outcome = Outcome::default();
     let mut region = Region { setup, now: Mono::ZERO, random: Random(1), events, edges, servers, outcome };
     workload.iter().for_each(|turns| region.after(turns[0].pause, Event::Request(turns)));
     region.after(0.0, Event::Tick(0));
@@ -177,9 +179,12 @@ impl<'a> Region<'a> {
     }
 
     fn request(&mut self, turns: &'a [Turn]) {
-        let (Turn { chain, blocks, .. }, now, scope) = (&turns[0], self.now, AffinityId(0));
+        let Turn { chain, blocks, .. } = &turns[0];
+        let now = self.now;
+        let scope = AffinityId(0);
         let order = |server: &usize| {
-            let (cached, calls) = (self.servers[*server].cached(blocks), self.servers[*server].calls());
+            let cached = self.servers[*server].cached(blocks);
+            let calls = self.servers[*server].calls();
             (
                 blocks.len() - if cached * 3 > blocks.len() { cached } else { 0 },
                 calls,
@@ -189,14 +194,15 @@ impl<'a> Region<'a> {
         let forced = self.setup.is_baseline.then(|| (0..6).min_by_key(order).unwrap());
         let edge = usize::try_from(self.random.next() >> 40).unwrap() % self.edges.len();
         let Edge { balancer, index, .. } = &mut self.edges[edge];
-        let (matches, usable) =
-            (index.lookup(scope, chain, now), |server| forced.is_none_or(|only| only == server));
+        let matches = index.lookup(scope, chain, now);
+        let usable = |server| forced.is_none_or(|only| only == server);
         let mut ticket =
             balancer.acquire(Tokens(input(turns)), &matches, usable, now, self.random.next()).unwrap();
         if !self.setup.streams {
             balancer.mark_non_streaming(&mut ticket, now);
         }
-        let (note, server) = (index.record(scope, ticket.id(), chain, now), ticket.replica());
+        let note = index.record(scope, ticket.id(), chain, now);
+        let server = ticket.replica();
         self.after(SIBLING_DELAY, Event::Update(edge, note));
         self.servers[server].waiting.push_back(Call {
             turns,
@@ -210,7 +216,8 @@ impl<'a> Region<'a> {
     }
 
     fn admit(&mut self, server: usize) {
-        let (hardware, server) = (self.setup.hardware[server], &mut self.servers[server]);
+        let hardware = self.setup.hardware[server];
+        let server = &mut self.servers[server];
         let Some(mut call) = (server.running < hardware.slots).then(|| server.waiting.pop_front()).flatten()
         else {
             return;
@@ -234,7 +241,8 @@ impl<'a> Region<'a> {
     }
 
     fn first_token(&mut self, mut call: Call<'a>) {
-        let (took, server) = (self.now.since(call.sent), call.ticket.replica());
+        let took = self.now.since(call.sent);
+        let server = call.ticket.replica();
         if self.setup.streams && !self.setup.is_baseline {
             self.edges[call.edge].balancer.record(
                 &mut call.ticket,
@@ -251,8 +259,8 @@ impl<'a> Region<'a> {
     }
 
     fn end(&mut self, Call { turns, edge, mut ticket, cached, .. }: Call<'a>) {
-        let (server, cached_input) =
-            (ticket.replica(), Tokens(if self.setup.has_reports { cached } else { 0 }));
+        let server = ticket.replica();
+        let cached_input = Tokens(if self.setup.has_reports { cached } else { 0 });
         let usage = Usage {
             input: Tokens(input(turns)),
             cached_input,
@@ -293,7 +301,8 @@ impl<'a> Region<'a> {
             for (index, server) in self.servers.iter().enumerate() {
                 self.outcome.has_ejected |= balancer.breaker(index).unwrap().tripped().is_some();
                 if self.setup.has_reports {
-                    let (calls, waiting) = (Some(server.calls()), Some(server.calls() - server.running));
+                    let calls = Some(server.calls());
+                    let waiting = Some(server.calls() - server.running);
                     balancer.report_load(
                         index,
                         ServerLoad { calls, waiting, ..ServerLoad::default() },

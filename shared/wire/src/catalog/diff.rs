@@ -7,7 +7,8 @@ use crate::codec;
 
 /// Takes changes until they reach `size` bytes, as [`codec::decoded_size`] counts them. Empty only when none are left.
 pub fn take_part(changes: &mut impl Iterator<Item = Change>, size: usize) -> Vec<Change> {
-    let (mut part, mut taken) = (Vec::new(), 0_usize);
+    let mut part = Vec::new();
+    let mut taken = 0_usize;
     while taken < size
         && let Some(change) = changes.next()
     {

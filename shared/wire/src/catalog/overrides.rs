@@ -52,7 +52,8 @@ impl RequestOverrides {
     /// Merges with `below`; these overrides take precedence.
     #[must_use]
     pub fn merged_over(&self, below: &Self) -> Self {
-        let (above, below) = (self.clone(), below.clone());
+        let above = self.clone();
+        let below = below.clone();
         let streams_below = below.stream_path.filter(|_path| above.chat_path.is_none());
         Self {
             unpriced: Since(above.unpriced.merged_over(&below.unpriced)),

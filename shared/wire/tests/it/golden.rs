@@ -40,7 +40,8 @@ fn missing_tokenizers() {
 
 #[test]
 fn key_pauses() {
-    let (provider, key) = ("p".parse().unwrap(), "k".parse().unwrap());
+    let provider = "p".parse().unwrap();
+    let key = "k".parse().unwrap();
     let pause = wire::control::KeyPause { provider, key, model: "m".parse().ok(), wait_ms: 50_000 };
     golden("key-pauses", &(StreamPurpose::KeyPauses(base::Only(())), pause));
 }
@@ -90,7 +91,8 @@ fn stored_responses() {
         runner: None.into(),
     };
     let id = || "i".to_owned();
-    let (used, ancestors) = (WallMs::from_millis(8), vec!["p".to_owned()]);
+    let used = WallMs::from_millis(8);
+    let ancestors = vec!["p".to_owned()];
     let saved = [Record { record: Box::new(record.clone()), used, ancestors }, Alias(id())];
     golden("bucket-and-handover", &(saved, [Accepted, Records(5), Objects(6), Content(7), Commit]));
     let queries = [
@@ -126,8 +128,9 @@ fn owners_of_stored_objects() {
 fn acknowledgements_of_blocks() {
     use wire::blocks::{BlocksAck, ChunkNote};
 
-    let (receiver, tenant, horizon) =
-        ("e".parse().unwrap(), "t".parse().unwrap(), std::time::Duration::from_secs(9));
+    let receiver = "e".parse().unwrap();
+    let tenant = "t".parse().unwrap();
+    let horizon = std::time::Duration::from_secs(9);
     let ack = BlocksAck { resend: vec![0], horizon: Some(horizon) };
     golden("blocks-ack", &(ack, ChunkNote { receiver, tenant, horizon, ids: vec![7] }));
 }
@@ -173,7 +176,9 @@ fn hosted_tools() {
 fn catalogue_facts() {
     use wire::catalog::policy::listing::{CatalogueUse, ModelFacts, StoredFacts};
     let facts = ModelFacts { context: Some(Tokens(9)), is_current: true, ..ModelFacts::default() };
-    let (selector, date, filled) = ("s".to_owned(), "d".to_owned(), vec!["f".to_owned()]);
+    let selector = "s".to_owned();
+    let date = "d".to_owned();
+    let filled = vec!["f".to_owned()];
     let stored = StoredFacts { selector, date, rank: 2, filled, models: [("m".to_owned(), facts)].into() };
     let usage = CatalogueUse { entry: Some("a".to_owned()), short_names: true, stored: Some(stored.into()) };
     golden("catalogue-facts", &usage);
@@ -231,7 +236,8 @@ fn idempotency() {
         ReplayedResponse, ShortDigest,
     };
 
-    let (request, fingerprint) = (RequestId(7), ShortDigest([2; 16]));
+    let request = RequestId(7);
+    let fingerprint = ShortDigest([2; 16]);
     let claim = KeyClaim {
         key: IdempotencyKey { hash: ShortDigest([1; 16]), tenant: "acme".parse().unwrap() },
         fingerprint,

@@ -93,7 +93,8 @@ impl PlanetCentral {
 
     /// What brings an edge up to date, given the plan that was just replaced.
     fn push(&self, edge: usize, replaced: Option<&(RoutingPlan, Stamp)>, now: Mono) -> PlanPush {
-        let (table, has) = (self.plan.table(site(edge), self.stamp), self.edges[edge].1);
+        let table = self.plan.table(site(edge), self.stamp);
+        let has = self.edges[edge].1;
         match replaced {
             None if has == self.stamp => PlanPush::Current(has),
             Some((plan, stamp)) if has == *stamp => {
@@ -106,7 +107,9 @@ impl PlanetCentral {
 
 impl PlanetWorld<'_> {
     pub(super) fn tick_central(&mut self) {
-        let (central, now, fault) = (&mut self.central, self.now, self.fault);
+        let central = &mut self.central;
+        let now = self.now;
+        let fault = self.fault;
         if fault == PlanetFault::CentralLost {
             return;
         }
@@ -135,7 +138,9 @@ impl PlanetWorld<'_> {
 
     /// What operators and elections do as a fault begins or ends.
     pub(super) fn operate(&mut self, before: PlanetFault) {
-        let (central, now, struck) = (&mut self.central, self.now, site(STRUCK));
+        let central = &mut self.central;
+        let now = self.now;
+        let struck = site(STRUCK);
         match (before, self.fault) {
             (_, PlanetFault::Drain) => {
                 central.orders.issue(struck, OrderKind::Drain, None, wall(now)).ok();

@@ -52,7 +52,8 @@ pub(super) struct CallProgress {
 
 impl<'a> PlanetEdge<'a> {
     pub(super) fn new(planet: &'a Planet<'a>, edge: usize) -> Self {
-        let (setup, now) = (planet.setup, planet.setup.span().start);
+        let setup = planet.setup;
+        let now = planet.setup.span().start;
         let options = RouterOptions {
             report_period: setup.report_period(),
             slow: setup.workload.slow(),
@@ -98,12 +99,13 @@ impl PlanetWorld<'_> {
             AttemptReply::FirstByte => {
                 flight.is_streaming = true;
                 if let Some(request) = flight.request.filter(|_| self.policy.is_ours()) {
-                    let (target, prompt) =
-                        (CachedInput::target(site(flight.place.0)), chain(self.requests[request].traced));
+                    let target = CachedInput::target(site(flight.place.0));
+                    let prompt = chain(self.requests[request].traced);
                     self.edges[flight.edge].prefixes.record(AffinityId::default(), target, &prompt, self.now);
                 }
-                let (request, is_remote, after) =
-                    (flight.request, flight.edge != flight.place.0, self.now.since(flight.began));
+                let request = flight.request;
+                let is_remote = flight.edge != flight.place.0;
+                let after = self.now.since(flight.began);
                 self.record(id, BreakerOutcome::Responded(after));
                 let Some(request) = request else { return };
                 self.figures.answered(request, is_remote, self.now);
@@ -143,7 +145,8 @@ impl PlanetWorld<'_> {
     /// A call that waited too long moves if it may, and if another site promises an answer in less time than that.
     pub(super) fn lose_patience(&mut self, id: u64) {
         let Some(request) = self.waits_alone(id) else { return };
-        let (call, waited) = (self.describe(request), self.now.since(self.flights[&id].began));
+        let call = self.describe(request);
+        let waited = self.now.since(self.flights[&id].began);
         let edge = &self.edges[self.requests[request].origin];
         if let Ok(decision) = edge.router.decide(&call, &edge.schedule, self.now, self.rng.u128(..))
             && decision.first_byte < waited
@@ -185,8 +188,8 @@ impl PlanetWorld<'_> {
 
     fn describe(&self, index: usize) -> SteeringRequest {
         let request = &self.requests[index];
-        let (class, input) =
-            (ClassId((request.allowed == GROUP).into()), Tokens(request.traced.input_length.into()));
+        let class = ClassId((request.allowed == GROUP).into());
+        let input = Tokens(request.traced.input_length.into());
         let prompt = chain(request.traced);
         let matches = self.edges[request.origin].prefixes.lookup(AffinityId::default(), &prompt, self.now);
         SteeringRequest {
@@ -199,8 +202,10 @@ impl PlanetWorld<'_> {
 
     /// Sends a call where the policy says, if it says anything.
     fn attempt(&mut self, index: usize) -> Option<u64> {
-        let (call, request) = (self.describe(index), &self.requests[index]);
-        let (edge, untried) = (&mut self.edges[request.origin], call.allowed - call.tried);
+        let call = self.describe(index);
+        let request = &self.requests[index];
+        let edge = &mut self.edges[request.origin];
+        let untried = call.allowed - call.tried;
         let place = match self.policy {
             Policy::Portolan | Policy::Unhedged => {
                 let decision = edge.router.decide(&call, &edge.schedule, self.now, self.rng.u128(..)).ok()?;
@@ -215,7 +220,8 @@ impl PlanetWorld<'_> {
     fn follow(&mut self, request: usize, call: &SteeringRequest, decision: SiteDecision) -> u64 {
         let edge = self.requests[request].origin;
         let router = &mut self.edges[edge].router;
-        let (attempt, hedge) = (router.begin(decision, self.now), router.hedge_after(call, &decision));
+        let attempt = router.begin(decision, self.now);
+        let hedge = router.hedge_after(call, &decision);
         let id = self.launch(edge, (decision.site.index(), None), Some(request), Some(attempt));
         self.after(decision.first_byte_timeout(), PlanetEvent::Impatience(id));
         if let Some(delay) = hedge.filter(|_| self.policy == Policy::Portolan) {
@@ -249,7 +255,9 @@ impl PlanetWorld<'_> {
 
     fn record(&mut self, id: u64, outcome: BreakerOutcome) {
         let Some(flight) = self.flights.get_mut(&id) else { return };
-        let (edge, place, draw) = (flight.edge, flight.place, self.rng.u64(..));
+        let edge = flight.edge;
+        let place = flight.place;
+        let draw = self.rng.u64(..);
         let PlanetEdge { router, balancer, .. } = &mut self.edges[edge];
         if let Some(attempt) = &mut flight.attempt {
             router.record(attempt, outcome, self.now, draw);

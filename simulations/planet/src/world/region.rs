@@ -31,7 +31,8 @@ impl PlanetRegion<'_> {
     pub(super) fn new(planet: &Planet<'_>, region: usize) -> Self {
         let workload = planet.setup.workload;
         let stickiness = Duration::from_millis((workload.objective() / 2).min(5_000).into());
-        let (mut replicas, mut servers) = (ReplicaBalancer::new(Some(planet.speed), stickiness), Vec::new());
+        let mut replicas = ReplicaBalancer::new(Some(planet.speed), stickiness);
+        let mut servers = Vec::new();
         for _ in 0..planet.replicas[region] {
             replicas
                 .push(BreakerOptions { slow: workload.slow(), latch_after: None }, planet.setup.span().start);
@@ -90,7 +91,9 @@ impl<'a> PlanetWorld<'a> {
             );
         }
         // A replica that refuses the connection is followed by another of the region, as in running nodes.
-        let (mut refused, scope, chain) = (Vec::new(), AffinityId::default(), chain(call));
+        let mut refused = Vec::new();
+        let scope = AffinityId::default();
+        let chain = chain(call);
         let matches = self.regions[region].prefixes.lookup(scope, &chain, self.now);
         loop {
             let usable =
@@ -112,10 +115,12 @@ impl<'a> PlanetWorld<'a> {
     }
 
     pub(super) fn wake(&mut self, region: usize, replica: usize) {
-        let (now, slowdown) = (self.now, self.fault.slowdown(region, replica));
+        let now = self.now;
+        let slowdown = self.fault.slowdown(region, replica);
         let PlanetRegion { replicas, servers, .. } = &mut self.regions[region];
         let server = &mut servers[replica];
-        let (mut done, mut answered) = (None, None);
+        let mut done = None;
+        let mut answered = None;
         if server.decoding.front().is_some_and(|(until, _)| *until <= now)
             && let Some((_, job)) = server.decoding.pop_front()
         {
@@ -157,7 +162,8 @@ impl<'a> PlanetWorld<'a> {
 
     pub(super) fn report(&mut self, region: usize, sequence: u64) {
         self.after(self.planet.setup.report_period(), PlanetEvent::Report { region, sequence: sequence + 1 });
-        let (fault, is_ours) = (self.fault, self.policy.is_ours());
+        let fault = self.fault;
+        let is_ours = self.policy.is_ours();
         if fault.is_lost(region)
             || fault == PlanetFault::NoReports
             || (is_ours && self.planet.is_provider(region))
@@ -208,7 +214,9 @@ impl<'a> PlanetWorld<'a> {
 
     /// The oracle's choice; of equals, the one with the smallest batch.
     pub(super) fn foresee(&mut self, request: usize, untried: SiteSet) -> Option<Destination> {
-        let (request, fault, now) = (&self.requests[request], self.fault, self.now);
+        let request = &self.requests[request];
+        let fault = self.fault;
+        let now = self.now;
         let serves = |region| {
             untried.contains(site(region))
                 && fault.reaches(request.origin, region)
@@ -220,8 +228,8 @@ impl<'a> PlanetWorld<'a> {
         let (region, replica) = all
             .filter(|(region, replica)| !fault.is_dead(*region, *replica))
             .min_by_key(|&(region, replica)| {
-                let (PlanetRegion { servers, coming, .. }, arrives) =
-                    (&self.regions[region], now + self.way(request.origin, region));
+                let PlanetRegion { servers, coming, .. } = &self.regions[region];
+                let arrives = now + self.way(request.origin, region);
                 let ahead =
                     coming.iter().filter(|(at, to, _)| *to == replica && (now..=arrives).contains(at));
                 let calls = ahead.map(|(at, _, call)| (*at, *call)).chain([(arrives, request.traced)]);
@@ -237,8 +245,8 @@ impl<'a> PlanetWorld<'a> {
 
     /// Says whether the job's server is alive to take it.
     fn enqueue(&mut self, region: usize, mut job: InferenceJob<'a>) -> bool {
-        let (PlanetRegion { replicas, servers, .. }, replica) =
-            (&mut self.regions[region], job.seat.replica());
+        let PlanetRegion { replicas, servers, .. } = &mut self.regions[region];
+        let replica = job.seat.replica();
         if self.fault.is_dead(region, replica) {
             replicas.record(&mut job.seat, BreakerOutcome::Unreachable, self.now, self.rng.u64(..));
             replicas.end(job.seat);

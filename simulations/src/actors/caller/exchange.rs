@@ -151,7 +151,8 @@ impl CallerRequest {
     async fn read(&self, call: &ObservedCall, answer: http::Response<Incoming>) -> CallOutcome {
         let status = answer.status().as_u16();
         let request = answer.headers().get("x-request-id").and_then(|value| value.to_str().ok());
-        let (request, now) = (request.map(str::to_owned), self.recorder.now());
+        let request = request.map(str::to_owned);
+        let now = self.recorder.now();
         self.note(|call| {
             call.head = Some(now);
             call.status = Some(status);

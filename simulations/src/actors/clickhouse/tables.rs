@@ -110,7 +110,8 @@ impl Table {
             // Only a restored leader finds receipts that it has yet to publish.
             _receipts => {}
         }
-        let (columns, mut result) = (query.strip_prefix("SELECT ")?.split_once(" FROM ")?.0, Vec::new());
+        let columns = query.strip_prefix("SELECT ")?.split_once(" FROM ")?.0;
+        let mut result = Vec::new();
         for row in keys.iter().filter_map(|key| self.rows.get(key)).flatten() {
             for column in columns.split(", ") {
                 result.extend_from_slice(row.get(column)?);

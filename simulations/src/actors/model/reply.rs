@@ -51,7 +51,8 @@ impl ParsedChatRequest {
         let cap =
             ["max_tokens", "max_completion_tokens"].iter().filter_map(|name| request.get(*name)?.as_u64());
         let flag = |at: &str| request.pointer(at).and_then(Value::as_bool).unwrap_or(false);
-        let (said, prefill) = (text_of(false), flag("/continue_final_message").then(|| text_of(true)));
+        let said = text_of(false);
+        let prefill = flag("/continue_final_message").then(|| text_of(true));
         Some(Self {
             call: call_in(&said),
             model: request.get("model")?.as_str()?.to_owned(),

@@ -278,7 +278,8 @@ impl NetworkState {
     /// Hands a frame that arrived to the end it was for.
     pub(super) fn deliver_frame(&mut self, id: u64, to: StreamSide, frame: TcpFrame) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
-        let (machine, generation) = (conn.end(to).at.ip(), conn.end(to).generation);
+        let machine = conn.end(to).at.ip();
+        let generation = conn.end(to).generation;
         match self.presence(machine) {
             HostStatus::Off => self.lose_at_machine(id, to.other(), frame),
             HostStatus::Killed => self.refuse(id, to, &frame),

@@ -45,7 +45,9 @@ fn charged(tenant: &'static str, costs: impl Iterator<Item = u64>) -> Evidence {
     for (id, cost) in (0..).zip(costs) {
         let response =
             Some(AgentResponse { text: format!("call-{id} by model-eu"), ..AgentResponse::default() });
-        let (edge, sent, ended) = ("edge-eu".into(), at(id * 1_000 + 100), at(id * 1_000 + 200));
+        let edge = "edge-eu".into();
+        let sent = at(id * 1_000 + 100);
+        let ended = at(id * 1_000 + 200);
         let call = AgentCall { id, tenant, edge, prompt: None, body_bytes: 100, sent, ended, response };
         evidence.history.agent_calls.insert(id, call);
         let mut record = record();

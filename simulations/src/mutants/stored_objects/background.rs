@@ -20,10 +20,12 @@ const ENDLESS: u64 = 3_000;
 type Started = Arc<Lock<Vec<Option<Mono>>>>;
 
 pub(super) async fn play(drill: &mut Drill) -> StepResult {
-    let ([stopped, restarted, lost, remote], started) = (EDGES, Started::default());
+    let [stopped, restarted, lost, remote] = EDGES;
+    let started = Started::default();
     let server = drill.world.machine("slow").start();
     serve(&server, slow_server(&server, &started));
-    let (url, price) = ("http://slow:80", json!({"input": 0, "output": 0, "call": "0.000000001"}));
+    let url = "http://slow:80";
+    let price = json!({"input": 0, "output": 0, "call": "0.000000001"});
     let catalog = json!({
         "providers": [{"name": "vendor", "dialect": "responses", "base_url": url, "credential": "secret"}],
         "models": [
@@ -92,11 +94,13 @@ async fn require_status(drill: &mut Drill, path: &str, status: &str) -> StepResu
 
 /// A server of the Responses API that takes as many seconds as its input says, in the background if it is asked to.
 fn slow_server(host: &Host, started: &Started) -> Handler {
-    let (host, started) = (host.clone(), Arc::clone(started));
+    let host = host.clone();
+    let started = Arc::clone(started);
     let respond = move |request: Request<Bytes>| {
-        let (host, body): (_, Value) =
-            (host.clone(), serde_json::from_slice(request.body()).unwrap_or_default());
-        let (path, mut all) = (request.uri().path(), started.lock());
+        let host = host.clone();
+        let body: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        let path = request.uri().path();
+        let mut all = started.lock();
         let seconds = text(&body, "/input").parse().ok().map(Duration::from_secs);
         let named = path.split('/').find_map(|segment| segment.strip_prefix("resp_")?.parse::<usize>().ok());
         let number = named.unwrap_or_else(|| all.len());
@@ -104,8 +108,8 @@ fn slow_server(host: &Host, started: &Started) -> Handler {
         if let Some(end) = all.get_mut(number).filter(|_end| path.ends_with("/cancel")) {
             *end = None;
         }
-        let (end, wait) =
-            (all.get(number).copied().flatten(), seconds.filter(|_seconds| body.get("background").is_none()));
+        let end = all.get(number).copied().flatten();
+        let wait = seconds.filter(|_seconds| body.get("background").is_none());
         async move {
             host.sleep(wait.unwrap_or_default()).await;
             let is_done = |end: Mono| wait.is_some() || host.now() >= end;

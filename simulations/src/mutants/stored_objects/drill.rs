@@ -64,8 +64,9 @@ impl Drill {
             round_trip: Some(Duration::from_millis(20)),
             ..DeploymentPlan::default()
         };
-        let (mesh, bucket, served) =
-            (Deployment::planned(&world, &plan).await?, Arc::default(), Served::default());
+        let mesh = Deployment::planned(&world, &plan).await?;
+        let bucket = Arc::default();
+        let served = Served::default();
         let [store, model, clients] = [STORE, "model", "clients"].map(|name| world.machine(name).start());
         serve(&store, TestBucket::handler(&bucket, &store));
         serve(&model, counting_model(&model, &served));
@@ -173,7 +174,8 @@ impl Drill {
     }
 
     pub(super) async fn submit(&mut self, edge: &str) -> StepResult<String> {
-        let (url, now) = ("/v1/chat/completions", self.world.now().as_nanos());
+        let url = "/v1/chat/completions";
+        let now = self.world.now().as_nanos();
         let line = |number: usize| {
             let name = format!("line-{now}-{number}");
             let body = json!({"model": "chat", "messages": [{"role": "user", "content": name}]});
@@ -332,11 +334,13 @@ pub(crate) fn serve(host: &Host, handler: Handler) {
 }
 
 fn counting_model(host: &Host, served: &Served) -> Handler {
-    let (host, served) = (host.clone(), Arc::clone(served));
+    let host = host.clone();
+    let served = Arc::clone(served);
     let respond = move |request: Request<Bytes>| {
-        let (host, body): (_, Value) =
-            (host.clone(), serde_json::from_slice(request.body()).unwrap_or_default());
-        let (prompt, mut wait) = (text(&body, "/messages/0/content"), Duration::ZERO);
+        let host = host.clone();
+        let body: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        let prompt = text(&body, "/messages/0/content");
+        let mut wait = Duration::ZERO;
         if prompt.starts_with("line-") {
             *served.lock().entry(prompt.to_owned()).or_default() += 1;
             wait = LINE_TIME;

@@ -105,7 +105,9 @@ pub(super) async fn run(options: SteadyOptions) -> Result<(), ClientError> {
     let (done, mut ends) = mpsc::unbounded_channel();
     let start = Instant::now();
     let begin = tokio::time::Instant::from_std(start);
-    let (rate, share, stormy) = (options.rate, options.streams_share, Arc::clone(&edges));
+    let rate = options.rate;
+    let share = options.streams_share;
+    let stormy = Arc::clone(&edges);
     let calls = u64::from(rate) * options.seconds;
     print_line(&format!(
         "{rate} calls/s for {} s to {} edges from {}",
@@ -117,7 +119,8 @@ pub(super) async fn run(options: SteadyOptions) -> Result<(), ClientError> {
         for number in 0..calls {
             tokio::time::sleep_until(begin + Duration::from_secs(1).mul_f64(number as f64 / f64::from(rate)))
                 .await;
-            let (edges, done) = (Arc::clone(&edges), done.clone());
+            let edges = Arc::clone(&edges);
+            let done = done.clone();
             tokio::spawn(async move { drop(done.send(call(&edges, number, share, start).await)) });
         }
     });
@@ -145,7 +148,8 @@ async fn storms(
     (every, streams): (u64, u64),
     seconds: u64,
 ) -> u64 {
-    let (mut begun, mut at) = (0, every);
+    let mut begun = 0;
+    let mut at = every;
     while every > 0 && at < seconds {
         tokio::time::sleep_until(begin + Duration::from_secs(at)).await;
         for number in 0..streams {
@@ -185,8 +189,8 @@ impl EdgeTarget {
             max_tokens: options.max_tokens,
             paced: None,
         };
-        let (whole, stream) =
-            (options.caller.request(&target, ask(false)), options.caller.request(&target, ask(true)));
+        let whole = options.caller.request(&target, ask(false));
+        let stream = options.caller.request(&target, ask(true));
         Ok(Self { target, whole, stream })
     }
 }

@@ -97,7 +97,9 @@ pub(super) async fn run(options: StreamsOptions) -> Result<(), ClientError> {
     let request: Arc<[u8]> = options.caller.request(&target, ask(options.chunks)).into();
     let mut streams = JoinSet::new();
     for at in 0..options.streams {
-        let (target, request, watch) = (target.clone(), Arc::clone(&request), Arc::clone(&watch));
+        let target = target.clone();
+        let request = Arc::clone(&request);
+        let watch = Arc::clone(&watch);
         let wait = Duration::from_secs(1).mul_f64(f64::from(at) / f64::from(options.opened_per_s));
         streams.spawn(async move {
             tokio::time::sleep(wait).await;
@@ -204,11 +206,13 @@ async fn measure(
     let all = u64::from(options.streams);
     watch
         .until(|watch| {
-            let (opened, ended) = (watch.opened.load(Ordering::Relaxed), watch.ended.load(Ordering::Relaxed));
+            let opened = watch.opened.load(Ordering::Relaxed);
+            let ended = watch.ended.load(Ordering::Relaxed);
             opened >= all || ended > 0
         })
         .await;
-    let (start, usage) = (Instant::now(), process::usage(&options.pids)?);
+    let start = Instant::now();
+    let usage = process::usage(&options.pids)?;
     let chunks = watch.chunks.load(Ordering::Relaxed);
     watch.measuring.store(true, Ordering::Relaxed);
     watch.until(|watch| watch.ended.load(Ordering::Relaxed) > 0).await;

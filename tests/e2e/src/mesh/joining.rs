@@ -12,19 +12,21 @@ impl Mesh {
     pub fn join(&mut self, id: u64, name: &str, region: &str) -> SocketAddr {
         let home = self.dir.path().join("mesh");
         let credentials = home.join("credentials").join(name);
-        let (pki, to) = (home.join("pki"), credentials.to_str().unwrap());
+        let pki = home.join("pki");
+        let to = credentials.to_str().unwrap();
         let issue = ["pki", "issue", "--role", "central", "--region", region, "--node", name, "--out", to];
         let issued = self.portolan(&[&issue[..], &["--dir", pki.to_str().unwrap()]].concat());
         assert!(issued.status.success(), "{issued:?}");
-        let (mesh, admin) = (free(), free());
+        let mesh = free();
+        let admin = free();
         let text = format!(
             "data = {data:?}\nid = {id}\nseal_keys = {seal:?}\ndrain_s = 5\n\n\
              [mesh]\nlisten = \"{mesh}\"\ncredentials = {credentials:?}\n\n[admin]\nlisten = \"{admin}\"\n",
             data = home.join("data").join(name),
             seal = home.join("seal.keys"),
         );
-        let (config, log) =
-            (home.join(format!("{name}.toml")), home.join("logs").join(format!("{name}.log")));
+        let config = home.join(format!("{name}.toml"));
+        let log = home.join("logs").join(format!("{name}.log"));
         write(&config, text).unwrap();
         let child = Command::new(&self.binary)
             .args(["central", "--config"])

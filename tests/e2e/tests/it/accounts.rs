@@ -34,8 +34,8 @@ impl Provider {
     fn respond(&mut self, request: &Request<Bytes>) -> (u16, Value) {
         let account = char::from(*request.headers()["authorization"].as_bytes().last().unwrap());
         self.asked.push(account);
-        let (body, own) =
-            (serde_json::from_slice::<Value>(request.body()).unwrap(), format!("gAAA{account}"));
+        let body = serde_json::from_slice::<Value>(request.body()).unwrap();
+        let own = format!("gAAA{account}");
         let mut encrypted =
             body["input"].as_array().unwrap().iter().filter_map(|item| item["encrypted_content"].as_str());
         if self.limited == Some(account) {
@@ -72,7 +72,8 @@ struct Setup {
 
 impl Setup {
     async fn start() -> Self {
-        let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), Arc::<Lock<Provider>>::default());
+        let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+        let provider = Arc::<Lock<Provider>>::default();
         let shared = Arc::clone(&provider);
         let handler = Handler::immediate(move |request| {
             let (status, body) = shared.lock().respond(&request);
@@ -172,7 +173,8 @@ async fn weights_divide_conversations_and_usage_shows_what_caches_save() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_returns_to_its_issuer_from_every_edge_and_after_a_restart() {
-    let (mut setup, mut issued) = (Setup::start().await, Vec::new());
+    let mut setup = Setup::start().await;
+    let mut issued = Vec::new();
     for model in ["keys", "group", "turns"] {
         for region in REGIONS {
             issued.push((model, setup.call(region, model, &[said("user", "hi")]).await));
@@ -215,7 +217,8 @@ async fn a_retry_leaves_the_failing_key_that_has_its_prompt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_returns_to_its_issuer_takes_no_turn_of_round_robin() {
-    let (setup, mut used) = (Setup::start().await, BTreeSet::<char>::new());
+    let setup = Setup::start().await;
+    let mut used = BTreeSet::<char>::new();
     for _conversation in ACCOUNTS {
         let (item, issuer) = setup.call("eu", "turns", &[said("user", "hi")]).await;
         assert_eq!(setup.call("eu", "turns", &[item, said("user", "go on")]).await.1, issuer);

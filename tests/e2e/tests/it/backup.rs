@@ -23,7 +23,8 @@ const CENTRALS: [&str; 3] = ["central-eu", "central-us", "central-ap"];
 #[ignore = "long; `.ci/full slow` runs it"]
 async fn after_a_restore_no_revoked_key_works_and_every_call_is_charged_once() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let (payer, [before, after]) = (configure(&mesh), ["before", "after"].map(TenantConfig::new));
+    let payer = configure(&mesh);
+    let [before, after] = ["before", "after"].map(TenantConfig::new);
     before.apply(&mesh);
     after.apply(&mesh);
     mesh.operate(&["keys", "revoke", "before-key"]).unwrap();
@@ -121,7 +122,8 @@ fn bad_input_changes_nothing(mesh: &Mesh, file: &Path) {
         assert!(String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
         assert!(!mesh.dir().join("mesh/data/central-eu").exists());
     };
-    let (whole, cut) = (fs::read(file).unwrap(), mesh.dir().join("cut.backup"));
+    let whole = fs::read(file).unwrap();
+    let cut = mesh.dir().join("cut.backup");
     fs::write(&cut, &whole[..whole.len() - 1]).unwrap();
     refused(&cut, "truncated");
     let seal_keys = mesh.dir().join("mesh/seal.keys");

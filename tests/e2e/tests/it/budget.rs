@@ -44,7 +44,8 @@ async fn exactly_a_hundred_of_a_thousand(mesh: &Mesh) {
     let row = settled(mesh, "hundred").await;
     assert_eq!(row["receipts"].as_u64(), Some(100 * CENT), "{row}");
 
-    let (client, url) = (mesh.client(), mesh.url("eu"));
+    let client = mesh.client();
+    let url = mesh.url("eu");
     until("the whole spend in the key's own report", async || {
         let answer = client.send(&url, get("/v1/key", &story.key())).await.ok()?;
         let info: Value = serde_json::from_slice(&answer.body).ok()?;
@@ -78,7 +79,8 @@ async fn charged_within_one_hold_of_the_limit(mesh: &Mesh) {
         }
     }
     // What is left pays for single calls, as long as a whole hold fits.
-    let (mut refused, body) = (0, request_body("tokens", 20));
+    let mut refused = 0;
+    let body = request_body("tokens", 20);
     while refused < 5 {
         match in_parallel(mesh, &story, 1, &body).await.contains_key(&200) {
             true => refused = 0,
@@ -104,7 +106,8 @@ async fn credit_is_asked_back_and_metrics_tell(mesh: &Mesh) {
         .with("budgets: [{name: recall, key: recall-key, unit: tokens, window: total, limit: 10000}]");
     story.apply(mesh);
     known_everywhere(mesh, &story, "held").await;
-    let (client, key) = (mesh.client(), story.key());
+    let client = mesh.client();
+    let key = story.key();
     let streamed = json!({"model": "held", "stream": true, "max_tokens": 6000,
         "messages": [{"role": "user", "content": "One word, please."}]});
     let stream = until("the stream has its credit", async || {
@@ -124,13 +127,13 @@ async fn credit_is_asked_back_and_metrics_tell(mesh: &Mesh) {
     };
     let by_central =
         async |name: &str| -> u64 { mesh.central_metrics().await.iter().map(|page| of(page, name)).sum() };
-    let (asked, came) = (
-        "portolan_lease_recalls_total{level=\"key\"}",
-        "portolan_lease_recalled_total{level=\"key\",unit=\"tokens\"}",
-    );
+    let asked = "portolan_lease_recalls_total{level=\"key\"}";
+    let came = "portolan_lease_recalled_total{level=\"key\",unit=\"tokens\"}";
     let before = (counted(asked).await, counted(came).await, by_central(asked).await, by_central(came).await);
     let host = Host::real();
-    let (url, caller, body) = (mesh.plain("us"), mesh.client(), streamed.to_string());
+    let url = mesh.plain("us");
+    let caller = mesh.client();
+    let body = streamed.to_string();
     let waiting = host.spawn("caller", async move {
         // Each is refused when it waited long enough, and comes back.
         for _try in 0..100 {
@@ -176,10 +179,13 @@ async fn settled(mesh: &Mesh, budget: &str) -> Value {
 }
 
 async fn in_parallel(mesh: &Mesh, story: &TenantConfig, calls: usize, body: &str) -> BTreeMap<u16, usize> {
-    let (host, client) = (Host::real(), mesh.client());
+    let host = Host::real();
+    let client = mesh.client();
     let tasks: Vec<_> = (0..calls)
         .map(|n| {
-            let (url, key, body) = (mesh.plain(REGIONS[n % REGIONS.len()]), story.key(), body.to_owned());
+            let url = mesh.plain(REGIONS[n % REGIONS.len()]);
+            let key = story.key();
+            let body = body.to_owned();
             let client = client.clone();
             host.spawn("caller", async move { call(&client, &url, &key, body).await })
         })

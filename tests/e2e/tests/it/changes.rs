@@ -57,7 +57,8 @@ async fn seen(callers: &[RouteClient; 3], what: &str, sign: &'static str, apply:
     for caller in looking {
         last = last.max(caller.await.unwrap());
     }
-    let (after, in_all) = (last.since(returned), last.since(begun));
+    let after = last.since(returned);
+    let in_all = last.since(begun);
     let after_s = after.as_secs_f64();
     let promised_s = PROMISED.as_secs_f64();
     println!("FIGURE {what} at every edge: {after_s:.4} s, target < {promised_s} ({in_all:?} in all)");
@@ -88,7 +89,8 @@ impl RouteClient {
             return format!("{} {}", answer.status, answer.code());
         };
         let told: Value = serde_json::from_slice(told.as_bytes()).unwrap();
-        let (model, replica) = (&told["model"], &told["hops"][0]["upstream"]);
+        let model = &told["model"];
+        let replica = &told["hops"][0]["upstream"];
         format!("{} model {model} replica {replica}", answer.status).replace('"', "")
     }
 
@@ -108,6 +110,7 @@ fn served(route: &str, url: &str, target: &str, replica: &str) -> String {
     let model = |name: &str| {
         format!("{{name: {name}-{route}, replicas: [{{name: {replica}, region: eu, url: \"{url}\"}}]}}")
     };
-    let (one, two) = (model("one"), model("two"));
+    let one = model("one");
+    let two = model("two");
     format!("models: [{one}, {two}]\nroutes: [{{name: {route}, targets: [{target}-{route}]}}]")
 }

@@ -32,7 +32,8 @@ async fn data_of_level_1_opens_with_its_catalog_ledger_and_usage() {
     mesh.replace_data(&frozen(1, "data.tar.gz"));
 
     mesh.restart("edge-eu");
-    let (client, url) = (mesh.client(), mesh.url("eu"));
+    let client = mesh.client();
+    let url = mesh.url("eu");
     let status = async |key| client.send(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
     // An edge without a configuration responds with 503 to every key.
     until("the saved configuration", async || status(REVOKED_KEY).await.filter(|status| *status == 401))

@@ -16,7 +16,8 @@ const ANSWER: u64 = 8 * 3_000 + 3 * 15_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_edge_charges_an_estimate_for_what_was_in_flight_and_one_command_refunds_it() {
-    let (mut mesh, faulty) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let faulty = FaultyUpstream::start().await;
     let story = TenantConfig::new("crash").with(&format!(
         "models: [{{name: large, price: {{input: 3, output: 15}}, context: 200000, output_cap: 64000, \
          replicas: [{{name: a, region: eu, url: \"{}\"}}]}}]\n\
@@ -25,7 +26,9 @@ async fn a_killed_edge_charges_an_estimate_for_what_was_in_flight_and_one_comman
         faulty.url()
     ));
     story.apply(&mesh);
-    let (client, url, key) = (mesh.client(), mesh.plain("eu"), story.key());
+    let client = mesh.client();
+    let url = mesh.plain("eu");
+    let key = story.key();
     let body =
         |stream| json!({"model": "large", "stream": stream, "messages": [{"role": "user", "content": "Hi"}]});
     let answered = async || {

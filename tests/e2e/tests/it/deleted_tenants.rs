@@ -35,7 +35,8 @@ async fn the_operator_keeps_the_records_of_a_deleted_tenant_and_its_successor_se
     tenant.with("role_bindings: [{name: bob, role: admin, tenant: acme, certificates: [bob]}]").apply(&mesh);
     let own = answered(&mesh, &key, "cached", 200).await;
 
-    let (bob, pki) = (mesh.dir().join("bob"), mesh.dir().join("mesh/pki"));
+    let bob = mesh.dir().join("bob");
+    let pki = mesh.dir().join("mesh/pki");
     let issue = [
         "pki",
         "issue",

@@ -22,7 +22,8 @@ const EMBED_COST: u64 = 4 * 150;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let (server, plain) = (DialectServer::start().await, FaultyUpstream::start().await);
+    let server = DialectServer::start().await;
+    let plain = FaultyUpstream::start().await;
     let story = TenantConfig::new("abroad").with(&catalog(&server.url(), &plain.url()));
     story.apply(&mesh);
     let asking = DialectClient { client: mesh.client(), url: mesh.plain("eu"), key: story.key() };
@@ -74,7 +75,8 @@ async fn openai_callers_use_models_of_other_apis_and_pay_what_they_used() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
-    let (mesh, server) = (Mesh::start(env!("CARGO_BIN_EXE_node")), tests::private::start().await);
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let server = tests::private::start().await;
     let url = server.url();
     let example =
         include_str!("../../../../deploy/examples/private-api.yaml").replace("http://127.0.0.1:18301", &url);
@@ -125,9 +127,10 @@ async fn a_private_api_is_served_by_configuration_alone_on_every_path() {
 
 #[test]
 fn fixtures_pass_with_their_mapping_and_fail_with_another() {
-    let (examples, dir) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/examples"), tempfile::tempdir().unwrap());
-    let (file, fixtures) = (dir.path().join("models.yaml"), format!("{examples}/private-api.fixtures.yaml"));
+    let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/examples");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("models.yaml");
+    let fixtures = format!("{examples}/private-api.fixtures.yaml");
     let example = tests::mesh::text(format!("{examples}/private-api.yaml").as_ref());
     for (meaning, code, told) in [
         ("length", 0, "PASS a stream\n"),

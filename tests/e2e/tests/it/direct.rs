@@ -19,7 +19,8 @@ const MODEL: &str = "price: {input: 1, output: 2}, context: 8192, output_cap: 64
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn named_regions_call_a_provider_while_central_is_down_also_after_a_restart() {
-    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let provider = FaultyUpstream::start().await;
     let config = |direct: &str, credential: &str| {
         TenantConfig::new(TENANT).with(&format!(
             "providers: [{{name: vendor, base_url: \"{}\", direct: [{direct}], keys: [{{name: main{credential}}}]}}]\n\
@@ -71,7 +72,8 @@ async fn named_regions_call_a_provider_while_central_is_down_also_after_a_restar
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_central_node_restarted_alone_relays_with_the_last_committed_configuration() {
-    let (mut mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let provider = FaultyUpstream::start().await;
     let config = format!(
         "providers: [{{name: vendor, base_url: \"{}\", credential: sk-canary}}]\n\
          models: [{{name: m, {MODEL}, provider: vendor}}]",
@@ -88,7 +90,8 @@ async fn a_central_node_restarted_alone_relays_with_the_last_committed_configura
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_gets_its_credential_which_stays_in_its_region_and_at_its_origin() {
     let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
-    let (server, elsewhere) = (FaultyUpstream::start().await, FaultyUpstream::start().await);
+    let server = FaultyUpstream::start().await;
+    let elsewhere = FaultyUpstream::start().await;
     let config = |url: String, more: &str| {
         let replica = format!("{{name: a, region: eu, url: \"{url}\"{more}}}");
         TenantConfig::new(TENANT).with(&format!("models: [{{name: m, {MODEL}, replicas: [{replica}]}}]"))
@@ -139,7 +142,8 @@ fn sealed_file(mesh: &Mesh, region: &str) -> PathBuf {
 }
 
 fn assert_export_changes_nothing(mesh: &Mesh, field: &str) {
-    let (exported, file) = (mesh.operate(&["get"]).unwrap(), mesh.dir().join("exported.yaml"));
+    let exported = mesh.operate(&["get"]).unwrap();
+    let file = mesh.dir().join("exported.yaml");
     assert!(exported.contains(&format!("{field}:")) && !exported.contains("canary"), "{exported}");
     tests::mesh::rewrite(&file, &exported);
     let plan = mesh.operate(&["plan", "-f", file.to_str().unwrap()]).unwrap();
@@ -147,7 +151,9 @@ fn assert_export_changes_nothing(mesh: &Mesh, field: &str) {
 }
 
 async fn assert_no_secret_under(root: PathBuf) {
-    let (host, mut paths, mut files) = (runtime::Host::real(), vec![root], 0);
+    let host = runtime::Host::real();
+    let mut paths = vec![root];
+    let mut files = 0;
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(host.disk().list(&path).await.unwrap().iter().map(|name| path.join(name)));

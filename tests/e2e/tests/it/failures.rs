@@ -62,12 +62,17 @@ async fn killed_processes_cost_no_call_that_had_no_first_byte() {
 
 /// Calls from every region, `kill` in their midst; what failed.
 async fn around(mesh: &Mesh, regions: &[&str], kill: impl FnOnce()) -> Vec<String> {
-    let (host, begun, go) = (Host::real(), Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
+    let host = Host::real();
+    let begun = Arc::new(AtomicUsize::new(0));
+    let go = Arc::new(Notify::new());
     let callers: Vec<_> = regions
         .iter()
         .map(|region| {
-            let (client, url, key) = (mesh.client(), mesh.plain(region), mesh.facts.key.clone());
-            let (begun, go) = (Arc::clone(&begun), Arc::clone(&go));
+            let client = mesh.client();
+            let url = mesh.plain(region);
+            let key = mesh.facts.key.clone();
+            let begun = Arc::clone(&begun);
+            let go = Arc::clone(&go);
             let region = (*region).to_owned();
             host.spawn("caller", async move {
                 let mut failed = Vec::new();

@@ -62,7 +62,9 @@ async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
     let faulty = FaultyUpstream::start().await;
     let story = TenantConfig::new("faults").with(&catalog(&faulty.url()));
     story.apply(&mesh);
-    let (client, url, key) = (mesh.client(), mesh.url("eu"), story.key());
+    let client = mesh.client();
+    let url = mesh.url("eu");
+    let key = story.key();
     until("the models at the edge", async || {
         let listed = client.send(&url, get("/v1/models", &key)).await.ok()?;
         String::from_utf8_lossy(&listed.body).contains("far-13-stream").then_some(())
@@ -80,7 +82,9 @@ async fn every_fault_of_an_upstream_comes_to_the_same_end_by_every_path() {
     for (number, (fault, whole, streamed)) in TABLE.into_iter().enumerate() {
         for (path, _) in PATHS {
             for (kind, expected) in [("whole", whole), ("stream", streamed)] {
-                let (client, url, key) = (client.clone(), url.clone(), key.clone());
+                let client = client.clone();
+                let url = url.clone();
+                let key = key.clone();
                 calls.push(async move {
                     let model = format!("{path}-{number}-{kind}");
                     let answer = send(&client, &url, &key, &model, kind == "stream").await;
@@ -138,7 +142,8 @@ async fn send(client: &TestClient, url: &str, key: &str, model: &str, stream: bo
 
 /// What is wrong with an answer, if anything is.
 fn wrong(answer: &TestResponse, fault: UpstreamFault, expected: ExpectedOutcome) -> Option<String> {
-    let (status, text) = (answer.status.as_u16(), String::from_utf8_lossy(&answer.body));
+    let status = answer.status.as_u16();
+    let text = String::from_utf8_lossy(&answer.body);
     let named = answer.headers["x-request-id"].to_str().unwrap().starts_with("req_");
     let wait = answer.headers.get("retry-after").map(|wait| wait.to_str().unwrap());
     let as_said = match expected {

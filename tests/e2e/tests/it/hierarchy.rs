@@ -172,7 +172,8 @@ async fn a_soft_budget_warns_then_makes_calls_cheaper_then_refuses() {
     let asking = BudgetClient { mesh: &mesh, key: story.key() };
     until("the edge knows the models", async || (asking.call(None).await.status == 200).then_some(())).await;
 
-    let (mut served, mut seen) = (1, Vec::new());
+    let mut served = 1;
+    let mut seen = Vec::new();
     let refused = until("the budget refuses", async || {
         let answer = asking.call(None).await;
         if answer.status != 200 {
@@ -225,11 +226,13 @@ async fn a_providers_limits_are_held_over_all_edges() {
     story.apply(&mesh);
     let host = Host::real();
     let begun = host.now();
-    let (mut served, mut refused) = (0_u64, Vec::new());
+    let mut served = 0_u64;
+    let mut refused = Vec::new();
     let ask = json!({"model": "either", "messages": [{"role": "user", "content": "One word, please."}]})
         .to_string();
     let regions = ["eu", "us", "ap"];
-    let (client, key) = (mesh.client(), story.key());
+    let client = mesh.client();
+    let key = story.key();
     for region in regions.iter().cycle().take(60) {
         let url = mesh.plain(region);
         let answer = until("credit is there", async || {
@@ -280,7 +283,9 @@ async fn a_threshold_turns_features_off_and_refuses_what_cannot_do_without() {
     thresholds: [{at: 0.001, do: downgrade, features_off: [tools, n, reasoning, images]}]",
         );
     story.apply(&mesh);
-    let (client, url, key) = (mesh.client(), mesh.plain("eu"), story.key());
+    let client = mesh.client();
+    let url = mesh.plain("eu");
+    let key = story.key();
     let send = |more: Value| {
         let mut body = json!({"model": "either", "messages": [{"role": "user", "content": "hi"}]});
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

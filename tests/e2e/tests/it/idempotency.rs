@@ -24,7 +24,8 @@ const LENIENT: &str = "sk-of-the-lenient-0123456789abcdef";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_makes_one_call_and_one_charge_at_any_edge() {
-    let (mesh, server) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let server = FaultyUpstream::start().await;
     let secret = configure(&mesh, &server).await;
 
     let first = raced_and_replayed(&mesh, &server, &secret).await;

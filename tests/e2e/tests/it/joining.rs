@@ -79,7 +79,8 @@ fn join(mesh: &Mesh, token: &str, node: &str) -> (i32, String) {
         serde_json::from_str(&mesh.operate(&["members", "list", "--json"]).unwrap()).unwrap();
     let central =
         members.pointer("/members/0/mesh").unwrap().as_str().unwrap().replace("127.0.0.1", "localhost");
-    let (file, out) = (mesh.dir().join("token"), mesh.dir().join(node));
+    let file = mesh.dir().join("token");
+    let out = mesh.dir().join(node);
     rewrite(&file, token);
     let paths = ["--token-file", file.to_str().unwrap(), "--out", out.to_str().unwrap()];
     let output = mesh.portolan(&[&["join", "--central", &central, "--name", node][..], &paths].concat());

@@ -18,7 +18,9 @@ async fn no_call_fails_for_a_key_and_usage_tells_which_key_served() {
     provider.set_for("sk-canary-limited", UpstreamFault::RetryAfter);
     let story = TenantConfig::new("pooled").with(&catalog(&provider.url(), "sk-canary-revoked"));
     story.apply(&mesh);
-    let (client, url, key) = (mesh.client(), mesh.url("eu"), story.key());
+    let client = mesh.client();
+    let url = mesh.url("eu");
+    let key = story.key();
     until("the model at the edge", async || {
         let listed = client.send(&url, get("/v1/models", &key)).await.ok()?;
         String::from_utf8_lossy(&listed.body).contains("pooled").then_some(())

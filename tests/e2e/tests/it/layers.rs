@@ -238,7 +238,8 @@ fn check(parent: Option<&str>, layers: &[&[&str]], read: &dyn Fn(&str) -> Option
 }
 
 fn is_in_cycle(graph: &BTreeMap<String, BTreeSet<String>>, start: &str) -> bool {
-    let (mut reached, mut pending) = (BTreeSet::new(), vec![start]);
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![start];
     while let Some(name) = pending.pop() {
         pending.extend(
             graph.get(name).into_iter().flatten().map(String::as_str).filter(|next| reached.insert(*next)),
@@ -310,7 +311,8 @@ fn scan(tokens: &[&str], module: &[String]) -> Scan {
 fn paths(mut base: Vec<String>, tokens: &[&str]) -> Vec<Vec<String>> {
     match tokens {
         ["{", tail @ ..] => {
-            let (mut all, mut rest) = (Vec::new(), tail);
+            let mut all = Vec::new();
+            let mut rest = tail;
             while let length @ 1.. = item_length(rest) {
                 let (item, after) = rest.split_at(length);
                 all.extend(paths(base.clone(), item));

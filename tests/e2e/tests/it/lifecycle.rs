@@ -85,7 +85,8 @@ async fn an_edge_that_will_leave_says_so_while_it_still_serves() {
     let config = tests::mesh::text(&edge.config);
     tests::mesh::rewrite(&edge.config, &format!("lame_duck_ms = 5000\n{config}"));
     mesh.restart("edge-ap");
-    let (client, url) = (mesh.client(), mesh.plain("ap"));
+    let client = mesh.client();
+    let url = mesh.plain("ap");
     let ready = async || Some(client.send(&url, get("/readyz", "")).await.ok()?.status.as_u16());
     until("it is ready", async || (ready().await == Some(200)).then_some(())).await;
 
@@ -96,7 +97,8 @@ async fn an_edge_that_will_leave_says_so_while_it_still_serves() {
     let answer = client.post(&url, "/v1/chat/completions", &mesh.facts.key, body.to_string()).await.unwrap();
     assert_eq!(answer.status, 200, "it still serves");
     let (ip, port) = url.trim_start_matches("http://").split_once(':').unwrap();
-    let (host, port) = (Host::real(), port.parse().unwrap());
+    let host = Host::real();
+    let port = port.parse().unwrap();
     until("it takes no connections", async || host.connect(ip, port).await.is_err().then_some(())).await;
 }
 
@@ -110,7 +112,8 @@ async fn an_edge_whose_logs_nobody_reads_serves_stops_and_fails() {
     log.set_nonblocking(false).unwrap();
     mesh.restart_logging("edge-ap", OwnedFd::from(log.try_clone().unwrap()).into());
 
-    let (client, url) = (mesh.client(), mesh.plain("ap"));
+    let client = mesh.client();
+    let url = mesh.plain("ap");
     let body =
         json!({"model": "demo-small", "max_tokens": 4, "messages": [{"role": "user", "content": "Hi"}]});
     until("it serves", async || {
@@ -144,7 +147,9 @@ impl ShutdownFixture {
         held.set(UpstreamFault::Held);
         let demo =
             |region: &str| mesh.facts.demo.iter().find(|demo| demo.region == region).unwrap().url.clone();
-        let (eu, us, url) = (demo("eu"), demo("us"), held.url());
+        let eu = demo("eu");
+        let us = demo("us");
+        let url = held.url();
         let sizes = "price: {input: 1, output: 2}, context: 8192, output_cap: 64";
         let story = TenantConfig::new("lifecycle").with(&format!(
             "providers: [{{name: held, base_url: \"{url}\"}}]\n\
@@ -217,7 +222,8 @@ impl ShutdownFixture {
     /// Waits until nobody listens at an address.
     async fn until_closed(&self, url: &str) {
         let (ip, port) = url.trim_start_matches("http://").split_once(':').unwrap();
-        let (host, port) = (Host::real(), port.parse().unwrap());
+        let host = Host::real();
+        let port = port.parse().unwrap();
         until("it takes no connections", async || host.connect(ip, port).await.is_err().then_some(())).await;
     }
 }

@@ -64,7 +64,8 @@ impl<'a> QueueFixture<'a> {
              replicas: [{{name: a, region: eu, url: \"{}\", concurrency: 1}}]}}]",
             server.url()
         );
-        let (many, few) = (TenantConfig::new("many").with(&model), TenantConfig::new("few"));
+        let many = TenantConfig::new("many").with(&model);
+        let few = TenantConfig::new("few");
         for story in [&many, &few] {
             story.apply(mesh);
         }
@@ -86,8 +87,10 @@ impl<'a> QueueFixture<'a> {
     }
 
     fn call(&self, region: &str, story: &TenantConfig, user: &str) -> Task<u16> {
-        let (client, url) = (self.mesh.client(), self.mesh.plain(region));
-        let (key, ask) = (story.key(), self.request_body(user, false));
+        let client = self.mesh.client();
+        let url = self.mesh.plain(region);
+        let key = story.key();
+        let ask = self.request_body(user, false);
         self.host.spawn("caller", async move {
             client.post(&url, "/v1/chat/completions", &key, ask).await.unwrap().status.as_u16()
         })

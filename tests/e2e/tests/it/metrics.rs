@@ -14,7 +14,8 @@ const MODEL: &str = "price: {input: 1, output: 2}, context: 8192, output_cap: 64
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attempts_timeouts_first_bytes_tokens_and_cost_are_counted_by_provider() {
-    let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let provider = FaultyUpstream::start().await;
     let config = format!(
         "providers: [{{name: vendor, base_url: \"{}\", direct: [eu]}}]\n\
          models: [{{name: m, {MODEL}}}, {{name: short, {MODEL}, timeouts: {{first_byte_ms: 500, total_ms: 500}}}}]",
@@ -62,6 +63,7 @@ async fn call(mesh: &Mesh, region: &str, model: &str) -> u16 {
 /// The value of the series `portolan_provider_SERIES` at an edge; 0 if it is absent.
 async fn sample(mesh: &Mesh, region: &str, series: &str) -> u64 {
     let response = mesh.client().send(&mesh.plain(region), get("/metrics", "")).await.unwrap();
-    let (page, prefix) = (String::from_utf8_lossy(&response.body), format!("portolan_provider_{series} "));
+    let page = String::from_utf8_lossy(&response.body);
+    let prefix = format!("portolan_provider_{series} ");
     page.lines().find_map(|line| line.strip_prefix(&prefix)).map_or(0, |value| value.parse().unwrap())
 }

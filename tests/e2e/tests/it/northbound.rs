@@ -63,7 +63,8 @@ fn models(mesh: &Mesh) -> String {
     let model = |name: &str, from: &str| {
         format!("- {{name: {name}, price: {{input: 1, output: 2}}, context: 8192, output_cap: 64, {from}}}\n")
     };
-    let (us, eu) = (model("in-us", &replica("us")), model("in-eu", &replica("eu")));
+    let us = model("in-us", &replica("us"));
+    let eu = model("in-eu", &replica("eu"));
     format!("models:\n{us}{eu}{}", model("provided", "provider: demo"))
 }
 

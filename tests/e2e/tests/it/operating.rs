@@ -41,7 +41,8 @@ fn keys_are_revoked_while_others_change_the_configuration() {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..2 {
-            let (mesh, done) = (&mesh, &done);
+            let mesh = &mesh;
+            let done = &done;
             scope.spawn(move || {
                 for limit in (1..).take_while(|_| !done.load(Ordering::Relaxed)) {
                     let text =
@@ -101,7 +102,8 @@ fn a_file_that_cannot_be_applied_is_refused_whole_with_its_place(mesh: &Mesh) {
         let place = format!("{path}:3:39: tenants[1].limits.concurrency: ");
         assert!(said(&refused).contains(&place), "{place} is not in {}", said(&refused));
     }
-    let (absent, gone) = (file(mesh, "absent.yaml", ""), file(mesh, "gone.yaml", ""));
+    let absent = file(mesh, "absent.yaml", "");
+    let gone = file(mesh, "gone.yaml", "");
     for path in [&absent, &gone] {
         std::fs::remove_file(path).unwrap();
     }
@@ -115,7 +117,8 @@ fn a_file_that_cannot_be_applied_is_refused_whole_with_its_place(mesh: &Mesh) {
 }
 
 fn a_rollback_is_a_new_epoch_with_the_content_of_an_old_one(mesh: &Mesh) {
-    let (before, content) = (epoch(mesh), in_force(mesh, &[]));
+    let before = epoch(mesh);
+    let content = in_force(mesh, &[]);
     let path = file(mesh, "brief.yaml", "tenants: [{name: brief}]");
     mesh.operate(&["apply", "-f", &path, "--note", "for a moment"]).unwrap();
     assert_ne!(in_force(mesh, &[]), content);
@@ -136,7 +139,8 @@ async fn the_status_shows_nodes_links_epochs_models_and_budgets(mesh: &Mesh) {
     let epoch = epoch(mesh);
     let status = until("every node is up to date and every link is measured", async || {
         let status: Value = serde_json::from_str(&mesh.operate(&["status", "--json"]).unwrap()).unwrap();
-        let (members, edges) = (status["members"].as_array()?, status["edges"].as_array()?);
+        let members = status["members"].as_array()?;
+        let edges = status["edges"].as_array()?;
         let links = |node: &Value| {
             node["links"].as_array().unwrap().iter().filter(|link| link["rtt_us"].as_u64() > Some(0)).count()
         };

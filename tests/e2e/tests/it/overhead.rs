@@ -22,7 +22,8 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
         ("waste", UpstreamFault::Html, ", overhead: true", 2, 2),
         ("refused", UpstreamFault::Status500, "", 3, 0),
     ] {
-        let (provider, own) = (FaultyUpstream::start().await, FaultyUpstream::start().await);
+        let provider = FaultyUpstream::start().await;
+        let own = FaultyUpstream::start().await;
         let story = TenantConfig::new(name).with(&catalog(name, fault, scope, (&provider, &own)));
         story.apply(&mesh);
         // Until credit and links are there, calls pass the provider over.
@@ -56,7 +57,8 @@ async fn failed_attempts_are_paid_by_the_providers_budgets_until_those_are_spent
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_leaves_pays_an_estimate_and_the_providers_budget_the_remaining_risk() {
-    let (mesh, provider) = (Mesh::start(env!("CARGO_BIN_EXE_node")), FaultyUpstream::start().await);
+    let mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
+    let provider = FaultyUpstream::start().await;
     let story = TenantConfig::new("leaver").with(&format!(
         "providers: [{{name: vendor, base_url: \"{}\", credential: sk-provider}}]\n\
          models: [{{name: large, provider: vendor, price: {{input: 0, output: 15}}, context: 200000, output_cap: 64000}}]\n\

@@ -55,7 +55,8 @@ async fn a_search_spans_the_edges_and_names_what_it_lacks() {
 
     // A killed edge loses the records that it has only buffered.
     until("the refusal is on disk", async || {
-        let (host, dir) = (Host::real(), mesh.dir().join("mesh/data/edge-ap/failures"));
+        let host = Host::real();
+        let dir = mesh.dir().join("mesh/data/edge-ap/failures");
         let name =
             host.disk().list(&dir).await.ok()?.into_iter().find(|name| name.starts_with("refused-"))?;
         let lines = host.disk().read(&dir.join(name)).await.ok()?;
@@ -112,7 +113,8 @@ async fn a_capture_records_one_tenant_at_edges_and_the_relay_and_is_audited() {
 /// Adds the tenant `acme`, a model with a replica in `eu`, and one of a provider. Returns their server and the key.
 async fn configure(mesh: &Mesh) -> (RecordingServer, String) {
     let upstream = RecordingServer::start("application/json", ANSWER).await;
-    let (url, model) = (&upstream.url, "price: {input: 1, output: 2}, context: 8192, output_cap: 64");
+    let url = &upstream.url;
+    let model = "price: {input: 1, output: 2}, context: 8192, output_cap: 64";
     let tenant = TenantConfig::new("acme").with(&format!(
         "providers: [{{name: hosted, base_url: \"{url}\", credential: sk-provider-0123456789}}]\n\
          models:\n\

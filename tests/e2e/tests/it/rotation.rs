@@ -18,7 +18,8 @@ const IN_FORCE: &str = "credentials in force";
 async fn a_running_mesh_takes_up_a_new_authority_without_a_restart() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     let home = mesh.dir().join("mesh");
-    let (authority, outdated) = (home.join("pki"), mesh.dir().join("outdated"));
+    let authority = home.join("pki");
+    let outdated = mesh.dir().join("outdated");
     copy(&mesh.facts.operator, &outdated);
     let old = std::fs::read_to_string(authority.join("ca.pem")).unwrap();
     assert!(mesh.run_as(&outdated, &["status"]).status.success());

@@ -21,7 +21,8 @@ async fn a_mesh_serves_from_its_region_a_peer_and_a_provider() {
     story.apply(&mesh);
     let caller = EdgeClient { client: mesh.client(), key: story.key() };
 
-    let (eu, ap) = (mesh.url("eu"), mesh.url("ap"));
+    let eu = mesh.url("eu");
+    let ap = mesh.url("ap");
     until_known(&caller, &eu, "in-eu").await;
     until_known(&caller, &ap, "in-eu").await;
     caller.is_answered(&eu, "in-eu", "local").await;

@@ -42,7 +42,8 @@ async fn limits_and_cached_responses_hold_for_their_scope() {
     // An edge waits only briefly for its siblings, so a busy machine can need several prompts.
     let round = Cell::new(0);
     until("an edge serves its sibling's response", async || {
-        let (prompt, mut hits) = (round.replace(round.get() + 1).to_string(), Vec::new());
+        let prompt = round.replace(round.get() + 1).to_string();
+        let mut hits = Vec::new();
         for edge in edges {
             let response = send(&mesh, &tenant, edge, "cached", &prompt).await;
             hits.push(response.headers["cache-status"].to_str().unwrap().contains("hit"));

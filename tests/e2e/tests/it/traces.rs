@@ -117,7 +117,8 @@ impl TraceFixture {
         let traceparent = format!("00-{trace}-{CALLER}-01");
         let ask = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]}).to_string();
         let asking = Box::pin(async {
-            let (client, url) = (self.mesh.client(), self.mesh.url(region));
+            let client = self.mesh.client();
+            let url = self.mesh.url(region);
             // The edge may not have heard of the model yet.
             let untraced = || post("/v1/chat/completions", &self.key, ask.clone());
             while matches!(client.send(&url, untraced()).await.unwrap().status.as_u16(), 401 | 404) {}

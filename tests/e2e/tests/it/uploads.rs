@@ -39,7 +39,8 @@ async fn large_upload(mesh: &Mesh, key: &str, model: &str) {
     };
     until("the model is served", async || (send(2_000_000).await.status == 200).then_some(())).await;
     let peaks = || mesh.facts.nodes.iter().map(|node| peak_kib(node.pid)).collect::<Vec<_>>();
-    let (before, told) = (peaks(), send(100_000_000).await);
+    let before = peaks();
+    let told = send(100_000_000).await;
     assert!(told.json().get("bytes").and_then(Value::as_u64) > Some(100_000_000), "{told:?}");
     let grown: Vec<_> =
         peaks().iter().zip(before).map(|(after, before)| after.saturating_sub(before)).collect();
@@ -63,7 +64,8 @@ async fn killed_batch(mesh: &mut Mesh, key: &str, asked: watch::Receiver<Vec<Str
     )
     .await
     .json();
-    let (client, other) = (mesh.client(), mesh.plain("us"));
+    let client = mesh.client();
+    let other = mesh.plain("us");
     let order =
         json!({"input_file_id": file["id"], "endpoint": "/v1/moderations", "completion_window": "24h"});
     let batch = client.post(&other, "/v1/batches", key, order.to_string()).await.unwrap().json();
@@ -118,7 +120,8 @@ async fn upload(
 async fn serve() -> (String, watch::Receiver<Vec<String>>, TestServer) {
     let (noting, noted) = watch::channel(Vec::new());
     let handler = Handler::new(move |request| {
-        let (noting, sent) = (noting.clone(), request.into_body());
+        let noting = noting.clone();
+        let sent = request.into_body();
         async move {
             if let Some(Value::String(input)) =
                 serde_json::from_slice::<Value>(&sent).unwrap_or_default().get("input")

@@ -19,7 +19,8 @@ const KEY: &str = "sk-of-the-server";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_is_asked_for_its_models_and_called_with_its_key() {
-    let (server, dir) = (KeyedDemoServer::start("theirs"), tempfile::tempdir().unwrap());
+    let server = KeyedDemoServer::start("theirs");
+    let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("key");
     std::fs::write(&key, format!("{KEY}\n")).unwrap();
     // As vendors write their base URLs.
@@ -40,14 +41,16 @@ async fn models_that_are_named_are_served_and_the_server_is_not_asked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_cannot_be_used_is_named_before_anything_starts() {
-    let (server, empty) = (KeyedDemoServer::start("theirs"), FaultyUpstream::start().await);
+    let server = KeyedDemoServer::start("theirs");
+    let empty = FaultyUpstream::start().await;
     let own = KeyedDemoServer::start("demo-small");
     let dir = tempfile::tempdir().unwrap();
     let blank = dir.path().join("blank");
     std::fs::write(&blank, "\n").unwrap();
     let key = dir.path().join("key");
     std::fs::write(&key, KEY).unwrap();
-    let (blank, key) = (blank.to_str().unwrap(), key.to_str().unwrap());
+    let blank = blank.to_str().unwrap();
+    let key = key.to_str().unwrap();
     // Nobody listens at port 1 of this machine.
     for (arguments, code, expected) in [
         (vec!["http://127.0.0.1:1"], 1, "cannot list the models of http://127.0.0.1:1"),

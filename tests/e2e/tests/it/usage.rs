@@ -161,7 +161,8 @@ async fn a_providers_bill_is_checked_line_by_line() {
 
     // Empty years take no queries.
     let file = mesh.dir().join("bill.csv");
-    let (since, until) = ("--since=1971-01-01", "--until=9000-01-01");
+    let since = "--since=1971-01-01";
+    let until = "--until=9000-01-01";
     mesh.operate(&["bills", "check", file.to_str().unwrap(), "--provider=seller", since, until]).unwrap();
 
     // One line too dear, one model forgotten, and one that nobody called.
@@ -190,10 +191,12 @@ const HEADING: &str = "day,model,key,requests,input_tokens,output_tokens,cost";
 
 /// What a provider bills who counts as we do, and so many output tokens more.
 fn line(row: &Value, more: u64) -> String {
-    let (values, count) = (&row["values"], |name: &str| row[name].as_u64().unwrap());
+    let values = &row["values"];
+    let count = |name: &str| row[name].as_u64().unwrap();
     let day = values["day"].as_str().unwrap().split('T').next().unwrap();
     let model = if values["model"] == "fast" { "vendor/fast-1" } else { "slow" };
-    let (dollars, nano) = (count("cost") / 1_000_000_000, count("cost") % 1_000_000_000);
+    let dollars = count("cost") / 1_000_000_000;
+    let nano = count("cost") % 1_000_000_000;
     let key = values["provider_key"].as_str().unwrap();
     let tokens = [count("calls"), count("input"), count("output") + more].map(|count| count.to_string());
     format!("{day},{model},{key},{},{dollars}.{nano:09}", tokens.join(","))
@@ -213,7 +216,9 @@ async fn calls(mesh: &Mesh, story: &TenantConfig, count: usize) -> Vec<String> {
     let host = Host::real();
     let tasks: Vec<_> = (0..count)
         .map(|n| {
-            let (url, key, client) = (mesh.plain(REGIONS[n % REGIONS.len()]), story.key(), mesh.client());
+            let url = mesh.plain(REGIONS[n % REGIONS.len()]);
+            let key = story.key();
+            let client = mesh.client();
             host.spawn("caller", async move { call(&client, &url, &key, n).await })
         })
         .collect();

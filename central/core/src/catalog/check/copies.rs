@@ -27,7 +27,8 @@ impl Checker<'_> {
 
     fn continuation(&mut self, model: &Model) {
         let Some(settings) = model.policy.continuation else { return };
-        let (id, style) = (ObjectId::Model(model.name.clone()), settings.prefill);
+        let id = ObjectId::Model(model.name.clone());
+        let style = settings.prefill;
         if !model
             .operations
             .iter()

@@ -16,7 +16,8 @@ const MAX_SHORT_LIST: usize = 32;
 
 impl Checker<'_> {
     pub(super) fn issuer(&mut self, issuer: &Issuer) {
-        let (id, issuers) = (ObjectId::Issuer(issuer.name.clone().into()), &self.catalog.issuers.0);
+        let id = ObjectId::Issuer(issuer.name.clone().into());
+        let issuers = &self.catalog.issuers.0;
         if issuers.len() > MAX_ISSUERS {
             return self.add(&id, "name", format!("a mesh may have at most {MAX_ISSUERS} issuers"));
         }
@@ -35,7 +36,8 @@ impl Checker<'_> {
         self.at_most(&id, "clients", issuer.clients.len(), MAX_MAPPINGS);
         self.at_most(&id, "deny.subjects", issuer.deny.subjects.len(), MAX_DENIED);
         self.at_most(&id, "deny.token_ids", issuer.deny.token_ids.len(), MAX_DENIED);
-        let (mut names, mut matches_all) = (BTreeSet::new(), false);
+        let mut names = BTreeSet::new();
+        let mut matches_all = false;
         for (at, mapping) in issuer.clients.iter().enumerate() {
             if !names.insert(&mapping.name) {
                 self.add(&id, format!("clients[{at}].name"), "another mapping has this name");

@@ -13,7 +13,8 @@ const MAX_SERVERS: usize = 256;
 
 impl Checker<'_> {
     pub(super) fn mcp_servers(&mut self) {
-        let (catalog, mut servers) = (self.catalog, 0_usize);
+        let catalog = self.catalog;
+        let mut servers = 0_usize;
         for model in catalog.models.values() {
             let id = ObjectId::Model(model.name.clone());
             if model.dialect == Dialect::Mcp {

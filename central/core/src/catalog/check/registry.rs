@@ -46,7 +46,8 @@ impl Checker<'_> {
         let is_charged =
             |other: &BillingUnit| *other != unit && rates.clone().any(|rates| other.is_charged_by(rates));
         if let Some(other) = BillingUnit::ALL.into_iter().find(is_charged) {
-            let (unit, other) = (unit.as_str(), other.as_str());
+            let unit = unit.as_str();
+            let other = other.as_str();
             let message = format!(
                 "is {unit}, but `price` has a rate per {other}; correct one of them, or remove `billing_unit`"
             );
@@ -97,7 +98,8 @@ impl Checker<'_> {
     }
 
     pub(super) fn substitutes_and_scenarios(&mut self, id: &ObjectId, tenant: &Tenant) {
-        let (catalog, scenarios) = (self.catalog, &tenant.policy.scenarios);
+        let catalog = self.catalog;
+        let scenarios = &tenant.policy.scenarios;
         for (name, substitutes) in &tenant.policy.substitutes {
             if !self.is_callable_name(name) && (name.is_pattern() || !self.is_matched_name(name)) {
                 self.add(id, "substitutes", unknown_name_message(name));
@@ -135,7 +137,8 @@ impl Checker<'_> {
             }
             return;
         };
-        let (catalog, name) = (self.catalog, &model.name);
+        let catalog = self.catalog;
+        let name = &model.name;
         let provider = model.provider.as_ref().and_then(|name| catalog.providers.get(name));
         let problems = [
             (
@@ -177,10 +180,12 @@ impl Checker<'_> {
 
     /// Checks low-rank adapters and their base models.
     pub(super) fn adapters(&mut self) {
-        let (catalog, mut names) = (self.catalog, BTreeMap::<_, BTreeMap<_, _>>::new());
+        let catalog = self.catalog;
+        let mut names = BTreeMap::<_, BTreeMap<_, _>>::new();
         for model in catalog.models.values() {
             let Some(lora) = &model.policy.lora else { continue };
-            let (id, base) = (ObjectId::Model(model.name.clone()), catalog.models.get(&lora.base));
+            let id = ObjectId::Model(model.name.clone());
+            let base = catalog.models.get(&lora.base);
             if let Some(problem) = base_problem(model, base) {
                 self.add(&id, "lora.base", format!("model {:?} {problem}", lora.base.as_str()));
             }

@@ -12,7 +12,9 @@ const HOUR: u64 = 3_600_000;
 proptest! {
     #[test]
     fn compaction_changes_no_grant_and_no_balance(steps in prop::collection::vec((1u64..5, 1u64..60, 0u8..8), 1..40)) {
-        let (mut plain, mut compacted, mut id) = (per_user(Window::Total), per_user(Window::Total), BUDGET);
+        let mut plain = per_user(Window::Total);
+        let mut compacted = per_user(Window::Total);
+        let mut id = BUDGET;
         for (user, amount, choice) in steps {
             if choice == 0 {
                 let next = Budget { id: BudgetId(id.0 + 1), ..plain.budget(id).unwrap().clone() };

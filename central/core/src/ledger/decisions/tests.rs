@@ -50,7 +50,8 @@ fn a_decision_is_made_once_under_its_number() {
 
 #[test]
 fn a_correction_goes_to_todays_window_although_no_edge_has_reported_today() {
-    let (at, charge) = (WallMs::from_millis(NOON), correction("one", 50, false));
+    let at = WallMs::from_millis(NOON);
+    let charge = correction("one", 50, false);
     let today = budget(LIMIT, Window::Day).window_at(at);
     let decided = ledger_with(LIMIT, Window::Day).decide(at, &charge).unwrap();
     assert_eq!(decided.rows[0].window, today);

@@ -78,7 +78,8 @@ impl FromStr for Assignment {
 
 /// Splits `a.b[0][c.d]` into `a`, `b`, `0` and `c.d`.
 fn parse_path(path: &str) -> Option<Vec<String>> {
-    let (mut steps, mut rest) = (Vec::new(), path);
+    let mut steps = Vec::new();
+    let mut rest = path;
     while steps.len() < MAX_PATH_STEPS {
         let (step, after) = match rest.strip_prefix('[') {
             Some(inside) => inside.split_once(']')?,

@@ -55,7 +55,8 @@ pub(in crate::plan) fn newer_note(next: &Catalog, level: u16) -> Option<String> 
     if let Some(last) = newer.get_mut(MAX_NOTED) {
         "others".clone_into(last);
     }
-    let (date, listed) = (model_facts::date(), newer.join(", "));
+    let date = model_facts::date();
+    let listed = newer.join(", ");
     (!newer.is_empty()).then(|| {
         format!(
             "the catalogue of {date} has newer prices for {listed}; `portolan models prices update` applies them"
@@ -111,7 +112,8 @@ pub(in crate::plan) fn kept_rates_warning(old: &Model, new: &Model) -> Option<St
     if !is_filled(old) || is_filled(new) || old.price == new.price {
         return None;
     }
-    let (before, after) = (prices::to_json(old.price.as_ref()?), prices::to_json(new.price.as_ref()?));
+    let before = prices::to_json(old.price.as_ref()?);
+    let after = prices::to_json(new.price.as_ref()?);
     let kept: Vec<_> = after
         .as_object()?
         .iter()

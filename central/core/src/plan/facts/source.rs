@@ -44,7 +44,8 @@ impl FactSource {
             None => (hosted, model.provider.is_none() && is_local && !has_paid_base),
         };
         let host = hosts.into_iter().next().unwrap_or_default();
-        let (upstream, dialect) = (model.upstream_name(), model.dialect.as_str());
+        let upstream = model.upstream_name();
+        let dialect = model.dialect.as_str();
         let selector = format!("{} {host} {upstream} {dialect} {is_self_hosted}", stated.unwrap_or_default());
         Self { selector, service, is_self_hosted, host, model: model.clone() }
     }

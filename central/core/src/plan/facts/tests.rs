@@ -114,7 +114,8 @@ fn a_model_from_below_level_3_stays_without_facts() {
 #[test]
 fn a_replica_needs_its_region_in_a_mesh_of_several() {
     let text = "models: [{name: m, replicas: [{url: 'http://gpu'}]}]".to_owned();
-    let (files, empty) = ([SourceFile { name: "a.yaml".to_owned(), text }], Catalog::default());
+    let files = [SourceFile { name: "a.yaml".to_owned(), text }];
+    let empty = Catalog::default();
     let parsed = yaml::read(&files, &empty, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
     let faults = settings::list_faults(&resolve(&empty, parsed, false, &PlanContext::default()).faults);
     assert!(faults.contains("models[0].replicas[0].region: is required"), "{faults}");

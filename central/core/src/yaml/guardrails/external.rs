@@ -120,7 +120,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> Option<ExternalGuard> {
     let timeout_ms = fields.or("timeout_ms", bounded::<1, 60_000>, DEFAULT_TIMEOUT_MS);
     let on_error = fields.or("on_error", variant, OnGuardError::default());
     let concurrency = fields.or("concurrency", bounded::<1, 65_536>, DEFAULT_CONCURRENCY);
-    let (stream, (api, endpoints)) = (streaming(fields)?, parts?);
+    let stream = streaming(fields)?;
+    let (api, endpoints) = parts?;
     Some(ExternalGuard {
         api,
         endpoints,
@@ -150,8 +151,8 @@ fn parameters(value: &SettingValue) -> Result<String, String> {
 fn presidio(fields: &mut FieldReader<'_, '_>) -> Option<GuardApi> {
     let language = fields.or("language", token, "en".to_owned());
     let entities = distinct_list(fields, "entities", label, MAX_LABELS);
-    let (threshold, action) =
-        (fields.optional("threshold", score), fields.or("action", variant, GuardAction::Mask));
+    let threshold = fields.optional("threshold", score);
+    let action = fields.or("action", variant, GuardAction::Mask);
     Some(GuardApi::Presidio {
         language: language?,
         entities: entities?,
@@ -204,7 +205,8 @@ fn endpoints(fields: &mut FieldReader<'_, '_>) -> Option<Vec<GuardEndpoint>> {
 }
 
 fn endpoint(fields: &mut FieldReader<'_, '_>) -> Option<GuardEndpoint> {
-    let (url, region) = (fields.optional("url", base_url), fields.optional("region", word));
+    let url = fields.optional("url", base_url);
+    let region = fields.optional("region", word);
     match (fields.optional("provider", word)?, url?, region?) {
         (None, Some(url), region) => return Some(GuardEndpoint::Url { url, region }),
         (Some(provider), None, None) => return Some(GuardEndpoint::Provider(provider)),

@@ -31,8 +31,10 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, rules: Option<&RouteRules>)
 }
 
 fn example(fields: &mut FieldReader<'_, '_>, rules: Option<&RuleSet>) -> Option<RuleExample> {
-    let (given, expect) = (fields.entries("given", text, value), fields.required("expect", word::<Name>));
-    let (given, expect) = (given?, Some(expect?).filter(|name| name.as_str() != NO_RULE));
+    let given = fields.entries("given", text, value);
+    let expect = fields.required("expect", word::<Name>);
+    let given = given?;
+    let expect = Some(expect?).filter(|name| name.as_str() != NO_RULE);
     let facts = facts(fields, &given)?;
     if let Some(Err(message)) = rules.map(|rules| run(rules, &facts, expect.as_ref())) {
         fields.invalid("expect", message);
@@ -61,7 +63,8 @@ fn value(value: &SettingValue) -> Result<Json, String> {
 }
 
 fn facts(fields: &mut FieldReader<'_, '_>, given: &BTreeMap<String, Json>) -> Option<ExampleFacts> {
-    let (mut facts, mut is_valid) = (ExampleFacts::default(), true);
+    let mut facts = ExampleFacts::default();
+    let mut is_valid = true;
     for (name, value) in given {
         let result = if name == TIME {
             instant(value).map(|time| facts.time = Some(time))

@@ -39,7 +39,9 @@ const fn at(ms: u64) -> WallMs {
 
 #[test]
 fn the_encoding_of_sessions_and_admin_tokens_does_not_change() {
-    let (one, two, expires) = (KeyHash([1; 32]), KeyHash([2; 32]), at(900));
+    let one = KeyHash([1; 32]);
+    let two = KeyHash([2; 32]);
+    let expires = at(900);
     let identity = TokenIdentity {
         name: name("ci"),
         grant: Some(Grant { role: AdminRole::Admin, tenant: Some(acme()) }),

@@ -34,7 +34,8 @@ fn the_readers_give_the_frozen_exports_and_errors() {
 
 /// The errors of the whole input; then for each object, the digest of its mutations' outcomes and its own outcome.
 fn results() -> Vec<String> {
-    let (mut lines, mut mutator) = (vec![outcome(INPUT)], Mutator::new());
+    let mut lines = vec![outcome(INPUT)];
+    let mut mutator = Mutator::new();
     for (list, object) in objects() {
         let mut digest = Context::new(&SHA256);
         let pointers = pointers(&object, "");
@@ -132,8 +133,8 @@ impl Mutator {
 
     /// Replaces or removes the value at `pointer`, if it is still there.
     fn mutate(&mut self, object: &mut Value, pointer: &str) {
-        let (choice, (parent, name)) =
-            (self.below(self.replacements.len()), pointer.rsplit_once('/').unwrap());
+        let choice = self.below(self.replacements.len());
+        let (parent, name) = pointer.rsplit_once('/').unwrap();
         if let Some(replacement) = self.replacements.get(choice).unwrap() {
             object.pointer_mut(pointer).into_iter().for_each(|value| value.clone_from(replacement));
         } else if let Some(Value::Object(fields)) = object.pointer_mut(parent) {

@@ -24,7 +24,8 @@ fn roll_back(log: &mut Log, to: u64) -> CommandReply {
 
 fn put_key(secret: u8, tenant: &str) -> Change {
     let CatalogObject::Key(key) = key(false) else { panic!() };
-    let (hash, tenant) = (KeyHash([secret; 32]), tenant.parse().unwrap());
+    let hash = KeyHash([secret; 32]);
+    let tenant = tenant.parse().unwrap();
     Change::Put(CatalogObject::Key(Key { hash, tenant, debug: true, ..key }))
 }
 
@@ -87,7 +88,8 @@ fn a_deleted_object_is_compared_with_its_last_version() {
     expiring.edit_lifecycle(|lifecycle| lifecycle.expires = Some(base::WallMs::from_millis(1)));
     log.change(vec![Change::Put(CatalogObject::Key(expiring))]);
     log.change(vec![Change::Remove(ObjectId::Key("k".parse().unwrap()))]);
-    let (current, history) = (log.state.catalog(), log.state.history());
+    let current = log.state.catalog();
+    let history = log.state.history();
     let to_confirm = |to| {
         WiderAccess::of_rollback(current, &history.content(current, Epoch(to)).unwrap(), history).to_confirm
     };
@@ -97,7 +99,8 @@ fn a_deleted_object_is_compared_with_its_last_version() {
 #[test]
 fn a_key_whose_name_passed_to_another_tenant_comes_back_revoked() {
     let mut log = log();
-    let (owner, name) = ("beta".parse().unwrap(), "chat".parse().unwrap());
+    let owner = "beta".parse().unwrap();
+    let name = "chat".parse().unwrap();
     let app = App {
         tenant: owner,
         name,
@@ -115,7 +118,8 @@ fn a_key_whose_name_passed_to_another_tenant_comes_back_revoked() {
 fn a_rollback_keeps_role_bindings_and_is_refused_if_one_needs_a_tenant_that_it_removes() {
     let mut log = log();
     let is_admin = |log: &Log, issuer: &str| {
-        let (issuer, subject) = (issuer.parse().unwrap(), "ann".to_owned());
+        let issuer = issuer.parse().unwrap();
+        let subject = "ann".to_owned();
         let user =
             Principal::User { issuer, subject, groups: vec!["former".to_owned()], profile: None.into() };
         Grants::of(&user, log.state.catalog()).is_mesh_admin()

@@ -9,7 +9,9 @@ use super::Log;
 
 #[test]
 fn a_token_ends_with_its_lifetime_and_with_its_creators_certificate() {
-    let (mut log, hash, at) = (Log::new(), KeyHash([1; 32]), WallMs::from_millis);
+    let mut log = Log::new();
+    let hash = KeyHash([1; 32]);
+    let at = WallMs::from_millis;
     log.apply(Command::RaiseLevel { to: 2 });
     let creator = Principal::Certificate("ann".parse().unwrap());
     let identity = TokenIdentity { name: "ci".parse().unwrap(), grant: None, creator };

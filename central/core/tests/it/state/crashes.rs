@@ -68,7 +68,8 @@ fn funded(level: u16) -> Log {
     let mut log = Log::new();
     log.apply(Command::RaiseLevel { to: level });
     log.change(base_objects());
-    let (acme, key) = ("acme".parse::<base::TenantName>().unwrap(), BudgetScope::Key("k".parse().unwrap()));
+    let acme = "acme".parse::<base::TenantName>().unwrap();
+    let key = BudgetScope::Key("k".parse().unwrap());
     let scopes = [
         BudgetScope::Tenant(acme.clone()),
         BudgetScope::App(acme, "chat".parse().unwrap()),
@@ -84,7 +85,8 @@ fn funded(level: u16) -> Log {
         log.change(vec![Change::Put(object)]);
     }
     log.apply(registration(1));
-    let (zero, demand) = (Amount::ZERO, Amount(1_000));
+    let zero = Amount::ZERO;
+    let demand = Amount(1_000);
     let row = |budget| CreditReportRow {
         budget,
         window: WindowId(0),

@@ -33,7 +33,8 @@ impl Log {
         let key = SealedSecret { key: 1, nonce: [0; 12], ciphertext: Vec::new(), vault: None.into() };
         log.identity(IdentityCommand::SetIssuer(Some((issuer, key)))).unwrap();
         log.identity(token).unwrap();
-        let (region, mesh) = ("eu".parse().unwrap(), "127.0.0.1:1".parse().unwrap());
+        let region = "eu".parse().unwrap();
+        let mesh = "127.0.0.1:1".parse().unwrap();
         log.apply(Command::SetMembers(
             [(NodeId(1), NodeAddr { name: name("c1"), role: Role::Central, region, mesh })].into(),
         ));
@@ -211,7 +212,8 @@ fn a_join_is_checked_without_using_the_token() {
 #[test]
 fn a_restore_revokes_join_tokens() {
     let mut log = Log::issuing();
-    let (region, mesh) = ("eu".parse().unwrap(), "127.0.0.1:1".parse().unwrap());
+    let region = "eu".parse().unwrap();
+    let mesh = "127.0.0.1:1".parse().unwrap();
     let member = (NodeId(1), NodeAddr { name: name("c1"), role: Role::Central, region, mesh });
     log.revision += 1;
     log.state.restore(Revision(log.revision), WallMs::from_millis(9_000), member, String::new(), false);

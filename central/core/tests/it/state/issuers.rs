@@ -28,8 +28,8 @@ fn file(fields: &str) -> String {
 
 /// The plan of a file, or its errors.
 fn planned(log: &Log, text: &str) -> Result<ResolvedChange, String> {
-    let (sources, catalog) =
-        ([SourceFile { name: "test".into(), text: text.to_owned() }], log.state.catalog());
+    let sources = [SourceFile { name: "test".into(), text: text.to_owned() }];
+    let catalog = log.state.catalog();
     let parsed = yaml::read(&sources, catalog, &BTreeSet::<KeyHash>::new(), &|_secret| KeyHash([0; 32]));
     let parsed = parsed.map_err(|errors| format!("{errors:?}"))?;
     let resolved = plan::resolve(catalog, parsed, false, &PlanContext::default());
@@ -48,7 +48,8 @@ fn fetch(log: &Log, signer: u8) -> Command {
 #[test]
 fn fetched_keys_reach_edges_without_an_epoch_and_only_new_ones_are_audited() {
     let mut log = log();
-    let (stamp, records) = (log.state.catalog_stamp(), log.state.audit_head().size);
+    let stamp = log.state.catalog_stamp();
+    let records = log.state.audit_head().size;
     let slow = fetch(&log, 1);
     for _fetch in 0..2 {
         assert_eq!(log.apply(fetch(&log, 2)).reply, CommandReply::Done);

@@ -157,7 +157,8 @@ fn a_rollback_that_weakens_a_guardrail_or_a_redaction_needs_a_confirmation() {
 
 /// The settings that a rollback to the first epoch must confirm.
 fn to_confirm(log: &Log) -> Vec<String> {
-    let (current, history) = (log.state.catalog(), log.state.history());
+    let current = log.state.catalog();
+    let history = log.state.history();
     let first = history.content(current, Epoch(1)).unwrap();
     central_core::access::WiderAccess::of_rollback(current, &first, history).to_confirm
 }

@@ -49,7 +49,9 @@ fn strict_credit_waits_for_every_edge_and_no_receipt_counts_twice() {
 
 #[test]
 fn a_restore_ends_admin_tokens_and_an_edge_then_revokes_operators_once_within_a_limit() {
-    let (mut log, hash, at) = (backed_up(), KeyHash([1; 32]), WallMs::from_millis);
+    let mut log = backed_up();
+    let hash = KeyHash([1; 32]);
+    let at = WallMs::from_millis;
     let operator = |text: &str| Principal::Certificate(name(text));
     let identity = TokenIdentity { name: name("ci"), grant: None, creator: operator("ann") };
     let token = AdminToken { identity, created: at(0), expires: at(99_000), revoked: None, last_used: None };
@@ -75,7 +77,8 @@ fn a_restore_ends_admin_tokens_and_an_edge_then_revokes_operators_once_within_a_
 
 #[test]
 fn only_certificates_from_between_a_backup_and_its_restore_need_a_binding() {
-    let (mut log, at) = (backed_up(), WallMs::from_millis);
+    let mut log = backed_up();
+    let at = WallMs::from_millis;
     log.state.record_lost_bindings(at(3_500), at(8_200), vec![name("kept")]);
     log.state.record_lost_bindings(at(20_000), at(21_000), Vec::new());
     let is_refused = |who: &str, issued: u64| log.state.may_have_lost_binding(&name(who), at(issued));
@@ -88,14 +91,16 @@ fn only_certificates_from_between_a_backup_and_its_restore_need_a_binding() {
 
 #[test]
 fn an_edge_repeats_revocations_of_nodes_but_lifts_none_and_spares_a_later_holder_of_the_name() {
-    let (mut log, at) = (backed_up(), WallMs::from_millis);
+    let mut log = backed_up();
+    let at = WallMs::from_millis;
     restore(&mut log);
     let revocation = |role: Role, node: &str, readmitted: Option<u64>| Revocation {
         role,
         node: name(node),
         readmitted: readmitted.map(at),
     };
-    let (e2, member) = (revocation(Role::Edge, "e2", None), revocation(Role::Central, "c", None));
+    let e2 = revocation(Role::Edge, "e2", None);
+    let member = revocation(Role::Central, "c", None);
     let records = log.state.audit().size();
     step(&mut log, "e1", RecoveryStep::RevokeNodes(vec![e2.clone(), member], at(8_000)));
     assert_eq!(log.state.identities().directory().revoked, [e2]);
@@ -184,7 +189,8 @@ fn an_edge_that_knows_more_is_noticed_and_one_that_knows_less_is_not() {
     let earlier = (log.state.catalog_stamp(), log.state.epoch());
     log.apply(receipts("e1", 0, 1));
     log.change(vec![numbered_key(1)]);
-    let (stamp, epoch) = (log.state.catalog_stamp(), log.state.epoch());
+    let stamp = log.state.catalog_stamp();
+    let epoch = log.state.epoch();
     let lost = |have, last, acked| {
         let progress = Since(Some(EdgeProgress { keys: 0, receipts: vec![(FIRST, acked)] }));
         log.state.lost_state(&name("e1"), &Hello { have: Some(have), last: Some(last), progress, ..hello() })
@@ -259,7 +265,8 @@ fn numbered_key(number: u8) -> Change {
 }
 
 fn hello() -> Hello {
-    let (build, mesh) = ("test".into(), ([127, 0, 0, 1], 4_000).into());
+    let build = "test".into();
+    let mesh = ([127, 0, 0, 1], 4_000).into();
     Hello { level: 2, build, boot: 1, resume: None, last: None, mesh, have: None, progress: Since(None) }
 }
 
@@ -321,7 +328,8 @@ fn step(log: &mut Log, edge: &str, step: RecoveryStep) {
 /// Reports twice, as after a session that broke off.
 fn report(log: &mut Log, edge: &str, acked: u64, lease: LeaseRecord) {
     for _attempt in 0..2 {
-        let (last, open) = (Some(FIRST), vec![(FIRST, acked)]);
+        let last = Some(FIRST);
+        let open = vec![(FIRST, acked)];
         step(log, edge, RecoveryStep::Incarnations { last, open, peers: Vec::new() });
         step(log, edge, RecoveryStep::Leases(vec![lease]));
     }

@@ -178,7 +178,8 @@ fn servers_that_come_and_go_push_no_edit_out_of_the_history() {
     for id in 1..=100 {
         assert_eq!(log.register(add(1, "a", "eu", id)), Ok(true));
     }
-    let (history, newest) = (log.state.history(), log.state.epoch());
+    let history = log.state.history();
+    let newest = log.state.epoch();
     assert_eq!(history.records().count(), 4 + MAX_RETAINED_EPOCHS);
     assert_eq!(
         [before, edited, Epoch(newest.0 + 1)].map(|base| history.is_unedited_since(base)),
@@ -208,10 +209,12 @@ fn a_restore_revokes_every_token_unless_it_is_told_to_keep_them() {
         let mut log = Log::with_tokens();
         log.register(add(1, "a", "eu", 1)).unwrap();
         let before = log.state.epoch();
-        let (name, region) = ("c".parse().unwrap(), "eu".parse().unwrap());
+        let name = "c".parse().unwrap();
+        let region = "eu".parse().unwrap();
         let node = NodeAddr { name, role: Role::Central, region, mesh: ([127, 0, 0, 1], 4_000).into() };
         log.revision += 1;
-        let (revision, at) = (Revision(log.revision), WallMs::from_millis(9_000));
+        let revision = Revision(log.revision);
+        let at = WallMs::from_millis(9_000);
         log.state.restore(revision, at, (NodeId(1), node), String::new(), keeps_tokens);
         log.apply(Command::Rollback { base: log.state.epoch(), to: before, by: "ops".into() });
         assert_eq!(log.replica_urls(), urls);

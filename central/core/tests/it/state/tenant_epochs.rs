@@ -35,7 +35,8 @@ fn app_id(number: u32) -> ObjectId {
 }
 
 fn put_app(number: u32, streams: u32) -> Vec<Change> {
-    let (tenant, name) = ("acme".parse().unwrap(), format!("a{number}").parse().unwrap());
+    let tenant = "acme".parse().unwrap();
+    let name = format!("a{number}").parse().unwrap();
     let limits = Limits { streams: Some(streams), ..Limits::default() };
     vec![Change::Put(CatalogObject::App(App {
         tenant,
@@ -141,7 +142,8 @@ proptest! {
             }
             contents.insert(before.epoch, before);
         }
-        let (history, current) = (log.state.history(), log.state.catalog());
+        let history = log.state.history();
+        let current = log.state.catalog();
         prop_assert!(history.records().any(central_core::EpochRecord::is_merged));
         for epoch in of_operators.into_iter().rev().take(2 * MAX_RETAINED_EPOCHS) {
             prop_assert!(history.content(current, epoch).is_some(), "{}", epoch);

@@ -15,7 +15,8 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 
 #[test]
 fn every_route_is_described_in_full() {
-    let (table, mut ids) = (route_table(), BTreeSet::new());
+    let table = route_table();
+    let mut ids = BTreeSet::new();
     for route in table.iter() {
         let id = &route.id;
         assert!(ids.insert(id), "two routes are named {id}");
@@ -67,7 +68,8 @@ fn every_list_of_a_file_has_routes_whose_schema_is_that_of_the_file() {
     let document: Value = serde_json::from_str(openapi()).unwrap();
     let file: Value = serde_json::from_str(CONFIG_SCHEMA).unwrap();
     for list in file["properties"].as_object().unwrap().keys() {
-        let (kind, routes) = (list.trim_end_matches('s'), &document["paths"][format!("/v1/catalog/{list}")]);
+        let kind = list.trim_end_matches('s');
+        let routes = &document["paths"][format!("/v1/catalog/{list}")];
         let resolved = |schema: &Value| {
             let target = schema["$ref"].as_str().unwrap_or_else(|| panic!("{list} has no routes"));
             document.pointer(target.trim_start_matches('#')).unwrap().clone()

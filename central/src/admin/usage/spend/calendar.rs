@@ -68,7 +68,8 @@ const fn whole_hour(ms: u64) -> WallMs {
 
 /// An instant in RFC 3339, with the zone's offset.
 pub(super) fn local_time(at: WallMs, zone: &BudgetTimeZone) -> Option<String> {
-    let (utc, local) = (at.as_millis().cast_signed(), zone.local(at.as_millis()).cast_signed());
+    let utc = at.as_millis().cast_signed();
+    let local = zone.local(at.as_millis()).cast_signed();
     let offset = UtcOffset::from_whole_seconds(i32::try_from((local - utc) / 1_000).ok()?).ok()?;
     OffsetDateTime::from_unix_timestamp(local / 1_000).ok()?.replace_offset(offset).format(&Rfc3339).ok()
 }

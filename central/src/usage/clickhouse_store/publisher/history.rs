@@ -47,8 +47,10 @@ impl Publisher {
         tables: Tables<'_>,
         progress: &StoreProgress,
     ) -> Result<(), UsageError> {
-        let (era, after) = (progress.first_era, progress.published);
-        let (mut updates, mut cursor) = (TotalUpdates::default(), None);
+        let era = progress.first_era;
+        let after = progress.published;
+        let mut updates = TotalUpdates::default();
+        let mut cursor = None;
         loop {
             let start = RevisionRange::new(Revision(0), Revision(1));
             let page = self.usage.copy_page(start, cursor).await?;

@@ -41,7 +41,8 @@ impl Tables<'_> {
         if ranges.is_empty() {
             return Ok((Vec::new(), ranges));
         }
-        let (table, wanted) = (self.name(Table::Inbox), sql::any(ranges.iter().map(rows_of)));
+        let table = self.name(Table::Inbox);
+        let wanted = sql::any(ranges.iter().map(rows_of));
         let query = format!("SELECT era, incarnation, position, edge, receipt FROM {table} WHERE {wanted}");
         let rows = self.select(query).await?;
         self.compute(move || assign(rows, ranges)).await
@@ -83,7 +84,8 @@ impl Publisher {
             receipts.splice(found, published);
         }
         if lost > 0 {
-            let (now, table) = (self.store.host.now(), tables.name(Table::Inbox));
+            let now = self.store.host.now();
+            let table = tables.name(Table::Inbox);
             if now.since(*self.missing_since.insert(missing_since.unwrap_or(now))) < REPLICATION_TIMEOUT {
                 return Err(UsageError::ClickHouse(format!(
                     "the table {table} lacks {lost} batches of receipts that ClickHouse acknowledged; they are \
@@ -124,11 +126,14 @@ fn assign(
     let count: u64 = ranges.iter().map(|range| range.spool.count).sum();
     let mut receipts = Vec::with_capacity(usize::try_from(count).unwrap_or_default());
     while rows.has_more() {
-        let (era, incarnation, position) = (rows.number()?, rows.number()?, rows.number()?);
+        let era = rows.number()?;
+        let incarnation = rows.number()?;
+        let position = rows.number()?;
         let key = (rows.text()?, era, incarnation, position);
         let (_start, range) = starts.range(..=key).next_back().ok_or_else(malformed)?;
         let offset = position.checked_sub(range.spool.first).filter(|offset| *offset < range.spool.count);
-        let (place, edge) = (range.place + offset.ok_or_else(malformed)?, range.spool.edge.clone());
+        let place = range.place + offset.ok_or_else(malformed)?;
+        let edge = range.spool.edge.clone();
         receipts.push(PositionedReceipt {
             place,
             taken: range.taken,

@@ -41,7 +41,8 @@ impl Tables<'_> {
             );
             let mut rows = self.select(query).await?;
             while rows.has_more() {
-                let (era, receipt) = (rows.number()?, read_encoded(&mut rows)?);
+                let era = rows.number()?;
+                let receipt = read_encoded(&mut rows)?;
                 published.entry(receipt.request).or_default().push((era, receipt));
             }
         }

@@ -94,7 +94,8 @@ pub(super) fn totals(rng: &mut Rng) -> UsageQuery {
 }
 
 pub(super) fn spend(rng: &mut Rng) -> SpendQuery {
-    let (start, first) = (time(rng).as_millis() / HOUR_MS, pick(rng, &[0, 0, 2, usize::MAX]));
+    let start = time(rng).as_millis() / HOUR_MS;
+    let first = pick(rng, &[0, 0, 2, usize::MAX]);
     SpendQuery {
         by: if rng.u8(..8) == 0 { Dimension::User } else { dimension(rng) },
         hours: start..start + pick(rng, &[1, 24, 61, 168, 169, 720, 1_100]),

@@ -211,7 +211,8 @@ impl World {
     }
 
     fn change_as_tenant(&mut self, at: usize) {
-        let (name, number) = (self.customers[at].name, self.steps.len());
+        let name = self.customers[at].name;
+        let number = self.steps.len();
         let Some(token) = self.customers[at].token.clone() else { return };
         let budget =
             json!({"name": format!("b{number}"), "key": name, "unit": "usd", "window": "day", "limit": 9});
@@ -271,7 +272,8 @@ impl World {
         let (class, header) =
             [("secret", CONFIDENTIAL), ("secret", CONFIDENTIAL), ("text", "")][self.draw(3)];
         let start = if self.draw(6) == 0 { "fail" } else { "read" };
-        let (text, way) = (format!("{start} this {class}{}", mark(at)), self.draw(4));
+        let text = format!("{start} this {class}{}", mark(at));
+        let way = self.draw(4);
         let chat = json!({"model": "chat", "max_tokens": 9, "messages": [{"role": "user", "content": text}]});
         let post = |path: &str, media_type: &str, body: String| {
             let headers = format!("{header}content-type: {media_type}\r\n");

@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn a_restart_keeps_edits_and_the_consoles_port_and_follows_the_environment() {
-    let (site, moved) = (Site::new(), Site::new());
+    let site = Site::new();
+    let moved = Site::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     assert!(!site.run(&format!("serve --listen {}", taken.local_addr().unwrap())).status.success());
     let (gateway, first) = start(&site, &site.provider);
@@ -61,7 +62,8 @@ fn start(site: &Site, provider: &str) -> (Running, String) {
     command.env("OPENAI_API_KEY", "a-provider-key").env("OPENAI_BASE_URL", format!("{provider}/v1"));
     let mut running =
         Running { process: command.stdout(Stdio::piped()).spawn().unwrap(), url: String::new() };
-    let (mut reader, mut printed) = (BufReader::new(running.process.stdout.take().unwrap()), String::new());
+    let mut reader = BufReader::new(running.process.stdout.take().unwrap());
+    let mut printed = String::new();
     while !printed.contains("Console: ") {
         assert!(reader.read_line(&mut printed).unwrap() > 0, "{printed}");
     }

@@ -25,7 +25,8 @@ pub(super) fn run(options: &VerifyAuditArgs) -> CliResult {
         Some(file) => node::block_on(async move {
             let unreadable =
                 |error: std::io::Error| CliError::local(format!("cannot read {}: {error}", file.display()));
-            let (host, mut offset) = (Host::real(), 0);
+            let host = Host::real();
+            let mut offset = 0;
             let opened = host.disk().open(file, OpenMode::Read).await.map_err(unreadable)?;
             loop {
                 let bytes = opened.read_at(offset, READ_BYTES).await.map_err(unreadable)?;

@@ -77,7 +77,8 @@ async fn restore(host: &Host, arguments: &RestoreArgs) -> Result<RestoreReport, 
     };
     if central::backup::has_data(host, &target.data).await {
         let manifest = &backup.summary.manifest;
-        let (data, taken) = (target.data.display(), out::utc(manifest.created.as_millis()));
+        let data = target.data.display();
+        let taken = out::utc(manifest.created.as_millis());
         let question =
             format!("Replace the data in {data} with the state of mesh {} at {taken}?", manifest.mesh);
         confirm(&question, arguments.yes)?;
@@ -140,7 +141,8 @@ async fn serve_directory(host: &Host, data: &Path, backup: &VerifiedBackup) -> R
             CliError::new(ExitReason::Usage, message).hint("restore to it with --config central.toml")
         );
     }
-    let (directory, name) = (ServeDirectory::at(data)?, node_name(Role::Central)?);
+    let directory = ServeDirectory::at(data)?;
+    let name = node_name(Role::Central)?;
     let region = match NodeCredentials::load(host, &directory.credentials(Role::Central)).await {
         Ok(credentials) => credentials.identity().region,
         Err(_new_directory) => match (ServeState::load(&directory)?, backup.member(&name)) {

@@ -86,7 +86,8 @@ impl ObjectChange {
 }
 
 pub(super) async fn run(admin: &AdminClient, noun: &Noun, options: &WriteArgs) -> CliResult {
-    let (kind, given) = (noun.kind, &options.edit);
+    let kind = noun.kind;
+    let given = &options.edit;
     if !options.is_new && options.flags.is_empty() && options.fields.is_empty() {
         return Err(usage_error("no change was given")
             .hint(format!("add options or PATH=VALUE; see `{} --help`", noun.command("edit"))));
@@ -186,7 +187,8 @@ pub(crate) async fn commit(
     base: Option<Epoch>,
     is_dry_run: bool,
 ) -> Result<ChangeResponse, CliError> {
-    let (mut epoch, mut attempts) = (current_epoch(admin).await?, 1);
+    let mut epoch = current_epoch(admin).await?;
+    let mut attempts = 1;
     loop {
         let (request, warnings) = to_request(admin, changes, note, base.unwrap_or(epoch)).await?;
         let PlanResponse { faults, text, .. } = admin.post("/v1/plan", &request).await?;
@@ -219,7 +221,8 @@ async fn to_request(
     note: &str,
     base: Epoch,
 ) -> Result<(ApplyRequest, Vec<String>), CliError> {
-    let (mut files, mut warnings) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut warnings = Vec::new();
     for change in changes {
         let id = parse_id(change.kind, &change.name)?;
         let object = change.read(admin, &id).await?;

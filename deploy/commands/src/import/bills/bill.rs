@@ -165,7 +165,8 @@ impl BillErrors<'_> {
 
     pub(super) fn add(&mut self, (line, column): (u32, u32), field: &str, what: impl Into<String>) {
         if self.faults.len() < MAX_FAULTS {
-            let (file, field) = (self.file.to_owned(), field.to_owned());
+            let file = self.file.to_owned();
+            let field = field.to_owned();
             self.faults.push(SettingError { file, line, column, field, what: what.into() });
         }
     }

@@ -78,7 +78,8 @@ impl HeaderRow {
         let has = |heading: &&str| headings.iter().any(|own| own == heading);
         let export =
             Export::SIGNATURES.iter().find(|(_export, wanted)| wanted.iter().all(has)).map(|found| found.0);
-        let (mut granularity, mut meanings) = (Granularity::Day, Vec::new());
+        let mut granularity = Granularity::Day;
+        let mut meanings = Vec::new();
         for cell in cells {
             // A name that is spelled exactly as one heading applies to no other.
             let means = |name: &String| {

@@ -211,7 +211,8 @@ impl<'a> RowReader<'a> {
     }
 
     fn period(&self, text: &str) -> Result<i64, String> {
-        let (at, granularity) = (times::instant(text, self.date_order)?, self.header.granularity);
+        let at = times::instant(text, self.date_order)?;
+        let granularity = self.header.granularity;
         // The lines of an export may cover minutes or hours. A day in another time zone is part of two periods.
         if self.header.export.is_some() && at.offset().is_utc() {
             return Ok(granularity.containing(at));

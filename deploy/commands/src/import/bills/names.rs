@@ -70,7 +70,8 @@ impl ModelNameMap {
         let billed = ModelSpelling::of(name);
         let mut candidates = Vec::new();
         for (ours, theirs) in &self.upstream_names {
-            let (by_ours, by_theirs) = (ModelSpelling::of(ours), ModelSpelling::of(theirs));
+            let by_ours = ModelSpelling::of(ours);
+            let by_theirs = ModelSpelling::of(theirs);
             // The provider's name decides the snapshot, even where only the catalog's name is recognizable.
             let both_are_dated = billed.snapshot.is_some() && by_theirs.snapshot.is_some();
             if billed.matches(&by_theirs) || (billed.matches(&by_ours) && !both_are_dated) {
@@ -87,7 +88,8 @@ impl ModelNameMap {
 impl Bill {
     /// Converts model names to the provider's, and sums lines that then have the same key.
     pub(crate) fn with_provider_names(self, names: &ModelNameMap) -> Self {
-        let (mut lines, mut resolved) = (BTreeMap::<LineKey, BilledLine>::new(), BTreeMap::new());
+        let mut lines = BTreeMap::<LineKey, BilledLine>::new();
+        let mut resolved = BTreeMap::new();
         for (subject, billed) in self.lines {
             let model = resolved
                 .entry(subject.model)

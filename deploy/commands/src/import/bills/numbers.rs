@@ -28,7 +28,8 @@ struct PlainNumber {
 
 /// The decimal mark of a file, if its `cells` or its separator show it.
 pub(super) fn decimal_mark<'a>(cells: impl Iterator<Item = &'a str>, separator: u8) -> Option<DecimalMark> {
-    let (mut has_comma, mut needs_comma) = (false, false);
+    let mut has_comma = false;
+    let mut needs_comma = false;
     for cell in cells.filter(|cell| cell.contains(['.', ','])) {
         has_comma |= cell.contains(',');
         match (parse(cell, DecimalMark::Point), parse(cell, DecimalMark::Comma)) {

@@ -32,7 +32,8 @@ impl ModelSpelling {
     pub(super) fn of(name: &str) -> Self {
         let name = without_revision(name);
         let (name, mut snapshot) = split_date(name).map_or((name, None), |(name, day)| (name, Some(day)));
-        let (mut words, mut numbers) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut numbers = Vec::new();
         for token in name.split(|c: char| !c.is_alphanumeric()).flat_map(tokens) {
             if !token.bytes().all(|byte| byte.is_ascii_digit()) {
                 words.extend((!OMITTED_WORDS.contains(&token.as_str())).then_some(token));

@@ -23,7 +23,8 @@ fn recorded_usage() -> impl Strategy<Value = UsageByKey> {
     let total = (1u64..50, 0u64..1 << 40, 0u64..1 << 20, 0u64..1 << 40, 0u64..1 << 50);
     proptest::collection::btree_map(subject, total, 1..20).prop_map(|all| {
         let counted = |(subject, counts): ((i64, usize, usize), Counts)| {
-            let ((period, model, key), (calls, fresh, cached, output, cost)) = (subject, counts);
+            let (period, model, key) = subject;
+            let (calls, fresh, cached, output, cost) = counts;
             let model = ["gpt, large", "embed", "\"quoted\""][model].to_owned();
             let total = ReceiptTotal {
                 calls,

@@ -391,7 +391,8 @@ impl<'a> AccessWriter<'a> {
 
     /// Adds a key of the default tenant, whose secret is given by `field`.
     fn default_key(&mut self, label: &str, field: &str, value: &Value) {
-        let ((tenant, app), name) = (self.default_owner(), self.output.name("keys", label, ""));
+        let (tenant, app) = self.default_owner();
+        let name = self.output.name("keys", label, "");
         self.output.push("keys", json!({"name": name, "tenant": tenant, "app": app, field: value}));
     }
 }

@@ -44,8 +44,8 @@ impl GuardrailNames {
 
 pub(super) fn convert(conversion: &mut Conversion<'_>) {
     for entry in conversion.config.list("guardrails") {
-        let (label, params) =
-            (text(entry, "guardrail_name"), entry.get("litellm_params").unwrap_or(&Value::Null));
+        let label = text(entry, "guardrail_name");
+        let params = entry.get("litellm_params").unwrap_or(&Value::Null);
         let is_default = params.get("default_on").is_some_and(|on| !is_off(on));
         let bodies =
             bodies(conversion, params).map(|all| all.iter().map(|one| with_stages(one, params)).collect());

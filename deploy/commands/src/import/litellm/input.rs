@@ -82,7 +82,8 @@ pub(super) fn exported_models(root: &Value) -> &[Value] {
 /// Reads the files, each followed by those that it includes.
 pub(super) fn read_all(paths: &[PathBuf]) -> Result<Vec<InputFile>, CliError> {
     let mut pending: Vec<_> = paths.iter().rev().cloned().collect();
-    let (mut inputs, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut inputs = Vec::new();
+    let mut seen = BTreeSet::new();
     while let Some(path) = pending.pop() {
         let text = files::read_limited(&path, MAX_FILE_BYTES)?;
         // The content also identifies a file that includes itself under another path.
@@ -138,7 +139,9 @@ fn rows(table: &str, delimiter: u8) -> Result<Value, String> {
         if record.len() < columns.len()
             || record.iter().skip(columns.len()).any(|cell| !cell.trim().is_empty())
         {
-            let (row, found, expected) = (rows.len() + 1, record.len(), columns.len());
+            let row = rows.len() + 1;
+            let found = record.len();
+            let expected = columns.len();
             return Err(format!(
                 "row {row} has {found} cells, and the header {expected}; export the table again"
             ));

@@ -53,7 +53,8 @@ pub(super) fn is_model_name(name: &str) -> bool {
 
 pub(super) fn convert<'a>(conversion: &mut Conversion<'a>) -> Vec<Deployment<'a>> {
     let mut all = conversion.config.list("model_list");
-    let (has_file, mut seen) = (!all.is_empty(), BTreeSet::new());
+    let has_file = !all.is_empty();
+    let mut seen = BTreeSet::new();
     for entry in conversion.config.roots.iter().copied().flat_map(exported_models) {
         if has_file && entry.pointer("/model_info/db_model").is_some_and(is_off) {
             conversion.grades.set(entry, Exact, "it is read from config.yaml");
@@ -110,7 +111,8 @@ fn request_for(request: &Map<String, Value>, operation: &str) -> Map<String, Val
 
 /// Validates a model with its provider alone.
 fn check(upstream: &Upstream, fields: &Map<String, Value>) -> Result<(), String> {
-    let (mut provider, mut model) = (upstream.provider.clone(), fields.clone());
+    let mut provider = upstream.provider.clone();
+    let mut model = fields.clone();
     provider.extend([("name".to_owned(), json!("p")), ("base_url".to_owned(), json!(upstream.base_url))]);
     if !upstream.credential.is_empty() || !provider.contains_key("auth") {
         provider.insert("credential".to_owned(), json!({"env": "KEY"}));
@@ -129,7 +131,8 @@ pub(super) fn provider(conversion: &mut Conversion<'_>, upstream: &Upstream) -> 
     if let Some(name) = conversion.output.providers.get(&identity) {
         return name.clone();
     }
-    let (mut variables, mut literals) = (Vec::new(), Vec::new());
+    let mut variables = Vec::new();
+    let mut literals = Vec::new();
     for part in &identity.1 {
         match part {
             SecretPart::Variable(name) => variables.push(name.as_str()),

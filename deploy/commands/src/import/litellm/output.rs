@@ -65,7 +65,8 @@ impl ImportedConfig {
             words.join("-").trim_start_matches(['_', '.']).chars().take(MAX_STEM_CHARS).collect::<String>();
         let is_usable = !stem.is_empty() && settings::redact(label) == label;
         let stem = if is_usable { &stem } else { list.trim_end_matches('s') };
-        let (mut name, mut digest) = (stem.to_owned(), id.to_owned());
+        let mut name = stem.to_owned();
+        let mut digest = id.to_owned();
         let mut needs_suffix = !is_usable;
         while needs_suffix || !self.names.insert((list, name.clone())) {
             digest = sha256_hex(&digest);

@@ -29,7 +29,8 @@ impl ModelReader<'_> {
         let is_ollama = service.starts_with("ollama");
         let is_openai =
             !is_ollama && !is_among(service, "anthropic gemini vertex_ai bedrock cohere cohere_chat");
-        let (mut all, mut options) = (Map::new(), Map::new());
+        let mut all = Map::new();
+        let mut options = Map::new();
         let shared = entries(self.conversion.config.routing("default_litellm_params"));
         for (name, value) in
             shared.chain(entries(Some(self.params))).filter(|(_name, value)| !is_unset(value))

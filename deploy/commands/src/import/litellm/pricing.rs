@@ -32,7 +32,8 @@ pub(super) struct ModelEntries {
 
 impl ModelReader<'_> {
     pub(super) fn look_up(&self, upstream: &Upstream) -> ModelEntries {
-        let (grades, options) = (&self.conversion.grades, &self.conversion.options);
+        let grades = &self.conversion.grades;
+        let options = &self.conversion.options;
         let base_model = [self.info, self.params].into_iter().find_map(|part| {
             grades.take(part, "base_model", Exact, "selects the catalogue's entry")?.as_str()
         });

@@ -175,7 +175,8 @@ impl<'a> ReportWalk<'a> {
                 return;
             }
         }
-        let (file, line) = (self.file.name.clone(), self.file.line_of(path));
+        let file = self.file.name.clone();
+        let line = self.file.line_of(path);
         self.rows.push(ReportRow {
             file,
             line,

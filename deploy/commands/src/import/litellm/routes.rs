@@ -41,7 +41,8 @@ pub(super) fn convert(conversion: &mut Conversion<'_>, deployments: Vec<Deployme
     let score = score(conversion);
     affinity::grade_checks(conversion);
     let cache = proxy_wide::cache(conversion);
-    let (mut targets, mut guarded) = (BTreeMap::new(), BTreeMap::<String, BTreeSet<String>>::new());
+    let mut targets = BTreeMap::new();
+    let mut guarded = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, own) in by_name {
         guarded.extend(guardrails(conversion, &own).map(|all| (name.clone(), all)));
         // A route can have the name of its model, but not that of its group.
@@ -258,7 +259,8 @@ impl Fallbacks {
 
     /// The fallbacks of `name`, each followed by its own.
     fn chain<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
-        let (mut chain, mut pending) = (Vec::new(), vec![name]);
+        let mut chain = Vec::new();
+        let mut pending = vec![name];
         while let Some(next) = pending.pop().filter(|_next| chain.len() <= MAX_FALLBACKS) {
             if !chain.contains(&next) {
                 chain.push(next);

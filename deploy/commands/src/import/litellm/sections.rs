@@ -69,7 +69,8 @@ const REPORTERS: &str = "prometheus otel langfuse langsmith langtrace datadog se
     azure_storage posthog logfire braintrust openmeter lago wandb weave generic_api dynamodb supabase slack traceloop";
 
 pub(super) fn grade_settings(conversion: &Conversion<'_>, inputs: &[InputFile]) {
-    let (config, grades) = (&conversion.config, &conversion.grades);
+    let config = &conversion.config;
+    let grades = &conversion.grades;
     let has_keys = inputs.iter().any(|file| !file.is_config());
     let has_models = inputs.iter().any(|file| !exported_models(&file.root).is_empty());
     let sections = ["router_settings", "litellm_settings", "general_settings", "environment_variables"];
@@ -181,7 +182,8 @@ impl Conversion<'_> {
         if let Some(variable) = text.strip_prefix("os.environ/") {
             return Ok(read(variable)?.trim().to_owned());
         }
-        let (mut resolved, mut rest) = (String::new(), text);
+        let mut resolved = String::new();
+        let mut rest = text;
         while let Some((before, tail)) = rest.split_once("${")
             && let Some((variable, after)) = tail.split_once('}')
         {

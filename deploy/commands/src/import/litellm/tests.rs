@@ -256,7 +256,8 @@ router_settings: {fallbacks: [{'openai/*': ['claude-*']}]}
     let imported =
         import(&[config, &keys.to_string(), &json!([{"team_id": "t", "models": ["openai/*"]}]).to_string()]);
     assert_eq!(imported.named("groups", "openai/*")["models"][1]["model"], "openai/@2/*");
-    let (hosted, own) = (imported.named("models", "openai/@1/*"), imported.named("models", "*"));
+    let hosted = imported.named("models", "openai/@1/*");
+    let own = imported.named("models", "*");
     assert_eq!((&hosted["upstream_model"], &hosted["price"]), (&json!("*"), &Value::Null));
     assert_eq!((&own["upstream_model"], &own["flat_price"]), (&json!("org/*"), &json!(true)));
     assert_eq!(imported.named("routes", "claude-*")["targets"], json!(["claude-@1"]));
@@ -333,7 +334,8 @@ guardrails:
         "model_info": {"db_model": true, "input_cost_per_token": 0, "output_cost_per_token": 0}}]});
     let imported = import(&[config, &json!([key("Zoë", &fields)]).to_string()]);
     assert!(imported.rows.iter().all(|row| row.grade != Grade::Manual), "{:#?}", imported.rows);
-    let (tenant, key) = (imported.named("tenants", "default"), imported.named("keys", "zoe"));
+    let tenant = imported.named("tenants", "default");
+    let key = imported.named("keys", "zoe");
     assert_eq!(imported.named("routes", "m")["cache"], json!({"ttl_s": "600"}));
     let of_tenant = json!([
         tenant["guardrails"],

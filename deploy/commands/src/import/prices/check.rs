@@ -30,7 +30,8 @@ pub(super) struct PriceFinding {
 
 pub(super) fn run(options: &PricedModelArgs) -> CliResult {
     let (_files, models) = configured::load(options)?;
-    let (sources, now) = (PriceSource::load_all(&options.from)?, super::now());
+    let sources = PriceSource::load_all(&options.from)?;
+    let now = super::now();
     let findings: Vec<_> = models.iter().flat_map(|model| compare(model, &sources, &now)).collect();
     let drifted = findings.iter().filter(|one| DRIFT.contains(&one.finding.as_str()));
     let drifted = drifted.map(|one| &one.model).collect::<BTreeSet<_>>().len();
@@ -86,7 +87,8 @@ pub(super) fn compare(model: &ConfiguredModel, sources: &[PriceSource], now: &st
         });
     };
     let listings: Vec<_> = sources.iter().map(|source| source.find(&model.query, now)).collect();
-    let (own, nothing) = (model.charged_at(now), vec![None; sources.len()]);
+    let own = model.charged_at(now);
+    let nothing = vec![None; sources.len()];
     let mut tables = Vec::new();
     for (source, listing) in sources.iter().zip(&listings) {
         let accepted = listing.as_ref().map(|listing| {

@@ -91,7 +91,8 @@ pub(super) fn select(catalog: &Value, chosen: &[String]) -> Result<Vec<Configure
     let by_name = |list| -> BTreeMap<&str, &Value> {
         items(catalog.get(list)).iter().filter_map(|one| Some((text(one, "name")?, one))).collect()
     };
-    let (models, providers) = (by_name("models"), by_name("providers"));
+    let models = by_name("models");
+    let providers = by_name("providers");
     let configured = |name: &str, fields: &Value| {
         let provider_name = text(fields, "provider").unwrap_or_default();
         let provider = providers.get(provider_name).copied().unwrap_or(&Value::Null);
@@ -99,7 +100,8 @@ pub(super) fn select(catalog: &Value, chosen: &[String]) -> Result<Vec<Configure
         // Most servers with OpenAI's dialect are not OpenAI.
         let dialect = text(provider, "dialect").filter(|dialect| *dialect != "openai");
         let names: Vec<_> = [Some(provider_name), service, dialect].into_iter().flatten().collect();
-        let (url, model) = (text(provider, "base_url"), text(fields, "upstream_model"));
+        let url = text(provider, "base_url");
+        let model = text(fields, "upstream_model");
         ConfiguredModel {
             name: name.to_owned(),
             fields: fields.clone(),

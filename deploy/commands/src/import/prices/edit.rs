@@ -24,7 +24,8 @@ pub(super) fn set_fields(
     let text = YamlText::new(file.text.trim_start_matches('\u{feff}'));
     let documents = settings::yaml_documents(text.text).unwrap_or_default();
     let mut expected: Vec<_> = documents.iter().map(from_yaml).collect();
-    let (mut edits, mut by_hand) = (Vec::new(), Vec::new());
+    let mut edits = Vec::new();
+    let mut by_hand = Vec::new();
     for (document, expected) in documents.iter().zip(&mut expected) {
         let Some((_key, SettingValue { kind: ValueKind::List(models), .. })) = field(document, "models")
         else {
@@ -91,7 +92,8 @@ impl<'a> YamlText<'a> {
     /// The bytes of a field from its name to the end of its value; `None` if it is merged in from elsewhere.
     fn span(&self, model: &SettingValue, name: &str, is_flow: bool) -> Option<(Range<usize>, usize)> {
         let (key, _value) = field(model, name).filter(|(key, _value)| key.at.line >= model.at.line)?;
-        let (start, indent) = (self.offset(key.at)?, (key.at.column as usize).checked_sub(1)?);
+        let start = self.offset(key.at)?;
+        let indent = (key.at.column as usize).checked_sub(1)?;
         let rest =
             self.text.get(start..).filter(|rest| rest.trim_start_matches(['"', '\'']).starts_with(name))?;
         if is_flow {
@@ -152,7 +154,8 @@ impl<'a> YamlText<'a> {
     /// `None` if edits overlap.
     fn apply(&self, mut edits: Vec<TextEdit>) -> Option<String> {
         edits.sort_by_key(|(range, _text)| (range.start, range.end));
-        let (mut edited, mut done) = (String::new(), 0);
+        let mut edited = String::new();
+        let mut done = 0;
         for (range, replacement) in edits {
             edited.extend([self.text.get(done..range.start)?, &replacement]);
             done = range.end;

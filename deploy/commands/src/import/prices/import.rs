@@ -41,7 +41,8 @@ pub(super) fn run(options: &PricesImportArgs) -> CliResult {
         return Err(CliError::new(ExitReason::Usage, "--write cannot change standard input; leave it out"));
     }
     let (files, models) = configured::load(&options.chosen)?;
-    let (sources, now) = (PriceSource::load_all(&options.chosen.from)?, super::now());
+    let sources = PriceSource::load_all(&options.chosen.from)?;
+    let now = super::now();
     let consent = PriceConsent { zero: options.allow_zero, partial: options.allow_partial };
     let rules = ImportRules { sources: &sources, now: &now, update: options.update, consent };
     let imports: BTreeMap<_, _> =
@@ -76,7 +77,8 @@ pub(super) fn run(options: &PricesImportArgs) -> CliResult {
 
 /// The mesh's changed models as a configuration file.
 fn changed_models(models: &[ConfiguredModel], imports: &BTreeMap<&str, ModelImport>) -> String {
-    let (mut lines, mut changed) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut changed = Vec::new();
     for model in models {
         let Some(import) = imports.get(model.name.as_str()).filter(|one| !one.fields.is_empty()) else {
             continue;
@@ -144,8 +146,8 @@ impl ImportRules<'_> {
 
     fn set(&self, import: &mut ModelImport, field: &str, value: Value, origin: &(&PriceSource, Listing)) {
         import.fields.insert(field.to_owned(), value);
-        let (id, today) =
-            (settings::escape_controls(&origin.1.id), self.now.split('T').next().unwrap_or_default());
+        let id = settings::escape_controls(&origin.1.id);
+        let today = self.now.split('T').next().unwrap_or_default();
         let origin = format!("imported on {today} as {id} from {}", origin.0);
         if !import.origins.contains(&origin) {
             import.origins.push(origin);

@@ -70,7 +70,8 @@ fn imported(source: &str, fields: &str) -> Value {
 }
 
 fn rewrite(text: &str) -> Result<String, String> {
-    let (sources, models) = (sources(&[MODELS_DEV]), models(text));
+    let sources = sources(&[MODELS_DEV]);
+    let models = models(text);
     let rules = ImportRules { sources: &sources, now: NOW, update: true, consent: PriceConsent::default() };
     let imports: BTreeMap<_, _> =
         models.iter().map(|model| (model.name.as_str(), rules.import(model))).collect();

@@ -74,7 +74,8 @@ mod tests {
 
     #[tokio::test]
     async fn further_edges_have_ports_of_their_own_and_keep_them() {
-        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let home = tempfile::tempdir().unwrap();
         let choose = async |count: Option<u8>| {
             let layout = LocalMeshLayout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
             layout.with_edges(&host, count).await.unwrap()
@@ -82,7 +83,8 @@ mod tests {
         let ports = |layout: &LocalMeshLayout| -> BTreeSet<_> {
             layout.edges.iter().flat_map(|edge| [edge.mesh, edge.secure, edge.plain]).collect()
         };
-        let (one, three) = (choose(None).await, choose(Some(3)).await);
+        let one = choose(None).await;
+        let three = choose(Some(3)).await;
         assert_eq!((ports(&one).len(), ports(&three).len()), (9, 27));
         assert_eq!((three.edges[4].name.as_str(), three.edges[4].region.as_str()), ("edge-us-2", "us"));
         assert_eq!(ports(&choose(None).await), ports(&three));

@@ -174,13 +174,15 @@ mod tests {
 
     /// The configuration that `up --traffic` applies in the default regions.
     async fn demo_catalog() -> Catalog {
-        let (host, home) = (Host::real(), tempfile::tempdir().unwrap());
+        let host = Host::real();
+        let home = tempfile::tempdir().unwrap();
         let layout = LocalMeshLayout::choose(&host, home.path(), Some(0), &[]).await.unwrap();
         let mesh = crate::up::files::write(&host, &layout, None, None, None).unwrap();
         let text = format!("{}{}", mesh.catalog, catalog(&layout, &mesh.key, &mesh.provider_key));
         let hash =
             |secret: &[u8]| KeyHash::of_digest(ring::digest::digest(&ring::digest::SHA256, secret).as_ref());
-        let (mut applied, file) = (Catalog::default(), SourceFile { name: String::new(), text });
+        let mut applied = Catalog::default();
+        let file = SourceFile { name: String::new(), text };
         let parsed = yaml::read(&[file], &applied, &BTreeSet::<KeyHash>::new(), &hash).unwrap();
         for object in parsed.objects {
             applied.apply(Change::Put(object));

@@ -187,7 +187,8 @@ impl RouteTable {
             return None;
         }
         let found = RouteSubstitutes::default();
-        let (mut walk, mut copy) = (Substitution { table: self, rules, found }, route.clone());
+        let mut walk = Substitution { table: self, rules, found };
+        let mut copy = route.clone();
         match walk.visit(requested).or_else(|| walk.visit(route.name.as_str())) {
             Some(targets) => {
                 (copy.targets, copy.strategy, copy.selection) =

@@ -36,8 +36,8 @@ tenants:
 ";
 
 fn compile() -> (Catalog, RouteTable) {
-    let (sources, mut catalog) =
-        ([SourceFile { name: "test".into(), text: CONFIG.to_owned() }], Catalog::default());
+    let sources = [SourceFile { name: "test".into(), text: CONFIG.to_owned() }];
+    let mut catalog = Catalog::default();
     let parsed = yaml::read(&sources, &catalog, &BTreeSet::new(), &|_secret| KeyHash([0; 32])).unwrap();
     parsed.objects.into_iter().for_each(|object| catalog.apply(Change::Put(object)));
     assert_eq!(central_core::catalog::check(&catalog), []);
@@ -78,7 +78,8 @@ fn exact_and_dated_names_win_and_then_the_longest_prefix() {
 
 #[test]
 fn a_wildcard_model_has_the_traits_of_the_name_that_fills_it() {
-    let (table, name) = (compile().1, "q/claude-sonnet-4-5");
+    let table = compile().1;
+    let name = "q/claude-sonnet-4-5";
     let route = table.filled(name, table.find(name).unwrap()).unwrap();
     let filled = route.candidates().next().unwrap();
     assert!(filled.model.profile.traits.family.as_deref().is_some_and(|family| family.contains("claude")));
@@ -117,7 +118,8 @@ fn substitutes_replace_a_model_in_place_or_wait_behind_the_route() {
     assert_eq!([names(&of("pair").unwrap()), names(&of("a").unwrap())], ["c d b", "c d"]);
     let tiers = of("tiers").unwrap();
     assert_eq!(names(&tiers), "d c d b");
-    let ([b, d], mut gate) = (["b", "d"].map(|name| table.model(name).unwrap()), tiers.substitute_gate());
+    let [b, d] = ["b", "d"].map(|name| table.model(name).unwrap());
+    let mut gate = tiers.substitute_gate();
     assert!(tiers.is_substitute(b) && !tiers.is_substitute(d));
     assert!(gate.admits(d.index, None) && !gate.admits(b.index, gate.default_cause()));
     gate.meet(SubstituteWhen::Limited);

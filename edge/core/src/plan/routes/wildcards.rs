@@ -49,13 +49,15 @@ impl Template {
     /// Whether `upstream` is the name of `other`, or matches a narrower pattern than this one's. Servers also take a
     /// name before a tag (`NAME:latest`) and an adapter's after its base (`BASE:NAME`).
     fn yields_to(&self, other: &Model, upstream: &str) -> bool {
-        let (own, theirs) = (self.model.upstream_name(), other.upstream_name());
+        let own = self.model.upstream_name();
+        let theirs = other.upstream_name();
         match theirs.split_once(wildcard::WILDCARD).filter(|_parts| other.name.is_pattern()) {
             Some((before, after)) => {
                 theirs.len() > own.len() && upstream.starts_with(before) && upstream.ends_with(after)
             }
             None => {
-                let (tagged, adapter) = (upstream.rsplit_once(':'), upstream.split_once(':'));
+                let tagged = upstream.rsplit_once(':');
+                let adapter = upstream.split_once(':');
                 let names = [Some(upstream), tagged.map(|parts| parts.0), adapter.map(|parts| parts.1)];
                 names.into_iter().flatten().any(|name| theirs.eq_ignore_ascii_case(name))
             }
@@ -204,7 +206,8 @@ impl RouteTable {
         let part = pattern.wildcard_prefix().and_then(|prefix| name.strip_prefix(prefix));
         let part = part.or_else(|| self.short_name(name).map(|(_pattern, part)| part.as_str()));
         let is_valid = name.parse::<ModelName>().is_ok_and(|name| !name.is_pattern());
-        let (part, mut route) = (part.filter(|_| is_valid).ok_or(InvalidName)?, ResolvedRoute::clone(route));
+        let part = part.filter(|_| is_valid).ok_or(InvalidName)?;
+        let mut route = ResolvedRoute::clone(route);
         for candidate in route.candidates_mut().filter(|candidate| candidate.model.name.is_pattern()) {
             *candidate = self.wildcards.instantiate(self, candidate, part).ok_or(InvalidName)?;
         }

@@ -61,12 +61,16 @@ fn rewards(models: [Behaviour; 3]) -> [f64; 3] {
 
 /// The reward of the chosen models over four hours, in percent of the best possible.
 fn play(workload: Workload, learns: bool, calls_per_min: u64, seed: u64) -> f64 {
-    let (mut rng, weights) = (Rng::with_seed(seed), ScoreWeights::from(WEIGHTS));
-    let (mut learner, mut stats) = (Learner::default(), [ModelStats::default(); 3]);
-    let (mut earned, mut best) = (0.0, 0.0);
+    let mut rng = Rng::with_seed(seed);
+    let weights = ScoreWeights::from(WEIGHTS);
+    let mut learner = Learner::default();
+    let mut stats = [ModelStats::default(); 3];
+    let mut earned = 0.0;
+    let mut best = 0.0;
     for call in 0..4 * 60 * calls_per_min {
         let now = Mono::ZERO + Duration::from_millis(10_000 + call * 60_000 / calls_per_min);
-        let (kind, settings) = (rng.u64(..2), Learning::default());
+        let kind = rng.u64(..2);
+        let settings = Learning::default();
         let context = LearningContext { kind, app: kind + 2 * (1 + rng.u64(..APPS)), settings };
         let truth = workload(call * 60 / calls_per_min / HOUR_S, kind == 1);
         let mut inputs = [0, 1, 2].map(|model: usize| ScoreInput {
@@ -86,10 +90,12 @@ fn play(workload: Workload, learns: bool, calls_per_min: u64, seed: u64) -> f64 
         if learns {
             explore(&mut ranked, settings, rng.u64(..));
         }
-        let (chosen, rewards) = (ranked[0], rewards(truth));
+        let chosen = ranked[0];
+        let rewards = rewards(truth);
         (earned, best) = (earned + rewards[chosen], best + rewards.into_iter().fold(0.0, f64::max));
 
-        let (model, arm) = (truth[chosen], (&context, MODELS[chosen]));
+        let model = truth[chosen];
+        let arm = (&context, MODELS[chosen]);
         let has_failed = rng.f64() < model.failures;
         let outcome = if has_failed { WaitOutcome::Failed } else { WaitOutcome::Responded(None) };
         let began = Mono::ZERO

@@ -58,7 +58,8 @@ fn an_app_that_floods_ratings_steers_only_itself() {
 
 #[test]
 fn a_model_with_long_answers_counts_as_expensive() {
-    let (mut learner, context) = (Learner::default(), context(1, 0));
+    let mut learner = Learner::default();
+    let context = context(1, 0);
     learner.record_cost((&context, 0), (NanoUsd(5_000), NanoUsd(1_000)), at(0));
     assert!((45..55).contains(&second_wins(&learner, context, ScoreTerm::Cost, at(1))));
     learner.record_cost((&context, 1), (NanoUsd(1_000), NanoUsd(1_000)), at(0));
@@ -67,7 +68,8 @@ fn a_model_with_long_answers_counts_as_expensive() {
 
 #[test]
 fn latency_and_failures_are_learned_for_each_kind_of_call() {
-    let (mut learner, answered) = (Learner::default(), (true, WaitOutcome::Responded(None)));
+    let mut learner = Learner::default();
+    let answered = (true, WaitOutcome::Responded(None));
     for (kind, model, seconds) in [(1, 0, 1), (1, 1, 5), (2, 0, 5), (2, 1, 1)] {
         learner.record_attempt((&context(kind, 0), model), answered, at(5 - seconds), at(5));
     }

@@ -86,7 +86,8 @@ fn undo() -> bool {
     let fast = wallet.fast_path();
     let wallet = Arc::new(Mutex::new(wallet));
     let calls = [vec![(ONE, HOLD), (TWO, Amount(5_000))], vec![(ONE, HOLD)]].map(|amounts| {
-        let (fast, wallet) = (Arc::clone(&fast), Arc::clone(&wallet));
+        let fast = Arc::clone(&fast);
+        let wallet = Arc::clone(&wallet);
         thread::spawn(move || match fast.take(&amounts, START) {
             FastPathResult::All(held) | FastPathResult::Low(held) => HoldDecision::Granted(held),
             FastPathResult::Short(partial) => wallet.lock().unwrap().finish_request(partial, &amounts, START),

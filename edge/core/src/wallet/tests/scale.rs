@@ -82,7 +82,8 @@ impl Edge {
     fn new(count: u64) -> Self {
         let budgets = (1..=count).map(|id| budget(BudgetId(id.into())));
         let budgets: BTreeMap<_, _> = budgets.map(|budget| (budget.name.clone(), budget)).collect();
-        let (mut wallet, mut ledger) = (Wallet::new(RecoveredJournal::default()), Ledger::default());
+        let mut wallet = Wallet::new(RecoveredJournal::default());
+        let mut ledger = Ledger::default();
         budgets.values().for_each(|budget| ledger.set_budget(budget));
         ledger.register(&name(), 1, None, None);
         wallet.install(&budgets);

@@ -20,7 +20,9 @@ pub(crate) fn accept(
     (sender, receiver): (FrameSender, FrameReceiver),
 ) {
     // The permit comes first: this edge's own handover waits for it, and so passes on what arrives here.
-    let (permit, peer, own) = (objects.transfers.try_enter(), origin.peer(), Arc::clone(objects));
+    let permit = objects.transfers.try_enter();
+    let peer = origin.peer();
+    let own = Arc::clone(objects);
     if permit.is_none()
         || objects.is_stopping()
         || peer.role != Role::Edge
@@ -83,7 +85,8 @@ async fn receive_objects(
     channel: &mut Channel<'_>,
     entries: &[StoredEntry],
 ) -> io::Result<()> {
-    let (store, mut new) = (&objects.local, Vec::<&StoredEntry>::new());
+    let store = &objects.local;
+    let mut new = Vec::<&StoredEntry>::new();
     store.host.disk().create_dir_all(&store.dir).await?;
     for entry in entries {
         // The confirmation of an earlier handover may have been lost.

@@ -90,7 +90,8 @@ impl ObjectStore {
     }
 
     pub(super) async fn put_in(&self, bucket: &Bucket, entry: StoredEntry) -> io::Result<bool> {
-        let (key, body) = (key(OBJECTS, &entry.owner.tenant, &entry.id), encode(&entry)?);
+        let key = key(OBJECTS, &entry.owner.tenant, &entry.id);
+        let body = encode(&entry)?;
         bucket.register(&entry.owner.tenant).await?;
         let only_if = entry.etag.as_deref().map_or(Precondition::Absent, Precondition::Version);
         let Some(etag) = bucket.put(&key, &body, only_if).await? else {

@@ -70,7 +70,9 @@ impl AttemptIntent {
         let started = !self.waiting || self.progress.is_some();
         let usage = if started { self.usage(elapsed) } else { Usage::default() };
         let cost = self.price.as_ref().filter(|_| started).map_or(NanoUsd(0), |price| price.cost(&usage));
-        let (mut charges, mut rest, mut rest_cost) = (Vec::new(), Vec::new(), NanoUsd(0));
+        let mut charges = Vec::new();
+        let mut rest = Vec::new();
+        let mut rest_cost = NanoUsd(0);
         for &HeldBudget { budget, window, held, unit, pays_response, of_provider } in &self.budgets {
             let owed = if started && pays_response { in_unit(unit, &usage, cost) } else { Amount::ZERO };
             if owed > Amount::ZERO {

@@ -58,7 +58,8 @@ impl IntentFiles {
         if generation(&older.1) > generation(&newer.1) {
             std::mem::swap(&mut newer, &mut older);
         }
-        let ((active, bytes), (spare, _older)) = (newer, older);
+        let (active, bytes) = newer;
+        let (spare, _older) = older;
         let mut found = read(&bytes).filter(|table| table.boot_id == boot_id);
         // The kernel drops pages that it failed to write back, and reports that to the next sync.
         if found.is_some() && active.sync_data().await.is_err() {

@@ -60,7 +60,8 @@ proptest! {
         text in r#"(x-anthropic-billing-header:)?( {300}|(\\n){200}|(\\u3000){60}|[a-z]{300}|é|\\"|\\\\|\\/|\\u00e9|\\ud83d\\ude00|\\uD83D|!\[generated image\]\(data:A\)){1,5}"#,
     ) {
         for api in ClientApi::ALL {
-            let (whole, mut elided) = (turn(api, &text), turn(api, &text));
+            let whole = turn(api, &text);
+            let mut elided = turn(api, &text);
             elided.set_nonce(NONCE);
             for dialect in DIALECTS {
                 let [expected, actual] = [&whole, &elided.for_writing()].map(|call| {
@@ -100,7 +101,8 @@ fn a_placeholder_that_is_dropped_repeated_or_encoded_is_not_restored() {
 #[tokio::test]
 async fn long_dense_and_long_invalid_bodies_are_read_on_another_thread() {
     let text = |bytes: usize| format!(r#""{}""#, "x".repeat(bytes));
-    let (host, worker) = (Host::real(), std::thread::current().id());
+    let host = Host::real();
+    let worker = std::thread::current().id();
     for (body, stays) in [
         (text(1 << 20), true),
         (text(MAX_INLINE_BYTES), false),

@@ -60,7 +60,8 @@ fn tensor_call(target: &CallTarget, inputs: &[TensorSpec]) -> Result<ParsedCall,
     if inputs.is_empty() {
         return Err("neither the model nor the announcement has `schema.inputs`".to_owned());
     }
-    let (mut described, mut data) = (Vec::new(), Vec::new());
+    let mut described = Vec::new();
+    let mut data = Vec::new();
     for input in inputs.iter().filter(|input| !input.optional) {
         let shape: Vec<usize> = input.shape.iter().map(|size| usize::try_from(*size).unwrap_or(1)).collect();
         let element = input.datatype.width().map_or_else(|| TEXT_ELEMENT.to_vec(), |width| vec![0; width]);
@@ -81,7 +82,8 @@ fn tensor_call(target: &CallTarget, inputs: &[TensorSpec]) -> Result<ParsedCall,
 fn silence(format: Option<WavSpec>) -> Bytes {
     let rate = format.and_then(|format| format.rate).unwrap_or(16_000);
     let channels = format.and_then(|format| format.channels).unwrap_or(1);
-    let (frame, length) = (channels * 2, rate * u32::from(channels) * 2);
+    let frame = channels * 2;
+    let length = rate * u32::from(channels) * 2;
     let fields: [&[u8]; 13] = [
         b"RIFF",
         &(36 + length).to_le_bytes(),

@@ -28,7 +28,8 @@ const SIGNING_PREFIX: &str = "whsec_";
 impl GuardCheck<'_> {
     /// Posts JSON to the endpoints in this region and then to the others, until one responds with a success.
     pub(super) async fn post(&self, path: &str, body: Bytes) -> Result<Bytes, GuardError> {
-        let (caller, home) = (&self.policy.caller, Some(&self.policy.services.node.region));
+        let caller = &self.policy.caller;
+        let home = Some(&self.policy.services.node.region);
         let catalog = caller.snapshot().catalog();
         let mut endpoints: Vec<_> = self
             .guard
@@ -85,7 +86,8 @@ impl GuardCheck<'_> {
 
     /// Adds the provider's first API key, and a signature by each of its signing secrets.
     fn authenticate(&self, mut head: Builder, provider: &Provider, body: &[u8]) -> Option<Builder> {
-        let (services, id) = (&self.policy.services, UpstreamId::Provider(provider.name.clone()));
+        let services = &self.policy.services;
+        let id = UpstreamId::Provider(provider.name.clone());
         let credentials = services.credentials.load();
         let keys = credentials.get(&id, &provider.base_url, &provider.auth)?.keys.values();
         let secrets: Vec<_> = keys.map(|key| key.secret.as_deref()).collect::<Option<_>>()?;
@@ -100,10 +102,8 @@ impl GuardCheck<'_> {
             value.set_sensitive(true);
             head = head.header(name, value);
         }
-        let (message, timestamp) = (
-            format!("msg_{:032x}", services.node.rng.next_u128()),
-            services.node.host.wall().as_millis() / 1_000,
-        );
+        let message = format!("msg_{:032x}", services.node.rng.next_u128());
+        let timestamp = services.node.host.wall().as_millis() / 1_000;
         let signing = secrets.iter().filter_map(|secret| secret.strip_prefix(SIGNING_PREFIX));
         let signatures: Vec<_> =
             signing.map(|secret| sign(secret, &message, timestamp, body)).collect::<Option<_>>()?;

@@ -128,7 +128,8 @@ impl GuardCheck<'_> {
                 .collect(),
             tools: &listing.tools,
         };
-        let (mut known, new_places) = (Verdict::default(), new.places());
+        let mut known = Verdict::default();
+        let new_places = new.places();
         for (at, (text, origin)) in listing.texts.iter().zip(&listing.origins).enumerate() {
             let is_repeated =
                 origin.is_history || matches!(text.kind, TextKind::System | TextKind::ToolDefinition);
@@ -149,8 +150,10 @@ impl GuardCheck<'_> {
     }
 
     async fn send(&self, selection: &Selection<'_>) -> Result<GuardResponse, GuardError> {
-        let (origin, principal) = (&self.policy.origin, self.policy.caller.principal());
-        let (call_id, trace_id) = (origin.request.to_string(), base::Hex128(origin.trace.trace).to_string());
+        let origin = &self.policy.origin;
+        let principal = self.policy.caller.principal();
+        let call_id = origin.request.to_string();
+        let trace_id = base::Hex128(origin.trace.trace).to_string();
         let user = origin.attribution.named_user().map(|user| user.to_string());
         let parameters = match &self.guard.api {
             GuardApi::Litellm { parameters } => serde_json::from_str(parameters).ok(),
@@ -197,7 +200,8 @@ impl GuardCheck<'_> {
 
     /// The guard is told the key, the user and the model, and may judge by them.
     fn caller_key(&self, item: &[&str]) -> VerdictKey {
-        let (origin, key) = (&self.policy.origin, self.policy.caller.principal().key.as_str());
+        let origin = &self.policy.origin;
+        let key = self.policy.caller.principal().key.as_str();
         let user = origin.attribution.named_user().map(|user| user.to_string()).unwrap_or_default();
         self.key(&[&[key, &user, &origin.model], item].concat())
     }

@@ -137,7 +137,8 @@ impl GuardCheck<'_> {
 
     async fn call_model(&self, model: &ModelName, body: Bytes) -> HandlerResult {
         let CallPolicy { services, run_call, origin, caller, .. } = self.policy;
-        let (node, mut headers) = (&services.node, HeaderMap::new());
+        let node = &services.node;
+        let mut headers = HeaderMap::new();
         if let Ok(parent) = HeaderValue::try_from(origin.trace.to_string()) {
             headers.insert("traceparent", parent);
         }

@@ -70,7 +70,8 @@ impl ItemVerdict {
 impl CallPolicy {
     /// The fingerprints under which a guard's verdicts on this call are reused, if they are.
     pub(super) fn verdict_fingerprints(&self, rechecks_history: bool) -> Option<Box<Fingerprints>> {
-        let (node, principal) = (&self.services.node, self.caller.principal());
+        let node = &self.services.node;
+        let principal = self.caller.principal();
         // A batch repeats a deferred line until its window ends, and would pay for each check.
         let is_batch = self.origin.connection.http == "batch";
         let retains = principal.tenant_policy.retains_prompts() && !self.origin.no_store;
@@ -95,7 +96,8 @@ impl GuardCheck<'_> {
 
     pub(super) fn remember(&self, key: VerdictKey, verdict: ItemVerdict) {
         if let Some((request, key)) = self.fingerprints.as_deref().zip(key) {
-            let (services, bytes) = (&self.policy.services, verdict.size());
+            let services = &self.policy.services;
+            let bytes = verdict.size();
             services.verdicts.0.insert(request, key, (services.node.host.now(), verdict), bytes);
         }
     }
@@ -112,7 +114,8 @@ mod tests {
     async fn a_verdict_expires_even_if_it_is_used() {
         let request =
             FingerprintSecret::default().begin(&Host::real(), &"acme".parse().unwrap(), Bytes::new());
-        let (cache, key) = (VerdictCache::default(), request.key(&[]));
+        let cache = VerdictCache::default();
+        let key = request.key(&[]);
         cache.0.insert(&request, key, (Mono::ZERO, ItemVerdict::Passed), 0);
         assert!(cache.get(&request, key, Mono::ZERO + LIFETIME / 2).is_some());
         assert!(cache.get(&request, key, Mono::ZERO + LIFETIME).is_none());

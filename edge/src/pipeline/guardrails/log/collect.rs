@@ -106,7 +106,8 @@ impl CallPolicy {
 
     /// Queues the call's entry, if it has one.
     pub(crate) fn submit_log_entry(&self) {
-        let (principal, call) = (self.caller.principal(), self.logged.lock().take());
+        let principal = self.caller.principal();
+        let call = self.logged.lock().take();
         let Some((call, settings)) = call.zip(principal.tenant_policy.content_log.as_ref()) else { return };
         let results = self.results.lock();
         let entry = ContentEntry {
@@ -136,7 +137,8 @@ impl CallPolicy {
     }
 
     async fn collect(&self, kind: BodyKind, body: &Bytes) -> TextCollector {
-        let (mut texts, body) = (TextCollector::new(MAX_TEXT_BYTES), body.clone());
+        let mut texts = TextCollector::new(MAX_TEXT_BYTES);
+        let body = body.clone();
         let collecting = self.compute(body.len(), move || {
             texts.add_body(kind, &body);
             texts
@@ -164,8 +166,9 @@ impl PendingEntry {
         let sets = self.redacting.iter().map(|guardrail| guardrail.redaction().cloned());
         let sets: Vec<_> =
             sets.chain(self.uses_all_detectors.then(|| ALL_DETECTORS.clone())).collect::<Option<_>>()?;
-        let (input, output, mut stored) =
-            (self.call.input.finish(&sets), self.call.output.finish(&sets), self.stored);
+        let input = self.call.input.finish(&sets);
+        let output = self.call.output.finish(&sets);
+        let mut stored = self.stored;
         let logged = |Text { kind, text }| LoggedText { kind: kind.as_str().to_owned(), text };
         stored.entry.truncated = input.is_truncated || output.is_truncated || self.call.lacks_output;
         stored.entry.input = input.texts.into_iter().map(logged).collect();

@@ -176,7 +176,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_segment_is_deleted_after_its_retention_even_by_a_later_process() {
-        let (dir, tenant) = (tempfile::tempdir().unwrap(), "acme".parse().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let tenant = "acme".parse().unwrap();
         let mut first = open(&dir).await;
         for second in [0, 11] {
             first.append(&tenant, &SETTINGS, &[LINE], at(second)).await.unwrap();

@@ -73,7 +73,8 @@ fn apply(cut: Cut, decision: &mut Decision, omitted: &mut Omitted) {
         Cut::Candidates(most) => {
             let mut ranks: Vec<_> = candidates.iter().filter_map(|report| report.rank).collect();
             ranks.sort_unstable();
-            let (first_cut, mut unranked) = (ranks.get(most).copied(), 0);
+            let first_cut = ranks.get(most).copied();
+            let mut unranked = 0;
             candidates.retain(|report| {
                 unranked += usize::from(report.rank.is_none());
                 let is_kept = was_tried(report)

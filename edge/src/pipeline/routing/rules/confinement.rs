@@ -30,7 +30,8 @@ pub(crate) fn apply(
     if stored.is_empty() && call.applied_rule().is_none() {
         return;
     }
-    let (arrival, caller) = (&request.arrival, &request.caller);
+    let arrival = &request.arrival;
+    let caller = &request.caller;
     let name = caller.routes().resolve(call.model());
     let route = caller.rules().find(caller.routes().pattern_of(name).map_or(name, base::ModelName::as_str));
     let attributes =

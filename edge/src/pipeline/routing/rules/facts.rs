@@ -67,7 +67,8 @@ impl<'a> CallFacts<'a> {
     /// The budgets that pay whichever model serves the call.
     fn balances(&self) -> &[(Unit, Amount, Amount)] {
         self.balances.get_or_init(|| {
-            let (principal, scenario) = (self.caller.principal(), self.arrival.attribution.scenario.as_ref());
+            let principal = self.caller.principal();
+            let scenario = self.arrival.attribution.scenario.as_ref();
             let of_scenario = scenario.and_then(|scenario| principal.scenarios.get(scenario));
             let budgets = principal.budgets.iter().chain(of_scenario.into_iter().flatten());
             let balances = budgets.filter(|budget| !budget.is_per_user()).filter_map(|budget| {
@@ -80,7 +81,8 @@ impl<'a> CallFacts<'a> {
 
     fn modalities(&self) -> &[Value<'static>] {
         self.modalities.get_or_init(|| {
-            let (size, operation) = (&self.call.scanned().facts, self.call.operation());
+            let size = &self.call.scanned().facts;
+            let operation = self.call.operation();
             let more = self.call.unconverted_content();
             let present = [
                 ("text", !operation.takes_audio() && operation != Operation::Infer),
@@ -121,7 +123,8 @@ impl<'a> CallFacts<'a> {
 
 impl Facts for CallFacts<'_> {
     fn variable(&self, variable: Variable) -> Option<Value<'_>> {
-        let (Self { arrival, call, .. }, principal) = (self, self.caller.principal());
+        let Self { arrival, call, .. } = self;
+        let principal = self.caller.principal();
         Some(match variable {
             Variable::Path => arrival.uri.path().into(),
             Variable::Api => arrival.target.form.api.as_str().into(),

@@ -17,7 +17,8 @@ pub(super) async fn evaluate(
     call: &ParsedCall,
 ) -> Option<Vec<Verdict>> {
     let len = Some(call.client_body().len()).filter(|len| *len > runtime::MAX_INLINE_BYTES)?;
-    let (host, conditions) = (&router.node.host, &super::rules_of(&request.caller, call)?.conditions);
+    let host = &router.node.host;
+    let conditions = &super::rules_of(&request.caller, call)?.conditions;
     let mut tokens = None;
     if conditions.reads_variable(Variable::PromptTokens) && large::is_large(call.client_json()) {
         let estimating = host.compute_if_large(len, call.text_estimator());

@@ -48,7 +48,8 @@ impl BucketRecords {
         let Some(first) = record.ids.first() else { return Ok(()) };
         let whole =
             encode(&BucketRecord::Record { record: Box::new(StoreRecord::clone(&record)), used, ancestors })?;
-        let (tenant, alias) = (record.tenant_id(), encode(&BucketRecord::Alias(first.clone()))?);
+        let tenant = record.tenant_id();
+        let alias = encode(&BucketRecord::Alias(first.clone()))?;
         let mut objects = Vec::new();
         for id in &record.ids {
             objects.push((
@@ -72,7 +73,9 @@ impl BucketRecords {
         ids: &[String],
         max_bytes: usize,
     ) -> io::Result<Vec<SavedRecord>> {
-        let (mut found, mut known, mut bytes) = (Vec::new(), BTreeSet::<String>::new(), 0);
+        let mut found = Vec::new();
+        let mut known = BTreeSet::<String>::new();
+        let mut bytes = 0;
         for kind in [TURNS, IDS] {
             for window in ids.chunks(WINDOW) {
                 let mut wanted: BTreeSet<String> = window.iter().cloned().collect();

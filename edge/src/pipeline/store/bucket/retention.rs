@@ -69,7 +69,8 @@ impl BucketRecords {
         tenant: &TenantId,
         found: &mut Vec<SavedRecord>,
     ) -> io::Result<()> {
-        let (now, period) = (self.bucket.node.host.wall(), self.retention.period);
+        let now = self.bucket.node.host.wall();
+        let period = self.retention.period;
         if found.iter().any(|one| now.since(one.used) >= period) {
             let (uses, _keys) = self.read_uses(tenant).await?;
             found.retain(|one| {
@@ -88,10 +89,13 @@ impl BucketRecords {
             return Ok(());
         }
         self.retention.written.lock().remove(tenant);
-        let ((uses, sources), mut kept) = (self.read_uses(tenant).await?, Uses::new());
+        let (uses, sources) = self.read_uses(tenant).await?;
+        let mut kept = Uses::new();
         for kind in [TURNS, IDS] {
             let listed = self.bucket.list(&tenants::key(kind, tenant, "")).await?;
-            let (now, mut bytes, mut removed) = (self.bucket.now(), 0_u64, Vec::new());
+            let now = self.bucket.now();
+            let mut bytes = 0_u64;
+            let mut removed = Vec::new();
             for (used, hash, object) in newest_first(listed, &uses) {
                 bytes = bytes.saturating_add(object.size.max(MIN_ACCOUNTED_BYTES));
                 let is_expired = now.since(used) >= self.retention.period + GRACE;

@@ -62,12 +62,14 @@ impl Bucket {
     /// Erases the content of deleted tenants, and the responses that a tenant may no longer have here. Returns the
     /// tenants that exist.
     pub(crate) async fn sweep_tenants(&self) -> io::Result<Vec<TenantId>> {
-        let (now, mut present) = (self.node.host.now(), Vec::new());
+        let now = self.node.host.now();
+        let mut present = Vec::new();
         self.registered.lock().retain(|_tenant, at| now.since(*at) < REGISTRATION_TTL);
         for listed in self.list(TENANTS).await? {
             let Some((id, era)) = split_key(&listed.key) else { continue };
             let snapshot = self.node.snapshots.load();
-            let (stamp, catalog) = (snapshot.stamp(), snapshot.catalog());
+            let stamp = snapshot.stamp();
+            let catalog = snapshot.catalog();
             let Some(tenant) = catalog.tenant(&id) else {
                 let has_successor =
                     catalog.tenants.get(&id.name).is_some_and(|one| one.policy.generation.0 > id.generation);
@@ -90,7 +92,8 @@ impl Bucket {
     }
 
     async fn write_registration(&self, tenant: &TenantId, stamp: Stamp) -> io::Result<()> {
-        let (key, body) = (key(TENANTS, tenant, &stamp.era.0.to_string()), serde_json::to_vec(&stamp)?);
+        let key = key(TENANTS, tenant, &stamp.era.0.to_string());
+        let body = serde_json::to_vec(&stamp)?;
         self.put(&key, &body.into(), Precondition::None).await.map(drop)
     }
 

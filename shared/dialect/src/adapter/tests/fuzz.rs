@@ -14,7 +14,8 @@ const CHARACTER_HALVES: [&[u8]; 4] = [b"\xC3", b"\xB6", br"\ud83c", br"\udf1e"];
 
 #[test]
 fn damaged_calls_are_refused_or_written_as_json() {
-    let (place, mut losses) = (UrlParams { model: "m", stream: true }, ClientApi::Anthropic.losses());
+    let place = UrlParams { model: "m", stream: true };
+    let mut losses = ClientApi::Anthropic.losses();
     let call =
         ClientApi::Anthropic.read_call(place, requests::agent().to_string().as_bytes(), &mut losses).unwrap();
     let bodies = UpstreamApi::ALL.map(|target| target.write_call(&call, None, &mut losses).unwrap());
@@ -62,7 +63,8 @@ fn damaged_streams_are_told_in_whole_events() {
     let samples: Vec<_> = UpstreamApi::ALL.into_iter().zip(ClientApi::ALL).map(sample).collect();
     fuzzing::check_values(|case: &Case| {
         let (target, stream) = damaged(&samples, case);
-        let (stream, mut meter) = (Bytes::from(stream), UpstreamStreamMeter::new(*target, true));
+        let stream = Bytes::from(stream);
+        let mut meter = UpstreamStreamMeter::new(*target, true);
         json::framing::sse::SseSplitter::new(1 << 20)
             .push(&stream, |event| meter.inspect(event), drop)
             .unwrap();

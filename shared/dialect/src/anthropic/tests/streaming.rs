@@ -236,7 +236,8 @@ fn parts_that_interleave_are_told_one_after_the_other() {
     let told = told(&events);
     let indexes: Vec<_> = told.iter().filter_map(|payload| payload["index"].as_u64()).collect();
     assert_eq!(indexes, [0, 0, 0, 0, 1, 1, 1]);
-    let (back, meant) = (gathered(self::events(&told)), gathered(events.to_vec()));
+    let back = gathered(self::events(&told));
+    let meant = gathered(events.to_vec());
     assert_eq!(back.choices, meant.choices);
 }
 

@@ -14,7 +14,8 @@ const MAX_DEPTH: usize = 8;
 
 /// Whether the JSON text of a schema is an object schema that needs no merging.
 pub(super) fn is_plain(schema: &str) -> bool {
-    let (mut is_object, mut is_combined) = (false, false);
+    let mut is_object = false;
+    let mut is_combined = false;
     json::for_each_member(schema, |key, value| {
         let name = key.trim_matches('"');
         is_object |= name == "type" && value == "\"object\"";

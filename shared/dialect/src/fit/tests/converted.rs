@@ -241,7 +241,9 @@ proptest! {
             tool_name_characters: Some(characters),
             ..ModelTraits::default()
         };
-        let (rule, mut names, mut losses) = (NameRule::for_names(&traits).unwrap(), ReplacedNames::default(), Chat.losses());
+        let rule = NameRule::for_names(&traits).unwrap();
+        let mut names = ReplacedNames::default();
+        let mut losses = Chat.losses();
         for replacement in [names.name(&name, rule, &mut losses).unwrap(), names.id(&name, rule, &mut losses).unwrap()] {
             prop_assert!(rule.accepts(&replacement), "{replacement}");
             let quoted = json!(replacement).to_string();

@@ -76,7 +76,8 @@ fn the_alternatives_of_a_tool_become_one_object() {
     let given = json!({"oneOf": [by("id"), {"$ref": "#/$defs/url"}], "$defs": {"url": by("url")}});
     let sent =
         convert(ClientApi::Openai, &json!({"tools": [tool(&given, false)]}), Dialect::Responses, "gpt-5.2");
-    let (schema, list) = (&sent.body["tools"][0]["parameters"], json!({"type": "array", "items": {}}));
+    let schema = &sent.body["tools"][0]["parameters"];
+    let list = json!({"type": "array", "items": {}});
     let kind = json!({"anyOf": [{"const": "id"}, {"const": "url"}]});
     assert_eq!(schema["properties"], json!({"id": list, "kind": kind, "url": list}));
     assert_eq!(

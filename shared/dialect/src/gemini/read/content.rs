@@ -203,7 +203,8 @@ impl<'a> ToolCallIndex<'a> {
         mut response: ObjectReader<'_>,
         losses: &mut LossReport,
     ) -> Result<ToolResult, ConversionError> {
-        let (id, name) = (response.text("id")?, response.require_string("name")?);
+        let id = response.text("id")?;
+        let name = response.require_string("name")?;
         let id = self.match_result(id.as_deref(), &name).unwrap_or_else(|| "unmatched".to_owned());
         let (text, failed) = match response.object("response")? {
             Some(object) => read_tool_output(object.into_object()),

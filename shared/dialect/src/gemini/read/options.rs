@@ -98,7 +98,8 @@ fn logprobs(config: &mut ObjectReader<'_>) -> Result<Option<u8>, ConversionError
 /// `includeThoughts` has no canonical field. On its own it is taken as a request for adaptive reasoning.
 fn thinking(config: &mut ObjectReader<'_>) -> Result<Option<ReasoningConfig>, ConversionError> {
     let shown = config.flag("includeThoughts")?.unwrap_or(false);
-    let (level, budget) = (config.path("thinkingLevel"), config.path("thinkingBudget"));
+    let level = config.path("thinkingLevel");
+    let budget = config.path("thinkingBudget");
     let effort = match config.string("thinkingLevel")?.map(|level| level.to_ascii_uppercase()).as_deref() {
         None | Some("THINKING_LEVEL_UNSPECIFIED") => None,
         Some("MINIMAL") => Some(Effort::Minimal),

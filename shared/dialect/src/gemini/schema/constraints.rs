@@ -40,7 +40,8 @@ pub(super) fn exact_range(values: &[Value]) -> Option<(Value, Value)> {
     let mut integers: Vec<i64> = values.iter().map(Value::as_i64).collect::<Option<_>>()?;
     integers.sort_unstable();
     integers.dedup();
-    let (min, max) = (*integers.first()?, *integers.last()?);
+    let min = *integers.first()?;
+    let max = *integers.last()?;
     (max.abs_diff(min) < integers.len() as u64).then(|| (min.into(), max.into()))
 }
 

@@ -221,7 +221,8 @@ fn put(feature: ApiFeature, call: &mut ChatCall) {
         ApiFeature::SpeakerName => call.turns[0].name = Some("n".to_owned()),
         ApiFeature::ImageDetail => {
             let source = MediaSource::Bytes(b"\x89PNG"[..].into());
-            let (kind, detail) = (MediaKind::Image, Some("low".to_owned()));
+            let kind = MediaKind::Image;
+            let detail = Some("low".to_owned());
             let media = Media { kind, source, media_type: None, name: None, detail, cache: false };
             call.turns[1].parts.push(ContentPart::Media(media));
         }
@@ -383,7 +384,8 @@ proptest! {
 
     #[test]
     fn what_is_dropped_is_told(call in sayable(), which in 0_u16..1 << DROPPED.len()) {
-        let (mut call, mut expected) = (call, BTreeSet::new());
+        let mut call = call;
+        let mut expected = BTreeSet::new();
         for (bit, feature) in DROPPED.into_iter().enumerate().filter(|(bit, _facet)| which & (1 << bit) != 0) {
             assert!(matches!(feature_support(feature), FeatureSupport::Dropped(_)), "{bit}");
             put(feature, &mut call);
@@ -421,7 +423,9 @@ proptest! {
         for batch in [EmbedMethod::Single, EmbedMethod::Batch] {
             let _embed = read_embeddings_call("m", batch, body, &mut losses);
         }
-        let (_vectors, _error, _retry) = (read_embeddings(body), upstream_error(body), retry_after(body));
+        let _vectors = read_embeddings(body);
+        let _error = upstream_error(body);
+        let _retry = retry_after(body);
         let whole = read_response(body);
         let mut events = Vec::new();
         let mut reader = GeminiStreamReader::default();

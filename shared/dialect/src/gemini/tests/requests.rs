@@ -26,7 +26,9 @@ fn tool(name: &str) -> ToolDefinition {
 }
 
 fn tool_call(id: &str, name: &str, arguments: &str) -> ContentPart {
-    let (id, name, arguments) = (id.to_owned(), name.to_owned(), arguments.to_owned());
+    let id = id.to_owned();
+    let name = name.to_owned();
+    let arguments = arguments.to_owned();
     ContentPart::ToolCall(ToolCall { id, name, arguments, signature: None, cache: false })
 }
 

@@ -104,7 +104,9 @@ fn choices_are_told_apart_by_their_index() {
 #[test]
 fn answers_are_written_for_callers() {
     let call = |arguments: &str| {
-        let (id, name, arguments) = ("c".to_owned(), "f".to_owned(), arguments.to_owned());
+        let id = "c".to_owned();
+        let name = "f".to_owned();
+        let arguments = arguments.to_owned();
         ContentPart::ToolCall(ToolCall { id, name, arguments, signature: None, cache: false })
     };
     let choice = |parts, stop| ChatChoice { parts, stop: Some(stop), logprobs: None };

@@ -191,7 +191,8 @@ impl<'a> ContentsWriter<'a, '_> {
         if let [ContentPart::Text { text, cache: false }] = parts {
             return Ok((text.into(), Vec::new()));
         }
-        let (mut texts, mut media_parts) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut media_parts = Vec::new();
         for part in parts {
             match part {
                 ContentPart::Text { text, cache } => {

@@ -109,7 +109,8 @@ fn edit_answer(
     losses: &mut LossReport,
 ) -> Vec<&'static str> {
     let calls = message.items("tool_calls");
-    let (mut bundled, mut is_translated) = (Vec::new(), false);
+    let mut bundled = Vec::new();
+    let mut is_translated = false;
     for (index, call) in calls.iter().enumerate() {
         is_translated |= edit_call(editor, &ObjectView::of(*call), index == 0, &mut bundled, target, losses);
     }
@@ -149,7 +150,8 @@ fn edit_call(
     losses: &mut LossReport,
 ) -> bool {
     let given = call.object("extra_content").object("google").string("thought_signature");
-    let (mut wanted, mut is_translated) = (given.clone(), false);
+    let mut wanted = given.clone();
+    let mut is_translated = false;
     if let Some((id, text)) = call.string("id").as_deref().and_then(bundle::split_id) {
         let (reasoning, signature) = ReasoningBundle::read(text).unwrap_or_default().into_parts();
         bundled.extend(reasoning);

@@ -142,7 +142,8 @@ impl<'a> JsonEditor<'a> {
 
     /// Removes each element with the comma before it or, while no element is kept, the comma after it.
     fn remove(&mut self, elements: Vec<(Range<usize>, bool)>) {
-        let (mut previous_end, mut elements) = (None, elements.into_iter().peekable());
+        let mut previous_end = None;
+        let mut elements = elements.into_iter().peekable();
         while let Some((at, removed)) = elements.next() {
             if removed {
                 let next = elements.peek().map_or(at.end, |(next, _removed)| next.start);
@@ -172,7 +173,8 @@ pub(super) fn edit_events(
     events: &Bytes,
     mut edit: impl FnMut(&mut JsonEditor<'_>, &ObjectView<'_>),
 ) -> Bytes {
-    let (lines, mut edits) = (json::utf8(events).unwrap_or_default().split(['\n', '\r']), Edits::default());
+    let lines = json::utf8(events).unwrap_or_default().split(['\n', '\r']);
+    let mut edits = Edits::default();
     for data in lines.filter_map(|line| line.strip_prefix("data:")) {
         let json = IndexedJson::new(events.slice_ref(data.as_bytes()));
         let mut editor = JsonEditor { json: &json, body: events, edits };

@@ -58,7 +58,8 @@ pub(super) fn replace_signatures(
     target: HistoryTarget<'_>,
     unusable: fn(&str) -> bool,
 ) -> bool {
-    let (signs_calls, mut has_foreign) = (target.traits.signed_tool_calls, false);
+    let signs_calls = target.traits.signed_tool_calls;
+    let mut has_foreign = false;
     let contents = editor.root().items("contents");
     let parsed: Vec<_> = contents.iter().copied().map(ObjectView::of).collect();
     let mut is_emptied = Vec::with_capacity(contents.len());

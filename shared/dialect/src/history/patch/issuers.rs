@@ -210,7 +210,8 @@ fn edit_responses(
     is_tagged: bool,
     losses: &mut LossReport,
 ) {
-    let (items, mut follows_foreign) = (editor.root().items("input"), false);
+    let items = editor.root().items("input");
+    let mut follows_foreign = false;
     editor.remove_items(&items, |editor, item| {
         let item = ObjectView::of(item);
         if !item.is("type", "reasoning") {

@@ -16,7 +16,9 @@ pub(super) fn add(body: &IndexedJson, target: HistoryTarget<'_>) -> IndexedJson 
     if target.client == ClientApi::Gemini || body.has_key(&["cache_control", "prompt_cache_breakpoint"]) {
         return body.clone();
     }
-    let (root, field, limit) = (editor.root(), target.cache_mark_field(), target.max_cache_marks());
+    let root = editor.root();
+    let field = target.cache_mark_field();
+    let limit = target.max_cache_marks();
     let is_responses = target.client == ClientApi::Responses;
     let (list, text_start) =
         if is_responses { ("input", INPUT_TEXT_START) } else { ("messages", TEXT_START) };

@@ -85,7 +85,8 @@ impl MessagesPatch<'_> {
         }
         self.ids.end_step();
         self.has_renamed = false;
-        let (mut has_thinking, mut first_id) = (false, None);
+        let mut has_thinking = false;
+        let mut first_id = None;
         let left = editor.remove_items(&message.items("content"), |editor, block| {
             let block = ObjectView::of(block);
             if block.is("type", "tool_use") {

@@ -47,7 +47,8 @@ pub(super) fn to_text(body: &IndexedJson, client: ClientApi, losses: &mut LossRe
 fn may_have_orphan(body: &IndexedJson, client: ClientApi) -> bool {
     let has_unknown = |key| {
         // Results mostly have the order of their calls.
-        let (mut in_order, mut ids) = (string_values(body, "id"), None);
+        let mut in_order = string_values(body, "id");
+        let mut ids = None;
         string_values(body, key).any(|id| {
             !in_order.any(|call| call == id)
                 && !ids.get_or_insert_with(|| string_values(body, "id").collect::<BTreeSet<_>>()).contains(id)

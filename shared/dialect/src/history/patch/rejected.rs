@@ -42,7 +42,8 @@ pub fn without_reasoning(body: &Bytes, target: HistoryTarget<'_>, losses: &mut L
         return Some(edited.into_body());
     }
     // This removes the messages that are now empty, and turns thinking off during a tool loop.
-    let (mut editor, client) = (JsonEditor::new(&edited), ClientApi::Anthropic);
+    let mut editor = JsonEditor::new(&edited);
+    let client = ClientApi::Anthropic;
     let mut changes = client.losses();
     messages::patch(&mut editor, HistoryTarget { client, ..target }, &mut changes);
     if changes.listed().iter().any(|loss| loss.path == "thinking") {
@@ -110,7 +111,9 @@ fn edit_responses(editor: &mut JsonEditor<'_>, losses: &mut LossReport) {
 
 fn edit_converse(editor: &mut JsonEditor<'_>, losses: &mut LossReport) {
     let has = |block: Value<'_>, name: &str| ObjectView::of(block).get(name).is_some();
-    let (root, mut has_reasoning, mut is_in_loop) = (editor.root(), false, false);
+    let root = editor.root();
+    let mut has_reasoning = false;
+    let mut is_in_loop = false;
     editor.remove_items(&root.items("messages"), |editor, message| {
         let message = ObjectView::of(message);
         let blocks = message.items("content");

@@ -246,12 +246,13 @@ impl Repairs {
         if self.results.is_empty() {
             return;
         }
-        let (field, mut rest) = (blocks_field(client), messages.iter().enumerate().peekable());
+        let field = blocks_field(client);
+        let mut rest = messages.iter().enumerate().peekable();
         // The results that the current message takes in front of its own blocks.
         let mut carried = None;
         editor.remove_items(messages, |editor, element| {
-            let (leading, results) =
-                (carried.take(), rest.next().and_then(|(at, _raw)| self.results.get(&at)));
+            let leading = carried.take();
+            let results = rest.next().and_then(|(at, _raw)| self.results.get(&at));
             let next = rest.peek().map(|(_at, next)| *next);
             match results {
                 None if client == ClientApi::Openai => return self.is_moved(element),
@@ -305,7 +306,8 @@ impl Repairs {
 
 /// An output may be anywhere after its call, so only missing ones are added, after the calls of their turn.
 fn edit_responses(editor: &mut JsonEditor<'_>, items: &[Value<'_>], mut report: impl FnMut(&'static str)) {
-    let (mut answered, mut insertions) = (BTreeSet::new(), Vec::new());
+    let mut answered = BTreeSet::new();
+    let mut insertions = Vec::new();
     let mut last_call = None;
     for element in items.iter().rev() {
         let item = ObjectView::of(*element);
@@ -313,7 +315,8 @@ fn edit_responses(editor: &mut JsonEditor<'_>, items: &[Value<'_>], mut report: 
         if is_stored_item(&item) {
             break;
         }
-        let (kind, id) = (item.string("type").unwrap_or_default(), item.string("call_id"));
+        let kind = item.string("type").unwrap_or_default();
+        let id = item.string("call_id");
         let Some(id) = id.as_ref().filter(|_id| kind.ends_with("_call")) else {
             answered.extend(id);
             last_call = None;

@@ -31,7 +31,8 @@ pub(super) fn bound_json(binding: &OutputBinding, response: &InferMessage) -> Op
 }
 
 fn to_json(tensor: &InferTensor, format: OutputFormat) -> Option<String> {
-    let (datatype, mut all) = (tensor.datatype, elements::split_elements(tensor.datatype, &tensor.data));
+    let datatype = tensor.datatype;
+    let mut all = elements::split_elements(tensor.datatype, &tensor.data);
     let count = elements::count(datatype, &tensor.data)?;
     // JSON has no number that is not finite.
     let word = |element: &[u8]| {

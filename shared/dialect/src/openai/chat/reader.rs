@@ -125,7 +125,8 @@ impl OpenaiStreamReader {
 
     fn start(&mut self, events: &mut Vec<ChatEvent>) {
         if !mem::replace(&mut self.started, true) {
-            let (id, model) = (mem::take(&mut self.id), mem::take(&mut self.model));
+            let id = mem::take(&mut self.id);
+            let model = mem::take(&mut self.model);
             events.push(ChatEvent::Start { id, model, created: self.created });
         }
     }

@@ -9,7 +9,8 @@ use crate::canon::{ContentPart, ConversionError, ObjectReader};
 /// Reads a message's reasoning from the details if there are any, or else from the plain text. Fragments that a client
 /// collected from a stream are joined.
 pub(crate) fn read_reasoning(message: &mut ObjectReader<'_>) -> Result<Vec<ContentPart>, ConversionError> {
-    let (mut parts, mut open) = (Vec::new(), None);
+    let mut parts = Vec::new();
+    let mut open = None;
     for (index, fragment) in read_fragments(message)? {
         let continues = std::mem::replace(&mut open, index) == index && index.is_some();
         match (parts.last_mut(), fragment) {

@@ -223,8 +223,10 @@ pub(super) fn add_finish(choice: &mut Map<String, Value>, stop: Option<&StopReas
 fn message(parts: &[ContentPart]) -> Object<'_> {
     let mut message = Object::new();
     message.insert("role", "assistant".into());
-    let (mut text, mut refusal, mut calls, mut reasoning_index) =
-        (String::new(), String::new(), Vec::new(), 0_usize);
+    let mut text = String::new();
+    let mut refusal = String::new();
+    let mut calls = Vec::new();
+    let mut reasoning_index = 0_usize;
     for part in parts {
         match part {
             ContentPart::Text { text: content, cache: _ } => text.push_str(content),

@@ -82,7 +82,8 @@ fn is_own_wording(phrases: &[&str], means: ErrorMeaning, request: Option<&[&[u8]
 /// The letters and digits of `text` in lower case, with JSON's escapes decoded. A quotation may differ from its source
 /// in all else.
 fn letters(text: &str) -> String {
-    let (mut chars, mut letters) = (text.chars(), String::new());
+    let mut chars = text.chars();
+    let mut letters = String::new();
     while let Some(next) = chars.next() {
         let decoded = match next {
             '\\' if chars.next() == Some('u') => {

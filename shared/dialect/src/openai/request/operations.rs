@@ -49,7 +49,8 @@ fn scan_common(
     stream: Option<Value<'_>>,
 ) -> Result<ScannedRequest, BadRequestError> {
     let mut spans = PatchSpans { start: first_brace(json.body()), ..PatchSpans::default() };
-    let (model, stream) = (model_name(model, &mut spans)?, flag("stream", stream)?);
+    let model = model_name(model, &mut spans)?;
+    let stream = flag("stream", stream)?;
     let facts = InputSize { bytes: json.body().len(), ..InputSize::default() };
     Ok(ScannedRequest {
         model,

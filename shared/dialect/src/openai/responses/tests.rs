@@ -18,7 +18,8 @@ use crate::{ClientApi, ClientFormat, ResponseDefaults, StreamTranslator, Upstrea
 
 #[test]
 fn a_request_is_the_same_call_as_its_chat_completion() {
-    let (png, pdf) = ("data:image/png;base64,AAEC", "data:application/pdf;base64,AAEC");
+    let png = "data:image/png;base64,AAEC";
+    let pdf = "data:application/pdf;base64,AAEC";
     let function = json!({"name": "f", "description": "d", "parameters": {"type": "object"}, "strict": true});
     let schema = json!({"name": "s", "schema": {"type": "object"}, "strict": true});
     let request = json!({
@@ -162,7 +163,8 @@ fn a_cut_stream_fails_and_nothing_of_it_is_done() {
 
 #[test]
 fn endless_text_and_endless_items_end_the_stream() {
-    let (mut stream, piece) = (translator(), Bytes::from(chunk(&"x".repeat(1 << 19), None)));
+    let mut stream = translator();
+    let piece = Bytes::from(chunk(&"x".repeat(1 << 19), None));
     assert_eq!((0..9).position(|_| stream.push(&piece).is_err()), Some(7));
     assert!(stream.push(&"data: [DONE]\n\n".into()).unwrap_err().partial_output.is_empty());
     let mut writer = ResponsesStreamWriter::new(&stamp());
@@ -174,8 +176,8 @@ fn endless_text_and_endless_items_end_the_stream() {
 
 /// Returns the call and the paths of the lost fields.
 fn read(more: Value) -> Result<(ChatCall, Vec<String>), ConversionError> {
-    let (body, mut losses) =
-        (merge_objects(json!({"model": "m", "input": "hi"}), more), ClientApi::Responses.losses());
+    let body = merge_objects(json!({"model": "m", "input": "hi"}), more);
+    let mut losses = ClientApi::Responses.losses();
     let call = read_call(body.to_string().as_bytes(), &mut losses)?;
     Ok((call, losses.listed().iter().map(|loss| loss.path.clone()).collect()))
 }
@@ -191,7 +193,8 @@ fn told_with(call: &ChatCall, parts: Vec<ContentPart>, stop: StopReason) -> Valu
         ..ChatResponse::default()
     };
     let whole: Value = serde_json::from_slice(&write_response(&answer, &stamp_of(call))).unwrap();
-    let (mut writer, mut out) = (ResponsesStreamWriter::new(&stamp_of(call)), Vec::new());
+    let mut writer = ResponsesStreamWriter::new(&stamp_of(call));
+    let mut out = Vec::new();
     response_to_events(&answer).iter().for_each(|event| writer.write(event, &mut out));
     let last = events(&out).pop().unwrap();
     assert_eq!(last["response"], whole);
@@ -200,7 +203,8 @@ fn told_with(call: &ChatCall, parts: Vec<ContentPart>, stop: StopReason) -> Valu
 }
 
 fn call(arguments: &str, signature: Option<&str>) -> ContentPart {
-    let (arguments, signature) = (arguments.to_owned(), signature.map(str::to_owned));
+    let arguments = arguments.to_owned();
+    let signature = signature.map(str::to_owned);
     ContentPart::ToolCall(ToolCall {
         id: "c".to_owned(),
         name: "f".to_owned(),

@@ -46,7 +46,8 @@ impl ResponsesStreamWriter {
     /// Creates a writer for one stream.
     #[must_use]
     pub fn new(stamp: &ResponseDefaults) -> Self {
-        let (response, sequence) = (ResponseObject::new(stamp), EventSequencer::default());
+        let response = ResponseObject::new(stamp);
+        let sequence = EventSequencer::default();
         Self {
             response,
             sequence,
@@ -154,7 +155,8 @@ impl ResponsesStreamWriter {
 
     /// Starts an item and returns its index.
     fn add(&mut self, item: OutputItem, out: &mut Vec<u8>) -> usize {
-        let (index, before) = (self.response.items.len(), out.len());
+        let index = self.response.items.len();
+        let before = out.len();
         self.sequence.item("added", index, &item, out);
         self.retained_bytes = self
             .retained_bytes
@@ -204,7 +206,8 @@ impl ResponsesStreamWriter {
 /// The events that end a failed stream whose response object is unknown. Some clients act only on `response.failed`.
 #[must_use]
 pub fn error_event(code: Code, message: &str) -> Bytes {
-    let (mut sequence, mut out) = (EventSequencer::default(), Vec::new());
+    let mut sequence = EventSequencer::default();
+    let mut out = Vec::new();
     sequence.error(code, message, &mut out);
     let error = json!({"code": client_code(code), "message": message});
     let response = json!({"object": "response", "status": "failed", "error": error, "output": []});

@@ -9,8 +9,9 @@ const COUNT: &str = r#"{"choices":[],"usage":{"prompt_tokens":9,"completion_toke
 
 /// Returns what the client receives of a stream that ends cleanly, and the final meter.
 fn follow(stream: &str, hide_usage: bool) -> (String, ChatChunkMeter) {
-    let (mut meter, mut splitter, mut out) =
-        (ChatChunkMeter::new(hide_usage), SseSplitter::new(1 << 20), Vec::new());
+    let mut meter = ChatChunkMeter::new(hide_usage);
+    let mut splitter = SseSplitter::new(1 << 20);
+    let mut out = Vec::new();
     let read = Bytes::copy_from_slice(stream.as_bytes());
     splitter.push(&read, |event| meter.inspect(event), |bytes| out.extend(bytes)).unwrap();
     if meter.fault().is_none() {

@@ -61,7 +61,8 @@ proptest! {
         for api in ClientApi::ALL {
             let target = target(api, is_strict).with(&traits.join(" "));
             let body = Bytes::from(request(api, &steps, sampling).to_string());
-            let (edited, converted) = (edited(api, &body, &target), converted(api, &body, &target));
+            let edited = edited(api, &body, &target);
+            let converted = converted(api, &body, &target);
             prop_assert_eq!(normalized(edited), normalized(converted), "{:?}", api);
         }
     }
@@ -126,7 +127,9 @@ fn normalized(call: ChatCall) -> ChatCall {
 }
 
 fn request(api: ClientApi, steps: &[Step], [temperature, top_p]: [f64; 2]) -> Value {
-    let (history, stops, user) = (messages(api, steps), ["a", "b"], "u".repeat(30));
+    let history = messages(api, steps);
+    let stops = ["a", "b"];
+    let user = "u".repeat(30);
     let schema = json!({"type": "object"});
     match api {
         ClientApi::Openai => json!({

@@ -28,7 +28,8 @@ fn over_twenty_turns_the_previous_request_is_the_prefix_of_the_next() {
     for target in plain.into_iter().chain(others).chain(marking.map(|target| target.with("auto_cache=true")))
     {
         for client in ClientApi::ALL {
-            let (mut agent, mut previous) = (Agent::new(client), String::new());
+            let mut agent = Agent::new(client);
+            let mut previous = String::new();
             for step in 0..=20 {
                 let sent = target.receive(client, &agent.body).text;
                 let shared =
@@ -200,7 +201,8 @@ fn schemas_and_arguments_keep_their_key_order() {
             let places = |name: &str| {
                 sent.match_indices(&format!("\"{name}\":")).map(|(at, _)| at).collect::<Vec<_>>()
             };
-            let (path, lines) = (places("path"), places("lines"));
+            let path = places("path");
+            let lines = places("lines");
             assert!(path.len() == 2 && path[0] < lines[0] && path[1] < lines[1], "{client:?}: {sent}");
         }
     }

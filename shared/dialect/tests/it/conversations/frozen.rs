@@ -172,8 +172,8 @@ fn override_fields(body: &[u8]) -> String {
 }
 
 fn tag(response: &[u8]) -> String {
-    let (target, response) =
-        (Target::claude().with("signature_family=other"), Bytes::copy_from_slice(response));
+    let target = Target::claude().with("signature_family=other");
+    let response = Bytes::copy_from_slice(response);
     let mut tagger = PassthroughTagger::new(target.history(ClientApi::Anthropic)).unwrap();
     text(&tagger.tag_body(&response)) + &text(&tagger.tag_events(&response))
 }

@@ -35,7 +35,8 @@ fn edits_of_a_mutated_history_leave_json() {
     ] {
         assert!(is_object(sample.as_bytes()));
         fuzzing::check(&[sample], |input| {
-            let (body, history) = (Bytes::copy_from_slice(input), target.history(client));
+            let body = Bytes::copy_from_slice(input);
+            let history = target.history(client);
             let edited = [
                 Some(patch(&body.clone().into(), history, &mut client.losses()).into_body()),
                 Some(separate_issuers(&body.clone().into(), history, true, &mut client.losses()).into_body()),

@@ -8,7 +8,8 @@ const PNG: &str = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAAB";
 
 /// The request that `target` gets on a route with several families.
 fn sent(target: &Target, client: ClientApi, body: &Value) -> Value {
-    let (target, mut losses) = (target.history(client), client.losses());
+    let target = target.history(client);
+    let mut losses = client.losses();
     let body = separate_issuers(&body.to_string().into(), target, true, &mut losses);
     serde_json::from_slice(dialect::history::patch(&body, target, &mut losses).body()).unwrap()
 }
@@ -19,7 +20,8 @@ fn tagger(target: &Target, client: ClientApi) -> PassthroughTagger {
 
 #[test]
 fn two_families_of_the_messages_api_get_only_their_own_signatures() {
-    let (client, other) = (ClientApi::Anthropic, Target::new(Dialect::Anthropic, "signature_family=glm"));
+    let client = ClientApi::Anthropic;
+    let other = Target::new(Dialect::Anthropic, "signature_family=glm");
     assert!(PassthroughTagger::new(Target::claude().history(client)).is_none());
     let thought = |signature: &str| json!({"type": "thinking", "thinking": "hm", "signature": signature});
     let text = json!({"type": "text", "text": "so"});
@@ -60,7 +62,8 @@ fn a_streamed_signature_is_tagged_once() {
 
 #[test]
 fn a_responses_model_of_another_vendor_gets_its_own_reasoning_and_not_openais() {
-    let (client, other) = (ClientApi::Responses, Target::new(Dialect::Responses, "signature_family=grok"));
+    let client = ClientApi::Responses;
+    let other = Target::new(Dialect::Responses, "signature_family=grok");
     let thought = |content: &str| json!({"type": "reasoning", "id": "rs_1", "encrypted_content": content});
     let events = |content: &str| {
         let output = json!([thought(content), {"type": "compaction", "encrypted_content": "K"}]);
@@ -132,7 +135,8 @@ fn families_of_chat_completions_get_only_their_own_signatures() {
         "family=gpt-5 signature_family=openai",
     ]
     .map(|traits| Target::new(Dialect::Openai, traits));
-    let (unknown, result) = (Target::new(Dialect::Openai, ""), json!({"role": "tool", "tool_call_id": "a"}));
+    let unknown = Target::new(Dialect::Openai, "");
+    let result = json!({"role": "tool", "tool_call_id": "a"});
     assert!(PassthroughTagger::new(unknown.history(client)).is_none());
     let bare = |call: Value| json!({"role": "assistant", "content": "so", "tool_calls": [call]});
     let placeholder = json!({"google": {"thought_signature": "skip_thought_signature_validator"}});
@@ -158,7 +162,8 @@ fn families_of_chat_completions_get_only_their_own_signatures() {
 
 #[test]
 fn an_untagged_chat_signature_belongs_to_the_family_that_its_format_names() {
-    let (client, claude) = (ClientApi::Openai, Target::new(Dialect::Openai, CLAUDE));
+    let client = ClientApi::Openai;
+    let claude = Target::new(Dialect::Openai, CLAUDE);
     let answer = |format: &str, signature: &str| {
         let detail = json!({"type": "reasoning.text", "signature": signature, "format": format});
         json!({"role": "assistant", "content": "so", "reasoning_details": [detail]})
@@ -176,7 +181,8 @@ fn an_untagged_chat_signature_belongs_to_the_family_that_its_format_names() {
 
 #[test]
 fn two_families_of_geminis_api_get_only_their_own_signatures() {
-    let (client, other) = (ClientApi::Gemini, Target::new(Dialect::Gemini, "signature_family=glm"));
+    let client = ClientApi::Gemini;
+    let other = Target::new(Dialect::Gemini, "signature_family=glm");
     assert!(PassthroughTagger::new(Target::gemini().history(client)).is_none());
     let unsigned = json!({"role": "model", "parts": [{"functionCall": {"name": "f"}}]});
     let signed = |signature: &str| json!({"role": "model", "parts": [{"functionCall": {"name": "f"}, "thoughtSignature": signature}]});
@@ -203,7 +209,9 @@ fn a_chat_call_is_followed_by_a_result() {
         json!({"role": "assistant", "tool_calls": calls})
     };
     let result = |id: &str, text: &str| json!({"role": "tool", "tool_call_id": id, "content": text});
-    let (user, a, b) = (json!({"role": "user", "content": "go"}), result("a", "x"), result("b", "x"));
+    let user = json!({"role": "user", "content": "go"});
+    let a = result("a", "x");
+    let b = result("b", "x");
     let no_a = result("a", "No result.");
     for (given, expected) in [
         (json!([called(&["a", "b"]), b, user]), json!([called(&["a", "b"]), no_a, b, user])),
@@ -224,11 +232,13 @@ fn a_chat_call_is_followed_by_a_result() {
 #[test]
 fn a_messages_call_is_followed_by_a_result() {
     let uses = ["a", "b"].map(|id| json!({"type": "tool_use", "id": id}));
-    let (called, text) =
-        (json!({"role": "assistant", "content": uses}), json!({"type": "text", "text": "go"}));
+    let called = json!({"role": "assistant", "content": uses});
+    let text = json!({"type": "text", "text": "go"});
     let result = |id: &str, text: &str| json!({"type": "tool_result", "tool_use_id": id, "content": text});
-    let (a, b, no_a, no_b) =
-        (result("a", "x"), result("b", "x"), result("a", "No result."), result("b", "No result."));
+    let a = result("a", "x");
+    let b = result("b", "x");
+    let no_a = result("a", "No result.");
+    let no_b = result("b", "No result.");
     let user = |content: Value| json!({"role": "user", "content": content});
     for (given, expected) in [
         (json!([called, user(json!("go"))]), json!([no_a, no_b, text])),
@@ -248,7 +258,8 @@ fn a_gemini_call_is_followed_by_a_result_in_its_order() {
     let call = |id: &str| json!({"role": "model", "parts": [{"functionCall": {"id": id, "name": "f"}}]});
     let result = |id: &str, text: &str| json!({"functionResponse": {"id": id, "name": "f", "response": {"output": text}}});
     let user = |parts: Value| json!({"role": "user", "parts": parts});
-    let (go, no_a) = (user(json!([{"text": "go"}])), result("a", "No result."));
+    let go = user(json!([{"text": "go"}]));
+    let no_a = result("a", "No result.");
     let target = Target::new(Dialect::Gemini, "");
     for (given, expected) in [
         (json!([call("a"), go]), json!([call("a"), user(json!([no_a])), go])),
@@ -276,8 +287,10 @@ fn a_responses_call_gets_an_output_unless_it_may_have_one_elsewhere() {
         |items: &Value| sent(&Target::gpt(), ClientApi::Responses, &json!({"input": items}))["input"].take();
     let call = |kind: &str, id: &str| json!({"type": kind, "call_id": id});
     let output = |kind: &str, id: &str, text: &str| json!({"type": format!("{kind}_output"), "call_id": id, "output": text});
-    let (a, b) = (call("custom_tool_call", "a"), call("function_call", "b"));
-    let (no_a, done) = (output("custom_tool_call", "a", "No result."), output("function_call", "b", "x"));
+    let a = call("custom_tool_call", "a");
+    let b = call("function_call", "b");
+    let no_a = output("custom_tool_call", "a", "No result.");
+    let done = output("function_call", "b", "x");
     assert_eq!(input(&json!([a, b, done])), json!([a, b, no_a, done]));
     for kept in [
         json!([a, {"type": "item_reference", "id": "ctco_1"}]),

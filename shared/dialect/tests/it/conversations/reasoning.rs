@@ -107,7 +107,8 @@ fn a_passthrough_call_loses_only_the_bytes_that_its_target_would_reject() {
         r#"{"type": "thinking", "thinking": "", "signature": "of-call:c2ln"}, {"type": "text", "text": "\n"}, "#,
         "f:0",
     );
-    let (target, mut losses) = (Target::claude(), ClientApi::Anthropic.losses());
+    let target = Target::claude();
+    let mut losses = ClientApi::Anthropic.losses();
     let sent =
         dialect::history::patch(&given.into(), target.history(ClientApi::Anthropic), &mut losses).into_body();
     assert_eq!(str::from_utf8(&sent).unwrap(), body("", "", "", "esc-f-3a0"));
@@ -189,7 +190,8 @@ fn a_tool_call_id_stays_short_if_the_model_says_so_or_the_reasoning_is_too_long(
 
 #[test]
 fn a_stream_is_tagged_like_the_whole_response() {
-    let (source, media_type) = (MediaSource::Bytes(Bytes::from_static(b"png")), Some("image/png".into()));
+    let source = MediaSource::Bytes(Bytes::from_static(b"png"));
+    let media_type = Some("image/png".into());
     let picture =
         Media { kind: MediaKind::Image, source, media_type, name: None, detail: None, cache: false };
     for client in ClientApi::ALL {
@@ -198,8 +200,8 @@ fn a_stream_is_tagged_like_the_whole_response() {
             let last =
                 [ContentPart::EncryptedReasoning { data: "x".into() }, ContentPart::Media(picture.clone())];
             whole.choices[0].parts.extend(last);
-            let (mut tagger, mut streamed) =
-                (ResponseTagger::new(target.history(client)), ResponseAssembler::default());
+            let mut tagger = ResponseTagger::new(target.history(client));
+            let mut streamed = ResponseAssembler::default();
             for event in response_to_events(&whole) {
                 tagger.tag_event(event, |event| streamed.add(event.clone()).unwrap());
             }

@@ -27,7 +27,8 @@ impl UpstreamAttempt<'_> {
         let is_missing = meaning.map_or(status == 404, |meaning| meaning == ErrorMeaning::ModelMissing);
         if is_missing && self.call.wildcard_match.is_some() {
             // The caller chose the name. Another key or replica may still know it.
-            let (code, health) = (Code::ModelNotFound, HealthSignal::ModelMissing);
+            let code = Code::ModelNotFound;
+            let health = HealthSignal::ModelMissing;
             return FailureVerdict { code, health, elsewhere: Elsewhere::Yes };
         }
         let verdict = classify_status(status, meaning, wait)

@@ -31,7 +31,8 @@ pub(super) async fn issue(client: &TokenClient) -> Result<Issued, String> {
 
 /// Exchanges an OIDC token with `AssumeRoleWithWebIdentity`, which takes no signature.
 async fn web_identity(client: &TokenClient, file: &str) -> Result<Issued, String> {
-    let (host, environment) = (&client.host, client.host.environment());
+    let host = &client.host;
+    let environment = client.host.environment();
     let role = required(environment, "AWS_ROLE_ARN", WEB_IDENTITY_FILE)?;
     let token = read_file(client, WEB_IDENTITY_FILE, file).await?;
     let params = [
@@ -61,7 +62,8 @@ fn sts_url(environment: &Environment) -> String {
 
 /// The credentials of an ECS task role or of EKS Pod Identity.
 async fn container(client: &TokenClient, url: &str) -> Result<Issued, String> {
-    let (host, environment) = (&client.host, client.host.environment());
+    let host = &client.host;
+    let environment = client.host.environment();
     let authorization = match environment.get(CONTAINER_TOKEN_FILE) {
         Some(file) => Some(read_file(client, CONTAINER_TOKEN_FILE, file).await?),
         None => environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(str::to_owned),
@@ -76,7 +78,8 @@ async fn container(client: &TokenClient, url: &str) -> Result<Issued, String> {
 
 /// The credentials of an EC2 instance's role, by version 2 of the instance metadata service.
 async fn instance_role(client: &TokenClient) -> Result<Issued, String> {
-    let (host, environment) = (&client.host, client.host.environment());
+    let host = &client.host;
+    let environment = client.host.environment();
     let mode = environment.get("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE").unwrap_or_default();
     let default =
         if mode.eq_ignore_ascii_case("ipv6") { "http://[fd00:ec2::254]" } else { "http://169.254.169.254" };

@@ -36,7 +36,8 @@ async fn workload_identity(client: &TokenClient, scope: &str, file: &str) -> Res
 
 /// Asks the endpoint of App Service and Container Apps if it is set, otherwise the instance metadata service.
 async fn managed_identity(client: &TokenClient, scope: &str) -> Result<Issued, String> {
-    let (host, environment) = (&client.host, client.host.environment());
+    let host = &client.host;
+    let environment = client.host.environment();
     let mut params = vec![("resource", scope.strip_suffix("/.default").unwrap_or(scope))];
     params.extend(environment.get(CLIENT_ID).map(|id| ("client_id", id)));
     let query = oauth2::form(&params);

@@ -25,7 +25,8 @@ enum IdleConnection {
 
 impl FetchPool {
     pub(super) fn take(&self, host: &Host, origin: &Origin) -> Option<UpstreamConnection> {
-        let (now, mut idle) = (host.now(), self.0.lock());
+        let now = host.now();
+        let mut idle = self.0.lock();
         loop {
             let newest = idle.iter().rposition(|(server, _connection)| server == origin)?;
             let usable = match idle.remove(newest).1 {

@@ -115,7 +115,8 @@ impl<'a> MaskedText<'a> {
 
     /// Offsets must not decrease.
     fn is_in_string(&mut self, offset: usize) -> bool {
-        let (bytes, (mut at, mut is_inside)) = (self.text.as_bytes(), self.cursor);
+        let bytes = self.text.as_bytes();
+        let (mut at, mut is_inside) = self.cursor;
         while let Some(found) = bytes.get(at..offset).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
             let is_quote = bytes.get(at + found) == Some(&b'"');
             is_inside ^= is_quote;

@@ -5,7 +5,8 @@ use super::*;
 /// Returns the events inspected in `reads`, and the bytes forwarded.
 fn split(reads: &[&[u8]]) -> (Vec<Vec<u8>>, Vec<u8>, Bytes) {
     let mut splitter = SseSplitter::new(1 << 20);
-    let (mut events, mut through) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut through = Vec::new();
     for read in reads {
         let keep = |event: &[u8]| {
             events.push(event.to_vec());

@@ -53,7 +53,8 @@ fn a_pool_of_patient_workers_is_never_shed() {
 
 #[test]
 fn lasting_overload_is_refused_after_the_target_delay() {
-    let (mut queue, mut last) = (WeightedFairQueue::new(LIMITS), Vec::new());
+    let mut queue = WeightedFairQueue::new(LIMITS);
+    let mut last = Vec::new();
     for ms in (0..=6_000).step_by(100) {
         last = queue.shed(&request(0, ms), at(ms));
         assert!(ms > 4_000 || last.is_empty(), "shed at {ms} ms");
@@ -65,7 +66,8 @@ fn lasting_overload_is_refused_after_the_target_delay() {
 #[test]
 fn calls_that_may_wait_longer_are_shed_later_unless_clients_give_up() {
     for (clients_give_up, expected) in [(false, 12_000..13_000), (true, 5_000..7_000)] {
-        let (mut queue, mut ids) = (WeightedFairQueue::new(LIMITS), Vec::new());
+        let mut queue = WeightedFairQueue::new(LIMITS);
+        let mut ids = Vec::new();
         let first_shed = (0..20_000).step_by(200).find(|ms| {
             if clients_give_up && *ms >= 5_000 {
                 queue.remove(ids.remove(0));
@@ -136,7 +138,8 @@ fn run_refusing(mut calls: Vec<(u64, u64)>) -> (Vec<(u64, u64)>, Vec<u64>) {
     calls.sort_unstable_by(|one, other| other.cmp(one));
     let mut queue =
         WeightedFairQueue::<u64>::new(QueueLimits { total: 10_000, per_tenant: 10_000, ..LIMITS });
-    let (mut served, mut refused) = (Vec::new(), Vec::new());
+    let mut served = Vec::new();
+    let mut refused = Vec::new();
     for ms in (0..60_000).step_by(10) {
         while let Some((_sent, tenant)) = calls.pop_if(|call| call.0 <= ms) {
             let arrival = QueueRequest { until: at(ms + 60_000), ..request(tenant, ms) };
@@ -167,7 +170,8 @@ impl Setup {
     /// Takes the time and tenant of each call, and returns those of each answer.
     fn run(&self, mut calls: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
         calls.sort_unstable_by(|one, other| other.cmp(one));
-        let (mut queue, mut answered) = (WeightedFairQueue::new(LIMITS), Vec::new());
+        let mut queue = WeightedFairQueue::new(LIMITS);
+        let mut answered = Vec::new();
         let mut running: Vec<(u64, (u64, u64))> = Vec::new();
         let mut deadlines = std::collections::VecDeque::new();
         for ms in (0..60_000).step_by(10) {

@@ -64,10 +64,12 @@ impl Catalog {
     /// The wildcard of the same provider that knows `model` by its full or short name. Its budgets pay for the model.
     #[must_use]
     pub fn wildcard_of(&self, model: &Model) -> Option<&Model> {
-        let (name, upstream) = (model.name.as_str(), model.upstream_name());
+        let name = model.name.as_str();
+        let upstream = model.upstream_name();
         let provider = model.provider.as_ref()?;
         let ranked = self.models.values().filter_map(|pattern| {
-            let (prefix, facts) = (pattern.name.wildcard_prefix()?, pattern.stored_facts()?);
+            let prefix = pattern.name.wildcard_prefix()?;
+            let facts = pattern.stored_facts()?;
             let is_full = name.strip_prefix(prefix) == Some(pattern.matched_part(upstream)?);
             let is_known = pattern.provider.as_ref() == Some(provider)
                 && upstream != ANY_NAME

@@ -133,7 +133,8 @@ impl RouteRules {
         fn children<'a>(prefix: &str, rules: &'a [Rule]) -> Vec<(String, &'a Rule)> {
             rules.iter().enumerate().rev().map(|(at, rule)| (format!("{prefix}rules[{at}]"), rule)).collect()
         }
-        let (mut found, mut pending) = (Vec::new(), children("", &self.rules));
+        let mut found = Vec::new();
+        let mut pending = children("", &self.rules);
         while let Some((path, rule)) = pending.pop() {
             pending.extend(children(&format!("{path}."), &rule.rules));
             found.push((path, rule));

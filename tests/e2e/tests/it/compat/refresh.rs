@@ -19,7 +19,8 @@ pub(super) fn certificate(root: &Path) {
         key: text(&root.join("pki/ca.key")),
     };
     let key = pki::public_key(&text(&root.join("credentials/edge-eu/node.key"))).unwrap();
-    let (identity, now) = ("portolan://local/edge/eu/edge-eu".parse().unwrap(), Host::real().wall());
+    let identity = "portolan://local/edge/eu/edge-eu".parse().unwrap();
+    let now = Host::real().wall();
     let certificate = pki::certify(&authority, &identity, &key, now, now.plus(Duration::from_secs(86_400)));
     rewrite(&root.join("credentials/edge-eu/node.pem"), &certificate.unwrap());
 }
@@ -105,7 +106,8 @@ fn record_file(record: &StoreRecord) -> Vec<u8> {
 
 /// Reads and removes the files of a directory.
 async fn take_files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let (host, mut files) = (Host::real(), Vec::new());
+    let host = Host::real();
+    let mut files = Vec::new();
     for name in host.disk().list(dir).await.unwrap() {
         let path = dir.join(name);
         let file = host.disk().read(&path).await.unwrap();

@@ -51,7 +51,8 @@ async fn open_data(level: u16) {
     let sealed = mesh::text(&data.join("credentials.sealed"));
 
     mesh.restart("edge-eu");
-    let (client, url) = (mesh.client(), mesh.url("eu"));
+    let client = mesh.client();
+    let url = mesh.url("eu");
     let status = async |key| client.send(&url, get("/v1/models", key)).await.ok().map(|answer| answer.status);
     until("the saved configuration", async || status("sk-unknown").await.filter(|status| *status == 401))
         .await;
@@ -85,8 +86,10 @@ async fn open_data(level: u16) {
 async fn restore_backup(level: u16) {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     mesh.replace_data(&frozen(level, "backup.tar.gz"));
-    let (backup, config) = (mesh.dir().join("mesh/portolan.backup"), &mesh.node("central-eu").config);
-    let (backup, config) = (backup.to_str().unwrap(), config.to_str().unwrap());
+    let backup = mesh.dir().join("mesh/portolan.backup");
+    let config = &mesh.node("central-eu").config;
+    let backup = backup.to_str().unwrap();
+    let config = config.to_str().unwrap();
 
     let restored = mesh.portolan(&["restore", backup, "--config", config, "--keep-tokens"]);
     assert!(restored.status.success(), "{restored:?}");
@@ -123,8 +126,10 @@ fn assert_catalog(mesh: &Mesh, level: u16) {
 
 /// The log extends the released checkpoint, which also covers the records that are replayed from the Raft log.
 fn assert_audit_log(mesh: &Mesh, level: u16) {
-    let (export, checkpoint) = (mesh.dir().join("audit.jsonl"), frozen(level, "checkpoint.json"));
-    let (file, checkpoint) = (export.to_str().unwrap(), checkpoint.to_str().unwrap());
+    let export = mesh.dir().join("audit.jsonl");
+    let checkpoint = frozen(level, "checkpoint.json");
+    let file = export.to_str().unwrap();
+    let checkpoint = checkpoint.to_str().unwrap();
     mesh.operate(&["audit", "export", file]).unwrap();
     let verified = mesh.portolan(&["audit", "verify", file, "--checkpoint", checkpoint]);
     assert!(verified.status.success(), "{verified:?}");

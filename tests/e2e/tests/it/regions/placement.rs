@@ -29,7 +29,8 @@ async fn served_until(mesh: &Mesh, wanted: &[&str]) {
             let answer = send(mesh, region, "", false).await.unwrap();
             assert_eq!(answer.status, 200, "{answer:?}");
         }
-        let (now, mut all) = (shown(mesh, "placement status", |_| true).await, Vec::new());
+        let now = shown(mesh, "placement status", |_| true).await;
+        let mut all = Vec::new();
         for (region, fleet) in now["fleets"].as_object()? {
             all.extend(
                 fleet["replicas"]
@@ -117,7 +118,8 @@ async fn a_webhook_moves_and_swaps_a_model_and_stops_nothing_that_has_a_call() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long; `.ci/full slow` runs it"]
 async fn commands_keep_a_critical_model_in_two_regions_by_themselves_and_their_failure_is_told() {
-    let (mut mesh, model) = (start(), MockModel::start("it").await);
+    let mut mesh = start();
+    let model = MockModel::start("it").await;
     let log = mesh.dir().join("commands");
     let command = |verb| {
         format!(
@@ -184,7 +186,8 @@ impl MockKubernetes {
                 self.pods.truncate(wanted);
                 while self.pods.len() < wanted {
                     self.made += 1;
-                    let (name, ip) = (format!("pod-{}", self.made), format!("127.0.7.{}", self.made));
+                    let name = format!("pod-{}", self.made);
+                    let ip = format!("127.0.7.{}", self.made);
                     let model = MockModel::start_at(&format!("{ip}:{}", self.port), &name).await;
                     self.pods.push((json!({"metadata": {"name": name}, "status": {"podIP": ip, "conditions": [{"type": "Ready", "status": "False"}]}}), model));
                 }
@@ -213,7 +216,8 @@ impl MockKubernetes {
 
 /// Gives `eu` a Kubernetes driver, whose pods listen on the port of `port_of`.
 async fn kubernetes(mesh: &mut Mesh, port_of: &MockModel) -> (Arc<Mutex<MockKubernetes>>, TestServer) {
-    let (port, token) = (port_of.server.address().port(), mesh.dir().join("token"));
+    let port = port_of.server.address().port();
+    let token = mesh.dir().join("token");
     let cluster = Arc::new(Mutex::new(MockKubernetes { port, made: 0, is_loading: false, pods: Vec::new() }));
     let served = Arc::clone(&cluster);
     let api = serve_json("127.0.0.1:0", move |head, body| {
@@ -239,7 +243,8 @@ async fn kubernetes(mesh: &mut Mesh, port_of: &MockModel) -> (Arc<Mutex<MockKube
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for drains and for the periodic check of pods"]
 async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replaced() {
-    let (mut mesh, reserved) = (start(), MockModel::start("").await);
+    let mut mesh = start();
+    let reserved = MockModel::start("").await;
     let (cluster, _api) = kubernetes(&mut mesh, &reserved).await;
     let pods = async |wanted: &[&str]| {
         until(&format!("{wanted:?}"), async || {
@@ -282,7 +287,8 @@ async fn a_drained_pod_that_kubernetes_keeps_is_adopted_and_a_lost_pod_is_replac
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long; `.ci/full slow` runs it"]
 async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
-    let (mut mesh, reserved) = (start(), MockModel::start("").await);
+    let mut mesh = start();
+    let reserved = MockModel::start("").await;
     let (cluster, _api) = kubernetes(&mut mesh, &reserved).await;
     drivers(&mesh, 1).await;
     profile(&mesh, "version: v1").await;
@@ -300,7 +306,8 @@ async fn a_deployment_grows_and_loses_the_very_pod_that_was_drained() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long; `.ci/full slow` runs it"]
 async fn a_start_that_does_not_end_stops_nothing_dies_with_its_edge_and_can_be_called_off() {
-    let (mut mesh, model) = (start(), MockModel::start("it").await);
+    let mut mesh = start();
+    let model = MockModel::start("it").await;
     let pids = mesh.dir().join("pids");
     for (region, start) in [
         ("eu", "true".to_owned()),

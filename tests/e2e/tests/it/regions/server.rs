@@ -52,11 +52,14 @@ impl MockModel {
     }
 
     pub(crate) async fn start_at(at: &str, name: &str) -> Self {
-        let ((mood, moods), heard, name) =
-            (watch::channel(ModelBehaviour::Well), Arc::<Lock<Vec<_>>>::default(), name.to_owned());
+        let (mood, moods) = watch::channel(ModelBehaviour::Well);
+        let heard = Arc::<Lock<Vec<_>>>::default();
+        let name = name.to_owned();
         let log = Arc::clone(&heard);
         let server = serve_json(at, move |head, body| {
-            let (mut moods, said, text) = (moods.clone(), json!({"role": "assistant", "content": name}), body["messages"][0]["content"].clone());
+            let mut moods = moods.clone();
+            let said = json!({"role": "assistant", "content": name});
+            let text = body["messages"][0]["content"].clone();
             log.lock().push(text.clone());
             async move {
                 let mood = moods.wait_for(|mood| *mood != ModelBehaviour::Holding || text != "wait").await.map_or(ModelBehaviour::Failing, |mood| *mood);

@@ -183,7 +183,8 @@ fn each_step_of_a_rollout_and_of_a_registration_has_one_record() {
 
 #[test]
 fn a_membership_entry_has_its_record_from_level_2_on() {
-    let (before, joint) = ([(1, true, true), (2, false, false)], [(1, true, false), (2, false, true)]);
+    let before = [(1, true, true), (2, false, false)];
+    let joint = [(1, true, false), (2, false, true)];
     assert_eq!(Log::new().state.apply_membership(Revision(1), &members(&before), &members(&joint)), []);
     let mut recorded = RecordedLog::new();
     assert_eq!(recorded.change_members(&before, &before), []);
@@ -199,7 +200,8 @@ fn a_membership_entry_has_its_record_from_level_2_on() {
 
 #[test]
 fn an_early_expiry_has_one_record() {
-    let (mut log, trim) = (at_level_2(), Command::Audit(Only(Box::new(AuditCommand::Trim(1)))));
+    let mut log = at_level_2();
+    let trim = Command::Audit(Only(Box::new(AuditCommand::Trim(1))));
     let [record] = &records(&log.apply(trim.clone()))[..] else { panic!() };
     assert_eq!((record.action.as_str(), log.state.audit().expired()), ("audit.trim", 1));
     assert_eq!(log.apply(trim).records, []);

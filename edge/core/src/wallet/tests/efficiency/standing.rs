@@ -108,7 +108,8 @@ fn idle_standing_credit_is_bounded_costs_no_work_and_is_not_charged_by_a_crash()
     world.call(0, CALL);
     world.run(6_000);
     assert_eq!(world.ledger.check()[0].outstanding, Amount(3_999 / 20));
-    let (wallet, events) = (&world.edges[0].wallet, world.number);
+    let wallet = &world.edges[0].wallet;
+    let events = world.number;
     assert_eq!(wallet.active_accounts(), 0);
     assert!(matches!(wallet.journal_snapshot()[1], JournalRecord::Mark(mark) if mark.ceiling == Amount(1)));
     world.run(MINUTE);

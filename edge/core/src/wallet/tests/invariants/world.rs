@@ -543,7 +543,9 @@ impl World {
     fn lose(&mut self, at: usize) {
         self.decisions += 1;
         let kind = DecisionKind::Lost { edge: self.nodes[at].name.clone(), incarnation: None, refund: false };
-        let (id, by, reason) = (self.decisions.to_string(), "ops".to_owned(), "it burnt".to_owned());
+        let id = self.decisions.to_string();
+        let by = "ops".to_owned();
+        let reason = "it burnt".to_owned();
         let decision = ledger::Decision { id, by, reason, kind };
         if self.ledger.decide(WallMs::from_millis(self.wall), &decision).is_ok() {
             self.nodes[at].welcomed = false;

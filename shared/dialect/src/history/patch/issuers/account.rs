@@ -63,7 +63,8 @@ impl AccountTag {
     /// An upstream's request with every value as it was issued; `None` if it has no tag.
     #[must_use]
     pub fn remove_all(request: &Bytes) -> Option<Bytes> {
-        let (mut edits, mut tags) = (Edits::default(), find_tags(request).peekable());
+        let mut edits = Edits::default();
+        let mut tags = find_tags(request).peekable();
         tags.peek()?;
         tags.for_each(|(at, _tag)| edits.splice(at, ""));
         Some(edits.apply_or_clone(request))
@@ -75,7 +76,8 @@ impl AccountTag {
         for value in
             MEMBERS.into_iter().flat_map(|name| request.values_of(name)).filter(|value| value.is_string())
         {
-            let (text, start) = (value.between_quotes().as_bytes(), value.span().start + 1);
+            let text = value.between_quotes().as_bytes();
+            let start = value.span().start + 1;
             // A signature has no quotes, and text that has some may merely cite a tag.
             let text = text.get(..memchr::memchr(b'"', text).unwrap_or(text.len())).unwrap_or_default();
             let found = finder.get_or_insert_with(|| memmem::Finder::new(PREFIX)).find_iter(text);
@@ -153,7 +155,8 @@ pub fn has_compaction(request: &IndexedJson) -> bool {
 
 /// The tags in the [`MEMBERS`] of a JSON text. Those that a prompt only quotes are skipped.
 fn find_tags(json: &[u8]) -> impl Iterator<Item = (Range<usize>, AccountTag)> {
-    let (mut scanned, mut is_in_member) = (0, false);
+    let mut scanned = 0;
+    let mut is_in_member = false;
     memmem::find_iter(json, PREFIX).filter_map(move |at| {
         if let Some(quote) = memchr::memrchr(b'"', json.get(scanned..at)?) {
             let name = last_member_name(json.get(..scanned + quote)?);
@@ -181,7 +184,8 @@ mod tests {
     const TAGGED: &str = "ptlnAcct00c0ffeeQUJD";
 
     fn assert_round_trip(text: String, tag: fn(AccountTag, &Bytes) -> Bytes) {
-        let (expected, original) = (text.replace("QUJD", TAGGED), Bytes::from(text));
+        let expected = text.replace("QUJD", TAGGED);
+        let original = Bytes::from(text);
         let tagged = tag(TAG, &original);
         assert_eq!(tagged, expected);
         assert_eq!(AccountTag::latest(&tagged), Some(TAG));

@@ -123,7 +123,8 @@ fn tool_call(mut item: ObjectReader<'_>, losses: &mut LossReport) -> Result<Tool
         function.finish(losses);
         (name, arguments)
     };
-    let (signature, cache) = (reasoning::take_signature(&mut item), take_cache_mark(&mut item, losses)?);
+    let signature = reasoning::take_signature(&mut item);
+    let cache = take_cache_mark(&mut item, losses)?;
     item.finish(losses);
     Ok(ToolCall { id, name, arguments, signature, cache })
 }

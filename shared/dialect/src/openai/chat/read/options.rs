@@ -102,7 +102,8 @@ pub(crate) fn restrict_tools(names: Vec<String>, mode: ToolChoice, call: &mut Ch
 }
 
 pub(super) fn limits(body: &mut ObjectReader<'_>, call: &mut ChatCall) -> Result<(), ConversionError> {
-    let (old, new) = (body.count("max_tokens")?, body.count("max_completion_tokens")?);
+    let old = body.count("max_tokens")?;
+    let new = body.count("max_completion_tokens")?;
     if old.is_some() && new.is_some() && old != new {
         return Err(ConversionError::new(
             "max_tokens",

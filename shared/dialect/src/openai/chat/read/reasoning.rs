@@ -45,7 +45,8 @@ fn read_object(
     mut fields: ObjectReader<'_>,
     losses: &mut LossReport,
 ) -> Result<Option<ReasoningConfig>, ConversionError> {
-    let (kind, enabled) = (fields.text("type")?, fields.flag("enabled")?);
+    let kind = fields.text("type")?;
+    let enabled = fields.flag("enabled")?;
     let is_on = kind.map(|kind| kind != "disabled").or(enabled);
     let budgets = [fields.count("budget_tokens")?, fields.count("max_tokens")?];
     let effort = fields.string("effort")?.map(|word| thinking(&fields.path("effort"), &word)).transpose()?;

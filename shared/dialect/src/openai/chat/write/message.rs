@@ -19,7 +19,8 @@ pub(super) fn messages<'a>(
     extensions: ChatExtensions,
     losses: &mut LossReport,
 ) -> Result<Vec<Json<'a>>, ConversionError> {
-    let (mut messages, marks) = (Vec::with_capacity(turns.len() + 1), extensions.cache_marks);
+    let mut messages = Vec::with_capacity(turns.len() + 1);
+    let marks = extensions.cache_marks;
     if !system.is_empty() {
         messages.push(object! {"role": "system", "content": content(system, marks, losses)?});
     }
@@ -137,7 +138,9 @@ fn assistant<'a>(
     extensions: ChatExtensions,
     losses: &mut LossReport,
 ) -> Result<Json<'a>, ConversionError> {
-    let (mut content_parts, mut calls, mut refusals) = (Vec::new(), Vec::new(), String::new());
+    let mut content_parts = Vec::new();
+    let mut calls = Vec::new();
+    let mut refusals = String::new();
     let mut message = Object::new();
     message.insert("role", "assistant".into());
     for (index, part) in turn.parts.iter().enumerate() {

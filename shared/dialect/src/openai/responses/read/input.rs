@@ -119,7 +119,8 @@ impl InputReader<'_> {
 
     fn reasoning(&mut self, item: &mut ObjectReader<'_>) -> Result<(), ConversionError> {
         let text = self.reasoning_text(item)?;
-        let (mut signature, mut encrypted) = (None, None);
+        let mut signature = None;
+        let mut encrypted = None;
         if let Some(content) = item.string("encrypted_content")? {
             match content.split_once(':') {
                 Some((SIGNATURE_TAG, rest)) => signature = Some(rest.to_owned()),

@@ -75,7 +75,8 @@ impl ToolReader {
         losses: &mut LossReport,
     ) -> Result<(), ConversionError> {
         group.take("type");
-        let (namespace, first) = (group.require_string("name")?, self.functions.len());
+        let namespace = group.require_string("name")?;
+        let first = self.functions.len();
         if namespace.len() > MAX_NAMESPACE_BYTES {
             let hint = format!("is longer than {MAX_NAMESPACE_BYTES} bytes; shorten it");
             return Err(ConversionError::new(group.path("name"), hint));
@@ -221,7 +222,8 @@ impl ToolReader {
         }
         choice.take("type");
         let mode = mode(&choice.path("mode"), &choice.require_string("mode")?)?;
-        let (allowed, mut names) = (choice.items("tools")?, Vec::new());
+        let allowed = choice.items("tools")?;
+        let mut names = Vec::new();
         if allowed.remaining().is_empty() {
             return Err(ConversionError::new(
                 choice.path("tools"),

@@ -71,7 +71,8 @@ impl ResponsesEventReader {
 
 /// Parses a non-streaming response.
 pub(crate) fn read_body(body: &[u8]) -> Result<ChatResponse, BadResponseError> {
-    let (response, mut builder) = (values::parse(body)?, EventBuilder::default());
+    let response = values::parse(body)?;
+    let mut builder = EventBuilder::default();
     read::read_response(&response, &mut builder)?;
     let mut assembler = ResponseAssembler::default();
     for event in builder.events {
@@ -122,7 +123,8 @@ pub(crate) fn stream_to_response(stream: &[u8]) -> Result<Bytes, BadResponseErro
 /// Writes a valid response as a stream, with its items unchanged.
 pub(crate) fn response_to_stream(body: &[u8]) -> Option<Bytes> {
     let response = values::parse(body).ok()?;
-    let (mut sequence, mut out) = (EventSequencer::default(), Vec::new());
+    let mut sequence = EventSequencer::default();
+    let mut out = Vec::new();
     let begun =
         merge_objects(response.clone(), json!({"status": "in_progress", "output": [], "usage": null}));
     sequence.event("response.created", json!({"response": begun}), &mut out);

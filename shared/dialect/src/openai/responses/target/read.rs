@@ -33,7 +33,8 @@ impl ResponsesStreamReader {
         event: &Json<'_>,
         builder: &mut EventBuilder,
     ) -> Result<(), StreamReadError> {
-        let (key, delta) = (key(event), event.text("delta"));
+        let key = key(event);
+        let delta = event.text("delta");
         let item = &event.get("item").map(Json::to_value).unwrap_or_default();
         if event.text("type") == "response.output_item.done" {
             // A stream that ends before its usage still pays for the tools that ran.

@@ -148,7 +148,8 @@ fn a_shell_call_starts_complete_and_items_are_numbered_as_they_start() {
 
 #[test]
 fn hosted_tools_are_dropped_unless_the_choice_demands_one() {
-    let (search, function) = (json!({"type": "file_search"}), json!({"type": "function", "name": "f"}));
+    let search = json!({"type": "file_search"});
+    let function = json!({"type": "function", "name": "f"});
     let container = json!({"type": "shell", "environment": {"type": "container_auto"}});
     let tools = json!([search, function, container, {"type": "tool_search"}]);
     let (call, lost) = read(json!({"tools": tools, "tool_choice": "required"})).unwrap();
@@ -189,7 +190,8 @@ fn names(call: &ChatCall) -> Vec<&str> {
 }
 
 fn called(name: &str, arguments: &str) -> ContentPart {
-    let (name, arguments) = (name.to_owned(), arguments.to_owned());
+    let name = name.to_owned();
+    let arguments = arguments.to_owned();
     ContentPart::ToolCall(ToolCall { id: "c".to_owned(), name, arguments, signature: None, cache: false })
 }
 
@@ -205,7 +207,8 @@ fn streamed(call: &ChatCall, functions: &[&str], fragments: &[(u32, &str)]) -> V
         part,
         delta: PartDelta::Arguments(text.to_owned()),
     });
-    let (mut writer, mut out) = (ResponsesStreamWriter::new(&stamp_of(call)), Vec::new());
+    let mut writer = ResponsesStreamWriter::new(&stamp_of(call));
+    let mut out = Vec::new();
     opens.chain(deltas).chain([ChatEvent::End]).for_each(|event| writer.write(&event, &mut out));
     events(&out)
 }

@@ -18,7 +18,8 @@ fn a_reasoning_item_returns_to_the_upstream_with_its_id_and_encrypted_content() 
         json!({"type": "response.output_item.done", "output_index": 1, "item": function}),
         json!({"type": "response.completed", "response": {"status": "completed"}}),
     ];
-    let (mut reader, mut events) = (crate::UpstreamStreamReader::new(API), Vec::new());
+    let mut reader = crate::UpstreamStreamReader::new(API);
+    let mut events = Vec::new();
     for event in stream {
         reader.read(None, event.to_string().as_bytes(), &mut events).unwrap();
     }

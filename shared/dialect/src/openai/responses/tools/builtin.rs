@@ -19,7 +19,8 @@ const PATCH_OPERATIONS: [&str; 3] = ["create_file", "update_file", "delete_file"
 
 /// The description and parameters of the function for `tool`.
 pub(in crate::openai::responses) fn function(kind: ToolKind, tool: &Value) -> (String, Value) {
-    let (string, integer) = (json!({"type": "string"}), json!({"type": "integer"}));
+    let string = json!({"type": "string"});
+    let integer = json!({"type": "integer"});
     let strings = json!({"type": "array", "items": string});
     let schema = |properties: Value, required: &[&str]| json!({"type": "object", "properties": properties, "required": required});
     match kind {

@@ -114,7 +114,8 @@ impl EventSequencer {
         if text.is_empty() {
             return;
         }
-        let ((name, more), number) = (text_event(item), self.0);
+        let (name, more) = text_event(item);
+        let number = self.0;
         self.0 = number.saturating_add(1);
         // Writing to a vector does not fail.
         drop(write!(
