@@ -5,7 +5,8 @@ source "$(dirname "${BASH_SOURCE[0]}")/../tests/lib.sh"
 cd "$repository" || exit
 # An exported RUSTFLAGS would replace the flags of .cargo/config.toml.
 unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS RUSTDOCFLAGS CARGO_BUILD_RUSTFLAGS
-export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
+# A first build is quicker without incremental compilation. Export CARGO_INCREMENTAL=1 to run the checks repeatedly.
+export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} PYTHONDONTWRITEBYTECODE=1
 cache=$HOME/.cache/portolan
 # Dependencies take many minutes to build, so they are kept for the next clone.
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
