@@ -19,7 +19,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import catalog
-from harness.cluster import Cluster, Node, Verdicts, request, wait_for
+from harness.checks import Verdicts, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
 
 SIZE = catalog.Size(models=3, tenants=3, keys=3)
@@ -179,9 +181,9 @@ def main() -> None:
     with Cluster(old) as mesh:
         # The only edge of a region is away during its upgrade, so the peer-only model has a provider behind it.
         models = [
-            catalog.model("everywhere", replicas=catalog.replicas(server.url, "eu", "us", "ap")),
-            catalog.model("only-us", replicas=catalog.replicas(server.url, "us"), provider="vendor"),
-            catalog.model("hosted", provider="vendor"),
+            catalog.priced_model("everywhere", replicas=catalog.replicas(server.url, "eu", "us", "ap")),
+            catalog.priced_model("only-us", replicas=catalog.replicas(server.url, "us"), provider="vendor"),
+            catalog.priced_model("hosted", provider="vendor"),
         ]
         vendor = {"name": "vendor", "base_url": server.url, "credential": "sk-made-up"}
         mesh.apply({"providers": [vendor], "models": models, **catalog.tenants(SIZE), **catalog.keys(SIZE, range(3))})

@@ -16,8 +16,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness.catalog import chat
-from harness.cluster import Cluster, Json, Node, request, wait_for
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.model_server import ModelServer
+from harness.web import Json
 
 ACME = "sk-compat-acme-00000000000000000000"
 CRASHED = "sk-compat-crashed-00000000000000000"

@@ -26,7 +26,10 @@ from record import ACME, CRASHED, anonymize, call, fill_snapshot, records, write
 from schema_coverage import unset_fields
 
 from harness.catalog import chat
-from harness.cluster import Cluster, Json, Node, request, wait_for
+from harness.checks import wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
+from harness.web import Json
 
 BEGINNING = datetime(2025, 6, 2, 10, tzinfo=UTC)
 MOCK = ("127.0.52.1", 18200)

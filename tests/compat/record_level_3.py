@@ -24,9 +24,12 @@ from record import ACME, CRASHED, call
 from record_level_2 import CHAT, SPEND, Mock, admin, write_archive
 
 from harness.catalog import chat
+from harness.checks import wait_for
 from harness.clickhouse import ClickHouse, post, wait_until_in_use
-from harness.cluster import Cluster, Json, Node, request, wait_for
+from harness.cluster import Cluster
+from harness.mesh import Node, request
 from harness.seaweedfs import SeaweedFS
+from harness.web import Json
 
 SOURCES = Path(__file__).with_name("level-3")
 MASKED = "sk-compat-masked-000000000000000000"

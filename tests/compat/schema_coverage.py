@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from harness.cluster import Json
+from harness.web import Json
 
 
 def unset_fields(schema: Json, document: Json) -> set[str]:

@@ -68,10 +68,6 @@ def priced_model(name: str, **more: object) -> Json:
     return {"name": name, "price": price, "context": 200_000, "output_cap": 64_000, **more}
 
 
-model = priced_model
-"""The name that upgrade.py still uses."""
-
-
 def replicas(url: str, *regions: str) -> list[Json]:
     """One replica at `url` in each region."""
     return [{"name": region, "region": region, "url": url} for region in regions]

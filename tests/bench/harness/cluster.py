@@ -7,12 +7,7 @@ import json
 import tomllib
 from pathlib import Path
 
-from .checks import Verdicts, wait_for
-from .mesh import Mesh, Node, request
-from .web import Json
-
-# upgrade.py and tests/compat still import these from here.
-__all__ = ["Cluster", "Json", "Node", "Verdicts", "request", "wait_for"]
+from .mesh import Mesh, Node
 
 
 class Cluster(Mesh):
