@@ -98,7 +98,7 @@ class Benchmark:
         for key in clients.quiet:
             seen, slowest = clients.statuses(key), max(one.took for one in clients.results if one.key == key)
             served = f"{name}: quiet tenant served" + (" on new connections" if key == RECONNECTING else "")
-            figure(served, 100 * seen[200] / seen.total(), "%", ">=", 100, f"{dict(seen)} in {slowest:.1f} s")
+            self.verdicts.check(served, set(seen) == {200}, f"{dict(seen)} in {slowest:.1f} s")
 
     def _cost(self, node: Node, clients: Clients, workers: int, key: int = FLOOD) -> tuple[float, float]:
         """Returns the answers a second that `workers` get, and the node's CPU seconds for each response."""

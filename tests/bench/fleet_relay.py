@@ -136,7 +136,7 @@ def main() -> None:
         verdicts.check("every stream is complete", outcomes["complete"] == streams, dict(outcomes))
         figure("open at the provider at once", counts[PEAK], "streams", ">=", streams)
         verdicts.check("the provider gets each once", counts[REQUESTS] == streams, counts[REQUESTS])
-        figure("open at one relay", files, "files", ">=", streams)
+        verdicts.check("one relay carries them", files >= streams, f"{files} open files")
         verdicts.finish()
 
 
