@@ -97,6 +97,8 @@ find_portolan() {
 create_work_directory() {
     work=$(mktemp -d)
     trap clean_up EXIT
+    # `timeout` sends its signal twice, and the second must not end the clean-up.
+    trap 'trap : TERM; exit 143' TERM
 }
 
 # Also makes it the current directory, and puts `portolan` on PATH without the user's own settings.

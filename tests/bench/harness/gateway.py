@@ -42,8 +42,8 @@ class Gateway(Mesh):
             PORTOLAN_DATA=str(self.data),
             PORTOLAN_LISTEN=self.url.removeprefix("http://"),
             PORTOLAN_CONSOLE_LISTEN="127.0.0.1:0",
-            **(variables or {}),
         )
+        self._environment.update(variables or {})
 
     def _start(self) -> None:
         node = Node("serve", "edge", 0, "", str(self.home / "serve.log"), self.url, REGION)
