@@ -123,3 +123,31 @@ impl LedgerAccount {
         self.totals.unsettled += u128::from(lease.unspent().0 - written_off.0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::account::Lease;
+
+    #[test]
+    fn dropping_a_lease_changes_neither_what_is_spent_nor_what_can_be_granted() {
+        for (lost, spent) in [(false, 30), (true, 100)] {
+            let holder = HolderId::new(&"a".parse().unwrap(), Incarnation(1));
+            let mut lease = Lease::default();
+            lease.granted = Amount(100);
+            lease.spent = Amount(30);
+            lease.receipts = Amount(10);
+            lease.lost = lost;
+            let mut account = LedgerAccount::default();
+            account.totals.granted = 100;
+            account.totals.receipts = 10;
+            account.holders.insert(holder.clone(), lease);
+            let expected = (Amount(spent), Amount(900));
+            assert_eq!((account.spent(), account.pool(1_000)), expected, "lost: {lost}");
+
+            account.drop_lease(&holder);
+            assert!(account.holders.is_empty());
+            assert_eq!((account.spent(), account.pool(1_000)), expected, "lost: {lost}");
+        }
+    }
+}

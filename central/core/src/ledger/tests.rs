@@ -24,6 +24,15 @@ fn credit_is_granted_once_however_often_the_ask_is_repeated() {
 }
 
 #[test]
+fn a_shortfall_is_not_granted_again_when_another_edge_reports() {
+    let mut ledger = ledger_with(1_000, Window::Total);
+    let waiting = CreditReportRow { shortfall: Amount(20), ..row(0, 0, 20) };
+    assert_eq!(ask(&mut ledger, "a", NOON, waiting).granted, Amount(20));
+    assert_eq!(ask(&mut ledger, "b", NOON, row(0, 0, 10)).granted, Amount(10));
+    assert_eq!(ask(&mut ledger, "a", NOON, row(0, 0, 20)).granted, Amount(20));
+}
+
+#[test]
 fn a_row_that_arrives_after_a_later_one_wants_nothing() {
     let mut ledger = ledger_with(1_000, Window::Total);
     ask(&mut ledger, "a", NOON, row(0, 0, 10));

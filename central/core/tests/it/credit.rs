@@ -49,3 +49,15 @@ fn a_plan_remarks_on_a_model_of_which_a_budget_holds_only_a_few_calls() {
     assert!(plan("limit: 0.50, when_short: queue").contains("cannot be held and are refused"));
     assert!(!plan("limit: 10").contains("max_tokens"));
 }
+
+#[test]
+fn a_models_warning_names_the_smallest_budget() {
+    let budgets: Vec<_> = [("a", 50), ("b", 5), ("c", 500)]
+        .map(|(name, limit)| {
+            format!("{{name: {name}, tenant: acme, unit: usd, window: day, limit: {limit}}}")
+        })
+        .into();
+    let text = format!("{MESH}budgets: [{}]\n", budgets.join(", "));
+    let plan = resolved(&Catalog::default(), &text, true).plan.to_string();
+    assert!(plan.contains("! under budget b, calls without max_tokens are held 5 at once"), "{plan}");
+}

@@ -272,3 +272,21 @@ impl LeaseAccount {
         self.pending.unwrap_or(self.durable)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn returning_credit_leaves_the_rest_published_unless_it_was_withdrawn() {
+        let durable =
+            AccountCheckpoint { granted: Amount(100), returned: Amount::ZERO, ceiling: Amount(100) };
+        let mut account = LeaseAccount { granted: Amount(100), durable, ..LeaseAccount::default() };
+        account.publish(Amount::ZERO);
+        account.return_credit(Amount(30));
+        assert_eq!(account.allowance.left(), Amount(70));
+        account.withdraw();
+        account.return_credit(Amount(30));
+        assert_eq!(account.allowance.left(), Amount::ZERO);
+    }
+}

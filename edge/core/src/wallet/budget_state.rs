@@ -495,3 +495,22 @@ impl BudgetState {
 const fn scaled(amount: Amount, tenths: u64) -> u64 {
     (amount.0 / 10).saturating_mul(tenths).saturating_add(amount.0 % 10 * tenths / 10)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scaling_by_tenths_rounds_down_and_saturates() {
+        assert_eq!(scaled(Amount(1_005), 6), 603);
+        assert_eq!(scaled(Amount(19), 16), 30);
+        assert_eq!(scaled(Amount(u64::MAX), 12), u64::MAX);
+    }
+
+    #[test]
+    fn an_account_without_credit_stays_only_if_it_is_no_end_users() {
+        let state = BudgetState::default();
+        assert!(state.is_reported(BudgetId(1)));
+        assert!(!state.is_reported(BudgetId(1).of_user(7)));
+    }
+}

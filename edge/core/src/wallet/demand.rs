@@ -299,4 +299,11 @@ mod tests {
         let end = demand.target(LATENCY, Amount(10_000), Amount(200), HORIZON).0;
         assert!((15..=35).contains(&end), "{end} is about 0.3 s of 100 a second");
     }
+
+    #[test]
+    fn the_headroom_is_half_a_second_of_holds_or_a_few_of_the_largest() {
+        let demand = BudgetDemand { holds: 1_000, largest: Amount(20), ..BudgetDemand::default() };
+        assert_eq!(demand.headroom(4), (Amount(500), Amount(250)));
+        assert_eq!(demand.headroom(40), (Amount(800), Amount(400)));
+    }
 }

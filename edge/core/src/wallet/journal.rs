@@ -130,3 +130,18 @@ impl RecoveredJournal {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unspent_credit_is_estimated_from_the_ceiling_before_the_last_raise() {
+        let mark = |ceiling| {
+            let checkpoint = AccountCheckpoint { granted: Amount(100), returned: Amount::ZERO, ceiling };
+            JournalRecord::Mark(AccountMark::new(Incarnation(1), (BudgetId(1), WindowId(0)), checkpoint))
+        };
+        let recovered = RecoveredJournal::read([mark(Amount(10)), mark(Amount(60))]);
+        assert_eq!(recovered.unspent(), [(BudgetId(1), Amount(90))].into());
+    }
+}

@@ -4,6 +4,7 @@ mod efficiency;
 mod expiry;
 mod invariants;
 pub(super) mod loom;
+mod replies;
 mod scale;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,8 @@ fn a_hold_settles_at_its_cost_and_the_rest_is_available_again() {
     let mut wallet = wallet();
     grant(&mut wallet, ONE, 100);
     let first = held(&mut wallet, &[(ONE, Amount(100))]);
+    let parts: Vec<_> = Wallet::parts(&first).iter().map(|part| (part.budget, part.amount)).collect();
+    assert_eq!(parts, [(ONE, Amount(100))]);
     let settled = wallet.settle(first, &[(ONE, Amount(30))]);
     assert_eq!(settled.charges[0].amount, Amount(30));
     let second = held(&mut wallet, &[(ONE, Amount(70))]);

@@ -136,3 +136,17 @@ impl BudgetQueue {
         Amount(u64::try_from(self.sum).unwrap_or(u64::MAX))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_calls_fill_the_room_first() {
+        let mut queue = BudgetQueue::default();
+        for (id, amount) in (0..).zip([50, 10, 20, 20]) {
+            queue.add(WaitId(id), Amount(amount));
+        }
+        assert_eq!([9, 30, 99, 100].map(|room| queue.fitting(Amount(room)).0), [0, 30, 50, 100]);
+    }
+}
