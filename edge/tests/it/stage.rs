@@ -62,8 +62,10 @@ impl TwoEdgeSetup {
         let (address, asked) = serve(&host).await;
         let budget =
             Budget { limit: Amount(limit), window: Window::Total, ..fixtures::budget("all", Unit::NanoUsd) };
+        // The test takes each request at the server for its own. On a slow machine, one would be a health check.
+        let serving = if model.contains("serving:") { "" } else { "serving: {probe: false}, " };
         let mut catalog = catalog(&format!(
-            "models: [{{name: m, {model}, replicas: [{{name: one, region: there, url: '{scheme}://{address}'}}]}}]"
+            "models: [{{name: m, {serving}{model}, replicas: [{{name: one, region: there, url: '{scheme}://{address}'}}]}}]"
         ));
         catalog.budgets.insert(budget.name.clone(), budget.clone());
         let mesh =
