@@ -92,11 +92,16 @@ pub(super) async fn intent_log(dir: &Path) {
 /// The metadata of a file or batch begins with a line of JSON, whose times are in seconds.
 fn stored_entry(entry: &[u8], by_ms: u64) -> Vec<u8> {
     let (line, rest) = entry.split_at(memchr::memchr(b'\n', entry).unwrap_or(entry.len()));
-    let mut json: serde_json::Value = serde_json::from_slice(line).unwrap();
-    for time in ["created_at", "kept_until"] {
-        json[time] = (json[time].as_u64().unwrap() + by_ms / 1_000).into();
+    let json: serde_json::Value = serde_json::from_slice(line).unwrap();
+    // The text is edited, because a `Value` would round the 128-bit ids of a batch's open requests.
+    let mut text = str::from_utf8(line).unwrap().to_owned();
+    for name in ["created_at", "kept_until"] {
+        let time = json[name].as_u64().unwrap();
+        let [old, new] = [time, time + by_ms / 1_000].map(|time| format!("\"{name}\":{time}"));
+        assert!(text.contains(&old), "{text}");
+        text = text.replacen(&old, &new, 1);
     }
-    [json.to_string().as_bytes(), rest].concat()
+    [text.as_bytes(), rest].concat()
 }
 
 fn record_file(record: &StoreRecord) -> Vec<u8> {
