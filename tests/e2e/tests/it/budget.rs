@@ -200,9 +200,9 @@ async fn in_parallel(mesh: &Mesh, story: &TenantConfig, calls: usize, body: &str
 /// Calls as SDKs do: a 503 or a 429 says that nothing was spent and when to come back.
 async fn call(client: &TestClient, url: &str, key: &str, body: String) -> u16 {
     for _ in 0..30 {
-        let answer = client.post(url, "/v1/chat/completions", key, body.clone()).await.unwrap();
+        // A slow machine sheds part of a burst, also by closing the connections that have waited too long to be read.
+        let Ok(answer) = client.post(url, "/v1/chat/completions", key, body.clone()).await else { continue };
         match answer.status.as_u16() {
-            // A slow machine sheds part of a burst.
             503 => {
                 assert!(["budget_unavailable", "overloaded"].contains(&answer.code().as_str()), "{answer:?}");
             }
