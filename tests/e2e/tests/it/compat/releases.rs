@@ -1,5 +1,7 @@
 //! Current nodes open the data directories and the backups of releases from 0.2 on, and report what those reported.
 
+use std::path::Path;
+
 use runtime::Host;
 use serde_json::Value;
 use tests::client::get;
@@ -36,18 +38,8 @@ async fn open_data(level: u16) {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     mesh.replace_data(&frozen(level, "data.tar.gz"));
     let data = mesh.dir().join("mesh/data/edge-eu");
-    let entries = expected["content"]["entries"].as_array_mut().unwrap();
-    let age_ms = Host::real().wall().as_millis() - entries[0]["at"].as_u64().unwrap();
-    for entry in entries {
-        entry["at"] = (entry["at"].as_u64().unwrap() + age_ms).into();
-    }
     refresh::certificate(&mesh.dir().join("mesh"));
-    refresh::responses(&data.join("responses"), age_ms).await;
-    refresh::content_log(&data.join("content"), age_ms).await;
-    refresh::intent_log(&data.join("intents")).await;
-    if level >= 3 {
-        refresh::files(&data.join("files"), age_ms).await;
-    }
+    refresh_edge_data(&data, level, &mut expected).await;
     let sealed = mesh::text(&data.join("credentials.sealed"));
 
     mesh.restart("edge-eu");
@@ -81,6 +73,21 @@ async fn open_data(level: u16) {
     assert_catalog(&mesh, level);
     assert_audit_log(&mesh, level);
     assert_reports(&mesh, &expected).await;
+}
+
+/// Makes an edge's data as young as if it were just written, and the `expected` content log with it.
+async fn refresh_edge_data(data: &Path, level: u16, expected: &mut Value) {
+    let entries = expected["content"]["entries"].as_array_mut().unwrap();
+    let age_ms = Host::real().wall().as_millis() - entries[0]["at"].as_u64().unwrap();
+    for entry in entries {
+        entry["at"] = (entry["at"].as_u64().unwrap() + age_ms).into();
+    }
+    refresh::responses(&data.join("responses"), age_ms).await;
+    refresh::content_log(&data.join("content"), age_ms).await;
+    refresh::intent_log(&data.join("intents")).await;
+    if level >= 3 {
+        refresh::files(&data.join("files"), age_ms).await;
+    }
 }
 
 async fn restore_backup(level: u16) {

@@ -1,5 +1,6 @@
 //! A current central node reads the usage that release 0.3 kept outside SQLite.
 
+use runtime::Host;
 use serde_json::json;
 use tests::client::TestClient;
 use tests::mesh::{self, Mesh};
@@ -18,12 +19,13 @@ async fn receipts_that_are_only_in_usage_pending_of_level_3_reach_the_store() {
     let mut mesh = Mesh::start(env!("CARGO_BIN_EXE_node"));
     mesh.replace_data(&frozen(3, "pending.tar.gz"));
     let file = mesh.dir().join("mesh/data/central-eu/usage.pending");
-    assert!(file.exists());
+    let host = Host::real();
+    assert!(host.disk().read(&file).await.is_ok());
 
     restart_central(&mut mesh);
 
     wait_for_receipts(&mesh, &read_json(3, "expected.json")["pending"]).await;
-    until("the removal of the file", async || (!file.exists()).then_some(())).await;
+    until("the removal of the file", async || host.disk().read(&file).await.err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
