@@ -230,7 +230,7 @@ impl Evidence {
         times * (facts.call_price + input * facts.input_price + output * facts.output_price)
     }
 
-    /// What the tokens cost at the dearest model.
+    /// The cost of the tokens at the most expensive model, in nano-dollars.
     #[must_use]
     pub fn dearest_cost(&self, tokens: (u64, u64)) -> u64 {
         let models = self.facts.dear.keys().chain(self.facts.listed.keys());

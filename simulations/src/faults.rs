@@ -243,8 +243,8 @@ impl Fault {
         }
     }
 
-    /// Its kind in the history, where the end of an edge is what it does to the process. A disk that hangs is a
-    /// kind of its own, because it loses nothing.
+    /// The fault's kind as the history records it. The end of an edge counts as a drain or a power loss. A disk that
+    /// hangs has its own kind, because it loses nothing.
     #[must_use]
     pub const fn effect(&self) -> &'static str {
         match self {

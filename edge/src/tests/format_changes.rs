@@ -1,4 +1,4 @@
-//! Which changes of a type a golden file allows.
+//! Tests that a golden file accepts compatible changes of a type and rejects the others.
 
 use base::{Only, Since};
 use serde::{Deserialize, Serialize};

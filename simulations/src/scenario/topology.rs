@@ -119,7 +119,7 @@ pub struct ModelSpec {
 }
 
 impl Default for ModelSpec {
-    /// What the manual adds to a model to charge for it: a price and an output cap.
+    /// A price and an output cap, the settings that the manual adds to charge for a model.
     fn default() -> Self {
         Self { input_price: 1, output_price: 2, context: None, output_cap: 4_096, rates_above_cost: None }
     }
@@ -193,7 +193,7 @@ pub struct ServerSpec {
     /// Requests that may wait for a slot. It answers 503 to more.
     #[serde(default = "default_queue")]
     pub queue: u16,
-    /// Its context window. It answers 400 if a prompt and its `max_tokens` exceed that. Absent: see
+    /// The server's context window, in tokens. A request that exceeds it gets 400. Absent: see
     /// [`Topology::context_of`].
     #[serde(default)]
     pub context: Option<u64>,

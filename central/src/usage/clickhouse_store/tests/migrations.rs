@@ -4,7 +4,7 @@ use super::super::row_binary::put_bytes;
 use super::*;
 use crate::usage::clickhouse::migrations::{Migration, MigrationAttempts};
 
-/// What `portolan usage store schema` of release 0.3 prints.
+/// The output of `portolan usage store schema` in release 0.3.
 const VERSION_1: &str = include_str!("version-1.sql");
 
 const UNMIGRATED: Schema = Schema { migrations: &[], ..schema::SCHEMA };

@@ -1,4 +1,4 @@
-//! What the wallet concludes from the content and the timing of central's replies.
+//! Tests of the wallet's handling of central's replies: late grants, overspent budgets and timeouts.
 
 use std::time::Duration;
 
