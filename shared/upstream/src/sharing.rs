@@ -4,11 +4,13 @@
 //! (`account`) and leases spare capacity by demand. A node admits calls from its lease without waiting, and otherwise
 //! asks (`share`). A coordinator stores nothing: its successor rebuilds the account from the nodes' reports.
 //!
-//! While the nodes are connected, calls in progress and spare capacity together never exceed the limit, and a call is
-//! refused only after all spare capacity has been recalled.
+//! While the coordinator answers, calls in progress and spare capacity together never exceed the limit, and a call is
+//! refused only after all spare capacity has been recalled. While it does not, a node has a small part of a limit that
+//! was far from full (`reserve`).
 
 mod account;
 mod members;
+mod reserve;
 mod share;
 #[cfg(test)]
 mod tests;
@@ -78,6 +80,8 @@ pub struct LimitSharing {
     /// Shares to report, and accounts to serve, at the next tick.
     changed_shares: LookupSet<LimitId>,
     changed_accounts: BTreeSet<LimitId>,
+    /// Shares with calls that may still wait for the coordinator.
+    asking_shares: BTreeSet<LimitId>,
     /// Where the sweeps of shares and of accounts continue.
     cursors: (usize, usize),
     /// The last number of a lease or a ticket.
@@ -94,6 +98,7 @@ impl LimitSharing {
             accounts: LookupMap::default(),
             changed_shares: LookupSet::default(),
             changed_accounts: BTreeSet::new(),
+            asking_shares: BTreeSet::new(),
             cursors: (0, 0),
             serial: 0,
             effects: VecDeque::new(),
@@ -134,6 +139,8 @@ impl LimitSharing {
         let ticket = self.serial;
         if let Some(decision) = self.update(claim, now, |share| share.ask(ticket, claim, now)) {
             self.effects.push_back(Effect::Decide(ticket, decision));
+        } else if !self.asking_shares.contains(&claim.id) {
+            self.asking_shares.insert(claim.id.clone());
         }
         ticket
     }
@@ -242,6 +249,15 @@ impl LimitSharing {
 
     /// Reports changed shares, backs up changed rates, and forgets idle limits.
     pub fn tick(&mut self, now: Mono) {
+        self.asking_shares.retain(|id| {
+            let Some(share) = self.shares.get_mut(id).filter(|share| share.has_waiters()) else {
+                return false;
+            };
+            if share.admit_overdue(self.members.count_of_role(id), now, &mut self.effects) {
+                self.changed_shares.insert(id.clone());
+            }
+            true
+        });
         for id in mem::take(&mut self.changed_shares) {
             self.effects.extend(self.shares.get_mut(&id).and_then(|share| share.report(&id, now)));
         }

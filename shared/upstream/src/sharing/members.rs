@@ -102,6 +102,12 @@ impl Members {
         !self.peers.keys().chain(&self.expected).any(|node| takes_part(id, node))
     }
 
+    /// The number of nodes of this node's role that share a limit, whether or not they are connected.
+    pub(super) fn count_of_role(&self, id: &LimitId) -> u64 {
+        let all = self.peers.keys().chain(self.missing()).chain([&self.me]);
+        all.filter(|node| node.is_central == self.me.is_central && takes_part(id, node)).count() as u64
+    }
+
     pub(super) fn coordinator(&self, id: &LimitId) -> &Member {
         choose(id, self.peers.keys().chain([&self.me])).unwrap_or(&self.me)
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base::{Mono, RateBucket};
 use wire::limits::{GrantTotals, LimitId, LimitMessage, Member, ShareGrant, ShareReport};
 
+use super::reserve::Reserve;
 use super::{Claim, Decision, Effect, LimitStatus, adjust, usage_as_part_of};
 
 /// A share that is unused for this long is returned.
@@ -37,6 +38,7 @@ pub(super) struct Share {
     /// Calls in progress at other nodes, as last told.
     elsewhere: u64,
     asks: VecDeque<Ask>,
+    reserve: Reserve,
     is_own: bool,
     is_reported: bool,
     is_scarce: bool,
@@ -54,7 +56,8 @@ pub(super) struct Share {
 /// A call that waits for the coordinator.
 #[derive(Debug)]
 struct Ask {
-    ticket: u64,
+    /// `None` once the call has been admitted from the reserve.
+    ticket: Option<u64>,
     amount: u64,
     can_queue: bool,
 }
@@ -71,6 +74,7 @@ impl Share {
             bucket: RateBucket::new(claim.limit, period.unwrap_or_default()),
             elsewhere: 0,
             asks: VecDeque::new(),
+            reserve: Reserve::default(),
             is_own: false,
             is_reported: false,
             is_scarce: false,
@@ -89,6 +93,7 @@ impl Share {
         (self.coordinator, self.is_own, self.lease) = (Some(coordinator.clone()), coordinator == me, lease);
         (self.is_reported, self.is_scarce, self.has_offer, self.is_urgent) = (false, false, false, true);
         (self.state.received, self.state.spare, self.state.used) = (GrantTotals::default(), 0, 0);
+        self.asks.retain(|ask| ask.ticket.is_some());
         self.state.asks = self.asks.iter().map(|ask| ask.amount).collect();
     }
 
@@ -120,10 +125,33 @@ impl Share {
         if self.asks.len() >= MAX_ASKS {
             return Some(Decision::Refused(self.period.map(|_period| now + REFUSAL_TTL)));
         }
-        self.asks.push_back(Ask { ticket, amount: claim.amount, can_queue: claim.can_queue });
+        self.asks.push_back(Ask { ticket: Some(ticket), amount: claim.amount, can_queue: claim.can_queue });
+        self.reserve.record_ask(now);
         self.state.asks.push(claim.amount);
         self.is_urgent = true;
         None
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        self.asks.back().is_some_and(|ask| ask.ticket.is_some())
+    }
+
+    /// Admits waiting calls from the reserve if the coordinator's answer is overdue. Returns whether there were any.
+    pub(super) fn admit_overdue(&mut self, nodes: u64, now: Mono, effects: &mut VecDeque<Effect>) -> bool {
+        self.reserve.open_if_overdue(self.state.limit, self.period.unwrap_or_default(), nodes, now);
+        let before = effects.len();
+        // The asks stay, because the coordinator answers them in order.
+        let mut asks = mem::take(&mut self.asks);
+        for ask in &mut asks {
+            let Some(ticket) = ask.ticket else { continue };
+            if !self.take_reserve(ask.amount, now) {
+                break;
+            }
+            ask.ticket = None;
+            effects.push_back(Effect::Decide(ticket, Decision::Admitted(self.record_use(ask.amount, now))));
+        }
+        self.asks = asks;
+        effects.len() > before
     }
 
     pub(super) fn settle(&mut self, taken: u64, actual: u64, refilled_at: Mono, now: Mono) {
@@ -172,9 +200,21 @@ impl Share {
         adjust(&mut self.bucket, state.used, now);
         for is_admitted in &grant.answers {
             let Some(ask) = self.asks.pop_front() else { break };
-            effects.push_back(Effect::Decide(ask.ticket, self.decide(&ask, *is_admitted, now)));
+            match ask.ticket {
+                Some(ticket) => {
+                    effects.push_back(Effect::Decide(ticket, self.decide(&ask, *is_admitted, now)))
+                }
+                None if *is_admitted => self.return_admission(ask.amount, now),
+                None => {}
+            }
         }
         self.elsewhere = grant.running.saturating_sub(self.state.running);
+        let is_half_free =
+            self.status(now).is_some_and(|status| status.remaining >= status.limit.div_ceil(2));
+        self.reserve = Reserve::after_answer(is_half_free && !self.is_scarce, now);
+        if self.has_waiters() {
+            self.reserve.record_ask(now);
+        }
     }
 
     /// A queue that leaves an offered slot unused needs no further offers.
@@ -251,21 +291,42 @@ impl Share {
         }
     }
 
+    /// Returns what the coordinator has granted to a call that the reserve admitted, and that is therefore counted twice.
+    fn return_admission(&mut self, amount: u64, now: Mono) {
+        match self.period {
+            Some(_) => self.use_rate(-signed(amount), now),
+            None => self.state.received.slots = self.state.received.slots.wrapping_add(amount),
+        }
+        self.is_urgent = true;
+    }
+
+    fn take_reserve(&mut self, amount: u64, now: Mono) -> bool {
+        match self.period {
+            Some(_) => self.reserve.take_rate(amount, now),
+            None => self.reserve.has_slots(self.state.running + amount.max(1), now),
+        }
+    }
+
     fn take_spare(&mut self, amount: u64, now: Mono) -> Option<Mono> {
         if self.coordinator.is_some() {
             if self.state.spare < amount.max(1) {
-                return None;
+                return self.take_reserve(amount, now).then(|| self.record_use(amount, now));
             }
             self.state.spare -= amount;
             if self.state.spare < self.low_water {
                 (self.low_water, self.is_urgent) = (0, true);
             }
         }
+        Some(self.record_use(amount, now))
+    }
+
+    /// Returns the time at which a rate has refilled the amount.
+    fn record_use(&mut self, amount: u64, now: Mono) -> Mono {
         match self.period {
             Some(_) => self.use_rate(signed(amount), now),
             None => self.state.running += amount,
         }
-        Some(self.bucket.full_at())
+        self.bucket.full_at()
     }
 
     fn use_rate(&mut self, amount: i64, now: Mono) {
@@ -278,6 +339,7 @@ impl Share {
         if claim.limit != self.state.limit {
             self.bucket = self.bucket.with_limit(claim.limit, now);
             (self.state.limit, self.state.spare, self.is_urgent) = (claim.limit, 0, true);
+            self.reserve = Reserve::default();
         }
         if now >= self.window_end {
             (self.demand, self.window_end) = ((0, self.demand.0), now + DEMAND_WINDOW);

@@ -98,6 +98,54 @@ fn the_first_node_to_miss_a_coordinator_waits_for_the_others() {
 }
 
 #[test]
+fn without_an_answer_a_node_uses_part_of_a_limit_that_is_far_from_full_and_each_call_counts_once() {
+    for kind in [LimitKind::Concurrency, LimitKind::TokensPerDay] {
+        let mut fleet = Fleet::new(3, kind, 60);
+        let node = (fleet.coordinator() + 1) % 3;
+        assert!(fleet.admits(node));
+        (0..5).for_each(|_call| fleet.call(node, false));
+        fleet.tick(TICK);
+        assert!(!fleet.waiting.is_empty());
+        fleet.tick(TICK);
+        fleet.call(node, false);
+        assert_eq!((fleet.running.len(), fleet.waiting.len()), (7, 0), "{kind:?}");
+        (0..20).for_each(|_call| fleet.call(node, false));
+        fleet.tick(TICK);
+        assert!((10..=11).contains(&fleet.running.len()), "{kind:?}: {}", fleet.running.len());
+        fleet.pass(TICK);
+        assert_eq!((0..60).filter(|call| fleet.admits(call % 3)).count(), 60 - 27, "{kind:?}");
+    }
+}
+
+#[test]
+fn without_an_answer_a_call_waits_if_the_limit_may_be_nearly_full() {
+    for (used, idle_s) in [(0, 0), (31, 0), (1, 20)] {
+        let mut fleet = Fleet::new(3, LimitKind::TokensPerDay, 60);
+        let node = (fleet.coordinator() + 1) % 3;
+        assert!((0..used).all(|_call| fleet.admits(node)));
+        fleet.pass(TICK);
+        fleet.pass(Duration::from_secs(idle_s));
+        fleet.call(node, false);
+        fleet.tick(TICK * 4);
+        assert_eq!(fleet.waiting.len(), 1, "{used} used, {idle_s} s ago");
+    }
+}
+
+#[test]
+fn a_node_whose_view_keeps_changing_does_not_stop_the_others() {
+    let mut fleet = Fleet::new(3, LimitKind::Concurrency, 200);
+    let coordinator = fleet.coordinator();
+    let unstable = member((coordinator + 1) % 3);
+    assert!(fleet.admits(coordinator));
+    for change in 0..20 {
+        fleet.nodes[coordinator].receive(&unstable, LimitMessage::View(vec![unstable.clone()]), fleet.now);
+        fleet.call(coordinator, false);
+        assert!(change < 2 || fleet.waiting.is_empty(), "change {change}");
+        fleet.pass(TICK);
+    }
+}
+
+#[test]
 fn a_call_larger_than_a_minoritys_part_is_not_multiplied_afterwards() {
     let minute = Duration::from_secs(60);
     let mut part = RateBucket::new(100, minute);
