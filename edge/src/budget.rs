@@ -232,9 +232,10 @@ impl Budgets {
         Ok(Hold::new(self.clone(), request, identity, held, waited))
     }
 
-    /// A budget's spent share in thousandths, its limit and its spend, as last reported by central.
+    /// A budget's spent share in thousandths, its limit and its spend, as far as this edge knows.
     pub(crate) fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
-        self.shared.fast.used(budget)
+        let fast = &self.shared.fast;
+        if fast.is_attached() { fast.used(budget) } else { self.shared.state.lock().wallet.used(budget) }
     }
 
     /// The capacity of an account, for a call whose hold did not fit.

@@ -319,6 +319,9 @@ impl Wallet {
                 .map_or(Amount::ZERO, |(_id, cost)| *cost);
             let amount = cost.min(part.amount);
             self.settle_part(held.incarnation, part, amount);
+            if let Some(state) = self.budgets.get_mut(&part.budget) {
+                state.record_cost(cost);
+            }
             let overrun = cost.saturating_sub(part.amount);
             let is_dropped = !charges.is_empty() && base::mutant!(SecondChargeDropped);
             if cost > Amount::ZERO && !is_dropped {

@@ -43,7 +43,7 @@ pub(super) const FIELDS: &[Field] = fields! {
     /// `strict` makes a request wait for credit, and rejects it once the budget is spent. `soft` serves it and leaves
     /// enforcement to `thresholds`. Default: `strict`.
     "mode": OneOf(&["strict", "soft"]);
-    /// Soft only: how much each edge may spend without credit while it has no session with central. Default: `0`.
+    /// Soft only: how much each edge may spend without credit while it has no session with central. 0 sets no limit. Default: `0`.
     "overdraft": DECIMAL;
     /// Actions at given shares of the limit. Not for rolling windows.
     "thresholds": List(&THRESHOLD);

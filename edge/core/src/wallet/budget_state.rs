@@ -59,6 +59,8 @@ pub(super) struct BudgetState {
     unacked: Option<u64>,
     /// Maximum cost of calls admitted without credit since central's last reply.
     uncovered: Amount,
+    /// The cost of the calls that have ended here since central's last reply.
+    spent_since_reply: Amount,
     /// Shutting down: the ceiling is no longer raised.
     stopping: bool,
     /// The first and last row numbers. An end user may have been evicted earlier; replies to rows before the first are
@@ -236,8 +238,8 @@ impl BudgetState {
         self.terms.as_ref().is_some_and(|terms| terms.overdraft.is_some())
     }
 
-    /// Whether a soft budget admits a call of `amount` without credit. During a session, thresholds on central's spend
-    /// decide elsewhere; without one, the overdraft is the limit.
+    /// Whether a soft budget admits a call of `amount` without credit. Thresholds decide elsewhere, and without a
+    /// session the overdraft is a further limit.
     pub(super) fn allows_overdraft(&self, amount: Amount, attached: bool) -> bool {
         let overdraft = self.terms.as_ref().and_then(|terms| terms.overdraft);
         overdraft.is_some_and(|most| attached || self.uncovered.saturating_add(amount) <= most)
@@ -246,6 +248,17 @@ impl BudgetState {
     /// Records a call of `amount` that was admitted without credit.
     pub(super) fn add_uncovered(&mut self, amount: Amount) {
         self.uncovered = self.uncovered.saturating_add(amount);
+    }
+
+    pub(super) fn record_cost(&mut self, cost: Amount) {
+        self.spent_since_reply = self.spent_since_reply.saturating_add(cost);
+    }
+
+    /// The limit of a soft budget, and the amount in central's last reply plus what this edge has spent since.
+    pub(super) fn soft_spending(&self) -> Option<(Amount, Amount)> {
+        let terms = self.terms.as_ref().filter(|_terms| self.is_soft())?;
+        let reported = self.balance.map_or(Amount::ZERO, |balance| balance.spent);
+        Some((terms.limit, reported.saturating_add(self.spent_since_reply)))
     }
 
     pub(super) fn status(&self) -> BudgetStatus {
@@ -390,6 +403,7 @@ impl BudgetState {
             return;
         }
         self.uncovered = Amount::ZERO;
+        self.spent_since_reply = Amount::ZERO;
         let open = row.state == WindowState::Open;
         if self.account(row.window).is_none() {
             self.add_window(row, open);

@@ -98,8 +98,13 @@ impl FastPath {
     #[must_use]
     pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
         let (limit, spent) = self.shard(budget)?.load().get(&budget)?.info.last_grant?;
-        let share = u128::from(spent.0) * 1_000 / u128::from(limit.0.max(1));
-        Some((u64::try_from(share).unwrap_or(u64::MAX), limit, spent))
+        Some((per_mille(spent, limit), limit, spent))
+    }
+
+    /// Whether a session with central is open.
+    #[must_use]
+    pub fn is_attached(&self) -> bool {
+        self.attached.load(Ordering::Relaxed)
     }
 
     /// Sets or removes an account's entry. Only the wallet calls this, so updates do not race.
@@ -121,8 +126,7 @@ impl FastPath {
     /// Whether an account can supply the next part of `held`. All parts must share one incarnation, whose spool takes
     /// the receipt.
     fn is_compatible(&self, info: &AccountInfo, held: &WalletHold) -> bool {
-        held.incarnation.is_none_or(|first| first == info.incarnation)
-            && (!info.soft || self.attached.load(Ordering::Relaxed))
+        held.incarnation.is_none_or(|first| first == info.incarnation) && (!info.soft || self.is_attached())
     }
 
     fn shard(&self, budget: BudgetId) -> Option<&ArcSwap<Shard>> {
@@ -146,6 +150,17 @@ impl Wallet {
     #[must_use]
     pub fn fast_path(&self) -> Arc<FastPath> {
         Arc::clone(&self.fast)
+    }
+
+    /// As [`FastPath::used`], but a soft budget includes what this edge has spent since. No credit bounds that, so its
+    /// thresholds must advance while central is away.
+    #[must_use]
+    pub fn used(&self, budget: BudgetId) -> Option<(u64, Amount, Amount)> {
+        let state = self.budgets.get(&budget).filter(|_state| budget.user() == 0)?;
+        match state.soft_spending() {
+            Some((limit, spent)) => Some((per_mille(spent, limit), limit, spent)),
+            None => self.fast.used(budget),
+        }
     }
 
     /// Requests a hold of all amounts or none: tries [`FastPath::take`], then the slow path. Never blocks. Zero amounts
@@ -188,4 +203,8 @@ impl Wallet {
             self.sync(part.budget);
         }
     }
+}
+
+fn per_mille(spent: Amount, limit: Amount) -> u64 {
+    u64::try_from(u128::from(spent.0) * 1_000 / u128::from(limit.0.max(1))).unwrap_or(u64::MAX)
 }

@@ -88,6 +88,7 @@ impl BudgetSettings {
             limit: budget.limit,
             overdraft: match budget.mode {
                 BudgetMode::Strict => None,
+                BudgetMode::Soft { overdraft: Amount::ZERO } => Some(Amount(u64::MAX)),
                 BudgetMode::Soft { overdraft } => Some(overdraft),
             },
             each_user: budget.is_per_user(),

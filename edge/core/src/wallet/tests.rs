@@ -229,6 +229,28 @@ fn a_soft_budget_pays_without_credit_and_counts_it_beside() {
 }
 
 #[test]
+fn without_central_a_soft_budget_keeps_serving_and_its_thresholds_advance() {
+    for reported in [None, Some(Amount(300))] {
+        let mut wallet = wallet();
+        wallet.install(&soft(Amount::ZERO));
+        if let Some(spent) = reported {
+            let hold = held(&mut wallet, &[(ONE, Amount(5))]);
+            drop(wallet.settle(hold, &[(ONE, Amount(5))]));
+            wallet.apply_grants(&grants(GrantRow { spent, ..row(ONE, 0) }), START);
+        }
+        wallet.detached();
+        wallet.tick(START);
+        for _call in 0..12 {
+            let decision = wallet.request_hold(&[(ONE, Amount(900))], START + super::UNREACHABLE_AFTER);
+            let HoldDecision::Granted(hold) = decision else { panic!("{decision:?}") };
+            assert_eq!(wallet.settle(hold, &[(ONE, Amount(100))]).charges[0].overrun, Amount(100));
+        }
+        let spent = reported.unwrap_or_default().0 + 1_200;
+        assert_eq!(wallet.used(ONE), Some((spent, Amount(1_000), Amount(spent))));
+    }
+}
+
+#[test]
 fn while_central_is_silent_a_soft_budget_is_overdrawn_only_so_far() {
     let mut wallet = wallet();
     wallet.install(&soft(Amount(10)));

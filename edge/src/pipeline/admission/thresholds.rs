@@ -1,5 +1,5 @@
 //! Budget thresholds: before a budget is exhausted, it can warn about calls, downgrade them or reject them. Spend is as
-//! last reported by central, up to a second old while the budget is in use.
+//! last reported by central, up to a second old while the budget is in use. Without central, a soft budget adds this edge's own.
 
 use std::collections::BTreeSet;
 

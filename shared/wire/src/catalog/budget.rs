@@ -104,7 +104,7 @@ pub enum BudgetMode {
     Strict,
     /// Calls proceed and are counted separately from the credit. [`Threshold`]s act on the amount spent.
     Soft {
-        /// The maximum that one edge's calls may need without credit while central is unreachable.
+        /// The maximum that one edge's calls may need without credit while central is unreachable. Zero sets none.
         overdraft: Amount,
     },
 }
