@@ -6,6 +6,7 @@ mod cluster;
 mod findings;
 mod issuers;
 mod machine;
+mod relays;
 mod replicas;
 mod storage;
 mod targets;
