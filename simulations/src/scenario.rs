@@ -136,6 +136,9 @@ pub struct Expectations {
     /// Every call of a sustained region gets the first byte of an answer within this. One that a node may have
     /// received before it fell silent has six seconds more.
     pub answered_within: Option<DurationRange>,
+    /// Every call of a sustained region ends within this, with or without an answer. For one that was in progress at the
+    /// first fault, the time counts from there.
+    pub ended_within: Option<DurationRange>,
     /// Whether no call may reach a model server twice.
     pub sent_once: bool,
     /// Codes that some call must be refused with.
@@ -166,6 +169,7 @@ impl Default for Expectations {
             recover_within: None,
             written_within: None,
             answered_within: None,
+            ended_within: None,
             sent_once: false,
             refused: Vec::new(),
             logged: Vec::new(),

@@ -1,8 +1,8 @@
 //! Load signals of other edges, and detection of silent edges and central nodes.
 //!
-//! Any packet counts as a heartbeat, so a lossy link is not mistaken for a dead one; load reports ensure four packets a
-//! second each way. An edge that receives nothing from another flags that in its load reports, which reveals a link
-//! that is cut in one direction.
+//! A node is *silent* while it acknowledges none of this edge's packets, which covers a link that is cut in either
+//! direction. Load reports ensure four packets a second, and one acknowledgement suffices, so a lossy link is not mistaken
+//! for a dead one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,10 +18,13 @@ use super::RegionSteering;
 
 /// Four load reports and their acknowledgements.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this long without a packet an edge flags the link; the peer believes it once the flag persists for
-/// [`ONE_WAY_CONFIRMATION`].
-const ONE_WAY_TIMEOUT: Duration = Duration::from_millis(700);
-const ONE_WAY_CONFIRMATION: Duration = Duration::from_millis(400);
+/// A node that is silent for this long is no alternative to another. Load reports flag that for edges of release 0.3 and
+/// earlier, which count any packet as a heartbeat.
+pub(super) const NEARLY_SILENT_AFTER: Duration = Duration::from_millis(700);
+/// A node that is silent for this long is not waited for. A link that was out for 2 s has recovered by then.
+pub(crate) const GONE_AFTER: Duration = Duration::from_millis(3_250);
+/// A longer gap between two checks means that this process was stalled.
+const MAX_CHECK_GAP: Duration = Duration::from_millis(400);
 /// Extra time for the link to a new edge to connect.
 const CONNECT_GRACE: Duration = Duration::from_secs(3);
 /// How long an edge's report of its calls in flight stays valid.
@@ -37,9 +40,8 @@ pub(crate) struct Neighbours {
 /// The last contact with one other node and the loads that it reported.
 #[derive(Debug, Default)]
 struct Neighbour {
-    packets: u64,
+    acknowledged: Option<u64>,
     last_seen: Mono,
-    deaf_since: Option<Mono>,
     /// Loads not yet passed to routers, with their arrival times.
     loads: BTreeMap<PoolId, (PoolLoadReport, Mono)>,
     /// Speeds not yet passed to routers.
@@ -48,18 +50,14 @@ struct Neighbour {
 }
 
 impl RegionSteering {
-    /// Whether most of the silence timeout has passed without a packet from a node.
+    /// Whether most of the silence timeout has passed without an acknowledgement from a node.
     pub(crate) fn is_nearly_silent(&self, node: &Name) -> bool {
         self.neighbours.lock().is_deaf_to(node, self.host.now())
     }
 
     /// How long the link to a node has not worked both ways, at least.
     pub(crate) fn silence(&self, node: &Name) -> Duration {
-        let now = self.host.now();
-        self.neighbours.lock().all.get(node).map_or(Duration::ZERO, |neighbour| {
-            let unheard = neighbour.deaf_since.map(|since| now.since(since) + ONE_WAY_TIMEOUT);
-            now.since(neighbour.last_seen).max(unheard.unwrap_or_default())
-        })
+        self.neighbours.lock().silence(node, self.host.now())
     }
 
     /// Receives a connection's load reports until it ends.
@@ -94,7 +92,6 @@ impl RegionSteering {
 
 impl Neighbour {
     fn apply_report(&mut self, report: LoadDatagram, is_sibling: bool, now: Mono) {
-        self.deaf_since = report.receives_nothing.then(|| self.deaf_since.unwrap_or(now));
         for signal in report.signals {
             match signal {
                 LoadSignal::Load(pool, load) => drop(self.loads.insert(pool, (load, now))),
@@ -117,7 +114,7 @@ impl Neighbours {
         now: Mono,
     ) -> BTreeSet<Name> {
         // If this process was stalled, it could neither receive nor send, so the gap proves nothing.
-        let was_stalled = now.since(std::mem::replace(&mut self.last_check, now)) > ONE_WAY_CONFIRMATION;
+        let was_stalled = now.since(std::mem::replace(&mut self.last_check, now)) > MAX_CHECK_GAP;
         self.all.retain(|name, _| edges.iter().any(|edge| edge.name == *name));
         let mut silent = BTreeSet::new();
         for edge in edges {
@@ -125,18 +122,16 @@ impl Neighbours {
                 .all
                 .entry(edge.name.clone())
                 .or_insert_with(|| Neighbour { last_seen: now + CONNECT_GRACE, ..Neighbour::default() });
-            match links.live(&edge.name).map(|link| link.received()) {
-                Some(packets) if packets != neighbour.packets || was_stalled => {
-                    (neighbour.packets, neighbour.last_seen) = (packets, now);
+            match links.live(&edge.name).map(|link| link.acknowledged()) {
+                Some(packet) if packet != neighbour.acknowledged || was_stalled => {
+                    neighbour.acknowledged = packet;
+                    neighbour.last_seen = now;
                 }
                 Some(_) => {}
                 None => links.prepare(edge),
             }
-            neighbour.deaf_since.take_if(|_| was_stalled);
             neighbour.in_flight.retain(|_, (.., at)| now < *at + IN_FLIGHT_TTL);
-            if now >= neighbour.last_seen + SILENCE_TIMEOUT
-                || neighbour.deaf_since.is_some_and(|since| now >= since + ONE_WAY_CONFIRMATION)
-            {
+            if now >= neighbour.last_seen + SILENCE_TIMEOUT {
                 silent.insert(edge.name.clone());
             }
         }
@@ -144,7 +139,11 @@ impl Neighbours {
     }
 
     pub(super) fn is_deaf_to(&self, edge: &Name, now: Mono) -> bool {
-        self.all.get(edge).is_some_and(|neighbour| now >= neighbour.last_seen + ONE_WAY_TIMEOUT)
+        self.silence(edge, now) >= NEARLY_SILENT_AFTER
+    }
+
+    fn silence(&self, node: &Name, now: Mono) -> Duration {
+        self.all.get(node).map_or(Duration::ZERO, |neighbour| now.since(neighbour.last_seen))
     }
 
     /// Takes the loads that an edge has reported since the last call, adding the time spent here to their age.

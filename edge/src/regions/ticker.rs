@@ -22,7 +22,7 @@ use wire::regions::{
 
 use super::conversations::MAX_ANNOUNCEMENTS;
 use super::reachability::LinkView;
-use super::{RegionSteering, siblings};
+use super::{RegionSteering, outage, siblings};
 use crate::config::Config;
 use crate::snapshot::SnapshotStore;
 
@@ -76,6 +76,7 @@ pub(crate) async fn start(edge: LocalEdge, regions: Arc<RegionSteering>, data: &
         rtts: BTreeMap::new(),
         speeds: RegionalSpeeds::default(),
         silent: SiteSet::NONE,
+        lost: BTreeSet::new(),
         subscriptions: BTreeMap::new(),
     };
     // Apply operators' orders from the saved plan before any call is served.
@@ -101,6 +102,8 @@ struct RegionTicker {
     speeds: RegionalSpeeds,
     /// Regions in which no edge is heard from.
     silent: SiteSet,
+    /// Regions that other nodes do not reach either.
+    lost: BTreeSet<RegionName>,
     subscriptions: BTreeMap<Name, AbortOnDrop<()>>,
 }
 
@@ -134,6 +137,7 @@ impl RegionTicker {
         let others: Vec<_> = nodes.iter().filter(|node| node.name != self.edge.node).collect();
         let silent = self.regions.neighbours.lock().find_silent(&others, &self.edge.mesh, now);
         self.update_silent_regions(&edges, &silent);
+        self.close_lost_regions(&others, &silent);
         self.apply_peer_loads(&silent, now);
         let own = sends_loads.then(|| self.send_load_reports(&edges, now));
         if sends_loads {
@@ -214,6 +218,21 @@ impl RegionTicker {
                 (true, false) => tracing::info!(%region, "a region is heard again"),
                 (_, _) => {}
             }
+        }
+    }
+
+    /// Ends the calls to each region that has vanished, so that they move or fail without further delay.
+    fn close_lost_regions(&mut self, nodes: &[&NodeAddr], silent: &BTreeSet<Name>) {
+        let before = std::mem::take(&mut self.lost);
+        if silent.is_empty() || !self.edge.host.formats().supports(Feature::Detours) {
+            return;
+        }
+        let detours = self.edge.view.detours.borrow().clone();
+        self.lost =
+            outage::lost_regions(nodes, &self.edge.region, |node| self.regions.silence(node), &detours);
+        for region in self.lost.difference(&before) {
+            tracing::info!(%region, "no node reaches a region; ending the requests in progress there");
+            self.edge.mesh.close_region(region);
         }
     }
 

@@ -46,9 +46,15 @@ impl ControllerFactory for LossTolerantCubicFactory {
             next_jump: now,
             peak_flight: (now, 0),
             growth_debt: 0,
+            largest_acked: None,
             mtu,
         })
     }
+}
+
+/// The number of the newest packet that the peer has acknowledged. quinn gives it only to the congestion controller.
+pub(crate) fn largest_acked(connection: &quinn::Connection) -> Option<u64> {
+    connection.congestion_state().into_any().downcast_ref::<LossTolerantCubic>()?.largest_acked
 }
 
 /// quinn's CUBIC, which is not told of random losses, and is replaced at a jump and after a retreat.
@@ -63,6 +69,7 @@ struct LossTolerantCubic {
     peak_flight: (Instant, u64),
     /// The bytes of bursts that must pass without a queue before the window grows again.
     growth_debt: u64,
+    largest_acked: Option<u64>,
     mtu: u16,
 }
 
@@ -141,7 +148,8 @@ impl Controller for LossTolerantCubic {
         }
     }
 
-    fn on_end_acks(&mut self, now: Instant, in_flight: u64, _app_limited: bool, _largest_acked: Option<u64>) {
+    fn on_end_acks(&mut self, now: Instant, in_flight: u64, _app_limited: bool, largest_acked: Option<u64>) {
+        self.largest_acked = largest_acked;
         if in_flight > self.peak_flight.1 {
             self.peak_flight = (now, in_flight);
         }

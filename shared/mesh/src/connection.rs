@@ -159,9 +159,14 @@ impl MeshConnection {
     }
 
     /// Number of UDP datagrams received, including acknowledgements. It stops increasing when the peer is silent.
-    #[must_use]
-    pub fn received(&self) -> u64 {
+    pub(crate) fn received(&self) -> u64 {
         self.shared.quinn.stats().udp_rx.datagrams
+    }
+
+    /// The number of the newest packet that the peer has acknowledged. It changes only while the link works both ways.
+    #[must_use]
+    pub fn acknowledged(&self) -> Option<u64> {
+        crate::congestion::largest_acked(&self.shared.quinn)
     }
 
     /// Sends a message that fits in one packet as an unreliable datagram (RFC 9221). It is silently dropped on a closed

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Backoff, Mono, Name, Role};
+use base::{Backoff, Mono, Name, RegionName, Role};
 use runtime::Lock;
 use tokio::sync::watch;
 use wire::control::NodeAddr;
@@ -211,6 +211,14 @@ impl PeerLinks {
                 }
             }
         }));
+    }
+
+    /// Closes all connections to the nodes of `region`, which ends their calls.
+    pub fn close_region(&self, region: &RegionName) {
+        let connections = self.shared.endpoint.directory().connections();
+        for connection in connections.iter().filter(|connection| connection.peer().region == *region) {
+            connection.close("the node's region is unreachable");
+        }
     }
 
     /// The pooled connection to a link's node, or a shared one that the node dialled.

@@ -47,6 +47,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
     late.chain(unseen.map(|code| format!("no call was refused with {code}")))
         .chain(logged)
         .chain(repeated(evidence))
+        .chain(overdue(evidence, struck))
         .chain(shares)
         .map(|what| violation("steered", None, what))
         .collect()
@@ -92,6 +93,14 @@ fn kept_for(evidence: &Evidence, call: &ObservedCall) -> Duration {
     if was_in_progress { MAX_SILENCE } else { Duration::ZERO }
 }
 
+fn overdue(evidence: &Evidence, struck: Mono) -> Option<String> {
+    let expect = &evidence.facts.expect;
+    let limit = expect.ended_within?.most;
+    let mut calls = evidence.history.ordinary_calls().filter(|call| expect.sustained.contains(&call.region));
+    let call = calls.find(|call| call.ended.is_some_and(|ended| ended > call.started.max(struck) + limit))?;
+    Some(format!("a call did not end within {limit:?}: {call:?}"))
+}
+
 fn repeated(evidence: &Evidence) -> Option<String> {
     let mut seen = BTreeSet::new();
     let call =
@@ -124,10 +133,11 @@ mod tests {
                 &share("us"),
                 "answered_within = '1ms'",
                 "logged = [{by = 'e', says = 'x', within = '1s'}]",
+                "ended_within = '1ms'",
                 "refused = ['x']"
             ]
             .map(&mut missed),
-            [1; 4]
+            [1; 5]
         );
     }
 }

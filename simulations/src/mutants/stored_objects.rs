@@ -92,11 +92,13 @@ async fn handover(drill: &mut Drill) -> StepResult {
     let id = drill.respond(first, None).await?;
     let path = format!("/v1/responses/{id}");
     drill.expect("retained", remote, (Method::GET, &path), 200).await?;
+    let away = format!("/v1/responses/{}", drill.respond(remote, None).await?);
     drill.cut(remote, &[first])?;
     drill.sleep(6).await;
     let before = drill.world.now();
     drill.expect("erased", first, (Method::DELETE, &path), 200).await?;
     drill.expect("erased", first, (Method::GET, &path), 404).await?;
+    drill.expect("retained", first, (Method::GET, &away), 502).await?;
     let waited = drill.world.now().since(before);
     drill.require(
         "refused",
@@ -105,6 +107,7 @@ async fn handover(drill: &mut Drill) -> StepResult {
     );
     drill.world.heal();
     drill.sleep(12).await;
+    drill.expect("retained", first, (Method::GET, &away), 200).await?;
     drill.expect("erased", remote, (Method::GET, &path), 404).await
 }
 

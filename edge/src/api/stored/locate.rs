@@ -21,7 +21,7 @@ use super::{batch, execute, files, store};
 use crate::api::EndpointRequest;
 use crate::ingress::{BodyEnd, ResponseBody};
 use crate::pipeline::services::Edge;
-use crate::pipeline::store::peers::GONE_AFTER;
+use crate::regions::GONE_AFTER;
 use crate::rejection::Rejection;
 
 /// The time until another edge starts its response, and the longest wait for an object that is being moved.
@@ -157,11 +157,10 @@ async fn find(
             replies.push(async move { (other, ask(edge, other, read, patience).await) });
         }
         while let Some((other, reply)) = replies.next().await {
-            let is_gone = other.name != creator && peers.is_silent(&other.name, GONE_AFTER);
             match reply {
                 Ok(body) => return Ok((Some(other.clone()), body)),
                 Err(error) if error.code() == Code::Draining => failure = error,
-                Err(_) if is_gone || shares_bucket(edge, other) || failure.code() != Code::NotFound => {}
+                Err(_) if shares_bucket(edge, other) || failure.code() != Code::NotFound => {}
                 Err(error) => failure = error,
             }
         }

@@ -3,7 +3,8 @@
 //!
 //! - The original attempt.
 //! - Failover: if its node goes silent and the call has another working path, the attempt fails: at once if it was
-//!   sent into the silence, and otherwise after [`MAX_SILENCE`], because the upstream may be working on it.
+//!   sent into the silence, and otherwise after [`MAX_SILENCE`], because the upstream may be working on it. Without
+//!   another path, only an attempt that was sent into the silence fails, after [`LAST_PATH_SILENCE`].
 //! - A second copy in another region. It is sent after the router's hedge delay if the hedge budget allows. Otherwise
 //!   it is sent once the attempt is overdue, if another region is predicted to be faster and the retry budget allows.
 //!
@@ -28,6 +29,10 @@ use crate::regions::{InFlightGuard, PlannedAttempt};
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a call that a node may have received outlasts that node's silence, if it has another path.
 const MAX_SILENCE: Duration = Duration::from_secs(6);
+/// The silence after which a call that its node has not acknowledged fails, although it has no other path.
+const LAST_PATH_SILENCE: Duration = Duration::from_secs(2);
+/// Such a call waits at least this long, in which a node that has just returned is noticed.
+const LAST_PATH_MIN_WAIT: Duration = Duration::from_millis(500);
 /// A running node acknowledges a packet within this time: twice QUIC's maximum delay.
 const ACK_DELAY: Duration = Duration::from_millis(50);
 
@@ -67,7 +72,7 @@ impl Dispatcher {
         Ok(reply)
     }
 
-    /// Waits until the path is broken and the call has a working alternative. Returns the broken link.
+    /// Waits until the path is broken, and the call has a working alternative or should not wait longer. Returns the broken link.
     async fn wait_for_broken_path<'a>(&self, path: &'a UpstreamPath, route: &mut CallRoute) -> &'a NodeLink {
         let Some(link) = path.node() else { return pending().await };
         let sent = self.host.now();
@@ -86,9 +91,10 @@ impl Dispatcher {
             let is_same = |other: &Arc<NodeLink>| other.node == link.node && other.via == link.via;
             let now = self.host.now();
             detour_lost = (!links.routes(link.role).any(is_same)).then(|| detour_lost.unwrap_or(now));
+            let silence = self.regions.silence(link.first_hop());
+            let is_unacknowledged = silence >= now.since(sent) + ACK_DELAY;
             let is_broken = if silent.contains(link.first_hop()) {
-                self.regions.silence(link.first_hop()) >= MAX_SILENCE.min(now.since(sent) + ACK_DELAY)
-                    || base::mutant!(SuspectLinkAbandoned)
+                is_unacknowledged || silence >= MAX_SILENCE || base::mutant!(SuspectLinkAbandoned)
             } else {
                 detour_lost.is_some_and(|lost| now >= lost + MAX_SILENCE)
             };
@@ -98,6 +104,9 @@ impl Dispatcher {
             };
             if is_broken && route.next(&links.only(works), &self.regions).is_some() {
                 self.regions.metrics.record_move("evacuated");
+                return link;
+            }
+            if is_unacknowledged && silence >= LAST_PATH_SILENCE && now.since(sent) >= LAST_PATH_MIN_WAIT {
                 return link;
             }
             self.host.sleep(RECHECK_INTERVAL).await;

@@ -297,8 +297,8 @@ impl Expansion {
                         None => Some(json.clone()),
                     }
                 }
-                Some((_id, None)) if is_bare && lookup.missing() == LookupError::BucketUnavailable => {
-                    return Err(LookupError::BucketUnavailable.into());
+                Some((_id, None)) if is_bare && lookup.missing() != LookupError::NotFound => {
+                    return Err(lookup.missing().into());
                 }
                 // Conversion and passthrough drop and report the gateway's own reasoning, so later items keep their positions.
                 Some((id, None)) if id.starts_with("rs_gw") => Some(json.clone()),

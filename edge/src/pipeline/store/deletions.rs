@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{Name, TenantLru, WallMs};
+use base::{Name, TenantLru, TenantName, WallMs};
 use wire::responses::StoreRecord;
 use wire::stored::ObjectOwner;
 
@@ -55,10 +55,19 @@ impl Deletions {
     /// Whether a record was deleted. A server may give its id to a later response.
     pub(super) fn covers(&self, record: &StoreRecord) -> bool {
         let Some(id) = record.ids.first() else { return false };
-        let recent = self.recent.peek(&record.tenant, id).map(|(one, ())| one);
-        let found =
-            recent.or_else(|| self.unconfirmed.peek(&record.tenant, id).map(|((one, _edges), ())| one));
-        found.is_some_and(|one| record.belongs_to(&one.owner) && record.created < one.at)
+        self.find(&record.tenant, id)
+            .is_some_and(|one| record.belongs_to(&one.owner) && record.created < one.at)
+    }
+
+    /// Whether `owner` has deleted a response with this id.
+    pub(super) fn contains(&self, owner: &ObjectOwner, id: &str) -> bool {
+        self.find(&owner.tenant.name, id).is_some_and(|one| one.owner == *owner)
+    }
+
+    fn find(&self, tenant: &TenantName, id: &str) -> Option<&Deletion> {
+        let id = id.to_owned();
+        let recent = self.recent.peek(tenant, &id).map(|(one, ())| one);
+        recent.or_else(|| self.unconfirmed.peek(tenant, &id).map(|((one, _edges), ())| one))
     }
 
     /// The edges that have missed a deletion.

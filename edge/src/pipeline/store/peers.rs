@@ -13,9 +13,6 @@ use wire::control::NodeAddr;
 use crate::pipeline::context::NodeContext;
 use crate::regions::RegionSteering;
 
-/// An edge that has been silent for this long is not waited for, whether or not central still lists it.
-pub(crate) const GONE_AFTER: Duration = Duration::from_secs(4);
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

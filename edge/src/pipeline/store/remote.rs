@@ -20,8 +20,8 @@ use wire::stored::ObjectOwner;
 
 use super::bucket::records::BucketRecords;
 use super::lookup::LookupError;
-use super::peers::GONE_AFTER;
 use super::{ResponseStore, TICK, table};
+use crate::regions::GONE_AFTER;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -112,12 +112,12 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The reason why a record that no reply had may still exist. An edge that is gone is none.
+    /// The reason why a record that no reply had may still exist. An edge that has expired is not asked.
     pub(super) fn failure(&self) -> Option<LookupError> {
-        let matters = |edge: &NodeAddr| {
-            !self.covered.contains(&edge.region) && !self.store.peers.is_silent(&edge.name, GONE_AFTER)
-        };
-        self.failed.iter().find(|(edge, _error)| matters(edge)).map(|(_edge, error)| *error)
+        self.failed
+            .iter()
+            .find(|(edge, _error)| !self.covered.contains(&edge.region))
+            .map(|(_edge, error)| *error)
     }
 
     /// The edges that gave no complete reply.
