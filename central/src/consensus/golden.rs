@@ -13,7 +13,7 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use test_kit::golden::check;
+use test_kit::golden::{check, from_hex};
 use usage_store::{EntryReceipts, RevisionRange};
 use wire::codec;
 use wire::regions::{ClassId, Site};
@@ -152,7 +152,5 @@ fn reencode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn records(log: &'static str) -> impl Iterator<Item = (&'static str, Vec<u8>)> {
-    let byte = |hex: &str, at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    let lines = log.lines().map(|line| line.split_once(' ').unwrap());
-    lines.map(move |(kind, hex)| (kind, (0..hex.len()).step_by(2).map(|at| byte(hex, at)).collect()))
+    log.lines().map(|line| line.split_once(' ').unwrap()).map(|(kind, hex)| (kind, from_hex(hex)))
 }
