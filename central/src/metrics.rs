@@ -180,7 +180,7 @@ impl NodeMetrics {
     pub(crate) async fn watch(self: Arc<Self>, host: Host, sources: MetricSources, stop: StopToken) {
         let mut skipped = 0;
         while !stop.is_requested() {
-            self.sample(&sources);
+            self.sample(&host, &sources);
             skipped += 1;
             if skipped > sources.consensus.read(|state| state.catalog().budgets.len()) / BUDGETS_PER_SAMPLE {
                 self.sample_budgets(&sources.consensus).await;
@@ -213,7 +213,6 @@ impl NodeMetrics {
         self.handles.usage_bytes.set(signed(status.size.used));
         self.handles.usage_limit.set(signed(status.limit.unwrap_or_default()));
         self.handles.usage_refusing.set(i64::from(status.failing.is_some() || status.is_short_of_space));
-        self.handles.disk.set(status.disk);
         self.handles.usage_waiting.set(i64::try_from(usage.queued()).unwrap_or(i64::MAX));
         self.handles.usage_failing.set(i64::from(status.failing.is_some()));
         let written = status.written.saturating_sub(self.handles.usage_written.get());
@@ -228,9 +227,10 @@ impl NodeMetrics {
         handles.clickhouse_lost.inc_by(shipped.lost.saturating_sub(handles.clickhouse_lost.get()));
     }
 
-    fn sample(&self, sources: &MetricSources) {
+    fn sample(&self, host: &Host, sources: &MetricSources) {
         let MetricSources { consensus, sessions, links, usage, egress, shipped } = sources;
         self.sample_usage(usage, consensus);
+        self.handles.disk.set(usage.status().disk, host.oldest_write_age());
         self.sample_keys(egress);
         let exported = shipped.as_ref().map(|status| status.borrow().clone()).unwrap_or_default();
         self.sample_export(&exported.plus(usage.clickhouse_status(consensus)));

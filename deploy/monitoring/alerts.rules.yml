@@ -381,6 +381,13 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} will be full in {{ $value | printf "%.1f" }} days'
           runbook: docs/operate/monitoring.md#portolandiskfilling
+      - alert: PortolanDiskHanging
+        expr: portolan_disk_oldest_write_age_seconds >= 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} does not finish its writes'
+          runbook: docs/operate/monitoring.md#portolandiskhanging
       - alert: PortolanReceiptsLost
         expr: max(portolan_usage_lost_entries) > 0
         for: 5m

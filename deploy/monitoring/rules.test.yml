@@ -587,6 +587,18 @@ tests:
           - {labels: '{alertname="PortolanUsageStoreFailing", instance="c1"}', value: 1}
           - {labels: '{alertname="PortolanReceiptsLost"}', value: 1}
 
+  - name: a disk hangs, and another is slow once
+    interval: 1m
+    input_series:
+      - *alive
+      - {series: 'portolan_disk_oldest_write_age_seconds{instance="c1"}', values: 0x3 30+60x5}
+      - {series: 'portolan_disk_oldest_write_age_seconds{instance="e1"}', values: 0x5 3 0x3}
+    promql_expr_test:
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="PortolanDiskHanging", instance="c1"}', value: 1}
+
   - name: a guard and an MCP server fail
     interval: 1m
     input_series:

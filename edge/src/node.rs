@@ -146,6 +146,7 @@ impl BoundEdge {
         let (background, background_stop) = StopHandle::new();
         let host = self.host.clone();
         let lame_duck = self.config.lame_duck;
+        let _disk_probe = host.start_disk_probe(&self.config.data);
         let mut running = self.start(&drain, &background_stop).await?;
         tracing::info!(node = %running.edge.node.name, region = %running.edge.node.region, "the edge is serving");
         let ended = running.wait_for_stop(&stop).await;

@@ -59,6 +59,7 @@ mod settlement_matches_records;
 mod shadow_isolation;
 mod shared_rates;
 mod single_outcome;
+mod stalled_disk_readiness;
 mod standing_credit;
 mod steering_expectations;
 mod stream_continuation;
@@ -108,6 +109,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("crashed", crash_charge_bound::judge),
     ("funded", no_rejection_within_budget::judge),
     ("standing", standing_credit::judge),
+    ("withdrawn", stalled_disk_readiness::judge),
     ("upstream", no_retry_after_first_byte::judge),
     ("epochs", monotonic_epochs::judge),
     ("era", no_spurious_fencing::judge),

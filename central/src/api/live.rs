@@ -300,7 +300,7 @@ pub enum AttentionKind {
     UsageNotPublished,
     /// A replica's health check, metrics, adapter or DNS lookup fails. The subject is its region.
     Replica,
-    /// A central node's usage store takes no receipts, or receipts are lost. The subject is that node.
+    /// A disk hangs, a usage store takes no receipts, or receipts are lost. The subject is the central node that found it.
     Storage,
     /// An edge cannot use its region's bucket. The subject is the region.
     Bucket,

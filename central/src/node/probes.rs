@@ -20,7 +20,8 @@ pub(super) async fn serve(
     metrics: Arc<NodeMetrics>,
     stop: StopToken,
 ) {
-    let ready = move || std::future::ready(readiness(&sessions));
+    let node = host.clone();
+    let ready = move || std::future::ready(readiness(&node, &sessions));
     let router = Router::new()
         .route("/metrics", get(move |headers: HeaderMap| std::future::ready(exposition(&metrics, &headers))))
         .route("/healthz", get(|| std::future::ready("ok\n")))
@@ -31,8 +32,10 @@ pub(super) async fn serve(
     .await;
 }
 
-fn readiness(sessions: &EdgeSessions) -> Response {
-    if sessions.has_quorum() {
+fn readiness(host: &Host, sessions: &EdgeSessions) -> Response {
+    if host.is_disk_stalled() {
+        (StatusCode::SERVICE_UNAVAILABLE, "the disk hangs\n").into_response()
+    } else if sessions.has_quorum() {
         "ready\n".into_response()
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, "no contact with a majority of central\n").into_response()

@@ -1,6 +1,8 @@
-//! The problems of central nodes, for `doctor` and the console: a log that lags, unreachable providers and wrong clocks.
+//! The problems that central nodes find, for `doctor` and the console: a log that lags, disks that hang, unreachable
+//! providers and wrong clocks.
 
 use base::{Feature, Name};
+use runtime::DISK_STALL_THRESHOLD;
 use serde::{Deserialize, Serialize};
 
 use super::{NodeView, StatusCollector};
@@ -27,6 +29,11 @@ impl StatusCollector {
         let node = self.name();
         let level = self.host.formats().in_force();
         let mut problems = clock_problems(&self.consensus.clock_status(), self.consensus.is_leader(), level);
+        let own_age_s = self.host.oldest_write_age().as_secs();
+        problems.extend(disk_problem(&node, own_age_s, "it does not count towards central's majority"));
+        problems.extend(self.sessions.attached().iter().filter_map(|edge| {
+            disk_problem(&edge.edge, edge.health.oldest_write_age_s.0, "it fails requests under budgets")
+        }));
         problems
             .extend(self.relay.egress().connect_errors().into_iter().map(|(provider, error)| MemberProblem {
             kind: AttentionKind::ProviderUnreachable,
@@ -59,6 +66,16 @@ pub(super) fn mark_lagging(rows: &mut [MemberRow], views: &[(Name, NodeView)]) {
     }
 }
 
+fn disk_problem(node: &Name, write_age_s: u64, consequence: &str) -> Option<MemberProblem> {
+    (write_age_s >= DISK_STALL_THRESHOLD.as_secs()).then(|| MemberProblem {
+        kind: AttentionKind::Storage,
+        message: format!("The disk of {node} has hung for {write_age_s} s, so {consequence}"),
+        fix: format!(
+            "Check the volume and the kernel's log at {node}, or replace the node. It recovers with its disk."
+        ),
+    })
+}
+
 /// Only the leader reports what concerns the whole mesh.
 fn clock_problems(status: &ClockStatus, is_leader: bool, level: u16) -> Vec<MemberProblem> {
     let problem = |message, fix| MemberProblem { kind: AttentionKind::Clock, message, fix };
@@ -88,6 +105,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn a_write_that_is_unfinished_for_two_seconds_is_a_problem_of_its_node() {
+        let message = |age_s| Some(disk_problem(&"e1".parse().unwrap(), age_s, "it fails")?.message);
+        assert_eq!(message(1), None);
+        assert_eq!(message(2).unwrap(), "The disk of e1 has hung for 2 s, so it fails");
+    }
 
     #[test]
     fn a_wrong_clock_and_a_ledger_that_is_ahead_are_reported_with_their_commands() {

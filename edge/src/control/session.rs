@@ -353,6 +353,7 @@ impl ControlSession {
             unknown_counters: Since(
                 self.unknown_usage.iter().flat_map(|usage| usage.recent(self.host.now())).collect(),
             ),
+            oldest_write_age_s: Since(self.host.oldest_write_age().as_secs()),
         }
     }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Role;
 use edge_core::readiness::Impairment;
 use runtime::StopToken;
 
@@ -42,5 +43,15 @@ fn has(edge: &Edge, impairment: Impairment) -> bool {
         Impairment::NoCentral => !edge.budgets.is_attached(),
         Impairment::StaleConfiguration => edge.snapshots.age(edge.host.now()) > MAX_CONFIGURATION_AGE,
         Impairment::Replicas => edge.dispatcher.egress().most_replicas_fail_checks(),
+        Impairment::DiskStall => edge.host.is_disk_stalled(),
+        Impairment::NoModel => reaches_no_model(edge),
     }
+}
+
+/// Whether every model needs another node, and none is in reach. The only edge of a mesh stays ready, so that clients get
+/// its errors and cached responses.
+fn reaches_no_model(edge: &Edge) -> bool {
+    edge.router.view.load().is_isolated()
+        && edge.dispatcher.egress().instances().is_empty()
+        && edge.snapshots.nodes().iter().any(|node| node.role == Role::Edge && node.name != edge.node.name)
 }

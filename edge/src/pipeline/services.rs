@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::{KeyHash, Mono};
+use edge_core::readiness::Impairment;
 use egress::EgressOptions;
 use mesh::PeerLinks;
 use runtime::{Host, StopToken};
@@ -133,7 +134,11 @@ impl Edge {
 
     /// The reason why load balancers and DNS should send clients elsewhere.
     pub(crate) fn why_not_ready(&self) -> Option<&'static str> {
-        let withdrawn = self.dispatcher.regions().readiness.lock().withdrawn();
+        let readiness = self.dispatcher.regions().readiness.lock();
+        // A write to the intent log that hangs holds locks which the update of readiness needs.
+        let is_blocked = readiness.is_outdated(self.host.now()) && self.host.is_disk_stalled();
+        let withdrawn = if is_blocked { Some(Impairment::DiskStall) } else { readiness.withdrawn() };
+        drop(readiness);
         self.why_not_serving().or_else(|| Some(withdrawn?.reason()))
     }
 

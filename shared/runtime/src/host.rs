@@ -12,9 +12,10 @@ use base::{Mono, WallMs};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
+use crate::disk_stall::PendingWrites;
 use crate::mesh_time::MeshTime;
 use crate::work::{Reporting, Timed};
-use crate::{ByteStream, Disk, Environment, FormatLevels, HostParts, SchedulerLoad, StreamListener};
+use crate::{ByteStream, Disk, Environment, FormatLevels, HostParts, Lock, SchedulerLoad, StreamListener};
 
 tokio::task_local! {
     static CURRENT: Host;
@@ -36,6 +37,7 @@ struct HostInner {
     formats: FormatLevels,
     environment: Arc<Environment>,
     time: Arc<MeshTime>,
+    writes: Arc<Lock<PendingWrites>>,
 }
 
 /// A task ended without a result, because it was aborted or panicked.
@@ -61,6 +63,7 @@ impl Host {
             formats: FormatLevels::new(base::level::NEWEST_LEVEL),
             environment: Arc::default(),
             time: Arc::default(),
+            writes: Arc::default(),
         }))
     }
 
@@ -244,6 +247,10 @@ impl Host {
     #[must_use]
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.0.parts.disk
+    }
+
+    pub(crate) fn pending_writes(&self) -> &Lock<PendingWrites> {
+        &self.0.writes
     }
 
     /// Fills `bytes` with cryptographically secure random bytes.

@@ -6,6 +6,7 @@
 //! enforce that.
 
 mod disk;
+mod disk_stall;
 mod environment;
 mod formats;
 mod host;
@@ -26,6 +27,7 @@ mod wake;
 mod work;
 
 pub use disk::{Disk, DiskFile, DiskLock, OpenMode, write_atomic};
+pub use disk_stall::{DISK_STALL_THRESHOLD, WriteGuard};
 pub use environment::Environment;
 pub use formats::FormatLevels;
 pub use host::{AbortOnDrop, Elapsed, Host, JoinError, Task, current};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use runtime::{Disk, Host};
+use runtime::Host;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::WalError;
@@ -51,7 +51,7 @@ pub(crate) fn size(records: &[(u8, Bytes)]) -> usize {
 /// The task that appends to the log, with one write and one sync per batch.
 #[derive(Debug)]
 pub(crate) struct WalWriter {
-    disk: Arc<dyn Disk>,
+    host: Host,
     dir: PathBuf,
     segment_bytes: u64,
     shared: Arc<WalState>,
@@ -74,9 +74,9 @@ impl WalWriter {
         shared: Arc<WalState>,
         tail: WritePosition,
     ) -> Self {
-        let disk = Arc::clone(host.disk());
+        let host = host.clone();
         let dir = dir.to_owned();
-        Self { disk, dir, segment_bytes, shared, tail, batch: WriteBatch::default() }
+        Self { host, dir, segment_bytes, shared, tail, batch: WriteBatch::default() }
     }
 
     /// Runs until the last handle is dropped or the log is closed, and returns the channels that wait for the close.
@@ -157,7 +157,8 @@ impl WalWriter {
         let first_seq = self.tail.next_seq;
         let prev_crc = self.tail.chain;
         let header = segment::SegmentHeader { id, first_seq, prev_end, prev_crc, capacity };
-        let fresh = segment::create(self.disk.as_ref(), &self.dir, header).await?;
+        let _unfinished = self.host.track_write();
+        let fresh = segment::create(self.host.disk().as_ref(), &self.dir, header).await?;
         if let Some(full) = self.tail.active.replace(fresh) {
             self.tail.sealed.push(SealedSegment { id: full.id, first_seq: full.first_seq });
         }
@@ -198,6 +199,7 @@ impl WalWriter {
             let seq = self.tail.next_seq;
             frame::put(&mut marker, RecordHeader { kind: frame::KIND_SYNCED, prev, seq, synced: end }, &[]);
         }
+        let _unfinished = self.host.track_write();
         let writing = if base::mutant!(LostSync) {
             active.file.write_at(active.end, [&*bytes, marker.as_slice()].concat().into())
         } else {
@@ -243,8 +245,8 @@ impl WalWriter {
         let gone = self.tail.sealed.partition_point(|sealed| sealed.id < kept);
         for sealed in self.tail.sealed.drain(..gone) {
             let removed = async {
-                segment::remove(self.disk.as_ref(), &segment::path(&self.dir, sealed.id)).await?;
-                self.disk.sync_dir(&self.dir).await
+                segment::remove(self.host.disk().as_ref(), &segment::path(&self.dir, sealed.id)).await?;
+                self.host.disk().sync_dir(&self.dir).await
             };
             removed.await.map_err(|error| WalError::failed(&error))?;
         }

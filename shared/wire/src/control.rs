@@ -235,6 +235,8 @@ pub struct EdgeHealth {
     pub open_files: Since<3, Option<u64>>,
     /// The unknown usage counters of the last day, each with the model that reported it last.
     pub unknown_counters: Since<3, Vec<(String, ModelName)>>,
+    /// The age of its oldest unfinished write to disk, in whole seconds.
+    pub oldest_write_age_s: Since<4, u64>,
 }
 
 /// A tokenizer that models use but an edge could not load.

@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use runtime::{OpenMode, write_atomic};
@@ -35,6 +36,22 @@ fn a_kill_keeps_what_was_written_and_a_power_loss_only_what_was_synced() {
 }
 
 #[test]
+fn an_idle_disk_is_stalled_for_as_long_as_its_syncs_take_seconds() {
+    with_disk(1, |machine| async move {
+        let host = machine.start();
+        let _probe = host.start_disk_probe(Path::new(DIR));
+        for (sync_ms, is_stalled) in [(1_500, false), (3_000, true), (1, false)] {
+            machine.disk_faults(|faults| faults.sync_takes = Duration::from_millis(sync_ms));
+            host.sleep(Duration::from_secs(5)).await;
+            for _sample in 0..100 {
+                assert_eq!(host.is_disk_stalled(), is_stalled, "{sync_ms} ms");
+                host.sleep(Duration::from_millis(100)).await;
+            }
+        }
+    });
+}
+
+#[test]
 fn an_atomic_write_leaves_the_old_or_the_new_whatever_the_power_loss_tears() {
     for seed in 0..40 {
         with_disk(seed, move |machine| async move {
@@ -46,7 +63,7 @@ fn an_atomic_write_leaves_the_old_or_the_new_whatever_the_power_loss_tears() {
             let bytes = new.clone();
             let write = host
                 .spawn("write", async move { write_atomic(&**writing.disk(), &path("state"), bytes).await });
-            host.sleep(std::time::Duration::from_millis(seed % 4)).await;
+            host.sleep(Duration::from_millis(seed % 4)).await;
             let acknowledged = write.is_finished();
             machine.power_off(PowerLoss::Torn);
             let found = machine.disk().read(&path("state")).await.unwrap();
@@ -125,7 +142,7 @@ fn a_disk_that_hangs_blocks_reads_and_writes_until_it_resumes() {
         let write = host.spawn("write", async move {
             write_atomic(&**writing.disk(), &path("state"), Bytes::from_static(b"new")).await
         });
-        let minute = std::time::Duration::from_secs(60);
+        let minute = Duration::from_secs(60);
         assert!(host.timeout(minute, host.disk().list(Path::new(DIR))).await.is_err());
         assert!(!write.is_finished());
 

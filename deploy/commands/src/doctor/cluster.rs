@@ -172,7 +172,11 @@ fn nodes(status: &StatusResponse, findings: &mut Findings) {
         findings.problem(Area::Reachability, format!("{} cannot reach {}", status.node, member.name), fix);
     }
     for problem in status.members.iter().flat_map(|member| &member.problems) {
-        let area = if problem.kind == AttentionKind::Clock { Area::Clocks } else { Area::Reachability };
+        let area = match problem.kind {
+            AttentionKind::Clock => Area::Clocks,
+            AttentionKind::Storage => Area::Disk,
+            _other => Area::Reachability,
+        };
         findings.problem(area, &problem.message, &problem.fix);
     }
     let voters = status.members.iter().filter(|member| member.voter).count();

@@ -150,6 +150,12 @@ impl NodeLinks {
         self.direct.contains(provider)
     }
 
+    /// Whether this edge has no open link, no detour and no provider that it calls itself.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.direct.is_empty() && self.routes.iter().all(|link| link.rtt.is_none())
+    }
+
     /// Links and detours to the nodes of one role, best first.
     pub fn routes(&self, role: Role) -> impl Iterator<Item = &Arc<NodeLink>> {
         self.routes.iter().filter(move |link| link.role == role)
@@ -183,6 +189,18 @@ impl NodeLinks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_edge_is_isolated_without_an_open_link_or_a_provider_of_its_own() {
+        let name: Name = "relay".parse().unwrap();
+        let home: RegionName = "eu".parse().unwrap();
+        let mesh = "127.0.0.1:1".parse().unwrap();
+        let nodes = [NodeAddr { name: name.clone(), role: Role::Central, region: home.clone(), mesh }];
+        let links = |open: &[(Name, Duration)]| NodeLinks::new(&nodes, &"edge".parse().unwrap(), &home, open);
+        assert!(links(&[]).is_isolated());
+        assert!(!links(&[(name, Duration::ZERO)]).is_isolated());
+        assert!(!links(&[]).with_direct(Arc::new(["openai".parse().unwrap()].into())).is_isolated());
+    }
 
     #[test]
     fn a_busy_relay_yields_only_to_others_of_its_region() {

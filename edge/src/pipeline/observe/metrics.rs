@@ -129,7 +129,7 @@ impl CallMetrics {
         self.edge.config_age.set(signed(node.snapshots.age(node.host.now()).as_secs()));
 
         let (budgets, receipts) = admission.budgets.balances();
-        self.edge.disk.set(admission.budgets.disk());
+        self.edge.disk.set(admission.budgets.disk(), node.host.oldest_write_age());
         self.edge.spool_pending.set(signed(receipts as u64));
         let recalls = admission.budgets.take_recalls();
         let mut shown = self.budgets.lock();

@@ -456,6 +456,7 @@ fn to_central() -> Vec<ToCentral> {
             disk: None.into(),
             open_files: None.into(),
             unknown_counters: Vec::new().into(),
+            oldest_write_age_s: 0.into(),
         }),
         ToCentral::Bye,
     ]
