@@ -89,10 +89,8 @@ async fn group(host: &Host, dir: &Path, nodes: u64) -> Vec<(Consensus, UsageServ
     let mut group = Vec::new();
     for (id, dir, endpoint) in places {
         let (usage, feed, writing) = UsageService::start(host, &dir, UsageRetention::default());
-        let round_trip = Duration::from_millis(100);
         let request_timeout = Duration::from_secs(30);
-        let options =
-            ConsensusOptions { id, dir, round_trip, initial_members: members.clone(), request_timeout, feed };
+        let options = ConsensusOptions { id, dir, initial_members: members.clone(), request_timeout, feed };
         let (consensus, mut events) =
             Box::pin(Consensus::start(host, options, &endpoint, ReplicatedState::default())).await.unwrap();
         drop(host.spawn("events", async move { while events.recv().await.is_some() {} }));

@@ -19,15 +19,14 @@ use wire::control::NodeAddr;
 
 use crate::acme::config::AcmeConfig;
 use crate::allowed_hosts::AllowedHosts;
-use crate::consensus::timing::MAX_RTT_MS;
 use crate::console::ConsoleConfig;
 use crate::listener_certificate::CertificateFiles;
 use crate::usage::{ClickHouseConfig, KafkaConfig, StoreConfig, UsageRetention};
 use crate::vault::VaultConfig;
 use crate::webhooks::WebhookConfig;
 
-/// Round-trip time assumed until one is configured or measured: that between neighbouring continents.
-const DEFAULT_RTT_MS: u32 = 100;
+/// The largest valid `round_trip_ms`. The setting has no effect, and is accepted for the files of earlier releases.
+const MAX_RTT_MS: u32 = 2_000;
 
 /// Maximum time that a stopping node may wait for calls in progress: one hour.
 const MAX_DRAIN_S: u32 = 3_600;
@@ -85,9 +84,6 @@ pub struct CentralConfig {
     pub traces: Option<settings::CollectorConfig>,
     /// The members that bootstrap the cluster on its first start; empty on a node that is added later.
     pub members: Vec<InitialMember>,
-    /// The longest round-trip time between two members, used until this node has measured it. Raft's timeouts derive
-    /// from it.
-    pub round_trip: Duration,
     /// How long relayed calls may take to finish during a graceful shutdown.
     pub drain: Duration,
     /// Retention of usage data.
@@ -191,7 +187,7 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
     let issuer_credentials = fields.mappings("issuer_credentials", crate::oidc::IssuerCredential::read);
     let traces = fields.mapping("traces", settings::CollectorConfig::read);
     let members = fields.mappings("members", member);
-    let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, DEFAULT_RTT_MS);
+    let round_trip_ms = fields.or("round_trip_ms", whole::<u32>, MAX_RTT_MS);
     let drain_s = fields.or("drain_s", whole::<u32>, 120);
     let usage = fields.mapping("usage", usage);
     let webhooks = crate::webhooks::read_config(fields);
@@ -226,7 +222,6 @@ fn config(fields: &mut FieldReader<'_, '_>) -> Option<CentralConfig> {
         issuer_credentials: issuer_credentials?,
         traces: traces?,
         members: members?,
-        round_trip: Duration::from_millis(round_trip_ms?.into()),
         drain: Duration::from_secs(drain_s?.into()),
         retention,
         audit_retention: audit_retention?.unwrap_or(DEFAULT_AUDIT_RETENTION),
@@ -437,7 +432,6 @@ mesh = "127.0.0.1:7001"
     fn a_whole_file_reads() {
         let config = CentralConfig::parse("central.toml", GOOD).unwrap();
         assert_eq!((config.id, config.members.len()), (NodeId(1), 1));
-        assert_eq!(config.round_trip, Duration::from_millis(80));
         assert_eq!((config.metrics, config.traces), (None, None));
         let traced = format!("{GOOD}[traces]\nendpoint = \"http://127.0.0.1:4318\"\n");
         let config = CentralConfig::parse("central.toml", &traced).unwrap();

@@ -11,10 +11,11 @@ mod bootstrap;
 mod candidacy;
 mod clock;
 mod cluster_clock;
-mod contact;
 mod elect;
+mod fitness;
 #[cfg(test)]
 mod golden;
+mod heartbeat;
 mod leader;
 mod links;
 mod network;
@@ -25,7 +26,6 @@ mod raft_runtime;
 mod receipts;
 mod rejoin;
 pub(crate) mod restore;
-mod rtt;
 mod serve;
 mod snapshot;
 mod state_machine;
@@ -33,7 +33,7 @@ mod status;
 mod store;
 #[cfg(test)]
 mod tests;
-pub(crate) mod timing;
+mod timing;
 mod types;
 mod wall_clock;
 mod watch;
@@ -41,11 +41,9 @@ mod watch;
 pub(crate) use audit::AuditScope;
 pub use leader::{MemberChange, MemberError, ReadError};
 pub use propose::ProposeError;
-pub use rtt::FILE as ROUND_TRIP_FILE;
 pub use state_machine::ApplyEvent;
 pub use status::{MemberStatus, RaftStatus};
 pub use store::{LogStoreError, StorageState};
-pub use timing::{RaftTiming, RttFit};
 pub(crate) use wall_clock::ClockStatus;
 
 use std::collections::BTreeMap;
@@ -69,7 +67,6 @@ use crate::receipt_feed::ReceiptFeed;
 use bootstrap::Participation;
 use candidacy::Candidacy;
 use cluster_clock::ClusterClock;
-use contact::QuorumContact;
 use leader::LeaderLocation;
 use network::MeshRaftNetwork;
 use propose::{MAX_QUEUED_PROPOSALS, PendingProposal, ProposalBatcher};
@@ -89,8 +86,6 @@ pub struct ConsensusOptions {
     pub id: NodeId,
     /// Directory of the log and the snapshot.
     pub dir: PathBuf,
-    /// The longest round trip between two members, until this member has measured it.
-    pub round_trip: Duration,
     /// The initial members of a new cluster, identical on each of them and ignored by a member that has a log. Empty on
     /// a member that joins later, which waits to be added.
     pub initial_members: BTreeMap<NodeId, NodeAddr>,
@@ -131,9 +126,6 @@ pub struct Consensus {
 struct ConsensusInner {
     host: Host,
     options: ConsensusOptions,
-    timing: RaftTiming,
-    /// The longest round-trip time that this member measured in an earlier run.
-    measured: Option<Duration>,
     raft: Raft,
     log: LogStore,
     calls: PeerLinks,
@@ -145,7 +137,8 @@ struct ConsensusInner {
     /// Set to the reason when this member stops.
     stop_reason: channel::Sender<Option<String>>,
     candidacy: Lock<Candidacy>,
-    contact: Lock<QuorumContact>,
+    /// The term and id of the newest leader whose message has arrived, whether or not the term is durable yet.
+    heard_leader: Lock<Option<(u64, u64)>>,
     /// Whether this member has asked the others what it may have forgotten.
     has_rejoined: channel::Sender<bool>,
     known_logs: Lock<rejoin::KnownLogs>,
@@ -190,10 +183,7 @@ impl Consensus {
         endpoint: MeshEndpoint,
         state: ReplicatedState,
     ) -> Result<(Self, mpsc::Receiver<ApplyEvent>), ConsensusStartError> {
-        let measured = rtt::read(&host, &options.dir).await;
-        let timing = timing_for(measured, &options);
-        let config =
-            timing.config("central").map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
+        let config = timing::raft_config().map_err(|error| ConsensusStartError::Timing(error.to_string()))?;
         let store =
             LogStore::open(&host, &options.dir.join(restore::LOG_DIR), options.id, options.feed.reserve())
                 .await?;
@@ -210,9 +200,7 @@ impl Consensus {
         let clock = machine.clock();
         let (audit, snapshot_loaded) = machine.audit();
         let consensus = PeerLinks::for_purpose(endpoint.clone(), ConnectionPurpose::Consensus);
-        let deadline = timing.append_deadline();
-        let network =
-            MeshRaftNetwork::new(host.clone(), options.id, consensus.clone(), Arc::clone(&current), deadline);
+        let network = MeshRaftNetwork::new(host.clone(), options.id, consensus.clone(), Arc::clone(&current));
         let log = store.clone();
         let raft = start_raft(options.id, config, network.clone(), store, machine).await?;
         let undecided = pristine && options.initial_members.contains_key(&options.id);
@@ -229,13 +217,11 @@ impl Consensus {
         };
         drop(host.spawn("raft-batch", batcher.run(queue)));
         let calls = PeerLinks::new(endpoint);
-        let candidacy = Lock::new(Candidacy::new(timing, host.now()));
+        let candidacy = Lock::new(Candidacy::new(host.now()));
         let member = Self {
             shared: Arc::new(ConsensusInner {
                 host,
                 options,
-                timing,
-                measured,
                 raft,
                 log,
                 calls,
@@ -246,7 +232,7 @@ impl Consensus {
                 participation,
                 stop_reason: channel::Sender::new(None),
                 candidacy,
-                contact: Lock::default(),
+                heard_leader: Lock::default(),
                 has_rejoined: channel::Sender::new(pristine),
                 known_logs: Lock::default(),
                 election_wakeup: Notify::new(),
@@ -321,18 +307,6 @@ impl Consensus {
     fn proposals(&self) -> &mpsc::Sender<PendingProposal> {
         &self.shared.proposals
     }
-}
-
-fn timing_for(measured: Option<Duration>, options: &ConsensusOptions) -> RaftTiming {
-    let timing = RaftTiming::for_round_trip(measured.unwrap_or(options.round_trip));
-    tracing::info!(
-        round_trip_ms = measured.unwrap_or(options.round_trip).as_millis(),
-        is_measured = measured.is_some(),
-        heartbeat_ms = timing.heartbeat.as_millis(),
-        lease_ms = timing.lease().as_millis(),
-        "Raft timing configured"
-    );
-    timing
 }
 
 async fn start_raft(

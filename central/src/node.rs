@@ -209,7 +209,6 @@ impl CentralNode {
         let options = ConsensusOptions {
             id: config.id,
             dir: config.data.clone(),
-            round_trip: config.round_trip,
             initial_members: initial_members(&config),
             request_timeout: CONSENSUS_TIMEOUT,
             feed,
@@ -302,6 +301,7 @@ impl CentralNode {
                 "central node started"
             );
             let (stopper, tasks_stop) = StopHandle::new();
+            let _disk_probe = host.start_disk_probe(&self.config.data);
             let tasks = NodeTasks::start(self, &tasks_stop);
             let ended = tokio::select! {
                 biased;

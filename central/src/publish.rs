@@ -2,7 +2,7 @@
 //! several times per second, which confirms that they are up to date.
 //!
 //! A node sends heartbeats only while a quorum has recently confirmed that nothing newer was acknowledged. A node that
-//! is cut off from the quorum sends its edges to other nodes.
+//! is cut off from the quorum, or whose disk hangs, sends its edges to other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +26,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between quorum checks that this node is up to date.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a quorum confirmation is valid, from when it was requested. Edges are bound to a configuration for a minute
-/// or more.
-const CONFIRMATION_TTL: Duration = Duration::from_millis(2_500);
+/// How long a quorum confirmation is valid, from when it was requested. It outlasts a pause or a usual election. Edges are
+/// bound to a configuration for a minute or more.
+const CONFIRMATION_TTL: Duration = Duration::from_secs(4);
 
 /// Delivers the effects of applied entries.
 #[derive(Debug)]
@@ -173,6 +173,9 @@ pub(crate) async fn send_heartbeats(
         let why = match last {
             // A departing node's state may still be current, but it can deliver no further updates.
             Some(_) | None if consensus.is_leaving() => "this node is removed from central",
+            Some(_) | None if host.is_disk_stalled() && consensus.has_other_voters() => {
+                "the disk of this central node hangs"
+            }
             None => "this central node has no contact with a majority",
             Some((_at, stamp)) => {
                 serves = true;

@@ -52,8 +52,6 @@ pub struct MeshLayout {
     pub edges: Vec<&'static str>,
     /// Regions with a model server, called `model-REGION`; one called `provider` demands [`PROVIDER_KEY`].
     pub models: Vec<&'static str>,
-    /// The `round_trip_ms` of central nodes; absent: not set.
-    pub round_trip: Option<Duration>,
     /// Regions with an edge for which a second machine stands ready, called `twin-REGION`, with the edge's identity.
     pub twins: Vec<&'static str>,
     /// Region with a central node that stands ready to take the place of the last of `centrals`; the number after its.
@@ -80,8 +78,6 @@ pub struct DeploymentPlan {
     pub edges: Vec<NodeLocation>,
     /// The names of those edges that are not started, because an autoscaler adds them later.
     pub later: Vec<String>,
-    /// The `round_trip_ms` of central nodes; absent: not set.
-    pub round_trip: Option<Duration>,
     /// Where edges keep a record of every call; nowhere when absent.
     pub records: Option<&'static str>,
     /// The newest format level of the earlier release as which nodes start, if they do.
@@ -148,7 +144,7 @@ impl Deployment {
             .collect();
         let members = members(&centrals);
         for member in &members {
-            let node = central(&authority, member, &members, layout.round_trip).await?;
+            let node = central(&authority, member, &members).await?;
             nodes.insert(node.machine.name().to_owned(), node);
         }
         for region in &layout.edges {
@@ -172,7 +168,7 @@ impl Deployment {
             let spare = (members.len() as u64 + 1, region, &machine);
             let staying = members.iter().take(members.len().saturating_sub(1)).copied();
             let members: Vec<CentralMachine<'_>> = staying.chain([spare]).collect();
-            let node = central(&authority, &spare, &members, layout.round_trip).await?;
+            let node = central(&authority, &spare, &members).await?;
             nodes.insert(node.machine.name().to_owned(), node);
         }
         let operator = operator(world, &authority, "operator").await?;
@@ -201,7 +197,7 @@ impl Deployment {
             plan.centrals.iter().map(|spot| (spot.region.as_str(), world.machine(&spot.name))).collect();
         let members = members(&centrals);
         for member in &members {
-            let node = central(&authority, member, &members, plan.round_trip).await?;
+            let node = central(&authority, member, &members).await?;
             nodes.insert(node.machine.name().to_owned(), node);
         }
         for spot in &plan.edges {
@@ -219,7 +215,7 @@ impl Deployment {
         for (id, spot) in (members.len() as u64 + 1..).zip(&plan.spares) {
             let machine = world.machine(&spot.name);
             // Without a list of members it waits until somebody adds it.
-            let node = central(&authority, &(id, &spot.region, &machine), &[], plan.round_trip).await?;
+            let node = central(&authority, &(id, &spot.region, &machine), &[]).await?;
             nodes.insert(spot.name.clone(), node);
         }
         for node in nodes.values_mut().filter(|_node| plan.clickhouse) {
@@ -383,7 +379,6 @@ async fn central(
     authority: &SimCa,
     (id, region, machine): &CentralMachine<'_>,
     members: &[CentralMachine<'_>],
-    round_trip: Option<Duration>,
 ) -> Result<DeployedNode, DeployError> {
     enrol(authority, machine, &format!("central/{region}/{}", machine.name())).await?;
     write_atomic(&*machine.disk(), Path::new(SEAL_KEYS), Bytes::from(configs::seal_keys())).await?;
@@ -394,7 +389,7 @@ async fn central(
         mesh: machine.at(MESH),
     });
     let listed: Vec<_> = listed.collect();
-    let kind = DeployedKind::Central(configs::central("", Ipv4Addr::UNSPECIFIED, *id, round_trip, &listed));
+    let kind = DeployedKind::Central(configs::central("", Ipv4Addr::UNSPECIFIED, *id, &listed));
     Ok(DeployedNode { machine: Machine::clone(machine), kind })
 }
 

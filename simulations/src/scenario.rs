@@ -42,7 +42,7 @@ pub use rollout::RolloutPlan;
 pub use rtt::RoundTrips;
 pub(crate) use topology::DEFAULT_BUDGET;
 pub use topology::{BudgetWindow, LinkSpec, ModelSpec, ServerBehaviour, ServerSpec, Topology};
-pub use tuning::{RoundTripSpec, TimeoutsSpec};
+pub use tuning::TimeoutsSpec;
 
 /// One scenario.
 #[derive(Clone, Debug, Deserialize)]

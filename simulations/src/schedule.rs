@@ -9,7 +9,7 @@ use simulation_hooks::Random;
 
 use crate::deployment::NodeLocation;
 use crate::faults::Fault;
-use crate::scenario::{DurationRange, LinkSpec, RoundTripSpec, Scenario, Topology};
+use crate::scenario::{DurationRange, LinkSpec, Scenario, Topology};
 
 /// One way inside a region, where the file says nothing.
 const INSIDE: Duration = Duration::from_millis(1);
@@ -26,8 +26,8 @@ pub struct Schedule {
     pub seed: u64,
     /// Links between regions, and inside each.
     pub links: Vec<ScheduledLink>,
-    /// The `round_trip_ms` of central nodes; absent: not set.
-    #[serde(default)]
+    /// Has no effect, and is accepted for the files of earlier releases.
+    #[serde(default, skip_serializing)]
     pub round_trip: Option<u64>,
     /// How long a sync of a node's disk takes at least and at most, in microseconds.
     pub sync_us: (u64, u64),
@@ -154,10 +154,6 @@ impl Schedule {
         let mut random = stream("phases");
         let [settle, chaos, serve] = [scenario.phases.settle, scenario.phases.chaos, scenario.phases.serve]
             .map(|time| time.draw(&mut random));
-        let round_trip = scenario.topology.round_trip.map(|spec| match spec {
-            RoundTripSpec::Drawn(times) => millis(times.draw(&mut random)),
-            RoundTripSpec::Measured => measured(scenario, &links),
-        });
         let sync = scenario.topology.sync;
         let mut faults = Vec::new();
         for (id, spec) in scenario.fault.iter().enumerate() {
@@ -180,7 +176,7 @@ impl Schedule {
             scenario: scenario.name.clone(),
             seed,
             links,
-            round_trip,
+            round_trip: None,
             sync_us: (micros(sync.least), micros(sync.most)),
             settle: millis(settle),
             chaos: millis(chaos),
@@ -229,13 +225,6 @@ fn links(scenario: &Scenario, random: &mut Random) -> Vec<ScheduledLink> {
         }
     }
     links
-}
-
-/// The longest round trip between regions with central nodes.
-fn measured(scenario: &Scenario, links: &[ScheduledLink]) -> u64 {
-    let central = |region: &String| scenario.topology.central.contains(region);
-    let between = links.iter().filter(|wire| central(&wire.one) && central(&wire.other));
-    between.map(|wire| (2 * wire.delay_us).div_ceil(1_000) + 2 * wire.jitter_ms).max().unwrap_or(1).max(1)
 }
 
 fn callers(scenario: &Scenario, random: &mut Random) -> Vec<CallerPlan> {
@@ -349,14 +338,9 @@ mod tests {
     }
 
     #[test]
-    fn central_is_told_a_round_trip_only_if_the_file_names_one() {
-        let round_trip = |line: &str| {
-            let text = TEXT.replace("[links]", &format!("{line}\n[links]"));
-            Schedule::draw(&Scenario::parse("x.toml", &text).unwrap(), 1).round_trip
-        };
-        assert_eq!(round_trip(""), None);
-        assert_eq!(round_trip("round_trip = \"220ms\""), Some(220));
-        assert!((76..=90).contains(&round_trip("round_trip = \"measured\"").unwrap()));
+    fn a_round_trip_in_the_file_is_accepted_and_changes_nothing() {
+        let draw = |text: &str| Schedule::draw(&Scenario::parse("x.toml", text).unwrap(), 1);
+        assert_eq!(draw(&TEXT.replace("[links]", "round_trip = \"measured\"\n[links]")), draw(TEXT));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! The member serves no Raft request until this is decided.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base::NodeId;
 use wire::control::NodeAddr;
@@ -12,6 +13,9 @@ use wire::control::NodeAddr;
 use super::protocol::{MemberHistory, MemberRequest, MemberResponse};
 use super::types::MemberAddr;
 use super::{Consensus, LEADER_RETRY_DELAY};
+
+/// The time for another member to accept a connection, and then to respond.
+const HISTORY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Whether this member participates in Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,8 +141,7 @@ impl Consensus {
         node: &NodeAddr,
         about: NodeId,
     ) -> Option<MemberHistory> {
-        let within = self.shared.timing.append_deadline();
-        match self.call_member(id, node, MemberRequest::MemberHistory(about), within).await {
+        match self.call_member(id, node, MemberRequest::MemberHistory(about), HISTORY_TIMEOUT).await {
             Ok(MemberResponse::MemberHistory(known)) => Some(known),
             Ok(_other) => None,
             Err(_unreachable) => None,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base::Mono;
 
-use super::RaftTiming;
+use super::timing::{ELECTION_STAGGER, ELECTION_TIMEOUT, LEASE, LEASE_MARGIN, SILENCE_THRESHOLD};
 
 /// Cap on the backoff between attempts, as a multiple of the first delay.
 const MAX_BACKOFF_FACTOR: u32 = 4;
@@ -26,7 +26,6 @@ enum WaitingFor {
 /// A member's election timer.
 #[derive(Debug)]
 pub(super) struct Candidacy {
-    timing: RaftTiming,
     /// When a leader was last heard; initially the member's start time.
     last_leader_contact: Mono,
     waiting_for: WaitingFor,
@@ -39,17 +38,15 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    pub(super) fn new(timing: RaftTiming, now: Mono) -> Self {
-        let mut new = Self {
-            timing,
+    /// A member that starts has granted no lease, so it waits only one turn for a leader's message.
+    pub(super) fn new(now: Mono) -> Self {
+        Self {
             last_leader_contact: now,
             waiting_for: WaitingFor::Leader,
-            due: now,
+            due: now + ELECTION_STAGGER,
             staggered: true,
             last_attempt: None,
-        };
-        new.on_leader_message(now);
-        new
+        }
     }
 
     /// When to start an election, with `before` members ahead of this one. A sole voter does not wait.
@@ -57,7 +54,7 @@ impl Candidacy {
         match self.waiting_for {
             WaitingFor::Leader if alone => Mono::ZERO,
             WaitingFor::Leader | WaitingFor::Election if self.staggered => {
-                self.due + self.timing.election_stagger() * before
+                self.due + ELECTION_STAGGER * before
             }
             WaitingFor::Leader | WaitingFor::Election => self.due,
         }
@@ -65,14 +62,14 @@ impl Candidacy {
 
     /// Whether the leader has been silent for longer than expected.
     pub(super) fn is_leader_silent(&self, now: Mono) -> bool {
-        now.since(self.last_leader_contact) > self.timing.silence_threshold()
+        now.since(self.last_leader_contact) > SILENCE_THRESHOLD
     }
 
     /// Records a message from the leader.
     pub(super) fn on_leader_message(&mut self, now: Mono) {
         self.last_leader_contact = now;
         self.waiting_for = WaitingFor::Leader;
-        self.due = now + self.timing.lease() + self.timing.margin();
+        self.due = now + LEASE + LEASE_MARGIN;
         self.staggered = true;
         self.last_attempt = None;
     }
@@ -80,15 +77,15 @@ impl Candidacy {
     /// Records a pre-vote or vote granted to another member, and gives that member time to use it.
     pub(super) fn on_vote_granted(&mut self, now: Mono) {
         self.waiting_for = WaitingFor::Election;
-        self.due = self.due.max(now + self.timing.election_stagger());
+        self.due = self.due.max(now + ELECTION_STAGGER);
         self.staggered = true;
     }
 
     /// Records that a candidate was rejected because its log is behind this member's, as it would be again. Returns
     /// whether this member should start an election at once instead.
     pub(super) fn on_stale_candidate(&mut self, now: Mono) -> bool {
-        let starts_now = self.waiting_for == WaitingFor::Leader
-            && now.since(self.last_leader_contact) > self.timing.lease();
+        let starts_now =
+            self.waiting_for == WaitingFor::Leader && now.since(self.last_leader_contact) > LEASE;
         if starts_now {
             self.due = now;
             self.staggered = false;
@@ -99,10 +96,11 @@ impl Candidacy {
     /// Records the start of an election in `term`. If the last attempt advanced the term without electing a leader,
     /// this one gets twice the time, because persisting votes may be slow.
     pub(super) fn on_election_started(&mut self, now: Mono, term: u64) {
-        let first = self.timing.election_min;
         let pause = match self.last_attempt {
-            Some((before, waited)) if before < term => (waited * 2).min(first * MAX_BACKOFF_FACTOR),
-            Some(_) | None => first,
+            Some((before, waited)) if before < term => {
+                (waited * 2).min(ELECTION_TIMEOUT * MAX_BACKOFF_FACTOR)
+            }
+            Some(_) | None => ELECTION_TIMEOUT,
         };
         self.last_attempt = Some((term, pause));
         self.waiting_for = WaitingFor::Election;
@@ -114,6 +112,7 @@ impl Candidacy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::timing::HEARTBEAT_INTERVAL;
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -121,37 +120,31 @@ mod tests {
         Mono::ZERO + MS * u32::try_from(ms).unwrap()
     }
 
-    fn timing() -> RaftTiming {
-        RaftTiming::for_round_trip(70 * MS)
-    }
-
     #[test]
     fn a_member_stands_once_the_lease_of_the_last_message_is_over_and_others_had_their_turn() {
-        let timing = timing();
-        let mut member = Candidacy::new(timing, at(0));
+        let mut member = Candidacy::new(at(0));
         member.on_leader_message(at(100));
-        let first = at(100) + timing.lease() + timing.margin();
+        let first = at(100) + LEASE + LEASE_MARGIN;
         assert_eq!(member.due(0, false), first);
-        assert_eq!(member.due(2, false), first + timing.election_stagger() * 2);
+        assert_eq!(member.due(2, false), first + ELECTION_STAGGER * 2);
     }
 
     #[test]
     fn a_vote_given_holds_a_member_back_and_never_forward() {
-        let timing = timing();
-        let mut member = Candidacy::new(timing, at(0));
+        let mut member = Candidacy::new(at(0));
+        member.on_leader_message(at(0));
         let due = member.due(0, false);
         member.on_vote_granted(at(0));
         assert_eq!(member.due(0, false), due);
         member.on_vote_granted(due);
-        assert_eq!(member.due(0, false), due + timing.election_stagger());
+        assert_eq!(member.due(0, false), due + ELECTION_STAGGER);
     }
 
     #[test]
     fn who_knows_more_stands_in_the_place_of_the_one_it_refused_but_not_against_a_leader() {
-        let timing = timing();
-        let mut member = Candidacy::new(timing, at(0));
-        assert!(!member.on_stale_candidate(at(0) + timing.lease()));
-        let late = at(1) + timing.lease();
+        let mut member = Candidacy::new(at(0));
+        assert!(!member.on_stale_candidate(at(0) + LEASE));
+        let late = at(1) + LEASE;
         assert!(member.on_stale_candidate(late));
         assert_eq!(member.due(3, false), late);
         member.on_election_started(late, 1);
@@ -160,13 +153,12 @@ mod tests {
 
     #[test]
     fn tries_that_cost_terms_are_made_more_rarely_and_those_that_cost_none_are_not() {
-        let timing = timing();
-        let mut member = Candidacy::new(timing, at(0));
+        let mut member = Candidacy::new(at(0));
         let mut pauses = |terms: [u64; 5]| {
             member.on_leader_message(at(0));
             terms.map(|term| {
                 member.on_election_started(at(0), term);
-                member.due(0, false).since(at(0)).as_millis() / timing.election_min.as_millis()
+                member.due(0, false).since(at(0)).as_millis() / ELECTION_TIMEOUT.as_millis()
             })
         };
         assert_eq!(pauses([1, 2, 3, 4, 5]), [1, 2, 4, 4, 4]);
@@ -175,17 +167,16 @@ mod tests {
 
     #[test]
     fn the_only_voter_stands_at_once_and_again_when_that_took_too_long() {
-        let mut member = Candidacy::new(timing(), at(5));
+        let mut member = Candidacy::new(at(5));
         assert_eq!(member.due(0, true), Mono::ZERO);
         member.on_election_started(at(5), 1);
-        assert_eq!(member.due(0, true), at(5) + timing().election_min);
+        assert_eq!(member.due(0, true), at(5) + ELECTION_TIMEOUT);
     }
 
     #[test]
     fn a_leader_is_silent_before_its_lease_is_over() {
-        let timing = timing();
-        let member = Candidacy::new(timing, at(0));
-        assert!(!member.is_leader_silent(at(0) + timing.heartbeat));
-        assert!(member.is_leader_silent(at(0) + timing.lease()));
+        let member = Candidacy::new(at(0));
+        assert!(!member.is_leader_silent(at(0) + HEARTBEAT_INTERVAL));
+        assert!(member.is_leader_silent(at(0) + LEASE));
     }
 }

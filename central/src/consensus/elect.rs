@@ -3,6 +3,7 @@
 use base::Mono;
 
 use super::candidacy::Candidacy;
+use super::timing::ELECTION_STAGGER;
 use super::types::{LogId, Vote};
 use super::{Consensus, StorageState};
 
@@ -37,6 +38,9 @@ impl Consensus {
     pub(super) fn on_leader_message(&self, vote: &Vote) {
         let is_current = *vote >= self.read_metrics(|metrics| metrics.vote);
         if is_current {
+            let mut heard = self.shared.heard_leader.lock();
+            *heard = (*heard).max(Some((vote.leader_id.term, vote.leader_id.voted_for)));
+            drop(heard);
             self.candidacy(Candidacy::on_leader_message);
         }
     }
@@ -64,10 +68,10 @@ impl Consensus {
         let alone = membership.voter_ids().count() == 1;
         let before = voters().filter(|id| *id < metrics.id).count();
         let before = u32::try_from(before).unwrap_or(u32::MAX);
-        let again = self.host().now() + self.shared.timing.lease();
+        let again = self.host().now() + ELECTION_STAGGER;
         let leads = metrics.current_leader == Some(metrics.id);
         // A member that cannot persist its own vote would only delay the others.
-        let can_write = *self.shared.storage.borrow() == StorageState::Good;
+        let can_write = *self.shared.storage.borrow() == StorageState::Good && !self.host().is_disk_stalled();
         let is_current = *self.shared.has_rejoined.borrow() && !self.withholds_vote(self.shared.log.last());
         if votes && !leads && can_write && is_current {
             self.shared.candidacy.lock().due(before, alone)

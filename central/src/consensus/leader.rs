@@ -116,15 +116,14 @@ impl Consensus {
     /// The leader as known to this node. Returns `None` for a leader that has gone silent: a request to it would have
     /// an unknown outcome, and a successor is expected soon.
     pub(super) fn leader(&self) -> Option<LeaderLocation> {
-        let (leader, membership) =
-            self.read_metrics(|metrics| (metrics.current_leader, Arc::clone(&metrics.membership_config)));
-        let leader = leader?;
+        let leader = self.current_leader()?;
         if NodeId(leader) == self.shared.options.id {
             return Some(LeaderLocation::Here);
         }
         if self.is_leader_silent() {
             return None;
         }
+        let membership = self.read_metrics(|metrics| Arc::clone(&metrics.membership_config));
         let node = membership.membership().get_node(&leader)?;
         Some(LeaderLocation::At(NodeId(leader), node.0.clone()))
     }
@@ -148,7 +147,7 @@ impl Consensus {
     async fn wait_for_other_leader(&self, old: NodeId) {
         let mut metrics = self.raft().metrics();
         loop {
-            let now = self.read_metrics(|metrics| metrics.current_leader);
+            let now = self.current_leader();
             let changed = now.is_some_and(|now| now != old.0);
             if changed || metrics.changed().await.is_err() {
                 return;
@@ -253,25 +252,11 @@ impl Consensus {
         })
     }
 
-    /// Confirms this node's leadership with a quorum, which takes one round trip. A leader whose checks keep failing
-    /// transfers leadership.
+    /// Confirms this node's leadership with a quorum, which takes one round trip.
     pub(super) async fn read_index_here(&self) -> Result<Revision, ReadError> {
-        let term = self.read_metrics(|metrics| metrics.current_term);
-        let started = self.host().now();
-        let timing = self.shared.timing;
-        let steps_down = self.is_leader()
-            && self.shared.contact.lock().on_request(term, started, timing.quorum_loss_timeout());
-        if steps_down {
-            self.step_down("the quorum responds too slowly").await;
-        }
         let confirmed = self.raft().get_read_linearizer(ReadPolicy::ReadIndex);
         match self.host().timeout(self.request_timeout(), confirmed).await {
-            Ok(Ok(linearizer)) => {
-                if self.host().now().since(started) <= timing.quorum_deadline() {
-                    self.shared.contact.lock().on_response();
-                }
-                Ok(Revision(linearizer.read_log_id().index()))
-            }
+            Ok(Ok(linearizer)) => Ok(Revision(linearizer.read_log_id().index())),
             // Tenants see the reason, and openraft's text has the members' addresses.
             Ok(Err(error)) => {
                 tracing::debug!(%error, "leadership was not confirmed");
@@ -415,7 +400,7 @@ impl Consensus {
         let Some(best) = others.max_by_key(|member| (far(member), member.matched, member.id)) else { return };
         let NodeId(to) = best.id;
         tracing::warn!(to, why, "transferring leadership");
-        // If this fails, the condition that triggered it triggers it again.
+        // This fails only if the member stops.
         drop(self.raft().trigger().transfer_leader(to).await);
     }
 

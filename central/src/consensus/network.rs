@@ -47,7 +47,6 @@ pub(crate) struct MeshRaftNetwork {
     me: NodeId,
     links: PeerLinks,
     current: Arc<Lock<AppliedState>>,
-    append_deadline: Duration,
 }
 
 impl MeshRaftNetwork {
@@ -56,9 +55,8 @@ impl MeshRaftNetwork {
         me: NodeId,
         links: PeerLinks,
         current: Arc<Lock<AppliedState>>,
-        append_deadline: Duration,
     ) -> Self {
-        Self { host, me, links, current, append_deadline }
+        Self { host, me, links, current }
     }
 
     /// Asks a member for its vote and the end of its log, by a pre-vote that it does not grant.

@@ -25,7 +25,10 @@ use super::{Consensus, LEADER_RETRY_DELAY};
 const NOBODY: u64 = u64::MAX;
 /// A member takes part after this long without answers, because the voters in its log may all have been replaced.
 const MAX_SURVEY: Duration = Duration::from_secs(30);
-/// The longest wait for one answer.
+/// How long the voter with the longest log has to win: a lease and several elections.
+const LONGEST_LOG_PRECEDENCE: Duration = Duration::from_secs(6);
+/// The first and the longest wait for one answer.
+const MIN_ANSWER_TIME: Duration = Duration::from_millis(500);
 const MAX_ANSWER_TIME: Duration = Duration::from_secs(3);
 
 /// Other members' reports of entries that this member may have acknowledged.
@@ -82,7 +85,7 @@ impl Consensus {
             .collect();
         let question = Vote::new(self.shared.log.term(), me);
         let end = self.host().now() + MAX_SURVEY;
-        let mut within = self.shared.timing.election_min;
+        let mut within = MIN_ANSWER_TIME;
         loop {
             let mut requests = Vec::new();
             let began = self.host().now();
@@ -95,14 +98,14 @@ impl Consensus {
                 return answers;
             }
             if self.host().now() >= began + within {
-                within = MAX_ANSWER_TIME.min(within + self.shared.timing.heartbeat / 2);
+                within = MAX_ANSWER_TIME.min(within + MIN_ANSWER_TIME / 4);
             }
             self.host().sleep(LEADER_RETRY_DELAY).await;
         }
     }
 
     async fn adopt(&self, answers: &[VoteResponse<Types>]) {
-        let until = self.host().now() + self.shared.timing.quorum_loss_timeout() * 3;
+        let until = self.host().now() + LONGEST_LOG_PRECEDENCE;
         let longest = answers.iter().filter_map(|answer| answer.last_log_id).max();
         self.shared.known_logs.lock().longest = longest.map(|last| (last, until));
         let term = answers.iter().map(|answer| answer.vote.leader_id.term).max().unwrap_or(0);

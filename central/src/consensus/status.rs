@@ -56,7 +56,7 @@ impl Consensus {
         });
         RaftStatus {
             id: NodeId(metrics.id),
-            leader: metrics.current_leader.map(NodeId),
+            leader: self.newest_leader(metrics.current_term, metrics.current_leader).map(NodeId),
             term: metrics.current_term,
             members: members.collect(),
             last: Revision(metrics.last_log_index.unwrap_or(0)),
@@ -83,7 +83,25 @@ impl Consensus {
     /// Whether this node believes that it is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        let leader = self.read_metrics(|metrics| metrics.current_leader);
-        leader.map(NodeId) == Some(self.shared.options.id)
+        self.current_leader().map(NodeId) == Some(self.shared.options.id)
+    }
+
+    /// Whether any other member votes.
+    pub(crate) fn has_other_voters(&self) -> bool {
+        self.read_metrics(|metrics| {
+            metrics.membership_config.membership().voter_ids().any(|id| id != metrics.id)
+        })
+    }
+
+    pub(super) fn current_leader(&self) -> Option<u64> {
+        let (term, leader) = self.read_metrics(|metrics| (metrics.current_term, metrics.current_leader));
+        self.newest_leader(term, leader)
+    }
+
+    /// openraft's `leader` of `term`, or its successor. openraft learns of that only once it has written the new term,
+    /// which a disk that hangs or is full prevents.
+    fn newest_leader(&self, term: u64, leader: Option<u64>) -> Option<u64> {
+        let successor = self.shared.heard_leader.lock().filter(|(heard, _id)| *heard > term);
+        leader.map(|leader| successor.map_or(leader, |(_term, id)| id))
     }
 }

@@ -26,6 +26,7 @@ pub(super) fn start(member: &Consensus) {
     drop(member.host().spawn("raft-audit", member.clone().maintain_audit_store()));
     drop(member.host().spawn("raft-compact", member.clone().compact_by_size()));
     drop(member.host().spawn("raft-elect", member.clone().run_election_timer()));
+    drop(member.host().spawn("raft-heartbeat", member.clone().run_heartbeat_timer()));
 }
 
 impl Consensus {

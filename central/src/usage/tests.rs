@@ -242,7 +242,6 @@ impl SingleNode {
         let options = ConsensusOptions {
             id: NodeId(1),
             dir: data,
-            round_trip: Duration::from_millis(10),
             initial_members: [(NodeId(1), addr)].into(),
             request_timeout: Duration::from_secs(10),
             feed,

@@ -356,7 +356,6 @@ fn config(dir: &TempDir) -> CentralConfig {
         issuer_credentials: Vec::new(),
         traces: None,
         members: vec![InitialMember { id: NodeId(1), host: addr.mesh.into(), addr }],
-        round_trip: Duration::from_millis(10),
         drain: Duration::from_secs(5),
     }
 }

@@ -3,7 +3,6 @@
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use super::{ADMIN, CALLS, CLICKHOUSE, MESH, WEBHOOK_KEY, WEBHOOKS};
 
@@ -26,17 +25,9 @@ pub(crate) struct MemberConfig {
 }
 
 /// The file of the central node numbered `id`, which listens at `private_addr`.
-pub(crate) fn central(
-    root: &str,
-    private_addr: Ipv4Addr,
-    id: u64,
-    round_trip: Option<Duration>,
-    members: &[MemberConfig],
-) -> String {
-    let round_trip =
-        round_trip.map_or_else(String::new, |time| format!("round_trip_ms = {}\n", time.as_millis()));
+pub(crate) fn central(root: &str, private_addr: Ipv4Addr, id: u64, members: &[MemberConfig]) -> String {
     let mut text = format!(
-        "data = \"{root}{DATA}\"\nid = {id}\nseal_keys = \"{root}{SEAL_KEYS}\"\n{round_trip}\
+        "data = \"{root}{DATA}\"\nid = {id}\nseal_keys = \"{root}{SEAL_KEYS}\"\n\
          [mesh]\nlisten = \"{private_addr}:{MESH}\"\ncredentials = \"{root}{CREDENTIALS}\"\n\
          [admin]\nlisten = \"{private_addr}:{ADMIN}\"\n",
     );

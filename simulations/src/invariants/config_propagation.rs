@@ -10,8 +10,8 @@ use crate::evidence::Evidence;
 use crate::faults::MachineKind;
 use crate::history::WriteOutcome;
 
-/// A silent link is detected within 4 s (3 s plus a keep-alive), another node is found within 1 s, an election takes at
-/// most 2 s, and 1 s is left for the change itself.
+/// A silent link is detected within 4 s (3 s plus a keep-alive), another node is found within 1 s, an election takes
+/// about 2 s, and 1 s is left for the change itself.
 pub(super) const WITHIN: Duration = Duration::from_secs(8);
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {

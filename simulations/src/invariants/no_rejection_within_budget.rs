@@ -16,10 +16,12 @@ use crate::scenario::BudgetOwner;
 
 /// A node has found its peers again this long after a fault healed.
 const RECOVERY: Duration = Duration::from_secs(8);
-/// Faults that stop a node. Central elects another leader, and edges attach elsewhere.
-const STOPS: [&str; 6] = ["crash", "power_off", "lose_region", "drain", "upgrade", "replace"];
+/// Faults that stop a node, or its writes. Central elects another leader, and edges attach elsewhere.
+const STOPS: [&str; 7] = ["crash", "power_off", "lose_region", "drain", "upgrade", "replace", "disk_hang"];
 /// Operations that stop nothing.
 const HARMLESS: [&str; 2] = ["transfer", "raise_level"];
+/// Central works through pauses of this length, of any number of nodes.
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
 /// A budget that pays for so many calls at the output cap does not depend on the credit of an edge that is away.
 const AMPLE_CALLS: u64 = 100;
 
@@ -54,6 +56,7 @@ pub(super) fn is_ample(evidence: &Evidence, row: &LedgerRow) -> bool {
 }
 
 /// Whether the call's edge was well, and at most a minority of one central node was stopped and none otherwise impaired.
+/// Short pauses alone are no excuse.
 fn is_central_reachable(evidence: &Evidence, call: &ObservedCall, faults: &[&InjectedFault]) -> bool {
     let is_central = |name: &&String| evidence.facts.machines.get(*name) == Some(&MachineKind::Central);
     let members = evidence.facts.machines.keys().filter(is_central).count();
@@ -62,7 +65,11 @@ fn is_central_reachable(evidence: &Evidence, call: &ObservedCall, faults: &[&Inj
         struck.machines.contains(&call.edge)
             || (evidence.hits(struck, MachineKind::Central) && !STOPS.contains(&struck.what))
     };
-    stopped.len() <= usize::from(members >= 3) && !faults.iter().any(hinders)
+    let is_short_pause = |struck: &&InjectedFault| {
+        struck.what == "pause" && struck.healed.is_some_and(|healed| healed.since(struck.at) <= SHORT_PAUSE)
+    };
+    faults.iter().all(is_short_pause)
+        || (stopped.len() <= usize::from(members >= 3) && !faults.iter().any(hinders))
 }
 
 fn is_funded(evidence: &Evidence, payers: &[&LedgerRow], faults: &[&InjectedFault]) -> bool {
@@ -107,7 +114,7 @@ mod tests {
     use base::Amount;
 
     use super::*;
-    use crate::invariants::samples::{evidence, of_a_tenant, refused, struck};
+    use crate::invariants::samples::{at, evidence, of_a_tenant, refused, struck};
 
     fn with_three_members() -> Evidence {
         let mut evidence = evidence();
@@ -134,6 +141,16 @@ mod tests {
         assert_eq!(judge(&evidence).len(), 1);
         evidence.history.struck.push(struck("crash", "central-us", 50));
         assert_eq!(judge(&evidence), []);
+    }
+
+    #[test]
+    fn a_pause_is_an_excuse_only_beyond_a_second() {
+        let mut evidence = with_three_members();
+        evidence.history.struck.push(struck("pause", "central-eu", 50));
+        for (healed, violations) in [(1_050, 1), (1_100, 0)] {
+            evidence.history.struck[0].healed = Some(at(healed));
+            assert_eq!(judge(&evidence).len(), violations);
+        }
     }
 
     #[test]

@@ -60,9 +60,7 @@ async fn perform(world: World) -> StepResult<Vec<Violation>> {
     let centrals = vec!["eu"];
     let edges = vec!["eu", "us"];
     let models = vec!["eu", "us"];
-    // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
-    let layout =
-        MeshLayout { centrals, edges, models, round_trip: Some(SECOND / 50), ..MeshLayout::default() };
+    let layout = MeshLayout { centrals, edges, models, ..MeshLayout::default() };
     let mesh = Deployment::new(&world, &layout).await?;
     let mut random = world.random("deletions");
     let clients = world.machine("clients").start();

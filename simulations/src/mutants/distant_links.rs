@@ -123,8 +123,6 @@ impl Drill {
             centrals: CENTRALS.map(at).into(),
             edges: [SENDERS.map(at), PEERS.map(at)].concat(),
             later: SENDERS.into_iter().chain(PEERS).map(str::to_owned).collect(),
-            // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
-            round_trip: Some(SECOND / 50),
             earlier_level,
             ..DeploymentPlan::default()
         };

@@ -36,8 +36,6 @@ async fn ends(world: &World) -> Result<bool, DeployError> {
         centrals: vec!["eu", "us", "ap"],
         edges: vec!["eu"],
         twins: vec!["eu"],
-        // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
-        round_trip: Some(Duration::from_millis(20)),
         ..MeshLayout::default()
     };
     let mesh = Deployment::new(world, &layout).await?;

@@ -81,8 +81,6 @@ impl Drill {
             centrals: vec![at(RELAY)],
             edges: vec![at(SENDER), at(PEER)],
             later: vec![SENDER.to_owned()],
-            // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
-            round_trip: Some(SECOND / 50),
             ..DeploymentPlan::default()
         };
         let mesh = Deployment::planned(&world, &plan).await?;

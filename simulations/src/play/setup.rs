@@ -251,7 +251,6 @@ pub(crate) fn plan(scenario: &Scenario, schedule: &Schedule) -> DeploymentPlan {
         spares: spares(topology, schedule),
         edges: all_edges(topology, schedule),
         later: schedule.added_edges(topology).into_iter().map(|spot| spot.name).collect(),
-        round_trip: schedule.round_trip.map(Duration::from_millis),
         records: Some(RECORDS),
     }
 }

@@ -98,8 +98,7 @@ impl<'a> NodeProvisioner<'a> {
             let seal_keys = root.join(configs::SEAL_KEYS.trim_start_matches('/'));
             write(&seal_keys, configs::seal_keys().as_bytes())?;
             let root_text = root.display().to_string();
-            let mut text =
-                configs::central(&root_text, private_addr(name), member.id, plan.round_trip, listed);
+            let mut text = configs::central(&root_text, private_addr(name), member.id, listed);
             text.extend(plan.clickhouse.then(|| configs::clickhouse(&at("operator").ip().to_string())));
             if plan.webhook {
                 text += &configs::webhook(&root_text, &at("operator").ip().to_string());

@@ -7,8 +7,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{
-    AccountKey, BudgetSpec, CountRange, DurationRange, LimitsSpec, ListedModel, Probability, RoundTripSpec,
-    TimeoutsSpec,
+    AccountKey, BudgetSpec, CountRange, DurationRange, LimitsSpec, ListedModel, Probability, TimeoutsSpec,
 };
 use crate::deployment::NodeLocation;
 
@@ -94,9 +93,9 @@ pub struct Topology {
     /// How old the configuration may be that tenants' calls are served from, in seconds; absent: a day.
     #[serde(default)]
     pub max_stale_s: Option<u64>,
-    /// The `round_trip_ms` of central nodes, which elections follow from; absent: not set.
+    /// Has no effect, and is accepted for the files of earlier releases.
     #[serde(default)]
-    pub round_trip: Option<RoundTripSpec>,
+    pub round_trip: Option<String>,
     /// How long a sync of a central node's or an edge's disk takes.
     #[serde(default = "usual_sync")]
     pub sync: DurationRange,

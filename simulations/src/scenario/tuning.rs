@@ -4,29 +4,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::DurationRange;
-
-/// The `round_trip_ms` of central nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
-pub enum RoundTripSpec {
-    /// `"measured"`: the longest round trip of the run's links between central nodes.
-    Measured,
-    /// A duration or a range.
-    Drawn(DurationRange),
-}
-
-impl TryFrom<String> for RoundTripSpec {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        if text == "measured" {
-            return Ok(Self::Measured);
-        }
-        DurationRange::try_from(text).map(Self::Drawn).map_err(|what| format!("{what}, or \"measured\""))
-    }
-}
-
 /// The `timeouts` of all models. A field that is absent has the product's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

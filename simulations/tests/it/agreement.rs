@@ -285,6 +285,28 @@ fn a_member_whose_sync_fails_stops_and_the_others_go_on() {
     run.unwrap();
 }
 
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_and_forwards_to_its_successor() {
+    let run = run(&EngineOptions::seed(8), |world| async move {
+        let mut group = RaftGroup::new(&world, 3).await;
+        group.start_all().await;
+        let hung = group.leader().await;
+        group.register_from(hung, 0..3).await;
+        group.machines[hung].disk_faults(|faults| faults.hangs = true);
+        let before = world.now();
+        group.try_register(hung, 3).await;
+        while group.member(hung).is_leader() {
+            assert!(world.now().since(before) < 3 * SECOND);
+            world.sleep(50 * MS).await;
+        }
+        assert_ne!(group.leader().await, hung);
+        group.register_from(hung, 4..6).await;
+        group.machines[hung].disk_faults(|faults| faults.hangs = false);
+        group.agree().await;
+    });
+    run.unwrap();
+}
+
 /// databendlabs/openraft#2080: a leader that reaches one voter and no majority keeps that voter from electing another.
 #[test]
 fn a_leader_that_reaches_one_voter_only_gives_way_to_the_majority() {
@@ -323,8 +345,8 @@ fn a_leader_whose_majority_answers_too_late_hands_over() {
             .map(|(_, it)| it.clone())
             .collect();
         for other in &others {
-            world.change_link(&group.machines[slow], other, |link| link.delay = 170 * MS);
-            world.change_link(other, &group.machines[slow], |link| link.delay = 170 * MS);
+            world.change_link(&group.machines[slow], other, |link| link.delay = 450 * MS);
+            world.change_link(other, &group.machines[slow], |link| link.delay = 450 * MS);
         }
         let before = world.now();
         let member = group.member(slow);
@@ -443,7 +465,6 @@ impl RaftGroup {
         let options = ConsensusOptions {
             id: number(at),
             dir: PathBuf::from("/central"),
-            round_trip: 40 * MS,
             initial_members: self.first.clone(),
             request_timeout: SECOND,
             feed: central::receipt_feed::ReceiptFeed::default(),

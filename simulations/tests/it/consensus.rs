@@ -285,7 +285,6 @@ impl Cluster {
         let member = ConsensusOptions {
             id: NodeId(at as u64 + 1),
             dir: "/central".into(),
-            round_trip: 40 * MS,
             initial_members: self.members.clone(),
             request_timeout: 2 * SECOND,
             feed,

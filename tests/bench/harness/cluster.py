@@ -1,6 +1,6 @@
 """The mesh of `portolan up`: three central nodes, and an edge in each region.
 
-It has the settings and the catalog of the demo. With `--wan`, these include central's `round_trip_ms`.
+It has the settings and the catalog of the demo.
 """
 
 import json

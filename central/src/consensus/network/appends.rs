@@ -14,6 +14,7 @@ use wire::frame::FrameKind;
 
 use super::{RaftClient, RaftRpcError, remote_error, unreachable};
 use crate::consensus::protocol::{RaftRequest, RaftResponse};
+use crate::consensus::timing::APPEND_TIMEOUT;
 use crate::consensus::types::Types;
 
 /// Maximum number of requests without a response.
@@ -104,7 +105,6 @@ where
     /// Waits for the next request or response. The stream is read even when no response is due, to detect that it has
     /// died.
     async fn step(&mut self) -> Result<AppendStep, RaftRpcError> {
-        let deadline = self.deadline();
         let may_send = !self.input_ended && self.in_flight < MAX_IN_FLIGHT;
         let input = &mut self.input;
         let Some((_, receiver)) = &mut self.stream else {
@@ -120,9 +120,9 @@ where
         if self.in_flight == 0 {
             return Ok(either.await);
         }
-        let remaining = (self.waiting_since + deadline).since(self.peer.network.host.now());
+        let remaining = (self.waiting_since + APPEND_TIMEOUT).since(self.peer.network.host.now());
         let step = self.peer.network.host.timeout(remaining, either).await;
-        step.map_err(|Elapsed| self.peer.timeout_error(RPCTypes::AppendEntries, deadline))
+        step.map_err(|Elapsed| self.peer.timeout_error(RPCTypes::AppendEntries, APPEND_TIMEOUT))
     }
 
     async fn send(&mut self, request: &AppendEntriesRequest<Types>) -> Result<(), RaftRpcError> {
@@ -130,7 +130,6 @@ where
             self.waiting_since = self.peer.network.host.now();
         }
         self.in_flight += 1;
-        let deadline = self.deadline();
         let stream = match &mut self.stream {
             Some(stream) => stream,
             None => {
@@ -141,12 +140,6 @@ where
             }
         };
         let sending = stream.0.send(FrameKind::RPC_REQUEST, request);
-        self.peer.with_timeout(deadline, RPCTypes::AppendEntries, sending).await
-    }
-
-    /// The timeout of an append, which includes the follower's fsync. A heartbeat needs no disk, and openraft gives it
-    /// a shorter timeout.
-    const fn deadline(&self) -> Duration {
-        self.peer.network.append_deadline
+        self.peer.with_timeout(APPEND_TIMEOUT, RPCTypes::AppendEntries, sending).await
     }
 }

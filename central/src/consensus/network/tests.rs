@@ -52,7 +52,7 @@ impl MemberPair {
 
     fn network(&self) -> MeshRaftNetwork {
         let links = PeerLinks::for_purpose(self.first.clone(), ConnectionPurpose::Consensus);
-        MeshRaftNetwork::new(self.host.clone(), NodeId(1), links, Arc::default(), Duration::from_secs(1))
+        MeshRaftNetwork::new(self.host.clone(), NodeId(1), links, Arc::default())
     }
 
     /// Makes the second member ignore the first `lost` transfer requests. Yields how many it had received when it

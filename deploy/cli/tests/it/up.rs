@@ -159,9 +159,6 @@ fn named_regions_are_far_apart_and_one_can_be_taken_away_and_brought_back() {
         let measured = until(|| round_trip_us(&data, "edge-sa", to));
         assert!(measured >= ms * 900, "{measured} µs to {to}");
     }
-    // If heartbeats time out before a response can arrive, central holds needless elections.
-    let central = std::fs::read_to_string(data.join("central-us.toml")).unwrap();
-    assert!(central.contains("\nround_trip_ms = 223\n"), "{central}");
 
     let row = up.output.lines().find(|line| line.starts_with("  ap ")).unwrap();
     let [_region, away, back] = row.split("kill").collect::<Vec<_>>()[..] else { panic!("{row}") };

@@ -71,8 +71,6 @@ pub(super) fn write(
             &central_config(layout, central, traces),
             ReadAccess::All,
         )?;
-        // An earlier run may have used different link latencies.
-        files::remove(&layout.data(&central.name).join(central::consensus::ROUND_TRIP_FILE))?;
     }
     for edge in &layout.edges {
         let config = edge_config(layout, edge, &tokenizers, traces);
@@ -150,16 +148,13 @@ fn traces_table(traces: Option<&str>) -> String {
 
 fn central_config(layout: &LocalMeshLayout, central: &CentralLayout, traces: Option<&str>) -> String {
     let mut text = format!(
-        "data = {data:?}\nid = {number}\nseal_keys = {seal:?}\ndrain_s = 5\n{round_trip}\n\
+        "data = {data:?}\nid = {number}\nseal_keys = {seal:?}\ndrain_s = 5\n\n\
          [mesh]\nlisten = \"{mesh}\"\ncredentials = {credentials:?}\n\n\
          [admin]\nlisten = \"{admin}\"\n\n\
          [console]\nlisten = \"{console}\"\n{gateway}",
         data = layout.data(&central.name),
         number = central.number,
         seal = layout.path("seal.keys"),
-        round_trip = wan::max_central_rtt(layout)
-            .map(|trip| format!("round_trip_ms = {}\n", trip.as_millis()))
-            .unwrap_or_default(),
         mesh = central.listen,
         credentials = layout.credentials(&central.name),
         admin = central.admin,

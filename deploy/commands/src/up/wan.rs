@@ -67,14 +67,6 @@ pub(super) fn start(layout: &LocalMeshLayout) -> Result<Emulator<NodeLocations>,
     Emulator::between(&hosts, NodeLocations(sites)).map_err(|error| emulator_error(&error))
 }
 
-/// The longest round trip between two central nodes; `None` if no latency is emulated.
-pub(super) fn max_central_rtt(layout: &LocalMeshLayout) -> Option<Duration> {
-    let mut sites = sites(&layout.regions);
-    sites.retain(|site| layout.centrals.iter().any(|node| node.region == site.region));
-    let trips = sites.iter().flat_map(|from| sites.iter().map(|to| from.round_trip(to)));
-    trips.max().filter(|longest| layout.uses_link_emulator() && !longest.is_zero())
-}
-
 /// Lists the city assigned to each region.
 pub(super) fn describe_locations(regions: &[RegionName]) -> String {
     let describe =

@@ -60,8 +60,6 @@ impl Drill {
             centrals: vec![at(CENTRAL)],
             edges: EDGES.map(at).into(),
             later: EDGES.map(str::to_owned).into(),
-            // Without `round_trip`, elections are slower, and the mutants that this detects may escape.
-            round_trip: Some(Duration::from_millis(20)),
             ..DeploymentPlan::default()
         };
         let mesh = Deployment::planned(&world, &plan).await?;
