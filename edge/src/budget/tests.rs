@@ -243,6 +243,29 @@ async fn a_backlog_that_has_filled_the_disk_frees_it_once_central_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_that_ends_after_the_spool_has_failed_keeps_its_receipt() {
+    let dir = tempfile::tempdir().unwrap();
+    let World { host, purse, stopper, _keeping: writing, .. } = World::at(dir.path(), 100).await;
+    let first = purse.hold(RequestId(1), payer(), &[]).await.unwrap();
+    let draining = purse.hold(RequestId(2), payer(), &[]).await.unwrap();
+    // The spool cannot create its first segment.
+    host.disk().rename(&dir.path().join("spool"), &dir.path().join("moved")).await.unwrap();
+    drop(first.settle(receipt(1), &[]));
+    writing.await.unwrap().unwrap_err();
+    drop(draining.settle(receipt(2), &[]));
+    stopper.stop();
+
+    let (next, _writer) = loop {
+        match Budgets::open(&host, dir.path()).await {
+            Err(StorageError::Wal(wal::WalError::Locked(_))) => {}
+            opened => break opened.unwrap(),
+        }
+    };
+    let receipts: u64 = next.shared.state.lock().spool.counts().map(|(_incarnation, count)| count).sum();
+    assert_eq!(receipts, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_second_process_cannot_open_the_same_journal() {
     let dir = tempfile::tempdir().unwrap();
     let _world = World::at(dir.path(), 100).await;

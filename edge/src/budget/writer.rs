@@ -44,7 +44,7 @@ impl BudgetWriter {
     /// Runs until `stop`, then flushes pending writes. Stop it only after all calls have settled.
     ///
     /// # Errors
-    /// [`StorageError`] when a disk failed; the node must end.
+    /// [`StorageError`] when a disk failed; the node must end. The logs then stay open until `stop`.
     pub async fn run(self, stop: StopToken) -> Result<(), StorageError> {
         let Self { budgets, mut journal, mut log, data } = self;
         let result = tokio::select! {
@@ -55,14 +55,30 @@ impl BudgetWriter {
             () = tick(&budgets) => Ok(()),
             () = measure_disk(&budgets, &data) => Ok(()),
         };
-        if let Err(error) = &result {
-            tracing::error!(%error, "the edge's storage failed; it cannot account for calls any more");
-        }
-        budgets.intents().close();
-        journal.close().await;
-        log.close().await;
+        let Err(error) = &result else {
+            close(&budgets, journal, log).await;
+            return result;
+        };
+        tracing::error!(%error, "the edge's storage failed; it cannot account for calls any more");
+        // The intent log needs no sync, so it still carries the receipts of the drain to the next process.
+        let host = budgets.shared.host.clone();
+        drop(host.spawn("budget-drain", async move {
+            tokio::select! {
+                biased;
+                () = stop.requested() => {}
+                () = tick(&budgets) => {}
+            }
+            close(&budgets, journal, log).await;
+        }));
         result
     }
+}
+
+/// The spool's lock also guards the intent log, so it is released last.
+async fn close(budgets: &Budgets, journal: Journal, log: SpoolLog) {
+    budgets.intents().close();
+    journal.close().await;
+    log.close().await;
 }
 
 async fn tick(budgets: &Budgets) {
