@@ -48,6 +48,16 @@ pub(super) const KNOWN: &[KnownError] = &[
         &["content_filter", "content_policy_violation", "ContentFiltered", "ResponsibleAIPolicyViolation"],
     ),
     code(QuotaExhausted, &["insufficient_quota", "billing_hard_limit_reached"]),
+    // OpenAI and Azure: the key is valid, but not for this operation.
+    words(
+        Forbidden,
+        401..=401,
+        &[
+            &["missing scopes"],
+            &["insufficient permissions for this operation"],
+            &["lacks the required data action"],
+        ],
+    ),
     code(
         KeyRejected,
         &[

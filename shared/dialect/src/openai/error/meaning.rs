@@ -131,6 +131,8 @@ mod tests {
             (400, "3051", "too large for model with 32768 maximum context length", Some(ContextTooLong)),
             (400, "", "Current length is 9000 while limit is 8192", Some(ContextTooLong)),
             (400, "", "tokens to keep is greater than the context length", Some(ContextTooLong)),
+            (401, "", "Missing scopes: api.responses.write.", Some(Forbidden)),
+            (401, "PermissionDenied", "The principal `p` lacks the required data action", Some(Forbidden)),
             (402, "402", "Prompt tokens limit exceeded: 36163 > 29652.", Some(Forbidden)),
             (400, "", "You have reached your specified API usage limits.", Some(KeyRejected)),
             (400, "FAILED_PRECONDITION", "User location is not supported", Some(KeyRejected)),
