@@ -5,6 +5,7 @@
 //! delays ([`retry_after()`]), the [`WeightedFairQueue`], limit [`sharing`] and the rules of [`registration`]. It performs no
 //! I/O: callers pass in outcomes, the time and random numbers.
 
+mod activity;
 mod affinity;
 mod breaker;
 mod check;
@@ -20,12 +21,15 @@ pub mod registration;
 mod replicas;
 mod retry_after;
 pub mod sharing;
+mod silence;
 mod slow_model;
 mod speed;
+mod streak;
 mod tenant_failures;
 mod verdict;
 mod window;
 
+pub use activity::EngineActivity;
 pub use affinity::{
     AffinityId, AffinityRank, ChainBuilder, PrefixIndex, PrefixMatches, Speaker, describe_prompt, tenant_seed,
 };
@@ -46,8 +50,10 @@ pub use quota::{ProviderQuota, QuotaRemainder};
 pub use regional_speeds::RegionalSpeeds;
 pub use replicas::{Occupancy, ReplicaBalancer, ReplicaTicket, planned_replicas};
 pub use retry_after::retry_after;
+pub use silence::{CallWork, SilenceDetector, SilenceTicket, Suspicion, VERDICT_SILENCE, WaitOutcome};
 pub use slow_model::SlowModelBreaker;
 pub use speed::ModelSpeed;
+pub use streak::FailureStreak;
 pub use tenant_failures::TenantFailureFilter;
 pub use verdict::{FailureVerdict, UpstreamFault, classify_fault, classify_status};
 pub use window::{BreakerOutcome, OutcomeCounts, OutcomeWindow, TripReason};

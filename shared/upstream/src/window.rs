@@ -43,6 +43,10 @@ pub enum TripReason {
     Broken,
     /// Far more answers without output than at the peers.
     Empty,
+    /// The server reports that its engine is in sleep mode.
+    Asleep,
+    /// The server does no work while its probes are unanswered.
+    Hung,
 }
 
 impl TripReason {
@@ -58,6 +62,8 @@ impl TripReason {
             Self::Outlier => "far slower than its peers",
             Self::Broken => "out of GPU memory, or another GPU failure",
             Self::Empty => "empty answers",
+            Self::Asleep => "in sleep mode",
+            Self::Hung => "accepts requests and generates nothing",
         }
     }
 }

@@ -6,4 +6,5 @@ mod chains;
 mod index;
 mod region;
 mod scheduling;
+mod silence;
 mod workloads;
