@@ -161,6 +161,11 @@ impl AttemptProgress {
         }
     }
 
+    /// The error of an attempt that is taken from a server that hangs.
+    pub(crate) fn timeout_error(&self) -> Box<AttemptError> {
+        ExchangeError::from_fault(UpstreamFault::FirstByte).with_progress(self)
+    }
+
     /// Builds the attempt's entry in the call's list of hops.
     pub(crate) fn hop(&self, node: &Name, result: Result<u16, Code>, now: Mono) -> Hop {
         let us = |at: Mono| u32::try_from(at.since(self.started).as_micros()).unwrap_or(u32::MAX);

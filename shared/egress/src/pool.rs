@@ -13,6 +13,7 @@ mod scrape;
 mod server;
 mod shares;
 pub(crate) mod siblings;
+pub(crate) mod silence;
 mod validators;
 pub(crate) mod waiting;
 mod wildcards;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
 use runtime::BoxFuture;
 use telemetry::trace::TraceContext;
-use upstream::{KeyBlock, KeyBlockReason};
+use upstream::{KeyBlock, KeyBlockReason, WaitOutcome};
 use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop, ServeAt};
 use wire::ledger::Outcome;
 
@@ -15,6 +15,7 @@ use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttemp
 use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
 use crate::pool::instance::{InstancePermit, UpstreamInstance};
+use crate::pool::silence::ContentWait;
 use crate::pool::waiting::TriedTargets;
 use crate::pool::{EgressState, SlotResult};
 use crate::spans::{AttemptOutcome, AttemptTrace};
@@ -100,7 +101,18 @@ impl Egress {
             if !is_merged {
                 attempt_progress.capture = ExchangeRecorder::begin(shared, call, &instance.spec, now);
             }
-            let error = match attempt.run(permit, attempt_progress).await {
+            let wait = ContentWait::begin(&shared.host, &instance, call, now);
+            let can_move = || {
+                !body.is_consumed() && call.retries.0 != Some(0) && shared.has_other_replica(&instance, call)
+            };
+            let ended = tokio::select! {
+                biased;
+                ended = attempt.run(permit, attempt_progress) => Some(ended),
+                () = wait.until_hung(can_move) => None,
+            };
+            let ended = ended.unwrap_or_else(|| Err(attempt_progress.timeout_error()));
+            wait.end(WaitOutcome::of(ended.as_ref().err().map(|error| error.verdict.code)));
+            let error = match ended {
                 Ok(AttemptResponse { status, headers, content }) => {
                     let Some(succeeded) = history.disarm() else { break };
                     let provider_key = succeeded.key.clone();

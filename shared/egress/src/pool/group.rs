@@ -2,7 +2,7 @@
 //!
 //! Limits and provider keys determine which instances are eligible. An ejected instance that is due for a probe goes
 //! first, because the call is retried elsewhere if it fails. Otherwise [`ReplicaBalancer`] chooses. An instance that was
-//! ejected only as slow takes the calls that no other can.
+//! ejected only as slow, or that has stopped answering, takes the calls that no other can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use runtime::Lock;
 use smallvec::SmallVec;
 use upstream::{
     AffinityId, Availability, BreakerOptions, KeyBlock, KeyBlockReason, ModelSpeed, PrefixMatches,
-    QueueLimits, ReplicaBalancer,
+    QueueLimits, ReplicaBalancer, Suspicion,
 };
 use wire::call::ServeAt;
 use wire::catalog::{Dialect, ServingPolicy};
@@ -113,6 +113,8 @@ impl InstanceGroup {
         let mut blocked = None::<KeyBlock>;
         let mut due = None::<&Arc<UpstreamInstance>>;
         let mut slow = None;
+        let mut silent = Vec::new();
+        let mut has_full = false;
         let limits = &shared.options.limits;
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
             let has_probe = member.has_probe();
@@ -140,13 +142,27 @@ impl InstanceGroup {
                 }
                 Some(_) | None => member.availability(limits, request, now),
             };
+            let is_silent =
+                self.instances.len() > 1 && member.suspicion(request.call, now) == Suspicion::Avoid;
+            has_full |= !is_silent && matches!(availability, Ok(Some(Availability::Full { .. })));
             match availability {
+                Ok(Some(Availability::Free)) if is_silent => silent.push(member),
                 Ok(Some(Availability::Free)) if breaker.tripped().is_some() => {
                     due = due.into_iter().chain([member]).min_by_key(|due| due.spec.policy.standby);
                 }
                 Ok(Some(Availability::Free)) => free.push(member.index()),
                 Ok(availability) => best = best.into_iter().chain(availability).reduce(Availability::best),
                 Err(block) => blocked = Some(blocked.map_or(block, |first| first.min(block))),
+            }
+        }
+        let has_other = has_full || !free.is_empty() || slow.is_some();
+        for member in silent {
+            if has_other {
+                member.record_diverted();
+            } else if replicas.breaker(member.index())?.tripped().is_none() {
+                free.push(member.index());
+            } else {
+                due.get_or_insert(member);
             }
         }
         let random = u64::from(rotation) << 32 | jitter(now + Duration::from_nanos(rotation.into())) >> 32;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use base::{Code, ModelName, Mono, Name, Priority, RequestId, TenantName, Tokens};
 use bytes::Bytes;
 use runtime::Task;
-use upstream::Occupancy;
+use upstream::{Occupancy, TripReason, WaitOutcome};
 use wire::call::CallHead;
 use wire::catalog::{Operation, Residency, Timeouts};
 use wire::regions::{ReplicaOutage, ReplicaProblemKind, replica_key};
@@ -28,6 +28,9 @@ use crate::{Egress, Upstream};
 const IDENTIFY_DELAY: Duration = Duration::from_secs(10);
 /// Another program may take a server's place.
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The least time between the starts of two probes that silence causes.
+const SILENCE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A health check: the smallest valid request for a model, in its servers' dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub struct PoolLoad {
 #[derive(Debug, Default)]
 pub(crate) struct HealthCheckTasks {
     probe: RepeatedTask,
+    /// The earliest start of a probe that silence causes.
+    next_silence_probe: Mono,
     identify: RepeatedTask,
     scrape: RepeatedTask,
     adapters: RepeatedTask,
@@ -171,6 +176,13 @@ impl InstanceGroup {
         let mut replicas = self.replicas.lock();
         others.into_iter().for_each(|(index, load)| replicas.set_remote_load(index, load, now));
         let mut load = PoolLoad { occupancy: replicas.occupancy(now), outages: Vec::new() };
+        // While no replica answers its probes, a new call would wait at least as long, which turns other edges away too.
+        let serving = self.instances.iter().filter(|member| {
+            replicas.breaker(member.index()).is_some_and(|breaker| breaker.traffic_share(now) > 0.0)
+        });
+        if let Some(delay) = serving.map(|member| member.probe_delay(now)).min().flatten() {
+            load.occupancy.waits.iter_mut().for_each(|wait| *wait = delay.max(*wait));
+        }
         for member in &self.instances {
             let Some(breaker) =
                 replicas.breaker(member.index()).filter(|breaker| breaker.traffic_share(now) <= 0.0)
@@ -235,7 +247,12 @@ impl EgressState {
             return;
         }
         if member.has_probe() {
-            tasks.probe.0 = self.start_probe(group, member, now);
+            let is_silent =
+                now >= tasks.next_silence_probe && member.needs_probe(now) && member.is_in_service();
+            tasks.probe.0 = self.start_probe(group, member, is_silent, now);
+            if is_silent {
+                tasks.next_silence_probe = now + SILENCE_PROBE_INTERVAL;
+            }
         } else if member.spec.basic_check.is_none() {
             member.set_problem(ReplicaProblemKind::Probe, None);
             member.server().lock().check = upstream::CheckTracker::default();
@@ -268,17 +285,23 @@ impl EgressState {
         self: &Arc<Self>,
         group: &InstanceGroup,
         member: &Arc<UpstreamInstance>,
+        is_silent: bool,
         now: Mono,
     ) -> Option<Task<()>> {
         let probe = member.spec.probe.as_ref()?;
         let mut replicas = group.replicas.lock();
-        let ticket = replicas.probe(member.index(), Tokens(1), now)?;
+        let due = replicas.probe(member.index(), Tokens(1), now);
+        let may_queue = due.is_none() && is_silent;
+        let ticket = if may_queue { replicas.acquire_slow(member.index(), Tokens(1), now) } else { due }?;
         let shared = Arc::clone(self);
         let mut call = probe_head(&member.spec, probe);
         let body = probe.body.clone();
         // An idle server may need to load its model first. At a busy one, clients are waiting for the result, so
-        // shorten the timeout.
-        if member.outstanding() > 0 {
+        // shorten the timeout. A server that hung may never answer the requests of that time.
+        let has_hung = replicas
+            .breaker(member.index())
+            .is_some_and(|breaker| matches!(breaker.tripped(), Some(TripReason::Hung | TripReason::Asleep)));
+        if member.outstanding() > 0 || may_queue || has_hung {
             call.timeouts.first_byte_ms =
                 call.timeouts.first_byte_ms.min(member.spec.serving.slow_ms.saturating_mul(3));
         }
@@ -295,7 +318,7 @@ impl EgressState {
             .breaker(member.index())
             .is_some_and(|breaker| breaker.is_suspect() && breaker.tripped().is_none());
         drop(replicas);
-        permit.mark_probe();
+        permit.mark_probe(may_queue);
         let member = Arc::clone(member);
         Some(self.host.spawn("egress-probe", async move {
             if !follows_call && member.server().lock().kind.is_none() {
@@ -306,11 +329,22 @@ impl EgressState {
             if member.has_probe() && !permit.confirm(call.tokens, is_routine).await {
                 return;
             }
-            let sent = if member.has_probe() { shared.send_probe(permit, &call, body).await } else { Ok(()) };
+            if !member.has_probe() {
+                return member.set_problem(ReplicaProblemKind::Probe, None);
+            }
+            member.begin_probe(shared.host.now());
+            let sent = shared.send_probe(permit, &call, body).await;
+            member.end_probe(WaitOutcome::of(sent.as_ref().err().map(|(code, _why)| *code)));
             let failure = sent
                 .err()
                 .filter(|(code, _why)| !matches!(code, Code::UpstreamRateLimited | Code::Overloaded));
-            member.set_problem(ReplicaProblemKind::Probe, failure.as_ref().map(|(_code, why)| why.as_str()));
+            if !may_queue || failure.is_none() {
+                member.set_problem(
+                    ReplicaProblemKind::Probe,
+                    failure.as_ref().map(|(_code, why)| why.as_str()),
+                );
+            }
+            Box::pin(shared.check_process(&member)).await;
         }))
     }
 

@@ -22,6 +22,7 @@ use crate::pool::health::HealthCheckTasks;
 use crate::pool::provider::{KeyPermit, ProviderAccount};
 use crate::pool::server::ServerFacts;
 use crate::pool::shares::InstanceShares;
+use crate::pool::silence::ReplicaSilence;
 use crate::pool::validators::SchemaValidators;
 use crate::pool::waiting::{SlotQueue, SlotRequest};
 use crate::pool::wildcards::MatchedName;
@@ -50,6 +51,7 @@ struct InstanceRuntime {
     index: usize,
     health_checks: Lock<HealthCheckTasks>,
     server: Lock<ServerFacts>,
+    silence: ReplicaSilence,
 }
 
 impl UpstreamInstance {
@@ -73,6 +75,7 @@ impl UpstreamInstance {
                 index,
                 health_checks: Lock::default(),
                 server: Lock::default(),
+                silence: ReplicaSilence::default(),
             }),
         }
     }
@@ -178,6 +181,10 @@ impl UpstreamInstance {
         &self.runtime.server
     }
 
+    pub(super) fn silence(&self) -> &ReplicaSilence {
+        &self.runtime.silence
+    }
+
     pub(super) fn balancer(&self) -> &Lock<ReplicaBalancer> {
         &self.runtime.replicas
     }
@@ -247,6 +254,8 @@ pub(crate) struct InstancePermit {
     started: Mono,
     is_prompt: bool,
     is_probe: bool,
+    /// Whether it is a probe that may wait behind clients' calls, so that its timeout is no failure.
+    may_queue: bool,
     /// Whether the answer is compared with those of other replicas.
     watches_output: bool,
     /// Whether such an answer had no output, once it is complete.
@@ -314,6 +323,7 @@ impl InstancePermit {
             started: now,
             is_prompt,
             is_probe: false,
+            may_queue: false,
             watches_output,
             is_empty: None,
             is_verification: request.call.is_verification(),
@@ -348,8 +358,8 @@ impl InstancePermit {
     }
 
     /// Marks the call as a health check. A server that rejects it as invalid still counts as alive.
-    pub(crate) const fn mark_probe(&mut self) {
-        self.is_probe = true;
+    pub(crate) const fn mark_probe(&mut self, may_queue: bool) {
+        (self.is_probe, self.may_queue) = (true, may_queue);
     }
 
     pub(crate) const fn watches_output(&self) -> bool {
@@ -408,6 +418,7 @@ impl InstancePermit {
         let failures = &mut replicas.tenant_failures;
         let has_probe = self.instance.has_probe();
         match outcome {
+            Some(BreakerOutcome::TimedOut) if self.may_queue => return None,
             Some(failure @ (BreakerOutcome::Failed | BreakerOutcome::TimedOut)) => {
                 failures.record_witness(index, self.is_sent.then_some(&self.tenant));
                 // Without a health check, every further timeout would cost a client its whole wait.

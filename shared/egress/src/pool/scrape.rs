@@ -38,7 +38,10 @@ impl EgressState {
         };
         let (origin, path) = configured.as_deref().map_or((&spec.origin, "/metrics"), |path| (&root, path));
         let load = self.ask_server(spec, (origin, path), None, SCRAPE_TIMEOUT).await.and_then(|page| {
-            let load = ServerLoad::from_prometheus(&String::from_utf8_lossy(&page), &spec.upstream_model);
+            let page = String::from_utf8_lossy(&page);
+            let load = ServerLoad::from_prometheus(&page, &spec.upstream_model);
+            // Triton counts only queued requests.
+            member.observe_activity(&page, load.waiting.and(load.calls), self.host.now());
             Some(load).filter(|load| *load != ServerLoad::default()).ok_or_else(|| ServerError {
                 status: Some(http::StatusCode::OK),
                 message: format!("{path} has no known metric of load"),

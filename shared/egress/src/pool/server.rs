@@ -28,6 +28,8 @@ const RESIDENT_OWNERS: [&str; 3] = ["vllm", "sglang", "llamacpp"];
 #[derive(Debug, Default)]
 pub(crate) struct ServerFacts {
     pub(super) kind: Option<ServerKind>,
+    /// Whether it is a program whose HTTP server does not wait for its engine.
+    pub(super) answers_while_busy: bool,
     pub(super) adapters: AdapterStates,
     pub(super) check: upstream::CheckTracker,
     pub(super) problems: BTreeMap<ReplicaProblemKind, String>,
@@ -127,18 +129,20 @@ impl EgressState {
     pub(super) async fn identify(&self, member: &UpstreamInstance) {
         if member.spec.may_list_models()
             && member.spec.basic_check.is_some()
-            && let Ok(Ok(kind)) = self.host.timeout(IDENTIFY_TIMEOUT, self.server_kind(&member.spec)).await
+            && let Ok(Ok(kind)) = self.host.timeout(IDENTIFY_TIMEOUT, self.server_kind(member)).await
         {
             member.server().lock().kind = Some(kind);
         }
     }
 
-    async fn server_kind(&self, spec: &Upstream) -> Result<ServerKind, ServerError> {
+    async fn server_kind(&self, member: &UpstreamInstance) -> Result<ServerKind, ServerError> {
+        let spec = &member.spec;
         let Some(models) = if_offered(self.list_models(spec).await)?.flatten() else {
             return Ok(ServerKind::Unknown);
         };
         let has_owner =
             |owners: &[&str]| models.iter().any(|model| owners.contains(&text(model, "owned_by")));
+        member.server().lock().answers_while_busy = has_owner(&RESIDENT_OWNERS);
         if has_owner(&ON_DEMAND_OWNERS) || models.iter().any(is_of_llama_router) {
             return Ok(ServerKind::OnDemand);
         }

@@ -1,7 +1,7 @@
 //! Health checks, metrics, adapters and empty answers, against imitations of each kind of model server.
 
 use runtime::Lock;
-use wire::catalog::ServingPolicy;
+use wire::catalog::{BalancePolicy, ServingPolicy};
 
 use super::*;
 use crate::{BasicCheck, HealthProbe};
@@ -123,7 +123,7 @@ async fn a_replica_with_empty_answers_is_out_unless_its_peers_have_them_too() {
     let events = format!("{STREAM}{:x}\r\n{FINISH}{DONE}\r\n{LAST_CHUNK}", FINISH.len() + DONE.len());
     for (stream, answer) in [(false, ok(EMPTY)), (true, ok(EMPTY)), (true, sent(&events))] {
         for (broken, expected) in [(1, 3), (2, 2), (4, 4)] {
-            let turns = wire::catalog::BalancePolicy::RoundRobin(base::Only(()));
+            let turns = BalancePolicy::RoundRobin(base::Only(()));
             let pool = Pool::start(4, |spec| serving(spec).balance = turns).await;
             let in_service = || pool.egress.instances().iter().filter(|one| one.serving).count();
             (0..broken).for_each(|server| pool.route(server, CHAT, answer.clone()));
@@ -138,6 +138,56 @@ async fn a_replica_with_empty_answers_is_out_unless_its_peers_have_them_too() {
             }
         }
     }
+}
+
+/// REQ RES-11
+#[tokio::test(start_paused = true)]
+async fn new_calls_leave_a_silent_replica_and_waiting_ones_move_only_if_it_does_no_work() {
+    const IDLE: &str = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\n";
+    const FULL: &str = "vllm:num_requests_running 1\nvllm:num_requests_waiting 9\n";
+    for (case, route, response, is_hung) in [
+        (
+            "asleep",
+            "GET /metrics",
+            ok(&format!("{FULL}vllm:engine_sleep_state{{sleep_state=\"awake\"}} 0")),
+            true,
+        ),
+        ("no tokens", "GET /metrics", ok(&format!("{FULL}vllm:generation_tokens_total 7")), true),
+        ("no requests", "GET /metrics", ok(IDLE), true),
+        ("stopped", "", Step::Hang, true),
+        ("full", "GET /metrics", ok(FULL), false),
+    ] {
+        let pool = Pool::start(2, take_turns).await;
+        pool.route(0, MODELS, ok(r#"{"data":[{"id":"m","owned_by":"vllm"}]}"#));
+        pool.route(0, "GET /metrics", ok(IDLE));
+        assert_eq!(pool.unanswered(20).await, [0; 0]);
+        pool.route(0, CHAT, Step::Hang);
+        pool.route(0, route, response);
+        let waiting = pool.unanswered(70).await;
+        assert!(waiting.iter().all(|second| *second < 10), "{case}: {waiting:?}");
+        assert_eq!((waiting.is_empty(), pool.after(0).await.0), (is_hung, !is_hung), "{case}");
+        pool.route(0, CHAT, ok(ANSWER));
+        pool.route(0, "GET /metrics", ok(IDLE));
+        pool.after(40).await;
+        let before = pool.seen(0, CHAT).len();
+        assert!(pool.unanswered(10).await.is_empty() && pool.seen(0, CHAT).len() >= before + 3, "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_trials_of_a_silent_replica_without_probes_are_answered_by_another() {
+    let pool = Pool::start(2, |spec| {
+        take_turns(spec);
+        spec.probe = None;
+    })
+    .await;
+    pool.unanswered(20).await;
+    pool.route(0, CHAT, Step::Hang);
+    let waiting = pool.unanswered(75).await;
+    assert!(waiting.iter().all(|second| *second < 10), "{waiting:?}");
+    pool.route(0, CHAT, ok(ANSWER));
+    let before = pool.seen(0, CHAT).len();
+    assert!(pool.unanswered(30).await.is_empty() && pool.seen(0, CHAT).len() >= before + 5);
 }
 
 /// Responses by the start of the request; the last match counts.
@@ -195,6 +245,26 @@ impl Pool {
         self.servers[server].0.requests().into_iter().filter(|request| request.starts_with(start)).collect()
     }
 
+    /// Sends a call every second. Returns the seconds of those that have no answer at the end, and leaves them open.
+    async fn unanswered(&self, seconds: usize) -> Vec<usize> {
+        let waiting = Arc::new(Lock::new(Vec::from_iter(0..seconds)));
+        for second in 0..seconds {
+            let egress = self.egress.clone();
+            let waiting = Arc::clone(&waiting);
+            let head = CallHead {
+                timeouts: Timeouts { first_byte_ms: 600_000, ..Timeouts::default() },
+                ..call(false)
+            };
+            drop(self.host.spawn("call", async move {
+                if egress.serve(head, Bytes::new().into(), None).await.is_ok() {
+                    waiting.lock().retain(|other| *other != second);
+                }
+            }));
+            self.host.sleep(Duration::from_secs(1)).await;
+        }
+        waiting.lock().clone()
+    }
+
     /// Lets time pass. Returns whether the first replica is then in service, and the messages of all problems.
     async fn after(&self, seconds: u64) -> (bool, String) {
         self.host.sleep(Duration::from_secs(seconds)).await;
@@ -203,6 +273,11 @@ impl Pool {
             self.egress.problems().into_iter().map(|one| one.message).collect(),
         )
     }
+}
+
+/// Round robin ignores load, so only silence keeps calls from a replica.
+fn take_turns(spec: &mut Upstream) {
+    serving(spec).balance = BalancePolicy::RoundRobin(base::Only(()));
 }
 
 fn serving(spec: &mut Upstream) -> &mut ServingPolicy {
