@@ -16,6 +16,7 @@ mod reasons;
 mod registrations;
 mod routers;
 mod siblings;
+pub(crate) mod silence;
 mod ticker;
 mod traffic;
 
@@ -56,6 +57,8 @@ pub(crate) struct RegionSteering {
     audit: Lock<OverbillingAudit>,
     /// Edges and central nodes to which no link works both ways.
     silent: watch::Sender<Arc<BTreeSet<Name>>>,
+    /// The models that have stopped answering at a region or provider.
+    pub(crate) silences: silence::TargetSilences,
     pub(crate) neighbours: Lock<Neighbours>,
     pub(crate) readiness: Lock<edge_core::readiness::Readiness>,
     /// The latest plan from central.
@@ -91,6 +94,7 @@ impl RegionSteering {
             announcements: Lock::default(),
             audit: Lock::default(),
             silent: watch::Sender::default(),
+            silences: silence::TargetSilences::new(host),
             neighbours: Lock::default(),
             readiness: Lock::default(),
             plan: watch::Sender::default(),

@@ -24,6 +24,7 @@ mod quotes;
 mod relays;
 mod retry;
 mod siblings;
+mod trial;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +36,7 @@ use edge_core::retry::RetryBudget;
 use egress::{CallError, CallResult, Egress, Payload, Upstream};
 use runtime::{BoxFuture, Host, Lock};
 use telemetry::metrics::EdgeMetrics;
+use upstream::WaitOutcome;
 use wire::call::{CallHead, CallPurpose};
 
 use crate::limits::LimitRefusal;
@@ -47,6 +49,7 @@ use crate::pipeline::routing::filters::ExclusionReason;
 use crate::pipeline::routing::{CallRoute, Router};
 use crate::pipeline::settle::{CallState, OpenCall};
 use crate::regions::reachability::LinkView;
+use crate::regions::silence::AttemptWait;
 use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
 use crate::rejection::Rejection;
 pub(crate) use first_byte::{RemainingBody, StartedResponse};
@@ -256,11 +259,14 @@ impl Dispatcher {
         let observed = (route.has_choice() && !route.is_pinned())
             .then(|| self.router.standings.begin(&planned.attempt.candidate, call, head));
         let tenant = head.tenant.clone();
-        let mut sent = if planned.may_fail_over() {
+        let wait = self.begin_wait((&planned.attempt, bound), head, call, route);
+        let trial_deadline = wait.as_ref().and_then(AttemptWait::trial_deadline);
+        let mut sent = if planned.may_fail_over() || trial_deadline.is_some() {
             // Boxed, so that calls with no alternative do not carry its state.
             Box::pin(self.send_hedged(
                 (planned, &mut in_flight),
                 (outbound.head, outbound.body),
+                trial_deadline,
                 route,
                 state,
             ))
@@ -268,6 +274,12 @@ impl Dispatcher {
         } else {
             self.send(&planned.attempt.path, (outbound.head, outbound.body), Some(state)).await
         };
+        if let Some(wait) = wait {
+            wait.end(
+                &planned.attempt,
+                WaitOutcome::of(sent.as_ref().err().map(|failed| failed.failure.code)),
+            );
+        }
         let mut started = match sent {
             Ok(ref mut reply) => {
                 self.relay_failures.clear(&planned.attempt);
@@ -301,7 +313,8 @@ impl Dispatcher {
             scored_attempt.end(outcome);
         }
         if let Some(observed) = observed {
-            self.router.standings.end(observed, started.as_ref().err().map(|failed| &failed.failure));
+            state.watch_output();
+            self.router.standings.end(observed, &planned.attempt.path, outcome.err());
         }
         if let Some((started, open)) = started.as_mut().ok().zip(state.view()) {
             route.announce(&planned.attempt.candidate, open.caller.routes(), &mut started.headers);

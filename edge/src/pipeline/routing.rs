@@ -15,6 +15,7 @@ mod issuers;
 pub(crate) mod last_resort;
 mod learning;
 mod mcp;
+mod next_attempt;
 mod outages;
 mod region_pin;
 mod rejections;

@@ -20,6 +20,7 @@ mod attempt;
 mod bill;
 mod charge;
 mod disconnect;
+mod empty;
 mod estimate;
 mod intent;
 mod metered;
@@ -107,6 +108,8 @@ struct CurrentAttempt {
     progress: CallProgress,
     /// The tail of the last attempt, if a timeout of the client's own ended it before its response.
     timed_out: Option<Box<CallTail>>,
+    /// Whether the response has had no output so far; `None` unless routing needs to know.
+    is_empty: Option<bool>,
 }
 
 /// What the bill depends on besides the usage that the upstream reports.
@@ -319,6 +322,7 @@ impl CallState {
         let open = self.0.as_deref_mut()?;
         open.count_output(events);
         open.check_events(events);
+        open.seek_output(events, None);
         open.record_progress(now);
         let most = open.billing.meter.as_ref().filter(|metered| metered.is_due())?.most_written();
         let likely = open.first_bound().map(|bound| bound.likely).unwrap_or_default();
@@ -338,7 +342,10 @@ impl CallState {
 
     /// Counts the text of a buffered response in the client's API, if `tail` has no final usage for it.
     pub(crate) fn count_buffered(&mut self, body: &[u8], tail: &CallTail) {
-        self.0.iter_mut().for_each(|open| open.check_body(body));
+        if let Some(open) = &mut self.0 {
+            open.check_body(body);
+            open.seek_output(body, Some(tail));
+        }
         let Some(open) = self.0.as_deref_mut().filter(|open| open.final_usage(tail).is_none()) else {
             return;
         };
@@ -439,6 +446,7 @@ impl OpenCall {
         // A continued stream's usage is not one upstream's report, and its interruption is counted already.
         if self.arrival.shadow_of().is_none() && self.segments.is_none() {
             self.report_to_routing(&receipt);
+            self.report_output(&tail);
             self.report_to_rollout(&receipt);
         }
         self.report(&receipt, ended);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Priority, Tokens};
+use base::{Priority, TenantName, Tokens};
 use edge_core::bound::CostBound;
 use edge_core::plan::{ModelCandidate, TargetAttempt, UpstreamPath, prefer_receivers};
 use smallvec::SmallVec;
@@ -25,6 +25,8 @@ use crate::identity::Caller;
 #[derive(Debug)]
 pub(crate) struct SteeringContext {
     pub(crate) residency: Residency,
+    /// `None` if the call does not avoid silent targets.
+    pub(crate) tenant: Option<TenantName>,
     /// Empty if the call has only one possible target.
     pub(crate) prompt: PromptChain,
     /// A message for the client about why a site with its model was excluded.
@@ -68,6 +70,7 @@ impl SteeringContext {
         let defaults = SteeringPreferences::default();
         Self {
             residency: caller.residency().clone(),
+            tenant: Some(principal.tenant.clone()),
             prompt,
             unavailable_reason: None,
             is_dry_run: false,
@@ -86,6 +89,7 @@ impl SteeringContext {
     pub(crate) fn within(residency: Residency) -> Self {
         Self {
             residency,
+            tenant: None,
             prompt: PromptChain::default(),
             unavailable_reason: None,
             is_dry_run: false,

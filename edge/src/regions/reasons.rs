@@ -19,7 +19,7 @@ pub(crate) struct SkippedSite {
 
 impl SteeringContext {
     /// Notes that a path is dropped. Returns `false`, as a filter of paths must for it.
-    pub(super) fn skip(
+    pub(crate) fn skip(
         &mut self,
         model: &Model,
         (path, home): (&UpstreamPath, &RegionName),

@@ -128,7 +128,12 @@ impl Dispatcher {
         if again == Some(SameTargetRetry::Queue) {
             full.get_or_insert_with(|| failed.clone());
         }
-        match self.next_after_failure(route) {
+        let next = self.next_after_failure(route);
+        // The queue of a target that works is better than a target that seems to hang.
+        let tenant = route.steering_context().tenant.as_ref();
+        let is_suspect =
+            |planned: &PlannedAttempt| tenant.is_some_and(|tenant| self.is_suspect(&planned.attempt, tenant));
+        match next.filter(|next| full.as_ref().is_none_or(is_suspect) || !is_suspect(next)) {
             Some(other) => Some((other, Duration::ZERO)),
             None => self.retry_same_target(failed, again, full.take(), tries).await,
         }

@@ -18,13 +18,12 @@ use wire::catalog::policy::substitutes::SubstituteWhen;
 use super::bound_at;
 use super::downgrade::{Downgrade, DowngradeKinds};
 use super::filters::ExclusionReason;
-use super::region_pin::serving_region;
 use super::scores::ScoreContext;
 use crate::ingress::headers;
 use crate::pipeline::convert::ParsedCall;
 use crate::pipeline::destination::PermittedModels;
 use crate::pipeline::route_trace::RouteTrace;
-use crate::regions::{PlannedAttempt, RegionSteering, SteeringContext};
+use crate::regions::SteeringContext;
 use crate::snapshot::budgets::PayingBudget;
 
 /// RFC 9745.
@@ -210,35 +209,6 @@ impl CallRoute {
     /// Whether an event stream was asked for.
     pub(crate) const fn stream(&self) -> bool {
         self.stream
-    }
-
-    /// The next attempt; `None` when nothing is left to try.
-    pub(crate) fn next(&mut self, links: &NodeLinks, regions: &RegionSteering) -> Option<PlannedAttempt> {
-        let Self { plan, steering_context, bounds, demoted, pin, region, gate, .. } = self;
-        let bound = |candidate: &ModelCandidate| bound_at(bounds, candidate);
-        let mut choose = |avoided: &[usize], assumed: Option<SubstituteWhen>| {
-            plan.choose(
-                links,
-                |candidate| {
-                    bound(candidate).is_some()
-                        && !avoided.contains(&candidate.index)
-                        && gate.admits(candidate.index, assumed)
-                },
-                |candidate, mut paths, last_resort| {
-                    paths.retain(|path| {
-                        pin.is_none() || serving_region(candidate, path, region) == pin.as_ref()
-                    });
-                    // A demoted model is better than a path that appears to be down.
-                    let bound = bound(candidate).filter(|_| !last_resort || avoided.is_empty())?;
-                    regions.pick(steering_context, candidate, bound, paths, last_resort)
-                },
-            )
-        };
-        let planned = choose(demoted, None)
-            .or_else(|| if demoted.is_empty() { None } else { choose(&[], None) })
-            .or_else(|| choose(&[], Some(gate.default_cause()?)));
-        self.trace_skipped(planned.as_ref());
-        planned
     }
 
     /// The properties of the call that scores depend on.

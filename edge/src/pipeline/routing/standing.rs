@@ -1,4 +1,4 @@
-//! Moves a model to the end of its route while it is slow, or while it refuses a tenant's every request.
+//! Moves a model to the end of its route while it is slow, or while all of its answers are empty, refusals or errors.
 //!
 //! The edge decides this because only it knows whether another model can take a call. Calls with one model are not
 //! tracked and take no lock here.
@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Elsewhere, GenerationCache, ModelName, Mono, TenantName, Tokens};
-use edge_core::plan::ModelCandidate;
+use base::{Code, Elsewhere, GenerationCache, Mono, TenantName, Tokens};
+use edge_core::plan::{ModelCandidate, UpstreamPath};
+use egress::CallError;
 use runtime::{Host, Lock};
-use upstream::{ModelSpeed, SlowModelBreaker};
+use upstream::{AffinityId, FailureStreak, ModelSpeed, SlowModelBreaker};
 use wire::call::{CallFailure, CallHead};
 use wire::catalog::{CallFeature, Model, Operation};
 
@@ -34,7 +35,7 @@ const MAX_TENANTS: usize = 2048;
 pub(crate) struct ModelStandings {
     host: Host,
     rng: Rng,
-    models: Lock<GenerationCache<ModelName, Standing>>,
+    models: Lock<GenerationCache<AffinityId, Standing>>,
 }
 
 /// The observations of one model.
@@ -42,6 +43,9 @@ pub(crate) struct ModelStandings {
 struct Standing {
     breaker: SlowModelBreaker,
     failed_until: Mono,
+    empty_answers: FailureStreak<5>,
+    /// A provider's server errors through all relays, each of which has a circuit breaker of its own.
+    relayed_errors: FailureStreak<3>,
     /// Each tenant's consecutive refusals, and the time of the latest.
     refusals: GenerationCache<TenantName, (u32, Mono)>,
 }
@@ -77,8 +81,8 @@ impl ModelStandings {
         let mut has_cause = false;
         let mut has_healthy = false;
         for candidate in candidates {
-            let standing = models.peek(&candidate.model.name);
-            let is_avoided = standing.is_some_and(|of| of.breaker.is_open(now) || of.refuses(tenant, now));
+            let standing = models.peek(&model_id(candidate));
+            let is_avoided = standing.is_some_and(|of| of.is_avoided_by(tenant, now));
             if is_avoided || standing.is_some_and(|of| now < of.failed_until) {
                 demoted.push(candidate.index);
             } else {
@@ -100,22 +104,29 @@ impl ModelStandings {
         let began = self.host.now();
         let prefill = is_timed(model, call, head).then(|| prefill(model, head.input));
         if prefill.is_some() {
-            self.update(model, |standing| standing.breaker.begin(began, self.rng.next_u64()));
+            self.update(candidate, |standing| standing.breaker.begin(began, self.rng.next_u64()));
         }
         ObservedAttempt { candidate: Arc::clone(candidate), tenant: head.tenant.clone(), began, prefill }
     }
 
-    /// Records the attempt's first content, or its `failure`.
-    pub(crate) fn end(&self, attempt: ObservedAttempt, failure: Option<&CallFailure>) {
+    /// Records the attempt's first content, or its failure.
+    pub(crate) fn end(&self, attempt: ObservedAttempt, path: &UpstreamPath, failed: Option<&CallError>) {
         let ObservedAttempt { candidate, tenant, began, prefill } = attempt;
         let model = &candidate.model;
         let now = self.host.now();
-        self.update(model, |standing| match failure {
+        let is_relayed = matches!(path, UpstreamPath::Central(_)) && model.replicas.is_empty();
+        self.update(&candidate, |standing| match failed.map(|failed| &failed.failure) {
             Some(failure) if is_refusal(failure) => standing.record_refusal(tenant, now),
-            Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => standing.failed_until = now + FAILED_FOR,
+            Some(failure) if failure.code.elsewhere() == Elsewhere::Yes => {
+                standing.failed_until = now + FAILED_FOR;
+                if is_relayed && failed.is_some_and(is_server_failure) {
+                    standing.relayed_errors.record(&tenant, true, now);
+                }
+            }
             Some(_of_the_request) => {}
             None => {
                 standing.refusals.remove(&tenant);
+                standing.relayed_errors.record(&tenant, false, now);
                 let Some(prefill) = prefill else { return };
                 let after = now.since(began).saturating_sub(prefill);
                 let has_spares = model.replicas.len() + usize::from(candidate.relayed) > 1 || model.replicas.iter().any(wire::catalog::Replica::is_discovering);
@@ -126,23 +137,43 @@ impl ModelStandings {
         });
     }
 
-    fn update(&self, model: &Model, update: impl FnOnce(&mut Standing)) {
-        let limit = Duration::from_millis(model.serving.slow_ms.into());
+    /// Records whether a complete answer was empty.
+    pub(crate) fn record_answer(&self, candidate: &ModelCandidate, tenant: &TenantName, is_empty: bool) {
+        let now = self.host.now();
+        self.update(candidate, |standing| {
+            if standing.empty_answers.record(tenant, is_empty, now) {
+                tracing::warn!(model = %candidate.served_name(), "a model gives only empty answers; routes try it last");
+            }
+        });
+    }
+
+    fn update(&self, candidate: &ModelCandidate, update: impl FnOnce(&mut Standing)) {
+        let id = model_id(candidate);
+        let limit = Duration::from_millis(candidate.model.serving.slow_ms.into());
         let mut models = self.models.lock();
-        if let Some(standing) = models.get_mut(&model.name).filter(|of| of.breaker.limit() == limit) {
+        if let Some(standing) = models.get_mut(&id).filter(|of| of.breaker.limit() == limit) {
             return update(standing);
         }
         let mut standing = Standing {
             breaker: SlowModelBreaker::new(limit),
             failed_until: Mono::ZERO,
+            empty_answers: FailureStreak::default(),
+            relayed_errors: FailureStreak::default(),
             refusals: GenerationCache::with_capacity(MAX_TENANTS),
         };
         update(&mut standing);
-        models.insert(model.name.clone(), standing);
+        models.insert(id, standing);
     }
 }
 
 impl Standing {
+    fn is_avoided_by(&self, tenant: &TenantName, now: Mono) -> bool {
+        self.breaker.is_open(now)
+            || self.refuses(tenant, now)
+            || self.empty_answers.is_avoided_by(tenant, now)
+            || self.relayed_errors.is_avoided_by(tenant, now)
+    }
+
     fn refuses(&self, tenant: &TenantName, now: Mono) -> bool {
         self.refusals
             .peek(tenant)
@@ -153,6 +184,20 @@ impl Standing {
         let count = self.refusals.remove(&tenant).map_or(0, |(count, _at)| count);
         self.refusals.insert(tenant, (count.saturating_add(1), now));
     }
+}
+
+/// Each name of a wildcard model has a standing of its own.
+fn model_id(candidate: &ModelCandidate) -> AffinityId {
+    AffinityId::of(&[candidate.model.name.as_str(), candidate.wildcard_match().unwrap_or_default()])
+}
+
+/// Whether the upstream received the call and failed, for a reason other than its key.
+const fn is_server_failure(failed: &CallError) -> bool {
+    failed.tail.reached_upstream
+        && matches!(
+            failed.failure.code,
+            Code::UpstreamError | Code::UpstreamInvalid | Code::UpstreamUnreachable | Code::ModelOverloaded
+        )
 }
 
 /// Whether the upstream denied the call or the model, which may be the fault of every key.
@@ -169,9 +214,12 @@ fn is_timed(model: &Model, call: &ParsedCall, head: &CallHead) -> bool {
         Operation::Chat | Operation::Completions => head.stream,
         _others => !head.stream && head.responds_early(),
     };
-    let reasons =
-        model.profile.traits.reasons_by_default == Some(true) || call.uses(CallFeature::Reasoning).is_some();
-    is_prompt && !reasons && head.queue_timeout_ms == 0
+    is_prompt && !reasons(model, call) && head.queue_timeout_ms == 0
+}
+
+/// Whether the model may reason in silence before it answers the call.
+pub(crate) fn reasons(model: &Model, call: &ParsedCall) -> bool {
+    model.profile.traits.reasons_by_default == Some(true) || call.uses(CallFeature::Reasoning).is_some()
 }
 
 /// The time that a healthy server needs for `input`, beyond that for a short one.

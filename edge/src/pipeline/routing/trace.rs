@@ -7,7 +7,7 @@ use super::filters::ExclusionReason;
 use crate::pipeline::route_trace::RouteTrace;
 
 /// The reason for a demotion that no step has described.
-const DEMOTED: &str = "recently slow, failing, or refusing this tenant's requests";
+const DEMOTED: &str = "recently slow, failing, giving empty answers, or refusing this tenant's requests";
 
 impl RouteTrace {
     /// Records why a model cannot serve the call. The first reason stays.

@@ -111,6 +111,7 @@ impl Settlement {
                 outstanding: None,
                 progress: CallProgress::not_started(),
                 timed_out: None,
+                is_empty: None,
             },
             response: SentResponse::default(),
             billing: BillingState::default(),

@@ -239,3 +239,26 @@ async fn a_slow_model_is_tried_last_unless_it_reasons_or_nothing_else_serves() {
     }
     assert_eq!(asked(&servers), [11, 2]);
 }
+
+/// REQ SB-7
+#[tokio::test]
+async fn a_model_that_gives_only_empty_answers_is_tried_last() {
+    const WHOLE: &str = r#"{"choices":[{"index":0,"message":{"role":"assistant","content":""},"finish_reason":"stop"}],"usage":{"prompt_tokens":9,"completion_tokens":1}}"#;
+    const EVENTS: &[&str] = &[
+        "data: {\"choices\":[{\"index\":0,\"delta\":{\"content\":\"\"},\"finish_reason\":\"stop\"}]}\n\n",
+        "data: [DONE]\n\n",
+    ];
+    for (empty, good, more) in [
+        (Behaviour::Fail(200, WHOLE), Behaviour::Complete, ""),
+        (Behaviour::Events(EVENTS), WORDS, r#","stream":true"#),
+    ] {
+        let (world, servers) = start([("", good.clone()), ("", good.clone())]).await;
+        for (behaviour, calls) in [(&empty, 4), (&good, 1), (&empty, 6)] {
+            servers[0].does(behaviour.clone());
+            for _call in 0..calls {
+                assert_eq!(world.caller().chat(chat("all", 1, more)).await.status, 200);
+            }
+        }
+        assert_eq!(asked(&servers), [10, 1], "{more}");
+    }
+}

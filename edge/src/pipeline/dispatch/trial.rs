@@ -1,0 +1,52 @@
+//! Reports attempts to the silence detector, and limits the wait of a trial: a call that tests a target which has stopped
+//! answering.
+
+use base::{Code, Mono, TenantName};
+use edge_core::bound::CostBound;
+use edge_core::plan::TargetAttempt;
+use egress::CallError;
+use upstream::{CallWork, Suspicion};
+use wire::call::CallHead;
+
+use super::Dispatcher;
+use crate::pipeline::convert::ParsedCall;
+use crate::pipeline::routing::{CallRoute, standing};
+use crate::regions::silence::AttemptWait;
+
+impl Dispatcher {
+    /// Registers an attempt, unless the call has no other target, or its wait says nothing about the target.
+    pub(super) fn begin_wait(
+        &self,
+        (attempt, bound): (&TargetAttempt, &CostBound),
+        head: &CallHead,
+        call: &ParsedCall,
+        route: &CallRoute,
+    ) -> Option<AttemptWait<'_>> {
+        let is_inference = head.passthrough().is_none() && !head.is_verification();
+        (route.has_other_target(&attempt.candidate) && is_inference && head.queue_timeout_ms == 0).then(
+            || {
+                let reasons = standing::reasons(&attempt.candidate.model, call);
+                let max_output = bound.output.filter(|_| head.operation.is_capped());
+                let work = CallWork::new(head.responds_early(), head.input, max_output, reasons);
+                self.regions.silences.begin(attempt, &head.tenant, work)
+            },
+        )
+    }
+
+    /// Waits for the deadline of a tenant's `trial`, and returns its failure unless the target has answered any call by then.
+    pub(super) async fn wait_for_failed_trial(
+        &self,
+        attempt: &TargetAttempt,
+        trial: Option<(TenantName, Mono)>,
+    ) -> Option<Box<CallError>> {
+        let (tenant, deadline) = trial?;
+        Box::pin(self.host.sleep_until(deadline)).await;
+        self.is_suspect(attempt, &tenant)
+            .then(|| CallError::aborted(Code::UpstreamTimeout, "The model has stopped answering.", true))
+    }
+
+    /// Whether the attempt's target seems to hang.
+    pub(super) fn is_suspect(&self, attempt: &TargetAttempt, tenant: &TenantName) -> bool {
+        self.regions.silences.suspicion(&attempt.candidate, &attempt.path, tenant) != Suspicion::None
+    }
+}
