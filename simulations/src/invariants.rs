@@ -23,6 +23,7 @@ mod edited_budget_limit;
 mod exactly_once_billing;
 mod goodput;
 mod guardrail_enforcement;
+mod hang_failover;
 mod idempotency;
 mod interactive_priority;
 mod jwt_validity;
@@ -158,6 +159,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("verified", verification_before_traffic::judge),
     ("published", published_usage::judge),
     ("notified", webhook_delivery::judge),
+    ("diverted", hang_failover::judge),
     ("steered", steering_expectations::judge),
     ("expect", scenario_expectations::judge),
 ];

@@ -29,7 +29,7 @@ use toml::Spanned;
 pub use autoscaler::Autoscaler;
 pub use clickhouse::ClickHouseSpec;
 pub use crowd::{Crowd, LimitsSpec};
-pub use expectations::{ExpectedLogLine, ExpectedShare};
+pub use expectations::{ExpectedDiversion, ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
 pub(crate) use levels::dollars;
 pub use levels::{AccountKey, BudgetOwner, BudgetSpec, BudgetUnit, SCENARIO, ThresholdSpec};
@@ -144,6 +144,8 @@ pub struct Expectations {
     pub logged: Vec<ExpectedLogLine>,
     /// Where calls must go.
     pub share: Vec<ExpectedShare>,
+    /// How calls must leave an upstream that hangs.
+    pub diverted: Option<ExpectedDiversion>,
     /// Whether the audit log of every central node is exported and checked at the end.
     pub audit: bool,
     /// Whether the usage report of every central node is checked at the end.
@@ -170,6 +172,7 @@ impl Default for Expectations {
             refused: Vec::new(),
             logged: Vec::new(),
             share: Vec::new(),
+            diverted: None,
             audit: false,
             usage: false,
             unnoticed_scaling: false,

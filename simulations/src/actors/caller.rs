@@ -92,10 +92,18 @@ impl CallerActor {
         host.spawn("caller", async move {
             let first = self.setup.load.pause.draw(&mut self.random);
             self.host.sleep(first).await;
+            let mut calls = Vec::new();
             while !stop.is_requested() {
-                self.call_until_answered().await;
+                if self.setup.load.open_loop {
+                    calls.push(self.spawn_call());
+                } else {
+                    self.call_until_answered().await;
+                }
                 let pause = self.setup.load.pause.draw(&mut self.random);
                 self.host.sleep(pause).await;
+            }
+            for call in calls {
+                let _gone = call.await;
             }
         })
     }
@@ -158,17 +166,17 @@ impl CallerActor {
 
     /// Makes the plan's number of calls at the same instant, and waits for all of them.
     async fn burst(&mut self) {
-        let mut calls = Vec::new();
-        for _call in 0..self.plan.at_once {
-            let random = Random::new(self.random.draw());
-            let mut caller = Self { random, ..self.clone() };
-            let calling = async move { caller.call_until_answered().await };
-            calls.push(self.host.spawn("caller", calling));
-        }
+        let calls: Vec<_> = (0..self.plan.at_once).map(|_| self.spawn_call()).collect();
         for call in calls {
             // A caller's machine never ends.
             let _gone = call.await;
         }
+    }
+
+    fn spawn_call(&mut self) -> runtime::Task<()> {
+        let random = Random::new(self.random.draw());
+        let mut caller = Self { random, ..self.clone() };
+        self.host.spawn("caller", async move { caller.call_until_answered().await })
     }
 
     async fn call_until_answered(&mut self) {

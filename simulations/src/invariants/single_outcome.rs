@@ -51,6 +51,11 @@ fn waits_for_upstream(evidence: &Evidence, call: &ObservedCall) -> bool {
     let is_open = attempts().any(|served| served.ended.is_none() || served.ended >= call.ended);
     let is_silenced = silent_faults(evidence, call).any(|fault| {
         let mut senders = attempts().filter_map(|served| served.by.as_ref());
+        if fault.what == "hang" {
+            // A server that hangs still records its requests, so it excuses no call that only others received.
+            return attempts().next().is_none()
+                || attempts().any(|served| fault.machines.contains(&served.server));
+        }
         evidence.hits(fault, MachineKind::Model) || senders.any(|name| fault.machines.contains(name))
     });
     is_before_deadline && (is_open || is_silenced)
@@ -98,6 +103,8 @@ mod tests {
         evidence.history.calls[0].ended = Some(at(25_100));
         evidence.facts.deadline = std::time::Duration::from_secs(600);
         assert_eq!(judge(&evidence).len(), 1);
+        evidence.history.struck.push(struck("hang", "model-us", 50));
+        assert_eq!(judge(&evidence).len(), 1, "another server had the call");
         evidence.history.struck.push(struck("hang", "model-eu", 50));
         assert_eq!(judge(&evidence), []);
         evidence.facts.deadline = std::time::Duration::from_secs(20);

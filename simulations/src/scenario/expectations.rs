@@ -16,6 +16,18 @@ pub struct ExpectedLogLine {
     pub within: Option<DurationRange>,
 }
 
+/// The limits on what an upstream that hangs may cost.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExpectedDiversion {
+    /// Calls that begin this long after the hang must be answered.
+    pub within: DurationRange,
+    /// The most calls that the upstream may get while it hangs, including trials.
+    pub max_calls: usize,
+    /// It must have had three new calls this long after it resumed.
+    pub returns_within: DurationRange,
+}
+
 /// The expected share of one region's calls that a given region serves.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -24,6 +24,8 @@ pub struct LoadSpec {
     pub cache_agents: u64,
     /// Between a caller's calls.
     pub pause: DurationRange,
+    /// Whether that pause begins when a call starts, so that the rate does not depend on the answers.
+    pub open_loop: bool,
     /// The share of calls streamed.
     pub streamed: Probability,
     /// The share of callers under the strict budget.
@@ -107,6 +109,7 @@ impl Default for LoadSpec {
             tool_agents: 0,
             cache_agents: 0,
             pause: DurationRange::ms(200, 800),
+            open_loop: false,
             streamed: Probability(500_000),
             strict: Probability(500_000),
             models: Vec::new(),

@@ -62,6 +62,31 @@ fn a_provider_that_hangs_stops_its_streams_and_answers_nothing_until_it_resumes(
 }
 
 #[test]
+fn a_route_leaves_a_failing_provider_as_soon_with_three_relays_as_with_one() {
+    let evidence = played_alone(
+        r#"
+        name = "x"
+        about = "x"
+        phases = { settle = "500ms", chaos = "2s", serve = "500ms" }
+        load = { models = ["either"], callers = 1, pause = "50ms", max_tokens = 4 }
+        [topology]
+        central = ["eu", "us", "ap"]
+        edges = { eu = 1 }
+        routes = { either = ["gpt-4o-mini", "chat"] }
+        server = [
+            { name = "own", region = "eu", serves = ["chat"] },
+            { name = "vendor", region = "eu", provider = true, serves = ["gpt-4o-mini"], does = { error = 1.0 } },
+        ]
+        "#,
+    );
+    let history = &evidence.history;
+    let tried = history.calls[..10].iter().filter(|call| {
+        history.served.iter().any(|served| served.call == Some(call.id) && served.server == "vendor")
+    });
+    assert!((3..=5).contains(&tried.count()), "{:?}", history.served);
+}
+
+#[test]
 fn a_member_whose_disk_hangs_acknowledges_no_change_until_it_resumes() {
     let evidence = played(
         r#"
@@ -139,7 +164,11 @@ fn a_server_has_slots_a_queue_and_a_context_window_of_which_the_gateway_knows_no
 
 /// Plays a mesh of one member, one edge and one server, whose table `rest` continues.
 fn played(rest: &str) -> Evidence {
-    let scenario = Arc::new(Scenario::parse("x.toml", &format!("{MESH}{rest}")).unwrap());
+    played_alone(&format!("{MESH}{rest}"))
+}
+
+fn played_alone(text: &str) -> Evidence {
+    let scenario = Arc::new(Scenario::parse("x.toml", text).unwrap());
     let schedule = Arc::new(Schedule::draw(&scenario, 1));
     let outcome = play(&scenario, &schedule, &PlayOptions::default());
     assert_eq!(outcome.violations, []);
