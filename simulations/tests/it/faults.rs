@@ -80,7 +80,7 @@ fn a_route_leaves_a_failing_provider_as_soon_with_three_relays_as_with_one() {
         "#,
     );
     let history = &evidence.history;
-    let tried = history.calls[..10].iter().filter(|call| {
+    let tried = history.calls.iter().filter(|call| {
         history.served.iter().any(|served| served.call == Some(call.id) && served.server == "vendor")
     });
     assert!((3..=5).contains(&tried.count()), "{:?}", history.served);
