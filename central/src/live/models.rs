@@ -32,7 +32,7 @@ pub(super) fn region_load(mesh: &MeshSnapshot, filter: &LiveFilter, region: &Reg
     let mut slots = 0.0;
     for model in selected(mesh, filter).into_iter().filter(|model| !model.replicas.is_empty()) {
         if let Some(load) = reported_load(mesh, model, region)
-            && let Some(ready) = ready_slots(model, region, load)
+            && let Some(ready) = ready_slots(mesh, model, region, load)
         {
             requests += f64::from(load.calls);
             slots += ready;
@@ -79,7 +79,8 @@ fn region_row(
         replicas,
         ready: load.map(|load| load.replicas),
         in_flight: load.map(|load| load.calls),
-        load: load.and_then(|load| Some(rounded(f64::from(load.calls) / ready_slots(model, region, load)?))),
+        load: load
+            .and_then(|load| Some(rounded(f64::from(load.calls) / ready_slots(mesh, model, region, load)?))),
         rate: sums.rate(served.copied()),
         age_ms: mesh.newest_in(region).map(|reports| mesh.age_ms(reports.at)),
     }
@@ -91,9 +92,10 @@ fn reported_load(mesh: &MeshSnapshot, model: &Model, region: &RegionName) -> Opt
     reports.latest.pools.get(&mesh.agreed.ids.pool(&model.name)?)?.load
 }
 
-/// The concurrency of the ready replicas; `None` if there are none, or if a replica has no limit and no `speed`.
-fn ready_slots(model: &Model, region: &RegionName, load: PoolLoadReport) -> Option<f64> {
-    let measured = model.serving.speed.map(|speed| speed.slots);
+/// The concurrency of the ready replicas; `None` if there are none, or if a replica has no limit and no known speed.
+fn ready_slots(mesh: &MeshSnapshot, model: &Model, region: &RegionName, load: PoolLoadReport) -> Option<f64> {
+    let learned = || mesh.newest_in(region)?.latest.pools.get(&mesh.agreed.ids.pool(&model.name)?)?.speed.0;
+    let measured = model.serving.speed.or_else(learned).map(|speed| speed.slots);
     let own = upstream::planned_replicas(model).filter(|replica| replica.region == *region);
     let slots: Vec<f64> =
         own.map(|replica| replica.concurrency.or(measured).map(f64::from)).collect::<Option<_>>()?;

@@ -74,6 +74,11 @@ impl RegionSteering {
             let Some(neighbour) = neighbours.all.get_mut(&peer.node) else { continue };
             report.prefixes.iter().for_each(|note| prefixes.apply(note, now));
             if is_sibling {
+                for signal in &report.signals {
+                    if let LoadSignal::Limit(limit) = signal {
+                        prefixes.adopt_limit(limit.0, now);
+                    }
+                }
                 changed.extend(report.signals.iter().filter_map(|signal| {
                     if let LoadSignal::InFlight { replica, .. } = signal { Some(*replica) } else { None }
                 }));
@@ -101,7 +106,7 @@ impl Neighbour {
                 LoadSignal::InFlight { replica, calls, prefill_us } if is_sibling => {
                     self.in_flight.insert(replica, (calls, Duration::from_micros(prefill_us.into()), now));
                 }
-                LoadSignal::InFlight { .. } | LoadSignal::Impairments(_) => {}
+                LoadSignal::InFlight { .. } | LoadSignal::Impairments(_) | LoadSignal::Limit(_) => {}
                 LoadSignal::Speed(speed) => self.speeds.extend([speed.0]),
             }
         }

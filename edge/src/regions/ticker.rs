@@ -138,6 +138,7 @@ impl RegionTicker {
         let own = sends_loads.then(|| self.send_load_reports(&edges, now));
         if sends_loads {
             self.announce_prompts(&edges);
+            self.announce_limits(&edges);
             self.probe_central(&nodes);
         }
         self.probe_sites(now);
@@ -302,6 +303,17 @@ impl RegionTicker {
             let wanted = all.iter().filter(|(audience, _)| audience.includes(*site, *rtt));
             let notes = wanted.take(MAX_ANNOUNCEMENTS / edges.len()).map(|(_, note)| note.clone());
             self.send_peer_signals(edge, siblings::pack(&[], notes.collect(), self.ticks));
+        }
+    }
+
+    /// Tells the other edges of this region the limits that this one has learned.
+    fn announce_limits(&self, edges: &[&NodeAddr]) {
+        if self.edge.host.formats().supports(Feature::LearnedLimits) {
+            let limits = self.edge.egress.learned_limits().into_iter();
+            let signals: Vec<_> = limits.map(|limit| LoadSignal::Limit(base::Only(limit))).collect();
+            for edge in edges.iter().filter(|edge| !signals.is_empty() && edge.region == self.edge.region) {
+                self.send_peer_signals(edge, siblings::pack(&signals, Vec::new(), self.ticks));
+            }
         }
     }
 

@@ -123,6 +123,9 @@ features! {
     UsageStore = 3,
     /// A principal can be stored with its profile.
     UserProfiles = 3,
+
+    /// The edges of a region tell each other the concurrency limits that they learn.
+    LearnedLimits = 4,
 }
 
 impl Feature {

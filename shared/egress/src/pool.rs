@@ -6,6 +6,7 @@ pub(crate) mod connections;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod instance;
+mod learned_limits;
 mod multiplexed;
 pub(crate) mod pauses;
 pub(crate) mod provider;

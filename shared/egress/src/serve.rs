@@ -2,11 +2,12 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
-use base::{Blame, Code, Elsewhere, Mono, Since, Usage};
+use base::{Backoff, Blame, Code, Elsewhere, Mono, Since, Usage};
 use runtime::BoxFuture;
 use telemetry::trace::TraceContext;
-use upstream::{KeyBlock, KeyBlockReason};
+use upstream::{HealthSignal, KeyBlock, KeyBlockReason};
 use wire::call::{AttemptNote, CallFailure, CallHead, CallPurpose, CallTail, Hop, ServeAt};
 use wire::ledger::Outcome;
 
@@ -14,11 +15,14 @@ use crate::call::source::AttemptTimeouts;
 use crate::call::{AttemptError, AttemptProgress, AttemptResponse, UpstreamAttempt};
 use crate::capture::ExchangeRecorder;
 use crate::forward::progress::{CallProgress, cancelled_tail};
-use crate::pool::instance::{InstancePermit, UpstreamInstance};
+use crate::pool::instance::{InstancePermit, UpstreamInstance, jitter};
 use crate::pool::waiting::TriedTargets;
 use crate::pool::{EgressState, SlotResult};
 use crate::spans::{AttemptOutcome, AttemptTrace};
 use crate::{CallError, CallResult, Egress, Payload, UpstreamBody, UpstreamResponse};
+
+/// The pause of a call that busy servers have refused, before it joins the queue.
+const REFUSAL_BACKOFF: Backoff = Backoff { first: Duration::from_millis(10), cap: Duration::from_secs(1) };
 
 /// The attempts of one call so far.
 struct AttemptHistory<'a> {
@@ -86,13 +90,20 @@ impl Egress {
         let timeouts = AttemptTimeouts::new(call, now);
         let mut attempt = UpstreamAttempt { shared, call, body, timeouts, is_retry: call.attempt > 1 };
         let mut history = AttemptHistory::new(shared, call, progress);
+        let queue_timeout = Duration::from_millis(call.queue_timeout_ms.into());
+        let mut queued_at = now;
         while history.tried.instances.len() < shared.options.attempts {
             let deadline = attempt.timeouts.deadline;
             // A deadline of the client's own must end an attempt, or the model would seem to have no server.
             if now >= deadline && !(call.shortened.total && history.last.is_none()) {
                 break;
             }
-            let slot = shared.obtain_slot(call, &history.tried, now, deadline).await;
+            let until = (queued_at + queue_timeout).min(deadline);
+            let slot = shared.obtain_slot(call, &history.tried, now, until).await;
+            if matches!(slot, SlotResult::Full { .. }) && Box::pin(history.back_off(until)).await {
+                now = shared.host.now();
+                continue;
+            }
             let SlotResult::Acquired(permit) = slot else { return Err(history.into_error(&slot)) };
             now = shared.host.now();
             let instance = Arc::clone(permit.instance());
@@ -111,10 +122,20 @@ impl Egress {
                 }
                 Err(error) => error,
             };
+            now = shared.host.now();
+            if error.verdict.health == HealthSignal::Busy
+                && call.is_repeatable()
+                && !body.is_consumed()
+                && now < deadline
+            {
+                history.on_refusal(&instance, &error);
+                continue;
+            }
             if !history.on_failure(instance, error) || body.is_consumed() {
                 break;
             }
-            (attempt.is_retry, now) = (true, shared.host.now());
+            attempt.is_retry = true;
+            queued_at = now;
         }
         Err(history.into_error(&SlotResult::None))
     }
@@ -144,6 +165,27 @@ impl<'a> AttemptHistory<'a> {
         let upstream = &permit.instance().spec;
         let trace = self.trace.map(|parent| AttemptTrace::begin(parent, number, call, upstream, now));
         self.current.insert(AttemptProgress::begin(permit, now, trace))
+    }
+
+    /// Ends an attempt that a busy server refused. The call has only waited, so the attempt is traced but not counted.
+    #[cold]
+    fn on_refusal(&mut self, instance: &UpstreamInstance, error: &AttemptError) {
+        self.current = None;
+        self.record_hop(&error.progress, error.status, error.verdict.code, None);
+        self.hops.pop();
+        self.tried.busy.push(instance.index());
+        self.tried.refusals += 1;
+    }
+
+    /// Waits until the busy servers may get the call again. Returns false if there are none, or that is after `until`.
+    async fn back_off(&mut self, until: Mono) -> bool {
+        let now = self.shared.host.now();
+        let again = now + REFUSAL_BACKOFF.delay(self.tried.refusals, jitter(now));
+        if mem::take(&mut self.tried.busy).is_empty() || again >= until {
+            return false;
+        }
+        self.shared.host.sleep_until(again).await;
+        true
     }
 
     /// Records a failed attempt, and returns whether another may follow.

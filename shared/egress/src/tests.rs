@@ -3,6 +3,7 @@
 mod auth;
 mod batching;
 mod blocks;
+mod busy;
 mod cancelling;
 mod capture;
 mod collector;

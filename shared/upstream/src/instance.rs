@@ -9,7 +9,7 @@ use crate::UpstreamLimits;
 use crate::limits::{ReplenishedAt, UpstreamRates};
 
 /// Upper bound on a cooldown requested by `Retry-After`.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// The evidence that a finished call gives about its instance or key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum HealthSignal {
     TimedOut,
     /// The upstream cannot serve for now. One such failure opens the circuit breaker.
     Broken,
+    /// A model server refused the call or kept it waiting, because it has too many others.
+    Busy,
     /// The upstream is overloaded and asked for no requests for this long.
     Overloaded(Duration),
     /// The upstream rejected the credential. This counts against the key, if the call used one.
@@ -89,6 +91,14 @@ pub struct InstanceTicket {
     /// When the rate limit has replenished those tokens.
     replenished_at: ReplenishedAt,
     is_stream: bool,
+}
+
+impl InstanceTicket {
+    /// Whether the call counts as a stream.
+    #[must_use]
+    pub const fn is_stream(&self) -> bool {
+        self.is_stream
+    }
 }
 
 /// Enforces the limits of one instance.

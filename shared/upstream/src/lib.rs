@@ -7,6 +7,7 @@
 
 mod affinity;
 mod breaker;
+mod capacity;
 mod check;
 mod gauges;
 mod instance;

@@ -93,6 +93,11 @@ impl OverloadDetector {
         }
     }
 
+    /// Records that a place in the server's own queue has moved to this one, which is no growth of the backlog.
+    pub(crate) const fn on_transfer(&mut self) {
+        self.mark += 1;
+    }
+
     /// Records a call that the queue refused or shed.
     pub const fn on_shed(&mut self) {
         self.lost += 1;

@@ -1,10 +1,11 @@
 //! Prefix-aware load balancing among a region's replicas: the calls and the prefill backlog at each, and its health.
 //!
 //! Input is weighted by its prefill time, which makes it comparable to a wait for a slot. Load is counted by the edges; a
-//! server's own report can only add to it. [`crate::InstanceLimiter`] enforces rate and concurrency limits.
+//! server's own report can only add to it. [`crate::InstanceLimiter`] enforces the configured limits.
 
 mod choice;
 mod empty;
+mod limit;
 mod outliers;
 mod timing;
 mod weights;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use base::{Mono, Tokens};
 use wire::catalog::{BalancePolicy, SpeedProfile};
 
+use crate::capacity::CapacityEstimator;
 use crate::speed::learned::{CallSample, PoolEstimate, ReplicaEstimate};
 use crate::{
     AffinityId, BreakerGeneration, BreakerOptions, BreakerOutcome, CircuitBreaker, ModelSpeed, PrefixMatches,
@@ -62,6 +64,8 @@ pub struct ReplicaTicket {
     unobserved_ahead: Duration,
     sample: CallSample,
     is_learned: bool,
+    /// The learned limit when the call started.
+    limit: Option<u32>,
 }
 
 impl ReplicaTicket {
@@ -81,6 +85,12 @@ impl ReplicaTicket {
     #[must_use]
     pub const fn prefill(&self) -> Duration {
         self.prefill
+    }
+
+    /// Whether the balancer has been told how the call ended.
+    #[must_use]
+    pub const fn is_learned(&self) -> bool {
+        self.is_learned
     }
 
     /// The circuit breaker generation in which the call started.
@@ -109,6 +119,7 @@ pub struct Occupancy {
 struct ReplicaState {
     id: AffinityId,
     estimate: ReplicaEstimate,
+    capacity: CapacityEstimator,
     intake: CacheIntake,
     breaker: CircuitBreaker,
     calls: u32,
@@ -167,6 +178,7 @@ impl ReplicaBalancer {
         let new = ReplicaState {
             id: AffinityId(self.members.len() as u64),
             estimate: ReplicaEstimate::default(),
+            capacity: CapacityEstimator::default(),
             intake: CacheIntake::default(),
             breaker,
             calls: 0,
@@ -223,6 +235,7 @@ impl ReplicaBalancer {
             if let Some((calls, waiting)) = load.calls.zip(load.waiting) {
                 member.estimate.observe_running(calls.saturating_sub(waiting), waiting > 0, now);
             }
+            member.capacity.on_report(load, member.calls.saturating_add(member.remote_load.0), now);
             let calls = load
                 .calls
                 .map(|calls| calls.saturating_sub(member.calls).saturating_sub(member.remote_load.0));
@@ -317,9 +330,13 @@ impl ReplicaBalancer {
         }
     }
 
-    /// Runs outlier detection and ejects at most one replica. Slow replicas return if no other is in service. Call it a
-    /// few times per second.
+    /// Runs outlier detection and ejects at most one replica, which is not full. Slow replicas return if no other is in
+    /// service. Call it a few times per second.
     pub fn tick(&mut self, now: Mono, random: u64) {
+        // The refusals and delays of a failing server say nothing about its capacity.
+        for member in self.members.iter_mut().filter(|member| !member.is_in_service(now)) {
+            member.capacity = CapacityEstimator::default();
+        }
         if !self.members.iter().any(|member| member.is_in_service(now)) {
             let slow = self.members.iter_mut().filter(|member| member.breaker.is_open_for_slowness());
             slow.for_each(|member| member.breaker.reset(now));
@@ -327,6 +344,7 @@ impl ReplicaBalancer {
         if let Some((index, trip)) = outliers::find(&self.members, now)
             && !self.is_latency_explained(index, now)
             && let Some(member) = self.members.get_mut(index)
+            && !member.is_full(now)
         {
             member.breaker.open(trip, now, random);
         }
@@ -377,6 +395,7 @@ impl ReplicaBalancer {
             started: now,
             calls_ahead,
             is_learned: false,
+            limit: member.capacity.limit(now),
             unobserved_ahead: member.unobserved(now),
             sample: CallSample {
                 input,

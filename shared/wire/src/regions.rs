@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use datagram::{LoadDatagram, LoadSignal, replica_key};
+pub use datagram::{LearnedLimit, LimitSource, LoadDatagram, LoadSignal, replica_key};
 pub use fleet::{Fleet, PlacedReplica, ReplicaStage, gpus_for};
 pub use ids::{IdMap, SiteName};
 pub use problems::{ReplicaProblem, ReplicaProblemKind};

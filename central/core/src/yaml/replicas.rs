@@ -67,7 +67,7 @@ section! {
         let name = name.and_then(|given| given.or_else(|| default_name(url.as_deref()?)));
         let url = url.map(|url| mcp::with_query(fields, "url", url, level));
     }
-    /// Requests in progress. Default: unlimited.
+    /// Requests in progress. Default: learned.
     concurrency: optional(U32);
     /// Requests per second. Default: unlimited.
     requests_per_s: optional(U32);

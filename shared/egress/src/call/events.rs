@@ -270,9 +270,9 @@ impl UpstreamEvents {
         }
     }
 
-    fn fail(&mut self, verdict: FailureVerdict) {
+    fn fail(&mut self, mut verdict: FailureVerdict) {
         if let Some(mut source) = self.source.take() {
-            source.permit.set_health(verdict.health);
+            verdict = source.permit.record_error(verdict);
             source.permit.settle(self.usage());
         }
         self.failed = Some(verdict);

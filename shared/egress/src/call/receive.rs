@@ -170,9 +170,10 @@ impl UpstreamAttempt<'_> {
                 read.and_then(|raw| self.check_response(instance, headers, &raw, is_transcoded, counters))
             }
         };
-        let CheckedResponse { body, usage, has_text } = checked.inspect_err(|failure| {
-            source.permit.set_health(failure.verdict.health);
+        let CheckedResponse { body, usage, has_text } = checked.map_err(|mut failure| {
+            failure.verdict = source.permit.record_error(failure.verdict);
             source.permit.settle(failure.usage.as_deref().copied());
+            failure
         })?;
         source.permit.set_health(HealthSignal::Good);
         if source.permit.watches_output() {
@@ -361,7 +362,7 @@ impl UpstreamAttempt<'_> {
         let matched =
             error.clone().or_else(|| upstream_message.map(|body| unparsed_error(body))).unwrap_or_default();
         let verdict = self.classify(&source.permit.instance().spec, effective_status, &matched, wait);
-        source.permit.set_health(verdict.health);
+        let verdict = source.permit.record_error(verdict);
         let usage = upstream_message.and_then(|body| self.usage_of_failure(adapter.as_ref(), body));
         source.permit.settle(Some(usage.unwrap_or_default()));
         let forward_body = adapter.is_none()

@@ -119,6 +119,11 @@ impl<T, S> FairQueue<T, S> {
         self.state.lock().queue.record_abandoned(tenant, priority, ResourceId::default());
     }
 
+    /// See [`WeightedFairQueue::record_transfer`].
+    pub(crate) fn record_transfer(&self, tenant: &TenantName, priority: Priority) {
+        self.state.lock().queue.record_transfer(tenant, priority, ResourceId::default());
+    }
+
     /// As [`Self::dispatch`], but stops without trying every call once `has_room` is false.
     pub(crate) fn dispatch_while(
         &self,

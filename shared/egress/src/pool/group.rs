@@ -115,6 +115,7 @@ impl InstanceGroup {
         let mut slow = None;
         let limits = &shared.options.limits;
         for member in self.instances.iter().filter(|member| request.may_use(member)) {
+            let request = request.at(member, &replicas, now);
             let has_probe = member.has_probe();
             let is_untested = !has_probe
                 && replicas.tenant_failures.failed_only_for_another(member.index(), &request.call.tenant);
@@ -181,6 +182,7 @@ impl InstanceGroup {
             shared.prefixes.record(scope, ticket.id(), &chain, now);
         }
         shared.prefixes.backlog_changed(&ticket);
+        let request = request.at(instance, &replicas, now);
         let chosen = ChosenSeat { replicas: &mut replicas, replica_ticket: ticket };
         InstancePermit::acquire(instance, chosen, &self.queue, shared, now, request).map(SlotResult::Acquired)
     }

@@ -1,19 +1,19 @@
 //! Runtime state of one upstream instance: its limits, and the permit that releases a call's slot and feeds
 //! the circuit breaker.
 
+mod learning;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Mono, Name, RequestId, TenantName, Usage};
-use http::HeaderMap;
+use base::{Mono, Name, Priority, RequestId, TenantName, Usage};
 use runtime::Lock;
 use upstream::{
     Availability, BreakerOutcome, HealthSignal, InstanceTicket, KeyAvailability, KeyBlock, KeyBlockReason,
-    ModelSpeed, ProviderQuota, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
+    ModelSpeed, ReplicaBalancer, ReplicaTicket, ServerLoad, TripReason,
 };
 use wire::call::ServeAt;
 
-use crate::call::headers;
 use crate::call::prepared::PreparedHead;
 use crate::pool::EgressState;
 use crate::pool::adapters::{self, AdapterState};
@@ -127,8 +127,11 @@ impl UpstreamInstance {
             false => state.availability(request.call.tokens, now),
         };
         drop(state);
-        let offer =
-            if offer == Availability::Free { self.shares.availability(limits, request, now) } else { offer };
+        let offer = if offer == Availability::Free {
+            request.full.unwrap_or_else(|| self.shares.availability(limits, request, now))
+        } else {
+            offer
+        };
         let (Some(account), Availability::Free) = (&self.account, offer) else {
             return Ok(Some(offer));
         };
@@ -254,9 +257,12 @@ pub(crate) struct InstancePermit {
     /// Verification provokes errors, so only its successes count as evidence.
     is_verification: bool,
     tenant: TenantName,
+    priority: Priority,
     request: RequestId,
     /// Whether the edge has made earlier attempts for the request.
     is_repeat: bool,
+    /// Whether a busy server has refused the call before.
+    was_refused: bool,
     /// Whether the server may have received the request.
     is_sent: bool,
     /// Whether the response was already recorded in the circuit breaker.
@@ -318,8 +324,10 @@ impl InstancePermit {
             is_empty: None,
             is_verification: request.call.is_verification(),
             tenant: request.call.tenant.clone(),
+            priority: request.call.priority,
             request: request.call.request,
             is_repeat: request.call.attempt > 1,
+            was_refused: request.tried.refusals > 0,
             is_sent: false,
             has_response: false,
             first_token: Duration::ZERO,
@@ -385,6 +393,7 @@ impl InstancePermit {
             HealthSignal::Unknown | HealthSignal::RateLimited(None) | HealthSignal::AccountLimited(None) => {
                 self.is_probe.then(|| self.success_outcome(now))
             }
+            HealthSignal::Busy => None,
             HealthSignal::TimedOut => Some(BreakerOutcome::TimedOut),
             HealthSignal::Failed
             | HealthSignal::AuthRejected
@@ -408,6 +417,7 @@ impl InstancePermit {
         let failures = &mut replicas.tenant_failures;
         let has_probe = self.instance.has_probe();
         match outcome {
+            None if self.health == HealthSignal::Busy => {}
             Some(failure @ (BreakerOutcome::Failed | BreakerOutcome::TimedOut)) => {
                 failures.record_witness(index, self.is_sent.then_some(&self.tenant));
                 // Without a health check, every further timeout would cost a client its whole wait.
@@ -492,20 +502,6 @@ impl InstancePermit {
         self.key.as_ref().map(KeyPermit::credential).or(self.instance.spec.credential.as_ref())
     }
 
-    /// Reads the server's load and the key's remaining quota from the response headers.
-    pub(crate) fn observe_headers(&mut self, headers: &mut HeaderMap) {
-        if let Some(load) = headers::text(headers, "endpoint-load-metrics") {
-            self.instance.report_load(ServerLoad::from_orca(load), self.shared.host.now());
-            headers.remove("endpoint-load-metrics");
-        }
-        // A provider reports the quota of one model, which says nothing about a wildcard model's other names.
-        if let Some(key) = self.key.as_ref().filter(|_| self.matched_name.is_none()) {
-            let text = |name| headers::text(headers, name);
-            let host = &self.shared.host;
-            key.update_quota(&ProviderQuota::read(text, host.wall()), host.now(), &self.shared.options.keys);
-        }
-    }
-
     /// Records that the response started. This counts as a success for the circuit breaker.
     pub(crate) fn record_response(&mut self, now: Mono) {
         let outcome = self.success_outcome(now);
@@ -517,15 +513,6 @@ impl InstancePermit {
         self.has_response = true;
         if let Some(key) = &self.key {
             key.record_response();
-        }
-    }
-
-    /// Lets the balancer learn the replica's speed, if this is a client's call that has succeeded.
-    fn learn(&mut self, usage: Option<&Usage>, now: Mono) {
-        let is_sample =
-            self.health == HealthSignal::Good && !self.is_probe && self.instance.spec.at == ServeAt::Replicas;
-        if let Some(ticket) = self.replica_ticket.as_mut().filter(|_| is_sample) {
-            self.instance.runtime.replicas.lock().learn(ticket, usage, now);
         }
     }
 
@@ -561,9 +548,9 @@ impl Drop for InstancePermit {
         if let Some(name) = self.matched_name.filter(|_| self.is_sent) {
             self.health = self.shared.served_names.shared_signal(name, self.health);
         }
+        self.learn(None, now);
         let is_key_failure = self.key.is_some() && self.health.is_key_specific();
         let health = if is_key_failure { HealthSignal::Unknown } else { self.health };
-        self.learn(None, now);
         self.release_replica(health, now);
         if !self.is_probe {
             self.instance.note_call(health, now);

@@ -269,6 +269,7 @@ const fn result(health: HealthSignal) -> KeyResult {
         HealthSignal::Failed
         | HealthSignal::TimedOut
         | HealthSignal::Broken
+        | HealthSignal::Busy
         | HealthSignal::Overloaded(_) => KeyResult::Failed,
         HealthSignal::Unknown => KeyResult::Other,
     }

@@ -9,10 +9,10 @@ use upstream::{Availability, UpstreamLimits};
 use crate::pool::waiting::SlotRequest;
 use crate::{LimitTier, SharePermit, ShareRequest, SharedLimits, Upstream};
 
-/// The limits of an instance and of its keys, with their names across nodes. Those without limits are left out.
+/// The limits of an instance and of its keys, with their names across nodes. Keys without limits are left out.
 #[derive(Debug)]
 pub(crate) struct InstanceShares {
-    own: Option<(Arc<str>, UpstreamLimits)>,
+    own: (Arc<str>, UpstreamLimits),
     keys: Vec<(Name, Arc<str>, UpstreamLimits)>,
 }
 
@@ -21,7 +21,7 @@ impl InstanceShares {
         let Upstream { name, model, limits, .. } = spec;
         let keys = spec.keys.iter().map(|key| &key.settings).filter(|key| !key.limits.is_unlimited());
         Self {
-            own: (!limits.is_unlimited()).then(|| (format!("replica/{name}/{model}").into(), *limits)),
+            own: (format!("replica/{name}/{model}").into(), *limits),
             keys: keys
                 .map(|key| (key.name.clone(), format!("provider/{name}/{}", key.name).into(), key.limits))
                 .collect(),
@@ -89,8 +89,10 @@ impl InstanceShares {
     }
 
     fn own_request(&self, request: SlotRequest<'_>) -> Option<ShareRequest<'_>> {
-        let (subject, limits) = self.own.as_ref().filter(|_own| request.call.takes_slot())?;
-        Some(share_request(LimitTier::Replica, subject, *limits, request))
+        let (subject, limits) = &self.own;
+        let limits = UpstreamLimits { concurrency: limits.concurrency.or(request.learned_limit), ..*limits };
+        (!limits.is_unlimited() && request.call.takes_slot())
+            .then(|| share_request(LimitTier::Replica, subject, limits, request))
     }
 }
 

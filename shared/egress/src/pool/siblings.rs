@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use upstream::{AffinityId, PrefixIndex, PrefixMatches, ReplicaBalancer, ReplicaTicket};
 use wire::catalog::SpeedProfile;
 use wire::prompt::{PrefixNote, PromptChain};
-use wire::regions::replica_key;
+use wire::regions::{LearnedLimit, replica_key};
 
 use super::{Egress, Groups};
 
@@ -30,12 +30,18 @@ struct SharedState {
     /// `None` while the region has no other edge.
     unsent: Lock<Option<UnsentChanges>>,
     changed: Notify,
-    /// The replicas of models that have several, by [`replica_key`].
+    /// All replicas, by [`replica_key`].
     replicas: Lock<BTreeMap<u64, BalancedReplica>>,
 }
 
 /// A balancer, and a replica's index in it.
-type BalancedReplica = (Arc<Lock<ReplicaBalancer>>, usize);
+#[derive(Clone, Debug)]
+struct BalancedReplica {
+    balancer: Arc<Lock<ReplicaBalancer>>,
+    index: usize,
+    /// Whether its model has other replicas.
+    has_peers: bool,
+}
 
 #[derive(Debug, Default)]
 struct UnsentChanges {
@@ -79,8 +85,15 @@ impl SharedPrefixes {
 
     /// Sets the calls and the prefill backlog that all other edges have at a replica.
     pub fn set_remote_load(&self, replica: u64, load: (u32, Duration), now: Mono) {
-        if let Some((balancer, index)) = self.replica(replica) {
+        if let Some(BalancedReplica { balancer, index, .. }) = self.replica(replica) {
             balancer.lock().set_remote_load(index, load, now);
+        }
+    }
+
+    /// Adopts the limit that another edge has learned for a replica.
+    pub fn adopt_limit(&self, (replica, limit): (u64, LearnedLimit), now: Mono) {
+        if let Some(BalancedReplica { balancer, index, .. }) = self.replica(replica) {
+            balancer.lock().adopt_limit(index, limit, now);
         }
     }
 
@@ -100,7 +113,7 @@ impl SharedPrefixes {
     pub fn take_changes(&self, now: Mono) -> SiblingUpdate {
         let unsent = self.0.unsent.lock().as_mut().map(std::mem::take).unwrap_or_default();
         let in_flight = unsent.replicas.into_iter().filter_map(|replica| {
-            let (balancer, index) = self.replica(replica)?;
+            let BalancedReplica { balancer, index, .. } = self.replica(replica)?;
             Some((replica, balancer.lock().in_flight(now).nth(index)?))
         });
         SiblingUpdate { notes: unsent.notes, in_flight: in_flight.collect() }
@@ -109,18 +122,25 @@ impl SharedPrefixes {
     /// Notes that a call enters or leaves its replica's backlog. The caller holds the balancer's lock until it has.
     pub(super) fn backlog_changed(&self, ticket: &ReplicaTicket) {
         let AffinityId(replica) = ticket.id();
-        if ticket.prefill() >= MIN_ANNOUNCED_PREFILL && self.0.replicas.lock().contains_key(&replica) {
+        if ticket.prefill() >= MIN_ANNOUNCED_PREFILL
+            && self.0.replicas.lock().get(&replica).is_some_and(|known| known.has_peers)
+        {
             self.announce(|unsent| unsent.replicas.extend([replica]));
         }
     }
 
     pub(super) fn set_replicas(&self, groups: &Groups) {
         let mut replicas = BTreeMap::new();
-        for (model, group) in groups.iter().filter(|(_, group)| group.instances.len() > 1) {
+        for (model, group) in groups {
+            let has_peers = group.instances.len() > 1;
             for member in &group.instances {
                 replicas.insert(
                     replica_key(model, &member.spec.name),
-                    (Arc::clone(&group.replicas), member.index()),
+                    BalancedReplica {
+                        balancer: Arc::clone(&group.replicas),
+                        index: member.index(),
+                        has_peers,
+                    },
                 );
             }
         }

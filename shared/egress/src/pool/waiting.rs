@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Mono, Name};
-use upstream::{KeyRequest, QueueFullError, QueueRequest, ResourceId};
+use upstream::{Availability, KeyRequest, QueueFullError, QueueRequest, ResourceId};
 use wire::call::{CallHead, CallPurpose, McpCall, McpCallKind, SessionOwner};
 
 use crate::forward::queue::{FairQueue, NotReady, WaitResult};
@@ -25,6 +25,10 @@ pub(crate) type SlotQueue = FairQueue<QueuedSlotRequest, SlotResult>;
 pub(crate) struct SlotRequest<'a> {
     pub(crate) call: &'a CallHead,
     pub(crate) tried: &'a TriedTargets,
+    /// The learned limit of the instance in question. Health checks are exempt from it.
+    pub(super) learned_limit: Option<u32>,
+    /// Set if that limit is known to be reached, or the server has just refused calls.
+    pub(super) full: Option<Availability>,
 }
 
 /// The instances and keys with which a call has already failed.
@@ -33,6 +37,10 @@ pub(crate) struct TriedTargets {
     pub(crate) instances: Vec<Arc<UpstreamInstance>>,
     /// Key names by upstream name.
     pub(crate) keys: BTreeMap<Name, Vec<Name>>,
+    /// The indices of the instances that have just refused the call as busy. They count as full.
+    pub(crate) busy: Vec<usize>,
+    /// All such refusals of the call.
+    pub(crate) refusals: u32,
 }
 
 /// An owned [`SlotRequest`], stored while the call is queued.
@@ -44,7 +52,7 @@ pub(crate) struct QueuedSlotRequest {
 
 impl<'a> SlotRequest<'a> {
     pub(crate) const fn new(call: &'a CallHead, tried: &'a TriedTargets) -> Self {
-        Self { call, tried }
+        Self { call, tried, learned_limit: None, full: None }
     }
 
     pub(crate) fn may_use(self, instance: &Arc<UpstreamInstance>) -> bool {
@@ -112,19 +120,18 @@ impl QueuedSlotRequest {
 }
 
 impl EgressState {
-    /// Acquires a slot under this node's limits and the shared ones, and queues for it if the call may.
+    /// Acquires a slot under this node's limits and the shared ones, and queues for it if the call may, at most `until`.
     pub(crate) async fn obtain_slot(
         self: &Arc<Self>,
         call: &CallHead,
         tried: &TriedTargets,
         start: Mono,
-        deadline: Mono,
+        until: Mono,
     ) -> SlotResult {
         let mut now = start;
-        let until = (start + Duration::from_millis(call.queue_timeout_ms.into())).min(deadline);
         loop {
             let ready = match self.acquire(call, tried, now) {
-                SlotResult::Full { .. } if call.queue_timeout_ms > 0 => {
+                SlotResult::Full { .. } if call.queue_timeout_ms > 0 && tried.busy.is_empty() => {
                     // Only a stream queues for a configured rate. Other clients are told when to return.
                     let ready = self.over_rate_until(SlotRequest::new(call, tried), now);
                     ready

@@ -295,6 +295,7 @@ impl KeyHealth {
             | HealthSignal::Failed
             | HealthSignal::TimedOut
             | HealthSignal::Broken
+            | HealthSignal::Busy
             | HealthSignal::Overloaded(_) => {}
         }
         self.state = self.state.on_call_end(ticket.serial, of_key, now, random);

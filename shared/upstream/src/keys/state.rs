@@ -62,6 +62,7 @@ impl CredentialState {
                 | HealthSignal::Broken
                 | HealthSignal::ModelForbidden
                 | HealthSignal::ModelMissing
+                | HealthSignal::Busy
                 | HealthSignal::Overloaded(_) => Self::Suspended { until: now, round },
             },
             (unchanged @ (Self::Accepted | Self::Suspended { .. } | Self::Probing { .. }), _) => unchanged,

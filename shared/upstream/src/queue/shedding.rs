@@ -45,6 +45,11 @@ impl<T> WeightedFairQueue<T> {
         self.record(tenant, priority, resource, OverloadDetector::on_abandoned);
     }
 
+    /// Records that a call has ended above a lowered limit, so that its client's next call waits here instead.
+    pub fn record_transfer(&mut self, tenant: &TenantName, priority: Priority, resource: ResourceId) {
+        self.record(tenant, priority, resource, OverloadDetector::on_transfer);
+    }
+
     /// Passes an event to the detectors of a tenant and of a resource.
     pub(super) fn record(
         &mut self,

@@ -121,7 +121,8 @@ impl ReplicaBalancer {
             let memory = member.reported_load(now).memory_percent.filter(|_| is_new).unwrap_or(0);
             let tier = ReplicaTier {
                 is_full: weights.has_standby
-                    && self.configured.is_some_and(|speed| member.calls(now) >= speed.slots),
+                    && (member.is_full(now)
+                        || self.configured.is_some_and(|speed| member.calls(now) >= speed.slots)),
                 is_standby: member.is_standby,
                 slow_start_skip: is_new && (random % 1_000) as f64 >= member.breaker.traffic_share(now) * 1e3,
                 memory: memory

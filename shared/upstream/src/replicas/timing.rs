@@ -7,6 +7,7 @@ use wire::catalog::SpeedProfile;
 
 use super::{ReplicaBalancer, ReplicaState, ReplicaTicket};
 use crate::ModelSpeed;
+use crate::capacity::TimingSample;
 use crate::speed::fit::{Terms, dot};
 use crate::speed::rounded;
 
@@ -26,6 +27,16 @@ impl ReplicaBalancer {
             && !std::mem::replace(&mut ticket.is_learned, true)
         {
             member.last_end = now;
+            let sample = TimingSample::new(
+                ticket.calls_ahead.saturating_add(1),
+                ticket.sample.first_token,
+                now.since(ticket.started),
+                usage.map_or(ticket.sample.input, |usage| {
+                    Tokens(usage.input.0.saturating_sub(usage.cached_input.0))
+                }),
+                usage.map_or(Tokens(0), |usage| usage.output),
+            );
+            member.capacity.on_success(sample, now);
             member.estimate.observe_call(
                 &mut self.estimate,
                 (ticket.sample, now.since(ticket.started)),
@@ -38,7 +49,7 @@ impl ReplicaBalancer {
     /// A replica's speed, for input as the edge estimates it.
     pub(super) fn speed_of(&self, member: &ReplicaState, now: Mono) -> ModelSpeed {
         self.configured.unwrap_or_else(|| ModelSpeed {
-            slots: member.estimate.slots(now).unwrap_or(u32::MAX),
+            slots: member.slots(now).unwrap_or(u32::MAX),
             ..self.speed_from(member.estimate.coefficients(&self.estimate, now))
         })
     }
@@ -102,7 +113,7 @@ impl ReplicaBalancer {
         for member in members {
             let learned = member.estimate.coefficients(&self.estimate, now);
             let [fixed, input, output, _serial] = self.configured.map_or(learned, ModelSpeed::coefficients);
-            let slots = self.configured.map(|speed| speed.slots).or_else(|| member.estimate.slots(now));
+            let slots = self.configured.map(|speed| speed.slots).or_else(|| member.slots(now));
             let slots =
                 slots.unwrap_or_else(|| member.estimate.peak_running.saturating_mul(2).max(ASSUMED_SLOTS));
             // A profile describes serial prefill, so a server that prefills in parallel counts as a faster one.
@@ -126,6 +137,11 @@ impl ReplicaBalancer {
 }
 
 impl ReplicaState {
+    /// The calls that can start without a wait, if the replica has been full.
+    fn slots(&self, now: Mono) -> Option<u32> {
+        self.estimate.slots(now).into_iter().chain(self.capacity.slots(now)).min()
+    }
+
     pub(super) const fn total_backlog(&self) -> Duration {
         self.backlog.saturating_add(self.remote_load.1)
     }

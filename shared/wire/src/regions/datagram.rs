@@ -42,6 +42,31 @@ pub enum LoadSignal {
     Speed(base::Only<3, (PoolId, SpeedProfile)>),
     /// Sent within the region, as the last signal: one bit for each cause that keeps this edge from serving.
     Impairments(base::Only<3, u8>),
+    /// Sent within the region, in datagrams without other signals: a limit that this edge has set, by [`replica_key`].
+    Limit(base::Only<4, (u64, LearnedLimit)>),
+}
+
+/// A learned concurrency limit of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LearnedLimit {
+    /// The calls of all edges together; `u32::MAX` removes the limit.
+    pub calls: u32,
+    /// The time until it expires. Of two limits from one source, the one that expires later is the newer.
+    pub ttl_ms: u32,
+    pub source: LimitSource,
+}
+
+/// The evidence for a [`LearnedLimit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LimitSource {
+    /// Further calls waited at the server.
+    Queue {
+        /// The response times of whole responses and of streams that do not wait, in millionths of those at the assumed
+        /// speed; 0 if unknown.
+        paces: [u32; 2],
+    },
+    /// The server refused further calls.
+    Refusals,
 }
 
 /// A compact identifier of a replica (FNV-1a).

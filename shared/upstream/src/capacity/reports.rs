@@ -1,0 +1,69 @@
+//! Derives a replica's limit from the running and waiting calls that its server reports.
+
+use std::time::Duration;
+
+use base::Mono;
+
+use super::{UNLIMITED, with_headroom};
+use crate::ServerLoad;
+
+/// Gauges in response headers are used no more often than scraped ones.
+const MIN_INTERVAL: Duration = Duration::from_millis(750);
+const REPORT_TTL: Duration = Duration::from_secs(4);
+
+/// The last report that covered all of a replica.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ReportTracker(Option<Report>);
+
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    at: Mono,
+    running: u32,
+    /// Whether more calls waited than a limit's headroom explains.
+    has_queue: bool,
+    /// Whether the server ran all that the limit allowed.
+    ran_all: bool,
+}
+
+impl ReportTracker {
+    pub(super) fn is_current(&self, now: Mono) -> bool {
+        self.0.is_some_and(|last| now < last.at + REPORT_TTL)
+    }
+
+    /// Returns the limit, if the report changes or confirms it. The edges have `calls` calls, of `call_s` seconds each.
+    pub(super) fn observe(
+        &mut self,
+        load: ServerLoad,
+        calls: u32,
+        limit: Option<u32>,
+        call_s: f64,
+        now: Mono,
+    ) -> Option<u32> {
+        let (reported, waiting) = load.calls.zip(load.waiting)?;
+        // Behind a load balancer, a report describes only one of the servers.
+        if reported < calls - calls / 4 || self.0.is_some_and(|last| now < last.at + MIN_INTERVAL) {
+            return None;
+        }
+        let limit_for = |running: u32| {
+            with_headroom(running.into(), if call_s > 0.0 { f64::from(running) / call_s } else { 0.0 })
+        };
+        let running = reported.saturating_sub(waiting);
+        let has_queue = running > 0 && reported > limit_for(running);
+        let ran_all = limit.is_some_and(|limit| running >= limit);
+        let last = self.0.filter(|_| self.is_current(now));
+        self.0 = Some(Report { at: now, running, has_queue, ran_all });
+        // While a server starts the calls of a burst, it has both a queue and free slots.
+        if let Some(last) =
+            last.filter(|last| has_queue && last.has_queue && running - running / 16 <= last.running)
+        {
+            return Some(limit_for(running.max(last.running)));
+        }
+        let limit = limit.filter(|limit| calls.max(reported) >= *limit)?;
+        Some(match waiting {
+            0 if ran_all && last.is_some_and(|last| last.ran_all) => UNLIMITED,
+            0 if ran_all => limit.saturating_mul(2),
+            0 => limit.saturating_add(limit.div_ceil(8)),
+            _ => limit.max(limit_for(running)),
+        })
+    }
+}

@@ -1,0 +1,114 @@
+//! The estimator in front of simulated servers, beside the same clients without it.
+
+use wire::prompt::chain_hash;
+
+use super::*;
+use simulation::{Lengths, Outcome, SMALL, Setup, Signal, simulate};
+
+mod simulation;
+
+const LARGE: Setup = Setup { slots: [128, 128], batch_cost: 3.0 / 128.0, clients: 512, rate: 96.0, ..SMALL };
+const ALL: [Signal; 4] = [Signal::Gauges, Signal::Refusals, Signal::Streams, Signal::WholeResponses];
+
+/// Checks the outcome for each signal and each kind of lengths. Its throughput is relative to that of direct clients.
+fn check(setup: Setup, holds: impl Fn(Setup, &Outcome) -> bool) {
+    let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse::<u64>().unwrap());
+    let mut failures = Vec::new();
+    for lengths in [Lengths::Equal, Lengths::Mixed, Lengths::Hidden] {
+        let setup = Setup { lengths, seed: chain_hash(seed, 1), ..setup };
+        let direct = simulate(setup, None);
+        for signal in ALL {
+            let setup = Setup { signal, ..setup };
+            let mut outcome = simulate(setup, Some(CapacityEstimator::default()));
+            outcome.throughput /= direct.throughput;
+            if !holds(setup, &outcome) {
+                failures.push((signal, lengths, outcome));
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{failures:.2?} in {setup:?}");
+}
+
+/// Whether the server keeps 95 % of its throughput, with few more calls than slots in the end.
+fn is_full_without_queue(setup: Setup, outcome: &Outcome) -> bool {
+    let ratio = match (setup.signal, setup.lengths) {
+        (Signal::Gauges, _) => 1.3,
+        // Such times say little, so only the throughput is required.
+        (Signal::WholeResponses, Lengths::Hidden) => f64::INFINITY,
+        (Signal::Refusals | Signal::Streams | Signal::WholeResponses, _) => 3.0,
+    };
+    outcome.throughput >= 0.95 && outcome.calls <= (setup.slots[1] as f64).mul_add(ratio, 1.0)
+}
+
+/// REQ LIM-4
+#[test]
+fn the_excess_of_a_small_server_waits_at_the_gateway() {
+    check(SMALL, is_full_without_queue);
+    check(Setup { rate: 1_000.0, ..SMALL }, is_full_without_queue);
+    check(Setup { slots: [1, 1], rate: 3.0, ..SMALL }, is_full_without_queue);
+}
+
+#[test]
+fn clients_that_give_up_do_not_hide_the_queue() {
+    for rate in [12.0, 40.0] {
+        check(Setup { patience: Some(6.0), rate, clients: 300, ..SMALL }, |_, outcome| outcome.calls <= 12.0);
+    }
+}
+
+#[test]
+fn a_large_server_keeps_its_throughput_although_batches_slow_it() {
+    check(LARGE, |_, outcome| outcome.throughput >= 0.95);
+    check(Setup { rate: 36.0, ..LARGE }, |_, outcome| outcome.throughput >= 0.95);
+}
+
+#[test]
+fn a_cluster_behind_one_address_keeps_its_throughput() {
+    check(Setup { workers: 8, clients: 200, rate: 96.0, ..SMALL }, |_, outcome| outcome.throughput >= 0.95);
+}
+
+#[test]
+fn the_limit_follows_a_capacity_that_changes() {
+    for slots in [[4, 16], [16, 4]] {
+        check(Setup { slots, clients: 100, rate: 48.0, seconds: 300.0, ..SMALL }, is_full_without_queue);
+    }
+}
+
+#[test]
+fn a_server_that_never_queues_is_not_throttled() {
+    let wide = Setup { slots: [1_000, 1_000], ..LARGE };
+    for setup in [
+        Setup { rate: 30.0, ..wide },
+        Setup { rate: 1_000.0, clients: 200, ..wide },
+        Setup { rate: 3.0, ..wide },
+        Setup { rate: 10.0, batch_cost: 0.0, later_slowdown: 8.0, ..wide },
+    ] {
+        check(setup, |_, outcome| outcome.held_share <= 0.0);
+    }
+}
+
+#[test]
+fn a_server_that_refuses_everything_is_soon_not_busy() {
+    let mut capacity = CapacityEstimator::default();
+    assert!(!capacity.clone().on_refusal(Refusal::default(), Mono::ZERO));
+    assert!((0..4).all(|ahead| {
+        capacity.on_refusal(Refusal { ahead, others: 3 - ahead, ..Refusal::default() }, Mono::ZERO)
+    }));
+    assert_eq!(capacity.limit(Mono::ZERO), Some(1));
+    assert!(!capacity.on_refusal(Refusal::default(), Mono::ZERO + Duration::from_secs(1)));
+}
+
+#[test]
+fn edges_adopt_the_newest_limit_until_it_expires() {
+    let at = |seconds| Mono::ZERO + Duration::from_secs(seconds);
+    let [mut older, mut newer] = [(4, 0), (8, 5)].map(|(running, start)| {
+        let mut edge = CapacityEstimator::default();
+        let load = ServerLoad { calls: Some(20), waiting: Some(20 - running), ..ServerLoad::default() };
+        (0..2).for_each(|second| edge.on_report(load, 20, at(start + second)));
+        edge
+    });
+    assert_eq!((older.slots(at(7)), newer.slots(at(7))), (Some(4), Some(8)));
+    older.announcements(at(7)).for_each(|limit| newer.adopt(limit, at(7)));
+    newer.announcements(at(7)).for_each(|limit| older.adopt(limit, at(7)));
+    assert_eq!((older.limit(at(605)), newer.limit(at(605))), (Some(10), Some(10)));
+    assert_eq!((older.announcements(at(7)).count(), older.limit(at(606))), (0, None));
+}
