@@ -78,8 +78,8 @@ pub struct ScenarioFacts {
     pub crowds: BTreeMap<String, Crowd>,
     /// Limits of models at one edge.
     pub limits: BTreeMap<String, LimitsSpec>,
-    /// Calls that each edge of its region gives a model server at once, where that is limited.
-    pub rooms: BTreeMap<String, u32>,
+    /// The model servers for which calls may queue, each with its `concurrency` unless the limit is learned.
+    pub rooms: BTreeMap<String, Option<u32>>,
     /// How old the configuration may be that calls are served from; absent: longer than any run.
     pub max_stale: Option<Duration>,
     /// What each machine is.

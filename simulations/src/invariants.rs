@@ -60,6 +60,7 @@ mod shadow_isolation;
 mod shared_rates;
 mod single_outcome;
 mod standing_credit;
+mod steady_state;
 mod steering_expectations;
 mod stream_continuation;
 mod strict_budget_limit;
@@ -134,6 +135,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("rates", shared_rates::judge),
     ("waited", queue_timeout::judge),
     ("goodput", goodput::judge),
+    ("steady", steady_state::judge),
     ("crowded", queue_capacity::judge),
     ("left", dequeue_on_disconnect::judge),
     ("yields", interactive_priority::judge),

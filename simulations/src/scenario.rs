@@ -28,7 +28,7 @@ use toml::Spanned;
 
 pub use autoscaler::Autoscaler;
 pub use clickhouse::ClickHouseSpec;
-pub use crowd::{Crowd, LimitsSpec};
+pub use crowd::{Crowd, LimitsSpec, SteadyState};
 pub use expectations::{ExpectedLogLine, ExpectedShare};
 pub use fault::{FaultClass, FaultSpec, Swarm};
 pub(crate) use levels::dollars;

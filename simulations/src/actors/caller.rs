@@ -149,8 +149,12 @@ impl CallerActor {
     /// Makes many calls at the same instant, every so often; they are let end.
     async fn bursts(mut self, stop: StopToken) {
         let every = self.setup.load.burst_every;
-        self.host.sleep(every.draw(&mut self.random)).await;
-        while !stop.is_requested() {
+        let period = self.setup.load.bursts_during;
+        let end = period.map(|period| self.host.now() + period.most);
+        self.host
+            .sleep(period.map(|period| period.least).unwrap_or_default() + every.draw(&mut self.random))
+            .await;
+        while !stop.is_requested() && end.is_none_or(|end| self.host.now() < end) {
             self.burst().await;
             self.host.sleep(every.draw(&mut self.random)).await;
         }

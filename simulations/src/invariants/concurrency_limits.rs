@@ -39,7 +39,7 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<Violation> {
         for (what, most) in facts.limits.get(&served.model).into_iter().flat_map(|l| limited(*l, stream)) {
             spans.entry((format!("{what} for {} at {edge}", served.model), most)).or_default().push(span);
         }
-        if let (Some(most), Some(by)) = (facts.rooms.get(&served.server), &served.by) {
+        if let (Some(Some(most)), Some(by)) = (facts.rooms.get(&served.server), &served.by) {
             let name = format!("calls of {} at {}", all.unwrap_or(by), served.server);
             spans.entry((name, *most)).or_default().push(span);
         }
@@ -101,7 +101,7 @@ mod tests {
             .facts
             .limits
             .insert("m".into(), LimitsSpec { concurrency: Some(2), ..LimitsSpec::default() });
-        evidence.facts.rooms.insert("model-eu".into(), 2);
+        evidence.facts.rooms.insert("model-eu".into(), Some(2));
         assert_eq!(judge(&evidence).len(), 3);
         evidence.history.calls[1].ended = Some(at(120));
         evidence.history.calls[1].outcome = CallOutcome::HungUp;

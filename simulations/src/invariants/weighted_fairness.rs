@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn shares_that_are_not_as_weights_say_are_found() {
         let mut evidence = crowded();
-        evidence.facts.rooms.insert("model-eu".into(), 1);
+        evidence.facts.rooms.insert("model-eu".into(), Some(1));
         // Three of gold, then one of tin, whose weight is a third, all from one moment.
         for id in 0..80 {
             let crowd = Some(if id % 4 == 3 { "tin" } else { "gold" }.to_owned());

@@ -244,7 +244,10 @@ impl RunEnvironment {
         });
         let broken = struck.iter().filter(|struck| never.contains(&struck.id) && !is_calm);
         let servers = scenario.topology.server.iter();
-        let room = |server: &ServerSpec| Some((server.name.clone(), server.concurrency?));
+        let room = |server: &ServerSpec| {
+            (server.concurrency.is_some() || server.slots.is_some())
+                .then(|| (server.name.clone(), server.concurrency))
+        };
         let crowds = scenario.crowd.iter().map(|crowd| (crowd.tenant.clone(), crowd.clone()));
         let typed = scenario.topology.typed();
         let listed = scenario.topology.listed();

@@ -426,7 +426,8 @@ fn upstreams(topology: &Topology, model: &String, ground: &dyn Backend) -> Strin
         let at = ground.address(name);
         let concurrency =
             server.concurrency.map_or_else(String::new, |most| format!(", concurrency: {most}"));
-        format!("{{name: {name}, region: {region}, url: \"http://{at}:{MODELS}\"{concurrency}}}")
+        let standby = if server.standby { ", standby: true" } else { "" };
+        format!("{{name: {name}, region: {region}, url: \"http://{at}:{MODELS}\"{concurrency}{standby}}}")
     };
     let mut text =
         providers.first().map_or_else(String::new, |server| format!(", provider: {}", server.name));

@@ -41,6 +41,9 @@ pub struct Crowd {
     /// From the end of all of them to the next burst.
     #[serde(default = "often")]
     pub burst_every: DurationRange,
+    /// The period in which bursts begin, from the start of the load; absent: always.
+    #[serde(default)]
+    pub bursts_during: Option<DurationRange>,
     /// The share of calls streamed.
     #[serde(default = "all")]
     pub streamed: Probability,
@@ -56,6 +59,21 @@ pub struct Crowd {
     /// The same, of its calls that reach a model server.
     #[serde(default)]
     pub min_useful: Probability,
+    /// What must hold once the gateway has had time to learn the servers' capacity.
+    #[serde(default)]
+    pub steady: Option<SteadyState>,
+}
+
+/// Expectations of the calls that a crowd sends in one period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SteadyState {
+    /// The period, from the crowd's first call.
+    pub during: DurationRange,
+    /// The least number of answers.
+    pub answers: usize,
+    /// The time in which nine calls of ten are answered or refused.
+    pub within: DurationRange,
 }
 
 /// Limits, as in the product's configuration. An absent limit means unlimited.
@@ -125,6 +143,7 @@ impl Crowd {
             streamed: self.streamed,
             hang_up: self.hang_up,
             burst_every: self.burst_every,
+            bursts_during: self.bursts_during,
             tools: self.tools || load.tools,
             timeouts: None,
             retries: 0,

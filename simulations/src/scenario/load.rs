@@ -54,6 +54,8 @@ pub struct LoadSpec {
     pub burst: CountRange,
     /// Between two bursts.
     pub burst_every: DurationRange,
+    /// The period in which bursts begin, from the start of the load; absent: always.
+    pub bursts_during: Option<DurationRange>,
     /// Between an operator's changes of what calls use: a key's models and calls, a provider's server and credential;
     /// absent: none. With it, a caller in each region has that key.
     pub adjust_every: Option<DurationRange>,
@@ -122,6 +124,7 @@ impl Default for LoadSpec {
             observe_every_ms: 500,
             burst: CountRange::exactly(0),
             burst_every: DurationRange::ms(1_000, 5_000),
+            bursts_during: None,
             adjust_every: None,
             mint_every_ms: None,
             edit_budget_every_ms: None,

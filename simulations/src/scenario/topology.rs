@@ -187,6 +187,9 @@ pub struct ServerSpec {
     /// The replica's `concurrency`, which the gateway is told; absent: not set. No provider has it.
     #[serde(default)]
     pub concurrency: Option<u32>,
+    /// Whether the replica is a standby.
+    #[serde(default)]
+    pub standby: bool,
     /// Chat requests that it works on at once; absent: 32, or 4,096 for a provider. The gateway is not told.
     #[serde(default)]
     pub slots: Option<NonZeroU16>,
