@@ -77,8 +77,7 @@ class Benchmark:
         fast = self._server_process.submit(start_fast_server).result()
         size, replicas = catalog.Size(3, 3, 3), catalog.replicas(self._slow.url, "eu")
         models = [
-            # Without `concurrency` the edges shed nothing, and requests time out in the server's own queue.
-            catalog.priced_model("slow", replicas=[{**replicas[0], "concurrency": SLOTS}]),
+            catalog.priced_model("slow", replicas=replicas),
             catalog.priced_model("wide", replicas=catalog.replicas(ModelServer(8, 8).url, "eu")),
             catalog.priced_model("fast", tokenizer="o200k_base", replicas=catalog.replicas(fast, "eu")),
             catalog.priced_model("hosted", provider="vendor"),

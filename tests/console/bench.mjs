@@ -53,7 +53,7 @@ async function startUpstream() {
 
 function catalog(url, region) {
   return {
-    models: range(MODELS, (n) => ({ name: `model-${n}`, price: { input: 3, output: 15 }, output_cap: 64, replicas: [{ name: "one", region, url, concurrency: 1000 }] })),
+    models: range(MODELS, (n) => ({ name: `model-${n}`, price: { input: 3, output: 15 }, output_cap: 64, replicas: [{ name: "one", region, url }] })),
     tenants: range(TENANTS, (n) => ({ name: `tenant-${n}` })),
     apps: range(TENANTS, (n) => ({ tenant: `tenant-${n}`, name: "app" })),
     keys: range(KEYS, (n) => ({ name: `key-${n}`, tenant: `tenant-${n % TENANTS}`, app: "app", secret: secret(n) })),
