@@ -62,6 +62,7 @@ mod shared_rates;
 mod single_outcome;
 mod stalled_disk_readiness;
 mod standing_credit;
+mod steady_state;
 mod steering_expectations;
 mod stream_continuation;
 mod strict_budget_limit;
@@ -137,6 +138,7 @@ pub const ALL: &[(&str, InvariantCheck)] = &[
     ("rates", shared_rates::judge),
     ("waited", queue_timeout::judge),
     ("goodput", goodput::judge),
+    ("steady", steady_state::judge),
     ("crowded", queue_capacity::judge),
     ("left", dequeue_on_disconnect::judge),
     ("yields", interactive_priority::judge),

@@ -8,6 +8,7 @@
 mod activity;
 mod affinity;
 mod breaker;
+mod capacity;
 mod check;
 mod gauges;
 mod instance;
