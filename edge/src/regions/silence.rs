@@ -67,12 +67,12 @@ impl TargetSilences {
         }
     }
 
-    /// Registers an attempt that is being sent.
+    /// Registers an attempt that is being sent. One that may queue has no `work`: only its answer counts, not its wait.
     pub(crate) fn begin(
         &self,
         attempt: &TargetAttempt,
         tenant: &TenantName,
-        work: CallWork,
+        work: Option<CallWork>,
     ) -> AttemptWait<'_> {
         let target = target_id(&attempt.candidate, &attempt.path);
         let now = self.host.now();
@@ -80,7 +80,8 @@ impl TargetSilences {
         if targets.peek(&target).is_none() {
             targets.insert(target, TargetState::default());
         }
-        let ticket = targets.get_mut(&target).map(|state| state.detector.begin(tenant, work, now));
+        let ticket =
+            targets.get_mut(&target).zip(work).map(|(state, work)| state.detector.begin(tenant, work, now));
         AttemptWait { silences: self, target, ticket }
     }
 }
@@ -100,10 +101,16 @@ impl AttemptWait<'_> {
 
     /// Returns whether a logged silence has ended.
     fn record(&mut self, outcome: WaitOutcome) -> bool {
-        let Some(ticket) = self.ticket.take() else { return false };
+        let ticket = self.ticket.take();
+        if ticket.is_none() && outcome != WaitOutcome::Answered {
+            return false;
+        }
         let now = self.silences.host.now();
         self.silences.targets.lock().get_mut(&self.target).is_some_and(|state| {
-            state.detector.end(ticket, outcome, now);
+            match ticket {
+                Some(ticket) => state.detector.end(ticket, outcome, now),
+                None => state.detector.record_answer(),
+            }
             outcome == WaitOutcome::Answered && std::mem::take(&mut state.is_logged)
         })
     }

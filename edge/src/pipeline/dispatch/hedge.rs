@@ -60,7 +60,7 @@ impl Dispatcher {
         let (second, second_in_flight, reply) = tokio::select! {
             biased;
             exchange = self.send(&planned.attempt.path, (head, body), Some(state)) => return exchange,
-            link = self.wait_for_broken_path(&planned.attempt.path, route) => return Err(unreachable(link, true)),
+            failed = self.wait_for_broken_path(&planned.attempt.path, route) => return Err(failed),
             Some(failed) = self.wait_for_failed_trial(&planned.attempt, trial) => return Err(failed),
             Some(won) = async { Box::pin(self.send_hedge(planned, *copy?)).await } => won,
         };
@@ -81,10 +81,12 @@ impl Dispatcher {
         Ok(reply)
     }
 
-    /// Waits until the path is broken, and the call has a working alternative or should not wait longer. Returns the broken link.
-    async fn wait_for_broken_path<'a>(&self, path: &'a UpstreamPath, route: &mut CallRoute) -> &'a NodeLink {
+    /// Waits until the path is broken, and the call has a working alternative or should not wait longer.
+    async fn wait_for_broken_path(&self, path: &UpstreamPath, route: &mut CallRoute) -> Box<CallError> {
         let Some(link) = path.node() else { return pending().await };
         let sent = self.host.now();
+        let is_connected = || self.links.live(link.first_hop()).is_some();
+        let was_connected = is_connected();
         let mut detour_lost = None::<Mono>;
         let mut silences = self.regions.watch_silent_nodes();
         loop {
@@ -113,10 +115,11 @@ impl Dispatcher {
             };
             if is_broken && route.next(&links.only(works), &self.regions).is_some() {
                 self.regions.metrics.record_move("evacuated");
-                return link;
+                return unreachable(link, true);
             }
             if is_unacknowledged && silence >= LAST_PATH_SILENCE && now.since(sent) >= LAST_PATH_MIN_WAIT {
-                return link;
+                // A call that still waits for its dial has cost nothing.
+                return unreachable(link, was_connected || is_connected());
             }
             self.host.sleep(RECHECK_INTERVAL).await;
         }

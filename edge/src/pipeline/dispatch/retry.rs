@@ -6,6 +6,7 @@ use edge_core::bound::CostBound;
 use edge_core::plan::{NodeLink, UpstreamPath};
 use edge_core::retry::{FailedAttempt, MAX_QUEUE_WAIT, RetryDecision, RetryState, SameTargetRetry};
 use egress::CallError;
+use upstream::Suspicion;
 
 use super::accounts::{self, IssuerSearch};
 use super::failure::{ReportedFailure, exclude_culprit};
@@ -129,11 +130,13 @@ impl Dispatcher {
             full.get_or_insert_with(|| failed.clone());
         }
         let next = self.next_after_failure(route);
-        // The queue of a target that works is better than a target that seems to hang.
+        // The queue of a target that works is better than a target that seems to hang, unless that is due for a trial.
         let tenant = route.steering_context().tenant.as_ref();
-        let is_suspect =
-            |planned: &PlannedAttempt| tenant.is_some_and(|tenant| self.is_suspect(&planned.attempt, tenant));
-        match next.filter(|next| full.as_ref().is_none_or(is_suspect) || !is_suspect(next)) {
+        let suspicion = |planned: &PlannedAttempt| {
+            tenant.map_or(Suspicion::None, |tenant| self.suspicion(&planned.attempt, tenant))
+        };
+        let can_queue = full.as_ref().is_some_and(|full| suspicion(full) == Suspicion::None);
+        match next.filter(|next| !can_queue || suspicion(next) != Suspicion::Avoid) {
             Some(other) => Some((other, Duration::ZERO)),
             None => self.retry_same_target(failed, again, full.take(), tries).await,
         }

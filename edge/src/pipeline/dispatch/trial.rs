@@ -23,14 +23,12 @@ impl Dispatcher {
         route: &CallRoute,
     ) -> Option<AttemptWait<'_>> {
         let is_inference = head.passthrough().is_none() && !head.is_verification();
-        (route.has_other_target(&attempt.candidate) && is_inference && head.queue_timeout_ms == 0).then(
-            || {
-                let reasons = standing::reasons(&attempt.candidate.model, call);
-                let max_output = bound.output.filter(|_| head.operation.is_capped());
-                let work = CallWork::new(head.responds_early(), head.input, max_output, reasons);
-                self.regions.silences.begin(attempt, &head.tenant, work)
-            },
-        )
+        (route.has_other_target(&attempt.candidate) && is_inference).then(|| {
+            let reasons = standing::reasons(&attempt.candidate.model, call);
+            let max_output = bound.output.filter(|_| head.operation.is_capped());
+            let work = CallWork::new(head.responds_early(), head.input, max_output, reasons);
+            self.regions.silences.begin(attempt, &head.tenant, (head.queue_timeout_ms == 0).then_some(work))
+        })
     }
 
     /// Waits for the deadline of a tenant's `trial`, and returns its failure unless the target has answered any call by then.
@@ -41,12 +39,12 @@ impl Dispatcher {
     ) -> Option<Box<CallError>> {
         let (tenant, deadline) = trial?;
         Box::pin(self.host.sleep_until(deadline)).await;
-        self.is_suspect(attempt, &tenant)
+        (self.suspicion(attempt, &tenant) != Suspicion::None)
             .then(|| CallError::aborted(Code::UpstreamTimeout, "The model has stopped answering.", true))
     }
 
     /// Whether the attempt's target seems to hang.
-    pub(super) fn is_suspect(&self, attempt: &TargetAttempt, tenant: &TenantName) -> bool {
-        self.regions.silences.suspicion(&attempt.candidate, &attempt.path, tenant) != Suspicion::None
+    pub(super) fn suspicion(&self, attempt: &TargetAttempt, tenant: &TenantName) -> Suspicion {
+        self.regions.silences.suspicion(&attempt.candidate, &attempt.path, tenant)
     }
 }
